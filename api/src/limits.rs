@@ -222,6 +222,8 @@ pub const OPT_OUT_PATIENCE: Duration = Duration::from_secs(600);
 pub const OPT_OUT_RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// Calls of one tenant whose outcomes a node retries at a time. Opt-outs have as many places of their own.
 pub const RETRYING_CALLS_PER_TENANT: usize = 4_096;
+/// Visitors of one tenant that a node admits as evidence in a day.
+pub const EVIDENCE_VISITORS_MAX: usize = 900_000;
 /// Rates of addresses and customers that a node tracks for all sites. Beyond that, only a site's own limits apply to a new one.
 pub const SITE_RATES_MAX: usize = 1 << 20;
 /// Units of a global cap that a caller of a site may take, however small its share is.

@@ -1,8 +1,8 @@
 //! This node's copy of the evidence that all shards have counted, and the statistics learned from it (docs/adr/0020).
 //!
 //! A board has the newest tallies of each shard: those of the replicas here, and what other nodes told. One task adds them up, a table a
-//! tenant, and swaps that in; decisions read nothing else. Nothing here is agreed on, and nothing needs to be: counts only grow, so those of
-//! a shard that are larger are the later ones.
+//! tenant, and swaps that in; decisions read nothing else. Nothing here is agreed on, and nothing needs to be: each shard numbers its changes, so
+//! the tallies with the higher number are the later ones. Tallies are in hundredths until the shards are added up (docs/adr/0056).
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,7 +14,7 @@ use bincode::{Decode, Encode};
 use proffer_engine::keys::{ShardId, TenantId};
 use proffer_engine::learn::{Learned, Tallies};
 use proffer_engine::profile::access::StateReader;
-use proffer_engine::profile::evidence::Evidence;
+use proffer_engine::profile::counts::Counts;
 use proffer_engine::profile::shard::ShardState;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -27,15 +27,15 @@ use crate::types::limits::{EVIDENCE_PUBLISH_MS, LEARN_BULK_BYTES_MAX, LEARN_MERG
 pub(crate) struct Mark {
     /// Number of times the shard was recovered.
     pub(crate) generation: u64,
-    /// Number of observations counted, over all tenants.
-    pub(crate) count: u64,
+    /// Number of changes to the evidence, over all tenants.
+    pub(crate) changes: u64,
 }
 
 impl Mark {
     /// Returns a shard's current mark. O(tenants).
     fn of(state: &ShardState) -> Self {
-        let counts = state.evidence_by_tenant().map(|(_, evidence)| evidence.count());
-        Mark { generation: state.generation(), count: counts.fold(0, u64::saturating_add) }
+        let changes = state.evidence_by_tenant().map(|(_, evidence)| evidence.changes());
+        Mark { generation: state.generation(), changes: changes.fold(0, u64::saturating_add) }
     }
 }
 
@@ -46,8 +46,6 @@ pub(crate) struct Counted {
     pub(crate) mark: Mark,
     /// By tenant.
     pub(crate) tenants: BTreeMap<TenantId, Tallies>,
-    /// Observations that its mark counts and that found no room on the way to others.
-    pub(crate) left_out: u64,
 }
 
 /// Bytes that a tenant's counters of customers who are alike take at most on their way: for uplift, and for online learners.
@@ -61,7 +59,7 @@ impl Counted {
     /// Packs a replica's tallies into `room` bytes. If they do not fit, the tallies of customer groups are dropped tenant by tenant, largest first.
     /// The tallies that determine the overall P still reach every node. Every replica drops the same tallies. O(entries).
     fn new(shard: ShardId, mark: Mark, tenants: BTreeMap<TenantId, Tallies>, room: usize) -> Self {
-        let mut counted = Counted { shard, mark, tenants, left_out: 0 };
+        let mut counted = Counted { shard, mark, tenants };
         let mut size = counted.size();
         if size <= room {
             return counted;
@@ -72,17 +70,10 @@ impl Counted {
             if size <= room {
                 break;
             }
-            let before = tallies.count();
             size -= size_of_groups(tallies);
             (tallies.strata, tallies.receptions) = (Vec::new(), Vec::new());
-            counted.left_out = counted.left_out.saturating_add(before - tallies.count());
         }
         counted
-    }
-
-    /// Returns true if its mark is that of what it has.
-    fn is_sound(&self) -> bool {
-        self.mark.count == self.tenants.values().map(Tallies::count).fold(self.left_out, u64::saturating_add)
     }
 
     /// Bytes that it takes at most on its way.
@@ -100,7 +91,7 @@ impl Counted {
 /// The tallies of a local replica, in the replica's own form. They are converted to [`Counted`] outside its thread.
 struct Fresh {
     mark: Mark,
-    tenants: Vec<(TenantId, Arc<Evidence>)>,
+    tenants: Vec<(TenantId, Arc<Counts>)>,
 }
 
 /// The newest of each shard.
@@ -121,7 +112,7 @@ impl Board {
         let Some(place) = self.shards.get_mut(usize::from(counted.shard.0)) else { return false };
         let none = BTreeMap::new();
         let known = place.as_ref().map_or(&none, |known| &known.tenants);
-        if place.as_ref().is_some_and(|known| known.mark >= counted.mark) || !counted.is_sound() {
+        if place.as_ref().is_some_and(|known| known.mark >= counted.mark) {
             return false;
         }
         let all = known.keys().chain(counted.tenants.keys());
@@ -163,7 +154,8 @@ impl Learning {
 
     /// A replica here has counted this. O(tenants).
     fn publish_tallies(&self, shard: ShardId, mark: Mark, state: &ShardState) {
-        let tenants = state.evidence_by_tenant().map(|(tenant, evidence)| (tenant.clone(), Arc::clone(evidence)));
+        let tenants = state.evidence_by_tenant().filter(|(_, evidence)| evidence.changes() > 0);
+        let tenants = tenants.map(|(tenant, evidence)| (tenant.clone(), Arc::clone(evidence.weighted())));
         let mut board = self.board();
         if board.mark(shard).is_none_or(|known| known < mark) {
             board.fresh.insert(shard, Fresh { mark, tenants: tenants.collect() });
@@ -211,8 +203,7 @@ impl Learning {
     fn merge(&self) {
         let fresh = std::mem::take(&mut self.board().fresh);
         for (shard, Fresh { mark, tenants }) in fresh {
-            let tenants = tenants.iter().filter(|(_, evidence)| evidence.count() > 0);
-            let tenants = tenants.map(|(tenant, evidence)| (tenant.clone(), Tallies::of(evidence))).collect();
+            let tenants = tenants.into_iter().map(|(tenant, counts)| (tenant, Tallies::weighted(&counts))).collect();
             let counted = Counted::new(shard, mark, tenants, LEARN_BULK_BYTES_MAX);
             self.board().put(counted);
         }
@@ -226,7 +217,7 @@ impl Learning {
         let mut learned = BTreeMap::clone(&self.learned.load());
         for tenant in changed {
             let of_tenant = shards.iter().flatten().filter_map(|counted| counted.tenants.get(&tenant));
-            let sum = Tallies::sum(of_tenant);
+            let sum = Tallies::sum(of_tenant).rounded();
             learned.insert(tenant, Arc::new(Learned::new(sum)));
         }
         self.learned.store(Arc::new(learned));
@@ -293,10 +284,10 @@ mod tests {
     }
 
     fn counted(shard: u16, generation: u64, shown: u64) -> Counted {
-        let tally = Tally { shown, positive: 0 };
+        let tally = Tally { shown: shown.saturating_mul(100), positive: 0 };
         let tallies = Tallies { all: tally, offers: vec![(OfferKey(1), tally)], ..Tallies::default() };
-        let mark = Mark { generation, count: shown };
-        Counted { shard: ShardId(shard), mark, tenants: BTreeMap::from([(tenant(), tallies)]), left_out: 0 }
+        let mark = Mark { generation, changes: shown };
+        Counted { shard: ShardId(shard), mark, tenants: BTreeMap::from([(tenant(), tallies)]) }
     }
 
     fn known(learning: &Learning) -> u64 {
@@ -318,16 +309,17 @@ mod tests {
         assert_eq!(known(&learning), 9, "a shard that was begun anew has what it has");
         learning.hear(vec![counted(0, 0, 60)]);
         assert_eq!(known(&learning), 9);
+        learning.hear(vec![Counted { mark: Mark { generation: 0, changes: 8 }, ..counted(1, 0, 3) }, counted(1, 0, 7)]);
+        assert_eq!(known(&learning), 5, "counts that fell replace the larger ones from before");
     }
 
     #[test]
     fn what_no_shard_of_ours_can_have_counted_is_left_out() {
         let learning = Learning::new(3);
-        let lie = Counted { mark: Mark { generation: 0, count: u64::MAX }, ..counted(0, 0, 5) };
-        learning.hear(vec![lie, counted(3, 0, 5), counted(u16::MAX, 0, 5)]);
+        learning.hear(vec![counted(3, 0, 5), counted(u16::MAX, 0, 5)]);
         assert_eq!((known(&learning), learning.marks().len()), (0, 0));
         learning.hear(vec![counted(0, u64::MAX, u64::MAX), counted(1, u64::MAX, u64::MAX)]);
-        assert_eq!(known(&learning), u64::MAX, "absurd, and no panic");
+        assert_eq!(known(&learning), u64::MAX / 100, "absurd, and no panic");
     }
 
     #[test]
@@ -352,28 +344,27 @@ mod tests {
         let tallies = Tallies { all: large, offers, categories: Vec::new(), strata, receptions };
         let largest = Counted {
             shard: ShardId(u16::MAX),
-            mark: Mark { generation: u64::MAX, count: u64::MAX },
+            mark: Mark { generation: u64::MAX, changes: u64::MAX },
             tenants: BTreeMap::from([(tenant(), tallies)]),
-            left_out: u64::MAX,
         };
         assert!(proffer_engine::codec::encode(&largest).len() <= largest.size());
     }
 
     #[test]
     fn however_many_tenants_are_full_of_strata_what_p_follows_from_goes_to_every_node() {
-        let arm = Cohort::new(2, 1, 1);
+        let arm = Cohort::new(200, 100, 1);
         let full = |strata: usize| {
             let place = |offer| StratumKey { model: None, offer: OfferKey(offer as u32), stratum: 0 };
             let groups = Groups::of([1]);
             let reception = |offer| Reception { model: ModelKey(1), offer: OfferKey(offer as u32), groups };
-            let receptions = (0..strata).map(|offer| (reception(offer), Tally { shown: 1, positive: 0 })).collect();
+            let receptions = (0..strata).map(|offer| (reception(offer), Tally { shown: 100, positive: 0 })).collect();
             let strata = (0..strata).map(|offer| (place(offer), Cohorts { treated: arm, control: arm })).collect();
-            Tallies { all: Tally { shown: 9, positive: 1 }, strata, receptions, ..Tallies::default() }
+            Tallies { all: Tally { shown: 900, positive: 100 }, strata, receptions, ..Tallies::default() }
         };
         let mut tenants: BTreeMap<TenantId, Tallies> =
             (0..40).map(|number| (TenantId::new(format!("t{number}")), full(STRATA_PER_TENANT))).collect();
         tenants.insert(tenant(), full(3));
-        let mark = Mark { generation: 0, count: tenants.values().map(Tallies::count).sum() };
+        let mark = Mark { generation: 0, changes: 1 };
         let counted = Counted::new(ShardId(0), mark, tenants.clone(), LEARN_BULK_BYTES_MAX);
         let left = |tallies: &&Tallies| !tallies.strata.is_empty() && !tallies.receptions.is_empty();
         assert!((7..40).contains(&counted.tenants.values().filter(left).count()), "as many as find room");
@@ -383,9 +374,9 @@ mod tests {
         assert_eq!((counts.len(), has_more), (1, false));
         there.hear(counts);
         there.merge();
-        for (tenant, tallies) in &tenants {
-            assert_eq!(there.of(tenant).tallies().all, tallies.all);
+        for tenant in tenants.keys() {
+            assert_eq!(there.of(tenant).tallies().all, Tally { shown: 9, positive: 1 });
         }
-        assert_eq!(there.of(&tenant()).tallies(), &tenants[&tenant()], "who has few loses none");
+        assert_eq!(there.of(&tenant()).tallies(), &tenants[&tenant()].clone().rounded(), "who has few loses none");
     }
 }

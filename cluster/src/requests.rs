@@ -16,6 +16,7 @@ use proffer_engine::keys::{
 use proffer_engine::model::currency::Amount;
 use proffer_engine::profile::command::{DecisionId, OptOut, Position};
 use proffer_engine::profile::decision::{Decision, RemovalReason};
+use proffer_engine::profile::evidence_rules::Provenance;
 use proffer_engine::profile::experiment_tally::PhasedTally;
 use proffer_engine::profile::orders::OrderReport;
 use proffer_engine::profile::pages::PageKey;
@@ -62,6 +63,8 @@ pub struct Call {
     pub focus: Option<OfferKey>,
     /// The caller's proof of identity.
     pub trust: Trust,
+    /// See [`Provenance::is_excess`].
+    pub is_excess: bool,
     /// A dry run leaves out the offers that have a cap.
     pub spares_budgets: bool,
     /// If the customer's id is an alias, a decision ends the alias instead of following it.
@@ -81,9 +84,15 @@ impl Call {
             at: None,
             focus: None,
             trust: Trust::Key,
+            is_excess: false,
             spares_budgets: false,
             ends_alias: false,
         }
+    }
+
+    /// Returns the caller, as far as evidence depends on it.
+    pub(crate) fn provenance(&self) -> Provenance {
+        Provenance { trust: self.trust, is_excess: self.is_excess }
     }
 }
 
@@ -100,16 +109,17 @@ impl Encode for Call {
             at,
             focus,
             trust,
+            is_excess,
             spares_budgets,
             ends_alias: _,
         } = self;
-        (idempotency, supersedes, dry_run, trace, page, at, focus, trust, spares_budgets).encode(encoder)
+        (idempotency, supersedes, dry_run, trace, page, at, focus, trust, is_excess, spares_budgets).encode(encoder)
     }
 }
 
 impl<C> Decode<C> for Call {
     fn decode<D: Decoder<Context = C>>(decoder: &mut D) -> Result<Self, DecodeError> {
-        let (idempotency, supersedes, dry_run, trace, page, at, focus, trust, spares_budgets) =
+        let (idempotency, supersedes, dry_run, trace, page, at, focus, trust, is_excess, spares_budgets) =
             Decode::decode(decoder)?;
         Ok(Call {
             deadline: Instant::now(),
@@ -121,6 +131,7 @@ impl<C> Decode<C> for Call {
             at,
             focus,
             trust,
+            is_excess,
             spares_budgets,
             ends_alias: false,
         })

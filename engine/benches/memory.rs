@@ -78,6 +78,7 @@ fn show(number: u32, exposures: u32, now: Timestamp) -> ShardOp {
         mandatory: None,
         policies: Vec::new(),
         counts: Vec::new(),
+        provenance: Default::default(),
         feature_bins: Vec::new(),
         answer: None,
         answerable_until: now.plus_ms(HOUR_MS),

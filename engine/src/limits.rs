@@ -64,12 +64,24 @@ pub const RECEPTIONS_PER_TENANT: usize = 8_192;
 pub const RECEPTIONS_SPARE: usize = 1_024;
 /// Regular expressions in one flow. Each takes milliseconds to compile, and the catalogue's leader checks them.
 pub const FLOW_PATTERNS_MAX: usize = 16;
+/// Default of the setting `evidenceDays`.
+pub const EVIDENCE_DAYS_DEFAULT: u32 = 400;
+/// Maximum of the setting `evidenceDays`.
+pub const EVIDENCE_DAYS_MAX: u32 = 800;
+/// Recent days whose evidence a shard keeps singly. It folds older days into calendar months.
+pub const EVIDENCE_SINGLE_DAYS: u32 = 30;
+/// The same while a tenant has more than [`EVIDENCE_COUNTERS_MAX`] counters in the shard.
+pub const EVIDENCE_SINGLE_DAYS_MIN: u32 = 3;
+/// See [`EVIDENCE_SINGLE_DAYS_MIN`].
+pub const EVIDENCE_COUNTERS_MAX: usize = 500_000;
+/// Ranges in `droppedEvidence`, of a tenant or of one site.
+pub const EVIDENCE_DROPS_MAX: usize = 100;
 /// Counters of deleted offers and categories that a shard may keep, however small the catalogue is.
 pub const EVIDENCE_SLACK: usize = 64;
 /// Counters of offers, and as many of categories, that one command drops.
 pub const EVIDENCE_FORGOTTEN_MAX: usize = 8_192;
 /// Days for which such a place is kept where others want its room and the offer was not shown there.
-pub const RECEPTION_DAYS: i64 = 30;
+pub const RECEPTION_DAYS: u32 = 30;
 /// Most that one customer's revenue counts for in an experiment, either side of 0, in micro-units: sums of squares over 10^8
 /// customers stay exact.
 pub const EXPERIMENT_REVENUE_MAX: i64 = 1_000_000_000_000_000;

@@ -1,6 +1,8 @@
 //! Instants, durations and calendar periods. Nothing here reads a clock: `now` is always an argument.
 
 use bincode::{Decode, Encode};
+use jiff::SignedDuration;
+use jiff::civil::Date;
 
 /// Milliseconds since 1970-01-01T00:00:00Z.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
@@ -25,6 +27,33 @@ impl Timestamp {
     /// Milliseconds from `earlier` to this instant; negative if it lies after.
     pub fn since_ms(self, earlier: Timestamp) -> i64 {
         self.0.saturating_sub(earlier.0)
+    }
+}
+
+/// A day in UTC, as the number of days since 1970-01-01.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
+pub struct Day(pub u16);
+
+impl Day {
+    /// Returns the day of an instant, clamped to the years 1970 to 2149.
+    pub fn of(at: Timestamp) -> Self {
+        Day((at.0 / DAY_MS).clamp(0, u16::MAX.into()) as u16)
+    }
+
+    /// Returns the number of days from `earlier` to this day; 0 if it lies after.
+    pub fn since(self, earlier: Day) -> u32 {
+        self.0.saturating_sub(earlier.0).into()
+    }
+
+    /// Returns the date.
+    pub fn date(self) -> Date {
+        Date::constant(1970, 1, 1).saturating_add(SignedDuration::from_hours(24 * i64::from(self.0)))
+    }
+
+    /// Reads a date such as `2026-06-01`; `None` for any other text, and for a date that is out of range.
+    pub fn parse(text: &str) -> Option<Self> {
+        let date = text.parse::<Date>().ok().filter(|date| date.to_string() == text)?;
+        u16::try_from(date.duration_since(Day(0).date()).as_hours() / 24).ok().map(Day)
     }
 }
 

@@ -179,6 +179,8 @@ pub struct SiteMeters {
     pub decided: Counter,
     /// The other decisions, by [`Degraded`].
     pub degraded: [Counter; Degraded::ALL.len()],
+    /// Decisions that are no evidence, because their address has brought its share of visitors.
+    pub excess: Counter,
     /// Outcomes that a shard has stored, now or before.
     pub recorded: Counter,
     /// Notifications with a forged, foreign or expired token, with an outcome that their caller may not report, beyond a share of a cap, or from a bot.

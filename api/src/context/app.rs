@@ -7,6 +7,7 @@ use proffer_cluster::types::metrics::Counter;
 use proffer_engine::keys::TenantId;
 use proffer_engine::model::quotas::TableUse;
 
+use crate::admission::evidence::EvidenceQuota;
 use crate::admission::load::Load;
 use crate::admission::rates::Throttle;
 use crate::admission::shares::Shares;
@@ -32,6 +33,8 @@ pub struct App {
     pub(crate) site_rates: SiteRates,
     /// The units of global caps that the callers of sites have taken.
     pub(crate) shares: Shares,
+    /// The anonymous visitors that are evidence today.
+    pub(crate) evidence_quota: EvidenceQuota,
     /// Counts of the calls to sites.
     pub(crate) site_meters: SiteMeters,
     /// Metrics for monitoring the node.
@@ -44,8 +47,20 @@ impl App {
         let fairness = Fairness::new(config.offload.processors());
         let meters = Meters { requests: Requests::new(routes), panics: Counter::default(), backup_time: 0.into() };
         let throttle = Throttle::new(config.rates, &config.clock, config.issuer.clone());
-        let (load, site_rates, shares, site_meters) = Default::default();
-        App { handle, config, pepper, fairness, load, throttle, site_rates, shares, site_meters, meters }
+        let (load, site_rates, shares, evidence_quota, site_meters) = Default::default();
+        App {
+            handle,
+            config,
+            pepper,
+            fairness,
+            load,
+            throttle,
+            site_rates,
+            shares,
+            evidence_quota,
+            site_meters,
+            meters,
+        }
     }
 
     /// Returns a tenant's use of the tables that each node has for itself.

@@ -185,6 +185,8 @@ fn sites(encoder: &mut MetricsEncoder<'_>, meters: &SiteMeters) -> Result<(), Er
     let rows = [("none", &meters.decided)].into_iter().chain(degraded);
     let rows = rows.map(|(reason, counter)| ([("degraded", reason)], counter.get()));
     encoder.counters("proffer_site_decisions", "Decisions that the pages of sites asked for.", rows)?;
+    let help = "Decisions that are no evidence, because of evidenceVisitorsPerAddress.";
+    encoder.counter("proffer_site_evidence_skipped", help, meters.excess.get())?;
     let rows = [("recorded", &meters.recorded), ("ignored", &meters.ignored), ("lost", &meters.lost)];
     let rows = rows.into_iter().map(|(result, counter)| ([("result", result)], counter.get()));
     encoder.counters("proffer_site_outcomes", "Outcomes that the pages of sites reported.", rows)?;

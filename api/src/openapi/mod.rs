@@ -51,6 +51,7 @@ const QUERY: &[(&str, &str)] = &[
     ("placement", "Key or id of the placement."),
     ("publish", "Publish the flows that the import changes."),
     ("replace", "Replace the parts that a line gives. By default they are merged."),
+    ("source", "Only the customers whom this source enrolled: `known`, or a site for its anonymous callers."),
     ("status", "Only those in this status."),
     ("tags", "Only those with one of these tags, separated by commas."),
     ("text", "An id, or a part of a name in any case."),

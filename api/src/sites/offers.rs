@@ -192,13 +192,14 @@ impl Visit {
             idempotency: self.call_key(question).filter(|_| !self.is_bot),
             dry_run: self.is_bot,
             trust: self.trust(person),
+            is_excess: self.is_excess(person),
             spares_budgets: self.is_bot,
             ends_alias: person.is_visitor(),
             ..Call::until(self.ctx.deadline)
         };
         match self.decide_within_shares(request, call).await {
             Ok((decided, reason)) => {
-                Ok((self.offers_of(decided, person), reason.or(self.is_bot.then_some(Degraded::Bot))))
+                Ok((self.offers_of(decided, person, &call), reason.or(self.is_bot.then_some(Degraded::Bot))))
             }
             Err(Error::QuotaExceeded(_)) => Err(Degraded::Room),
             Err(error) => {
@@ -221,13 +222,14 @@ impl Visit {
         Some(CallKey { key, body: hash.digest() })
     }
 
-    fn offers_of(&self, decided: Decided, person: &Person) -> Offers {
+    fn offers_of(&self, decided: Decided, person: &Person, call: &Call) -> Offers {
         let catalog = &decided.view.catalog;
         // A token that outlived the idempotency keys of its outcomes could count twice.
         let life_ms = catalog.outcome_window_ms().min(catalog.quotas().outcome_key_ms());
         let decision = TokenDecision {
             customer: person.customer.clone(),
-            trust: self.trust(person),
+            trust: call.trust,
+            is_excess: call.is_excess,
             is_claimed: person.proof == Proof::Claimed,
             id: decided.id,
             at: decided.at,

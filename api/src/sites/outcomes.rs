@@ -31,6 +31,7 @@ struct Report {
     /// The revision that knows its offer.
     revision: Revision,
     trust: Trust,
+    is_excess: bool,
     _pending: Pending,
 }
 
@@ -109,6 +110,7 @@ impl Visit {
                 request,
                 revision: decision.revision,
                 trust: decision.trust,
+                is_excess: decision.is_excess,
                 _pending: ctx.app.site_meters.pending_outcomes.clone(),
             }
         });
@@ -145,12 +147,10 @@ async fn deliver(app: &App, reports: Vec<Report>, until: Instant) -> bool {
 
 async fn send(
     app: &App,
-    Report { request, key, revision, trust, .. }: &Report,
+    Report { request, key, revision, trust, is_excess, .. }: &Report,
     deadline: Instant,
 ) -> Result<(), Error> {
     app.handle.wait_for_revision(&request.tenant, *revision, deadline).await?;
-    app.handle
-        .respond(request.clone(), Call { idempotency: Some(*key), trust: *trust, ..Call::until(deadline) })
-        .await
-        .map(drop)
+    let call = Call { idempotency: Some(*key), trust: *trust, is_excess: *is_excess, ..Call::until(deadline) };
+    app.handle.respond(request.clone(), call).await.map(drop)
 }

@@ -11,6 +11,7 @@ use proffer_engine::limits::SITE_KEY_BYTES_MAX;
 use proffer_engine::model::Entity;
 use proffer_engine::model::site::Site;
 use proffer_engine::profile::trust::Trust;
+use proffer_engine::time::Day;
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::admission::rates::network;
@@ -114,6 +115,18 @@ impl Visit {
             Proof::Signed { .. } => Trust::Token,
             Proof::Key => Trust::Key,
         }
+    }
+
+    /// Returns true if a decision for `person` is no evidence, because the address has brought its share of anonymous visitors today.
+    pub(super) fn is_excess(&self, person: &Person) -> bool {
+        if !person.proof.is_anonymous() || self.is_bot {
+            return false;
+        }
+        let (ctx, most) = (&self.ctx, self.site.body.evidence_visitors_per_address);
+        let (address, today) = (self.address.map(|address| network(address, HOUSEHOLD_BITS)), Day::of(ctx.now()));
+        let is_excess = !ctx.app.evidence_quota.admits(ctx.view.number, address, &person.customer.0, most, today);
+        ctx.app.site_meters.excess.add(is_excess.into());
+        is_excess
     }
 
     /// Returns the site's own visitor with this id.

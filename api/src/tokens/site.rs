@@ -70,6 +70,8 @@ pub struct TokenDecision {
     pub customer: CustomerId,
     /// The proof of identity that the caller showed.
     pub trust: Trust,
+    /// True if the caller's address had brought its share of evidence.
+    pub is_excess: bool,
     /// True if it only claimed to be a known customer.
     pub is_claimed: bool,
     /// The decision, as the shard knows it.

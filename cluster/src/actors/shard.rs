@@ -30,7 +30,7 @@ use crate::shard::leader::{Context, Effect, Now, ShardLeader};
 use crate::shard::plan::PlanJob;
 use crate::types::config::Reads;
 use crate::types::invariants::{Violation, Violations};
-use crate::types::limits::{BATCH_REQUESTS_MAX, CONFIRM_MS_MAX, LEASE_RETRY_MS};
+use crate::types::limits::{BATCH_REQUESTS_MAX, CONFIRM_MS_MAX, EVIDENCE_REVIEW_DELAY, LEASE_RETRY_MS};
 use crate::types::task;
 
 /// Messages of a shard's actor.
@@ -43,6 +43,8 @@ pub(crate) enum ShardMsg {
     Proposed(Proposed<Outcome>),
     /// The alarm rang.
     Ring,
+    /// Another revision of the catalog is in force on this node.
+    CatalogChanged,
     /// A quorum has confirmed that this replica leads under that leader, or not.
     Confirmed(Leader, bool),
     /// Asks whether nothing is under way.
@@ -145,6 +147,12 @@ impl Actor for ShardActor {
         let mut proposals = JoinSet::new();
         let leads = propose.leader();
         task::spawn_in(&mut proposals, async move { adapter.follow(leads).await });
+        let (mut revisions, actor) = (context.leader.views.watch(), myself.clone());
+        task::spawn_in(&mut proposals, async move {
+            while revisions.changed().await.is_ok() && actor.cast(ShardMsg::CatalogChanged).is_ok() {
+                tokio::time::sleep(EVIDENCE_REVIEW_DELAY).await;
+            }
+        });
         let leader = ShardLeader::new(context.leader.clone(), state, applied, context.now());
         let (alarm, posting) = Default::default();
         let mut body =
@@ -176,6 +184,7 @@ impl Actor for ShardActor {
                 body.set_leadership(leader, &myself);
             }
             ShardMsg::Log(LogMsg::Leads(leader)) => body.set_leadership(leader, &myself),
+            ShardMsg::CatalogChanged => body.leader.review_evidence_soon(),
             ShardMsg::Ring => {
                 body.alarm.rang();
                 if body.posting.due().is_some_and(|due| due <= Instant::now()) {

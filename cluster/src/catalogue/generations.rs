@@ -238,6 +238,7 @@ impl Fixture {
             policies: Vec::new(),
             counts: Vec::new(),
             answerable_until: Timestamp(1 << 50),
+            provenance: Default::default(),
             feature_bins: Vec::new(),
             answer: None,
             page: None,

@@ -1,12 +1,15 @@
 //! Questions about the whole cluster, for people: samples, traces, budgets and consoles.
 
 use futures_util::future::join_all;
-use proffer_engine::keys::TenantId;
+use proffer_engine::keys::{OfferKey, TenantId};
+use proffer_engine::profile::counts::Counter;
+use proffer_engine::profile::evidence::PeriodTally;
 use tokio::time::{Instant, timeout_at};
 
 use crate::client::handle::Handle;
 use crate::delivery::{DaysReport, DeliveryQuery, DeliveryReport};
 use crate::inbox::meta_request::{MetaAnswer, MetaRequest};
+use crate::inbox::shard_request::{Lookup, ShardAnswer, ShardRequest};
 use crate::requests::{Gathered, Spending};
 use crate::routing::{Answer, ToNode};
 use crate::traces::{KeptTrace, TraceSummary};
@@ -55,6 +58,34 @@ impl Handle {
         let answer =
             self.inner.leader_client.call(Group::Meta, &MetaRequest::Spending(tenant.clone()), deadline).await?;
         if let MetaAnswer::Spending(accounts) = answer { Ok(accounts) } else { Err(Error::Unknown) }
+    }
+
+    /// Returns the evidence of one offer or of all, over all shards, sorted by source, weight and day.
+    ///
+    /// # Errors
+    /// A shard does not answer in time.
+    pub async fn evidence(
+        &self,
+        tenant: &TenantId,
+        offer: Option<OfferKey>,
+        deadline: Instant,
+    ) -> Result<Vec<PeriodTally>, Error> {
+        let mut periods = Vec::new();
+        for answer in self.ask_all(ShardRequest::Lookup(tenant.clone(), Lookup::Evidence(offer)), deadline).await? {
+            let ShardAnswer::Evidence(of_shard) = answer else { return Err(Error::Unknown) };
+            periods.extend(of_shard);
+        }
+        // Shards have evidence of different days, so their months overlap without being equal.
+        periods.sort_by_key(|period| (period.source, period.weight, period.from));
+        periods.dedup_by(|later, kept| {
+            let overlaps = (later.source, later.weight) == (kept.source, kept.weight) && later.from <= kept.to;
+            if overlaps {
+                kept.to = kept.to.max(later.to);
+                kept.tally.add_times(later.tally, 1);
+            }
+            overlaps
+        });
+        Ok(periods)
     }
 
     /// Sends a request to every node, this one included. It waits at most [`GATHER_TIMEOUT`].

@@ -7,10 +7,11 @@ use proffer_engine::budget::escrow::EscrowReport;
 use proffer_engine::budget::message::{AccountId, EscrowMessage};
 use proffer_engine::catalog::probes::Probe;
 use proffer_engine::decide::request::Request;
-use proffer_engine::keys::{CustomerId, TenantId};
+use proffer_engine::keys::{CustomerId, OfferKey, TenantId};
 use proffer_engine::profile::attributes::AttributeCounts;
 use proffer_engine::profile::command::{OptOut, ShardOp};
 use proffer_engine::profile::erasures::Erasure;
+use proffer_engine::profile::evidence::PeriodTally;
 use proffer_engine::profile::experiment_tally::PhasedTally;
 use proffer_engine::profile::experiments::{ExperimentId, Slice};
 use proffer_engine::profile::measuring::EventRequest;
@@ -172,6 +173,8 @@ pub(crate) enum Lookup {
     KnownNames(Vec<String>),
     /// The tenant's use of the tables.
     Usage,
+    /// The evidence of one offer or of all, by period.
+    Evidence(Option<OfferKey>),
 }
 
 /// A long read.
@@ -228,6 +231,8 @@ pub(crate) enum ShardAnswer {
     Survey(Survey),
     /// Some opt-outs, and the part of the shard to go on with.
     OptOuts(Vec<(CustomerId, OptOut)>, Option<u16>),
+    /// A tenant's evidence by period.
+    Evidence(Vec<PeriodTally>),
 }
 
 /// A shard's escrow for one account.

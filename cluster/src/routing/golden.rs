@@ -2,6 +2,7 @@
 
 mod bytes;
 mod insights;
+mod learning;
 
 use std::sync::Arc;
 
@@ -16,10 +17,9 @@ use proffer_engine::decide::comparisons::{Comparison, Test};
 use proffer_engine::decide::request::Request;
 use proffer_engine::expr::{Name, Namespace};
 use proffer_engine::keys::{
-    CapKey, CategoryKey, ChannelKey, CreativeKey, CustomerId, ModelKey, OfferKey, OutcomeKey, PlacementKey, Revision,
-    ShardId, TenantId,
+    CapKey, ChannelKey, CreativeKey, CustomerId, ModelKey, OfferKey, OutcomeKey, PlacementKey, Revision, ShardId,
+    TenantId,
 };
-use proffer_engine::learn::Tallies;
 use proffer_engine::level::Level;
 use proffer_engine::model::quotas::ShardTable;
 use proffer_engine::profile::attributes::AttributeType;
@@ -27,14 +27,11 @@ use proffer_engine::profile::command::OptOut;
 use proffer_engine::profile::command::{DecisionId, Leader, Position, ShardOp};
 use proffer_engine::profile::decision::{Decision, FlowChoice, RemovalReason};
 use proffer_engine::profile::erasures::Erasure;
-use proffer_engine::profile::evidence::Tally;
 use proffer_engine::profile::experiment_tally::{ArmTally, ExperimentTally, PhaseTally, PhasedTally};
 use proffer_engine::profile::experiments::{ExperimentId, Slice};
 use proffer_engine::profile::measuring::EventRequest;
 use proffer_engine::profile::merging::{Arriving, MergeId};
 use proffer_engine::profile::phases::{Contest, Phase};
-use proffer_engine::profile::receptions::{Groups, Reception};
-use proffer_engine::profile::strata::{Cohort, Cohorts, StratumKey};
 use proffer_engine::profile::survey::Survey;
 use proffer_engine::time::{Span, Timestamp};
 use proffer_engine::value::Value;
@@ -48,7 +45,7 @@ use crate::inbox::meta_request::{LedgerRow, MetaAnswer, MetaRequest};
 use crate::inbox::shard_request::{
     CustomerEvent, DecideRequest, Held, Lookup, Notice, RecordRequest, Scan, ShardAnswer, ShardRequest, TrafficClass,
 };
-use crate::learning::{Counted, Mark};
+use crate::learning::Mark;
 use crate::lease::{Grant, Renew, Report};
 use crate::raft::ReplicaSurvey;
 use crate::requests::{Call, CallKey, Changed, Decided, Degraded, Operation, ProfileView, RespondRequest, Responded};
@@ -65,22 +62,7 @@ const SPAN: Span = Span { from: Timestamp(0), until: Timestamp(1_000) };
 const AT: Position = Position { leader: Leader { term: 2, replica: 3 }, index: 4 };
 const GROUP: Group = Group::Shard(ShardId(5));
 
-const MARK: Mark = Mark { generation: 1, count: 9 };
-
-fn counted() -> Counted {
-    let tally = |shown, positive| Tally { shown, positive };
-    let place = StratumKey { model: Some(ModelKey(4)), offer: OfferKey(6), stratum: 3 };
-    let cohort = |customers, converted| Cohort::new(customers, converted, 2);
-    let reception = Reception { model: ModelKey(9), offer: OfferKey(6), groups: Groups::of([0, 2]) };
-    let tallies = Tallies {
-        all: tally(7, 2),
-        offers: vec![(OfferKey(6), tally(7, 2))],
-        categories: vec![(CategoryKey(8), tally(3, 1))],
-        strata: vec![(place, Cohorts { treated: cohort(6, 2), control: cohort(1, 0) })],
-        receptions: vec![(reception, tally(5, 1))],
-    };
-    Counted { shard: ShardId(5), mark: MARK, tenants: [(tenant(), tallies)].into(), left_out: 2 }
-}
+const MARK: Mark = Mark { generation: 1, changes: 9 };
 
 fn phases() -> PhasedTally {
     let arms = ExperimentTally { treatment: arm(9), control: arm(1) };
@@ -145,6 +127,7 @@ fn name(message: &Message) -> &'static str {
             ShardRequest::Lookup(_, Lookup::Arrival { .. }) => "arrival",
             ShardRequest::Lookup(_, Lookup::KnownNames(_)) => "known names",
             ShardRequest::Lookup(_, Lookup::Usage) => "usage",
+            ShardRequest::Lookup(_, Lookup::Evidence(_)) => "evidence",
             ShardRequest::Scan(Scan::History { .. }) => "history",
             ShardRequest::Scan(Scan::Customers { .. }) => "customers",
             ShardRequest::Scan(Scan::Experiment { .. }) => "experiment",
@@ -268,7 +251,7 @@ pub(super) fn messages() -> Vec<Message> {
     let in_force =
         Report { node: 3, boots: 2, in_force: Revision(7), compiled: Revision(6), lagging: TenantSet::of([2]) };
     let members = Members { voters: [1, 2].into(), learners: [3].into() };
-    let slice = Slice { offer: Some(OfferKey(6)), outcome: Some(OutcomeKey(2)) };
+    let slice = Slice { offer: Some(OfferKey(6)), outcome: Some(OutcomeKey(2)), source: None };
     let contest = Some(Contest { model: ModelKey(6), champion: ModelKey(1), challenger: ModelKey(2) });
     let operate = |operation| Message::Meta(MetaRequest::Operate(operation));
     [
@@ -286,6 +269,7 @@ pub(super) fn messages() -> Vec<Message> {
         lookup(Lookup::Arrival { customer: customer("c"), merge: MergeId(9) }),
         lookup(Lookup::KnownNames(vec!["age".to_owned()])),
         lookup(Lookup::Usage),
+        lookup(Lookup::Evidence(Some(OfferKey(6)))),
         scan(Scan::History { tenant: tenant(), scope: OptOut::Offer(OfferKey(6)), counts_outcomes: true }),
         scan(Scan::Customers { tenant: tenant(), segment: Some("s".to_owned()), part: 7 }),
         scan(Scan::Experiment { tenant: tenant(), experiment: ExperimentId(9), slice, contest }),
@@ -398,6 +382,7 @@ fn name_of(answer: &Result<Answer, Error>) -> &'static str {
                 ShardAnswer::Names(_) => "names",
                 ShardAnswer::Survey(_) => "survey",
                 ShardAnswer::Usage(_) => "usage",
+                ShardAnswer::Evidence(_) => "evidence",
                 ShardAnswer::Erasures(..) => "erasures",
                 ShardAnswer::OptOuts(..) => "opt-outs",
                 ShardAnswer::Transfer(_) => "profile transfer",
@@ -467,7 +452,7 @@ pub(super) fn answers() -> Vec<Result<Answer, Error>> {
         meta(MetaAnswer::Operated(why())),
         meta(MetaAnswer::Granted(grant)),
         Ok(Answer::ReplicaSurvey(Some(remains))),
-        Ok(Answer::Learned(vec![counted()], true)),
+        Ok(Answer::Learned(vec![learning::counted()], true)),
         Ok(Answer::Cut { node: 3, position: AT }),
         Ok(Answer::Pieces(vec![vec![1, 2]], 3)),
         Ok(Answer::Condition(Condition { clock_ahead_ms: Some(-1), free_bytes: Some(9), trouble: vec![why()] })),
@@ -496,6 +481,7 @@ pub(super) fn answers() -> Vec<Result<Answer, Error>> {
         of_shard(ShardAnswer::Names(vec!["age".to_owned()])),
         of_shard(ShardAnswer::Survey(Survey::unanswered(1))),
         of_shard(ShardAnswer::Usage(Default::default())),
+        of_shard(ShardAnswer::Evidence(Vec::new())),
         of_shard(ShardAnswer::Erasures(vec![Erasure { digest: 9, at: Timestamp(1) }], None)),
         of_shard(ShardAnswer::OptOuts(vec![(CustomerId::new("c"), OptOut::All)], Some(7))),
         of_shard(ShardAnswer::Transfer(Box::default())),

@@ -117,7 +117,7 @@ impl EscrowClient {
                     self.note_returns(transfer.interactions.iter().flat_map(|history| history.orders.records()));
                 }
             }
-            ShardOp::Fence(_) | ShardOp::Level(_) | ShardOp::ListErasures { .. } | ShardOp::ForgetEvidence { .. } => {}
+            ShardOp::Fence(_) | ShardOp::Level(_) | ShardOp::ListErasures { .. } | ShardOp::KeepUpEvidence { .. } => {}
         }
     }
 

@@ -176,7 +176,10 @@ impl Planner<'_> {
 
         let decision_id = decision_id(seed, now, attempts.proposed);
         let held = reader.escrow(view.number);
-        let enrolments = enrolments_of(&view.snapshot, reader.profile(id), &request, &decision, &at);
+        let enrolments = match call.is_excess {
+            true => Vec::new(),
+            false => enrolments_of(&view.snapshot, reader.profile(id), &request, &decision, &at),
+        };
         let taking = Taking {
             decision: decision_id,
             idempotency: call
@@ -186,6 +189,7 @@ impl Planner<'_> {
             contended: is_contended,
             enrols: !enrolments.is_empty(),
             page: call.page,
+            provenance: call.provenance(),
         };
         let take = take_of(&view.snapshot, reader.subject(id), binding, &held, &request, &decision, &at, taking);
         let inputs = (explain != Explain::Off).then(|| {

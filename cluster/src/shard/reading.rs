@@ -111,6 +111,9 @@ pub(super) fn look_up(state: &ShardState, tenant: &TenantId, lookup: &Lookup) ->
             let is_known = |name: &&String| state.symbols(tenant).is_some_and(|symbols| symbols.find(name).is_some());
             ShardAnswer::Names(names.iter().filter(is_known).cloned().collect())
         }
+        Lookup::Evidence(offer) => {
+            ShardAnswer::Evidence(state.evidence(tenant).map(|evidence| evidence.by_period(*offer)).unwrap_or_default())
+        }
         Lookup::Usage => ShardAnswer::Usage(state.usage(tenant)),
     })
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use proffer_engine::budget::message::AccountId;
 use proffer_engine::profile::access::{ProfileId, StateReader};
 use proffer_engine::profile::command::{CountEvent, Leader, ShardOp, TakeAccount};
+use proffer_engine::profile::evidence_rules::Provenance;
 use proffer_engine::profile::measuring::{measure_event, measure_respond};
 use proffer_engine::profile::planning::{self, plan_respond};
 use proffer_engine::profile::view::Instant as Moment;
@@ -37,7 +38,7 @@ impl ShardLeader {
             self.check_anonymous_room(view, &id)?;
         }
         self.trim(id, view, leader);
-        let op = guarded(|| self.plan_event(event, stored_key(key, leader), view));
+        let op = guarded(|| self.plan_event(event, stored_key(key, leader), call.provenance(), view));
         if matches!(op, Err(Error::Poisonous)) {
             self.panicked("planning what happened");
         }
@@ -56,6 +57,7 @@ impl ShardLeader {
         &mut self,
         event: &CustomerEvent,
         key: CallKey,
+        provenance: Provenance,
         view: &TenantView,
     ) -> Result<(ShardOp, Vec<AccountId>), Error> {
         let now = self.log_time();
@@ -85,6 +87,7 @@ impl ShardLeader {
             customer: request.customer.clone(),
             idempotency,
             proposition,
+            provenance,
             feature_bins: request.feature_bins.clone(),
             offer: request.offer,
             creative: request.creative,

@@ -109,6 +109,10 @@ pub const BATCH_STEPS_MAX: u32 = 20_000;
 pub const OVER_BUDGET_RULES_MAX: usize = 20;
 /// Shortest time between two commands of a shard that drop evidence. The first commits meanwhile.
 pub const EVIDENCE_TRIM_PAUSE: Duration = Duration::from_secs(1);
+/// Time from a change of the catalog until a shard's leader compares the rules for evidence. One comparison covers a burst of changes.
+pub const EVIDENCE_REVIEW_DELAY: Duration = Duration::from_millis(100);
+/// Interval at which a shard's leader checks whether evidence has aged by a day.
+pub const EVIDENCE_REVIEW_INTERVAL: Duration = Duration::from_secs(60);
 /// Seconds for which a tenant counts as active after a call.
 pub const ACTIVE_S: u64 = 2;
 /// The pause that costly work earns for each call of another tenant meanwhile.

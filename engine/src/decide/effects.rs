@@ -20,6 +20,7 @@ use crate::profile::command::{
     CapTake, CountEvent, Counted, DecisionId, FirstAnswer, Idempotency, PolicyTake, Take, TakeAccount, TakenProposition,
 };
 use crate::profile::decision::{Decision, Proposition, PropositionKind};
+use crate::profile::evidence_rules::Provenance;
 use crate::profile::experiments::{Enrolment, ExperimentId, Experiments};
 use crate::profile::pages::PageKey;
 use crate::profile::phases::Phase;
@@ -105,6 +106,8 @@ pub struct Taking {
     pub enrols: bool,
     /// The page or visit that its offers are remembered for.
     pub page: Option<PageKey>,
+    /// The caller.
+    pub provenance: Provenance,
 }
 
 /// The new places that `decision` gives its customer in the global holdout and in the flow's experiment. `decision`
@@ -237,6 +240,7 @@ pub fn take_of(
         policies,
         counts,
         answerable_until: at.now.plus_ms(snapshot.shared.outcome_window_ms),
+        provenance: taking.provenance,
         feature_bins: decision.feature_bins.clone(),
         answer: idempotency
             .map(|_| Arc::new(FirstAnswer::of(decision, taking.contended, impression_metrics(&case, decision)))),

@@ -135,7 +135,7 @@ mod tests {
     use crate::profile::phases::Phase;
     use crate::time::Timestamp;
 
-    const ALL: Slice = Slice { offer: None, outcome: None };
+    const ALL: Slice = Slice { offer: None, outcome: None, source: None };
 
     fn by(outcome: u16) -> Slice {
         Slice { outcome: Some(OutcomeKey(outcome)), ..ALL }
@@ -159,6 +159,7 @@ mod tests {
             sides: Box::default(),
             moved: false,
             stratum: None,
+            source: Default::default(),
             windows,
             reactions,
         }
@@ -285,7 +286,7 @@ mod tests {
     fn a_slice_has_who_began_with_the_offer_and_what_came_of_it_alone() {
         let sliced = |offer, outcome: Option<u16>| {
             let mut tally = ExperimentTally::default();
-            let slice = Slice { offer: Some(OfferKey(offer)), outcome: outcome.map(OutcomeKey) };
+            let slice = Slice { offer: Some(OfferKey(offer)), outcome: outcome.map(OutcomeKey), source: None };
             tally.count(&customer(false, &[(1, true, 10), (2, false, 200), (4, true, 4_000)]), slice, Timestamp(0));
             (tally.treatment.customers, tally.treatment.converted, tally.treatment.revenue)
         };

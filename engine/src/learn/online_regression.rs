@@ -281,7 +281,7 @@ mod tests {
     use crate::learn::{Learned, Tallies};
     use crate::profile::evidence::{Evidence, Observation};
     use crate::profile::receptions::FeatureBins;
-    use crate::time::Timestamp;
+    use crate::time::Day;
 
     const OFFER: OfferKey = OfferKey(7);
 
@@ -381,7 +381,8 @@ mod tests {
                 offer: OfferKey(*offer),
                 category: None,
                 feature_bins: vec![feature_bins],
-                at: Timestamp(0),
+                source: Default::default(),
+                day: Day(0),
                 shown: true,
                 positive: *positive,
             });

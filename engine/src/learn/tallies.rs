@@ -1,13 +1,20 @@
 //! A tenant's counts, from one shard or summed over several.
 
-use bincode::{Decode, Encode};
+use std::collections::BTreeMap;
 
+use bincode::{Decode, Encode};
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::codec::encode;
 use crate::keys::{CategoryKey, ModelKey, OfferKey};
+use crate::primitives::stable_hash::{GAMMA, mix};
+use crate::profile::counts::{Counter, Counts};
 use crate::profile::evidence::{Evidence, Tally};
+use crate::profile::evidence_rules::FULL_WEIGHT;
 use crate::profile::receptions::Reception;
 use crate::profile::strata::{Cohorts, StratumKey};
 
-/// Tallies by offer and category, of all offers, and of customers who are alike. Of two of one shard the one that counted more is the later.
+/// Tallies by offer and category, of all offers, and of customers who are alike.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Tallies {
     /// The tally of all offers together.
@@ -23,15 +30,44 @@ pub struct Tallies {
 }
 
 impl Tallies {
-    /// Returns the tallies of one shard. O(offers).
+    /// Returns the tallies of a tenant that has only this one shard. O(offers).
     pub fn of(evidence: &Evidence) -> Self {
-        Tallies {
-            all: evidence.all(),
-            offers: evidence.offers().collect(),
-            categories: evidence.categories().collect(),
-            strata: evidence.strata().iter().collect(),
-            receptions: evidence.receptions().iter().collect(),
+        Tallies::weighted(evidence.weighted()).rounded()
+    }
+
+    /// Returns the tallies of a shard's [weighted sum](Evidence::weighted), in hundredths. O(offers).
+    pub fn weighted(counts: &Counts) -> Self {
+        fn list<K: Copy, C: Copy>(map: &BTreeMap<K, C>) -> Vec<(K, C)> {
+            map.iter().map(|(key, counter)| (*key, *counter)).collect()
         }
+        Tallies {
+            all: counts.all,
+            offers: list(&counts.offers),
+            categories: list(&counts.categories),
+            strata: list(&counts.strata),
+            receptions: list(&counts.receptions),
+        }
+    }
+
+    /// Turns hundredths into whole counts. Each entry rounds up from a threshold that its key draws, so many small entries keep their overall rate.
+    #[must_use]
+    pub fn rounded(mut self) -> Self {
+        fn whole<C: Counter>(counter: C, seed: u64) -> C {
+            let full = u64::from(FULL_WEIGHT);
+            counter.combine(counter, |sum, _| sum.saturating_add(mix(seed.wrapping_add(GAMMA)) % full) / full)
+        }
+        fn round<K, C: Counter>(entries: &mut Vec<(K, C)>, seed: impl Fn(&K) -> u64) {
+            entries.retain_mut(|(key, counter)| {
+                *counter = whole(*counter, seed(key));
+                *counter != C::default()
+            });
+        }
+        self.all = whole(self.all, 0);
+        round(&mut self.offers, |offer| offer.0.into());
+        round(&mut self.categories, |category| category.0.into());
+        round(&mut self.strata, |place| xxh3_64(&encode(place)));
+        round(&mut self.receptions, |place| xxh3_64(&encode(place)));
+        self
     }
 
     /// The sum over shards. Whatever order they are in, and their entries are, it is the same. O(entries · log shards).
@@ -64,11 +100,6 @@ impl Tallies {
         let receptions = &self.receptions[first..];
         &receptions[..receptions.partition_point(|(place, _)| place.model == model)]
     }
-
-    /// Returns the number of observations. Observations for online learners are included in those of all offers. O(strata).
-    pub fn count(&self) -> u64 {
-        self.strata.iter().fold(self.all.count(), |sum, (_, cohorts)| sum.saturating_add(cohorts.count()))
-    }
 }
 
 fn add(into: &mut Tally, more: &Tally) {
@@ -95,8 +126,9 @@ mod tests {
 
     use super::*;
     use crate::profile::evidence::Observation;
+    use crate::profile::evidence_rules::Source;
     use crate::profile::receptions::{FeatureBins, Groups};
-    use crate::time::Timestamp;
+    use crate::time::Day;
 
     fn observations() -> impl Strategy<Value = Vec<(u8, u32, Option<u32>, bool)>> {
         prop::collection::vec((0..4u8, 0..6u32, prop::option::of(0..3u32), any::<bool>()), 0..80)
@@ -110,9 +142,9 @@ mod tests {
                 let category = category.map(CategoryKey);
                 let groups = Groups::of([offer as u8 % 2, shard % 2]);
                 let feature_bins = (0..offer % 3).map(|model| FeatureBins { model: ModelKey(model), offer: None, groups }).collect();
-                let (offer, at) = (OfferKey(offer), Timestamp(0));
+                let (offer, source, day) = (OfferKey(offer), Source::Known, Day(shard.into()));
                 // Each was shown, and maybe came to something.
-                let one = Observation { offer, category, feature_bins, at, shown: true, positive };
+                let one = Observation { offer, category, feature_bins, source, day, shown: true, positive };
                 apart[usize::from(shard)].observe(&one);
                 together.observe(&one);
             }
@@ -120,7 +152,6 @@ mod tests {
             let sum = Tallies::sum(&apart);
             prop_assert_eq!(&sum, &Tallies::of(&together));
             prop_assert_eq!(&sum, &Tallies::sum(apart.iter().rev()));
-            prop_assert_eq!(sum.count(), apart.iter().map(Tallies::count).sum::<u64>());
         }
     }
 
@@ -132,6 +163,16 @@ mod tests {
         let sum = Tallies::sum([&strange, &strange]);
         let expected = |positive| Tally { shown: u64::MAX, positive };
         assert_eq!(sum.offers, [(OfferKey(1), expected(2)), (OfferKey(9), expected(4))]);
-        assert_eq!((sum.all, sum.count()), (expected(2), u64::MAX));
+        assert_eq!(sum.all, expected(2));
+    }
+
+    #[test]
+    fn rounding_keeps_the_rate_of_many_small_entries() {
+        let offers = (0..10_000).map(|offer| (OfferKey(offer), Tally { shown: 70, positive: 10 })).collect();
+        let rounded = Tallies { offers, ..Tallies::default() }.rounded();
+        let mut sum = Tally::default();
+        rounded.offers.iter().for_each(|(_, tally)| add(&mut sum, tally));
+        assert!(sum.shown.abs_diff(7_000) < 150 && sum.positive.abs_diff(1_000) < 100, "{sum:?}");
+        assert!(rounded.offers.iter().all(|(_, tally)| tally.positive <= tally.shown));
     }
 }

@@ -452,7 +452,8 @@ mod tests {
         let one = (0..3_usize, any::<bool>(), 0..3_u32, 0..4_u8, any::<bool>(), any::<bool>()).prop_map(
             |(shard, named, offer, stratum, control, converted)| {
                 let place = StratumKey { model: named.then_some(ModelKey(7)), offer: OfferKey(offer), stratum };
-                (shard, Contribution { place, control, phase: Phase(5_000 - 1_000 * shard as u16), converted })
+                let (phase, (source, day)) = (Phase(5_000 - 1_000 * shard as u16), Default::default());
+                (shard, Contribution { place, control, phase, source, day, converted })
             },
         );
         prop::collection::vec(one, 0..60)

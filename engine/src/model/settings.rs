@@ -12,7 +12,9 @@ use crate::expr::{Name, Namespace};
 use crate::fields::fault::Faults;
 use crate::fields::record::{Field, choice, record};
 use crate::fields::shape::Shape;
+use crate::limits::EVIDENCE_DAYS_DEFAULT;
 use crate::model::currency::Currency;
+use crate::time::Day;
 use crate::value::Value;
 
 record! {
@@ -50,6 +52,10 @@ record! {
         pub routes: Vec<Route> => "routes" = Vec::new(),
         /// Outcome types beside the ten built-in ones.
         pub outcomes: Vec<CustomOutcome> => "outcomes" = Vec::new(),
+        /// Days for which evidence for learning is kept, today included, 1–800. Older evidence is deleted.
+        pub evidence_days: u32 => "evidenceDays" = EVIDENCE_DAYS_DEFAULT,
+        /// Days whose evidence counts neither for learning nor in experiments, whoever gave it. Remove a range to count it again.
+        pub dropped_evidence: Vec<DayRange> => "droppedEvidence" = Vec::new(),
         /// Percentage of decisions that are traced without being requested, 0–100.
         pub trace_percent: TracePercent => "tracePercent" = TracePercent(0.0),
     }
@@ -62,6 +68,34 @@ record! {
         pub percent: f64 => "percent",
         /// Days in which outcomes count after an offer was first proposed or withheld, 1–365.
         pub window_days: u32 => "windowDays" = 30,
+    }
+}
+
+record! {
+    /// A range of days in UTC.
+    pub struct DayRange {
+        /// The first day, such as `2026-06-01`.
+        pub from: Day => "from",
+        /// The last day.
+        pub to: Day => "to",
+    }
+}
+
+impl Field for Day {
+    fn read(value: &Value, faults: &mut Faults) -> Option<Self> {
+        let day = value.as_text().and_then(Day::parse);
+        if day.is_none() {
+            faults.add("must be a date from 1970-01-01 to 2149-06-06, such as 2026-06-01");
+        }
+        day
+    }
+
+    fn write(&self) -> Value {
+        Value::text(self.date().to_string())
+    }
+
+    fn shape() -> Shape {
+        Shape::matching(r"^\d{4}-\d{2}-\d{2}$")
     }
 }
 

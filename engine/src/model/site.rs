@@ -1,6 +1,7 @@
 //! Sites: what a browser may call without an API key (docs/adr/0051).
 
 use crate::fields::record::{choice, record};
+use crate::model::settings::DayRange;
 use crate::model::{Ref, Status};
 
 record! {
@@ -47,6 +48,12 @@ record! {
         pub tcf_vendor_id: Option<u32> => "tcfVendorId" = None,
         /// Raise it to end all customer tokens that were issued so far. It never goes down.
         pub token_version: u32 => "tokenVersion" = 0,
+        /// The weight of anonymous callers' evidence for learning, past evidence included: 0 to 1, in steps of 0.01. With 0, experiments leave them out too.
+        pub evidence_weight: f64 => "evidenceWeight" = 1.0,
+        /// Anonymous visitors from one address that are evidence, a day on each node. Further ones get offers as usual. 0 is no limit.
+        pub evidence_visitors_per_address: u32 => "evidenceVisitorsPerAddress" = 1,
+        /// Days on which the evidence of this site's anonymous callers does not count. Remove a range to count it again.
+        pub dropped_evidence: Vec<DayRange> => "droppedEvidence" = Vec::new(),
         /// Calls a second on each node; further ones get the fallback offers. 0 is no limit.
         pub calls_per_second: u32 => "callsPerSecond" = 2_000,
         /// The same from one address.

@@ -9,7 +9,7 @@ use crate::budget::worth::Quote;
 use crate::keys::{CapKey, CustomerId, Revision, TenantId};
 use crate::level::Level;
 use crate::limits::OPEN_AHEAD_MS;
-use crate::profile::evidence::{Deleted, Observation};
+use crate::profile::evidence::{Observation, Upkeep};
 use crate::profile::key_table::{KeyEntry, KeyKind};
 use crate::profile::state::Profile;
 use crate::profile::strata::Contribution;
@@ -99,8 +99,8 @@ pub trait StateWriter: StateReader {
     fn observe(&mut self, tenant: &TenantId, seen: &Observation);
     /// Counts a customer of an experiment; likewise.
     fn try_out(&mut self, tenant: &TenantId, seen: &Contribution);
-    /// Drops evidence; likewise.
-    fn forget_evidence(&mut self, tenant: &TenantId, deleted: &Deleted);
+    /// Ages, weights or drops evidence; likewise.
+    fn keep_up_evidence(&mut self, tenant: &TenantId, upkeep: &Upkeep);
 }
 
 /// One tenant's escrow in a shard.

@@ -198,8 +198,8 @@ fn run<L: StateReader>(
             draft.store_profile(id, profile);
             Ok(Outcome::Done)
         }
-        ShardOp::ForgetEvidence { tenant, deleted } => {
-            draft.writes().forgotten_evidence = Some((tenant.clone(), deleted.clone()));
+        ShardOp::KeepUpEvidence { tenant, upkeep } => {
+            draft.writes().upkeep = Some((tenant.clone(), upkeep.clone()));
             Ok(Outcome::Done)
         }
         ShardOp::Take(take) => draft.take(take),
@@ -244,7 +244,7 @@ fn was_decided(op: &ShardOp) -> bool {
         | ShardOp::Level(_)
         | ShardOp::ListErasures { .. }
         | ShardOp::TrimHistory { .. }
-        | ShardOp::ForgetEvidence { .. }
+        | ShardOp::KeepUpEvidence { .. }
         | ShardOp::Merge(_) => false,
         ShardOp::PutProfile(_)
         | ShardOp::PutRow(_)

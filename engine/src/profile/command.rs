@@ -17,7 +17,8 @@ use crate::model::currency::Amount;
 use crate::model::settings::Sentiment;
 use crate::primitives::counting::Window;
 use crate::profile::decision::{Decision, Ghost};
-use crate::profile::evidence::Deleted;
+use crate::profile::evidence::Upkeep;
+use crate::profile::evidence_rules::Provenance;
 use crate::profile::experiments::Enrolment;
 use crate::profile::measured::{Enrolled, Measured, MeasuredOp};
 use crate::profile::merging::{Merge, MergeId};
@@ -137,12 +138,12 @@ pub enum ShardOp {
         /// The age from which they go.
         age_ms: i64,
     },
-    /// Drop the evidence of deleted offers and categories.
-    ForgetEvidence {
-        /// Their tenant.
+    /// Age, weight or drop evidence.
+    KeepUpEvidence {
+        /// Its tenant.
         tenant: TenantId,
-        /// Their keys.
-        deleted: Box<Deleted>,
+        /// The change.
+        upkeep: Box<Upkeep>,
     },
 }
 
@@ -171,7 +172,7 @@ impl ShardOp {
             | ShardOp::Level(_)
             | ShardOp::ListErasures { .. }
             | ShardOp::TrimHistory { .. }
-            | ShardOp::ForgetEvidence { .. }
+            | ShardOp::KeepUpEvidence { .. }
             | ShardOp::Merge(_)) => return other,
         };
         ShardOp::Enrolled(Box::new(Enrolled { measured, enrolments: vec![enrolment] }))
@@ -254,6 +255,8 @@ pub struct Take {
     pub counts: Vec<CapTake>,
     /// Until when the propositions may be answered.
     pub answerable_until: Timestamp,
+    /// The caller of the decision.
+    pub provenance: Provenance,
     /// The customer, as online learners see them.
     pub feature_bins: Vec<FeatureBins>,
     /// With an idempotency key: what a retry is answered.
@@ -428,6 +431,8 @@ pub struct Respond {
     pub client_time: Option<Timestamp>,
     /// True if it is evidence for learning (not for fallback, mandatory, held-out propositions).
     pub evidence: bool,
+    /// The caller of the proposition's decision, or else of the outcome.
+    pub provenance: Provenance,
     /// The customer, as online learners saw them when it was decided.
     pub feature_bins: Vec<FeatureBins>,
     /// The caps of the offer that this outcome (or the impression it implies) counts on, reservation or not.

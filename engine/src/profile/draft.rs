@@ -11,7 +11,7 @@ use crate::budget::message::AccountId;
 use crate::profile::access::{ProfileId, StateReader, StateWriter};
 use crate::profile::apply::Refusal;
 use crate::profile::command::TakeAccount;
-use crate::profile::evidence::{Deleted, Observation};
+use crate::profile::evidence::{Observation, Upkeep};
 use crate::profile::experiments::Enrolment;
 use crate::profile::key_table::{KeyEntry, KeyKind};
 use crate::profile::metrics::Feed;
@@ -43,7 +43,7 @@ pub(crate) struct Writes {
     pub(crate) names: Option<(TenantId, Vec<Arc<str>>)>,
     pub(crate) observed: Vec<(TenantId, Observation)>,
     pub(crate) contribution: Vec<(TenantId, Contribution)>,
-    pub(crate) forgotten_evidence: Option<(TenantId, Box<Deleted>)>,
+    pub(crate) upkeep: Option<(TenantId, Box<Upkeep>)>,
     pub(crate) fence: Option<Revision>,
     pub(crate) level: Option<Level>,
 }
@@ -151,8 +151,8 @@ impl Writes {
         for (tenant, seen) in &self.observed {
             writer.observe(tenant, seen);
         }
-        if let Some((tenant, deleted)) = &self.forgotten_evidence {
-            writer.forget_evidence(tenant, deleted);
+        if let Some((tenant, upkeep)) = &self.upkeep {
+            writer.keep_up_evidence(tenant, upkeep);
         }
         for (tenant, seen) in &self.contribution {
             writer.try_out(tenant, seen);

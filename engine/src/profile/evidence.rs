@@ -1,15 +1,21 @@
-//! A shard's counters for learning: propositions shown, and those with a positive outcome.
+//! A shard's evidence for learning: propositions shown, and those with a positive outcome, by source and day (docs/adr/0056).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use bincode::{Decode, Encode};
 
 use crate::catalog::TenantCatalog;
 use crate::keys::{CategoryKey, OfferKey};
-use crate::limits::{EVIDENCE_FORGOTTEN_MAX, EVIDENCE_SLACK};
-use crate::profile::receptions::{FeatureBins, Reception, Receptions};
-use crate::profile::strata::{Cohorts, Contribution, Strata, StratumKey};
-use crate::time::Timestamp;
+use crate::limits::{
+    EVIDENCE_COUNTERS_MAX, EVIDENCE_FORGOTTEN_MAX, EVIDENCE_SINGLE_DAYS, EVIDENCE_SINGLE_DAYS_MIN, EVIDENCE_SLACK,
+    STRATA_PER_TENANT,
+};
+use crate::profile::counts::{Counter, Counts, add_at};
+use crate::profile::evidence_rules::{Rules, Source};
+use crate::profile::receptions::{FeatureBins, Receptions};
+use crate::profile::strata::{Contribution, StratumKey};
+use crate::time::Day;
 
 /// n and k.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
@@ -18,29 +24,6 @@ pub struct Tally {
     pub shown: u64,
     /// Number of those propositions with a first positive outcome.
     pub positive: u64,
-}
-
-impl Tally {
-    /// Returns the number of observations in the tally.
-    pub fn count(&self) -> u64 {
-        self.shown.saturating_add(self.positive)
-    }
-
-    /// Counts one observation.
-    pub(super) fn see(&mut self, seen: &Observation) {
-        self.shown += u64::from(seen.shown);
-        self.positive += u64::from(seen.positive);
-    }
-}
-
-/// A tenant's counters in one shard.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Evidence {
-    offers: BTreeMap<OfferKey, Tally>,
-    categories: BTreeMap<CategoryKey, Tally>,
-    all: Tally,
-    strata: Strata,
-    receptions: Receptions,
 }
 
 /// The contribution of one proposition to the counters.
@@ -52,127 +35,247 @@ pub struct Observation {
     pub category: Option<CategoryKey>,
     /// The customer, as online learners saw them when it was made.
     pub feature_bins: Vec<FeatureBins>,
-    /// Log time.
-    pub at: Timestamp,
+    /// The source of its decision.
+    pub source: Source,
+    /// The day of its decision. So an impression and a later click age and are dropped together.
+    pub day: Day,
     /// Its first impression.
     pub shown: bool,
     /// Its first positive outcome.
     pub positive: bool,
 }
 
-/// Keys of offers and categories that were deleted.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
-pub struct Deleted {
-    offers: Vec<OfferKey>,
-    categories: Vec<CategoryKey>,
+/// Days of one source that are counted together: a single day, or several of one calendar month.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
+pub(super) struct Period {
+    source: Source,
+    first: Day,
+    /// Bit n stands for the day n days after the first.
+    days: u32,
+}
+
+impl Period {
+    fn days(self) -> impl Iterator<Item = Day> {
+        (0..(u32::BITS - self.days.leading_zeros()) as u16)
+            .filter(move |bit| self.days >> bit & 1 == 1)
+            .map(move |bit| Day(self.first.0.saturating_add(bit)))
+    }
+
+    fn last(self) -> Day {
+        self.days().last().unwrap_or(self.first)
+    }
+
+    fn is_dropped(self, rules: &Rules) -> bool {
+        self.days().any(|day| rules.is_dropped(self.source, day))
+    }
+
+    fn weight(self, rules: &Rules) -> u8 {
+        if self.is_dropped(rules) { 0 } else { rules.weight(self.source) }
+    }
+}
+
+/// The unweighted tally of one period.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct PeriodTally {
+    /// The source.
+    pub source: Source,
+    /// The first day with evidence.
+    pub from: Day,
+    /// The last day with evidence.
+    pub to: Day,
+    /// The weight with which the period counts, in hundredths.
+    pub weight: u8,
+    /// The tally.
+    pub tally: Tally,
+}
+
+/// A change that a shard's leader makes to a tenant's evidence.
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
+pub enum Upkeep {
+    /// Drops the counters of deleted offers and categories. The sum over all offers keeps what they counted.
+    Forget(Vec<OfferKey>, Vec<CategoryKey>),
+    /// Applies these rules to all evidence, removes expired periods, and folds older days into months.
+    Follow(Rules),
+}
+
+/// The part of [`Evidence`] that is stored in one piece.
+#[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
+pub(super) struct Head {
+    rules: Rules,
+    /// The day of the last [`Upkeep::Follow`].
+    aged_on: Day,
+    changes: u64,
+    receptions: Receptions,
+}
+
+/// A tenant's evidence in one shard.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Evidence {
+    head: Head,
+    periods: BTreeMap<Period, Arc<Counts>>,
+    /// Derived: the sum of all periods, each times its weight.
+    weighted: Arc<Counts>,
+    /// Derived: the uplift counters that some period has.
+    strata: BTreeSet<StratumKey>,
 }
 
 impl Evidence {
+    /// Counts one observation. O(log periods + log counters).
+    pub fn observe(&mut self, seen: &Observation) {
+        let Some(period) = self.period_for(seen.source, seen.day) else { return };
+        let (places, evicted) = self.head.receptions.admit(seen);
+        if !evicted.is_empty() {
+            self.each_table(|counts| evicted.iter().for_each(|place| _ = counts.receptions.remove(place)));
+        }
+        let tally = Tally { shown: seen.shown.into(), positive: seen.positive.into() };
+        self.count(period, |counts, times| {
+            counts.all.add_times(tally, times);
+            add_at(&mut counts.offers, seen.offer, tally, times);
+            seen.category.into_iter().for_each(|category| add_at(&mut counts.categories, category, tally, times));
+            places.iter().for_each(|place| add_at(&mut counts.receptions, *place, tally, times));
+        });
+    }
+
+    /// Counts one customer of an experiment. If there is no room for another counter, nobody is counted there, in neither arm.
+    pub fn try_out(&mut self, seen: &Contribution) {
+        let has_room = self.strata.contains(&seen.place) || !seen.converted && self.strata.len() < STRATA_PER_TENANT;
+        if let Some(period) = self.period_for(seen.source, seen.day).filter(|_| has_room) {
+            self.strata.insert(seen.place);
+            self.count(period, |counts, times| add_at(&mut counts.strata, seen.place, seen.cohorts(), times));
+        }
+    }
+
+    /// Returns the period that has `day`, or a new one. `None` if the day has expired.
+    fn period_for(&self, source: Source, day: Day) -> Option<Period> {
+        let new = Period { source, first: day, days: 1 };
+        let candidates = Period { first: Day(day.0.saturating_sub(30)), ..new }..=Period { days: u32::MAX, ..new };
+        let mut known = self.periods.range(candidates).rev().map(|(period, _)| *period);
+        let is_kept = self.head.aged_on.since(day) < self.head.rules.days;
+        known.find(|period| period.days >> day.since(period.first) & 1 == 1).or(is_kept.then_some(new))
+    }
+
+    /// Calls `add` for a period's table with the factor 1, and for the weighted sum with the period's weight.
+    fn count(&mut self, period: Period, add: impl Fn(&mut Counts, i64)) {
+        add(Arc::make_mut(self.periods.entry(period).or_default()), 1);
+        add(Arc::make_mut(&mut self.weighted), period.weight(&self.head.rules).into());
+        self.head.changes += 1;
+    }
+
+    fn each_table(&mut self, change: impl Fn(&mut Counts)) {
+        self.periods.values_mut().chain([&mut self.weighted]).for_each(|counts| change(Arc::make_mut(counts)));
+    }
+
     /// Returns deleted keys once there are over twice as many counters as `catalog` has offers and categories. O(1) until then.
-    pub fn surplus(&self, catalog: &TenantCatalog) -> Option<Deleted> {
-        let (offers, categories) = (catalog.offers(), catalog.categories());
-        if self.offers.len() + self.categories.len() <= 2 * (offers.len() + categories.len()) + EVIDENCE_SLACK {
+    pub fn surplus(&self, catalog: &TenantCatalog) -> Option<Upkeep> {
+        let (offers, categories, own) = (catalog.offers(), catalog.categories(), &self.weighted);
+        if own.offers.len() + own.categories.len() <= 2 * (offers.len() + categories.len()) + EVIDENCE_SLACK {
             return None;
         }
         let most = EVIDENCE_FORGOTTEN_MAX;
-        Some(Deleted {
-            offers: self.offers.keys().copied().filter(|key| offers.was_deleted(*key)).take(most).collect(),
-            categories: self.categories.keys().copied().filter(|key| categories.was_deleted(*key)).take(most).collect(),
-        })
+        Some(Upkeep::Forget(
+            own.offers.keys().copied().filter(|key| offers.was_deleted(*key)).take(most).collect(),
+            own.categories.keys().copied().filter(|key| categories.was_deleted(*key)).take(most).collect(),
+        ))
     }
 
-    /// Drops counters. The sum over all offers keeps what they counted.
-    pub(super) fn forget(&mut self, deleted: &Deleted) {
-        for offer in &deleted.offers {
-            self.offers.remove(offer);
+    /// Returns the upkeep that is due because `catalog` has other rules, or because a day has passed. O(sites + periods).
+    pub fn due(&self, catalog: &TenantCatalog, today: Day) -> Option<Upkeep> {
+        let rules = Rules::of(catalog);
+        let has_aged = self.head.aged_on < today && self.periods.keys().any(|period| period.first < today);
+        (has_aged || rules != self.head.rules).then_some(Upkeep::Follow(rules))
+    }
+
+    /// Makes a change. O(periods + counters of the periods that it changes · log).
+    pub(super) fn keep_up(&mut self, upkeep: &Upkeep, today: Day) {
+        self.head.changes += 1;
+        match upkeep {
+            Upkeep::Forget(offers, categories) => self.each_table(|counts| {
+                offers.iter().for_each(|offer| _ = counts.offers.remove(offer));
+                categories.iter().for_each(|category| _ = counts.categories.remove(category));
+            }),
+            Upkeep::Follow(rules) => {
+                self.reweigh(rules, today);
+                self.fold(today);
+            }
         }
-        for category in &deleted.categories {
-            self.categories.remove(category);
+    }
+
+    fn reweigh(&mut self, rules: &Rules, today: Day) {
+        let before = self.periods.len();
+        self.periods.retain(|period, counts| {
+            let is_kept = today.since(period.last()) < rules.days;
+            let weight = if is_kept { period.weight(rules) } else { 0 };
+            let change = i64::from(weight) - i64::from(period.weight(&self.head.rules));
+            Arc::make_mut(&mut self.weighted).add_times(counts, change);
+            is_kept
+        });
+        if self.periods.len() < before {
+            self.strata.retain(|place| self.periods.values().any(|counts| counts.strata.contains_key(place)));
         }
+        (self.head.rules, self.head.aged_on) = (rules.clone(), today);
     }
 
-    /// Counts one observation.
-    pub fn observe(&mut self, seen: &Observation) {
-        self.offers.entry(seen.offer).or_default().see(seen);
-        if let Some(category) = seen.category {
-            self.categories.entry(category).or_default().see(seen);
+    /// Joins the older days of each source and month. Dropped days stay apart from the others, so no weight changes.
+    fn fold(&mut self, today: Day) {
+        let is_crowded = self.periods.values().map(|counts| counts.entries()).sum::<usize>() > EVIDENCE_COUNTERS_MAX;
+        let single_days = if is_crowded { EVIDENCE_SINGLE_DAYS_MIN } else { EVIDENCE_SINGLE_DAYS };
+        let mut months = BTreeMap::<_, (Period, Arc<Counts>)>::new();
+        for (period, counts) in self.periods.extract_if(.., |period, _| today.since(period.first) >= single_days) {
+            let key = (period.source, period.first.date().first_of_month(), period.is_dropped(&self.head.rules));
+            if let Some((month, sum)) = months.get_mut(&key) {
+                month.days |= period.days << period.first.since(month.first);
+                Arc::make_mut(sum).add_times(&counts, 1);
+            } else {
+                months.insert(key, (period, counts));
+            }
         }
-        self.all.see(seen);
-        self.receptions.observe(seen);
+        self.periods.extend(months.into_values());
     }
 
-    /// Counts one customer of an experiment.
-    pub fn try_out(&mut self, seen: &Contribution) {
-        self.strata.observe(seen);
+    /// Returns the sum of all periods, each times its weight. So the counts are in hundredths.
+    pub fn weighted(&self) -> &Arc<Counts> {
+        &self.weighted
     }
 
-    /// Returns the counters for uplift.
-    pub fn strata(&self) -> &Strata {
-        &self.strata
+    /// Returns the number of changes so far. It only grows, also when counts fall.
+    pub fn changes(&self) -> u64 {
+        self.head.changes
     }
 
-    /// Returns the counters for online learners.
-    pub fn receptions(&self) -> &Receptions {
-        &self.receptions
+    /// Returns the rules in force.
+    pub fn rules(&self) -> &Rules {
+        &self.head.rules
     }
 
-    /// Returns the number of observations counted. Observations counted for online learners are counted here too.
-    pub fn count(&self) -> u64 {
-        self.all.count().saturating_add(self.strata.count())
+    /// Returns each period's tally of one offer, or of all offers.
+    pub fn by_period(&self, offer: Option<OfferKey>) -> Vec<PeriodTally> {
+        let tallies = self.periods.iter().filter_map(|(period, counts)| {
+            let tally = offer.map_or(Some(counts.all), |offer| counts.offers.get(&offer).copied())?;
+            let weight = period.weight(&self.head.rules);
+            Some(PeriodTally { source: period.source, from: period.first, to: period.last(), weight, tally })
+        });
+        tallies.collect()
     }
 
-    /// An offer's counters.
-    pub fn offer(&self, offer: OfferKey) -> Tally {
-        self.offers.get(&offer).copied().unwrap_or_default()
+    /// Returns the stored form: the head, and the periods' tables in parts with at most `most` entries in each map.
+    pub(super) fn stored(&self, most: usize) -> (Head, impl Iterator<Item = (Period, Counts)>) {
+        let parts =
+            self.periods.iter().flat_map(move |(period, counts)| counts.split(most).map(|part| (*period, part)));
+        (self.head.clone(), parts)
     }
 
-    /// A category's counters.
-    pub fn category(&self, category: CategoryKey) -> Tally {
-        self.categories.get(&category).copied().unwrap_or_default()
+    /// Begins to restore stored evidence.
+    pub(super) fn of_head(head: Head) -> Self {
+        Evidence { head, ..Evidence::default() }
     }
 
-    /// All offers' together.
-    pub fn all(&self) -> Tally {
-        self.all
-    }
-
-    /// The counters as they are stored.
-    pub(super) fn parts(&self) -> (&BTreeMap<OfferKey, Tally>, &BTreeMap<CategoryKey, Tally>) {
-        (&self.offers, &self.categories)
-    }
-
-    /// Counters that were stored; `all` is their sum over everything.
-    pub(super) fn of_all(all: Tally) -> Self {
-        Evidence { all, ..Evidence::default() }
-    }
-
-    /// Adds stored counters for uplift.
-    pub(super) fn add_strata(&mut self, stored: Vec<(StratumKey, Cohorts)>) {
-        self.strata.restore(stored);
-    }
-
-    /// Adds stored counters for online learners.
-    pub(super) fn add_receptions(&mut self, stored: Vec<(Reception, Tally, i64)>) {
-        self.receptions.restore(stored);
-    }
-
-    /// Adds stored counters of offers.
-    pub(super) fn add_offers(&mut self, tallies: Vec<(OfferKey, Tally)>) {
-        self.offers.extend(tallies);
-    }
-
-    /// Adds stored counters of categories.
-    pub(super) fn add_categories(&mut self, tallies: Vec<(CategoryKey, Tally)>) {
-        self.categories.extend(tallies);
-    }
-
-    /// Counters by offer.
-    pub fn offers(&self) -> impl Iterator<Item = (OfferKey, Tally)> + '_ {
-        self.offers.iter().map(|(offer, tally)| (*offer, *tally))
-    }
-
-    /// Counters by category.
-    pub fn categories(&self) -> impl Iterator<Item = (CategoryKey, Tally)> + '_ {
-        self.categories.iter().map(|(category, tally)| (*category, *tally))
+    /// Adds a stored part.
+    pub(super) fn restore(&mut self, period: Period, part: &Counts) {
+        Arc::make_mut(self.periods.entry(period).or_default()).add_times(part, 1);
+        Arc::make_mut(&mut self.weighted).add_times(part, period.weight(&self.head.rules).into());
+        self.strata.extend(part.strata.keys());
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -105,7 +105,7 @@ impl ExperimentTally {
 
     /// The same in the arm that is given.
     fn count_in(&mut self, control: bool, moved: bool, part: &Participation, slice: Slice, now: Timestamp) {
-        let Slice { offer, outcome } = slice;
+        let Slice { offer, outcome, .. } = slice;
         if offer.is_some_and(|offer| !part.began_with(offer, now)) {
             return;
         }

@@ -11,6 +11,7 @@ use crate::model::settings::Sentiment;
 use crate::profile::access::{ProfileId, StateReader};
 use crate::profile::apply::{Outcome, Responded, apply};
 use crate::profile::command::*;
+use crate::profile::evidence_rules::Source;
 use crate::profile::experiment_tally::{ArmTally, ExperimentTally, PhaseTally, PhasedTally};
 use crate::profile::experiments::{Enrolment, ExperimentId, Experiments, Slice};
 use crate::profile::overlay::Overlay;
@@ -73,6 +74,7 @@ fn taking(customer: u8, decision: u64, now: Timestamp, enrolment: Enrolment) -> 
         policies: Vec::new(),
         counts: Vec::new(),
         answerable_until: now.plus_ms(DAY_MS),
+        provenance: Default::default(),
         feature_bins: Vec::new(),
         answer: None,
         page: None,
@@ -104,6 +106,7 @@ fn responding(customer: u8, key: u128, now: Timestamp, offer: u32, outcome: u16,
         value: value.map(|value| Micros(value).into()),
         client_time: None,
         evidence: false,
+        provenance: Default::default(),
         feature_bins: Vec::new(),
         counts: Vec::new(),
         opt_out: None,
@@ -332,7 +335,7 @@ proptest! {
             prop_assert_eq!(Tallies::sum(&counted).strata, recount_strata(&calls));
             for asked in 0..2 {
                 for (offer, outcome) in [(None, None), (None, Some(CONVERSION)), (Some(2), None), (Some(3), Some(COMPLAINT))] {
-                    let slice = Slice { offer: offer.map(OfferKey), outcome: outcome.map(OutcomeKey) };
+                    let slice = Slice { offer: offer.map(OfferKey), outcome: outcome.map(OutcomeKey), source: None };
                     prop_assert_eq!(sum(&shards, asked, slice), recount(&calls, asked, slice), "{} {:?}", asked, slice);
                 }
             }
@@ -430,7 +433,7 @@ fn who_began_with_an_offer_is_asked_only_while_its_window_is_kept() {
     let more = joining(spring, false, 7, vec![OfferKey(2)]);
     apply(&mut state, at(), &command(later, taking(0, 1, later, more)));
     let customers = |state: &ShardState, offer| {
-        let slice = Slice { offer, outcome: None };
+        let slice = Slice { offer, outcome: None, source: None };
         total(state, spring, slice).treatment.customers
     };
     let put = |state: &mut ShardState, now| {
@@ -456,18 +459,18 @@ proptest! {
         };
         let mut experiments = Experiments::default();
         for (day, experiment, control, offers) in &earlier {
-            experiments.enrol(&enrolment((*experiment).into(), *control, offers), Timestamp(day * DAY_MS));
+            experiments.enrol(&enrolment((*experiment).into(), *control, offers), Source::Known, Timestamp(day * DAY_MS));
         }
         let now = Timestamp(days * DAY_MS);
         let wanted = enrolment(asked, control, &offers);
         let mut kept = experiments.clone();
         kept.lapse(now);
         let (mut after, mut by_news) = (kept.clone(), kept.clone());
-        after.enrol(&wanted, now);
+        after.enrol(&wanted, Source::Known, now);
         let news = experiments.news(wanted, now);
         prop_assert_eq!(news.is_some(), after != kept);
         if let Some(news) = news {
-            by_news.enrol(&news, now);
+            by_news.enrol(&news, Source::Known, now);
             let windows = |experiments: &Experiments| experiments.participations().iter().map(|part| part.windows.len()).sum::<usize>();
             prop_assert_eq!(news.offers.len(), windows(&after) - windows(&kept), "nothing but what is new");
         }
@@ -515,7 +518,7 @@ fn what_is_not_kept_by_offer_any_more_counts_in_the_whole() {
     }
     assert_eq!(revenue(&state, spring), i128::from(many + 43));
     let of = |offer| {
-        let slice = Slice { offer: Some(OfferKey(offer)), outcome: None };
+        let slice = Slice { offer: Some(OfferKey(offer)), outcome: None, source: None };
         total(&state, spring, slice).treatment.revenue
     };
     assert_eq!((of(0), of(3), of(many + 39)), (2, 1, 0));

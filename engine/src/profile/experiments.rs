@@ -17,11 +17,12 @@ use crate::limits::{
 };
 use crate::model::settings::GLOBAL_HOLDOUT;
 use crate::profile::access::StateReader;
+use crate::profile::evidence_rules::{Provenance, Source};
 use crate::profile::experiment_tally::PhasedTally;
 use crate::profile::phases::{Contest, Phase, Side};
 use crate::profile::shard::ShardState;
 use crate::profile::strata::{Contribution, Stratum, StratumKey};
-use crate::time::{DAY_MS, Timestamp};
+use crate::time::{DAY_MS, Day, Timestamp};
 
 /// Names an experiment within its tenant: XXH3-64 of its key, so that a profile holds 8 bytes of it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
@@ -68,6 +69,8 @@ pub struct Participation {
     pub moved: bool,
     /// The customer's uplift stratum, also set by the first enrolment.
     pub stratum: Option<Stratum>,
+    /// The source of the first enrolment.
+    pub source: Source,
     /// First proposition or ghost of each offer, by offer.
     pub windows: Vec<Opened>,
     /// The outcomes received in the windows, by offer and outcome.
@@ -111,6 +114,8 @@ pub struct Slice {
     pub offer: Option<OfferKey>,
     /// Only this outcome, good or not, in the place of any good one.
     pub outcome: Option<OutcomeKey>,
+    /// Only the customers whom this source enrolled.
+    pub source: Option<Source>,
 }
 
 /// A profile's experiments, by id.
@@ -166,10 +171,11 @@ impl Participation {
     }
 
     /// Returns the customer's contribution to their uplift stratum.
-    fn contribution(&self, offer: OfferKey, converted: bool) -> Option<Contribution> {
+    fn contribution(&self, window: &Opened, converted: bool) -> Option<Contribution> {
         let Stratum { model, number, .. } = self.stratum?;
-        let place = StratumKey { model, offer, stratum: number };
-        Some(Contribution { place, control: self.control, phase: self.phase, converted })
+        let place = StratumKey { model, offer: window.offer, stratum: number };
+        let Participation { control, phase, source, .. } = *self;
+        Some(Contribution { place, control, phase, source, day: Day::of(window.at), converted })
     }
 
     fn hear(&mut self, heard: Reaction) {
@@ -275,7 +281,7 @@ impl Experiments {
 
     /// Opens a window for each offer that has none, as long as there is room. Returns the resulting contributions to the uplift counts. O(offers ·
     /// (log windows + experiments)).
-    pub(crate) fn enrol(&mut self, enrolment: &Enrolment, now: Timestamp) -> Vec<Contribution> {
+    pub(crate) fn enrol(&mut self, enrolment: &Enrolment, source: Source, now: Timestamp) -> Vec<Contribution> {
         let Enrolment { experiment, control, phase, ref sides, window_days: days, ref offers, stratum } = *enrolment;
         let mut room = INTERACTIONS_PER_PROFILE.saturating_sub(self.0.iter().map(|of| of.windows.len()).sum());
         let place = match self.0.binary_search_by_key(&experiment, |of| of.experiment) {
@@ -287,8 +293,17 @@ impl Experiments {
             Err(place) => {
                 let (windows, reactions) = (Vec::new(), Vec::new());
                 let sides = sides.iter().copied().take(MODELS_MAX).collect();
-                let new =
-                    Participation { experiment, control, phase, sides, moved: false, stratum, windows, reactions };
+                let new = Participation {
+                    experiment,
+                    control,
+                    phase,
+                    sides,
+                    moved: false,
+                    stratum,
+                    source,
+                    windows,
+                    reactions,
+                };
                 self.0.insert(place, new);
                 place
             }
@@ -301,7 +316,7 @@ impl Experiments {
             match part.windows.binary_search_by_key(offer, |window| window.offer) {
                 Err(place) if room > 0 => {
                     part.windows.insert(place, Opened { offer: *offer, days, first, awaited, at: now });
-                    joined.extend(part.contribution(*offer, false).filter(|_| awaited));
+                    joined.extend(part.contribution(&part.windows[place], false).filter(|_| awaited));
                     room -= 1;
                 }
                 Ok(_) | Err(_) => {}
@@ -316,11 +331,13 @@ impl Experiments {
         &mut self,
         offer: OfferKey,
         (outcome, positive): (OutcomeKey, bool),
+        provenance: Provenance,
         mut value_in: impl FnMut(ExperimentId) -> Option<Micros>,
         now: Timestamp,
     ) -> Vec<Contribution> {
         let mut converted = Vec::new();
-        for part in &mut self.0 {
+        // A visitor whom the site enrolled has passed the limit of an address, and may convert from any other.
+        for part in self.0.iter_mut().filter(|part| !provenance.is_excess || part.source == provenance.source()) {
             let place = part
                 .windows
                 .binary_search_by_key(&offer, |window| window.offer)
@@ -339,7 +356,7 @@ impl Experiments {
                 && part.stratum.is_some_and(|stratum| stratum.outcome == outcome)
             {
                 part.windows[place].awaited = false;
-                converted.extend(part.contribution(offer, true));
+                converted.extend(part.contribution(&part.windows[place], true));
             }
             let value = value_in(part.experiment).unwrap_or_default();
             part.hear(Reaction { offer: Some(offer), outcome, positive, times: 1, value });
@@ -399,7 +416,7 @@ impl Experiments {
 impl ShardState {
     /// Returns the results of an experiment, or of a slice of it, for the customers of this shard, by phase and as of log time.
     /// With a `contest`, only treated customers count: those scored by its challenger form the treatment group, the others the control group.
-    /// The sums are exact, so order does not matter. O(profiles).
+    /// It leaves out the customers whose enrollment is dropped evidence. The sums are exact, so order does not matter. O(profiles).
     pub fn experiment(
         &self,
         tenant: &TenantId,
@@ -409,11 +426,15 @@ impl ShardState {
     ) -> PhasedTally {
         let mut tally = PhasedTally::default();
         let Some(number) = self.numbers.get(tenant) else { return tally };
-        let now = self.log_time();
+        let (now, rules) = (self.log_time(), self.tenants[*number as usize].evidence.rules());
+        let counts = |part: &&Participation| {
+            slice.source.is_none_or(|source| source == part.source)
+                && part.began().is_some_and(|at| rules.counts(part.source, Day::of(at)))
+        };
         for entry in self.unsorted().filter(|entry| entry.tenant == *number) {
             let interactions = entry.profile.interactions.as_ref();
             let part = interactions.and_then(|interactions| interactions.experiments.participation(experiment, now));
-            if let Some(part) = part {
+            if let Some(part) = part.filter(counts) {
                 tally.count(part, slice, contest, now);
             }
         }

@@ -107,6 +107,7 @@ fn take(decision: u64, now: Timestamp, propositions: Vec<TakenProposition>) -> T
         policies: Vec::new(),
         counts: Vec::new(),
         answerable_until: now.plus_ms(90 * DAY_MS),
+        provenance: Default::default(),
         feature_bins: Vec::new(),
         answer: None,
         page: None,
@@ -131,6 +132,7 @@ fn respond(key: u128, now: Timestamp, offer: u32, outcome: OutcomeKey) -> Respon
         value: None,
         client_time: None,
         evidence: true,
+        provenance: Default::default(),
         feature_bins: Vec::new(),
         counts: Vec::new(),
         opt_out: None,
@@ -147,7 +149,18 @@ fn a_tenant_with_all_the_names_and_counters_it_may_have_can_be_read_again() {
     for number in 0..50_000 {
         let (offer, category) = (OfferKey(number), Some(CategoryKey(number)));
         let (feature_bins, positive) = (Vec::new(), number % 3 == 0);
-        state.observe(&ann().tenant, &Observation { offer, category, feature_bins, at: NOW, shown: true, positive });
+        state.observe(
+            &ann().tenant,
+            &Observation {
+                offer,
+                category,
+                feature_bins,
+                source: Default::default(),
+                day: Default::default(),
+                shown: true,
+                positive,
+            },
+        );
     }
     check_stored(&state);
     assert!(state.encode_chunks().all(|piece| piece.len() <= 2 * PIECE_BYTES));
@@ -327,6 +340,9 @@ impl Full {
                 rank: 1,
                 outcome: OutcomeKey((index / many) as u16),
                 positive: false,
+                offer: OfferKey(index),
+                day: Default::default(),
+                is_evidence: false,
             }));
             interactions.lapsed.extend((0..ANSWERS_PER_PROFILE as u32).map(|index| Lapsed {
                 decision: DecisionId((index % many).into()),

@@ -14,7 +14,7 @@ use crate::model::quotas::ShardTable;
 use crate::profile::access::{Due, ProfileId, StateReader, StateWriter};
 use crate::profile::apply::{Outcome, apply_within};
 use crate::profile::command::{Position, ShardCommand};
-use crate::profile::evidence::{Deleted, Observation};
+use crate::profile::evidence::{Observation, Upkeep};
 use crate::profile::key_table::{KeyEntry, KeyKind};
 use crate::profile::shard::{Escrow, ShardState};
 use crate::profile::state::Profile;
@@ -402,5 +402,5 @@ impl StateWriter for OverlayWriter<'_> {
 
     fn try_out(&mut self, _: &TenantId, _: &Contribution) {}
 
-    fn forget_evidence(&mut self, _: &TenantId, _: &Deleted) {}
+    fn keep_up_evidence(&mut self, _: &TenantId, _: &Upkeep) {}
 }

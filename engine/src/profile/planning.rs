@@ -11,6 +11,7 @@ use crate::model::settings::Sentiment;
 use crate::primitives::counting::cap_window;
 use crate::profile::backfill::Backfill;
 use crate::profile::command::{CapTake, CountEvent, DecisionId, Idempotency, OptOut, Respond, TakeAccount};
+use crate::profile::evidence_rules::Provenance;
 use crate::profile::orders::{Order, OrderReport};
 use crate::profile::receptions::FeatureBins;
 use crate::profile::state::Profile;
@@ -28,6 +29,8 @@ pub struct RespondRequest {
     pub idempotency: Idempotency,
     /// The proposition, if a `recommendationId` named one.
     pub proposition: Option<Proposed>,
+    /// See [`Respond::provenance`].
+    pub provenance: Provenance,
     /// The customer, as online learners saw them when that was made.
     pub feature_bins: Vec<FeatureBins>,
     /// The offer.
@@ -132,6 +135,7 @@ pub fn plan_respond(
             .map(|report| Order::plan(catalog, profile, &report, reported, at.now)),
         client_time: request.client_time,
         evidence: request.proposition.is_some_and(|of| of.evidence),
+        provenance: request.provenance,
         feature_bins: request.feature_bins,
         counts,
         opt_out: request.opt_out,
@@ -236,6 +240,7 @@ mod tests {
                 customer: CustomerId::new("ann"),
                 idempotency: Idempotency { key: 1, body: 1, until: Timestamp(DAY_MS) },
                 proposition: None,
+                provenance: Provenance::default(),
                 feature_bins: Vec::new(),
                 offer,
                 creative: CreativeKey::NONE,

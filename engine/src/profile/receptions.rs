@@ -7,8 +7,8 @@ use bincode::{Decode, Encode};
 
 use crate::keys::{ModelKey, OfferKey};
 use crate::limits::{RECEPTION_DAYS, RECEPTIONS_PER_TENANT, RECEPTIONS_SPARE};
-use crate::profile::evidence::{Observation, Tally};
-use crate::time::DAY_MS;
+use crate::profile::evidence::Observation;
+use crate::time::Day;
 
 /// The key under which calibration counts all offers that have no room for a counter of their own.
 pub const OTHER_OFFERS: OfferKey = OfferKey(u32::MAX);
@@ -82,65 +82,53 @@ pub struct Reception {
     pub groups: Groups,
 }
 
-/// A tenant's counters in one shard, each with the day on which the offer was last shown there.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Receptions(BTreeMap<Reception, (Tally, i64)>);
+/// The counters that a tenant has room for in one shard, each with the last day on which the offer was shown there.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+pub(super) struct Receptions(BTreeMap<Reception, Day>);
 
 impl Receptions {
-    /// Counts what one proposition adds, for each model that it teaches. O(log places); O(places) for a new one where there is no room.
-    pub(super) fn observe(&mut self, seen: &Observation) {
-        let day = seen.at.0.div_euclid(DAY_MS);
+    /// Returns the counters that one proposition adds to, one for each model that it teaches, and those that were evicted to make room.
+    /// O(log places); O(places) for a new one where there is no room.
+    pub(super) fn admit(&mut self, seen: &Observation) -> (Vec<Reception>, Vec<Reception>) {
+        let (mut places, mut evicted) = (Vec::new(), Vec::new());
         for FeatureBins { model, groups, .. } in seen.feature_bins.iter().filter(|bins| bins.is_about(seen.offer)) {
             let mut place = Reception { model: *model, offer: seen.offer, groups: *groups };
-            if !(self.0.contains_key(&place) || seen.shown && self.has_room(place, day)) {
+            if !(self.0.contains_key(&place) || seen.shown && self.has_room(place, seen.day, &mut evicted)) {
                 place.offer = OTHER_OFFERS;
                 let has_spare = groups.level().is_some() && self.0.len() < RECEPTIONS_PER_TENANT + RECEPTIONS_SPARE;
                 if !(self.0.contains_key(&place) || seen.shown && has_spare) {
                     continue;
                 }
             }
-            let (tally, last_shown) = self.0.entry(place).or_default();
-            tally.see(seen);
-            *last_shown = if seen.shown { day } else { *last_shown };
+            let last_shown = self.0.entry(place).or_default();
+            *last_shown = if seen.shown { seen.day.max(*last_shown) } else { *last_shown };
+            places.push(place);
         }
+        (places, evicted)
     }
 
     /// Returns true if there is room for `new`. A full table first drops the places that nothing was shown in for long, and those of the model's
     /// other versions that nothing was shown in today.
-    fn has_room(&mut self, new: Reception, day: i64) -> bool {
+    fn has_room(&mut self, new: Reception, day: Day, evicted: &mut Vec<Reception>) -> bool {
         // If the shared counter was used today, the table has already been searched.
-        let was_searched =
-            || self.0.get(&Reception { offer: OTHER_OFFERS, ..new }).is_some_and(|(_, last)| *last == day);
+        let was_searched = || self.0.get(&Reception { offer: OTHER_OFFERS, ..new }).is_some_and(|last| *last >= day);
         if self.0.len() >= RECEPTIONS_PER_TENANT && !was_searched() {
             let version = |place: &Reception| place.groups.level().map(|level| level.version);
-            self.0.retain(|place, (_, last_shown)| {
+            let idle = self.0.extract_if(.., |place, last_shown| {
                 let is_replaced = place.model == new.model && version(place) != version(&new);
-                day - *last_shown < if is_replaced { 1 } else { RECEPTION_DAYS }
+                day.since(*last_shown) >= if is_replaced { 1 } else { RECEPTION_DAYS }
             });
+            evicted.extend(idle.map(|(place, _)| place));
         }
         self.0.len() < RECEPTIONS_PER_TENANT
-    }
-
-    /// The counters as they are stored.
-    pub(super) fn stored(&self) -> Vec<(Reception, Tally, i64)> {
-        self.0.iter().map(|(place, (tally, last_shown))| (*place, *tally, *last_shown)).collect()
-    }
-
-    /// Adds stored counters.
-    pub(super) fn restore(&mut self, stored: Vec<(Reception, Tally, i64)>) {
-        self.0.extend(stored.into_iter().map(|(place, tally, last_shown)| (place, (tally, last_shown))));
-    }
-
-    /// Counters by place.
-    pub fn iter(&self) -> impl Iterator<Item = (Reception, Tally)> + '_ {
-        self.0.iter().map(|(place, (tally, _))| (*place, *tally))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::time::Timestamp;
+    use crate::profile::evidence::Evidence;
+    use crate::profile::evidence_rules::Source;
 
     #[test]
     fn groups_say_how_many_features_there_are() {
@@ -150,15 +138,15 @@ mod tests {
         assert!(Groups::of([0]) != Groups::of([0, 0]) && Groups::of([]) != Groups::of([0]));
     }
 
-    fn seen(offer: u32, day: i64, shown: bool) -> Observation {
+    fn seen(offer: u32, day: u16, shown: bool) -> Observation {
         let feature_bins = vec![FeatureBins { model: ModelKey(1), offer: None, groups: Groups::of([0, 2]) }];
-        let (offer, at) = (OfferKey(offer), Timestamp(day * DAY_MS + 5));
-        Observation { offer, category: None, feature_bins, at, shown, positive: !shown }
+        let (offer, source, day) = (OfferKey(offer), Source::Known, Day(day));
+        Observation { offer, category: None, feature_bins, source, day, shown, positive: !shown }
     }
 
-    fn tally(receptions: &Receptions, offer: u32) -> Option<(u64, u64)> {
-        let found = receptions.iter().find(|(place, _)| place.offer == OfferKey(offer));
-        found.map(|(_, tally)| (tally.shown, tally.positive))
+    fn tally(evidence: &Evidence, offer: u32) -> Option<(u64, u64)> {
+        let found = evidence.weighted().receptions.iter().find(|(place, _)| place.offer == OfferKey(offer));
+        found.map(|(_, tally)| (tally.shown / 100, tally.positive / 100))
     }
 
     #[test]
@@ -169,37 +157,34 @@ mod tests {
             let bins = |offer| FeatureBins { model: ModelKey(1), offer: Some(OfferKey(offer)), groups };
             Observation { feature_bins: vec![bins(offer), bins(offer + 1)], ..seen(offer, day, shown) }
         };
-        let (most, mut receptions) = (RECEPTIONS_PER_TENANT as u32, Receptions::default());
-        (0..most + 3).for_each(|offer| receptions.observe(&scored(offer, 7, 100, true)));
-        receptions.observe(&scored(most, 7, 100, false));
-        assert_eq!(
-            [0, most, OTHER_OFFERS.0].map(|offer| tally(&receptions, offer)),
-            [Some((1, 0)), None, Some((3, 1))]
-        );
-        receptions.observe(&scored(5, 8, 101, true));
-        let left: Vec<_> = receptions.iter().map(|(place, _)| (place.offer.0, place.groups.level())).collect();
+        let (most, mut evidence) = (RECEPTIONS_PER_TENANT as u32, Evidence::default());
+        (0..most + 3).for_each(|offer| evidence.observe(&scored(offer, 7, 100, true)));
+        evidence.observe(&scored(most, 7, 100, false));
+        assert_eq!([0, most, OTHER_OFFERS.0].map(|offer| tally(&evidence, offer)), [Some((1, 0)), None, Some((3, 1))]);
+        evidence.observe(&scored(5, 8, 101, true));
+        let left: Vec<_> =
+            evidence.weighted().receptions.keys().map(|place| (place.offer.0, place.groups.level())).collect();
         assert_eq!(left, [(5, Some(level(8)))]);
     }
 
     #[test]
     fn where_there_is_no_room_what_was_not_shown_for_thirty_days_goes_and_nothing_else() {
         let most = RECEPTIONS_PER_TENANT as u32;
-        let mut receptions = Receptions::default();
-        (0..most).for_each(|offer| receptions.observe(&seen(offer, 100, true)));
-        receptions.observe(&seen(0, 100, false));
-        receptions.observe(&seen(1, 101, true));
-        receptions.observe(&seen(most, 129, true));
-        receptions.observe(&seen(most, 129, false));
-        assert_eq!((tally(&receptions, most), tally(&receptions, 0)), (None, Some((1, 1))), "29 days are not long");
+        let mut evidence = Evidence::default();
+        (0..most).for_each(|offer| evidence.observe(&seen(offer, 100, true)));
+        evidence.observe(&seen(0, 100, false));
+        evidence.observe(&seen(1, 101, true));
+        evidence.observe(&seen(most, 129, true));
+        evidence.observe(&seen(most, 129, false));
+        assert_eq!((tally(&evidence, most), tally(&evidence, 0)), (None, Some((1, 1))), "29 days are not long");
         // An outcome alone does not keep it: nobody is asked any more.
-        receptions.observe(&seen(0, 129, false));
-        let mut restored = Receptions::default();
-        restored.restore(receptions.stored());
-        assert_eq!(restored, receptions);
-        for mut receptions in [receptions, restored] {
-            receptions.observe(&seen(most, 130, true));
-            let left: Vec<u32> = receptions.iter().map(|(place, _)| place.offer.0).collect();
-            assert_eq!((left, tally(&receptions, 1)), (vec![1, most], Some((2, 0))));
+        evidence.observe(&seen(0, 129, false));
+        let restored = evidence.restored();
+        assert_eq!(restored, evidence);
+        for mut evidence in [evidence, restored] {
+            evidence.observe(&seen(most, 130, true));
+            let left: Vec<u32> = evidence.weighted().receptions.keys().map(|place| place.offer.0).collect();
+            assert_eq!((left, tally(&evidence, 1)), (vec![1, most], Some((2, 0))));
         }
     }
 }

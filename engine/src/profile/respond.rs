@@ -17,7 +17,8 @@ use crate::profile::refunds::OrderError;
 use crate::profile::state::{
     Answer, DecisionRecord, Exposure, InteractionHistory, OutcomeRecord, Profile, Reservation,
 };
-use crate::time::Timestamp;
+use crate::profile::trust::Trust;
+use crate::time::{Day, Timestamp};
 
 impl<L: StateReader> Draft<'_, L> {
     pub(crate) fn respond(&mut self, respond: &Respond) -> Result<Outcome, Refusal> {
@@ -66,6 +67,9 @@ impl<L: StateReader> Draft<'_, L> {
             is_known_order = orders.open(order, now).count_once(respond.entry(Counter::Offer, now)).is_none();
         }
         let mut responded = Responded { repeat: is_known_order || is_answered, ..Responded::default() };
+        // A page can repeat an outcome at will, so experiments hear it once for each offer and day.
+        let is_heard = respond.provenance.trust == Trust::Key
+            || respond.is_first_of_day(profile, now, |answer| answer.outcome == respond.outcome);
         if !is_answered && !respond.withheld {
             self.count(id, profile, respond, &mut responded);
         }
@@ -75,7 +79,9 @@ impl<L: StateReader> Draft<'_, L> {
             // One proposition may lead to several orders.
             self.feed(profile, Trigger::Itself, respond.order.as_deref());
         }
-        self.hear(profile, respond);
+        if is_heard {
+            self.hear(profile, respond);
+        }
         if respond.outcome != IMPRESSION || responded.repeat || responded.over_cap {
             let record =
                 OutcomeRecord { over_cap: responded.over_cap, repeat: responded.repeat, ..respond.record(now) };
@@ -96,7 +102,13 @@ impl<L: StateReader> Draft<'_, L> {
                 let entry = Entry { value, ..respond.entry(Counter::Experiment(experiment), now) };
                 interactions.orders.open(order, now).count_once(entry)
             };
-            let converted = interactions.experiments.hear(respond.offer, (respond.outcome, positive), value_in, now);
+            let converted = interactions.experiments.hear(
+                respond.offer,
+                (respond.outcome, positive),
+                respond.provenance,
+                value_in,
+                now,
+            );
             self.writes().contribution.extend(converted.into_iter().map(|seen| (respond.tenant.clone(), seen)));
         }
     }
@@ -105,11 +117,10 @@ impl<L: StateReader> Draft<'_, L> {
     fn count(&mut self, id: &ProfileId, profile: &mut Profile, respond: &Respond, responded: &mut Responded) {
         let is_impression = respond.outcome == IMPRESSION;
         let observe = |draft: &mut Self, shown, positive| {
-            if respond.evidence && respond.proposition.is_some() {
-                let (offer, category, feature_bins) = (respond.offer, respond.category, respond.feature_bins.clone());
-                let seen = Observation { offer, category, feature_bins, at: draft.now(), shown, positive };
-                draft.writes().observed.push((id.tenant.clone(), seen));
-            }
+            let (offer, category, feature_bins) = (respond.offer, respond.category, respond.feature_bins.clone());
+            let (source, day) = (respond.provenance.source(), respond.day(draft.now()));
+            let seen = Observation { offer, category, feature_bins, source, day, shown, positive };
+            draft.writes().observed.push((id.tenant.clone(), seen));
         };
         if is_impression || !was_shown(profile, respond) {
             self.use_cap_units(profile, respond, CountEvent::Impression, responded);
@@ -120,9 +131,15 @@ impl<L: StateReader> Draft<'_, L> {
                 let holds = &mut profile.interactions.get_or_insert_default().policy_holds;
                 holds.retain(|hold| (hold.decision, hold.rank) != (decision, rank));
             }
-            self.note_answer(profile, respond, IMPRESSION, false);
+            let is_evidence = respond.evidence
+                && respond.proposition.is_some()
+                && !respond.provenance.is_excess
+                && respond.is_first_of_day(profile, self.now(), |answer| answer.is_evidence);
+            self.note_answer(profile, respond, IMPRESSION, false, is_evidence);
             self.feed(profile, Trigger::Impression(0), None);
-            observe(self, true, false);
+            if is_evidence {
+                observe(self, true, false);
+            }
         }
         if responded.repeat {
             return;
@@ -130,10 +147,14 @@ impl<L: StateReader> Draft<'_, L> {
         if !is_impression {
             let positive = respond.sentiment == Sentiment::Positive;
             self.use_cap_units(profile, respond, CountEvent::Outcome(respond.outcome), responded);
-            if positive && !had_good_news(profile, respond) {
+            // An outcome is evidence exactly if its impression was, so the limits on evidence do not bias the rate.
+            if positive
+                && !had_good_news(profile, respond)
+                && answers(profile, respond).any(|answer| answer.is_evidence)
+            {
                 observe(self, false, true);
             }
-            self.note_answer(profile, respond, respond.outcome, positive);
+            self.note_answer(profile, respond, respond.outcome, positive, false);
             self.feed(profile, Trigger::Itself, respond.order.as_deref());
         }
         if respond.sentiment == Sentiment::Positive {
@@ -219,7 +240,14 @@ impl<L: StateReader> Draft<'_, L> {
     }
 
     /// Remembers that the proposition had this outcome.
-    fn note_answer(&self, profile: &mut Profile, respond: &Respond, outcome: OutcomeKey, positive: bool) {
+    fn note_answer(
+        &self,
+        profile: &mut Profile,
+        respond: &Respond,
+        outcome: OutcomeKey,
+        positive: bool,
+        is_evidence: bool,
+    ) {
         let Some((decision, rank)) = respond.proposition else { return };
         let now = self.now();
         let interactions = profile.interactions.get_or_insert_default();
@@ -230,11 +258,22 @@ impl<L: StateReader> Draft<'_, L> {
                 until: respond.answerable_until.unwrap_or(now),
             });
         }
-        interactions.answers.push(Answer { decision, rank, outcome, positive });
+        let (offer, day) = (respond.offer, respond.day(now));
+        interactions.answers.push(Answer { decision, rank, outcome, positive, offer, day, is_evidence });
     }
 }
 
 impl Respond {
+    /// Returns the day of the decision.
+    fn day(&self, now: Timestamp) -> Day {
+        Day::of(self.decided_at.unwrap_or(now))
+    }
+
+    /// Returns true if no earlier answer to the offer's propositions of the same day matches.
+    fn is_first_of_day(&self, profile: &Profile, now: Timestamp, matches: impl Fn(&Answer) -> bool) -> bool {
+        profile.interactions.as_ref().is_none_or(|history| history.has_none_on(self.offer, self.day(now), matches))
+    }
+
     fn source(&self) -> Source {
         Source { offer: self.offer, outcome: self.outcome, proposition: self.proposition }
     }

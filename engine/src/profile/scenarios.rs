@@ -1,5 +1,6 @@
 //! One rule of the semantics a test.
 
+mod evidence;
 mod history;
 
 use std::sync::Arc;
@@ -7,6 +8,7 @@ use std::sync::Arc;
 use crate::budget::message::{AccountId, EscrowMessage, Recall};
 use crate::catalog::outcomes::IMPRESSION;
 use crate::keys::*;
+use crate::learn::Tallies;
 use crate::limits::{EXPOSURES_PER_PROFILE, KEPT_ANSWER_BYTES, RETENTION_MS};
 use crate::model::settings::Sentiment;
 use crate::primitives::counting::Window;
@@ -79,6 +81,7 @@ impl Fixture {
             policies: Vec::new(),
             counts: Vec::new(),
             answerable_until: self.now.plus_ms(90 * DAY_MS),
+            provenance: Default::default(),
             feature_bins: Vec::new(),
             answer: None,
             page: None,
@@ -108,6 +111,7 @@ impl Fixture {
             value: None,
             client_time: None,
             evidence: true,
+            provenance: Default::default(),
             feature_bins: Vec::new(),
             counts,
             opt_out: None,
@@ -184,7 +188,7 @@ fn a_click_implies_one_impression_and_each_outcome_counts_once() {
     assert_eq!(fixture.ann().exposures.len(), 1);
     assert_eq!(fixture.ann().cap_used(CAP, Window::Lifetime, fixture.now), 1);
     assert_eq!(fixture.state.account(ACCOUNT).unwrap().spent(), 1);
-    let tally = fixture.state.evidence(&ann().tenant).unwrap().offer(OfferKey(1));
+    let tally = Tallies::of(fixture.state.evidence(&ann().tenant).unwrap()).offers[0].1;
     assert_eq!((tally.shown, tally.positive), (1, 1));
     assert_eq!(fixture.ann().fatigue(OfferKey(1), 1e9, fixture.now), 0.0, "good news resets fatigue");
 }
@@ -216,7 +220,7 @@ fn what_is_shown_by_being_decided_is_used_at_once() {
     took(fixture.taking(fixture.take(1, vec![implied])));
     assert_eq!((fixture.ann().exposures.len(), fixture.state.account(ACCOUNT).unwrap().spent()), (1, 1));
     assert!(fixture.ann().interactions.as_ref().unwrap().reservations.is_empty());
-    assert_eq!(fixture.state.evidence(&ann().tenant).unwrap().all().shown, 1);
+    assert_eq!(Tallies::of(fixture.state.evidence(&ann().tenant).unwrap()).all.shown, 1);
 }
 
 #[test]
@@ -225,7 +229,7 @@ fn what_is_no_evidence_is_not_counted_as_shown() {
     let held_out = TakenProposition { implied_impression: true, evidence: false, ..proposition(1, Vec::new()) };
     took(fixture.taking(fixture.take(1, vec![held_out])));
     assert_eq!(fixture.ann().exposures.len(), 1);
-    assert!(fixture.state.evidence(&ann().tenant).is_none_or(|evidence| evidence.all().shown == 0));
+    assert!(fixture.state.evidence(&ann().tenant).is_none_or(|evidence| evidence.changes() == 0));
 }
 
 #[test]

@@ -13,13 +13,13 @@ use crate::keys::{CapKey, CustomerId, Revision, TenantId};
 use crate::level::Level;
 use crate::model::quotas::ShardTable;
 use crate::profile::access::{Due, ProfileId, StateReader, StateWriter};
-use crate::profile::evidence::{Deleted, Evidence, Observation};
+use crate::profile::evidence::{Evidence, Observation, Upkeep};
 use crate::profile::key_table::{KeyEntry, KeyKind, KeyTable};
 use crate::profile::state::{InteractionHistory, Profile};
 use crate::profile::strata::Contribution;
 use crate::profile::symbols::Symbols;
 use crate::profile::usage::Usage;
-use crate::time::Timestamp;
+use crate::time::{Day, Timestamp};
 
 /// Chunks of a shard: a snapshot shares them, and a write copies the one it touches.
 pub const CHUNKS: usize = 256;
@@ -218,7 +218,7 @@ impl ShardState {
     }
 
     /// All tenants that this shard has heard of.
-    pub fn tenants(&self) -> impl Iterator<Item = &TenantId> {
+    pub fn tenants(&self) -> impl ExactSizeIterator<Item = &TenantId> {
         self.tenants.iter().map(|tenant| &tenant.id)
     }
 
@@ -570,8 +570,8 @@ impl StateWriter for ShardState {
         Arc::make_mut(&mut self.tenants[number as usize].evidence).try_out(seen);
     }
 
-    fn forget_evidence(&mut self, tenant: &TenantId, deleted: &Deleted) {
+    fn keep_up_evidence(&mut self, tenant: &TenantId, upkeep: &Upkeep) {
         let number = self.number_of(tenant);
-        Arc::make_mut(&mut self.tenants[number as usize].evidence).forget(deleted);
+        Arc::make_mut(&mut self.tenants[number as usize].evidence).keep_up(upkeep, Day::of(self.log_time));
     }
 }

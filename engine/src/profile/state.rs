@@ -22,7 +22,7 @@ use crate::profile::merging::Merges;
 use crate::profile::metrics::Metrics;
 use crate::profile::orders::Orders;
 use crate::profile::pages::PageOffer;
-use crate::time::{Span, Timestamp};
+use crate::time::{Day, Span, Timestamp};
 use crate::value::Value;
 
 /// Named values, sorted by symbol.
@@ -334,6 +334,12 @@ pub struct Answer {
     pub outcome: OutcomeKey,
     /// True if it is good news: only the first of those is evidence.
     pub positive: bool,
+    /// The proposition's offer.
+    pub offer: OfferKey,
+    /// The day of the decision.
+    pub day: Day,
+    /// True for an impression that was counted as evidence. A profile has at most one for each offer and day.
+    pub is_evidence: bool,
 }
 
 /// A unit that was held for a proposition and given back before it was used.
@@ -348,6 +354,12 @@ pub struct Lapsed {
 }
 
 impl InteractionHistory {
+    /// Returns true if no answer to the propositions of `offer` on `day` matches. False if answers of that day were forgotten for lack of room.
+    pub(crate) fn has_none_on(&self, offer: OfferKey, day: Day, matches: impl Fn(&Answer) -> bool) -> bool {
+        let is_whole = self.forgotten_until == Timestamp::default() || Day::of(self.forgotten_until) < day;
+        is_whole && !self.answers.iter().any(|answer| (answer.offer, answer.day) == (offer, day) && matches(answer))
+    }
+
     /// Impressions of `counted` that have left the history.
     pub(crate) fn older(&self, counted: Counted) -> u32 {
         let known = self.older.iter().find(|(what, _)| *what == counted).map(|(_, count)| *count);

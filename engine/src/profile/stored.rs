@@ -9,18 +9,17 @@ use xxhash_rust::xxh3::Xxh3;
 use crate::budget::escrow::EscrowAccount;
 use crate::budget::message::AccountId;
 use crate::codec::{DecodeError, decode, encode_stored};
-use crate::keys::{CapKey, CategoryKey, OfferKey, Revision, TenantId};
+use crate::keys::{CapKey, Revision, TenantId};
 use crate::level::Level;
 use crate::limits::PIECE_BYTES;
-use crate::profile::evidence::{Evidence, Tally};
+use crate::profile::counts::Counts;
+use crate::profile::evidence::{Evidence, Head, Period};
 use crate::profile::experiments::{Experiments, Participation};
 use crate::profile::key_table::{KeyKind, StoredKeys};
 use crate::profile::merging::{Known, Merges};
 use crate::profile::metrics::{Metrics, Series};
-use crate::profile::receptions::Reception;
 use crate::profile::shard::{CHUNKS, Entry, ShardState, Tenant};
 use crate::profile::state::Profile;
-use crate::profile::strata::{Cohorts, StratumKey};
 use crate::time::Timestamp;
 
 /// One piece of an encoded shard.
@@ -37,23 +36,21 @@ enum PieceV1 {
         log_time: Timestamp,
         fence: Revision,
     },
-    /// With its counters over all offers. What follows names it by its number: tenants are numbered as they come.
+    /// With the head of its evidence. What follows names it by its number: tenants are numbered as they come.
     Tenant {
         id: TenantId,
-        all: Tally,
+        evidence: Head,
     },
     /// More of its names, in symbol order.
     Names {
         tenant: u32,
         names: Vec<Arc<str>>,
     },
-    OfferTallies {
+    /// A part of the evidence of one period.
+    Evidence {
         tenant: u32,
-        tallies: Vec<(OfferKey, Tally)>,
-    },
-    CategoryTallies {
-        tenant: u32,
-        tallies: Vec<(CategoryKey, Tally)>,
+        period: Period,
+        part: Counts,
     },
     Accounts(Vec<(AccountId, EscrowAccount)>),
     Closed(Vec<((u32, CapKey), u32)>),
@@ -73,16 +70,6 @@ enum PieceV1 {
     Experiments(Vec<(u32, Box<str>, Vec<Participation>)>),
     /// The same of merges.
     Merges(Vec<(u32, Box<str>, Known)>),
-    /// The counters for uplift.
-    Strata {
-        tenant: u32,
-        counted: Vec<(StratumKey, Cohorts)>,
-    },
-    /// The counters for online learners, each with the day on which the offer was last shown there.
-    Receptions {
-        tenant: u32,
-        counted: Vec<(Reception, Tally, i64)>,
-    },
     /// More of a key table.
     Keys {
         tenant: u32,
@@ -151,13 +138,13 @@ impl ShardState {
                     state.generation = generation;
                 }
                 PieceV1::Level(level) => state.level = level,
-                PieceV1::Tenant { id, all } => {
+                PieceV1::Tenant { id, evidence } => {
                     let before = state.tenants.len();
                     let number = state.number_of(&id) as usize;
                     if number != before {
                         return Err(RestoreError::Broken("a tenant twice"));
                     }
-                    state.tenants[number].evidence = Arc::new(Evidence::of_all(all));
+                    state.tenants[number].evidence = Arc::new(Evidence::of_head(evidence));
                 }
                 PieceV1::Names { tenant, names } => {
                     let symbols = Arc::make_mut(&mut state.restored(tenant)?.symbols);
@@ -174,17 +161,8 @@ impl ShardState {
                         return Err(RestoreError::Broken("keys out of order"));
                     }
                 }
-                PieceV1::OfferTallies { tenant, tallies } => {
-                    Arc::make_mut(&mut state.restored(tenant)?.evidence).add_offers(tallies);
-                }
-                PieceV1::CategoryTallies { tenant, tallies } => {
-                    Arc::make_mut(&mut state.restored(tenant)?.evidence).add_categories(tallies);
-                }
-                PieceV1::Strata { tenant, counted } => {
-                    Arc::make_mut(&mut state.restored(tenant)?.evidence).add_strata(counted);
-                }
-                PieceV1::Receptions { tenant, counted } => {
-                    Arc::make_mut(&mut state.restored(tenant)?.evidence).add_receptions(counted);
+                PieceV1::Evidence { tenant, period, part } => {
+                    Arc::make_mut(&mut state.restored(tenant)?.evidence).restore(period, &part);
                 }
                 PieceV1::Accounts(accounts) => {
                     for (id, account) in accounts {
@@ -379,8 +357,8 @@ fn encode_merges(entries: &[&Entry]) -> Vec<Vec<u8>> {
 const ITEMS_PER_PIECE: usize = 4_096;
 
 fn pieces_of(tenant: &Tenant, number: u32) -> impl Iterator<Item = PieceV1> {
-    let (offers, categories) = tenant.evidence.parts();
-    let mut pieces = vec![PieceV1::Tenant { id: tenant.id.clone(), all: tenant.evidence.all() }];
+    let (evidence, parts) = tenant.evidence.stored(ITEMS_PER_PIECE);
+    let mut pieces = vec![PieceV1::Tenant { id: tenant.id.clone(), evidence }];
     let mut names = Vec::new();
     let mut bytes = 0;
     for name in tenant.symbols.names() {
@@ -395,22 +373,11 @@ fn pieces_of(tenant: &Tenant, number: u32) -> impl Iterator<Item = PieceV1> {
     if !names.is_empty() {
         pieces.push(PieceV1::Names { tenant: number, names });
     }
-    let offers: Vec<_> = offers.iter().map(|(offer, tally)| (*offer, *tally)).collect();
-    let offers = offers.chunks(ITEMS_PER_PIECE).map(<[_]>::to_vec);
-    pieces.extend(offers.map(|tallies| PieceV1::OfferTallies { tenant: number, tallies }));
-    let categories: Vec<_> = categories.iter().map(|(category, tally)| (*category, *tally)).collect();
-    let categories = categories.chunks(ITEMS_PER_PIECE).map(<[_]>::to_vec);
-    pieces.extend(categories.map(|tallies| PieceV1::CategoryTallies { tenant: number, tallies }));
-    let strata: Vec<_> = tenant.evidence.strata().iter().collect();
-    let strata = strata.chunks(ITEMS_PER_PIECE).map(<[_]>::to_vec);
-    pieces.extend(strata.map(|counted| PieceV1::Strata { tenant: number, counted }));
-    let receptions = tenant.evidence.receptions().stored();
-    let receptions = receptions.chunks(ITEMS_PER_PIECE).map(<[_]>::to_vec);
-    pieces.extend(receptions.map(|counted| PieceV1::Receptions { tenant: number, counted }));
+    let parts = parts.map(move |(period, part)| PieceV1::Evidence { tenant: number, period, part });
     let keys = KeyKind::ALL.into_iter().flat_map(move |kind| {
         tenant.keys[kind as usize].stored().map(move |parts| PieceV1::Keys { tenant: number, kind, parts })
     });
-    pieces.into_iter().chain(keys)
+    pieces.into_iter().chain(parts).chain(keys)
 }
 
 const WHAT: &str = "a piece of a shard";

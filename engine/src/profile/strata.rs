@@ -1,13 +1,13 @@
 //! A shard's counters for uplift (docs/adr/0024): the customers of each stratum to whom an offer was proposed or from whom it was withheld, and their
 //! outcomes.
 
-use std::collections::BTreeMap;
-
 use bincode::{Decode, Encode};
 
 use crate::keys::{ModelKey, OfferKey, OutcomeKey};
-use crate::limits::STRATA_PER_TENANT;
+use crate::profile::counts::Counter;
+use crate::profile::evidence_rules::Source;
 use crate::profile::phases::Phase;
+use crate::time::Day;
 
 /// Customers who are alike to a model, and what it looks out for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
@@ -64,6 +64,10 @@ pub struct Contribution {
     pub control: bool,
     /// The share that was held out when the customer was enrolled.
     pub phase: Phase,
+    /// The source of the decision that enrolled the customer.
+    pub source: Source,
+    /// The day of that decision.
+    pub day: Day,
     /// They came to the outcome; else: they joined.
     pub converted: bool,
 }
@@ -108,77 +112,26 @@ impl Cohorts {
         self.treated.add(&more.treated);
         self.control.add(&more.control);
     }
-
-    /// Returns the number of observations in both cohorts.
-    pub fn count(&self) -> u64 {
-        let of = |cohort: &Cohort| cohort.customers.saturating_add(cohort.converted);
-        of(&self.treated).saturating_add(of(&self.control))
-    }
 }
 
-/// A tenant's counters in one shard.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Strata {
-    by_key: BTreeMap<StratumKey, Cohorts>,
-    count: u64,
-}
-
-impl Strata {
-    /// Counts one customer. Where there is no room for another place, nobody is counted there, in neither arm. O(log places).
-    pub(super) fn observe(&mut self, seen: &Contribution) {
-        let is_room = !seen.converted && self.by_key.len() < STRATA_PER_TENANT;
-        let cohorts = match is_room {
-            true => self.by_key.entry(seen.place).or_default(),
-            false => match self.by_key.get_mut(&seen.place) {
-                Some(cohorts) => cohorts,
-                None => return,
-            },
+impl Counter for Cohorts {
+    fn combine(self, other: Self, with: impl Fn(u64, u64) -> u64) -> Self {
+        let arm = |own: Cohort, other: Cohort| Cohort {
+            customers: with(own.customers, other.customers),
+            converted: with(own.converted, other.converted),
+            weights: with(own.weights, other.weights),
+            converted_weights: with(own.converted_weights, other.converted_weights),
+            squared_weights: with(own.squared_weights, other.squared_weights),
         };
-        let cohort = if seen.control { &mut cohorts.control } else { &mut cohorts.treated };
-        cohort.add(&Cohort::new((!seen.converted).into(), seen.converted.into(), seen.phase.weight(seen.control)));
-        self.count += 1;
-    }
-
-    /// Adds stored counters.
-    pub(super) fn restore(&mut self, stored: Vec<(StratumKey, Cohorts)>) {
-        self.count = stored.iter().fold(self.count, |sum, (_, cohorts)| sum.saturating_add(cohorts.count()));
-        self.by_key.extend(stored);
-    }
-
-    /// Returns the number of observations counted.
-    pub fn count(&self) -> u64 {
-        self.count
-    }
-
-    /// Counters by place.
-    pub fn iter(&self) -> impl Iterator<Item = (StratumKey, Cohorts)> + '_ {
-        self.by_key.iter().map(|(place, cohorts)| (*place, *cohorts))
+        Cohorts { treated: arm(self.treated, other.treated), control: arm(self.control, other.control) }
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn without_room_for_another_place_nobody_is_counted_there() {
-        let seen = |offer: u32, converted| Contribution {
-            place: StratumKey { model: None, offer: OfferKey(offer), stratum: 0 },
-            control: false,
-            phase: Phase(7),
-            converted,
-        };
-        let mut strata = Strata::default();
-        (0..STRATA_PER_TENANT as u32 + 1).for_each(|offer| strata.observe(&seen(offer, false)));
-        let last = STRATA_PER_TENANT as u32;
-        strata.observe(&seen(last, true));
-        strata.observe(&seen(0, true));
-        strata.observe(&seen(0, false));
-        assert_eq!(strata.count(), u64::from(last) + 2);
-        let found: Vec<_> = strata.iter().collect();
-        assert_eq!((found.len(), found[0].1.treated), (STRATA_PER_TENANT, Cohort::new(2, 1, 7)));
-        let mut restored = Strata::default();
-        restored.restore(found);
-        assert_eq!(restored, strata);
+impl Contribution {
+    /// Returns the amounts that this adds to its counter.
+    pub(super) fn cohorts(&self) -> Cohorts {
+        let own = Cohort::new((!self.converted).into(), self.converted.into(), self.phase.weight(self.control));
+        let (treated, control) = if self.control { (Cohort::default(), own) } else { (own, Cohort::default()) };
+        Cohorts { treated, control }
     }
 }

@@ -18,7 +18,7 @@ use crate::profile::keyed::Keyed;
 use crate::profile::metrics::Trigger;
 use crate::profile::pages::PageOffer;
 use crate::profile::state::{Answer, DecisionRecord, Exposure, PolicyHold, Profile, Reservation};
-use crate::time::Timestamp;
+use crate::time::{Day, Timestamp};
 
 /// Offers and caps for which there was no unit.
 #[derive(Default)]
@@ -167,7 +167,7 @@ impl<L: StateReader> Draft<'_, L> {
             }
         }
         for enrolment in &std::mem::take(&mut self.enrolments) {
-            let joined = interactions.experiments.enrol(enrolment, self.now());
+            let joined = interactions.experiments.enrol(enrolment, take.provenance.source(), self.now());
             self.writes().contribution.extend(joined.into_iter().map(|seen| (take.tenant.clone(), seen)));
         }
         if let Some(keyed) = keyed {
@@ -317,10 +317,16 @@ impl<L: StateReader> Draft<'_, L> {
         profile.expose(exposure.in_category(shown.category));
         self.feed(profile, Trigger::Impression(rank), None);
         let interactions = profile.interactions.get_or_insert_default();
-        interactions.answers.push(Answer { decision: take.decision, rank, outcome: IMPRESSION, positive: false });
-        if shown.evidence {
-            let (offer, category, feature_bins) = (shown.offer, shown.category, take.feature_bins.clone());
-            let seen = Observation { offer, category, feature_bins, at: self.now(), shown: true, positive: false };
+        let (offer, day) = (shown.offer, Day::of(self.now()));
+        let is_evidence = shown.evidence
+            && !take.provenance.is_excess
+            && interactions.has_none_on(offer, day, |answer| answer.is_evidence);
+        let (decision, outcome) = (take.decision, IMPRESSION);
+        interactions.answers.push(Answer { decision, rank, outcome, positive: false, offer, day, is_evidence });
+        if is_evidence {
+            let (category, feature_bins, source) =
+                (shown.category, take.feature_bins.clone(), take.provenance.source());
+            let seen = Observation { offer, category, feature_bins, source, day, shown: true, positive: false };
             self.writes().observed.push((id.tenant.clone(), seen));
         }
     }

@@ -82,7 +82,7 @@ impl ShardOp {
             ShardOp::Enrolled(enrolled) => &enrolled.measured.op,
             ShardOp::DeleteProfile { .. }
             | ShardOp::TrimHistory { .. }
-            | ShardOp::ForgetEvidence { .. }
+            | ShardOp::KeepUpEvidence { .. }
             | ShardOp::Release(_)
             | ShardOp::Tick
             | ShardOp::Fence(_)

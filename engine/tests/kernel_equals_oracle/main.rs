@@ -154,8 +154,15 @@ impl Kernel {
             .flat_map(|profile| &profile.interactions)
             .map(|interactions| interactions.decisions.len());
         let decision_id = DecisionId(0xda7e + earlier.sum::<usize>() as u64);
-        let taking =
-            Taking { decision: decision_id, idempotency, supersedes: None, contended: false, enrols, page: None };
+        let taking = Taking {
+            decision: decision_id,
+            idempotency,
+            supersedes: None,
+            contended: false,
+            enrols,
+            page: None,
+            provenance: Default::default(),
+        };
         let binding = &mut self.binding;
         take_of(snapshot, subject(inputs), binding, &inputs.escrow, request, decision, &inputs.at, taking)
     }

@@ -18,6 +18,7 @@ use proffer_engine::model::flow::{ControlGroupAction, Experiment, FlowVersion};
 use proffer_engine::model::offer::Offer;
 use proffer_engine::model::settings::GLOBAL_HOLDOUT;
 use proffer_engine::model::{Entity, Ref};
+use proffer_engine::profile::evidence_rules::Source;
 use proffer_engine::profile::experiments::{ExperimentId, Slice};
 use proffer_engine::profile::phases::{Contest, Phase};
 
@@ -190,20 +191,21 @@ struct Wanted<'a> {
     current: BTreeSet<Phase>,
 }
 
-/// `GET /api/v1/experiments/{key}/results?offerId&outcome&model`.
+/// `GET /api/v1/experiments/{key}/results?offerId&outcome&model&source`.
 pub async fn results(ctx: Arc<RequestContext>) -> HandlerResult {
     let catalog = &*ctx.view.catalog;
     let key = ctx.param("key");
     let outcome = ctx.query.get("outcome");
     let offer = ctx.query.get("offerId").map(|name| offer_of(catalog, name)).transpose()?;
     let counted = outcome.map(|word| outcome_of(catalog, word)).transpose()?;
-    let slice = Slice { offer: offer.map(|offer| offer.key), outcome: counted };
+    let source = ctx.query.get("source").map(|name| source_of(catalog, name)).transpose()?;
+    let slice = Slice { offer: offer.map(|offer| offer.key), outcome: counted, source };
     let (contest, model) = ctx.query.get("model").map(|key| split_by(catalog, key)).transpose()?.unzip();
     let (is_known, flows) = flows_of(catalog, key);
     let id = ExperimentId::of(key);
     let report = ctx.handle().experiment(ctx.tenant(), id, slice, contest, ctx.deadline).await?;
     // Nobody may have begun with the offer, or been treated, in an experiment that there was.
-    let whole = if !is_known && (slice.offer.is_some() || model.is_some()) {
+    let whole = if !is_known && (slice.offer.is_some() || source.is_some() || model.is_some()) {
         &ctx.handle().experiment(ctx.tenant(), id, Slice::default(), None, ctx.deadline).await?
     } else {
         &report
@@ -237,12 +239,22 @@ fn missing(is_known: bool, key: &str, report: &ExperimentReport) -> Option<Probl
     })
 }
 
-fn offer_of<'a>(catalog: &'a TenantCatalog, name: &str) -> Result<&'a Entity<OfferKey, Offer>, Problem> {
+pub(super) fn offer_of<'a>(catalog: &'a TenantCatalog, name: &str) -> Result<&'a Entity<OfferKey, Offer>, Problem> {
     let found = match catalog.offers().resolve(&Ref(name.to_owned())) {
         Resolved::Found(offer) => catalog.offers().get(offer).map(Arc::as_ref),
         Resolved::Unknown | Resolved::Ambiguous => None,
     };
     found.ok_or_else(|| Problem::invalid("/query/offerId", format!("{name:?} does not exist")))
+}
+
+fn source_of(catalog: &TenantCatalog, name: &str) -> Result<Source, Problem> {
+    match catalog.sites().resolve(&Ref(name.to_owned())) {
+        _ if name == "known" => Ok(Source::Known),
+        Resolved::Found(site) => Ok(Source::Site(site)),
+        Resolved::Unknown | Resolved::Ambiguous => {
+            Err(Problem::invalid("/query/source", "must be known, or the id or name of a site"))
+        }
+    }
 }
 
 fn outcome_of(catalog: &TenantCatalog, word: &str) -> Result<OutcomeKey, Problem> {

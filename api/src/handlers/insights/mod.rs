@@ -3,6 +3,7 @@
 pub mod budget;
 mod budgets;
 mod delivery;
+mod evidence;
 mod experiments;
 mod forecast;
 mod learned;
@@ -38,9 +39,16 @@ pub(crate) fn routes(routes: Routes) -> Routes {
             propensity::get,
         )
         .on(
+            route("GET", "/api/v1/evidence", READ)
+                .says("List the evidence for learning, by source and day")
+                .query(&["offerId"])
+                .tells::<evidence::EvidencePeriods<'_>>(),
+            evidence::list,
+        )
+        .on(
             route("GET", "/api/v1/experiments/{key}/results", READ)
                 .says("What an experiment has changed, with how sure that is")
-                .query(&["offerId", "outcome", "model"])
+                .query(&["offerId", "outcome", "model", "source"])
                 .tells::<experiments::Results<'_>>(),
             experiments::results,
         )

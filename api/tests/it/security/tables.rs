@@ -189,7 +189,9 @@ async fn a_shard_forgets_the_evidence_of_deleted_offers_and_no_other() {
     for shard in [0, 1] {
         let state =
             ShardState::decode_chunks(shop.node.stored(Group::Shard(ShardId(shard))).await.into_iter()).unwrap();
-        counters.extend(state.evidence_by_tenant().flat_map(|(_, evidence)| evidence.offers().map(|(key, _)| key.0)));
+        counters.extend(
+            state.evidence_by_tenant().flat_map(|(_, evidence)| evidence.weighted().offers.keys().map(|key| key.0)),
+        );
     }
     assert!(counters.len() < 20 && counters.starts_with(&[0]) && counters.ends_with(&[80]), "{counters:?}");
 }

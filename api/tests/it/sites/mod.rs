@@ -4,6 +4,7 @@ mod bots;
 mod consent;
 mod editors;
 mod entity;
+mod evidence;
 mod identity;
 mod limits;
 mod narrowing;

@@ -116,11 +116,10 @@ impl ShardLeader {
         }
         // The evidence of deleted offers and categories is dropped once there is much of it.
         if self.evidence_trimmed.is_none_or(|at| self.now.instant - at >= EVIDENCE_TRIM_PAUSE)
-            && let Some(deleted) =
-                self.state.evidence(&view.tenant).and_then(|evidence| evidence.surplus(&view.catalog))
+            && let Some(upkeep) = self.state.evidence(&view.tenant).and_then(|evidence| evidence.surplus(&view.catalog))
         {
             self.evidence_trimmed = Some(self.now.instant);
-            let op = ShardOp::ForgetEvidence { tenant: view.tenant.clone(), deleted: Box::new(deleted) };
+            let op = ShardOp::KeepUpEvidence { tenant: view.tenant.clone(), upkeep: Box::new(upkeep) };
             self.propose_own(op, leader);
         }
     }

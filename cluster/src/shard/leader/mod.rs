@@ -22,7 +22,7 @@ use proffer_engine::profile::apply::{Outcome, apply};
 use proffer_engine::profile::command::{Leader, Position, ShardCommand, ShardCommandV1, ShardOp};
 use proffer_engine::profile::overlay::Overlay;
 use proffer_engine::profile::shard::ShardState;
-use proffer_engine::time::Timestamp;
+use proffer_engine::time::{Day, Timestamp};
 use tokio::time::{Duration, Instant};
 
 use self::entry::Proposal;
@@ -40,7 +40,9 @@ use crate::types::error::Error;
 use crate::types::fault_injection::{InjectedFault, is};
 use crate::types::group::Group;
 use crate::types::invariants::{Invariant, Violation};
-use crate::types::limits::{QUEUED_BYTES_MAX, TICK_DUE_MAX, TICK_INTERVAL};
+use crate::types::limits::{
+    EVIDENCE_REVIEW_DELAY, EVIDENCE_REVIEW_INTERVAL, EVIDENCE_TRIM_PAUSE, QUEUED_BYTES_MAX, TICK_DUE_MAX, TICK_INTERVAL,
+};
 use crate::types::memory::Memory;
 use crate::types::metrics::Stage;
 use crate::types::shard_command::Command;
@@ -127,6 +129,8 @@ pub(crate) struct ShardLeader {
     quiet_until: Instant,
     /// The last time that it proposed to drop evidence.
     evidence_trimmed: Option<Instant>,
+    /// The time of the next [`ShardLeader::review_evidence`].
+    evidence_review: Option<Instant>,
 }
 
 impl ShardLeader {
@@ -152,6 +156,7 @@ impl ShardLeader {
             tick_pending: false,
             quiet_until: now.instant,
             evidence_trimmed: None,
+            evidence_review: None,
         }
     }
 
@@ -261,7 +266,7 @@ impl ShardLeader {
 
     /// Applies a committed entry, and returns the outcome of each command.
     pub(crate) fn apply(&mut self, position: Position, commands: &[Command]) -> Result<Vec<Outcome>, Violation> {
-        let fence = self.state.fence();
+        let (fence, tenants) = (self.state.fence(), self.state.tenants().len());
         self.check_growth("the applied index", self.applied.index + 1, position.index)?;
         let is_ours =
             self.in_flight.iter().map(|proposal| Arc::as_ptr(&proposal.command)).eq(commands.iter().map(Arc::as_ptr));
@@ -275,6 +280,9 @@ impl ShardLeader {
         }
         self.check_growth("the fence", fence.0, self.state.fence().0)?;
         (self.applied, self.due) = (position, self.state.next_due());
+        if self.state.tenants().len() > tenants {
+            self.review_evidence_soon();
+        }
         if !is_ours {
             // The overlay was built on the state before this entry.
             self.start_over();
@@ -317,6 +325,7 @@ impl ShardLeader {
         self.leader = leader;
         self.lost_at = leader.is_none().then_some(self.now.instant);
         self.tick_pending = false;
+        self.review_evidence_soon();
         self.start_over();
         match leader {
             Some(_) => self.escrow_client.report_all(&self.state),
@@ -333,7 +342,7 @@ impl ShardLeader {
             let ms = due.since_ms(self.log_time()).clamp(0, 60_000);
             self.quiet_until.max(self.now.instant + Duration::from_millis(ms.unsigned_abs()))
         });
-        [tick, self.escrow_client.next_timer(), self.next_review()].into_iter().flatten().min()
+        [tick, self.escrow_client.next_timer(), self.next_review(), self.evidence_review].into_iter().flatten().min()
     }
 
     /// Does the time-driven work that is due.
@@ -347,10 +356,33 @@ impl ShardLeader {
         }
         self.review_waiting();
         self.tick(Duration::ZERO);
+        if self.evidence_review.is_some_and(|at| at <= now) {
+            self.review_evidence();
+        }
         if let Some(reports) = self.escrow_client.round(&self.state, now) {
             self.report(reports);
             self.give_back();
         }
+    }
+
+    /// Schedules a review of the evidence, because the catalog or the shard's tenants may have changed.
+    pub(crate) fn review_evidence_soon(&mut self) {
+        let soon = self.now.instant + EVIDENCE_REVIEW_DELAY;
+        self.evidence_review = (self.state.tenants().len() > 0).then(|| self.evidence_review.unwrap_or(soon).min(soon));
+    }
+
+    /// Queues an upkeep for each tenant whose evidence has aged by a day, or follows other rules than its catalog.
+    fn review_evidence(&mut self) {
+        let (in_force, today) = (self.context.views.load(), Day::of(self.log_time()));
+        let due = self.state.evidence_by_tenant().filter_map(|(tenant, evidence)| {
+            let upkeep = evidence.due(&in_force.tenants.get(tenant)?.catalog, today)?;
+            Some(ShardOp::KeepUpEvidence { tenant: tenant.clone(), upkeep: Box::new(upkeep) })
+        });
+        let due: Vec<_> = due.collect();
+        // The log may not take an upkeep, so the next review comes sooner after one.
+        let pause = if due.is_empty() { EVIDENCE_REVIEW_INTERVAL } else { EVIDENCE_TRIM_PAUSE };
+        self.evidence_review = Some(self.now.instant + pause);
+        due.into_iter().for_each(|op| self.queue_own(op));
     }
 
     /// Queues a tick if something has expired, at most `early` before the pause between ticks is over.

@@ -15,7 +15,7 @@ use crate::model::currency::Currency;
 use crate::model::offer::CountOn;
 use crate::model::placement::Placement;
 use crate::model::policy::PolicyConfig;
-use crate::model::settings::Settings;
+use crate::model::settings::{DayRange, Settings};
 
 /// Checks settings and turns their references into ids.
 pub(crate) fn check(settings: &mut Settings, tenant: &TenantCatalog, faults: &mut Faults) {
@@ -44,9 +44,22 @@ pub(crate) fn check(settings: &mut Settings, tenant: &TenantCatalog, faults: &mu
     if let Some(flow) = &settings.default_flow_key {
         check_flow("defaultFlowKey", flow, tenant, faults);
     }
+    let most = f64::from(limits::EVIDENCE_DAYS_MAX);
+    text::check_range("evidenceDays", f64::from(settings.evidence_days), 1.0, most, faults);
+    check_dropped_evidence(&settings.dropped_evidence, faults);
     check_currencies(settings, tenant, faults);
     check_routes(settings, tenant, faults);
     check_outcomes(settings, tenant, faults);
+}
+
+/// Checks the `droppedEvidence` of the settings or of a site.
+pub(crate) fn check_dropped_evidence(ranges: &[DayRange], faults: &mut Faults) {
+    text::check_count("droppedEvidence", ranges, limits::EVIDENCE_DROPS_MAX, faults);
+    faults.within("droppedEvidence", |faults| {
+        for (index, _) in ranges.iter().enumerate().filter(|(_, range)| range.to < range.from) {
+            faults.within(&index.to_string(), |faults| faults.add_at("to", "must not be before from"));
+        }
+    });
 }
 
 fn check_flow(member: &str, key: &str, tenant: &TenantCatalog, faults: &mut Faults) {

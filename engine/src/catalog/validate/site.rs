@@ -9,7 +9,7 @@ use crate::catalog::index::EntityRef;
 use crate::catalog::outcomes::OPT_OUT;
 use crate::catalog::refusal::{Refusal, Touched};
 use crate::catalog::tenant::TenantCatalog;
-use crate::catalog::validate::text;
+use crate::catalog::validate::{settings, text};
 use crate::fields::fault::Faults;
 use crate::keys::{SiteRowKey, TenantId};
 use crate::limits::{SITE_ITEMS_MAX, SITE_KEY_BYTES_MAX, SITE_TEXT_CHARS_MAX};
@@ -49,6 +49,11 @@ impl Authored for Site {
         text::check_words("claimedSegments", &self.claimed_segments, SITE_ITEMS_MAX, faults);
         text::check_range("capPercentPerAddress", self.cap_percent_per_address, 0.01, 100.0, faults);
         text::check_range("capPercentAnonymous", self.cap_percent_anonymous, 0.01, 100.0, faults);
+        let hundredths = self.evidence_weight * 100.0;
+        if !(0.0..=100.0).contains(&hundredths) || (hundredths - libm::round(hundredths)).abs() > 1e-9 {
+            faults.add_at("evidenceWeight", "must be from 0 to 1, in steps of 0.01");
+        }
+        settings::check_dropped_evidence(&self.dropped_evidence, faults);
         match (self.kind, &self.org_id) {
             (SiteKind::Alloy, None) => {
                 faults.add_at("orgId", "is required: give the orgId of the page's configuration")

@@ -124,6 +124,7 @@ impl Run {
                 contended: false,
                 enrols: true,
                 page: None,
+                provenance: Default::default(),
             };
             take = take_of(snapshot, subject, binding, &self.pools, request, &decision, &at, taking);
             for (chosen, taken) in decision.propositions.iter().zip(take.iter().flat_map(|take| &take.propositions)) {
@@ -167,6 +168,7 @@ impl Run {
                     until: at.now,
                 },
                 proposition: Some(Proposed { decision, rank, decided_at: at.now, answerable_until, evidence: false }),
+                provenance: Default::default(),
                 feature_bins: Vec::new(),
                 offer: chosen.offer,
                 creative: chosen.creative,

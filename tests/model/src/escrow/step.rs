@@ -367,6 +367,7 @@ fn take(decision: u64, count_on: CountEvent) -> ShardOp {
         policies: Vec::new(),
         counts: Vec::new(),
         answerable_until: FAR,
+        provenance: Default::default(),
         feature_bins: Vec::new(),
         answer: None,
         page: None,

@@ -98,6 +98,7 @@ fn impression(customer: usize, key: u64) -> ShardOp {
         value: None,
         client_time: None,
         evidence: false,
+        provenance: Default::default(),
         feature_bins: Vec::new(),
         counts: Vec::new(),
         opt_out: None,

@@ -344,6 +344,7 @@ impl Bank {
             contended: false,
             enrols: !enrolments.is_empty(),
             page: None,
+            provenance: Default::default(),
         };
         let symbols = self.shard.symbols(&self.tenant).expect("rows were loaded");
         let subject = Subject { profile: self.shard.profile(&profile), symbols };
@@ -378,6 +379,7 @@ impl Bank {
                 answerable_until: now.plus_ms(90 * DAY_MS),
                 evidence: true,
             }),
+            provenance: Default::default(),
             feature_bins: Vec::new(),
             offer: self.offer(offer),
             creative: CreativeKey::NONE,

@@ -3,7 +3,8 @@
 use proffer_engine::keys::{CategoryKey, OfferKey};
 use proffer_engine::learn::{Draws, Learned, Purpose, Tallies};
 use proffer_engine::profile::evidence::{Evidence, Observation};
-use proffer_engine::time::Timestamp;
+use proffer_engine::profile::evidence_rules::Source;
+use proffer_engine::time::Day;
 
 use super::log::{ITEMS, POSITIONS, Row, bernoulli_thompson};
 
@@ -39,8 +40,8 @@ impl Memory {
     /// Counts an impression, and a click if there was one.
     pub(super) fn observe(&mut self, row: &Row) {
         let offer = OfferKey(row.item as u32);
-        let (category, feature_bins, at) = (Some(CATEGORY), Vec::new(), Timestamp(0));
-        self.0.observe(&Observation { offer, category, feature_bins, at, shown: true, positive: row.clicked });
+        let (category, feature_bins, source, day) = (Some(CATEGORY), Vec::new(), Source::Known, Day(0));
+        self.0.observe(&Observation { offer, category, feature_bins, source, day, shown: true, positive: row.clicked });
     }
 
     /// Returns the learned state that decisions read.

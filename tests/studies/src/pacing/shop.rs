@@ -206,6 +206,7 @@ impl Shop {
             contended: false,
             enrols: false,
             page: None,
+            provenance: Default::default(),
         };
         if let Some(take) = take_of(snapshot, subject, binding, escrow, &request, &decision, at, taking) {
             self.cluster.commit(number, ShardOp::Take(Box::new(take)));

@@ -1,0 +1,59 @@
+//! `GET /evidence`: the evidence for learning, by source and day.
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+
+use axum::http::StatusCode;
+use proffer_engine::profile::evidence_rules::{FULL_WEIGHT, Source};
+
+use crate::context::request::{HandlerResult, RequestContext};
+use crate::handlers::insights::experiments::offer_of;
+use crate::response::json;
+use crate::wire::value::Number;
+
+#[derive(schemars::JsonSchema, serde::Serialize)]
+pub(super) struct EvidencePeriods<'a> {
+    /// Newest first.
+    items: Vec<EvidencePeriod<'a>>,
+}
+
+/// The evidence of one source on one day. Older days are joined by month.
+#[derive(schemars::JsonSchema, serde::Serialize)]
+#[serde(rename_all = "camelCase")]
+struct EvidencePeriod<'a> {
+    /// The first day, in UTC.
+    from: String,
+    /// The last day.
+    to: String,
+    /// False for callers with a key or a customer token.
+    anonymous: bool,
+    /// The site of anonymous evidence; null if the site was deleted.
+    site_id: Option<&'a str>,
+    /// The weight with which the period counts, from 0 to 1. It is 0 for a dropped period.
+    weight: Number,
+    /// Shown propositions, before weighting.
+    shown: u64,
+    /// Shown propositions with a positive outcome, before weighting.
+    positive: u64,
+}
+
+/// `GET /api/v1/evidence?offerId`.
+pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
+    let catalog = &*ctx.view.catalog;
+    let offer = ctx.query.get("offerId").map(|name| offer_of(catalog, name)).transpose()?;
+    let mut periods = ctx.handle().evidence(ctx.tenant(), offer.map(|offer| offer.key), ctx.deadline).await?;
+    periods.sort_by_key(|period| Reverse(period.from));
+    let items = periods.iter().map(|period| EvidencePeriod {
+        from: period.from.date().to_string(),
+        to: period.to.date().to_string(),
+        anonymous: period.source != Source::Known,
+        site_id: match period.source {
+            Source::Known => None,
+            Source::Site(site) => catalog.sites().get(site).map(|site| site.id.as_str()),
+        },
+        weight: Number(f64::from(period.weight) / f64::from(FULL_WEIGHT)),
+        shown: period.tally.shown,
+        positive: period.tally.positive,
+    });
+    Ok(json(StatusCode::OK, &EvidencePeriods { items: items.collect() }))
+}
