@@ -323,7 +323,7 @@ tests:
   - name: tables that evict may be full
     interval: 1m
     input_series:
-      - {series: 'proffer_table_used{instance="a", tenant="t", table="profiles"}', values: 70x9 90x9}
+      - {series: 'proffer_table_used{instance="a", tenant="t", table="profiles"}', values: 60x9 90x9}
       - {series: 'proffer_table_limit{instance="a", tenant="t", table="profiles"}', values: 100x19}
       - {series: 'proffer_table_used{instance="a", tenant="t", table="traces"}', values: 100x19}
       - {series: 'proffer_table_limit{instance="a", tenant="t", table="traces"}', values: 100x19}

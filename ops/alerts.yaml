@@ -181,12 +181,28 @@ groups:
           runbook: docs/operations/runbooks.md#profferdecisionsslow
 
       - alert: ProfferTableFilling
-        expr: max by (tenant, table) (proffer_table_used{table!="traces"} / proffer_table_limit) > 0.8
+        expr: max by (tenant, table) (proffer_table_used{table!~"traces|visitors|visitorBytes"} / proffer_table_limit) > 0.7
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.tenant }} uses {{ $value | humanizePercentage }} of its {{ $labels.table }}"
           runbook: docs/operations/runbooks.md#proffertablefilling
+
+      - alert: ProfferVisitorsEvicted
+        expr: sum(rate(proffer_visitors_evicted_total[10m])) > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value | humanize }} visitors a second are evicted before their idle time is over"
+          runbook: docs/operations/runbooks.md#proffervisitorsevicted
+
+      - alert: ProfferVisitorOptOutsFull
+        expr: max by (tenant) (proffer_table_used{table="visitorOptOuts"} / proffer_table_limit) >= 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.tenant }} stores no new opt-outs of visitors"
+          runbook: docs/operations/runbooks.md#proffervisitoroptoutsfull
 
       - alert: ProfferMemoryFilling
         expr: proffer_memory_bytes / proffer_memory_limit_bytes > 0.8

@@ -399,6 +399,8 @@ pub struct ProfileView {
     pub exposures: Vec<Exposure>,
     /// Outcomes, opt-outs, reservations, keys.
     pub interactions: Option<WholeHistory>,
+    /// The last recorded visit of a visitor; `None` for a customer.
+    pub last_visit: Option<Timestamp>,
 }
 
 /// The result of looking for a customer's profile.

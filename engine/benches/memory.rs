@@ -26,7 +26,7 @@ const START: Timestamp = Timestamp(400_000 * HOUR_MS);
 const TARGET: f64 = 250.0;
 
 fn run(state: &mut ShardState, now: Timestamp, op: ShardOp) {
-    let command = ShardCommandV1 { now, leader: LEADER, revision: Revision(1), op };
+    let command = ShardCommandV1 { now, leader: LEADER, revision: Revision(1), op, caller: Default::default() };
     let outcome = apply(state, Position { leader: LEADER, index: 1 }, &ShardCommand::V1(command));
     assert!(!matches!(outcome, Outcome::Refused(_)), "{outcome:?}");
 }

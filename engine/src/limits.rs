@@ -37,6 +37,18 @@ pub const ATTRIBUTE_BYTES: usize = 64 * 1_024;
 pub const NAMES_PER_TENANT: usize = 100_000;
 /// Time for which an erasure stays listed for use in a restore from backup.
 pub const ERASURE_LISTED_MS: i64 = 400 * DAY_MS;
+/// Time for which a visitor's opt-outs are kept after the last visit.
+pub const VISITOR_OPT_OUT_MS: i64 = 400 * DAY_MS;
+/// A decision that writes nothing records a visit only if the last recorded one is this old.
+pub const VISIT_GRAIN_MS: i64 = 60_000;
+/// Minimum age of a merge before the alias that it left can be evicted.
+pub const ALIAS_UNEVICTABLE_MS: i64 = 60_000;
+/// Visitors that one command may evict.
+pub const EVICTIONS_PER_COMMAND: usize = 128;
+/// Bytes that a tenant's visitors may grow to in one shard while memory is tight.
+pub const VISITOR_BYTES_FLOOR: u64 = 1 << 20;
+/// A visitor takes one entry of `visitorOptOuts` for this many opt-outs.
+pub const OPT_OUTS_PER_ENTRY: usize = 16;
 /// The largest work budget of a decision that an operator can set, in steps.
 pub const DECISION_STEPS_MAX: u32 = 100_000_000;
 /// Bytes of an answer kept for retries: above, it is kept without its computed fields, which are of any size.

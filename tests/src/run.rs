@@ -10,7 +10,7 @@ use proffer_cluster::Timing;
 use proffer_cluster::requests::Examined;
 use proffer_cluster::types::group::Group;
 use proffer_engine::time::Timestamp;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::check::at_rest::AtRest;
 use crate::check::claims::Claims;
@@ -23,6 +23,7 @@ use crate::sim::seed::Draws;
 use crate::sim::simulation::Simulation;
 use crate::sim::trace::Trace;
 use crate::tell;
+use crate::workload::visitors::{IDLE_SECONDS, VISITORS};
 use crate::workload::{Tally, Workload};
 
 /// Maximum time for founding a cluster.
@@ -77,7 +78,7 @@ pub struct Report {
 }
 
 /// The coverage goals that a batch must reach in at least one run. Otherwise it has not tested the critical cases.
-pub const SOMETIMES: [&str; 15] = [
+pub const SOMETIMES: [&str; 16] = [
     "the catalogue's leader changed while units were in flight",
     "a shard's leader changed under load",
     "the last unit was sold while things went wrong",
@@ -87,6 +88,7 @@ pub const SOMETIMES: [&str; 15] = [
     "a period ended",
     "pacing lowered a score",
     "a refund returned a unit",
+    "a visitor was evicted, and an opt-out was acknowledged",
     "another's snapshot took the place of a replica's state",
     "a node lost what it had acknowledged, and the others went on",
     "a node joined while things went wrong",
@@ -273,6 +275,11 @@ impl Run {
                 self.violated("the cluster was not founded within a minute".to_owned());
                 return false;
             }
+        }
+        let quotas = json!({"visitors": VISITORS, "visitorIdleSeconds": IDLE_SECONDS});
+        if self.insist("PUT", "/cluster/tenants/default/quotas?wait=all", &quotas, until).is_none() {
+            self.violated("the quotas were not written within a minute".to_owned());
+            return false;
         }
         for (kind, body, role) in self.workload.wanted() {
             let Some(reply) = self.insist("POST", &format!("/{kind}?wait=all"), &body, until) else {

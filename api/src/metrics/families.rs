@@ -206,6 +206,8 @@ fn tables(encoder: &mut MetricsEncoder<'_>, app: &App, gauges: &Gauges) -> Resul
     };
     encoder.gauges("proffer_table_used", "Entries or bytes that a tenant has in a table.", rows(|table| table.used))?;
     encoder.gauges("proffer_table_limit", "A tenant's limit in a table.", rows(|table| table.limit))?;
+    let evicted = app.handle.meters().map(|shard| shard.evicted.get()).sum();
+    encoder.counter("proffer_visitors_evicted", "Visitors who were evicted to make room for others.", evicted)?;
     let rows =
         gauges.over_budget.iter().map(|(tenant, rule, count)| ([("tenant", &*tenant.0), ("rule", &**rule)], *count));
     encoder.counters(

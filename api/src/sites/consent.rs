@@ -3,10 +3,12 @@
 use std::sync::Arc;
 
 use proffer_cluster::Error;
-use proffer_cluster::requests::Found;
+use proffer_cluster::requests::{Call, Found};
 use proffer_engine::keys::TenantId;
 use proffer_engine::profile::command::OptOut;
 use proffer_engine::profile::patch::{ProfilePatch, SetPatch};
+use proffer_engine::profile::trust::Trust;
+use proffer_engine::time::DAY_MS;
 use tokio::time::{Instant, sleep};
 
 use crate::admission::sites::Rate;
@@ -39,6 +41,17 @@ impl Visit {
         stored.any(|opt_out| *opt_out == OptOut::All || self.opt_outs().contains(opt_out))
     }
 
+    /// Records the visit of an opted-out visitor whose call reaches no decision, at most once a day. A failure is left to the next visit.
+    pub(super) async fn renew_opt_out(&self, person: &Person, found: &Found) {
+        let (ctx, last_visit) = (&self.ctx, found.profile.as_ref().and_then(|profile| profile.last_visit));
+        if last_visit.is_some_and(|at| ctx.now().since_ms(at) >= DAY_MS) && !self.is_bot && self.is_opted_out(found) {
+            _ = ctx
+                .handle()
+                .patch_profile(ctx.tenant(), &person.customer, ProfilePatch::default(), self.call(person))
+                .await;
+        }
+    }
+
     /// Stores or lifts the person's opt-outs of the site's channels. If storing fails, the node retries after the call.
     ///
     /// # Errors
@@ -69,6 +82,7 @@ impl Visit {
 
     /// Starts a task that retries an opt-out; `None` if the caller or the tenant has too many of them.
     fn retry_opt_out(&self, person: &Person) -> Option<()> {
+        let trust = self.trust(person);
         let (app, tenant, person) = (Arc::clone(&self.ctx.app), self.ctx.tenant().clone(), person.clone());
         let held = (app.fairness.admit_opt_out_retries(&tenant)?, app.site_meters.pending_opt_outs.clone());
         self.take(Limited::Consents, None)?;
@@ -77,7 +91,7 @@ impl Visit {
             let _held = held;
             loop {
                 sleep(OPT_OUT_RETRY_PAUSE).await;
-                match store_opt_outs(&app, &tenant, &person, opt_outs.clone()).await {
+                match store_opt_outs(&app, &tenant, &person, trust, opt_outs.clone()).await {
                     Ok(()) => return app.site_meters.opt_outs_stored.add(1),
                     Err(error)
                         if error.retryable() && !matches!(error, Error::QuotaExceeded(_)) && Instant::now() < until => {
@@ -102,9 +116,10 @@ impl Visit {
         let mut changes = self.opt_outs();
         changes.retain(|opt_out| stored.clone().any(|known| known == opt_out) == is_given);
         if changes.is_empty() {
+            self.renew_opt_out(person, &found).await;
             return Ok(());
         }
-        // Each new visitor who opts out costs a profile.
+        // Each new visitor who opts out costs an entry of `visitorOptOuts`.
         if *proof == Proof::Visitor && found.profile.is_none() {
             self.take(Limited::Consents, None).ok_or_else(too_many_calls)?;
         }
@@ -113,16 +128,22 @@ impl Visit {
             false => SetPatch { add: changes, ..SetPatch::default() },
         };
         let patch = ProfilePatch { opt_outs, ..ProfilePatch::default() };
-        Ok(ctx.handle().patch_profile(ctx.tenant(), customer, patch, ctx.deadline).await?)
+        Ok(ctx.handle().patch_profile(ctx.tenant(), customer, patch, self.call(person)).await?)
     }
 }
 
 /// Adds opt-outs to the person's own profile. A visitor's opt-out must not reach the customer that the visitor was merged into.
-async fn store_opt_outs(app: &App, tenant: &TenantId, person: &Person, add: Vec<OptOut>) -> Result<(), Error> {
+async fn store_opt_outs(
+    app: &App,
+    tenant: &TenantId,
+    person: &Person,
+    trust: Trust,
+    add: Vec<OptOut>,
+) -> Result<(), Error> {
     let deadline = Instant::now() + app.config.request_timeout;
     if person.is_visitor() {
         app.handle.end_alias(tenant, &person.customer, deadline).await?;
     }
     let patch = ProfilePatch { opt_outs: SetPatch { add, ..SetPatch::default() }, ..ProfilePatch::default() };
-    app.handle.patch_profile(tenant, &person.customer, patch, deadline).await
+    app.handle.patch_profile(tenant, &person.customer, patch, Call { trust, ..Call::until(deadline) }).await
 }

@@ -109,7 +109,8 @@ impl Visit {
                 key: ctx.table_key_of(&request.customer, CallKey { key, body: 0 }),
                 request,
                 revision: decision.revision,
-                trust: decision.trust,
+                // A page may report on a decision that a server asked for. The page still has no key.
+                trust: if decision.trust == Trust::Key && !self.has_key() { Trust::Token } else { decision.trust },
                 is_excess: decision.is_excess,
                 _pending: ctx.app.site_meters.pending_outcomes.clone(),
             }

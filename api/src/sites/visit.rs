@@ -5,12 +5,13 @@ use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use proffer_cluster::requests::Found;
+use proffer_cluster::requests::{Call, Found};
 use proffer_engine::keys::{CustomerId, SiteRowKey};
 use proffer_engine::limits::SITE_KEY_BYTES_MAX;
 use proffer_engine::model::Entity;
 use proffer_engine::model::site::Site;
 use proffer_engine::profile::trust::Trust;
+use proffer_engine::profile::visitors::VISITOR_PREFIX as VISITOR;
 use proffer_engine::time::Day;
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -25,8 +26,6 @@ use crate::limits::{
 use crate::problem::Problem;
 use crate::tokens::site::{CustomerToken, Sealed, SiteCipher};
 
-/// The beginning of every visitor's profile id.
-const VISITOR: &str = "visitor:";
 /// The longest id of a visitor that its profile id holds as it is.
 const VISITOR_ID_BYTES_MAX: usize = CUSTOMER_ID_BYTES_MAX - VISITOR.len() - SITE_KEY_BYTES_MAX - 1;
 /// The prefix of an IPv6 address that providers give one household (RFC 6177).
@@ -63,7 +62,7 @@ pub(super) struct Person {
 impl Person {
     /// Returns true if the profile is that of a browser. Such an id never leads a site to the customer that it was merged into.
     pub(super) fn is_visitor(&self) -> bool {
-        self.customer.0.starts_with(VISITOR)
+        self.customer.is_visitor()
     }
 }
 
@@ -127,6 +126,11 @@ impl Visit {
         let is_excess = !ctx.app.evidence_quota.admits(ctx.view.number, address, &person.customer.0, most, today);
         ctx.app.site_meters.excess.add(is_excess.into());
         is_excess
+    }
+
+    /// Returns the parameters of a write about `person`.
+    pub(super) fn call(&self, person: &Person) -> Call {
+        Call { trust: self.trust(person), ..Call::until(self.ctx.deadline) }
     }
 
     /// Returns the site's own visitor with this id.
@@ -194,7 +198,7 @@ impl Visit {
         {
             return ctx.app.site_rates.give_back(attempt);
         }
-        let merging = ctx.handle().merge_profiles(ctx.tenant(), &person.customer, &from, ctx.deadline);
+        let merging = ctx.handle().merge_profiles(ctx.tenant(), &person.customer, &from, self.call(person));
         if Box::pin(merging).await.is_err_and(|error| error.retryable()) {
             ctx.app.site_rates.give_back(attempt);
         }
@@ -231,6 +235,7 @@ impl Visit {
                 false => Box::pin(ctx.handle().find_profile(ctx.tenant(), &browser.customer, ctx.deadline)).await?,
             };
             if found.customer == browser.customer && self.is_opted_out(&found) {
+                Box::pin(self.renew_opt_out(&browser, &found)).await;
                 return Ok(None);
             }
         }

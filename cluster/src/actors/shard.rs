@@ -93,6 +93,7 @@ impl ShardContext {
             Effect::Report { generation, reports } => self.meta.report(self.leader.shard, generation, reports),
             Effect::Offload(pending, job) => self.offload(pending, job),
             Effect::Contended { is_for_cap } => self.inbox.meter.note_outrun(is_for_cap),
+            Effect::Evicted(count) => self.inbox.meter.evicted.add(count as u64),
         }
     }
 

@@ -90,7 +90,13 @@ struct Shard {
 impl Shard {
     fn apply(&mut self, now: Timestamp, op: ShardOp) -> Outcome {
         let index = self.log.len() as u64;
-        let command = ShardCommand::V1(ShardCommandV1 { now, leader: LEADER, revision: Revision(1 << 40), op });
+        let command = ShardCommand::V1(ShardCommandV1 {
+            now,
+            leader: LEADER,
+            revision: Revision(1 << 40),
+            op,
+            caller: Default::default(),
+        });
         self.log.push(command.clone());
         apply(&mut self.state, Position { leader: LEADER, index }, &command)
     }

@@ -120,6 +120,7 @@ impl Handle {
         &self,
         tenant: &TenantId,
         segment: Option<&str>,
+        include_visitors: bool,
         at: Listing,
         deadline: Instant,
     ) -> Result<(Vec<CustomerId>, Option<Listing>), Error> {
@@ -127,6 +128,7 @@ impl Handle {
         let request = ShardRequest::Scan(Scan::Customers {
             tenant: tenant.clone(),
             segment: segment.map(str::to_owned),
+            include_visitors,
             part: at.part,
         });
         let answer = self.inner.leader_client.call(at.shard, &request, deadline).await?;

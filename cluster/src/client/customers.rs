@@ -11,6 +11,7 @@ use proffer_engine::profile::command::{PutProfile, Release, ShardOp};
 use proffer_engine::profile::measuring::{EventRequest, metric_over_budget};
 use proffer_engine::profile::merging::{Merge, MergeId, MergeStep, key_scope};
 use proffer_engine::profile::patch::ProfilePatch;
+use proffer_engine::profile::trust::Trust;
 use proffer_engine::time::Timestamp;
 use proffer_engine::value::Value;
 use tokio::time::Instant;
@@ -183,7 +184,7 @@ impl Handle {
         let op = |tenant, customer| {
             ShardOp::Release(Release { tenant, customer, decision: *decision, ranks: ranks.clone() })
         };
-        self.write_following_merges(tenant, customer, &op, call.deadline).await.map(drop)
+        self.write_following_merges(tenant, customer, &op, call).await.map(drop)
     }
 
     /// Replaces attributes and segments of a profile, for the next decision. Returns the profile's id, which a merge may have changed.
@@ -195,7 +196,7 @@ impl Handle {
             let (attributes, segments) = (write.attributes.clone(), write.segments.clone());
             ShardOp::PutProfile(PutProfile { tenant, customer, attributes, segments })
         };
-        self.write_following_merges(&write.tenant, &write.customer, &op, deadline).await
+        self.write_following_merges(&write.tenant, &write.customer, &op, Call::until(deadline)).await
     }
 
     /// Changes some attributes, segments or opt-outs of a profile. Harmless when repeated.
@@ -207,10 +208,10 @@ impl Handle {
         tenant: &TenantId,
         customer: &CustomerId,
         patch: ProfilePatch,
-        deadline: Instant,
+        call: Call,
     ) -> Result<(), Error> {
         let op = |tenant, customer| ShardOp::PatchProfile { tenant, customer, patch: Box::new(patch.clone()) };
-        self.write_following_merges(tenant, customer, &op, deadline).await.map(drop)
+        self.write_following_merges(tenant, customer, &op, call).await.map(drop)
     }
 
     /// Returns the profile of a customer, or the profile that it was merged into.
@@ -244,7 +245,7 @@ impl Handle {
     pub async fn end_alias(&self, tenant: &TenantId, alias: &CustomerId, deadline: Instant) -> Result<(), Error> {
         let (merge, step) = (MergeId::default(), MergeStep::Unlink);
         let unlink = Merge { tenant: tenant.clone(), customer: alias.clone(), merge, step };
-        self.write_one(tenant, alias, ShardOp::Merge(Box::new(unlink)), deadline).await
+        self.write_one(tenant, alias, ShardOp::Merge(Box::new(unlink)), Call::until(deadline)).await
     }
 
     /// Returns the profile with exactly this id; `None` for a customer never seen, or deleted.
@@ -272,17 +273,17 @@ impl Handle {
         &self,
         tenant: &TenantId,
         customer: &CustomerId,
-        deadline: Instant,
+        call @ Call { deadline, trust, .. }: Call,
     ) -> Result<(), Error> {
         let ids = Mutex::new(BTreeSet::from([customer.clone()]));
         // A merge may begin or end between these steps. The shard then refuses the last one, and the first has to find the new id.
         let erase = || async {
-            let merged = self.forget_merged(tenant, customer, deadline).await?;
+            let merged = self.forget_merged(tenant, customer, call).await?;
             let unlinked = merged.iter().map(|arrival| arrival.merge).collect();
             let op = ShardOp::DeleteProfile { tenant: tenant.clone(), customer: customer.clone(), unlinked };
             ids.lock().expect("no holder panics").extend(merged.into_iter().map(|arrival| arrival.from));
-            self.list_erasures(tenant, customer, [customer], deadline).await?;
-            let request = |_: &CustomerId| write_request(tenant, op.clone());
+            self.list_erasures(tenant, customer, [customer], call).await?;
+            let request = |_: &CustomerId| write_request(tenant, op.clone(), trust);
             self.call(&*self.known(tenant)?, customer, Retry::Never, &request, deadline).await.map(drop)
         };
         repeat(deadline, erase).await?;
@@ -332,9 +333,9 @@ impl Handle {
         tenant: &TenantId,
         customer: &CustomerId,
         op: ShardOp,
-        deadline: Instant,
+        Call { deadline, trust, .. }: Call,
     ) -> Result<(), Error> {
-        let request = |_: &CustomerId| write_request(tenant, op.clone());
+        let request = |_: &CustomerId| write_request(tenant, op.clone(), trust);
         self.call(&*self.known(tenant)?, customer, Retry::Idempotent, &request, deadline).await.map(drop)
     }
 
@@ -344,9 +345,9 @@ impl Handle {
         tenant: &TenantId,
         customer: &CustomerId,
         op: &(dyn Fn(TenantId, CustomerId) -> ShardOp + Sync),
-        deadline: Instant,
+        Call { deadline, trust, .. }: Call,
     ) -> Result<CustomerId, Error> {
-        let request = |id: &CustomerId| write_request(tenant, op(tenant.clone(), id.clone()));
+        let request = |id: &CustomerId| write_request(tenant, op(tenant.clone(), id.clone()), trust);
         Ok(self.call_following_merges(&*self.known(tenant)?, customer, Retry::Idempotent, &request, deadline).await?.0)
     }
 
@@ -407,8 +408,8 @@ impl Handle {
     }
 }
 
-fn write_request(tenant: &TenantId, op: ShardOp) -> ShardRequest {
-    ShardRequest::Write { class: TrafficClass::Interactive(tenant.clone()), ops: vec![op] }
+fn write_request(tenant: &TenantId, op: ShardOp, trust: Trust) -> ShardRequest {
+    ShardRequest::Write { class: TrafficClass::Interactive(tenant.clone(), trust), ops: vec![op] }
 }
 
 /// Returns the same decision for the profile `customer`. A merged profile tells keys apart by the id that they were given under.

@@ -12,6 +12,7 @@ use tokio::time::{Instant, sleep};
 use crate::client::handle::Handle;
 use crate::inbox::shard_request::{Scan, ShardAnswer, ShardRequest};
 use crate::raft::groups::RaftGroups;
+use crate::requests::Call;
 use crate::types::error::Error;
 use crate::types::limits::FIRST_SCRUB_S;
 
@@ -69,14 +70,14 @@ impl Handle {
         tenant: &TenantId,
         customer: &CustomerId,
         ids: impl IntoIterator<Item = &CustomerId>,
-        deadline: Instant,
+        call: Call,
     ) -> Result<(), Error> {
         let digests: Vec<_> = ids.into_iter().map(|id| self.inner.router.digest(tenant, id)).collect();
         if digests.is_empty() {
             return Ok(());
         }
-        let op = ShardOp::ListErasures { tenant: tenant.clone(), digests };
-        self.write_one(tenant, customer, op, deadline).await
+        let op = ShardOp::ListErasures { tenant: tenant.clone(), digests, is_visitor: customer.is_visitor() };
+        self.write_one(tenant, customer, op, call).await
     }
 }
 

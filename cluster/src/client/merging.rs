@@ -16,10 +16,12 @@ use proffer_engine::profile::command::ShardOp;
 use proffer_engine::profile::merging::{
     Arrival, Arriving, Merge, MergeId, MergeStep, Merges, OpenMerge, ProfileTransfer,
 };
+use proffer_engine::profile::trust::Trust;
 use tokio::time::{Instant, sleep};
 
 use crate::client::handle::{Handle, Inner};
-use crate::inbox::shard_request::{Lookup, ShardAnswer, ShardRequest};
+use crate::inbox::shard_request::{Lookup, ShardAnswer, ShardRequest, TrafficClass};
+use crate::requests::Call;
 use crate::routing::{LeaderClient, repeat};
 use crate::types::error::Error;
 use crate::types::limits::{DELIVERY_MS, MERGES_AT_ONCE, MERGES_ROUND_MS};
@@ -38,6 +40,8 @@ pub(crate) struct Pair<'a> {
     pub(crate) source: &'a CustomerId,
     pub(crate) target: &'a CustomerId,
     pub(crate) merge: MergeId,
+    /// The trust level of the call that began the merge.
+    pub(crate) trust: Trust,
 }
 
 impl Merging {
@@ -50,7 +54,14 @@ impl Merging {
         deadline: Instant,
     ) -> Result<(), Error> {
         let merge = Merge { tenant: of.tenant.clone(), customer: at.clone(), merge: of.merge, step };
-        let write = ShardRequest::internal_write(vec![ShardOp::Merge(Box::new(merge))]);
+        // A seal may create its source, so it needs the caller's room.
+        let is_keyless_seal = matches!(merge.step, MergeStep::Seal { .. }) && of.trust != Trust::Key;
+        let class = if is_keyless_seal {
+            TrafficClass::Interactive(of.tenant.clone(), of.trust)
+        } else {
+            TrafficClass::Internal
+        };
+        let write = ShardRequest::Write { class, ops: vec![ShardOp::Merge(Box::new(merge))] };
         let answer = self.leader_client.call(self.router.shard(of.tenant, at), &write, deadline).await?;
         if let ShardAnswer::Applied(_) = answer { Ok(()) } else { Err(Error::Unknown) }
     }
@@ -155,9 +166,9 @@ impl Merging {
     }
 
     async fn go_on(&self, open: &OpenMerge) {
-        let OpenMerge { id, merge, other, arriving, .. } = open;
-        let (tenant, merge) = (&id.tenant, *merge);
-        let arrives = Pair { tenant, source: other, target: &id.customer, merge };
+        let OpenMerge { id, merge, other, arriving, trust, .. } = open;
+        let (tenant, merge, trust) = (&id.tenant, *merge, *trust);
+        let arrives = Pair { tenant, source: other, target: &id.customer, merge, trust };
         let went_on = match arriving {
             Some(Arriving::Expected) => match self.bring(arrives, soon()).await {
                 Ok(()) => self.part(arrives, soon()).await,
@@ -165,7 +176,7 @@ impl Merging {
             },
             Some(Arriving::Received | Arriving::Settled) => self.part(arrives, soon()).await,
             None => {
-                let leaves = Pair { tenant, source: &id.customer, target: other, merge };
+                let leaves = Pair { tenant, source: &id.customer, target: other, merge, trust };
                 self.resume_merge(leaves, soon()).await
             }
         };
@@ -190,9 +201,9 @@ impl Handle {
         tenant: &TenantId,
         customer: &CustomerId,
         from: &CustomerId,
-        deadline: Instant,
+        call: Call,
     ) -> Result<(), Error> {
-        repeat(deadline, || self.try_to_merge(tenant, customer, from, deadline)).await
+        repeat(call.deadline, || self.try_to_merge(tenant, customer, from, call)).await
     }
 
     async fn try_to_merge(
@@ -200,13 +211,13 @@ impl Handle {
         tenant: &TenantId,
         customer: &CustomerId,
         from: &CustomerId,
-        deadline: Instant,
+        call @ Call { deadline, .. }: Call,
     ) -> Result<(), Error> {
         let (merge, arriving) = loop {
             let merge = MergeId(self.inner.entropy.u64());
             let step = MergeStep::Expect { from: from.clone() };
             let merge = Merge { tenant: tenant.clone(), customer: customer.clone(), merge, step };
-            self.write_one(tenant, customer, ShardOp::Merge(Box::new(merge)), deadline).await?;
+            self.write_one(tenant, customer, ShardOp::Merge(Box::new(merge)), call).await?;
             // An earlier call may have begun the same.
             let known = self.get_profile(tenant, customer, deadline).await?;
             let merges = known.as_ref().and_then(|profile| Some(&profile.interactions.as_ref()?.merges));
@@ -218,7 +229,7 @@ impl Handle {
             // And ended it since. Whether it came or was given up is not known any more: the next one finds out.
         };
         let merging = self.inner.merging();
-        let of = Pair { tenant, source: from, target: customer, merge };
+        let of = Pair { tenant, source: from, target: customer, merge, trust: call.trust };
         if arriving == Arriving::Expected {
             merging.bring(of, deadline).await?;
         }
@@ -236,7 +247,7 @@ impl Handle {
         &self,
         tenant: &TenantId,
         customer: &CustomerId,
-        deadline: Instant,
+        call @ Call { deadline, .. }: Call,
     ) -> Result<Vec<Arrival>, Error> {
         let known = match self.get_profile(tenant, customer, deadline).await {
             // Only the way to another profile is left of it.
@@ -250,10 +261,11 @@ impl Handle {
             return Err(Error::NotLed { reason: Refusal::Moving.to_string() });
         }
         // First, because a retry would no longer find these ids.
-        self.list_erasures(tenant, customer, arrivals.iter().map(|arrival| &arrival.from), deadline).await?;
+        self.list_erasures(tenant, customer, arrivals.iter().map(|arrival| &arrival.from), call).await?;
         let merging = &self.inner.merging();
         let forgotten = arrivals.iter().map(|arrival| {
-            let of = Pair { tenant, source: &arrival.from, target: customer, merge: arrival.merge };
+            let of =
+                Pair { tenant, source: &arrival.from, target: customer, merge: arrival.merge, trust: arrival.trust };
             async move { merging.step(of, of.source, MergeStep::Forget, deadline).await.map(|()| arrival.clone()) }
         });
         join_all(forgotten).await.into_iter().collect()

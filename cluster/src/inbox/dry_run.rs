@@ -179,7 +179,13 @@ impl Inputs {
             patch: Box::new(ProfilePatch { attributes, ..Default::default() }),
         };
         let position = Position { leader: Leader { term: 0, replica: 0 }, index: 0 };
-        let command = ShardCommandV1 { now: self.at.now, leader: position.leader, revision: self.view.revision, op };
+        let command = ShardCommandV1 {
+            now: self.at.now,
+            leader: position.leader,
+            revision: self.view.revision,
+            op,
+            caller: Default::default(),
+        };
         match self.overlay.apply(&self.state, position, &ShardCommand::V1(command)) {
             (_, Outcome::Refused(_)) => {
                 Err(Error::Invalid("the profile has no room for the assumed attributes".to_owned()))

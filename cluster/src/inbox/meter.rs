@@ -60,6 +60,8 @@ pub struct ShardMeter {
     pub outcomes_over_cap: Counter,
     /// Outcomes that came after the reservation had lapsed.
     pub outcomes_late: Counter,
+    /// Visitors evicted to make room for others.
+    pub evicted: Counter,
     /// Calls refused because too much waited.
     pub shed: Counter,
     /// Log entries proposed.

@@ -344,12 +344,16 @@ mod tests {
     use super::*;
     use crate::inbox::shard_request::TrafficClass;
 
+    fn interactive(tenant: TenantId) -> TrafficClass {
+        TrafficClass::Interactive(tenant, Default::default())
+    }
+
     fn write(class: TrafficClass, commands: usize) -> Box<Pending> {
         Pending::new(ShardRequest::Write { class, ops: vec![ShardOp::Tick; commands] }, None).0
     }
 
     fn request(tenant: &str) -> Box<Pending> {
-        write(TrafficClass::Interactive(TenantId::new(tenant)), 1)
+        write(interactive(TenantId::new(tenant)), 1)
     }
 
     fn open_inbox() -> ShardInbox {
@@ -367,9 +371,9 @@ mod tests {
     #[test]
     fn no_more_wait_than_may() {
         let inbox = open_inbox();
-        assert_eq!(admitted(&inbox, TrafficClass::Interactive, "a", 1_000), SHARD_WAITING_MAX);
+        assert_eq!(admitted(&inbox, interactive, "a", 1_000), SHARD_WAITING_MAX);
         assert!(inbox.next().is_some());
-        assert_eq!(admitted(&inbox, TrafficClass::Interactive, "a", 1_000), 1, "room is given back");
+        assert_eq!(admitted(&inbox, interactive, "a", 1_000), 1, "room is given back");
     }
 
     #[test]
@@ -388,22 +392,22 @@ mod tests {
     fn bulk_keeps_to_its_share_and_leaves_the_rest() {
         let inbox = open_inbox();
         assert_eq!(admitted(&inbox, TrafficClass::Bulk, "a", 1_000), SHARD_WAITING_MAX / BULK_SHARE_DIVISOR);
-        assert!(admitted(&inbox, TrafficClass::Interactive, "b", 1_000) >= SHARD_WAITING_MAX / 2);
+        assert!(admitted(&inbox, interactive, "b", 1_000) >= SHARD_WAITING_MAX / 2);
     }
 
     #[test]
     fn one_tenant_cannot_take_all_room_while_another_waits() {
         let inbox = open_inbox();
         assert!(inbox.send(request("small")).is_ok());
-        assert_eq!(admitted(&inbox, TrafficClass::Interactive, "big", 1_000), SHARD_WAITING_MAX / 2);
+        assert_eq!(admitted(&inbox, interactive, "big", 1_000), SHARD_WAITING_MAX / 2);
         assert!(inbox.send(request("small")).is_ok());
     }
 
     #[test]
     fn a_tenant_gets_into_a_full_queue_and_waits_for_one_call_of_another() {
         let inbox = open_inbox();
-        admitted(&inbox, TrafficClass::Interactive, "big", 1_000);
-        inbox.send(write(TrafficClass::Interactive(TenantId::new("small")), 2)).unwrap();
+        admitted(&inbox, interactive, "big", 1_000);
+        inbox.send(write(interactive(TenantId::new("small")), 2)).unwrap();
         assert_eq!([(); 3].map(|()| inbox.next().unwrap().request.command_count()), [1, 2, 1]);
     }
 
@@ -411,7 +415,7 @@ mod tests {
     fn estimated_work_binds_before_the_count_does() {
         let inbox = open_inbox();
         inbox.command_ns.store(SHARD_WORK_NS_MAX / 4, Ordering::Relaxed);
-        assert_eq!(admitted(&inbox, TrafficClass::Interactive, "a", 1_000), 4);
+        assert_eq!(admitted(&inbox, interactive, "a", 1_000), 4);
     }
 
     #[test]
@@ -420,7 +424,7 @@ mod tests {
         inbox.command_ns.store(2 * SHARD_WORK_NS_MAX, Ordering::Relaxed);
         assert_eq!(admitted(&inbox, TrafficClass::Bulk, "a", 2), 1);
         inbox.command_ns.store(SHARD_WORK_NS_MAX / 4, Ordering::Relaxed);
-        assert_eq!(admitted(&inbox, TrafficClass::Interactive, "a", 1_000), 4);
+        assert_eq!(admitted(&inbox, interactive, "a", 1_000), 4);
     }
 
     #[test]
@@ -428,7 +432,7 @@ mod tests {
         for (samples, expected) in [(1, 64), (100, 1)] {
             let inbox = open_inbox();
             (0..samples).for_each(|_| inbox.observe(1, Duration::from_millis(50)));
-            assert_eq!(admitted(&inbox, TrafficClass::Interactive, "a", 64), expected);
+            assert_eq!(admitted(&inbox, interactive, "a", 64), expected);
         }
     }
 

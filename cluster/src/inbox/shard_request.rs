@@ -18,6 +18,7 @@ use proffer_engine::profile::measuring::EventRequest;
 use proffer_engine::profile::merging::{Arriving, MergeId, ProfileTransfer};
 use proffer_engine::profile::phases::Contest;
 use proffer_engine::profile::survey::Survey;
+use proffer_engine::profile::trust::Trust;
 use proffer_engine::profile::usage::Usage;
 use proffer_engine::time::Timestamp;
 use proffer_engine::value::Value;
@@ -57,7 +58,9 @@ impl ShardRequest {
             ShardRequest::Decide(decide) => Some(&decide.request.tenant),
             ShardRequest::Record(record) => Some(record.event.tenant()),
             ShardRequest::Profile { tenant, .. }
-            | ShardRequest::Write { class: TrafficClass::Interactive(tenant) | TrafficClass::Bulk(tenant), .. }
+            | ShardRequest::Write {
+                class: TrafficClass::Interactive(tenant, _) | TrafficClass::Bulk(tenant), ..
+            }
             | ShardRequest::Lookup(tenant, _)
             | ShardRequest::Scan(
                 Scan::History { tenant, .. }
@@ -71,6 +74,21 @@ impl ShardRequest {
             | ShardRequest::Notice(_)
             | ShardRequest::Scan(Scan::Erasures { .. })
             | ShardRequest::State => None,
+        }
+    }
+
+    /// Returns the trust level of the caller.
+    pub(crate) fn trust(&self) -> Trust {
+        match self {
+            ShardRequest::Decide(decide) => decide.call.trust,
+            ShardRequest::Record(record) => record.call.trust,
+            ShardRequest::Write { class: TrafficClass::Interactive(_, trust), .. } => *trust,
+            ShardRequest::Write { .. }
+            | ShardRequest::Profile { .. }
+            | ShardRequest::Notice(_)
+            | ShardRequest::Lookup(..)
+            | ShardRequest::Scan(_)
+            | ShardRequest::State => Trust::Key,
         }
     }
 
@@ -100,8 +118,8 @@ impl ShardRequest {
 pub(crate) enum TrafficClass {
     /// The cluster's own. It goes first, and is never refused.
     Internal,
-    /// A tenant's write to one profile.
-    Interactive(TenantId),
+    /// A tenant's write to one profile, with the trust level of its caller.
+    Interactive(TenantId, Trust),
     /// A part of a tenant's bulk write.
     Bulk(TenantId),
 }
@@ -183,7 +201,7 @@ pub(crate) enum Scan {
     /// Checks whether any id has this opt-out. With `counts_outcomes`, an impression or outcome of the scope's offer counts too.
     History { tenant: TenantId, scope: OptOut, counts_outcomes: bool },
     /// Lists the shard's customers, part by part.
-    Customers { tenant: TenantId, segment: Option<String>, part: u16 },
+    Customers { tenant: TenantId, segment: Option<String>, include_visitors: bool, part: u16 },
     /// Sums the results of an experiment, or of a slice of it. With two models, the results cover those that the models score.
     Experiment { tenant: TenantId, experiment: ExperimentId, slice: Slice, contest: Option<Contest> },
     /// Counts the types of a page of attributes.

@@ -4,8 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use proffer_engine::keys::Revision;
-use proffer_engine::limits::KEYED_BYTES_PER_PROFILE;
-use proffer_engine::model::quotas::ShardTable;
 use proffer_engine::profile::access::{ProfileId, StateReader};
 use proffer_engine::profile::command::{Leader, Release, ShardOp, Take};
 use proffer_engine::profile::measuring;
@@ -23,7 +21,7 @@ use crate::shard::plan::{Caches, Params, PlanJob, Planner, guarded};
 use crate::shard::retry::{first_call, seed_of, stored_key};
 use crate::types::error::Error;
 use crate::types::fault_injection::{InjectedFault, is};
-use crate::types::limits::{ANONYMOUS_ROOM_PERCENT, BATCH_STEPS_MAX, ESCROW_WAIT_MS};
+use crate::types::limits::{BATCH_STEPS_MAX, ESCROW_WAIT_MS};
 
 impl ShardLeader {
     /// Plans a decision, unless `stage` brings a plan that is still valid.
@@ -47,9 +45,6 @@ impl ShardLeader {
         if let Some(Err(refusal)) = self.overlay.view(&self.state).profile(&id).map(|profile| profile.check_active(now))
         {
             return after_commit(self.overlay.touched_profile(&id), Err(refused(&refusal)));
-        }
-        if call.trust.is_anonymous() && first_call(&self.overlay.view(&self.state), &id, &call, now).is_none() {
-            self.check_anonymous_room(view, &id)?;
         }
         if let Some(earlier) = call.supersedes
             && first_call(&self.overlay.view(&self.state), &id, &call, now).is_none()
@@ -75,7 +70,7 @@ impl ShardLeader {
             (!is_long).then_some((plan, revision))
         };
         match planned {
-            Some((Ok(plan), revision)) => self.carry_out(plan, revision, params, attempts),
+            Some((Ok(plan), revision)) => self.carry_out(plan, revision, params, attempts, leader),
             Some((Err(error), _)) => {
                 if error == Error::Poisonous {
                     self.panicked("deciding");
@@ -94,30 +89,6 @@ impl ShardLeader {
         }
     }
 
-    /// Refuses an anonymous call that could eat into the room kept for callers with a key.
-    pub(super) fn check_anonymous_room(&self, view: &TenantView, id: &ProfileId) -> Result<(), Error> {
-        let reader = self.overlay.view(&self.state);
-        let (usage, profile) = (self.state.usage(&id.tenant), reader.profile(id));
-        // The customer's own calls need room for their retries too.
-        if profile.is_some_and(|profile| profile.keyed_bytes() >= KEYED_BYTES_PER_PROFILE / 4) {
-            return Err(Error::QuotaExceeded(ShardTable::DecisionKeyBytes));
-        }
-        let is_new = profile.is_none();
-        let is_tight = |table: &ShardTable| {
-            let used = usage[*table].saturating_mul(table.parts(self.context.shards));
-            used > 0 && is_beyond_anonymous_share(used, view.catalog.quotas().of(*table))
-        };
-        let tables = [ShardTable::ProfileBytes, ShardTable::DecisionKeyBytes, ShardTable::OutcomeKeys];
-        let (used, limit) = self.context.memory.get();
-        match tables.into_iter().chain(is_new.then_some(ShardTable::Profiles)).find(is_tight) {
-            Some(table) => Err(Error::QuotaExceeded(table)),
-            None if is_new && limit > 0 && is_beyond_anonymous_share(used, limit) => {
-                Err(Error::QuotaExceeded(ShardTable::Profiles))
-            }
-            None => Ok(()),
-        }
-    }
-
     /// Waits for units, answers with the plan, or proposes what it takes.
     fn carry_out(
         &mut self,
@@ -125,6 +96,7 @@ impl ShardLeader {
         revision: Revision,
         Params { id, call, .. }: Params,
         attempts: &Attempts,
+        leader: Leader,
     ) -> Result<Step, Error> {
         self.escrow_client.want(&missed);
         if draft.decided.decision.remarks.budget_limited && !attempts.waited && self.escrow_client.may_have(&missed) {
@@ -135,6 +107,7 @@ impl ShardLeader {
             // A decision that takes nothing writes nothing. It waits only for the commands that it has read.
             let escrow = self.overlay.touched_escrow().filter(|_| !draft.decided.duplicate);
             let read = self.overlay.touched_profile(&id).max(escrow);
+            self.note_visit(id, call.trust, leader);
             return after_commit(read.filter(|_| !is(InjectedFault::AnsweredFromOverlay)), Ok(Served::Decision(draft)));
         };
         let op = self.measure_take(take, &id, &draft.decided.view, draft.decided.at);
@@ -158,10 +131,6 @@ impl ShardLeader {
         tracing::error!(shard = self.context.shard.0, what, "a request caused a panic; it is refused");
         self.caches = Caches::default();
     }
-}
-
-fn is_beyond_anonymous_share(used: u64, limit: u64) -> bool {
-    u128::from(used) * 100 >= u128::from(limit) * u128::from(ANONYMOUS_ROOM_PERCENT)
 }
 
 /// Gives `result` once the uncommitted command that it has read, if any, has committed.

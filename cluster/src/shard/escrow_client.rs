@@ -75,7 +75,12 @@ impl EscrowClient {
 
     /// `command` is about to be applied: notes the accounts that it may change.
     pub fn note(&mut self, state: &ShardState, command: &ShardCommand) {
-        let ShardCommand::V1(ShardCommandV1 { op, now, .. }) = command;
+        let ShardCommand::V1(ShardCommandV1 { op, now, caller, .. }) = command;
+        if let Some(evictions) = &caller.evictions
+            && let Some((tenant, _)) = op.growth()
+        {
+            evictions.visitors.iter().for_each(|visitor| self.note_held(state, tenant, visitor));
+        }
         match op {
             ShardOp::Take(take) => self.note_take(state, take),
             ShardOp::Respond(respond) => self.note_respond(state, respond),
@@ -384,7 +389,13 @@ mod tests {
     fn commit(escrow_client: &mut EscrowClient, state: &mut ShardState, message: EscrowMessage) {
         let leader = Leader { term: 1, replica: 1 };
         let op = ShardOp::Escrow(vec![message]);
-        let command = ShardCommand::V1(ShardCommandV1 { op, now: Timestamp(1), revision: Default::default(), leader });
+        let command = ShardCommand::V1(ShardCommandV1 {
+            op,
+            now: Timestamp(1),
+            revision: Default::default(),
+            leader,
+            caller: Default::default(),
+        });
         escrow_client.note(state, &command);
         apply(state, Position { leader, index: 1 }, &command);
     }

@@ -64,6 +64,8 @@ impl ShardLeader {
 
 fn view_profile(state: &ShardState, id: &ProfileId) -> Option<ProfileView> {
     let (profile, symbols) = state.profile(id).zip(state.symbols(&id.tenant))?;
+    let mut profile = profile.clone();
+    profile.unpack_opt_outs();
     let named = |named: &[(Symbol, Value)]| {
         named.iter().map(|(symbol, value)| (Arc::clone(symbols.name(*symbol)), value.clone())).collect::<Vec<_>>()
     };
@@ -74,7 +76,8 @@ fn view_profile(state: &ShardState, id: &ProfileId) -> Option<ProfileView> {
         segments,
         rows: profile.rows.iter().map(|(schema, row)| (*schema, named(row))).collect(),
         exposures: profile.exposures.to_vec(),
-        interactions: profile.interactions.clone().map(WholeHistory),
+        interactions: profile.interactions.map(WholeHistory),
+        last_visit: profile.visitor.map(|visitor| visitor.last_visit),
     })
 }
 
@@ -133,8 +136,9 @@ pub(crate) fn run_scan(state: &ShardState, scan: Scan) -> ShardAnswer {
             ShardAnswer::OptOuts(opt_outs, next)
         }
         Scan::Survey { tenant, probes, steps } => ShardAnswer::Survey(state.survey(&tenant, &probes, steps as usize)),
-        Scan::Customers { tenant, segment, part } => {
-            let (customers, next) = state.customers_of(&tenant, segment.as_deref(), part, CUSTOMERS_PAGE);
+        Scan::Customers { tenant, segment, include_visitors, part } => {
+            let (customers, next) =
+                state.customers_of(&tenant, segment.as_deref(), include_visitors, part, CUSTOMERS_PAGE);
             ShardAnswer::Customers(customers, next)
         }
         Scan::Experiment { tenant, experiment, slice, contest } => {

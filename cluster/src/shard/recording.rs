@@ -33,10 +33,6 @@ impl ShardLeader {
         let key =
             call.idempotency.ok_or_else(|| Error::Invalid("what happened needs an idempotency key".to_owned()))?;
         let id = ProfileId { tenant: view.tenant.clone(), customer: event.customer().clone() };
-        // A decision that took nothing has stored no profile, so its outcome is the first to need room.
-        if call.trust.is_anonymous() && self.overlay.view(&self.state).profile(&id).is_none() {
-            self.check_anonymous_room(view, &id)?;
-        }
         self.trim(id, view, leader);
         let op = guarded(|| self.plan_event(event, stored_key(key, leader), call.provenance(), view));
         if matches!(op, Err(Error::Poisonous)) {

@@ -153,6 +153,10 @@ pub const ERASE_WITHIN_S: u64 = 86_400;
 pub const FIRST_SCRUB_S: u64 = 600;
 /// Share of its memory limit from which a node takes no more data.
 pub const MEMORY_LOW_PERCENT: u64 = 90;
+/// Share of its memory limit from which a node stores nothing new for calls without a key.
+pub const MEMORY_SCARCE_PERCENT: u64 = 85;
+/// Share of its memory limit from which each new visitor evicts another.
+pub const MEMORY_TIGHT_PERCENT: u64 = 75;
 /// Calls to the catalogue that are admitted and not answered yet.
 pub const META_OPEN_MAX: usize = 4_096;
 /// Bytes of those calls.
@@ -474,8 +478,6 @@ pub const COMPARED_OFFERS_MAX: usize = 100;
 /// Attribute names in one message between nodes.
 pub const ATTRIBUTES_PAGE: usize = 500;
 
-/// Anonymous calls are refused once a tenant's table, or the node's memory, is this full.
-pub const ANONYMOUS_ROOM_PERCENT: u64 = 75;
 /// Steps of one search of the profiles for a write's warnings, over all shards. A step is about one value of one profile.
 pub const SURVEY_STEPS: u32 = 1_000_000;
 /// Time for which a node shows a notice of its HTTP interface to the operator.

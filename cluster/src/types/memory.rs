@@ -2,7 +2,9 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::types::limits::MEMORY_LOW_PERCENT;
+use proffer_engine::profile::usage::Pressure;
+
+use crate::types::limits::{MEMORY_LOW_PERCENT, MEMORY_SCARCE_PERCENT, MEMORY_TIGHT_PERCENT};
 
 /// The memory of the process, as its composition root measures it. Both numbers are 0 until then.
 #[derive(Debug, Default)]
@@ -23,14 +25,19 @@ impl Memory {
         (self.used.load(Ordering::Relaxed), self.limit.load(Ordering::Relaxed))
     }
 
-    pub(crate) fn is_low(&self) -> bool {
+    pub(crate) fn pressure(&self) -> Pressure {
         let (used, limit) = self.get();
-        limit > 0 && used >= limit / 100 * MEMORY_LOW_PERCENT
+        match used.saturating_mul(100).checked_div(limit) {
+            Some(MEMORY_LOW_PERCENT..) => Pressure::Low,
+            Some(MEMORY_SCARCE_PERCENT..) => Pressure::Scarce,
+            Some(MEMORY_TIGHT_PERCENT..) => Pressure::Tight,
+            _ => Pressure::None,
+        }
     }
 
     /// Returns a sentence for operators if memory is low.
     pub(crate) fn trouble(&self) -> Option<String> {
-        self.is_low()
+        (self.pressure() == Pressure::Low)
             .then(|| "low on memory: the shards that this node leads accept no new customers or data".to_owned())
     }
 }

@@ -19,6 +19,7 @@ use crate::maintenance::backup::{ArchiveError, Contents, check, restore};
 use crate::node::start::launch;
 use crate::ports::fatal::RecordedFatal;
 use crate::ports::memory_disk::MemoryDisk;
+use crate::requests::Call;
 use crate::storage::identity::first_replicas;
 use crate::storage::log::GroupId;
 use crate::storage::snapshots::Snapshots;
@@ -122,7 +123,10 @@ async fn a_backup_right_after_a_merge_and_a_sign_out_is_whole() {
     change(cluster.node(1), command(Op::CreateTenant)).await;
     let (source, target) = pair(&cluster, 0);
     let (from, into) = (customer(source), customer(target));
-    cluster.at(1, async |node: &Handle| node.merge_profiles(&tenant(), &into, &from, soon()).await).await.unwrap();
+    cluster
+        .at(1, async |node: &Handle| node.merge_profiles(&tenant(), &into, &from, Call::until(soon())).await)
+        .await
+        .unwrap();
     cluster.at(1, async |node: &Handle| node.end_alias(&tenant(), &from, soon()).await).await.unwrap();
     let disk = Arc::new(MemoryDisk::new());
     restored(take(cluster.node(1)).await.0, &disk).await.unwrap();
@@ -150,7 +154,7 @@ async fn whoever_was_being_merged_while_a_copy_was_taken_is_there_once() {
         let merging = join_all(pairs.iter().zip(1..).map(async |((source, target), wait)| {
             sleep(Duration::from_millis(wait)).await;
             let (from, into) = (customer(*source), customer(*target));
-            let merge = async |node: &Handle| node.merge_profiles(&tenant(), &into, &from, soon()).await;
+            let merge = async |node: &Handle| node.merge_profiles(&tenant(), &into, &from, Call::until(soon())).await;
             cluster.at(1, merge).await
         }));
         let (_, (file, _)) = tokio::join!(merging, take(cluster.node(1)));

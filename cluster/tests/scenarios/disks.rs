@@ -270,7 +270,8 @@ pub(super) async fn put(propose: &ProposeShard, number: usize) {
     let op =
         ShardOp::PutProfile(PutProfile { tenant: tenant(), customer: customer(number), attributes, segments: None });
     let leader: Leader = propose.leader().borrow().expect("it leads");
-    let command = ShardCommandV1 { now: Timestamp(NOON), leader, revision: Revision(0), op };
+    let command =
+        ShardCommandV1 { now: Timestamp(NOON), leader, revision: Revision(0), op, caller: Default::default() };
     let proposed = propose.propose(vec![Arc::new(ShardCommand::V1(command))], leader).await;
     assert!(matches!(proposed, Proposed::Applied(_)), "{proposed:?}");
 }

@@ -61,7 +61,7 @@ async fn is_merged(cluster: &Cluster, entry: usize, (source, target): (usize, us
 async fn begin(cluster: &Cluster, (source, target): (usize, usize), steps: usize) {
     let (tenant, source, target) = (tenant(), customer(source), customer(target));
     let merge = MergeId(7 + steps as u64);
-    let of = Pair { tenant: &tenant, source: &source, target: &target, merge };
+    let of = Pair { tenant: &tenant, source: &source, target: &target, merge, trust: Default::default() };
     let inner = &cluster.node(1).inner;
     let merging = inner.merging();
     let step = async |at: &CustomerId, step| merging.step(of, at, step, soon()).await.unwrap();
@@ -89,7 +89,7 @@ async fn two_profiles_of_different_shards_become_one_for_every_node_and_for_caps
     show(&cluster, 2, target, 1).await;
     let merge = async |from: usize, into: usize| {
         let (from, into_id) = (customer(from), customer(into));
-        cluster.at(3, async |node| node.merge_profiles(&tenant(), &into_id, &from, soon()).await).await
+        cluster.at(3, async |node| node.merge_profiles(&tenant(), &into_id, &from, Call::until(soon())).await).await
     };
     let decided = cluster.at(1, async |node| decide(node, target).await).await.unwrap();
     assert_eq!(decided.decision.propositions.len(), 1, "one of three is used");
@@ -112,7 +112,7 @@ async fn two_profiles_of_different_shards_become_one_for_every_node_and_for_caps
     assert_eq!(shown(&cluster, 1, other).await, Ok(0), "it was left as it was");
 
     let deleted = customer(target);
-    cluster.at(2, async |node| node.delete_profile(&tenant(), &deleted, soon()).await).await.unwrap();
+    cluster.at(2, async |node| node.delete_profile(&tenant(), &deleted, Call::until(soon())).await).await.unwrap();
     assert_eq!(
         (shown(&cluster, 1, source).await, shown(&cluster, 1, target).await),
         (Ok(0), Ok(0)),
@@ -136,7 +136,7 @@ async fn a_merge_that_cannot_be_is_refused_to_everybody_who_asks_for_it_and_the_
     let (from, into) = (customer(source), customer(target));
     let merge = async |after: u64| {
         sleep(Duration::from_millis(after)).await;
-        cluster.at(1, async |node| node.merge_profiles(&tenant(), &into, &from, soon()).await).await
+        cluster.at(1, async |node| node.merge_profiles(&tenant(), &into, &from, Call::until(soon())).await).await
     };
     for merged in join_all((0..40).map(merge)).await {
         assert!(matches!(merged, Err(Error::Unmergeable(_))), "{merged:?}");
@@ -153,16 +153,16 @@ async fn a_profile_that_cannot_be_deleted_now_keeps_the_ids_that_lead_to_it() {
     let (second, _) = pair(&cluster, 2);
     show(&cluster, 1, first, 2).await;
     let (from, into) = (customer(first), customer(target));
-    let merge = async |node: &crate::Handle| node.merge_profiles(&tenant(), &into, &from, soon()).await;
+    let merge = async |node: &crate::Handle| node.merge_profiles(&tenant(), &into, &from, Call::until(soon())).await;
     cluster.at(1, merge).await.unwrap();
     begin(&cluster, (second, target), 0).await;
     // With more time, the call would wait for the merge.
     let at_once = Instant::now() + Duration::from_millis(15);
-    let deleted = cluster.node(leader(&cluster, target)).delete_profile(&tenant(), &into, at_once).await;
+    let deleted = cluster.node(leader(&cluster, target)).delete_profile(&tenant(), &into, Call::until(at_once)).await;
     assert!(matches!(deleted, Err(Error::NotLed { .. })), "{deleted:?}");
     assert_eq!(shown(&cluster, 1, first).await, Err(Error::Moved { into: into.clone() }));
     is_merged(&cluster, 1, (second, target), 2).await;
-    cluster.at(1, async |node| node.delete_profile(&tenant(), &into, soon()).await).await.unwrap();
+    cluster.at(1, async |node| node.delete_profile(&tenant(), &into, Call::until(soon())).await).await.unwrap();
     assert_eq!(shown(&cluster, 1, first).await, Ok(0), "nothing leads there");
 }
 
@@ -226,7 +226,7 @@ async fn a_link_that_is_cut_between_two_shards_delays_a_merge_and_nobody_stays_s
     show(&cluster, 1, source, 2).await;
     let (tenant, from, into) = (tenant(), customer(source), customer(target));
     let inner = &cluster.node(1).inner;
-    let of = Pair { tenant: &tenant, source: &from, target: &into, merge: MergeId(99) };
+    let of = Pair { tenant: &tenant, source: &from, target: &into, merge: MergeId(99), trust: Default::default() };
     inner.merging().seal(of, soon()).await.unwrap();
     let begun = Instant::now();
     while shown(&cluster, 1, source).await != Ok(2) {

@@ -179,7 +179,7 @@ impl Bench {
     }
 
     pub(super) fn write(&mut self, ops: Vec<ShardOp>) -> Caller {
-        self.send(ShardRequest::Write { class: TrafficClass::Interactive(tenant()), ops })
+        self.send(ShardRequest::Write { class: TrafficClass::Interactive(tenant(), Default::default()), ops })
     }
 
     pub(super) fn respond(&mut self, number: usize, offer: &str, key: u128) -> Caller {

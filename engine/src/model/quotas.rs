@@ -23,6 +23,16 @@ record! {
         pub event_keys: u64 => "eventKeys" = 100_000_000,
         /// Erased customers who are listed for a restore.
         pub erasures: u64 => "erasures" = 10_000_000,
+        /// Visitors of sites. Beyond it, the idlest are evicted.
+        pub visitors: u64 => "visitors" = 10_000_000,
+        /// Bytes of visitors in memory, with their answers for retries. Beyond it, the idlest are evicted.
+        pub visitor_bytes: u64 => "visitorBytes" = 8 << 30,
+        /// Visitors with opt-outs.
+        pub visitor_opt_outs: u64 => "visitorOptOuts" = 25_000_000,
+        /// Erased visitors who are listed for a restore.
+        pub visitor_erasures: u64 => "visitorErasures" = 10_000_000,
+        /// Idempotency keys of outcomes that pages report without an API key.
+        pub site_outcome_keys: u64 => "siteOutcomeKeys" = 250_000_000,
         /// Bytes of all entities and flow versions, as stored.
         pub catalog_bytes: u64 => "catalogBytes" = 1 << 30,
         /// Bytes of the flows in force, with each way through them and each call written out.
@@ -39,6 +49,8 @@ record! {
         pub outcome_key_seconds: u32 => "outcomeKeySeconds" = 86_400,
         /// Seconds for which a profile keeps single impressions and outcomes. It also limits `outcomeWindowDays`.
         pub history_seconds: u32 => "historySeconds" = (RETENTION_MS / SECOND_MS) as u32,
+        /// Seconds after the last visit at which a visitor expires, unless a cap's window is longer.
+        pub visitor_idle_seconds: u32 => "visitorIdleSeconds" = 2_592_000,
         /// Calls about customers that one node takes in a second, over all keys and tokens. 0 means no limit.
         pub calls_per_second: u32 => "callsPerSecond" = 0,
         /// Costly work pauses while other tenants are busy.
@@ -65,13 +77,34 @@ choice! {
         EventKeys => "eventKeys",
         /// Erased customers.
         Erasures => "erasures",
+        /// Visitors.
+        Visitors => "visitors",
+        /// Bytes of visitors.
+        VisitorBytes => "visitorBytes",
+        /// Visitors with opt-outs.
+        VisitorOptOuts => "visitorOptOuts",
+        /// Erased visitors.
+        VisitorErasures => "visitorErasures",
+        /// Keys of outcomes that came without an API key.
+        SiteOutcomeKeys => "siteOutcomeKeys",
     }
 }
 
 impl ShardTable {
     /// Returns true if waiting makes room.
     pub fn expires(self) -> bool {
-        !matches!(self, ShardTable::Profiles | ShardTable::ProfileBytes | ShardTable::Names)
+        use ShardTable::{Names, ProfileBytes, Profiles, VisitorOptOuts};
+        !self.evicts() && !matches!(self, Profiles | ProfileBytes | Names | VisitorOptOuts)
+    }
+
+    /// Returns true if the table makes room by evicting visitors.
+    pub fn evicts(self) -> bool {
+        matches!(self, ShardTable::Visitors | ShardTable::VisitorBytes)
+    }
+
+    /// Returns true if calls without a key may fill the whole table.
+    pub fn is_for_sites(self) -> bool {
+        self.evicts() || matches!(self, ShardTable::VisitorOptOuts | ShardTable::SiteOutcomeKeys)
     }
 
     /// Returns the number of equal parts that its quota has. Every shard needs the same names, so they are not divided.
@@ -108,6 +141,11 @@ impl Quotas {
             ShardTable::OutcomeKeys => self.outcome_keys,
             ShardTable::EventKeys => self.event_keys,
             ShardTable::Erasures => self.erasures,
+            ShardTable::Visitors => self.visitors,
+            ShardTable::VisitorBytes => self.visitor_bytes,
+            ShardTable::VisitorOptOuts => self.visitor_opt_outs,
+            ShardTable::VisitorErasures => self.visitor_erasures,
+            ShardTable::SiteOutcomeKeys => self.site_outcome_keys,
         }
     }
 
@@ -134,6 +172,7 @@ impl Quotas {
             ("decisionKeySeconds", self.decision_key_seconds.into(), seconds(DAY_MS)),
             ("outcomeKeySeconds", self.outcome_key_seconds.into(), seconds(30 * DAY_MS)),
             ("historySeconds", self.history_seconds.into(), seconds(RETENTION_MS)),
+            ("visitorIdleSeconds", self.visitor_idle_seconds.into(), seconds(RETENTION_MS)),
         ] {
             if !(1..=most).contains(&value) {
                 faults.add_at(member, format!("must be from 1 to {most}"));

@@ -10,6 +10,7 @@ use crate::keys::{CapKey, CustomerId, Revision, TenantId};
 use crate::level::Level;
 use crate::limits::OPEN_AHEAD_MS;
 use crate::profile::evidence::{Observation, Upkeep};
+use crate::profile::experiments::Participation;
 use crate::profile::key_table::{KeyEntry, KeyKind};
 use crate::profile::state::Profile;
 use crate::profile::strata::Contribution;
@@ -99,6 +100,8 @@ pub trait StateWriter: StateReader {
     fn observe(&mut self, tenant: &TenantId, seen: &Observation);
     /// Counts a customer of an experiment; likewise.
     fn try_out(&mut self, tenant: &TenantId, seen: &Contribution);
+    /// Adds a dropped visitor to the sums of an experiment; likewise.
+    fn keep_result(&mut self, tenant: &TenantId, part: &Participation);
     /// Ages, weights or drops evidence; likewise.
     fn keep_up_evidence(&mut self, tenant: &TenantId, upkeep: &Upkeep);
 }

@@ -25,7 +25,6 @@ use crate::profile::merging::Unmergeable;
 use crate::profile::refunds::OrderError;
 use crate::profile::state::{Named, Profile};
 use crate::profile::symbols::Symbols;
-use crate::profile::usage::Allowance;
 use crate::time::Timestamp;
 use crate::value::Value;
 
@@ -134,30 +133,33 @@ pub enum Refusal {
 /// Applies the command that stands at `position`. A refusal changes nothing, not even log time. Cost: the profile's own
 /// history and what the command touches; a tick costs what has fallen due.
 pub fn apply<C: StateWriter>(writer: &mut C, position: Position, command: &ShardCommand) -> Outcome {
-    apply_within(writer, position, command, None)
-}
-
-/// As [`apply`]. Only the leader gives an `allowance`, before it proposes.
-pub(super) fn apply_within<C: StateWriter>(
-    writer: &mut C,
-    position: Position,
-    command: &ShardCommand,
-    allowance: Option<Allowance<'_>>,
-) -> Outcome {
     let ShardCommand::V1(command) = command;
-    let now = command.now.max(writer.log_time());
-    let mut draft = Draft::new(&*writer, now);
-    match run(&mut draft, position, command) {
-        Ok(outcome) => {
-            let writes = draft.finish();
-            if let Some(Err(refusal)) = allowance.map(|allowance| allowance.check(writer, &writes)) {
-                return Outcome::Refused(refusal);
-            }
-            writes.commit(writer, now);
+    match prepare(&*writer, position, command) {
+        Ok((draft, outcome)) => {
+            let now = draft.now();
+            draft.finish().commit(writer, now);
             outcome
         }
         Err(refusal) => Outcome::Refused(refusal),
     }
+}
+
+/// Runs a command, and returns its changes without storing them.
+pub(super) fn prepare<'a, L: StateReader>(
+    reader: &'a L,
+    position: Position,
+    command: &ShardCommandV1,
+) -> Result<(Draft<'a, L>, Outcome), Refusal> {
+    let mut draft = Draft::new(reader, command.now.max(reader.log_time()));
+    draft.trust = command.caller.trust;
+    let outcome = run(&mut draft, position, command)?;
+    draft.note_visit(&command.op, &command.caller, draft.now());
+    if let Some(evictions) = &command.caller.evictions
+        && let Some((tenant, _)) = command.op.growth()
+    {
+        draft.evict(tenant, evictions);
+    }
+    Ok((draft, outcome))
 }
 
 fn run<L: StateReader>(
@@ -187,8 +189,8 @@ fn run<L: StateReader>(
             draft.erase(id);
             Ok(Outcome::Done)
         }
-        ShardOp::ListErasures { tenant, digests } => {
-            draft.list_erasures(tenant, digests);
+        ShardOp::ListErasures { tenant, digests, is_visitor } => {
+            draft.list_erasures(tenant, digests, *is_visitor);
             Ok(Outcome::Done)
         }
         ShardOp::TrimHistory { tenant, customer, age_ms } => {
@@ -272,8 +274,12 @@ fn receive_all<L: StateReader>(draft: &mut Draft<'_, L>, generation: u64, messag
 fn lapse<L: StateReader>(draft: &mut Draft<'_, L>, through: Timestamp) -> Outcome {
     let due = draft.reader().due(through);
     for id in due.profiles {
-        let profile = draft.open_profile(&id);
-        draft.store_profile(id, profile);
+        if draft.reader().profile(&id).and_then(Profile::expiry).is_some_and(|expiry| expiry <= draft.now()) {
+            draft.drop_visitor(id, true);
+        } else {
+            let profile = draft.open_profile(&id);
+            draft.store_profile(id, profile);
+        }
     }
     for id in due.accounts {
         draft.account(id);

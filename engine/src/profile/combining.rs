@@ -113,13 +113,9 @@ impl InteractionHistory {
 
     /// Returns true if there is room for everything that cannot be dropped.
     fn is_within_limits(&self) -> bool {
-        let times = self.cap_uses.iter().map(|used| match &used.used {
-            Used::Rolling(times) => times.len(),
-            Used::Lifetime(_) | Used::Calendar(..) => 0,
-        });
         let held = self.reservations.len();
         self.cap_uses.len() + held <= INTERACTIONS_PER_PROFILE
-            && times.sum::<usize>() + held <= ROLLING_TIMES_PER_PROFILE
+            && self.rolling_times() + held <= ROLLING_TIMES_PER_PROFILE
             && self.policy_holds.len() <= INTERACTIONS_PER_PROFILE
             && self.keyed.len() <= INTERACTIONS_PER_PROFILE
             && self.keyed.bytes() <= KEYED_BYTES_PER_PROFILE

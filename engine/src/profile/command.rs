@@ -27,6 +27,7 @@ use crate::profile::orders::Order;
 use crate::profile::pages::PageKey;
 use crate::profile::patch::ProfilePatch;
 use crate::profile::receptions::FeatureBins;
+use crate::profile::trust::Caller;
 use crate::time::{Span, Timestamp};
 use crate::value::Value;
 
@@ -48,6 +49,8 @@ pub struct ShardCommandV1 {
     pub revision: Revision,
     /// The operation.
     pub op: ShardOp,
+    /// The caller.
+    pub caller: Caller,
 }
 
 /// Whole leader id of a shard: term *and* replica (two leaders in one term are legal in openraft).
@@ -128,6 +131,8 @@ pub enum ShardOp {
         tenant: TenantId,
         /// Keyed hashes of their ids.
         digests: Vec<u64>,
+        /// True if a visitor is erased. Visitors have a list of their own, so that they cannot fill that of customers.
+        is_visitor: bool,
     },
     /// Drop old impressions and outcomes of a profile, for a tenant with a short `historySeconds`.
     TrimHistory {

@@ -67,7 +67,7 @@ fn event(now: Timestamp, key: u128, feeds: Vec<Feed>) -> ShardCommand {
     let idempotency = Idempotency { key, body: 1, until: now.plus_ms(HOUR_MS) };
     let op = MeasuredOp::Event(Event { tenant, customer, idempotency, order: None });
     let op = ShardOp::Measured(Box::new(Measured { op, feeds, gone: Vec::new() }));
-    ShardCommand::V1(ShardCommandV1 { now, leader: LEADER, revision: Revision(1), op })
+    ShardCommand::V1(ShardCommandV1 { now, leader: LEADER, revision: Revision(1), op, caller: Default::default() })
 }
 
 fn run(state: &mut ShardState, command: &ShardCommand) -> Outcome {
@@ -277,7 +277,16 @@ fn a_deleted_profile_forgets_what_was_counted_and_not_which_events_were() {
     run(&mut state, &command);
     let ProfileId { tenant, customer } = ann();
     let op = ShardOp::DeleteProfile { tenant, customer, unlinked: Vec::new() };
-    run(&mut state, &ShardCommand::V1(ShardCommandV1 { now: START, leader: LEADER, revision: Revision(1), op }));
+    run(
+        &mut state,
+        &ShardCommand::V1(ShardCommandV1 {
+            now: START,
+            leader: LEADER,
+            revision: Revision(1),
+            op,
+            caller: Default::default(),
+        }),
+    );
     assert_eq!(tally(&state, 0, 0, START), None);
     assert_eq!(run(&mut state, &command), Outcome::Responded(Responded { duplicate: true, ..Responded::default() }));
     assert_eq!(tally(&state, 0, 0, START), None);

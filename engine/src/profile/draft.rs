@@ -12,11 +12,12 @@ use crate::profile::access::{ProfileId, StateReader, StateWriter};
 use crate::profile::apply::Refusal;
 use crate::profile::command::TakeAccount;
 use crate::profile::evidence::{Observation, Upkeep};
-use crate::profile::experiments::Enrolment;
+use crate::profile::experiments::{Enrolment, Participation};
 use crate::profile::key_table::{KeyEntry, KeyKind};
 use crate::profile::metrics::Feed;
 use crate::profile::state::Profile;
 use crate::profile::strata::Contribution;
+use crate::profile::trust::Trust;
 use crate::time::Timestamp;
 
 /// The changes that a command is about to make.
@@ -25,6 +26,8 @@ pub(crate) struct Draft<'a, L> {
     reader: &'a L,
     now: Timestamp,
     writes: Writes,
+    /// The trust level of the call that the command serves.
+    pub(crate) trust: Trust,
     /// The command's inputs to metrics.
     pub(crate) feeds: Vec<Feed>,
     /// Metrics that are no more.
@@ -43,6 +46,7 @@ pub(crate) struct Writes {
     pub(crate) names: Option<(TenantId, Vec<Arc<str>>)>,
     pub(crate) observed: Vec<(TenantId, Observation)>,
     pub(crate) contribution: Vec<(TenantId, Contribution)>,
+    pub(crate) departed: Vec<(TenantId, Participation)>,
     pub(crate) upkeep: Option<(TenantId, Box<Upkeep>)>,
     pub(crate) fence: Option<Revision>,
     pub(crate) level: Option<Level>,
@@ -50,7 +54,8 @@ pub(crate) struct Writes {
 
 impl<'a, L: StateReader> Draft<'a, L> {
     pub(crate) fn new(reader: &'a L, now: Timestamp) -> Self {
-        Draft { reader, now, writes: Writes::default(), feeds: Vec::new(), gone: Vec::new(), enrolments: Vec::new() }
+        let (writes, trust, feeds, gone, enrolments) = Default::default();
+        Draft { reader, now, writes, trust, feeds, gone, enrolments }
     }
 
     pub(crate) fn reader(&self) -> &'a L {
@@ -141,6 +146,9 @@ impl Writes {
         }
         for (id, profile) in self.profiles {
             writer.put_profile(&id, profile);
+        }
+        for (tenant, part) in &self.departed {
+            writer.keep_result(tenant, part);
         }
         for (id, account) in self.accounts {
             writer.put_account(id, account);

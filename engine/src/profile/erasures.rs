@@ -24,12 +24,13 @@ pub struct Erasure {
 }
 
 impl<L: StateReader> Draft<'_, L> {
-    pub(super) fn list_erasures(&mut self, tenant: &TenantId, digests: &[u64]) {
+    pub(super) fn list_erasures(&mut self, tenant: &TenantId, digests: &[u64], is_visitor: bool) {
+        let kind = if is_visitor { KeyKind::VisitorErasure } else { KeyKind::Erasure };
         let time_of_day = self.now().0.rem_euclid(DAY_MS);
         let (tag, until) = ((time_of_day / TAG_MS + 1) as u16, self.now().plus_ms(ERASURE_LISTED_MS - time_of_day));
         self.writes()
             .keys
-            .extend(digests.iter().map(|&digest| (tenant.clone(), KeyKind::Erasure, KeyEntry { digest, tag, until })));
+            .extend(digests.iter().map(|&digest| (tenant.clone(), kind, KeyEntry { digest, tag, until })));
     }
 
     /// Removes a profile and gives back the units that it holds.
@@ -49,8 +50,9 @@ impl ShardState {
             if found.len() >= enough {
                 return (found, Some(prefix));
             }
-            let entries =
-                self.tenants.iter().flat_map(|tenant| tenant.keys[KeyKind::Erasure as usize].with_prefix(prefix));
+            let lists = [KeyKind::Erasure, KeyKind::VisitorErasure];
+            let lists = self.tenants.iter().flat_map(|tenant| lists.map(|kind| &tenant.keys[kind as usize]));
+            let entries = lists.flat_map(|list| list.with_prefix(prefix));
             let erasures = entries.map(|KeyEntry { digest, tag, until }| Erasure {
                 digest,
                 at: until.plus_ms(i64::from(tag) * TAG_MS - ERASURE_LISTED_MS),
@@ -61,11 +63,11 @@ impl ShardState {
     }
 
     /// Lists an erasure of another cluster with its own time. Only for a state that no replica runs yet.
-    pub fn relist_erasure(&mut self, tenant: &TenantId, Erasure { digest, at }: Erasure) {
+    pub fn relist_erasure(&mut self, id: &ProfileId, Erasure { digest, at }: Erasure) {
         let now = self.log_time;
         // Listing rounds the time up, and `at` is rounded already.
         let mut draft = Draft::new(&*self, at.plus_ms(-1));
-        draft.list_erasures(tenant, &[digest]);
+        draft.list_erasures(&id.tenant, &[digest], id.customer.is_visitor());
         draft.finish().commit(self, now);
     }
 
@@ -80,7 +82,7 @@ impl ShardState {
         let (count, now) = (found.len(), self.log_time);
         let mut draft = Draft::new(&*self, now);
         for (digest, id) in found {
-            draft.list_erasures(&id.tenant, &[digest]);
+            draft.list_erasures(&id.tenant, &[digest], id.customer.is_visitor());
             draft.erase(id);
         }
         draft.finish().commit(self, now);

@@ -69,10 +69,8 @@ impl PhasedTally {
         }
     }
 
-    fn add_to(&mut self, phase: Phase, more: &PhaseTally) {
-        let known = self.0.entry(phase).or_insert(PhaseTally { arms: ExperimentTally::default(), ..*more });
-        known.arms.add(&more.arms);
-        (known.first, known.last) = (known.first.min(more.first), known.last.max(more.last));
+    pub(super) fn add_to(&mut self, phase: Phase, more: &PhaseTally) {
+        self.0.entry(phase).and_modify(|known| known.add(more)).or_insert(*more);
     }
 
     /// Adds what another shard has counted.
@@ -83,6 +81,13 @@ impl PhasedTally {
     /// Returns the arms of each phase, by ascending share.
     pub fn arms(&self) -> Vec<ExperimentTally> {
         self.0.values().map(|phase| phase.arms).collect()
+    }
+}
+
+impl PhaseTally {
+    pub(super) fn add(&mut self, more: &PhaseTally) {
+        self.arms.add(&more.arms);
+        (self.first, self.last) = (self.first.min(more.first), self.last.max(more.last));
     }
 }
 

@@ -38,7 +38,7 @@ fn experiment(number: u8) -> ExperimentId {
 }
 
 fn command(now: Timestamp, op: ShardOp) -> ShardCommand {
-    ShardCommand::V1(ShardCommandV1 { now, leader: LEADER, revision: Revision(1), op })
+    ShardCommand::V1(ShardCommandV1 { now, leader: LEADER, revision: Revision(1), op, caller: Default::default() })
 }
 
 fn at() -> Position {

@@ -108,7 +108,7 @@ pub struct Reaction {
 }
 
 /// The part of an experiment that a query covers. An empty slice covers the whole experiment.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub struct Slice {
     /// Only who was proposed this offer, or had it withheld, when they were enrolled; and what came of it.
     pub offer: Option<OfferKey>,
@@ -424,13 +424,12 @@ impl ShardState {
         slice: Slice,
         contest: Option<Contest>,
     ) -> PhasedTally {
-        let mut tally = PhasedTally::default();
-        let Some(number) = self.numbers.get(tenant) else { return tally };
-        let (now, rules) = (self.log_time(), self.tenants[*number as usize].evidence.rules());
-        let counts = |part: &&Participation| {
-            slice.source.is_none_or(|source| source == part.source)
-                && part.began().is_some_and(|at| rules.counts(part.source, Day::of(at)))
-        };
+        let Some(number) = self.numbers.get(tenant) else { return PhasedTally::default() };
+        let (now, own) = (self.log_time(), &self.tenants[*number as usize]);
+        let is_counted =
+            |source, day| slice.source.is_none_or(|asked| asked == source) && own.evidence.rules().counts(source, day);
+        let counts = |part: &&Participation| part.began().is_some_and(|at| is_counted(part.source, Day::of(at)));
+        let mut tally = own.departed.tally(experiment, slice, contest, is_counted, now);
         for entry in self.unsorted().filter(|entry| entry.tenant == *number) {
             let interactions = entry.profile.interactions.as_ref();
             let part = interactions.and_then(|interactions| interactions.experiments.participation(experiment, now));

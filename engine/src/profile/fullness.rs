@@ -32,7 +32,7 @@ fn ann() -> ProfileId {
 }
 
 fn run(state: &mut ShardState, now: Timestamp, op: ShardOp) -> Outcome {
-    let command = ShardCommandV1 { now, leader: LEADER, revision: Revision(5), op };
+    let command = ShardCommandV1 { now, leader: LEADER, revision: Revision(5), op, caller: Default::default() };
     apply(state, Position { leader: LEADER, index: 1 }, &ShardCommand::V1(command))
 }
 

@@ -221,7 +221,13 @@ pub(super) fn commands() -> Vec<(&'static str, ShardOp)> {
 }
 
 pub(super) fn command(op: ShardOp) -> ShardCommand {
-    ShardCommand::V1(ShardCommandV1 { now: Timestamp(1_000), leader: LEADER, revision: Revision(300), op })
+    ShardCommand::V1(ShardCommandV1 {
+        now: Timestamp(1_000),
+        leader: LEADER,
+        revision: Revision(300),
+        op,
+        caller: Default::default(),
+    })
 }
 
 #[test]
@@ -450,7 +456,7 @@ fn what_merges_say_and_keep_keeps_its_bytes() {
         assert_eq!(decode::<ShardOp>("merge", &bytes).unwrap(), merge(step));
     }
     let kept: [(&[MergeStep], &[u8]); 4] = [
-        (&[expect], b"\0\x01\x07\x03bob\xfb\xd0\x07\0"),
+        (&[expect], b"\0\x01\x07\x03bob\xfb\xd0\x07\0\0"),
         (std::slice::from_ref(&seal), b"\x01\x07\x03bob\xfb\xd0\x07\0\0\0"),
         (&[seal.clone(), MergeStep::Leave], b"\x01\x07\x03bob\xfb\xd0\x07\x01\xfd\xd0\x97\xfd\x34\x01\x00\x00\x00\0\0"),
         (

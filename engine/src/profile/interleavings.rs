@@ -130,7 +130,13 @@ impl Fixture {
     }
 
     fn command(&self, op: ShardOp) -> ShardCommand {
-        ShardCommand::V1(ShardCommandV1 { now: self.now, leader: LEADER, revision: Revision(4), op })
+        ShardCommand::V1(ShardCommandV1 {
+            now: self.now,
+            leader: LEADER,
+            revision: Revision(4),
+            op,
+            caller: Default::default(),
+        })
     }
 
     fn propose(&mut self, shard: usize, op: ShardOp) -> Outcome {

@@ -21,16 +21,23 @@ pub enum KeyKind {
     Event,
     /// Erased customers.
     Erasure,
+    /// Idempotency keys of outcomes that pages report without an API key, and recent impressions of dropped visitors.
+    SiteOutcome,
+    /// Erased visitors.
+    VisitorErasure,
 }
 
 impl KeyKind {
-    pub(super) const ALL: [KeyKind; 3] = [KeyKind::Outcome, KeyKind::Event, KeyKind::Erasure];
+    pub(super) const ALL: [KeyKind; 5] =
+        [KeyKind::Outcome, KeyKind::Event, KeyKind::Erasure, KeyKind::SiteOutcome, KeyKind::VisitorErasure];
 
     pub(super) fn table(self) -> ShardTable {
         match self {
             KeyKind::Outcome => ShardTable::OutcomeKeys,
             KeyKind::Event => ShardTable::EventKeys,
             KeyKind::Erasure => ShardTable::Erasures,
+            KeyKind::SiteOutcome => ShardTable::SiteOutcomeKeys,
+            KeyKind::VisitorErasure => ShardTable::VisitorErasures,
         }
     }
 }

@@ -9,6 +9,7 @@ use crate::limits::RETENTION_MS;
 use crate::profile::access::StateReader;
 use crate::profile::command::{Counted, DecisionId};
 use crate::profile::draft::Draft;
+use crate::profile::merging::unlink;
 use crate::profile::state::{DecisionRecord, Exposure, InteractionHistory, Lapsed, Profile, Reservation, Used};
 use crate::time::Timestamp;
 
@@ -16,6 +17,13 @@ impl Profile {
     /// Takes out what is past at the draft's time. Units of lapsed reservations go back to their accounts.
     pub(crate) fn lapse<L: StateReader>(&mut self, draft: &mut Draft<'_, L>) {
         let now = draft.now();
+        if self.visitor.is_some() {
+            self.unpack_opt_outs();
+            // A visitor's own opt-outs outlast the alias.
+            if self.check_active(now).is_ok() {
+                unlink(self);
+            }
+        }
         self.trim_history(now, RETENTION_MS);
         let Some(interactions) = self.interactions.as_mut() else { return };
         interactions.give_back(draft, |held| held.expires_at <= now);
@@ -42,9 +50,9 @@ impl Profile {
 
     /// Returns the time when [`Profile::lapse`] has work that others wait for: units to return, keys to drop, and expired experiments and ids. The
     /// last two count because nothing else may touch a profile that was only enrolled or merged. The value dates from when the profile was last
-    /// [tidied](Profile::tidy). O(1).
+    /// [tidied](Profile::tidy). A visitor is also due at their expiry. O(1).
     pub(crate) fn due(&self) -> Option<Timestamp> {
-        self.interactions.as_ref()?.due.0
+        self.interactions.as_ref().and_then(|interactions| interactions.due.0).into_iter().chain(self.expiry()).min()
     }
 
     /// Appends an impression.
@@ -70,15 +78,21 @@ impl Profile {
                 interactions.due = interactions.find_due();
             }
         }
+        self.pack_opt_outs();
     }
 
     /// Returns true if nothing is known of this customer.
     pub(crate) fn is_empty(&self) -> bool {
-        self.attributes.is_empty()
-            && self.segments.is_empty()
-            && self.rows.is_empty()
-            && self.exposures.is_empty()
-            && self.interactions.is_none()
+        !self.has_data() && self.opt_outs().is_empty()
+    }
+
+    /// Returns true if the profile has more than a visitor's packed opt-outs.
+    pub(super) fn has_data(&self) -> bool {
+        self.interactions.is_some()
+            || !(self.attributes.is_empty()
+                && self.segments.is_empty()
+                && self.rows.is_empty()
+                && self.exposures.is_empty())
     }
 
     /// Returns the time of the oldest impression or outcome that it keeps singly.

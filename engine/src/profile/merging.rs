@@ -20,6 +20,7 @@ use crate::profile::metrics::{Metrics, Series};
 use crate::profile::shard::ShardState;
 use crate::profile::state::{Exposures, InteractionHistory, Lapsed, Profile, Reservation};
 use crate::profile::symbols::Symbols;
+use crate::profile::trust::Trust;
 use crate::time::Timestamp;
 use crate::value::Value;
 
@@ -165,6 +166,8 @@ pub struct Arrival {
     pub at: Timestamp,
     /// The progress of the merge at the target.
     pub arriving: Arriving,
+    /// The trust level of the call that began the merge. It decides the room for the transfer, whoever completes the merge.
+    pub trust: Trust,
 }
 
 /// The progress of a merge at its target.
@@ -191,6 +194,8 @@ pub struct OpenMerge {
     pub arriving: Option<Arriving>,
     /// Since when.
     pub at: Timestamp,
+    /// The trust level of the call that began the merge. A source does not know it, and has [`Trust::Key`].
+    pub trust: Trust,
 }
 
 /// Returns the value that is mixed into the key of a call once the customer id it was made under has been merged into another.
@@ -349,7 +354,8 @@ impl ProfileTransfer {
                 interactions.experiments = Experiments::restored(self.experiments.clone()).ok_or_else(unsound)?;
             }
         }
-        Ok(Profile { attributes, segments: segments.into(), rows, exposures: self.exposures.clone(), interactions })
+        let exposures = self.exposures.clone();
+        Ok(Profile { attributes, segments: segments.into(), rows, exposures, interactions, visitor: None })
     }
 }
 
@@ -359,9 +365,7 @@ impl ShardState {
         let profile = self.profile(id)?;
         let away = profile.merges()?.away()?;
         let is_sealed = away.merge == merge && matches!(away.leaving, Leaving::Sealed(_));
-        static NO_NAMES: std::sync::LazyLock<Symbols> = std::sync::LazyLock::new(Symbols::default);
-        let symbols = self.symbols(&id.tenant).map_or(&*NO_NAMES, AsRef::as_ref);
-        is_sealed.then(|| ProfileTransfer::of(profile, symbols))
+        is_sealed.then(|| ProfileTransfer::of(profile, self.subject(id).symbols))
     }
 
     /// Returns the reservations of global caps that a sealed profile held.
@@ -379,15 +383,17 @@ impl ShardState {
         for id in self.merging() {
             let Some(merges) = self.profile(&id).and_then(Profile::merges) else { continue };
             if let Some(Away { merge, into, at, leaving: Leaving::Sealed(_) }) = merges.away() {
-                open.push(OpenMerge { id: id.clone(), merge: *merge, other: into.clone(), arriving: None, at: *at });
+                let (merge, other, at, trust) = (*merge, into.clone(), *at, Trust::Key);
+                open.push(OpenMerge { id: id.clone(), merge, other, arriving: None, at, trust });
             }
             let arrivals = merges.arrivals().iter().filter(|arrival| arrival.arriving != Arriving::Settled);
-            open.extend(arrivals.map(|Arrival { merge, from, at, arriving }| OpenMerge {
+            open.extend(arrivals.map(|Arrival { merge, from, at, arriving, trust }| OpenMerge {
                 id: id.clone(),
                 merge: *merge,
                 other: from.clone(),
                 arriving: Some(*arriving),
                 at: *at,
+                trust: *trust,
             }));
         }
         open
@@ -398,6 +404,7 @@ impl<L: StateReader> Draft<'_, L> {
     pub(crate) fn merge(&mut self, merge: &Merge) -> Result<Outcome, Refusal> {
         let id = ProfileId { tenant: merge.tenant.clone(), customer: merge.customer.clone() };
         let mut profile = self.open_profile(&id);
+        let is_away = profile.merges().and_then(Merges::away).is_some();
         match &merge.step {
             MergeStep::Expect { from } => self.expect(&mut profile, merge, from)?,
             MergeStep::Seal { into } => self.seal(&mut profile, merge, into)?,
@@ -405,7 +412,7 @@ impl<L: StateReader> Draft<'_, L> {
             MergeStep::Leave if is_sealed(&profile, merge.merge) => {
                 let InteractionHistory { merges, opt_outs, .. } = *profile.interactions.take().unwrap_or_default();
                 let left = InteractionHistory { merges, ..InteractionHistory::default() };
-                profile = Profile::default();
+                profile = Profile { visitor: profile.visitor, ..Profile::default() };
                 let until = self.now().plus_ms(MERGED_MS);
                 profile.interactions.insert(Box::new(left)).merges.change(|known| {
                     if let Some(away) = &mut known.away {
@@ -425,7 +432,8 @@ impl<L: StateReader> Draft<'_, L> {
                     interactions.merges.change(|known| known.away = None);
                 }
             }
-            MergeStep::Unlink => unlink(&mut profile)?,
+            MergeStep::Unlink if profile.is_merging() && is_away => return Err(Refusal::Moving),
+            MergeStep::Unlink => unlink(&mut profile),
             MergeStep::Leave | MergeStep::Reopen | MergeStep::Forget => {}
         }
         self.store_profile(id, profile);
@@ -447,10 +455,10 @@ impl<L: StateReader> Draft<'_, L> {
         if merges.arrivals().len() >= MERGES_PER_PROFILE {
             return Err(Refusal::Unmergeable(Unmergeable::TooMany));
         }
-        let (from, at) = (from.clone(), self.now());
+        let (from, at, trust) = (from.clone(), self.now(), self.trust);
         merges.change(|known| {
             known.away = None;
-            known.arrivals.push(Arrival { merge: merge.merge, from, at, arriving: Arriving::Expected })
+            known.arrivals.push(Arrival { merge: merge.merge, from, at, arriving: Arriving::Expected, trust })
         });
         Ok(())
     }
@@ -492,6 +500,7 @@ impl<L: StateReader> Draft<'_, L> {
             return Ok(());
         }
         let from = arrival.from.clone();
+        self.trust = arrival.trust;
         let mut names = Names::of(self.reader(), &merge.tenant);
         let mut other = transfer.unpack(profile, &mut names)?;
         let fresh = names.fresh();
@@ -561,15 +570,13 @@ impl<L: StateReader> Draft<'_, L> {
     }
 }
 
-fn unlink(profile: &mut Profile) -> Result<(), Refusal> {
-    let Some(InteractionHistory { merges, opt_outs, .. }) = profile.interactions.as_deref_mut() else { return Ok(()) };
-    let Some(Away { leaving, .. }) = merges.0.as_mut().and_then(|known| known.away.as_mut()) else { return Ok(()) };
-    match leaving {
-        Leaving::Sealed(_) => return Err(Refusal::Moving),
-        Leaving::Gone(until, kept) => (*opt_outs, *leaving) = (std::mem::take(kept), Leaving::Unlinked(*until)),
-        Leaving::Unlinked(_) => {}
+/// Ends an alias, and restores the opt-outs that the id had before the merge.
+pub(super) fn unlink(profile: &mut Profile) {
+    let Some(InteractionHistory { merges, opt_outs, .. }) = profile.interactions.as_deref_mut() else { return };
+    let Some(Away { leaving, .. }) = merges.0.as_mut().and_then(|known| known.away.as_mut()) else { return };
+    if let Leaving::Gone(until, kept) = leaving {
+        (*opt_outs, *leaving) = (std::mem::take(kept), Leaving::Unlinked(*until));
     }
-    Ok(())
 }
 
 fn is_sealed(profile: &Profile, merge: MergeId) -> bool {

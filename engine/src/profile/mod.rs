@@ -17,6 +17,7 @@ mod combining;
 pub mod command;
 pub mod counts;
 pub mod decision;
+mod departed;
 mod draft;
 pub mod erasures;
 pub mod evidence;
@@ -53,6 +54,7 @@ mod take;
 pub mod trust;
 pub mod usage;
 pub mod view;
+pub mod visitors;
 mod weight;
 pub mod whole;
 

@@ -1,16 +1,19 @@
 //! Lists all opt-outs of a shard, and adds exported ones to a restored shard (docs/adr/0058).
 
 use crate::keys::{CustomerId, TenantId};
+use crate::model::quotas::Quotas;
 use crate::profile::access::ProfileId;
-use crate::profile::command::OptOut;
+use crate::profile::command::{OptOut, ShardOp};
 use crate::profile::draft::Draft;
 use crate::profile::merging::{Away, Leaving, Merges};
 use crate::profile::shard::{CHUNKS, ShardState};
 use crate::profile::state::Profile;
+use crate::profile::trust::Caller;
+use crate::time::Timestamp;
 
 impl Profile {
     /// Returns the profile's opt-outs, or those that an alias keeps for the time after it ends.
-    fn own_opt_outs(&self) -> &[OptOut] {
+    pub(super) fn own_opt_outs(&self) -> &[OptOut] {
         match self.merges().and_then(Merges::away) {
             Some(Away { leaving: Leaving::Gone(_, kept), .. }) => kept,
             Some(_) | None => self.opt_outs(),
@@ -50,7 +53,9 @@ impl ShardState {
     }
 
     /// Adds an opt-out to exactly this id, whatever the quotas. Only for a state that no replica runs yet.
-    pub fn replay_opt_out(&mut self, id: ProfileId, opt_out: OptOut) {
+    ///
+    /// The export counts as a visit, because the file does not have the time of the last one.
+    pub fn replay_opt_out(&mut self, id: ProfileId, opt_out: OptOut, exported_at: Timestamp, quotas: &Quotas) {
         let now = self.log_time;
         let mut draft = Draft::new(&*self, now);
         let mut profile = draft.open_profile(&id);
@@ -59,6 +64,8 @@ impl ShardState {
             history.bar(opt_out);
         }
         draft.store_profile(id, profile);
+        let caller = Caller { idle_seconds: quotas.visitor_idle_seconds, ..Caller::default() };
+        draft.note_visit(&ShardOp::Tick, &caller, exported_at.max(now));
         draft.finish().commit(self, now);
     }
 }

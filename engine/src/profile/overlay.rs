@@ -3,7 +3,7 @@
 //! `apply` is deterministic, so a cell that a pending command wrote has the value it will have once the last command that
 //! wrote it has committed: from then on the committed state speaks for it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::budget::escrow::EscrowAccount;
@@ -12,9 +12,10 @@ use crate::keys::{CapKey, Revision, TenantId};
 use crate::level::Level;
 use crate::model::quotas::ShardTable;
 use crate::profile::access::{Due, ProfileId, StateReader, StateWriter};
-use crate::profile::apply::{Outcome, apply_within};
+use crate::profile::apply::{Outcome, apply, prepare};
 use crate::profile::command::{Position, ShardCommand};
 use crate::profile::evidence::{Observation, Upkeep};
+use crate::profile::experiments::Participation;
 use crate::profile::key_table::{KeyEntry, KeyKind};
 use crate::profile::shard::{Escrow, ShardState};
 use crate::profile::state::Profile;
@@ -64,23 +65,44 @@ impl Overlay {
     /// Runs `command` as it will be applied after everything pending. Unless it is refused its effects are pending now,
     /// under the number returned. A refused one leaves no trace and is not to be proposed.
     pub fn apply(&mut self, base: &ShardState, position: Position, command: &ShardCommand) -> (Sequence, Outcome) {
-        self.apply_within(base, position, command, None)
-    }
-
-    /// As [`Overlay::apply`], but it also refuses a command that needs more room than `allowance` gives.
-    pub fn apply_within(
-        &mut self,
-        base: &ShardState,
-        position: Position,
-        command: &ShardCommand,
-        allowance: Option<Allowance<'_>>,
-    ) -> (Sequence, Outcome) {
         let sequence = Sequence(self.last.0 + 1);
-        let outcome = apply_within(&mut OverlayWriter { base, overlay: self, sequence }, position, command, allowance);
+        let outcome = apply(&mut OverlayWriter { base, overlay: self, sequence }, position, command);
         if !matches!(outcome, Outcome::Refused(_)) {
             self.last = sequence;
         }
         (self.last, outcome)
+    }
+
+    /// As [`Overlay::apply`], but it also refuses a command that needs more room than `allowance` gives. It completes the command's
+    /// [`Caller`](crate::profile::trust::Caller), so that replicas record the same visit and evict the same visitors.
+    pub fn apply_within(
+        &mut self,
+        base: &ShardState,
+        position: Position,
+        ShardCommand::V1(command): &mut ShardCommand,
+        allowance: Allowance<'_>,
+    ) -> (Sequence, Outcome) {
+        command.caller.idle_seconds = allowance.quotas.visitor_idle_seconds;
+        let view = self.view(base);
+        let checked = prepare(&view, position, command).and_then(|(mut draft, outcome)| {
+            if let Some((tenant, priority)) = command.op.growth()
+                && let Some(evictions) =
+                    allowance.check(tenant, priority, &mut draft).map_err(|why| priority.refusal(why))?
+            {
+                draft.evict(tenant, &evictions);
+                command.caller.evictions = Some(Box::new(evictions));
+            }
+            Ok((draft.now(), draft.finish(), outcome))
+        });
+        match checked {
+            Ok((now, writes, outcome)) => {
+                let sequence = Sequence(self.last.0 + 1);
+                writes.commit(&mut OverlayWriter { base, overlay: self, sequence }, now);
+                self.last = sequence;
+                (sequence, outcome)
+            }
+            Err(refusal) => (self.last, Outcome::Refused(refusal)),
+        }
     }
 
     /// Returns the view that a decision reads: the committed state overlaid with all pending changes.
@@ -165,6 +187,19 @@ impl OverlayWriter<'_> {
 }
 
 impl<'a> View<'a> {
+    /// Returns a tenant's visitors, idlest first. Those that a pending command has touched come last.
+    pub(super) fn idlest(self, tenant: &'a TenantId) -> impl Iterator<Item = (ProfileId, &'a Profile)> {
+        let known = self.base.numbers.get(tenant).map(|number| &self.base.tenants[*number as usize].visitors);
+        let ids = known.into_iter().flatten().map(|(_, id)| ProfileId { tenant: tenant.clone(), customer: id.clone() });
+        let committed = ids.filter(move |id| !self.overlay.profiles.contains_key(id));
+        let pending = std::iter::once_with(move || {
+            let own = self.overlay.profiles.iter().filter(|(id, _)| id.tenant == *tenant);
+            let visits = own.filter_map(|(id, touched)| Some((touched.value.as_ref()?.idle_since()?, id)));
+            visits.collect::<BTreeSet<_>>().into_iter().map(|(_, id)| id.clone())
+        });
+        committed.chain(pending.flatten()).filter_map(move |id| self.find_profile(&id).map(|profile| (id, profile)))
+    }
+
     fn find_profile(self, id: &ProfileId) -> Option<&'a Profile> {
         match self.overlay.profiles.get(id) {
             Some(touched) => touched.value.as_ref(),
@@ -401,6 +436,8 @@ impl StateWriter for OverlayWriter<'_> {
     fn observe(&mut self, _: &TenantId, _: &Observation) {}
 
     fn try_out(&mut self, _: &TenantId, _: &Contribution) {}
+
+    fn keep_result(&mut self, _: &TenantId, _: &Participation) {}
 
     fn keep_up_evidence(&mut self, _: &TenantId, _: &Upkeep) {}
 }

@@ -31,7 +31,7 @@ impl Phase {
 }
 
 /// A `champion_challenger` model and its two members. With other members, it is another comparison.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub struct Contest {
     /// The `champion_challenger` model.
     pub model: ModelKey,

@@ -6,10 +6,11 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::profile::access::{ProfileId, StateReader};
 use crate::profile::apply::{Refusal, Responded};
-use crate::profile::command::Idempotency;
+use crate::profile::command::{DecisionId, Idempotency};
 use crate::profile::draft::Draft;
 use crate::profile::key_table::{KeyEntry, KeyKind};
-use crate::time::Timestamp;
+use crate::profile::trust::Trust;
+use crate::time::{DAY_MS, Timestamp};
 
 const FLAG_BITS: u32 = 4;
 /// A key is kept longer than asked by at most this fraction. A table has up to twice as many buckets.
@@ -17,6 +18,11 @@ const BUCKETS_MIN: i64 = 16;
 
 fn digest(id: &ProfileId, call: &Idempotency) -> u64 {
     xxh3_64_with_seed(&call.key.to_le_bytes(), xxh3_64(id.customer.0.as_bytes()))
+}
+
+fn impression_digest(id: &ProfileId, (decision, rank): (DecisionId, u16)) -> u64 {
+    let proposition = u128::from(decision.0) << 16 | u128::from(rank);
+    xxh3_64_with_seed(&proposition.to_le_bytes(), !xxh3_64(id.customer.0.as_bytes()))
 }
 
 fn body_bits(call: &Idempotency) -> u16 {
@@ -40,7 +46,11 @@ impl<L: StateReader> Draft<'_, L> {
         id: &ProfileId,
         call: &Idempotency,
     ) -> Result<Option<Responded>, Refusal> {
-        let Some(tag) = self.reader().key(&id.tenant, kind, digest(id, call), self.now()) else { return Ok(None) };
+        let digest = digest(id, call);
+        let find = |kind| self.reader().key(&id.tenant, kind, digest, self.now());
+        // A page and a server may report the same outcome.
+        let of_site = || (kind == KeyKind::Outcome).then_some(KeyKind::SiteOutcome).and_then(find);
+        let Some(tag) = find(kind).or_else(of_site) else { return Ok(None) };
         if tag >> FLAG_BITS != body_bits(call) >> FLAG_BITS {
             return Err(Refusal::IdempotencyConflict);
         }
@@ -64,6 +74,19 @@ impl<L: StateReader> Draft<'_, L> {
             tag: body_bits(call) | flags,
             until: bucket_end(call.until, self.now()),
         };
+        let kind = if kind == KeyKind::Outcome && self.trust != Trust::Key { KeyKind::SiteOutcome } else { kind };
         self.writes().keys.push((id.tenant.clone(), kind, entry));
+    }
+
+    /// Remembers for a day that a dropped visitor saw a proposition. Otherwise a later click would imply a second impression.
+    pub(super) fn keep_impression(&mut self, id: &ProfileId, proposition: (DecisionId, u16)) {
+        let until = bucket_end(self.now().plus_ms(DAY_MS), self.now());
+        let entry = KeyEntry { digest: impression_digest(id, proposition), tag: 0, until };
+        self.writes().keys.push((id.tenant.clone(), KeyKind::SiteOutcome, entry));
+    }
+
+    /// Returns true if [`Draft::keep_impression`] has remembered the proposition.
+    pub(super) fn has_kept_impression(&self, id: &ProfileId, proposition: (DecisionId, u16)) -> bool {
+        self.reader().key(&id.tenant, KeyKind::SiteOutcome, impression_digest(id, proposition), self.now()).is_some()
     }
 }

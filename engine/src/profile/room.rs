@@ -170,17 +170,20 @@ impl InteractionHistory {
     pub(crate) fn can_count(&self, cap: CapKey, window: Window) -> bool {
         let held = self.reservations.len();
         let known = !self.cap_uses.of(cap).is_empty();
-        let times = || {
-            self.cap_uses.iter().map(|use_of| match &use_of.used {
-                Used::Rolling(times) => times.len(),
-                Used::Lifetime(_) | Used::Calendar(..) => 0,
-            })
-        };
         (known || self.cap_uses.len() + held < INTERACTIONS_PER_PROFILE)
             && match window {
-                Window::Rolling { .. } => times().sum::<usize>() + held < ROLLING_TIMES_PER_PROFILE,
+                Window::Rolling { .. } => self.rolling_times() + held < ROLLING_TIMES_PER_PROFILE,
                 Window::Lifetime | Window::Calendar(_) => true,
             }
+    }
+
+    /// Returns the number of times that all rolling caps keep.
+    pub(crate) fn rolling_times(&self) -> usize {
+        let times = self.cap_uses.iter().map(|use_of| match &use_of.used {
+            Used::Rolling(times) => times.len(),
+            Used::Lifetime(_) | Used::Calendar(..) => 0,
+        });
+        times.sum()
     }
 
     /// Returns true if one more unit can be held.

@@ -60,7 +60,8 @@ impl Fixture {
     }
 
     fn run(&mut self, op: ShardOp) -> Outcome {
-        let command = ShardCommandV1 { now: self.now, leader: LEADER, revision: Revision(5), op };
+        let command =
+            ShardCommandV1 { now: self.now, leader: LEADER, revision: Revision(5), op, caller: Default::default() };
         apply(&mut self.state, Position { leader: LEADER, index: 1 }, &ShardCommand::V1(command))
     }
 

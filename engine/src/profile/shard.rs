@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::sync::Arc;
 
 use hashbrown::HashTable;
+use immutable_chunkmap::set::Set;
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::budget::escrow::{EscrowAccount, EscrowReport};
@@ -13,7 +14,9 @@ use crate::keys::{CapKey, CustomerId, Revision, TenantId};
 use crate::level::Level;
 use crate::model::quotas::ShardTable;
 use crate::profile::access::{Due, ProfileId, StateReader, StateWriter};
+use crate::profile::departed::Departed;
 use crate::profile::evidence::{Evidence, Observation, Upkeep};
+use crate::profile::experiments::Participation;
 use crate::profile::key_table::{KeyEntry, KeyKind, KeyTable};
 use crate::profile::state::{InteractionHistory, Profile};
 use crate::profile::strata::Contribution;
@@ -55,6 +58,9 @@ pub(super) struct Tenant {
     pub(super) keys: [Arc<KeyTable>; KeyKind::ALL.len()],
     /// The sums over its profiles.
     usage: Usage,
+    /// Its visitors by last visit, without those of whom only opt-outs are left.
+    pub(super) visitors: Set<(Timestamp, CustomerId), 64>,
+    pub(super) departed: Departed,
 }
 
 /// The shard's accounts.
@@ -249,6 +255,7 @@ impl ShardState {
         &self,
         tenant: &TenantId,
         segment: Option<&str>,
+        include_visitors: bool,
         part: u16,
         enough: usize,
     ) -> (Vec<CustomerId>, Option<u16>) {
@@ -257,7 +264,8 @@ impl ShardState {
         let is_meant = |entry: &&Entry| {
             let is_in =
                 segment.as_ref().is_none_or(|spellings| spellings.iter().any(|of| entry.profile.segments.contains(of)));
-            entry.tenant == number && is_in && entry.profile.check_active(self.log_time).is_ok()
+            let is_wanted = entry.profile.visitor.is_none() || include_visitors && entry.profile.has_data();
+            entry.tenant == number && is_in && is_wanted && entry.profile.check_active(self.log_time).is_ok()
         };
         let mut customers = Vec::new();
         for chunk in usize::from(part)..CHUNKS {
@@ -294,6 +302,8 @@ impl ShardState {
             evidence: Arc::default(),
             keys: Default::default(),
             usage: Usage::default(),
+            visitors: Set::new(),
+            departed: Departed::default(),
         });
         self.numbers.insert(tenant.clone(), number);
         number
@@ -301,13 +311,19 @@ impl ShardState {
 
     /// Stores or removes one profile, and keeps due times and sizes in step.
     pub(super) fn put_entry(&mut self, tenant: u32, customer: &str, profile: Profile) {
-        let Tenant { id, symbols, usage, .. } = &mut self.tenants[tenant as usize];
+        let Tenant { id, symbols, usage, visitors, .. } = &mut self.tenants[tenant as usize];
         let hash = hash_of(id, customer);
         let old = self.chunks[chunk_of(hash)]
             .table
             .find(hash, |entry| entry.is(tenant, customer))
             .map(|entry| &entry.profile);
         usage.replace(customer, old, &profile);
+        let (before, after) = (old.and_then(Profile::idle_since), profile.idle_since());
+        if before != after {
+            let customer = CustomerId::new(customer);
+            before.into_iter().for_each(|at| _ = visitors.remove_cow(&(at, customer.clone())));
+            after.into_iter().for_each(|at| _ = visitors.insert_cow((at, customer.clone())));
+        }
         if !profile.has_symbols_of(old) {
             Arc::make_mut(symbols).replace_uses(old, &profile);
         }
@@ -568,6 +584,11 @@ impl StateWriter for ShardState {
     fn try_out(&mut self, tenant: &TenantId, seen: &Contribution) {
         let number = self.number_of(tenant);
         Arc::make_mut(&mut self.tenants[number as usize].evidence).try_out(seen);
+    }
+
+    fn keep_result(&mut self, tenant: &TenantId, part: &Participation) {
+        let number = self.number_of(tenant);
+        self.tenants[number as usize].departed.add(part, self.log_time);
     }
 
     fn keep_up_evidence(&mut self, tenant: &TenantId, upkeep: &Upkeep) {

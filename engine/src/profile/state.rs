@@ -22,6 +22,7 @@ use crate::profile::merging::Merges;
 use crate::profile::metrics::Metrics;
 use crate::profile::orders::Orders;
 use crate::profile::pages::PageOffer;
+use crate::profile::visitors::Visitor;
 use crate::time::{Day, Span, Timestamp};
 use crate::value::Value;
 
@@ -41,6 +42,8 @@ pub struct Profile {
     pub exposures: Exposures,
     /// The rest; most profiles have none.
     pub interactions: Option<Box<InteractionHistory>>,
+    /// The last visit and expiry of a visitor; `None` for a customer.
+    pub visitor: Option<Box<Visitor>>,
 }
 
 /// One confirmed impression, 20 bytes: a profile keeps thousands of them.
@@ -498,7 +501,10 @@ impl Profile {
 
     /// Returns the customer's opt-outs.
     pub fn opt_outs(&self) -> &[OptOut] {
-        self.interactions.as_ref().map_or(&[], |interactions| &interactions.opt_outs)
+        match &self.visitor {
+            Some(visitor) if !visitor.opt_outs.is_empty() => &visitor.opt_outs,
+            _ => self.interactions.as_ref().map_or(&[], |interactions| &interactions.opt_outs),
+        }
     }
 
     /// Outcomes other than impressions, oldest first.

@@ -13,7 +13,9 @@ use crate::keys::{CapKey, Revision, TenantId};
 use crate::level::Level;
 use crate::limits::PIECE_BYTES;
 use crate::profile::counts::Counts;
+use crate::profile::departed::Cell;
 use crate::profile::evidence::{Evidence, Head, Period};
+use crate::profile::experiment_tally::PhaseTally;
 use crate::profile::experiments::{Experiments, Participation};
 use crate::profile::key_table::{KeyKind, StoredKeys};
 use crate::profile::merging::{Known, Merges};
@@ -75,6 +77,11 @@ enum PieceV1 {
         tenant: u32,
         kind: KeyKind,
         parts: Vec<StoredKeys>,
+    },
+    /// The experiment results of dropped visitors.
+    Departed {
+        tenant: u32,
+        sums: Vec<(Cell, PhaseTally)>,
     },
 }
 
@@ -163,6 +170,10 @@ impl ShardState {
                 }
                 PieceV1::Evidence { tenant, period, part } => {
                     Arc::make_mut(&mut state.restored(tenant)?.evidence).restore(period, &part);
+                }
+                PieceV1::Departed { tenant, sums } => {
+                    let departed = &mut state.restored(tenant)?.departed.0;
+                    sums.into_iter().for_each(|(cell, tally)| _ = departed.insert_cow(cell, tally));
                 }
                 PieceV1::Accounts(accounts) => {
                     for (id, account) in accounts {
@@ -374,6 +385,9 @@ fn pieces_of(tenant: &Tenant, number: u32) -> impl Iterator<Item = PieceV1> {
         pieces.push(PieceV1::Names { tenant: number, names });
     }
     let parts = parts.map(move |(period, part)| PieceV1::Evidence { tenant: number, period, part });
+    let departed: Vec<_> = tenant.departed.0.into_iter().map(|(cell, tally)| (*cell, *tally)).collect();
+    pieces
+        .extend(departed.chunks(ITEMS_PER_PIECE).map(|sums| PieceV1::Departed { tenant: number, sums: sums.to_vec() }));
     let keys = KeyKind::ALL.into_iter().flat_map(move |kind| {
         tenant.keys[kind as usize].stored().map(move |parts| PieceV1::Keys { tenant: number, kind, parts })
     });

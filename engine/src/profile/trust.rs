@@ -3,6 +3,7 @@
 use bincode::{Decode, Encode};
 
 use crate::keys::SiteRowKey;
+use crate::profile::visitors::Evictions;
 
 /// The proof of identity behind a call.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
@@ -21,4 +22,15 @@ impl Trust {
     pub fn is_anonymous(self) -> bool {
         matches!(self, Trust::Anonymous(_))
     }
+}
+
+/// The caller behind a command, and what the leader has derived from the tenant's quotas. The default is a command of the cluster itself.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+pub struct Caller {
+    /// The caller's proof of identity.
+    pub trust: Trust,
+    /// The tenant's `visitorIdleSeconds`; 0 if the command is no visit.
+    pub idle_seconds: u32,
+    /// The visitors who make room for the command.
+    pub evictions: Option<Box<Evictions>>,
 }

@@ -109,7 +109,9 @@ impl Profile {
     /// All of it. O(values and caps).
     pub(crate) fn weight(&self) -> usize {
         let interactions = self.interactions.as_ref().map_or(0, |interactions| interactions.weight());
-        size_of::<Profile>() + self.value_weight() + size_of_val(&*self.exposures) + interactions
+        let visitor =
+            self.visitor.as_deref().map_or(0, |visitor| size_of_val(visitor) + size_of_val(&*visitor.opt_outs));
+        size_of::<Profile>() + self.value_weight() + size_of_val(&*self.exposures) + interactions + visitor
     }
 }
 

@@ -131,7 +131,13 @@ impl Inputs {
         self.escrow.open(&mut state, self.at.now);
         let leader = Leader { term: 1, replica: 1 };
         let op = ShardOp::Take(Box::new(take));
-        let command = ShardCommand::V1(ShardCommandV1 { now: self.at.now, leader, revision: Revision(1), op });
+        let command = ShardCommand::V1(ShardCommandV1 {
+            now: self.at.now,
+            leader,
+            revision: Revision(1),
+            op,
+            caller: Default::default(),
+        });
         match apply(&mut state, Position { leader, index: 1 }, &command) {
             Outcome::Refused(refusal) => Err(refusal),
             Outcome::Took(_) | Outcome::Responded(_) | Outcome::Released { .. } | Outcome::Done => Ok(Inputs {
@@ -302,7 +308,7 @@ fn profile(catalog: &TenantCatalog, symbols: &mut Symbols, at: &Instant, dice: &
         segments: segments.into(),
         rows,
         exposures: Exposures::default(),
-        interactions: None,
+        ..Profile::default()
     };
     let mut interactions = InteractionHistory::default();
     for seed in history {
@@ -360,7 +366,8 @@ fn measured(catalog: &TenantCatalog, at: &Instant, dice: &mut Dice) -> Metrics {
         let moment = Instant { now, frame: calendar.frame(now) };
         let op = measure_event(catalog, state.profile(&id), &request, idempotency, &moment);
         let leader = Leader { term: 1, replica: 1 };
-        let command = ShardCommand::V1(ShardCommandV1 { now, leader, revision: Revision(1), op });
+        let command =
+            ShardCommand::V1(ShardCommandV1 { now, leader, revision: Revision(1), op, caller: Default::default() });
         let outcome = apply(&mut state, Position { leader, index: 1 }, &command);
         assert!(matches!(outcome, Outcome::Responded(_)), "{outcome:?}");
     }

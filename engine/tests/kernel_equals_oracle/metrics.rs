@@ -44,7 +44,8 @@ fn did(scene: &mut Scene, actions: &[Action<'_>]) {
         let idempotency = Idempotency { key, body: 1, until: now.plus_ms(DAY_MS) };
         let op = measure_event(scene.catalog(), state.profile(&id), &request, idempotency, &at);
         let leader = Leader::default();
-        let command = ShardCommand::V1(ShardCommandV1 { now, leader, revision: Revision(1), op });
+        let command =
+            ShardCommand::V1(ShardCommandV1 { now, leader, revision: Revision(1), op, caller: Default::default() });
         apply(&mut state, Position { leader, index: 1 }, &command);
     }
     scene.profile = state.profile(&id).cloned().unwrap_or_default();

@@ -2,6 +2,7 @@
 //! replicas agree.
 
 use proffer_chaos::history::{Answer, Call};
+use proffer_cluster::Handle;
 use serde_json::{Value, json};
 
 use super::{EXAMINE_MS, Run};
@@ -21,6 +22,8 @@ const SOLD_MS_MAX: u64 = 30_000;
 const LAPSED_MS: u64 = LAPSE_S_MAX * 1_000 + 1_000;
 /// … and within this nothing is in flight any more.
 const RETURNED_MS: u64 = 5_000;
+/// Opt-outs that are read back at the end, spread over the run.
+const OPT_OUTS_READ: usize = 16;
 
 impl Run {
     /// Mended, the cluster works: all nodes serve, everything is sold, nothing is under way.
@@ -61,6 +64,7 @@ impl Run {
         let is_removed = !self.faults.gone.is_empty();
         self.reach("a node was removed for good", is_removed);
         self.read_all();
+        self.check_visitors();
         self.compare_all();
     }
 
@@ -178,6 +182,27 @@ impl Run {
             if self.insist("POST", "/recommend", &wish, until).is_none() {
                 self.violated(format!("c{number} is not served"));
             }
+        }
+    }
+
+    /// Every visitor has expired, and every acknowledged opt-out has stayed.
+    fn check_visitors(&mut self) {
+        let until = self.sim.now_ms + SETTLED_MS_MAX;
+        let evicts = |handle: &Handle| handle.meters().any(|shard| shard.evicted.get() > 0);
+        let has_evicted = self.sim.hosts.iter().any(|host| host.inspect(evicts) == Some(true));
+        let opted_out = std::mem::take(&mut self.workload.page.opted_out);
+        self.reach("a visitor was evicted, and an opt-out was acknowledged", has_evicted && !opted_out.is_empty());
+        for visitor in opted_out.iter().step_by(opted_out.len() / OPT_OUTS_READ + 1) {
+            let stored =
+                self.insist("GET", &format!("/profiles/{visitor}"), &Value::Null, until).map(|reply| reply.body);
+            if !stored.as_ref().is_some_and(|stored| stored["optOuts"][0].is_object()) {
+                return self.violated(format!("an opt-out stays: {visitor} has {stored:?}"));
+            }
+        }
+        let usage = self.insist("GET", "/usage", &Value::Null, until).map(|reply| reply.body).unwrap_or_default();
+        let left = usage["items"].as_array().and_then(|items| items.iter().find(|item| item["table"] == "visitors"));
+        if left.is_none_or(|left| left["used"] != 0) {
+            self.violated(format!("idle visitors expire: {left:?}"));
         }
     }
 

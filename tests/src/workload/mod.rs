@@ -3,6 +3,7 @@
 
 pub(crate) mod answers;
 pub(crate) mod orders;
+pub(crate) mod visitors;
 mod wishes;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -180,6 +181,8 @@ pub struct Workload {
     pub offers: Vec<Offer>,
     /// The orders of the shop.
     pub orders: Vec<orders::Order>,
+    /// The page that opts visitors out.
+    pub page: visitors::Page,
     kept: Vec<Kept>,
     /// The counts of calls and responses.
     pub tally: Tally,
@@ -219,6 +222,7 @@ impl Workload {
             history: Vec::new(),
             offers: Vec::new(),
             orders: Vec::new(),
+            page: visitors::Page::default(),
             kept: Vec::new(),
             tally: Tally::default(),
             violations: Vec::new(),
@@ -283,6 +287,7 @@ impl Workload {
         wanted.push(("contact-policies", policy, None));
         let revenue = json!({"name": orders::REVENUE, "aggregation": "sum", "outcomes": ["conversion"]});
         wanted.push(("behavioral-metrics", revenue, None));
+        wanted.extend(visitors::site().map(|(kind, body)| (kind, body, None)));
         wanted
     }
 
@@ -338,6 +343,7 @@ impl Workload {
         for number in 0..self.clients.len() {
             self.drive(sim, number);
         }
+        self.drive_page(sim);
     }
 
     fn drive(&mut self, sim: &mut Simulation, number: usize) {

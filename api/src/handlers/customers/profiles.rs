@@ -3,7 +3,7 @@
 use axum::http::StatusCode;
 use axum::response::Response;
 use proffer_cluster::Outcome;
-use proffer_cluster::requests::{CallKey, Found, ProfileView, ProfileWrite};
+use proffer_cluster::requests::{Call, CallKey, Found, ProfileView, ProfileWrite};
 use proffer_engine::calendar::iso;
 use proffer_engine::catalog::TenantCatalog;
 use proffer_engine::fields::fault::Faults;
@@ -74,9 +74,7 @@ fn alone(write: &ProfileWrite) -> ProfileView {
     ProfileView {
         attributes: attributes.map(|(name, value)| (Arc::from(name.as_str()), value.clone())).collect(),
         segments: write.segments.iter().flatten().map(|name| Arc::from(name.as_str())).collect(),
-        rows: Vec::new(),
-        exposures: Vec::new(),
-        interactions: None,
+        ..ProfileView::default()
     }
 }
 
@@ -166,7 +164,7 @@ pub(super) async fn patch_once(
         patch.idempotency =
             Some(Idempotency { key, body, until: ctx.now().plus_ms(ctx.view.catalog.quotas().outcome_key_ms()) });
     }
-    ctx.handle().patch_profile(ctx.tenant(), customer, patch, ctx.deadline).await?;
+    ctx.handle().patch_profile(ctx.tenant(), customer, patch, Call::until(ctx.deadline)).await?;
     Ok(())
 }
 
@@ -249,7 +247,7 @@ async fn read(ctx: &RequestContext) -> HandlerResult {
 
 /// `DELETE`: the profile with everything it owns. Harmless when repeated.
 pub async fn delete(ctx: Arc<RequestContext>) -> HandlerResult {
-    ctx.handle().delete_profile(ctx.tenant(), &customer(&ctx)?, ctx.deadline).await?;
+    ctx.handle().delete_profile(ctx.tenant(), &customer(&ctx)?, Call::until(ctx.deadline)).await?;
     Ok(no_content())
 }
 
@@ -268,7 +266,7 @@ pub async fn forget_traces(ctx: Arc<RequestContext>) -> HandlerResult {
 pub async fn merge(ctx: Arc<RequestContext>) -> HandlerResult {
     let customer = written_customer(&ctx)?;
     let body: MergeProfile = typed(&ctx.json()?)?;
-    ctx.handle().merge_profiles(ctx.tenant(), &customer, &CustomerId(body.from.0), ctx.deadline).await?;
+    ctx.handle().merge_profiles(ctx.tenant(), &customer, &CustomerId(body.from.0), Call::until(ctx.deadline)).await?;
     read(&ctx).await
 }
 

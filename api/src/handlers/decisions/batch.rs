@@ -25,7 +25,7 @@ pub async fn decide(ctx: Arc<RequestContext>) -> HandlerResult {
         None => format!("{:016x}{:016x}", ctx.app.config.entropy.u64(), ctx.app.config.entropy.u64()),
     };
     let wanted = Wanted { request: &body.request, pointer: "/request", dry_run: body.dry_run };
-    let spec = BatchSpec::new(&ctx, id.clone(), body.segment.map(|segment| segment.0), &wanted)?;
+    let spec = BatchSpec::new(&ctx, id.clone(), body.segment.map(|segment| segment.0), body.include_visitors, &wanted)?;
     Ok(stream(Batch { id, batch_run: BatchRun::new(spec, BATCH_LINES_PROGRESS), begun: None }, place))
 }
 

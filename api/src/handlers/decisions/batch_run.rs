@@ -32,6 +32,7 @@ pub(super) struct BatchSpec {
     /// Tells the calls of one batch run from those of another.
     id: String,
     segment: Option<Arc<str>>,
+    include_visitors: bool,
     request: Members,
     /// The route of one decision.
     route: &'static Route,
@@ -61,6 +62,7 @@ impl BatchSpec {
         ctx: &RequestContext,
         id: String,
         segment: Option<Arc<str>>,
+        include_visitors: bool,
         wanted: &Wanted<'_>,
     ) -> Result<Self, Problem> {
         let Wanted { request, pointer, dry_run } = *wanted;
@@ -89,7 +91,17 @@ impl BatchSpec {
         let in_flight = if copies { BATCH_COPIES_IN_FLIGHT } else { BATCH_IN_FLIGHT };
         // The places of the call and its body are not held for as long as this takes.
         let ctx = Arc::new(RequestContext { body: Bytes::new(), ticket: None, ..ctx.clone() });
-        let spec = BatchSpec { id, segment, request: (**request).clone(), route, slots, in_flight, ctx, most: None };
+        let spec = BatchSpec {
+            id,
+            segment,
+            include_visitors,
+            request: (**request).clone(),
+            route,
+            slots,
+            in_flight,
+            ctx,
+            most: None,
+        };
         let value = spec.body_for(&CustomerId::new("-"));
         let readable = recommend::read(&value, slots, &spec.ctx);
         let resolved = readable.and_then(|body| resolve(&body, slots, &spec.ctx.view));
@@ -172,7 +184,13 @@ impl BatchSpec {
         let mut tries = 1;
         loop {
             let deadline = Instant::now() + self.ctx.app.config.request_timeout;
-            let listed = self.ctx.handle().customers(self.ctx.tenant(), self.segment.as_deref(), at, deadline);
+            let listed = self.ctx.handle().customers(
+                self.ctx.tenant(),
+                self.segment.as_deref(),
+                self.include_visitors,
+                at,
+                deadline,
+            );
             match listed.await.map_err(Problem::from) {
                 Err(problem) if problem.retryable() && tries < BATCH_TRIES => {
                     sleep(BATCH_RETRY * tries).await;

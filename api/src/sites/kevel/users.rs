@@ -109,8 +109,9 @@ pub(super) async fn serve(visit: &Visit, call: UserCall, body: &Value) -> Handle
         UserCall::Read => read(visit, &person, key).await,
         UserCall::Forget => {
             admit(visit, &person)?;
-            for person in &people {
-                ctx.handle().delete_profile(ctx.tenant(), &person.customer, ctx.deadline).await?;
+            // The customer goes first, so that a full list of erased visitors cannot keep them.
+            for person in people.iter().rev() {
+                ctx.handle().delete_profile(ctx.tenant(), &person.customer, visit.call(person)).await?;
             }
             Ok(no_content())
         }
@@ -162,5 +163,5 @@ async fn patch(visit: &Visit, person: &Person, changes: Value) -> Result<(), Pro
     if person.is_visitor() {
         visit.own_profile(person).await?;
     }
-    Ok(ctx.handle().patch_profile(ctx.tenant(), &person.customer, patch, ctx.deadline).await?)
+    Ok(ctx.handle().patch_profile(ctx.tenant(), &person.customer, patch, visit.call(person)).await?)
 }

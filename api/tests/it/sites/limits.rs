@@ -31,37 +31,18 @@ async fn the_fallback_obeys_an_emergency_exclusion() {
     assert_eq!(shop.hero(json!({})).await, Value::Null);
 }
 
-async fn set_quotas(shop: &Shop, quotas: &str) {
-    let reply = shop.node.call_as(Role::Operator, "PUT", "/cluster/tenants/default/quotas?wait=all", quotas).await;
-    assert!(reply.status.is_success(), "{}", reply.json());
-}
-
 #[tokio::test(start_paused = true)]
 async fn a_site_cannot_lift_the_rate_that_the_operator_gave_its_tenant() {
     let shop = Shop::open(json!([]), json!({"callsPerSecond": 0, "callsPerSecondPerAddress": 0})).await;
-    set_quotas(&shop, r#"{"callsPerSecond": 1}"#).await;
+    shop.set_quotas(json!({"callsPerSecond": 1})).await;
     assert_eq!([name(&shop.hero(json!({})).await), name(&shop.hero(json!({})).await)], ["Bike", "Hello"]);
-}
-
-#[tokio::test(start_paused = true)]
-async fn visitors_leave_a_quarter_of_the_profiles_to_callers_with_a_key() {
-    let shop = Shop::open(json!([{"scope": "profile", "limit": 9}]), json!({"callsPerSecondPerAddress": 0})).await;
-    set_quotas(&shop, r#"{"profiles": 40}"#).await;
-    for number in 0..100 {
-        shop.ask(&[], json!({"visitor": number.to_string()})).await;
-    }
-    assert_eq!(shop.ask(&[], json!({})).await.header("proffer-degraded"), "room");
-    assert_eq!(name(&shop.hero(json!({"visitor": "0"})).await), "Bike");
-    for customer in ["bob", "eve", "tim"] {
-        shop.node.ok("PUT", &format!("/api/v1/profiles/{customer}"), r#"{"segments": ["new"]}"#).await;
-    }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_flood_from_pages_leaves_the_tenants_rate_to_callers_with_a_key() {
     for site in [json!({"callsPerSecondPerAddress": 2}), json!({"callsPerSecondPerAddress": 0})] {
         let shop = Shop::open(json!([]), site).await;
-        set_quotas(&shop, r#"{"callsPerSecond": 20}"#).await;
+        shop.set_quotas(json!({"callsPerSecond": 20})).await;
         for _ in 0..50 {
             shop.post("/web/v1/web/events", json!({"events": []})).await;
         }
@@ -83,28 +64,18 @@ async fn claims_leave_a_customer_room_for_the_retries_of_their_own_calls() {
     for number in 0..4_096 {
         if let Some(reason) = ask("ann", number).await {
             assert_eq!(reason, "room");
-            return assert_eq!(ask(&shop.token("web", json!({})).await, 0).await, None);
+            let request = Request::post("/api/v1/recommend").header("X-API-Key", crate::node::key_of(Role::Channel));
+            let request = request.header("Idempotency-Key", "k").body(Body::from(r#"{"customerId": "ann"}"#));
+            return assert_eq!(shop.node.send(request.unwrap()).await.status, 200);
         }
     }
     panic!("the claims were never stopped");
 }
 
 #[tokio::test(start_paused = true)]
-async fn hoarded_tokens_leave_that_quarter_too() {
-    let shop = Shop::open(json!([]), json!({"callsPerSecondPerAddress": 0})).await;
-    set_quotas(&shop, r#"{"profiles": 40}"#).await;
-    for offer in join_all((0..60).map(|_| shop.hero(json!({})))).await {
-        shop.report(&offer["token"], "impression").await;
-    }
-    for customer in ["bob", "eve", "tim"] {
-        shop.node.ok("PUT", &format!("/api/v1/profiles/{customer}"), r#"{"segments": ["new"]}"#).await;
-    }
-}
-
-#[tokio::test(start_paused = true)]
 async fn each_decision_of_one_call_counts_towards_the_tenants_rate() {
     let shop = Shop::open(json!([]), json!({"callsPerSecond": 0, "callsPerSecondPerAddress": 0})).await;
-    set_quotas(&shop, r#"{"callsPerSecond": 4}"#).await;
+    shop.set_quotas(json!({"callsPerSecond": 4})).await;
     let events =
         |count| json!({"events": vec![json!({"query": {"personalization": {"decisionScopes": ["hero"]}}}); count]});
     shop.post("/ee/v1/interact?configId=stream", events(10)).await;

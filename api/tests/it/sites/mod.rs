@@ -5,6 +5,7 @@ mod consent;
 mod editors;
 mod entity;
 mod evidence;
+mod floods;
 mod identity;
 mod limits;
 mod narrowing;
@@ -15,6 +16,7 @@ mod revocations;
 mod shares;
 mod sign_out;
 mod strangers;
+mod visitors;
 
 use axum::body::Body;
 use axum::http::{Request, StatusCode};
@@ -94,6 +96,12 @@ impl Shop {
 
     async fn plain() -> Shop {
         Shop::open(json!([]), json!({})).await
+    }
+
+    async fn set_quotas(&self, quotas: Value) {
+        let path = "/cluster/tenants/default/quotas?wait=all";
+        let reply = self.node.call_as(Role::Operator, "PUT", path, &quotas.to_string()).await;
+        assert!(reply.status.is_success(), "{}", reply.json());
     }
 
     async fn post(&self, path: &str, body: Value) -> Reply {

@@ -52,12 +52,13 @@ impl Replayed {
                 self.opt_outs_of_unknown += 1;
                 continue;
             };
+            let id = ProfileId { tenant: line.tenant.clone(), customer: line.customer.clone() };
             if let Some(erasure) = last.after(line.exported_at, &line.tenant, &line.customer) {
                 // A later import of the same file must skip the customer too.
-                state.relist_erasure(&line.tenant, erasure);
+                state.relist_erasure(&id, erasure);
                 self.opt_outs_of_erased += 1;
             } else if let Some(opt_out) = line.resolve(tenant) {
-                state.replay_opt_out(ProfileId { tenant: line.tenant, customer: line.customer }, opt_out);
+                state.replay_opt_out(id, opt_out, line.exported_at, tenant.quotas());
                 self.opt_outs += 1;
             } else {
                 self.opt_outs_of_unknown += 1;

@@ -81,7 +81,7 @@ pub(super) fn decode(pieces: &[Vec<u8>]) -> Vec<(u64, i64)> {
 /// A command that says which it is.
 pub(super) fn marked(mark: i64, leader: Leader) -> Command {
     let (now, revision) = (Timestamp(mark), Revision(0));
-    Arc::new(ShardCommand::V1(ShardCommandV1 { now, leader, revision, op: ShardOp::Tick }))
+    Arc::new(ShardCommand::V1(ShardCommandV1 { now, leader, revision, op: ShardOp::Tick, caller: Default::default() }))
 }
 
 /// Carries messages to the replicas of this process, unless the way is cut.

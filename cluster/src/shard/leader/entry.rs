@@ -9,12 +9,13 @@ use proffer_engine::profile::access::{ProfileId, StateReader};
 use proffer_engine::profile::apply::{Outcome, Refusal, Took};
 use proffer_engine::profile::command::{Leader, Position, ShardCommand, ShardCommandV1, ShardOp};
 use proffer_engine::profile::overlay::Sequence;
+use proffer_engine::profile::trust::{Caller, Trust};
 use proffer_engine::profile::usage::Allowance;
 
 use super::{Effect, ShardLeader, op_of};
 use crate::catalogue::view::TenantView;
 use crate::inbox::pending::{CallStage, Pending, Served};
-use crate::inbox::shard_request::{ShardAnswer, ShardRequest};
+use crate::inbox::shard_request::{ShardAnswer, ShardRequest, TrafficClass};
 use crate::ports::propose::{Proposed, Reason};
 use crate::requests::Responded;
 use crate::types::error::Error;
@@ -67,8 +68,10 @@ impl ShardLeader {
         leader: Leader,
     ) {
         let revision = if is(InjectedFault::FenceSkipped) { Revision(u64::MAX) } else { revision };
-        let command = Arc::new(ShardCommand::V1(ShardCommandV1 { now: self.log_time(), leader, revision, op }));
-        match self.apply_speculatively(&command, leader) {
+        let caller = Caller { trust: pending.request.trust(), ..Caller::default() };
+        let mut command = ShardCommand::V1(ShardCommandV1 { now: self.log_time(), leader, revision, op, caller });
+        let (ran, command) = (self.apply_speculatively(&mut command, leader), Arc::new(command));
+        match ran {
             Err(error) => self.answer(pending, Err(error)),
             Ok((_, Outcome::Refused(refusal))) => self.reconsider(rewind(pending, &command), refusal),
             Ok((sequence, expected)) => {
@@ -88,16 +91,34 @@ impl ShardLeader {
         self.apply_and_queue(Pending::of_leader(), op, self.context.views.revision(), false, leader);
     }
 
+    /// Records the visit of a visitor whose decision writes nothing, unless the last recorded visit is recent.
+    pub(in crate::shard) fn note_visit(&mut self, id: ProfileId, trust: Trust, leader: Leader) {
+        // Only such a call can be a visit. Others skip the lookup.
+        let may_be_visit = trust.is_anonymous() || id.customer.is_visitor();
+        let is_due = || self.overlay.view(&self.state).profile(&id).is_some_and(|of| of.is_visit_due(self.log_time()));
+        if may_be_visit && is_due() {
+            let mut pending = Pending::of_leader();
+            let class = TrafficClass::Interactive(id.tenant.clone(), trust);
+            pending.request = ShardRequest::Write { class, ops: Vec::new() };
+            let op = ShardOp::PatchProfile { tenant: id.tenant, customer: id.customer, patch: Box::default() };
+            self.apply_and_queue(pending, op, self.context.views.revision(), false, leader);
+        }
+    }
+
     /// Runs the command on the overlay, as `apply` will. A command that panics must never enter the log.
-    fn apply_speculatively(&mut self, command: &Command, leader: Leader) -> Result<(Sequence, Outcome), Error> {
+    fn apply_speculatively(
+        &mut self,
+        command: &mut ShardCommand,
+        leader: Leader,
+    ) -> Result<(Sequence, Outcome), Error> {
         let (position, in_force) = (Position { leader, index: self.applied.index }, self.context.views.load());
-        let allowance = op_of(command).growth().and_then(|(tenant, priority)| {
-            let quotas = in_force.tenants.get(tenant)?.catalog.quotas();
-            let (shards, is_memory_low) = (self.context.shards, self.context.memory.is_low());
-            Some(Allowance { tenant, priority, quotas, shards, is_memory_low })
-        });
-        let ran =
-            catch_unwind(AssertUnwindSafe(|| self.overlay.apply_within(&self.state, position, command, allowance)));
+        let view = op_of(command).growth().and_then(|(tenant, _)| in_force.tenants.get(tenant));
+        let (shards, pressure) = (self.context.shards, self.context.memory.pressure());
+        let allowance = view.map(|view| Allowance { quotas: view.catalog.quotas(), shards, pressure });
+        let ran = catch_unwind(AssertUnwindSafe(|| match allowance {
+            Some(allowance) => self.overlay.apply_within(&self.state, position, command, allowance),
+            None => self.overlay.apply(&self.state, position, command),
+        }));
         ran.map_err(|_| {
             tracing::error!(shard = self.context.shard.0, command = ?command, "applying a command panicked; it is refused");
             // The overlay may be half written.
@@ -215,6 +236,10 @@ impl ShardLeader {
 
     /// Ends a call whose command has been applied.
     fn finish(&mut self, pending: Option<Box<Pending>>, command: &Command, outcome: Outcome) {
+        let ShardCommand::V1(ShardCommandV1 { caller, .. }) = &**command;
+        if let Some(evictions) = caller.evictions.as_ref().filter(|_| !matches!(outcome, Outcome::Refused(_))) {
+            self.effects.push(Effect::Evicted(evictions.visitors.len()));
+        }
         let Some(mut pending) = pending else { return };
         let result = match (&pending.request, std::mem::take(&mut pending.stage), outcome) {
             (ShardRequest::Write { .. }, _, Outcome::Refused(refusal)) => {

@@ -79,6 +79,8 @@ pub(crate) enum Effect {
     Offload(Box<Pending>, Box<PlanJob>),
     /// Count a decision that lost a unit to another: of a cap, or else of a policy.
     Contended { is_for_cap: bool },
+    /// Count visitors who were evicted.
+    Evicted(usize),
 }
 
 /// The next step of a call that has been begun.
@@ -435,7 +437,6 @@ impl From<ShardAnswer> for Step {
     }
 }
 
-fn op_of(command: &Command) -> &ShardOp {
-    let ShardCommand::V1(ShardCommandV1 { op, .. }) = &**command;
+fn op_of(ShardCommand::V1(ShardCommandV1 { op, .. }): &ShardCommand) -> &ShardOp {
     op
 }

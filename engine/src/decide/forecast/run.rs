@@ -192,7 +192,13 @@ impl Run {
         apply(
             &mut self.histories,
             position,
-            &ShardCommand::V1(ShardCommandV1 { now, leader: position.leader, revision, op }),
+            &ShardCommand::V1(ShardCommandV1 {
+                now,
+                leader: position.leader,
+                revision,
+                op,
+                caller: Default::default(),
+            }),
         );
     }
 }

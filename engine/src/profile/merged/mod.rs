@@ -37,7 +37,8 @@ fn id(customer: &str) -> ProfileId {
 }
 
 fn run(state: &mut ShardState, now: Timestamp, op: ShardOp) -> Outcome {
-    let command = ShardCommand::V1(ShardCommandV1 { now, leader: LEADER, revision: Revision(1), op });
+    let command =
+        ShardCommand::V1(ShardCommandV1 { now, leader: LEADER, revision: Revision(1), op, caller: Default::default() });
     apply(state, Position { leader: LEADER, index: 1 }, &command)
 }
 

@@ -132,7 +132,13 @@ fn seal(shard: &mut Arc<Shard>) {
 }
 
 fn run(state: &mut ShardState, now: Timestamp, op: ShardOp) -> Outcome {
-    let command = ShardCommand::V1(ShardCommandV1 { now, leader: LEADER, revision: Revision(1 << 40), op });
+    let command = ShardCommand::V1(ShardCommandV1 {
+        now,
+        leader: LEADER,
+        revision: Revision(1 << 40),
+        op,
+        caller: Default::default(),
+    });
     apply(state, Position { leader: LEADER, index: 1 }, &command)
 }
 

@@ -70,7 +70,13 @@ fn number(customer: &CustomerId) -> usize {
 }
 
 fn run(state: &mut ShardState, op: ShardOp) -> Outcome {
-    let command = ShardCommand::V1(ShardCommandV1 { now: NOW, leader: LEADER, revision: Revision(1), op });
+    let command = ShardCommand::V1(ShardCommandV1 {
+        now: NOW,
+        leader: LEADER,
+        revision: Revision(1),
+        op,
+        caller: Default::default(),
+    });
     apply(state, Position { leader: LEADER, index: 1 }, &command)
 }
 

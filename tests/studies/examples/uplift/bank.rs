@@ -274,7 +274,13 @@ impl Bank {
     fn apply(&mut self, now: Timestamp, op: ShardOp) {
         self.calls += 1;
         let leader = Leader { term: 1, replica: 1 };
-        let command = ShardCommand::V1(ShardCommandV1 { now, leader, revision: Revision(self.revision), op });
+        let command = ShardCommand::V1(ShardCommandV1 {
+            now,
+            leader,
+            revision: Revision(self.revision),
+            op,
+            caller: Default::default(),
+        });
         let outcome = apply(&mut self.shard, Position { leader, index: self.calls }, &command);
         assert!(!matches!(outcome, Outcome::Refused(_)), "{outcome:?}");
     }

@@ -103,8 +103,13 @@ impl Cluster {
     /// Applies a command of a shard, and does what its leader does after a commit.
     pub(super) fn commit(&mut self, number: ShardId, op: ShardOp) {
         let (shard, position) = (&mut self.shards[usize::from(number.0)], Position::default());
-        let command =
-            ShardCommand::V1(ShardCommandV1 { now: self.now, leader: position.leader, revision: Revision(0), op });
+        let command = ShardCommand::V1(ShardCommandV1 {
+            now: self.now,
+            leader: position.leader,
+            revision: Revision(0),
+            op,
+            caller: Default::default(),
+        });
         shard.client.note(&shard.state, &command);
         let outcome = apply(&mut shard.state, position, &command);
         assert!(!matches!(outcome, Outcome::Refused(_)), "{outcome:?}");

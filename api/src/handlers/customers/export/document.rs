@@ -11,6 +11,9 @@ use crate::wire::value::Number;
 pub(in crate::handlers::customers) struct Export<'a> {
     pub(super) customer_id: &'a str,
     pub(super) exported_at: String,
+    /// The last recorded visit of a visitor. A customer has none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) last_visit_at: Option<String>,
     pub(super) attributes: Values<'a>,
     pub(super) segments: &'a [Arc<str>],
     pub(super) rows: Rows<'a>,

@@ -352,6 +352,7 @@ fn describe<'a>(
     Export {
         customer_id,
         exported_at: iso(now),
+        last_visit_at: profile.last_visit.map(iso),
         attributes: Values(&profile.attributes),
         segments: &profile.segments,
         rows: rows(names.catalog, profile),

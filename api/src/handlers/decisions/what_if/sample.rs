@@ -29,6 +29,8 @@ record! {
     pub struct Sample {
         /// Selects the customers in this segment. If omitted, all customers.
         pub segment: Option<Name> => "segment" = None,
+        /// Also selects the visitors of sites.
+        pub include_visitors: bool => "includeVisitors" = false,
         /// At most so many of them.
         pub limit: u32 => "limit" = WHAT_IF_PROFILES,
         /// The request to make for each customer, as in `batch-decisions`.
@@ -45,7 +47,7 @@ impl Sample {
         }
         let segment = self.segment.as_ref().map(|segment| Arc::clone(&segment.0));
         let wanted = Wanted { request: &self.request, pointer: "/profiles/request", dry_run: true };
-        let spec = BatchSpec::new(ctx, String::new(), segment, &wanted)?;
+        let spec = BatchSpec::new(ctx, String::new(), segment, self.include_visitors, &wanted)?;
         Ok(spec.sampled(u64::from(self.limit)))
     }
 }

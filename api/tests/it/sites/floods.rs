@@ -1,0 +1,207 @@
+//! Calls without a key flood each table. Calls with a key must still pass.
+
+use std::collections::BTreeSet;
+
+use super::visitors::{opt_out, used};
+use super::*;
+use crate::node::key_of;
+
+/// A way to write without a key.
+#[derive(Clone, Copy, Debug)]
+enum Flood {
+    NewVisitors,
+    OneVisitor,
+    ClaimedNewIds,
+    ClaimedCustomer,
+    OneToken,
+    NewTokens,
+    SignIns,
+    AlloyVisitors,
+    AlloyOptOuts,
+    KevelVisitors,
+    KevelOptOuts,
+    KevelConsentByToken,
+    KevelAttributes,
+    KevelInterests,
+    KevelRetargeting,
+    KevelErasures,
+    PixelsOfAServer,
+}
+
+/// Each table with a quota that a flood reaches soon.
+const TABLES: [(&str, u64); 12] = [
+    ("profiles", 32),
+    ("profileBytes", 100_000),
+    ("names", 16),
+    ("decisionKeyBytes", 40_000),
+    ("outcomeKeys", 16),
+    ("eventKeys", 16),
+    ("erasures", 16),
+    ("visitors", 8),
+    ("visitorBytes", 20_000),
+    ("visitorOptOuts", 8),
+    ("visitorErasures", 8),
+    ("siteOutcomeKeys", 16),
+];
+
+impl Flood {
+    /// Sends call `number` of the flood. Any answer is acceptable.
+    async fn send(self, shop: &Shop, number: usize) {
+        let id = format!("u{number}");
+        let web = async |who: Value| {
+            let offer = shop.hero(with(who, &json!({"requestId": id}))).await;
+            let events = ["impression", "click"].map(|outcome| json!({"token": offer["token"], "outcome": outcome}));
+            shop.post("/web/v1/web/events", json!({"events": events})).await;
+        };
+        let user = async |method: &str, call: &str, customer: &str, body: Value| {
+            let token = shop.token("23", json!({"customerId": customer, "profileAccess": true})).await;
+            let reply = browse(&shop.node, method, &format!("/udb/23{call}userKey={token}"), &[], &body).await;
+            assert!(matches!(reply.status.as_u16(), 200 | 204 | 400 | 409 | 429), "{self:?}: {reply:?}");
+        };
+        match self {
+            Flood::NewVisitors => web(json!({})).await,
+            Flood::OneVisitor => web(json!({"visitor": "v"})).await,
+            Flood::ClaimedNewIds => web(json!({"customer": id})).await,
+            Flood::ClaimedCustomer => web(json!({"customer": "ann"})).await,
+            Flood::OneToken => web(json!({"customer": shop.token("web", json!({})).await})).await,
+            Flood::NewTokens => web(json!({"customer": shop.token("web", json!({"customerId": id})).await})).await,
+            Flood::SignIns => {
+                web(json!({"visitor": id})).await;
+                let token = shop.token("web", json!({"customerId": format!("c{}", number / 10)})).await;
+                shop.hero(json!({"visitor": id, "customer": token})).await;
+            }
+            Flood::AlloyVisitors => {
+                let events = json!({"events": [{"query": {"personalization": {"decisionScopes": ["hero"]}}}]});
+                shop.post(&format!("{INTERACT}&requestId={id}"), events).await;
+            }
+            Flood::AlloyOptOuts => {
+                let out = json!({"consent": [{"value": {"general": "out"}}]});
+                shop.post("/ee/v1/privacy/set-consent?configId=stream", out).await;
+            }
+            Flood::KevelVisitors => {
+                let ads = shop.ads(&format!("pfv_{id}"), json!({})).await;
+                shop.get(ads[0]["impressionUrl"].as_str().unwrap()).await;
+            }
+            Flood::KevelOptOuts => drop(opt_out(shop, &format!("pfv_{id}")).await),
+            Flood::KevelConsentByToken => user("POST", "/consent?", &id, json!({"consent": {"gdpr": false}})).await,
+            Flood::KevelAttributes => user("POST", "/custom?", "ann", json!({&id: "x".repeat(1_000)})).await,
+            Flood::KevelInterests => user("GET", &format!("/interest/i.gif?interest={id}&"), &id, Value::Null).await,
+            Flood::KevelRetargeting => user("GET", &format!("/rt/1/{}/i.gif?", number % 40), "ann", Value::Null).await,
+            Flood::KevelErasures => user("DELETE", "/?", &id, Value::Null).await,
+            Flood::PixelsOfAServer => {
+                let request = json!({"placements": [{"networkId": 23, "adTypes": [5]}], "user": {"key": "pfv_1"}});
+                let key = key_of(Role::Channel);
+                let ads = browse(&shop.node, "POST", "/api/v2", &[("X-Adzerk-ApiKey", &key)], &request).await.json();
+                shop.get(ads["decisions"]["div0"]["clickUrl"].as_str().unwrap()).await;
+            }
+        }
+    }
+}
+
+/// Makes every kind of call that writes to a shard, for a known customer, a new one and two visitors.
+async fn assert_calls_with_a_key_pass(shop: &Shop, case: &str) {
+    let call = async |method: &str, path: &str, body: Value| {
+        let request = Request::builder().method(method).uri(format!("/api/v1/{path}"));
+        let request = request.header("X-API-Key", key_of(Role::Admin)).header("Content-Type", "application/json");
+        let request =
+            if path == "recommend" || method == "PATCH" { request.header("Idempotency-Key", "k") } else { request };
+        let body = if body.is_null() { Body::empty() } else { body.to_string().into() };
+        let reply = shop.node.send(request.body(body).unwrap()).await;
+        assert!(reply.status.is_success(), "{case}: {method} {path}: {}", reply.json());
+    };
+    for customer in ["ann", "new", "visitor:web:v", "visitor:web:new"] {
+        call("PATCH", &format!("profiles/{customer}"), json!({"attributes": {"note": "x".repeat(500)}})).await;
+        call("POST", "recommend", json!({"customerId": customer, "channel": "web"})).await;
+        let report = json!({"customerId": customer, "idempotencyKey": "k"});
+        call("POST", "respond", with(json!({"offerId": "Bike", "outcome": "conversion"}), &report)).await;
+        call("POST", "events", with(json!({"type": "view"}), &report)).await;
+        call("PUT", &format!("profiles/{customer}/preferences"), json!({"optOuts": [{"scope": "all"}]})).await;
+    }
+    call("POST", "profiles/ann/merge", json!({"from": "visitor:web:new"})).await;
+    for customer in ["new", "visitor:web:v"] {
+        call("DELETE", &format!("profiles/{customer}"), Value::Null).await;
+    }
+}
+
+async fn open() -> Shop {
+    let site =
+        json!({"trustClaimedIds": true, "mergeOnSignIn": true, "callsPerSecond": 0, "callsPerSecondPerAddress": 0});
+    Shop::open(json!([{"scope": "profile", "limit": 100_000}]), site).await
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "slow: ops/test-long runs it"]
+async fn no_flood_of_any_table_makes_a_call_with_a_key_fail() {
+    use Flood::*;
+    let floods = [
+        NewVisitors,
+        OneVisitor,
+        ClaimedNewIds,
+        ClaimedCustomer,
+        OneToken,
+        NewTokens,
+        SignIns,
+        AlloyVisitors,
+        AlloyOptOuts,
+        KevelVisitors,
+        KevelOptOuts,
+        KevelConsentByToken,
+        KevelAttributes,
+        KevelInterests,
+        KevelRetargeting,
+        KevelErasures,
+        PixelsOfAServer,
+    ];
+    let mut filled = BTreeSet::new();
+    for (flood, (table, quota)) in floods.into_iter().flat_map(|flood| TABLES.map(|table| (flood, table))) {
+        let (shop, case) = (open().await, format!("{flood:?} against {table}"));
+        shop.set_quotas(json!({table: quota})).await;
+        // The flood ends when 12 calls in a row have added nothing: they were refused, or evicted as much as they added.
+        let mut most = used(&shop, table).await;
+        for round in 0.. {
+            for number in 0..12 {
+                flood.send(&shop, round * 12 + number).await;
+            }
+            let now = used(&shop, table).await;
+            // Only the server's own decisions, which have a key, may use the reserve.
+            assert!(now <= quota || matches!(flood, PixelsOfAServer), "{case}: {now} of {quota} are used");
+            if now <= most || now > quota {
+                break;
+            }
+            most = now;
+        }
+        filled.extend((most > quota / 2).then_some(table));
+        assert_calls_with_a_key_pass(&shop, &case).await;
+        shop.node.stop().await;
+    }
+    let unreached: Vec<_> = TABLES.iter().map(|(table, _)| *table).filter(|table| !filled.contains(table)).collect();
+    assert_eq!(unreached, ["outcomeKeys", "eventKeys", "visitorErasures"], "no call without a key writes to these");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_token_fills_at_most_half_of_its_customers_attributes() {
+    let shop = open().await;
+    let token = shop.token("23", json!({"profileAccess": true})).await;
+    let hundred =
+        |round: usize| Value::Object((0..100).map(|number| (format!("a{round}_{number}"), json!(1))).collect());
+    let mut stored = 0;
+    for round in 0..10 {
+        stored +=
+            usize::from(shop.post(&format!("/udb/23/custom?userKey={token}"), hundred(round)).await.status == 204);
+    }
+    assert_eq!(stored, 4);
+    shop.node.ok("PATCH", "/api/v1/profiles/ann", &json!({"attributes": hundred(10)}).to_string()).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn pages_stop_taking_memory_before_calls_with_a_key_do() {
+    let shop = open().await;
+    shop.node.handle.memory().set(85, 100);
+    for flood in [Flood::NewTokens, Flood::KevelInterests, Flood::KevelConsentByToken, Flood::OneToken] {
+        flood.send(&shop, 0).await;
+    }
+    let usage =
+        [used(&shop, "profiles").await, used(&shop, "siteOutcomeKeys").await, used(&shop, "decisionKeyBytes").await];
+    assert_eq!(usage, [2, 0, 0], "one of two shards has Ann, and nothing else");
+    assert_calls_with_a_key_pass(&shop, "memory").await;
+}

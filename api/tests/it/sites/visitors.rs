@@ -1,0 +1,299 @@
+//! Visitors expire and are evicted. Their opt-outs, and what they counted for, stay.
+
+use std::time::Duration;
+
+use proffer_cluster::types::group::Group;
+use proffer_engine::keys::ShardId;
+
+use super::*;
+
+pub(super) async fn used(shop: &Shop, table: &str) -> u64 {
+    let usage = shop.node.ok("GET", "/api/v1/usage", "").await;
+    usage["items"].as_array().unwrap().iter().find(|item| item["table"] == table).unwrap()["used"].as_u64().unwrap()
+}
+
+/// Opts the visitor `visitor:23:{user}` out, without a key.
+pub(super) async fn opt_out(shop: &Shop, user: &str) -> StatusCode {
+    shop.get(&format!("/udb/23/optout/i.gif?userKey={user}")).await.status
+}
+
+async fn open(bike_caps: Value, quotas: Value) -> Shop {
+    let site = json!({"callsPerSecond": 0, "callsPerSecondPerAddress": 0, "evidenceVisitorsPerAddress": 0});
+    let shop = Shop::open(bike_caps, site).await;
+    shop.set_quotas(quotas).await;
+    shop
+}
+
+/// Shows the visitor `visitor:web:{id}` an offer, and returns the offer.
+async fn visit(shop: &Shop, id: impl ToString) -> Value {
+    let reply = shop.ask(&[], json!({"visitor": id.to_string()})).await;
+    assert_eq!(reply.headers.get("proffer-degraded"), None);
+    let offer = reply.json()["slots"]["hero"][0].clone();
+    if !offer.is_null() {
+        shop.report(&offer["token"], "impression").await;
+    }
+    offer
+}
+
+/// Moves the clock. The writes that follow wake the leaders of both shards, which drop what has expired.
+async fn pass_days(shop: &Shop, days: u64) {
+    shop.node.clock.advance(Duration::from_secs(days * 86_400));
+    tokio::time::sleep(Duration::from_millis(100)).await;
+    let profiles: Vec<_> =
+        (0..8).map(|number| json!({"customerId": format!("nobody{number}"), "segments": []})).collect();
+    shop.node.ok("POST", "/api/v1/import", &json!({"profiles": profiles}).to_string()).await;
+    tokio::time::sleep(Duration::from_millis(100)).await;
+}
+
+async fn exists(shop: &Shop, customer: &str) -> bool {
+    shop.node.call("GET", &format!("/api/v1/profiles/{customer}"), "").await.status == 200
+}
+
+async fn stored_bytes(shop: &Shop) -> usize {
+    let [first, second] = [0, 1].map(|shard| shop.node.stored(Group::Shard(ShardId(shard))));
+    first.await.concat().len() + second.await.concat().len()
+}
+
+#[tokio::test(start_paused = true)]
+async fn visitor_2000_gets_a_real_offer_from_a_table_of_200() {
+    let shop = open(json!([]), json!({"visitors": 200, "profiles": 2, "erasures": 0})).await;
+    for number in 1..=2_000 {
+        shop.node.clock.advance(Duration::from_millis(1));
+        assert_eq!(name(&visit(&shop, number).await), "Bike");
+    }
+    assert_eq!(used(&shop, "visitors").await, 200);
+    assert_eq!((exists(&shop, "visitor:web:1500").await, exists(&shop, "visitor:web:2000").await), (false, true));
+    let page = String::from_utf8(shop.node.call_as(Role::Monitor, "GET", "/metrics", "").await.bytes).unwrap();
+    assert!(page.contains("\nproffer_visitors_evicted_total 1800\n"));
+    assert_eq!(shop.node.call_as(Role::Operator, "GET", "/cluster/erasures", "").await.json()["items"], json!([]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_decision_that_writes_nothing_keeps_its_visitor_from_eviction() {
+    let shop = open(json!([]), json!({"visitors": 8})).await;
+    visit(&shop, "regular").await;
+    for number in 0..40 {
+        shop.node.clock.advance(Duration::from_secs(60));
+        shop.hero(json!({"visitor": "regular"})).await;
+        visit(&shop, number).await;
+    }
+    assert_eq!((shop.history("visitor:web:regular").await.0, exists(&shop, "visitor:web:0").await), (1, false));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_long_cap_window_delays_expiry_and_a_lifetime_cap_does_not() {
+    for (cap, days) in [
+        (json!({}), 10),
+        (json!({"per": "day"}), 10),
+        (json!({"per": "month"}), 30),
+        (json!({"per": "month", "window": "rolling"}), 30),
+    ] {
+        let caps = json!([with(json!({"scope": "profile", "limit": 1}), &cap)]);
+        let shop = open(caps, json!({"visitorIdleSeconds": 10 * 86_400})).await;
+        assert_eq!(name(&visit(&shop, "v").await), "Bike");
+        pass_days(&shop, days - 1).await;
+        assert!(exists(&shop, "visitor:web:v").await, "{cap}");
+        pass_days(&shop, 1).await;
+        assert_eq!((used(&shop, "visitors").await, used(&shop, "visitorBytes").await), (0, 0), "{cap}");
+        assert!(exists(&shop, "ann").await);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn eviction_returns_reserved_units_and_a_later_click_spends_no_second_one() {
+    let shop = open(json!([{"scope": "global", "limit": 100_000}]), json!({"visitors": 2})).await;
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    let seen = visit(&shop, "first").await;
+    for number in 0..20 {
+        assert_eq!(name(&shop.hero(json!({"visitor": number.to_string()})).await), "Bike");
+    }
+    let units = async || {
+        let budget = shop.node.ok("GET", "/api/v1/offers/Bike/budget?consistency=linearizable", "").await;
+        (budget["spent"].as_u64().unwrap(), budget["reserved"].as_u64().unwrap())
+    };
+    assert_eq!((units().await, exists(&shop, "visitor:web:first").await), ((1, 2), false));
+    shop.report(&seen["token"], "click").await;
+    assert_eq!((units().await.0, shop.history("visitor:web:first").await), (1, (0, vec!["click".to_owned()])));
+}
+
+#[tokio::test(start_paused = true)]
+async fn experiment_results_are_the_same_with_and_without_eviction_and_expiry() {
+    let mut results = Vec::new();
+    for (quotas, days) in [(json!({}), 0), (json!({"visitors": 4}), 0), (json!({}), 31)] {
+        let shop = open(json!([]), quotas).await;
+        shop.node.ok("PUT", "/api/v1/settings?wait=all", r#"{"globalHoldout": {"percent": 30}}"#).await;
+        for number in 0..60 {
+            let offer = visit(&shop, number).await;
+            if number % 2 == 0 && !offer.is_null() {
+                shop.report(&offer["token"], "click").await;
+            }
+            if number % 3 == 0 {
+                let order = json!({"customerId": format!("visitor:web:{number}"), "offerId": "Bike", "outcome": "conversion",
+                    "conversionValue": number + 1, "idempotencyKey": "k"});
+                shop.node.ok("POST", "/api/v1/respond", &order.to_string()).await;
+            }
+        }
+        pass_days(&shop, days).await;
+        let mut arms = Vec::new();
+        for query in
+            ["", "outcome=conversion", "outcome=dismiss", "offerId=Bike", "offerId=Bike&outcome=click", "offerId=Book"]
+        {
+            let result = shop.node.ok("GET", &format!("/api/v1/experiments/global-holdout/results?{query}"), "").await;
+            arms.push(["treatment", "control"].map(|arm| result["arms"][arm].clone()));
+        }
+        results.push((used(&shop, "visitors").await, arms));
+    }
+    let [treated, held_out] = &results[0].1[1];
+    assert_eq!(treated["converted"].as_u64().unwrap() + held_out["converted"].as_u64().unwrap(), 20);
+    assert_eq!(results[1..], [(4, results[0].1.clone()), (0, results[0].1.clone())]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_opt_out_outlasts_eviction_and_an_alias_until_400_days_after_the_last_visit() {
+    let shop = open(json!([]), json!({"visitors": 8})).await;
+    let users = ["gone", "back", "merged", "imported", "erased"];
+    for user in users {
+        shop.get(shop.ads(user, json!({})).await[0]["impressionUrl"].as_str().unwrap()).await;
+        if user != "imported" {
+            assert_eq!(opt_out(&shop, user).await, 200);
+        }
+    }
+    shop.node.ok("PUT", "/api/v1/profiles/visitor:23:imported/preferences", r#"{"optOuts": [{"scope": "all"}]}"#).await;
+    shop.node.ok("POST", "/api/v1/profiles/bob/merge", r#"{"from": "visitor:23:merged"}"#).await;
+    shop.node.clock.advance(Duration::from_secs(1));
+    for number in 0..30 {
+        visit(&shop, number).await;
+    }
+    assert_eq!(shop.history("visitor:23:gone").await.0, 0);
+    shop.node.call("DELETE", "/api/v1/profiles/visitor:23:erased", "").await;
+    let opted_out = async || {
+        let mut found = Vec::new();
+        for user in users {
+            let export = shop.export(&format!("visitor:23:{user}")).await;
+            found.extend((export["optOuts"][0].is_object() && export["customerId"] != "bob").then_some(user));
+        }
+        found
+    };
+    pass_days(&shop, 400).await;
+    assert_eq!((opted_out().await, used(&shop, "visitorBytes").await), (users[..4].to_vec(), 0));
+    assert_eq!(shop.ads("back", json!({})).await, json!([]));
+    pass_days(&shop, 2).await;
+    assert_eq!(opted_out().await, ["back"]);
+    pass_days(&shop, 400).await;
+    assert_eq!((used(&shop, "visitorOptOuts").await, shop.opt_outs("bob").await.len()), (0, 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_visit_while_signed_in_renews_the_browsers_opt_out() {
+    let shop = open(json!([]), json!({})).await;
+    shop.node.ok("PUT", "/api/v1/profiles/visitor:web:v/preferences", r#"{"optOuts": [{"scope": "all"}]}"#).await;
+    for _ in 0..3 {
+        pass_days(&shop, 300).await;
+        assert_eq!(
+            shop.hero(json!({"visitor": "v", "customer": shop.token("web", json!({})).await})).await,
+            Value::Null
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_full_table_of_opt_outs_drops_none_and_leaves_the_choice_to_the_cookie() {
+    let shop = open(json!([]), json!({"visitorOptOuts": 4})).await;
+    let mut stored = Vec::new();
+    for user in (0..20).map(|number| number.to_string()) {
+        match opt_out(&shop, &user).await.as_u16() {
+            200 => stored.push(user),
+            status => assert_eq!(status, 409),
+        }
+    }
+    assert_eq!(stored.len(), 4);
+    for user in stored {
+        assert_eq!(shop.ads(&user, json!({})).await, json!([]));
+    }
+    let out = json!({"consent": [{"value": {"general": "out"}}], "identityMap": {"ECID": [{"id": "42"}]}});
+    let answer = shop.post("/ee/v1/privacy/set-consent?configId=stream", out).await;
+    assert!(answer.status == 200 && answer.json().to_string().contains("general=out"));
+    assert_eq!(shop.alloy(&[("Cookie", "kndctr_ABC_AdobeOrg_consent=general=out")], json!({})).await, "");
+}
+
+#[tokio::test(start_paused = true)]
+async fn erased_visitors_leave_the_list_of_erasures_to_customers() {
+    let shop = open(json!([]), json!({"erasures": 2, "visitorErasures": 20})).await;
+    for number in 0..60 {
+        shop.node.call("DELETE", &format!("/api/v1/profiles/visitor:web:{number}"), "").await;
+    }
+    assert_eq!(shop.node.call("DELETE", "/api/v1/profiles/ann", "").await.status, 204);
+    let listed = shop.node.call_as(Role::Operator, "GET", "/cluster/erasures", "").await.json();
+    assert_eq!(listed["items"].as_array().unwrap().len(), 21);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_claimed_id_is_a_visitor_until_a_key_writes_it() {
+    let shop = Shop::open(json!([]), json!({"trustClaimedIds": true})).await;
+    for customer in ["ann", "bob", "eve"] {
+        shop.report(&shop.hero(json!({"customer": customer})).await["token"], "impression").await;
+    }
+    shop.node.ok("PUT", "/api/v1/profiles/bob", r#"{"segments": ["new"]}"#).await;
+    pass_days(&shop, 31).await;
+    assert_eq!([shop.history("ann").await.0, shop.history("bob").await.0, shop.history("eve").await.0], [1, 1, 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn batches_and_samples_leave_visitors_out_unless_asked() {
+    let shop = open(json!([]), json!({})).await;
+    for number in 0..40 {
+        visit(&shop, number).await;
+    }
+    opt_out(&shop, "out").await;
+    for (members, count) in [(json!({}), 1), (json!({"includeVisitors": true}), 41)] {
+        let batch = with(json!({"request": {"channel": "web"}}), &members);
+        let what_if = json!({"profiles": batch, "changes": [{"kind": "offers", "id": "Bike", "set": {"priority": 1}}]});
+        for (path, body, member) in [("batch-decisions", &batch, "decided"), ("what-if", &what_if, "decisions")] {
+            let reply = shop.node.call("POST", &format!("/api/v1/{path}"), &body.to_string()).await;
+            let lines = String::from_utf8(reply.bytes).unwrap();
+            let last: Value = serde_json::from_str(lines.lines().last().unwrap()).unwrap();
+            assert_eq!(last[member], count, "{last}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn with_tight_memory_each_new_visitor_replaces_another() {
+    let shop = open(json!([]), json!({})).await;
+    let note = json!({"attributes": {"note": "x".repeat(50_000)}}).to_string();
+    for number in 0..100 {
+        shop.node.ok("PUT", &format!("/api/v1/profiles/visitor:web:old{number}"), &note).await;
+    }
+    let before = used(&shop, "visitorBytes").await;
+    shop.node.handle.memory().set(75, 100);
+    for number in 0..20 {
+        shop.node.clock.advance(Duration::from_millis(1));
+        assert_eq!(name(&visit(&shop, number).await), "Bike");
+    }
+    assert!(used(&shop, "visitorBytes").await <= before);
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "slow: ops/test-long runs it"]
+async fn after_800_days_of_visitors_who_never_return_memory_is_level_and_nothing_was_refused() {
+    let quotas = json!({"profiles": 2, "visitors": 200, "visitorOptOuts": 400, "siteOutcomeKeys": 40});
+    let shop = open(json!([{"scope": "profile", "limit": 5}]), quotas).await;
+    shop.node.ok("PUT", "/api/v1/settings?wait=all", r#"{"globalHoldout": {"percent": 10}}"#).await;
+    let mut sizes = Vec::new();
+    for day in (0..800).step_by(4) {
+        for number in 0..10 {
+            let id = format!("{day:03}-{number}");
+            match number {
+                0..3 => assert_eq!(opt_out(&shop, &id).await, 200),
+                _ => drop(visit(&shop, id).await),
+            }
+        }
+        pass_days(&shop, 4).await;
+        if day % 100 == 96 {
+            sizes.push(stored_bytes(&shop).await);
+        }
+    }
+    assert_eq!(shop.metric(r#"outcomes_total{result="lost"}"#).await, 0);
+    assert!(sizes[4..].iter().all(|size| size.abs_diff(sizes[4]) < sizes[4] / 25), "{sizes:?}");
+    assert!((300..400).contains(&used(&shop, "visitorOptOuts").await) && used(&shop, "visitors").await < 100);
+}
