@@ -30,10 +30,10 @@ impl<L: StateReader> Draft<'_, L> {
             return Ok(Outcome::Responded(first));
         }
         let mut profile = self.open_active(&id)?;
-        if respond.proposition.is_some_and(|shown| self.has_kept_impression(&id, shown))
+        if let Some(is_evidence) = respond.proposition.and_then(|shown| self.kept_impression(&id, shown))
             && !was_shown(&profile, respond)
         {
-            self.note_answer(&mut profile, respond, IMPRESSION, false, false);
+            self.note_answer(&mut profile, respond, IMPRESSION, false, is_evidence);
         }
         let responded = match respond.order.as_deref() {
             Some(order @ Order { refund: Some(refund), .. }) => {

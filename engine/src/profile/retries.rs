@@ -79,14 +79,17 @@ impl<L: StateReader> Draft<'_, L> {
     }
 
     /// Remembers for a day that a dropped visitor saw a proposition. Otherwise a later click would imply a second impression.
-    pub(super) fn keep_impression(&mut self, id: &ProfileId, proposition: (DecisionId, u16)) {
+    /// The click is evidence only if the impression was.
+    pub(super) fn keep_impression(&mut self, id: &ProfileId, proposition: (DecisionId, u16), is_evidence: bool) {
         let until = bucket_end(self.now().plus_ms(DAY_MS), self.now());
-        let entry = KeyEntry { digest: impression_digest(id, proposition), tag: 0, until };
+        let entry = KeyEntry { digest: impression_digest(id, proposition), tag: is_evidence.into(), until };
         self.writes().keys.push((id.tenant.clone(), KeyKind::SiteOutcome, entry));
     }
 
-    /// Returns true if [`Draft::keep_impression`] has remembered the proposition.
-    pub(super) fn has_kept_impression(&self, id: &ProfileId, proposition: (DecisionId, u16)) -> bool {
-        self.reader().key(&id.tenant, KeyKind::SiteOutcome, impression_digest(id, proposition), self.now()).is_some()
+    /// Returns whether an impression that [`Draft::keep_impression`] has remembered was evidence; `None` for any other proposition.
+    pub(super) fn kept_impression(&self, id: &ProfileId, proposition: (DecisionId, u16)) -> Option<bool> {
+        let tag =
+            self.reader().key(&id.tenant, KeyKind::SiteOutcome, impression_digest(id, proposition), self.now())?;
+        Some(tag == 1)
     }
 }

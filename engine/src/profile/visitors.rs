@@ -177,7 +177,7 @@ impl<L: StateReader> Draft<'_, L> {
         let recent: std::collections::BTreeSet<_> = recent.map(|record| record.decision).collect();
         for shown in history.answers.iter().filter(|answer| answer.outcome == IMPRESSION) {
             if recent.contains(&shown.decision) {
-                self.keep_impression(&id, (shown.decision, shown.rank));
+                self.keep_impression(&id, (shown.decision, shown.rank), shown.is_evidence);
             }
         }
         let participations = history.experiments.participations().iter();
