@@ -173,6 +173,34 @@ tests:
               summary: "a has found the escrow invariant violated"
               runbook: docs/operations/runbooks.md#profferinvariantviolated
 
+  - name: a steady disk with little room
+    interval: 1m
+    input_series:
+      - {series: 'proffer_disk_free_bytes{instance="a"}', values: 1100000000x70 1070000000x30}
+    alert_rule_test:
+      - {alertname: ProfferDiskLow, eval_time: 70m}
+      - alertname: ProfferDiskLow
+        eval_time: 90m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a}
+            exp_annotations:
+              summary: "the disk of a has less than 1 GiB free, or will be full within four hours"
+              runbook: docs/operations/runbooks.md#profferdisklow
+
+  - name: a large disk that fills quickly
+    interval: 1m
+    input_series:
+      - {series: 'proffer_disk_free_bytes{instance="a"}', values: 100000000000x70 99000000000-1000000000x60}
+    alert_rule_test:
+      - {alertname: ProfferDiskLow, eval_time: 70m}
+      - alertname: ProfferDiskLow
+        eval_time: 130m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a}
+            exp_annotations:
+              summary: "the disk of a has less than 1 GiB free, or will be full within four hours"
+              runbook: docs/operations/runbooks.md#profferdisklow
+
   - name: a write finds the disk full
     interval: 1m
     input_series:
@@ -320,13 +348,17 @@ tests:
               summary: "one in a hundred recommendations takes 199ms"
               runbook: docs/operations/runbooks.md#profferdecisionsslow
 
-  - name: tables that evict may be full
+  - name: the alert comes before pages stop at 75 %, and tables that evict may be full
     interval: 1m
     input_series:
-      - {series: 'proffer_table_used{instance="a", tenant="t", table="profiles"}', values: 60x9 90x9}
+      - {series: 'proffer_table_used{instance="a", tenant="t", table="profiles"}', values: 60x9 72x9}
       - {series: 'proffer_table_limit{instance="a", tenant="t", table="profiles"}', values: 100x19}
       - {series: 'proffer_table_used{instance="a", tenant="t", table="traces"}', values: 100x19}
       - {series: 'proffer_table_limit{instance="a", tenant="t", table="traces"}', values: 100x19}
+      - {series: 'proffer_table_used{instance="a", tenant="t", table="visitors"}', values: 100x19}
+      - {series: 'proffer_table_limit{instance="a", tenant="t", table="visitors"}', values: 100x19}
+      - {series: 'proffer_table_used{instance="a", tenant="t", table="visitorBytes"}', values: 100x19}
+      - {series: 'proffer_table_limit{instance="a", tenant="t", table="visitorBytes"}', values: 100x19}
     alert_rule_test:
       - {alertname: ProfferTableFilling, eval_time: 9m}
       - alertname: ProfferTableFilling
@@ -334,8 +366,37 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, tenant: t, table: profiles}
             exp_annotations:
-              summary: "t uses 90% of its profiles"
+              summary: "t uses 72% of its profiles"
               runbook: docs/operations/runbooks.md#proffertablefilling
+
+  - name: evictions go on for an hour
+    interval: 1m
+    input_series:
+      - {series: 'proffer_visitors_evicted_total{instance="a"}', values: 0+120x90}
+    alert_rule_test:
+      - {alertname: ProfferVisitorsEvicted, eval_time: 50m}
+      - alertname: ProfferVisitorsEvicted
+        eval_time: 70m
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: "2 visitors a second are evicted before their idle time is over"
+              runbook: docs/operations/runbooks.md#proffervisitorsevicted
+
+  - name: the last place is taken
+    interval: 1m
+    input_series:
+      - {series: 'proffer_table_used{instance="a", tenant="t", table="visitorOptOuts"}', values: 99x9 100x9}
+      - {series: 'proffer_table_limit{instance="a", tenant="t", table="visitorOptOuts"}', values: 100x19}
+    alert_rule_test:
+      - {alertname: ProfferVisitorOptOutsFull, eval_time: 9m}
+      - alertname: ProfferVisitorOptOutsFull
+        eval_time: 13m
+        exp_alerts:
+          - exp_labels: {severity: critical, tenant: t}
+            exp_annotations:
+              summary: "t stores no new opt-outs of visitors"
+              runbook: docs/operations/runbooks.md#proffervisitoroptoutsfull
 
   - name: memory passes 80 %
     interval: 1m
@@ -409,6 +470,21 @@ tests:
             exp_annotations:
               summary: "2 paced budgets will stay partly unused"
               runbook: docs/operations/runbooks.md#profferbudgetstaysunused
+
+  - name: an opt-out is lost, and a retried one is not
+    interval: 1m
+    input_series:
+      - {series: 'proffer_site_opt_outs_total{instance="a", result="retried"}', values: 0+1x15}
+      - {series: 'proffer_site_opt_outs_total{instance="a", result="lost"}', values: 0x4 1x9}
+    alert_rule_test:
+      - {alertname: ProfferOptOutsLost, eval_time: 4m}
+      - alertname: ProfferOptOutsLost
+        eval_time: 8m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a, result: lost}
+            exp_annotations:
+              summary: "a could not store opt-outs that pages sent"
+              runbook: docs/operations/runbooks.md#profferoptoutslost
 
   - name: failures count, and crawlers do not
     interval: 1m
