@@ -294,3 +294,22 @@ async fn only_an_admin_drops_evidence_and_the_audit_trail_says_so() {
     }
     assert_eq!(shop.node.call("PUT", "/api/v1/settings", r#"{"evidenceDays": 0}"#).await.pointers(), ["/evidenceDays"]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_evicted_visitors_click_is_evidence_exactly_if_its_impression_was() {
+    let shop = Shop::plain().await;
+    shop.set_quotas(json!({"visitors": 4})).await;
+    let mut tokens = Vec::new();
+    for visitor in [0, 0].into_iter().chain(1..20) {
+        let token = shop.hero(json!({"visitor": many_ids(visitor)})).await["token"].take();
+        shop.report(&token, "impression").await;
+        tokens.push(token);
+        shop.node.clock.advance(Duration::from_secs(1));
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+    assert_eq!(shop.history("visitor:web:browser-0").await.0, 0, "the first visitor was evicted");
+    for (token, positive) in [(&tokens[1], 0), (&tokens[0], 1)] {
+        shop.report(token, "click").await;
+        assert_eq!(shop.settled(BOOK).await["global"], json!({"shown": 1, "positive": positive}));
+    }
+}
