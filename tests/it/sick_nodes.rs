@@ -125,6 +125,7 @@ fn listed(status: &Value, node: u64) -> &Value {
 }
 
 #[test]
+#[ignore = "slow: ops/test-long runs it"]
 fn with_one_full_disk_of_three_all_customers_are_served_again_within_three_seconds() {
     for (seed, catalog_leader) in [(1, 3), (2, 1)] {
         let mut shop = Shop::open(seed, 3);
@@ -160,6 +161,7 @@ fn with_one_full_disk_of_three_all_customers_are_served_again_within_three_secon
 }
 
 #[test]
+#[ignore = "slow: ops/test-long runs it"]
 fn a_node_that_returns_with_an_empty_volume_restores_redundancy_within_thirty_seconds() {
     for (seed, catalog_leader) in [(11, 3), (12, 1)] {
         let mut shop = Shop::open(seed, 3);
@@ -187,6 +189,7 @@ fn a_node_that_returns_with_an_empty_volume_restores_redundancy_within_thirty_se
 }
 
 #[test]
+#[ignore = "slow: ops/test-long runs it"]
 fn no_call_waits_for_an_election_while_a_node_is_drained_and_removed_and_the_node_says_that_it_was_removed() {
     for seed in 21..24 {
         let mut shop = Shop::open(seed, 4);

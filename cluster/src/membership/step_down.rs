@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use proffer_engine::keys::Revision;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::actors::root::Supervisor;
 use crate::lease::LeaseHolder;
@@ -72,7 +72,6 @@ impl StepDown {
                 let is_wrong = group == Group::Meta && self.lease_holder.clock().off_by().is_some();
                 if is_unfit || is_wrong || is_full {
                     let node = self.clone();
-                    // On a full disk a transfer returns only when there is space, so no transfer waits for another.
                     task::spawn_in(&mut transfers, async move {
                         // When all nodes start together none has a lease yet, and none could lead better.
                         let has_heir = node.hand_over(group).await;
@@ -80,6 +79,11 @@ impl StepDown {
                             tracing::warn!(%group, is_unfit, is_wrong, "this node should not lead: it has no catalogue lease, an outdated catalogue or a wrong clock");
                         }
                     });
+                    // Transfers run one at a time, because many elections at once would add to an overload. On a full disk a transfer
+                    // returns only when there is space, so none waits for another there.
+                    if self.groups.can_write() {
+                        let _ = timeout(Duration::from_millis(STEP_DOWN_MS_MAX), transfers.join_next()).await;
+                    }
                 }
             }
         }
