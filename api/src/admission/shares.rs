@@ -2,7 +2,7 @@
 //!
 //! A decision does not know its offers in advance. So each decision in flight counts as one unit of every cap that it may take.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::hash::{BuildHasher, Hash, RandomState};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -28,14 +28,14 @@ const REPEAT_WINDOW: Duration = Duration::from_secs(600);
 /// The counts of all tenants. Each tenant has a table of its own, so that no tenant can push out another's counts.
 #[derive(Debug, Default)]
 pub struct Shares {
-    tables: Mutex<HashMap<u32, Arc<Mutex<Table>>>>,
+    tables: Mutex<BTreeMap<u32, Arc<Mutex<Table>>>>,
     /// Drawn when the node starts. The tables hold only hashes of addresses.
     hasher: RandomState,
 }
 
 #[derive(Debug, Default)]
 struct Table {
-    holders: HashMap<u64, Holder>,
+    holders: BTreeMap<u64, Holder>,
     /// The number of counts that were created since the last sweep.
     added: usize,
 }

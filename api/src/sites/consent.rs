@@ -85,7 +85,7 @@ impl Visit {
         let trust = self.trust(person);
         let (app, tenant, person) = (Arc::clone(&self.ctx.app), self.ctx.tenant().clone(), person.clone());
         let held = (app.fairness.admit_opt_out_retries(&tenant)?, app.site_meters.pending_opt_outs.clone());
-        self.take(Limited::Consents, None)?;
+        self.take(Limited::Consents)?;
         let (opt_outs, until) = (self.opt_outs(), Instant::now() + OPT_OUT_PATIENCE);
         tokio::spawn(async move {
             let _held = held;
@@ -121,7 +121,7 @@ impl Visit {
         }
         // Each new visitor who opts out costs an entry of `visitorOptOuts`.
         if *proof == Proof::Visitor && found.profile.is_none() {
-            self.take(Limited::Consents, None).ok_or_else(too_many_calls)?;
+            self.take(Limited::Consents).ok_or_else(too_many_calls)?;
         }
         let opt_outs = match is_given {
             true => SetPatch { remove: changes, ..SetPatch::default() },

@@ -220,7 +220,7 @@ async fn pass(app: &Arc<App>, parts: Parts, body: &mut Body, origin: &mut Option
         }
     }
     // The site's limits come first, so that a robot's refused calls cost its tenant nothing.
-    visit.admitted = match visit.take(Limited::Calls, None) {
+    visit.admitted = match visit.take(Limited::Calls) {
         Some(_) => take_share(&mut visit.ctx).await,
         None => Err(too_many_calls()),
     };

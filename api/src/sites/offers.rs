@@ -160,7 +160,7 @@ impl Visit {
     async fn ask_shard(&self, question: &mut Question<'_>) -> Result<(Offers, Option<Degraded>), Degraded> {
         // The gate has counted a call's first decision.
         let is_within_rates =
-            || self.take(Limited::Calls, None).is_some() && self.ctx.app.fairness.count_further_call(&self.ctx).is_ok();
+            || self.take(Limited::Calls).is_some() && self.ctx.app.fairness.count_further_call(&self.ctx).is_ok();
         if self.admitted.is_err() || question.place > 0 && !is_within_rates() {
             return Err(Degraded::Rate);
         }

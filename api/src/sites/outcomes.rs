@@ -54,7 +54,7 @@ impl Visit {
             if reports.iter().any(|earlier| earlier.key == report.key) {
                 continue;
             }
-            match reports.len() < PROPOSITIONS_MAX as usize && self.take(Limited::Outcomes, None).is_some() {
+            match reports.len() < PROPOSITIONS_MAX as usize && self.take(Limited::Outcomes).is_some() {
                 true if self.is_within_shares(&report.request, report.key, report.trust) => reports.push(report),
                 true => {}
                 false => ctx.app.site_meters.lost.add(1),

@@ -16,7 +16,7 @@ use proffer_engine::time::Day;
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::admission::rates::network;
-use crate::admission::sites::{Degraded, Fault, Rate, Use};
+use crate::admission::sites::{Degraded, Fault, Rate};
 use crate::context::request::RequestContext;
 use crate::ids::random_bits;
 use crate::limits::{
@@ -93,9 +93,6 @@ pub(super) enum Limited {
     Outcomes,
     Consents,
 }
-
-/// One use by the caller, and one by its site.
-pub(super) type Uses = [Option<Use>; 2];
 
 impl Visit {
     pub(super) fn cipher(&self) -> SiteCipher<'_> {
@@ -248,12 +245,12 @@ impl Visit {
         Ok(Some(person.clone()))
     }
 
-    /// Counts one use; `None` if the caller or the site has used too much. The caller is `customer`, or else the address.
+    /// Counts one use; `None` if the caller or the site has used too much.
     ///
     /// A caller that is refused costs the site nothing. A server with a key has no limits here.
-    pub(super) fn take(&self, limited: Limited, customer: Option<&CustomerId>) -> Option<Uses> {
+    pub(super) fn take(&self, limited: Limited) -> Option<()> {
         if self.has_key() {
-            return Some([None; 2]);
+            return Some(());
         }
         let site = &self.site.body;
         let calls = [site.calls_per_second_per_address, site.calls_per_second];
@@ -264,23 +261,13 @@ impl Visit {
         };
         let (rates, of_caller) = (&self.ctx.app.site_rates, Rate::new(of_caller, period));
         let counted = (self.ctx.view.number, self.site.key.0, limited);
-        let own = match (customer, self.address) {
-            (Some(customer), _) => Some(rates.take((counted, 0_u8, &customer.0), of_caller, false)?),
-            (None, Some(address)) => {
-                Some(rates.take((counted, 1_u8, network(address, HOUSEHOLD_BITS)), of_caller, false)?)
-            }
-            (None, None) => None,
+        let own = match self.address {
+            Some(address) => Some(rates.take((counted, network(address, HOUSEHOLD_BITS)), of_caller, false)?),
+            None => None,
         };
         let shared = rates.take(counted, Rate::new(of_site, period), true);
-        if shared.is_none() {
-            self.give_back([own, None]);
-        }
-        shared.map(|_| [own, shared])
-    }
-
-    /// Undoes [`Visit::take`].
-    pub(super) fn give_back(&self, uses: Uses) {
-        uses.into_iter().flatten().for_each(|one| self.ctx.app.site_rates.give_back(one));
+        own.filter(|_| shared.is_none()).inspect(|own| rates.give_back(*own));
+        shared.map(drop)
     }
 
     /// Logs a warning about this site, at most once a minute for each `subject`.

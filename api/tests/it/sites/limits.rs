@@ -1,7 +1,5 @@
 //! Tests of the limits on calls and room, and of the answers beyond them.
 
-use futures_util::future::join_all;
-
 use super::*;
 
 #[tokio::test(start_paused = true)]
