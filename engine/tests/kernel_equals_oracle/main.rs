@@ -13,6 +13,7 @@ mod pacing;
 mod policies;
 mod references;
 mod regressions;
+mod requests;
 mod scenarios;
 mod scene;
 mod slots;
@@ -403,7 +404,7 @@ proptest! {
         let inputs = Inputs::build(catalog, profile, &history, Symbols::default());
         let mut kernel = Kernel::default();
         for seed in requests {
-            let request = inputs::request(catalog, &made.tenant, seed);
+            let request = requests::request(catalog, &made.tenant, seed);
             check_equal(&mut kernel, &snapshot, catalog, &inputs, &request)?;
             check_taken(&mut kernel, &snapshot, catalog, &inputs, &request)?;
         }
@@ -423,7 +424,7 @@ proptest! {
         let inputs = Inputs::build(catalog, profile, &history, Symbols::default());
         let mut kernel = Kernel::default();
         for seed in requests {
-            let request = inputs::request(catalog, &made.tenant, seed);
+            let request = requests::request(catalog, &made.tenant, seed);
             check_equal(&mut kernel, &snapshot, catalog, &inputs, &request)?;
         }
     }
@@ -438,7 +439,7 @@ proptest! {
         let catalog = made.catalog.tenant(&made.tenant).expect("the plan makes the tenant");
         let snapshot = Snapshot::compile(&made.tenant, catalog, made.revision());
         let inputs = Inputs::build(catalog, profile, &history, Symbols::default());
-        let requests = seeds.map(|seed| inputs::request(catalog, &made.tenant, seed));
+        let requests = seeds.map(|seed| requests::request(catalog, &made.tenant, seed));
         let mut kernel = Kernel::default();
         let [warm, later] = [30, 3].map(|rounds| {
             for request in std::iter::repeat_n(&requests, rounds).flatten() {
@@ -469,7 +470,7 @@ proptest! {
             snapshot = snapshot.update(catalog, &touched, made.revision());
             let inputs = Inputs::build(catalog, profile ^ (seed % 3), &history, symbols);
             for seed in [seed, seed ^ 1, seed ^ 2] {
-                let request = inputs::request(catalog, &made.tenant, seed);
+                let request = requests::request(catalog, &made.tenant, seed);
                 let expected = Kernel::default().decide(&compile(&made), &inputs, &request);
                 let found = kernel.decide(&snapshot, &inputs, &request);
                 prop_assert_eq!(&found, &expected, "updated left, compiled right, for {:?}", request);
@@ -538,7 +539,7 @@ fn random_catalogues_are_rich() {
         let catalog = made.catalog.tenant(&made.tenant).expect("the plan makes the tenant");
         let inputs = Inputs::build(catalog, profile, &history, Symbols::default());
         for seed in 0..40 {
-            seen.record(&naive(catalog, &inputs, &inputs::request(catalog, &made.tenant, seed)));
+            seen.record(&naive(catalog, &inputs, &requests::request(catalog, &made.tenant, seed)));
         }
     }
     assert!(accepted > 5 * refused, "{accepted} accepted, {refused} refused");
