@@ -166,7 +166,7 @@ async fn a_site_bounds_all_its_anonymous_callers_together() {
     assert_eq!(name(&shop.hero(json!({"customer": shop.token("web", json!({})).await})).await), "Bike");
     let refused =
         shop.node.call("PUT", "/api/v1/sites/Web", r#"{"capPercentAnonymous": 0, "capPercentPerAddress": 101}"#).await;
-    assert_eq!(refused.pointers(), ["/capPercentAnonymous", "/capPercentPerAddress"]);
+    assert_eq!(refused.pointers(), ["/capPercentPerAddress", "/capPercentAnonymous"]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -206,6 +206,7 @@ async fn an_undeclared_proxy_is_one_address_and_the_operator_is_told() {
     // A stranger's header does not replace the advice.
     shop.ask(&[("X-Forwarded-For", "198.51.100.1")], json!({})).await;
     assert_eq!((taken, advice().await), (50, vec![true; 2]));
-    sleep(Duration::from_secs(601)).await;
+    tokio::time::advance(Duration::from_secs(601)).await;
+    sleep(Duration::from_secs(3)).await;
     assert_eq!(advice().await, [false; 2]);
 }

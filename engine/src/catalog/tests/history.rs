@@ -82,7 +82,10 @@ fn a_flow_drops_old_versions_instead_of_refusing_new_ones() {
     let mut fixture = Fixture::furnished();
     let publish = || Op::PublishFlow { id: "flow_base".to_owned() };
     let roll_back = |version| Op::RollbackFlow { id: "flow_base".to_owned(), version };
-    let experiment = |value: &str| format!(r#"{{"draftConfig":{{"flowConfig":{{"experiment":{value}}}}}}}"#);
+    let nodes = r#"[{"id":"inv","type":"inventory","phase":1,"position":0}]"#;
+    let experiment = |value: &str| {
+        format!(r#"{{"draftConfig":{{"version":2,"nodes":{nodes},"flowConfig":{{"experiment":{value}}}}}}}"#)
+    };
     fixture.update(EntityKind::Flow, "flow_base", &experiment(r#"{"key":"spring","holdoutPercent":5}"#)).unwrap();
     (0..2).for_each(|_| _ = fixture.apply(publish()).unwrap());
     fixture.update(EntityKind::Flow, "flow_base", &experiment("null")).unwrap();
