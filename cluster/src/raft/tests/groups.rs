@@ -311,7 +311,7 @@ async fn a_voter_that_has_just_started_neither_votes_nor_campaigns() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_voter_that_has_just_started_does_not_lead_because_it_is_asked_to() {
+async fn a_voter_that_has_just_started_takes_over_from_the_current_leader_at_once() {
     let mut group = Group::of(3, 19).await;
     let leader = group.led_by(|_| true).await;
     propose_all(&group, 0..3).await;
@@ -319,15 +319,18 @@ async fn a_voter_that_has_just_started_does_not_lead_because_it_is_asked_to() {
     let one = leader.replica % 3 + 1;
     group.stop(one, false).await;
     group.start(one).await;
-    let from = VoteBytes::from(&Vote { leader_id: leader_id(leader), committed: true });
-    let answer = loop {
-        let answer = group.replica(one).answer(RaftMessage::Transfer { from, to: one, last: None }).await;
-        if !matches!(&answer, RaftAnswer::Failed(reason) if reason.contains("starting")) {
-            break answer;
-        }
-        tokio::time::sleep(Duration::from_millis(1)).await;
-    };
-    assert!(matches!(&answer, RaftAnswer::Failed(reason) if reason.contains("just started")), "{answer:?}");
+    let started = tokio::time::Instant::now();
+    tokio::time::sleep(Duration::from_millis(20)).await;
+    let former = Leader { term: leader.term - 1, ..leader };
+    let from = VoteBytes::from(&Vote { leader_id: leader_id(former), committed: true });
+    group.replica(one).answer(RaftMessage::Transfer { from, to: one, last: None }).await;
+    tokio::time::sleep(Duration::from_millis(50)).await;
+    assert_eq!(group.led_by(|_| true).await, leader, "a former leader has nothing to transfer");
+    while group.replica(leader.replica).hand_over(one).await == Err(crate::raft::HandOver::Behind) {
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+    let new = group.led_by(|now| now.term > leader.term).await;
+    assert!(new.replica == one && started.elapsed() < Timing::Fast.silence(), "{new:?} after {:?}", started.elapsed());
 }
 
 #[tokio::test(start_paused = true)]
