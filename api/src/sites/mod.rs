@@ -182,13 +182,16 @@ async fn pass(app: &Arc<App>, parts: Parts, body: &mut Body, origin: &mut Option
     let is_pixel = matches!(&endpoint, Endpoint::Kevel(action) if action.is_pixel());
     let foreign =
         origin.take_if(|origin| !origin.to_str().is_ok_and(|text| site.body.allows_origin(text))).filter(|_| !is_pixel);
-    let key = (site.body.kind == SiteKind::Kevel && !is_pixel).then(|| kevel::api_key(&parts.headers)).flatten();
-    let filters_bots = site.body.filter_bots && kevel::bot_filtering(asked).unwrap_or(key.is_none());
+    let key = (site.body.kind == SiteKind::Kevel).then(|| kevel::api_key(&parts.headers)).flatten();
+    let filters_bots = site.body.filter_bots && kevel::bot_filtering(asked).unwrap_or(key.is_none() || is_pixel);
     let is_bot = is_head || filters_bots && (bots::is_bot(&parts.headers) || endpoint.is_prefetched(&parts.headers));
-    let identity = match key {
-        Some(key) => Box::pin(key_holder(app, &view, key, deadline)).await?,
-        None => Arc::new(Identity::anonymous(view.tenant.clone())),
+    let holder = match key {
+        // A pixel counts without a key too, so a bad key is no error there.
+        Some(key) if is_pixel => Box::pin(key_holder(app, &view, key, deadline)).await.ok(),
+        Some(key) => Some(Box::pin(key_holder(app, &view, key, deadline)).await?),
+        None => None,
     };
+    let identity = holder.unwrap_or_else(|| Arc::new(Identity::anonymous(view.tenant.clone())));
     let peer = parts.extensions.get::<Client>();
     let (address, proxy_fault) =
         peer.map(|peer| visitor_address(&app.config.trusted_proxies, peer.0, &parts.headers)).unzip();

@@ -3,6 +3,8 @@
 //! A profile becomes a visitor's when it is created under a `visitor:` id, or by an anonymous call. When a visitor is dropped, only
 //! the opt-outs remain. They stay in the same table, as a profile without an [`InteractionHistory`].
 
+use std::collections::BTreeSet;
+
 use bincode::{Decode, Encode};
 
 use crate::catalog::outcomes::IMPRESSION;
@@ -174,10 +176,14 @@ impl<L: StateReader> Draft<'_, L> {
         let mut history = profile.interactions.unwrap_or_default();
         history.give_back(self, |_| true);
         let recent = history.decisions.iter().filter(|record| keeps_impressions && now.since_ms(record.at) < DAY_MS);
-        let recent: std::collections::BTreeSet<_> = recent.map(|record| record.decision).collect();
+        let recent: BTreeSet<_> = recent.map(|record| record.decision).collect();
+        // Only the first positive outcome of a proposition is evidence.
+        let positive = history.answers.iter().filter(|answer| answer.positive);
+        let positive: BTreeSet<_> = positive.map(|answer| (answer.decision, answer.rank)).collect();
         for shown in history.answers.iter().filter(|answer| answer.outcome == IMPRESSION) {
             if recent.contains(&shown.decision) {
-                self.keep_impression(&id, (shown.decision, shown.rank), shown.is_evidence);
+                let proposition = (shown.decision, shown.rank);
+                self.keep_impression(&id, proposition, shown.is_evidence && !positive.contains(&proposition));
             }
         }
         let participations = history.experiments.participations().iter();

@@ -297,3 +297,22 @@ async fn after_800_days_of_visitors_who_never_return_memory_is_level_and_nothing
     assert!(sizes[4..].iter().all(|size| size.abs_diff(sizes[4]) < sizes[4] / 25), "{sizes:?}");
     assert!((300..400).contains(&used(&shop, "visitorOptOuts").await) && used(&shop, "visitors").await < 100);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_proposition_is_positive_evidence_once_even_if_its_visitor_is_evicted_in_between() {
+    let shop = open(json!([]), json!({"visitors": 2})).await;
+    let ad = shop.ads("first", json!({})).await[0].take();
+    shop.get(ad["clickUrl"].as_str().unwrap()).await;
+    for number in 0..20 {
+        shop.node.clock.advance(Duration::from_secs(1));
+        visit(&shop, number).await;
+    }
+    assert!(!exists(&shop, "visitor:23:first").await);
+    shop.get(ad["events"][0]["url"].as_str().unwrap()).await;
+    assert_eq!(shop.history("visitor:23:first").await.1, ["conversion"]);
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    assert_eq!(
+        shop.node.ok("GET", "/api/v1/offers/Bike/propensity", "").await["global"],
+        json!({"shown": 21, "positive": 1})
+    );
+}
