@@ -12,7 +12,7 @@
 #
 # The second step must not be left out: a node that lost its volume would found another cluster beside the first.
 # After that step, a pod that lost its volume joins as a new node and replaces its predecessor by itself.
-# A pod is ready before its replicas have caught up: run `proffer cluster wait` before you stop another one.
+# It is ready once that is done. Other pods are ready before their replicas have caught up: run `proffer cluster wait` before you stop another one.
 # To scale down, run `proffer cluster drain`, `wait` and `remove` for the last pod's node. Then lower the replicas, and delete the pod's claim.
 #
 # Channels and authors call https://proffer-api. Operators, Prometheus and probes have a port of their own, which that service does not show:

@@ -177,6 +177,10 @@ fn a_node_that_returns_with_an_empty_volume_restores_redundancy_within_thirty_se
         shop.pass(100);
         shop.within(29_900, "replaced", |shop| {
             let status = shop.get(1, "/cluster/status");
+            let is_ready_early = shop.sim.host(3).inspect(|handle| {
+                handle.status().ready && handle.report().groups.iter().any(|group| group.voters.contains(&dead))
+            });
+            assert_ne!(is_ready_early, Some(true), "a rollout would stop the next node");
             status["redundancy"] == "one node" && listed(&status, dead).is_null()
         });
         assert_eq!(replicas(&shop), before, "no replica has left a live node");
@@ -212,5 +216,6 @@ fn no_call_waits_for_an_election_while_a_node_is_drained_and_removed_and_the_nod
         assert!(slowest.0 < 500, "seed {seed}: {slowest:?}");
         let reasons = shop.reasons(4);
         assert!(reasons.len() == 1 && reasons[0].starts_with("this node was removed"), "{reasons:?}");
+        assert!(shop.get(4, "/cluster/status").to_string().contains("this node was removed"));
     }
 }

@@ -29,14 +29,13 @@ use crate::inbox::shard::ShardInbox;
 use crate::inbox::shard_request::{Lookup, Scan, ShardAnswer, ShardRequest};
 use crate::learning::Learning;
 use crate::lease::LeaseHolder;
-use crate::membership::peer_admission::REMOVED;
 use crate::membership::step_down::StepDown;
 use crate::ports::entropy::Entropy;
 use crate::ports::spans::SpanPropagator;
 use crate::raft::groups::Groups;
 use crate::requests::{BudgetReport, Changed, Examined, LeaderLocation, Status};
 use crate::routing::LeaderClient;
-use crate::types::error::Error;
+use crate::types::error::{Error, REMOVED};
 use crate::types::founding::Founding;
 use crate::types::group::Group;
 use crate::types::limits::{
@@ -445,10 +444,16 @@ impl Handle {
             let revision = catalog.revision();
             reasons.push(format!("the catalogue of tenant {tenant} at revision {revision} cannot be compiled"));
         }
-        if self.inner.leader_client.directory.is_removed() {
+        let (roster, own) = (self.roster(), self.node());
+        // Until the votes have moved, stopping another node would cost a majority. Readiness holds back a rollout that long.
+        let has_votes =
+            |node: u64| roster.groups().any(|(_, group)| roster.nodes_of(&group.now.voters).contains(&node));
+        let replaced = roster.successions().filter(|(old, new)| *new == own && has_votes(*old));
+        reasons.extend(replaced.map(|(old, _)| format!("this node is still taking over the replicas of n{old}")));
+        if self.inner.lease_holder.is_removed() {
             // The other reasons follow from the removal, and would suggest a lost majority.
             reasons = vec![format!("this node {REMOVED}")];
-        } else if self.roster().node(self.node()).is_some_and(|own| own.standing == NodeStanding::Removing) {
+        } else if roster.node(own).is_some_and(|record| record.standing == NodeStanding::Removing) {
             reasons.insert(0, "this node is being removed from the cluster".to_owned());
         }
         let mut remarks = self.inner.groups.remarks();

@@ -1,7 +1,7 @@
 //! A node's lease, kept renewed for as long as the node runs.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use proffer_engine::keys::{Revision, TenantId};
@@ -11,7 +11,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use super::{ClusterClock, Grantor, Lease, Renew, Report};
 use crate::catalogue::view::Views;
 use crate::ports::clock::Clock;
-use crate::types::error::Error;
+use crate::types::error::{Error, REMOVED};
 use crate::types::limits::{LEASE_ANSWER_MS, LEASE_ASK_AGAIN_MS, LEASE_RENEW_MS, LEASE_WAIT_MS, RETRY_AFTER_BUSY_MS};
 
 /// Holds this node's catalogue lease and keeps it renewed.
@@ -24,6 +24,8 @@ pub(crate) struct LeaseHolder {
     named: AtomicU64,
     /// Signals that a caller is waiting for a lease.
     wanted: Notify,
+    /// A peer has refused this node because it was removed from the cluster. The node never gets a lease again.
+    removed: AtomicBool,
 }
 
 impl LeaseHolder {
@@ -36,6 +38,7 @@ impl LeaseHolder {
             own,
             named: AtomicU64::new(0),
             wanted: Notify::new(),
+            removed: AtomicBool::new(false),
         }
     }
 
@@ -98,9 +101,20 @@ impl LeaseHolder {
         })
     }
 
+    /// Records that this node was removed from the cluster. Returns true the first time.
+    pub(crate) fn note_removed(&self) -> bool {
+        !self.removed.swap(true, Ordering::Relaxed)
+    }
+
+    /// Returns true if this node has learned that it was removed from the cluster.
+    pub(crate) fn is_removed(&self) -> bool {
+        self.removed.load(Ordering::Relaxed)
+    }
+
     /// Returns the error for calls made while the node has no lease.
     pub(crate) fn refusal(&self) -> Error {
         let reason = match self.lost_for() {
+            _ if self.is_removed() => format!("this node {REMOVED}"),
             Some(lost) => format!("no catalogue lease for {} ms", lost.as_millis()),
             None => "no catalogue lease: this node's catalogue is out of date".to_owned(),
         };

@@ -9,16 +9,13 @@ use tokio::sync::watch;
 
 use crate::catalogue::roster::Roster;
 use crate::catalogue::roster::change::too_old;
+use crate::lease::LeaseHolder;
 use crate::membership::stale_disk_check::StaleDiskCheck;
 use crate::raft::groups::RaftGroups;
-use crate::routing::directory::Directory;
 use crate::storage::identity::Reach;
 use crate::transport::{Hello, PeerAdmission};
+use crate::types::error::REMOVED;
 use crate::types::timing::Timing;
-
-/// The explanation for a removed node, which follows the node's name. The node recognizes this text in a peer's refusal.
-pub(crate) const REMOVED: &str =
-    "was removed from the cluster: stop it, or start it on an empty disk to join as a new node";
 
 /// The description of a node in its hello message.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
@@ -37,7 +34,9 @@ pub(crate) enum About {
 
 /// Judges by the newest roster that this node has applied, and by what it has heard before.
 pub(crate) struct RosterAdmission {
-    pub(crate) directory: Arc<Directory>,
+    /// This node's id.
+    pub(crate) node: u64,
+    pub(crate) lease_holder: Arc<LeaseHolder>,
     pub(crate) roster: watch::Receiver<Arc<Roster>>,
     pub(crate) groups: Arc<RaftGroups>,
     pub(crate) stale_disk_check: Arc<StaleDiskCheck>,
@@ -74,7 +73,7 @@ impl PeerAdmission for RosterAdmission {
     }
 
     fn refused(&self, reason: &str) {
-        if reason.ends_with(&format!("node n{} {REMOVED}", self.directory.own())) && self.directory.note_removed() {
+        if reason.ends_with(&format!("node n{} {REMOVED}", self.node)) && self.lease_holder.note_removed() {
             tracing::error!("this node {REMOVED}");
         }
     }

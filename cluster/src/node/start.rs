@@ -422,7 +422,8 @@ fn meet(node: &mut Built, ports: &Ports, standing: Standing) {
     let config = PeersConfig::new(Some(cluster), own, info.disk, info.boots, &info.peer_address).with(timing);
     let roster = node.inner.roster.clone();
     let peer_admission = Arc::new(RosterAdmission {
-        directory: Arc::clone(&leader_client.directory),
+        node: own,
+        lease_holder: Arc::clone(&node.inner.lease_holder),
         roster: roster.clone(),
         groups: Arc::clone(&groups),
         stale_disk_check: Arc::clone(&stale_disk_check),

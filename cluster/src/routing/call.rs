@@ -143,7 +143,7 @@ impl LeaderClient {
                 Err(error) => error,
             };
             // A removed node never hears of a leader again, so its callers should try another node at once.
-            let until = if self.directory.is_removed() { Instant::now() } else { deadline };
+            let until = if self.local.lease_holder.is_removed() { Instant::now() } else { deadline };
             match attempts.failed(error, until.saturating_duration_since(Instant::now()))? {
                 Wait::Leader => self.wait_for_other_leader(group.into(), leader).await,
                 Wait::Room => sleep(Duration::from_millis(BULK_WAIT_MS)).await,

@@ -61,8 +61,6 @@ pub(crate) struct Directory {
     leaving: AtomicBool,
     /// It has no catalogue lease: what it leads is better led elsewhere.
     unfit: AtomicBool,
-    /// A peer has refused this node because it was removed from the cluster.
-    removed: AtomicBool,
     /// Counts changes.
     changed: watch::Sender<u64>,
 }
@@ -76,7 +74,6 @@ impl Directory {
             boots: Mutex::default(),
             leaving: AtomicBool::new(true),
             unfit: AtomicBool::new(false),
-            removed: AtomicBool::new(false),
             changed: watch::Sender::new(0),
         }
     }
@@ -181,16 +178,6 @@ impl Directory {
     /// Returns false if a node has announced that its disk is full.
     pub(crate) fn can_write(&self, node: u64) -> bool {
         self.lock_gossip().get(&node).is_none_or(|heard| heard.can_write)
-    }
-
-    /// Records that this node was removed from the cluster. Returns true the first time.
-    pub(crate) fn note_removed(&self) -> bool {
-        !self.removed.swap(true, Ordering::Relaxed)
-    }
-
-    /// Returns true if this node has learned that it was removed from the cluster.
-    pub(crate) fn is_removed(&self) -> bool {
-        self.removed.load(Ordering::Relaxed)
     }
 
     /// Returns the node that relays the announcements of a node that is not heard directly. The relay may have a route to that node.

@@ -306,6 +306,10 @@ pub enum StartError {
     },
 }
 
+/// The explanation for a removed node, which follows the node's name. The node recognizes this text in a peer's refusal.
+pub(crate) const REMOVED: &str =
+    "was removed from the cluster: stop it, or start it on an empty disk to join as a new node";
+
 #[cfg(test)]
 mod tests {
     use proffer_engine::codec::{decode, encode};
