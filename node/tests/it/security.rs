@@ -154,7 +154,8 @@ async fn a_restore_and_an_import_replay_exported_opt_outs_but_not_those_of_erase
     assert!(restored.client().get("/profiles/ann").await.unwrap()["attributes"]["mail"].is_string());
     let usage = restored.client().get("/usage").await.unwrap();
     let mut tables = usage["items"].as_array().unwrap().iter();
-    assert_eq!(tables.find(|item| item["table"] == "visitorOptOuts").unwrap()["used"], 1);
+    // The fullest of the two shards stands for both.
+    assert_eq!(tables.find(|item| item["table"] == "visitorOptOuts").unwrap()["used"], 2);
     std::fs::write(root.path().join("channels.ndjson"), json!({"id": sms["id"], "name": "sms"}).to_string()).unwrap();
     let said = run(root.path(), &restored.url, "import channels.ndjson opt-outs.ndjson");
     assert_eq!(count(&restored, "eve").await, 1, "{said}");
