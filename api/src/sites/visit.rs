@@ -217,7 +217,7 @@ impl Visit {
         }
     }
 
-    /// Returns the person to decide for; `None` if an opt-out of another profile than theirs forbids offers.
+    /// Returns the person to decide for; `None` if an opt-out that the decision would not see forbids offers.
     ///
     /// The opt-out of the visitor `browser` holds whomever the call names. A claimed id that was merged away is a visitor.
     /// Its alias stays, because a stranger must not be able to part two ids of one customer.
@@ -240,6 +240,14 @@ impl Visit {
             let found = Box::pin(self.own_profile(person)).await?;
             if found.customer != person.customer {
                 return Ok((!self.is_opted_out(&found)).then(|| self.visitor(&person.customer.0)));
+            }
+        }
+        // A decision honors an opt-out only on its own channel, but the site may have got another channel since the opt-out.
+        if !self.is_bot && self.opt_outs().len() > 1 {
+            let found = Box::pin(self.own_profile(person)).await?;
+            if self.is_opted_out(&found) {
+                Box::pin(self.renew_opt_out(person, &found)).await;
+                return Ok(None);
             }
         }
         Ok(Some(person.clone()))

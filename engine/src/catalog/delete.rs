@@ -177,9 +177,10 @@ fn check_target(
 ) -> Result<(), Refusal> {
     // A new entity of the same name would start without the opt-outs.
     if wish.has_history && !wish.force && target.kind == EntityKind::Offer {
-        conflicts.add_at("force", "it has impressions, outcomes or opt-outs; archive it, or force the deletion");
+        conflicts
+            .add_at("force", "it has impressions, outcomes or opt-outs; archive it, or delete it with ?force=true");
     } else if wish.has_history && !(wish.force && stamp.actor.admin) {
-        conflicts.add_at("force", "it has opt-outs; archive it, or have an admin force the deletion");
+        conflicts.add_at("force", "it has opt-outs; archive it, or have an admin delete it with ?force=true");
     }
     match target.kind {
         EntityKind::Offer => {

@@ -78,6 +78,10 @@ pub(super) async fn serve(visit: &Visit, call: UserCall, body: &Value) -> Handle
     if is_token && visit.named(key).is_none() {
         return Err(Problem::Unauthenticated("userKey is a customer token that is not valid, or not any more"));
     }
+    // Such a caller means the customer, but would change the site's visitor with this key.
+    if !is_token && !visit.has_key() && ctx.headers.contains_key("x-api-key") {
+        return Err(Problem::Unauthenticated("Kevel's routes take the API key in X-Adzerk-ApiKey"));
+    }
     let person = person(visit, key);
     let segment = |name: &str| Value::map([("addSegments", Value::list([Value::text(name)]))]);
     // Pages without a token keep a visitor's profile under the same key. A server that opts out or erases a user means both.

@@ -229,3 +229,32 @@ async fn a_call_with_gpc_gets_fallback_offers_and_stores_nothing_if_its_site_say
     send("POST", SET_CONSENT, choice("42", general("out"))).await;
     assert_eq!(shop.alloy(&[], json!({})).await, "");
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_opt_out_also_empties_a_later_slot_on_another_channel() {
+    let shop = Shop::plain().await;
+    assert_eq!(shop.get("/udb/23/optout/i.gif?userKey=kim").await.status, 200);
+    let creative = |offer| json!({"name": format!("{offer} mail"), "offerId": offer, "channelId": "email", "status": "active", "content": offer});
+    let more = json!({
+        "placements": [{"name": "Side", "channelId": "email"}],
+        "creatives": [creative("Bike"), creative("Hello")],
+        "activities": [{"name": "Side", "collectionId": "All", "placementId": "Side", "fallbackOfferId": "Hello"}],
+    });
+    shop.node.ok("POST", "/api/v1/import?wait=all", &more.to_string()).await;
+    let slots = json!({"slots": [{"activityId": "Hero", "adType": 5}, {"activityId": "Side", "adType": 6}]});
+    shop.node.ok("PUT", "/api/v1/sites/Kevel?wait=all", &slots.to_string()).await;
+    for (user, expected) in [("kim", ""), ("joe", "Bike")] {
+        assert_eq!(ad_name(&shop.ads(user, json!({"adTypes": [6]})).await[0]), expected, "{user}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_opt_out_with_a_key_in_another_header_is_refused_instead_of_reaching_a_visitor() {
+    let shop = Shop::plain().await;
+    let key = crate::node::key_of(Role::Channel);
+    for header in [("X-API-Key", key.as_str()), ("X-Adzerk-ApiKey", key.as_str())] {
+        let reply = browse(&shop.node, "GET", "/udb/23/optout/i.gif?userKey=ann", &[header], &Value::Null).await;
+        let expected = if header.0 == "X-API-Key" { (401, 0) } else { (200, 1) };
+        assert_eq!((reply.status.as_u16(), shop.opt_outs("ann").await.len()), expected);
+    }
+}
