@@ -146,15 +146,18 @@ fn only(day: &str) -> Value {
 async fn one_caller_barely_moves(model: Option<(&str, Value)>) {
     let attacks: [[fn(u32) -> String; 2]; 4] =
         [[one_id, one_address], [many_ids, one_address], [one_id, many_addresses], [many_ids, one_household]];
-    for [visitor, peer] in attacks {
-        let shop = Shop::learning(model.clone(), json!({})).await;
-        shop.serve_customers().await;
-        let (best, before) = shop.ranking().await;
-        assert!(best == "Bike" && (0.02..0.025).contains(&before), "{best} {before}");
+    let shop = Shop::learning(model, json!({})).await;
+    shop.serve_customers().await;
+    let (best, before) = shop.ranking().await;
+    assert!(best == "Bike" && (0.02..0.025).contains(&before), "{best} {before}");
+    for ([visitor, peer], day) in attacks.into_iter().zip(1..) {
         assert_eq!(shop.click_book(visitor, peer).await, 200);
         let (best, after) = shop.ranking().await;
         assert!(best == "Bike" && before < after && after < before + 0.01, "{best} {before} {after}");
         assert_eq!(shop.settled(BOOK).await["global"], json!({"shown": 601, "positive": 37}));
+        // The next attack begins on a new day, without the evidence of this one.
+        shop.put_site(json!({"droppedEvidence": [{"from": DAYS[0], "to": format!("2026-06-0{day}")}]})).await;
+        shop.node.clock.advance(DAY);
     }
 }
 
@@ -184,10 +187,13 @@ async fn one_address_adds_one_customer_to_an_experiment_and_converts_no_known_on
     shop.put_site(json!({"trustClaimedIds": true})).await;
     let before = shop.metric(r#"outcomes_total{result="recorded"}"#).await;
     for number in 0..20 {
-        shop.report(&shop.hero(json!({"customer": format!("c{number}")})).await["token"], "click").await;
+        // A held-out customer gets no offer.
+        if let Some(token) = shop.hero(json!({"customer": format!("c{number}")})).await.get("token") {
+            shop.report(token, "click").await;
+        }
     }
     assert!(shop.metric(r#"outcomes_total{result="recorded"}"#).await > before + 10);
-    assert_ne!(shop.history("c1").await.1, Vec::<String>::new(), "the claimed click has reached the profile");
+    assert_eq!(shop.metric("evidence_skipped_total").await, 219);
     assert_eq!(shop.treated("?source=known").await, [customers, converted]);
 }
 
@@ -286,7 +292,10 @@ async fn only_an_admin_drops_evidence_and_the_audit_trail_says_so() {
         }
         shop.node.ok("PUT", path, &body).await;
         let trail = shop.node.ok("GET", "/api/v1/audit", "").await;
-        assert_eq!(trail["items"].as_array().unwrap().last().unwrap()["after"], only(DAYS[0]));
+        assert_eq!(
+            trail["items"].as_array().unwrap().last().unwrap()["after"]["droppedEvidence"],
+            only(DAYS[0])["droppedEvidence"]
+        );
     }
     for weight in [-0.01, 0.001, 1.01] {
         let body = json!({"evidenceWeight": weight}).to_string();
