@@ -162,7 +162,7 @@ async fn opt_outs_without_a_leader_are_retried_and_counted() {
 }
 
 #[tokio::test(start_paused = true)]
-#[ignore = "slow: ops/test-long runs it"]
+#[ignore = "slow: ops/test-long sites runs it"]
 async fn opt_outs_are_counted_as_lost_after_a_long_outage() {
     opt_out_during(700, 0, 2).await;
 }

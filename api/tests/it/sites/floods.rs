@@ -130,7 +130,7 @@ async fn open() -> Shop {
 }
 
 #[tokio::test(start_paused = true)]
-#[ignore = "slow: ops/test-long runs it"]
+#[ignore = "slow: ops/test-long sites runs it"]
 async fn no_flood_of_any_table_makes_a_call_with_a_key_fail() {
     use Flood::*;
     let floods = [

@@ -274,7 +274,7 @@ async fn with_tight_memory_each_new_visitor_replaces_another() {
 }
 
 #[tokio::test(start_paused = true)]
-#[ignore = "slow: ops/test-long runs it"]
+#[ignore = "slow: ops/test-long sites runs it"]
 async fn after_800_days_of_visitors_who_never_return_memory_is_level_and_nothing_was_refused() {
     let quotas = json!({"profiles": 2, "visitors": 200, "visitorOptOuts": 400, "siteOutcomeKeys": 40});
     let shop = open(json!([{"scope": "profile", "limit": 5}]), quotas).await;
