@@ -138,7 +138,7 @@ impl<L: StateReader> Draft<'_, L> {
             }
             let is_evidence = respond.evidence
                 && respond.proposition.is_some()
-                && !respond.provenance.is_excess
+                && self.may_count(id, respond.provenance, respond.day(self.now()))
                 && respond.is_first_of_day(profile, self.now(), |answer| answer.is_evidence);
             self.note_answer(profile, respond, IMPRESSION, false, is_evidence);
             self.feed(profile, Trigger::Impression(0), None);

@@ -8,9 +8,10 @@ use crate::profile::access::{ProfileId, StateReader};
 use crate::profile::apply::{Refusal, Responded};
 use crate::profile::command::{DecisionId, Idempotency};
 use crate::profile::draft::Draft;
+use crate::profile::evidence_rules::Provenance;
 use crate::profile::key_table::{KeyEntry, KeyKind};
 use crate::profile::trust::Trust;
-use crate::time::{DAY_MS, Timestamp};
+use crate::time::{DAY_MS, Day, Timestamp};
 
 const FLAG_BITS: u32 = 4;
 /// A key is kept longer than asked by at most this fraction. A table has up to twice as many buckets.
@@ -23,6 +24,11 @@ fn digest(id: &ProfileId, call: &Idempotency) -> u64 {
 fn impression_digest(id: &ProfileId, (decision, rank): (DecisionId, u16)) -> u64 {
     let proposition = u128::from(decision.0) << 16 | u128::from(rank);
     xxh3_64_with_seed(&proposition.to_le_bytes(), !xxh3_64(id.customer.0.as_bytes()))
+}
+
+/// No proposition has the rank 0, so this is never the digest of an impression.
+fn day_digest(id: &ProfileId, day: Day) -> u64 {
+    impression_digest(id, (DecisionId(day.0.into()), 0))
 }
 
 fn body_bits(call: &Idempotency) -> u16 {
@@ -76,6 +82,21 @@ impl<L: StateReader> Draft<'_, L> {
         };
         let kind = if kind == KeyKind::Outcome && self.trust != Trust::Key { KeyKind::SiteOutcome } else { kind };
         self.writes().keys.push((id.tenant.clone(), kind, entry));
+    }
+
+    /// Remembers until the end of the following day that a dropped visitor was evidence, or was enrolled, on `day`.
+    /// Otherwise a caller could evict its own visitor with other ids, and count again.
+    pub(super) fn close_day(&mut self, id: &ProfileId, day: Day) {
+        let until = bucket_end(Timestamp((i64::from(day.0) + 2) * DAY_MS), self.now());
+        let entry = KeyEntry { digest: day_digest(id, day), tag: 0, until };
+        self.writes().keys.push((id.tenant.clone(), KeyKind::SiteOutcome, entry));
+    }
+
+    /// Returns true if a decision of `day` may be evidence and enroll: its address was within its limit, and [`Draft::close_day`] was not called.
+    pub(super) fn may_count(&self, id: &ProfileId, provenance: Provenance, day: Day) -> bool {
+        let is_closed =
+            || self.reader().key(&id.tenant, KeyKind::SiteOutcome, day_digest(id, day), self.now()).is_some();
+        !(provenance.is_excess || provenance.trust.is_anonymous() && is_closed())
     }
 
     /// Remembers for a day that a dropped visitor saw a proposition. Otherwise a later click would imply a second impression.

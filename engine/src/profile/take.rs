@@ -166,6 +166,9 @@ impl<L: StateReader> Draft<'_, L> {
                 interactions.ghosts.push((*ghost, self.now()));
             }
         }
+        if !self.enrolments.is_empty() && !self.may_count(&id, take.provenance, Day::of(self.now())) {
+            self.enrolments.clear();
+        }
         for enrolment in &std::mem::take(&mut self.enrolments) {
             let joined = interactions.experiments.enrol(enrolment, take.provenance.source(), self.now());
             self.writes().contribution.extend(joined.into_iter().map(|seen| (take.tenant.clone(), seen)));
@@ -319,7 +322,7 @@ impl<L: StateReader> Draft<'_, L> {
         let interactions = profile.interactions.get_or_insert_default();
         let (offer, day) = (shown.offer, Day::of(self.now()));
         let is_evidence = shown.evidence
-            && !take.provenance.is_excess
+            && self.may_count(id, take.provenance, day)
             && interactions.has_none_on(offer, day, |answer| answer.is_evidence);
         let (decision, outcome) = (take.decision, IMPRESSION);
         interactions.answers.push(Answer { decision, rank, outcome, positive: false, offer, day, is_evidence });

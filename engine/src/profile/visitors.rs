@@ -18,7 +18,7 @@ use crate::profile::measured::MeasuredOp;
 use crate::profile::merging::{Merges, unlink};
 use crate::profile::state::{InteractionHistory, Profile};
 use crate::profile::trust::Caller;
-use crate::time::{DAY_MS, SECOND_MS, Timestamp};
+use crate::time::{DAY_MS, Day, SECOND_MS, Timestamp};
 
 /// The beginning of the profile id of every visitor that a site names.
 pub const VISITOR_PREFIX: &str = "visitor:";
@@ -187,6 +187,12 @@ impl<L: StateReader> Draft<'_, L> {
             }
         }
         let participations = history.experiments.participations().iter();
+        let enrolled = participations.clone().filter_map(|part| part.began()).map(Day::of);
+        let counted = history.answers.iter().filter(|answer| answer.is_evidence).map(|answer| answer.day);
+        let is_recent = |day: &Day| keeps_impressions && Day::of(now).since(*day) < 2;
+        for day in enrolled.chain(counted).filter(is_recent).collect::<BTreeSet<_>>() {
+            self.close_day(&id, day);
+        }
         self.writes().departed.extend(participations.map(|part| (id.tenant.clone(), part.clone())));
         let visitor = profile.visitor.filter(|visitor| now < visitor.opt_out_expiry());
         let visitor = visitor.map(|visitor| Box::new(Visitor { opt_outs: history.opt_outs.into(), ..*visitor }));

@@ -322,3 +322,24 @@ async fn an_evicted_visitors_click_is_evidence_exactly_if_its_impression_was() {
         assert_eq!(shop.settled(BOOK).await["global"], json!({"shown": 1, "positive": positive}));
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_address_that_evicts_its_own_visitor_does_not_count_again_on_that_day() {
+    let shop = Shop::learning(None, json!({"experiment": {"enabled": true, "holdoutPercent": 0}})).await;
+    shop.set_quotas(json!({"visitors": 4})).await;
+    for days in 1..=2 {
+        for round in 0..3 {
+            shop.report(&shop.hero(json!({"visitor": one_id(0)})).await["token"], "click").await;
+            for other in 0..20 {
+                shop.node.clock.advance(Duration::from_secs(1));
+                tokio::time::sleep(Duration::from_secs(1)).await;
+                let offer = shop.hero(json!({"visitor": many_ids(20 * round + other)})).await;
+                shop.report(&offer["token"], "impression").await;
+            }
+            assert_eq!(shop.history("visitor:web:one-browser").await.0, 0, "the visitor was evicted");
+        }
+        assert_eq!(shop.settled(BOOK).await["global"], json!({"shown": days, "positive": days}));
+        assert_eq!(shop.treated("").await, [days; 2]);
+        shop.node.clock.advance(DAY);
+    }
+}
