@@ -90,3 +90,8 @@ fn add_facts<'a>(
 pub(super) fn members(value: &Value) -> impl Iterator<Item = (&str, &Value)> {
     value.as_map().into_iter().flatten().map(|(name, value)| (&**name, value))
 }
+
+/// Returns JSON text that means the same, but has no markup. Some pages insert every body as HTML, whatever its type.
+pub(super) fn without_markup(json: &str) -> String {
+    json.replace('<', "\\u003c")
+}

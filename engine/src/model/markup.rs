@@ -20,6 +20,8 @@ const PASSIVE_ELEMENTS: &str = "a abbr address article aside audio b bdi bdo big
 const PASSIVE_ATTRIBUTES: &str = "align alt autoplay bgcolor border cellpadding cellspacing class color colspan controls datetime decoding dir \
     download face fetchpriority height hidden href hreflang id kind label lang loading loop media muted open playsinline poster preload \
     referrerpolicy rel role rowspan scope size sizes span src srclang srcset start style tabindex target title type valign width";
+/// Prefixes of the `data-` attributes whose values common libraries run as code.
+const SCRIPTED_DATA: [&str; 6] = ["data-bind", "data-hx-", "data-ng-", "data-on-", "data-on:", "data-x-"];
 /// Elements whose `src` is a picture, sound or film. Browsers run no code from such an address.
 const MEDIA_ELEMENTS: &str = "audio img source track video";
 
@@ -132,7 +134,12 @@ impl Inspection {
         if value.contains(QUOTING) {
             self.forbid(value, "an attribute, with a quote or < in its fallback text: write &quot;, &#39; or &lt;");
         }
-        if name.starts_with("on") || is_among(name, "srcdoc style") || is_among(element, "animate meta set") {
+        let is_scripted = SCRIPTED_DATA.iter().any(|prefix| name.starts_with(prefix));
+        if is_scripted
+            || name.starts_with("on")
+            || is_among(name, "srcdoc style")
+            || is_among(element, "animate meta set")
+        {
             self.forbid(
                 value,
                 "an attribute that holds code, such as onclick or style: pass the value in a data- attribute",
@@ -151,7 +158,9 @@ impl Inspection {
                 self.note_active(format_args!("a link that runs code"));
             }
         }
-        if !is_among(name, PASSIVE_ATTRIBUTES) && !name.starts_with("aria-") && !name.starts_with("data-") {
+        if is_scripted
+            || !is_among(name, PASSIVE_ATTRIBUTES) && !name.starts_with("aria-") && !name.starts_with("data-")
+        {
             self.note_active(format_args!("the attribute {name}"));
         }
     }
@@ -245,6 +254,7 @@ mod tests {
             r#"<img src="x"onerror="f()">"#,
             r#"<script src="https://ads.example/a.js?id={{x}}"></script>{{x}}"#,
             "<svg><a>",
+            "<b data-hx-on:click='f()'>",
             "<a href=' JavaScript:f()'>",
             "<a href='java\tscript:f()'>",
             "<a href='&#106;avascript:f()'>",

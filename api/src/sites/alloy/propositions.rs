@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use crate::limits::{ADOBE_ITEMS_MAX, PROPOSITIONS_MAX};
 use crate::sites::alloy::identity::decode_base64;
-use crate::sites::json::Lenient;
+use crate::sites::json::{Lenient, without_markup};
 use crate::sites::offers::{ActivityRow, Item, Offers};
 use crate::sites::visit::Visit;
 use crate::wire::value::{self, Json};
@@ -263,12 +263,20 @@ fn data<'a>(item: &Item<'a>, shape: Shape<'a>) -> (&'static str, Data<'a>) {
                     (schema!(offer "imagelink"), content_type, Body::Image { url: content.clone() })
                 }
                 (Some(_), Escape::Html) => (schema!(offer "html"), "text/html", as_given),
-                (Some(_), Escape::Json) => (schema!(offer "json"), "application/json", as_given),
+                (Some(text), Escape::Json) => (
+                    schema!(offer "json"),
+                    "application/json",
+                    Body::Content { content: Value::text(without_markup(text)) },
+                ),
                 (Some(_), Escape::None) => (schema!(offer "text"), "text/plain", as_given),
                 // Pages of Offer Decisioning parse the JSON themselves.
                 (None, _) => {
                     let text = serde_json::to_string(&Json(content)).expect("values can be written");
-                    (schema!(offer "json"), "application/json", Body::Content { content: Value::text(text) })
+                    (
+                        schema!(offer "json"),
+                        "application/json",
+                        Body::Content { content: Value::text(without_markup(&text)) },
+                    )
                 }
             }
         }
@@ -281,7 +289,15 @@ fn data<'a>(item: &Item<'a>, shape: Shape<'a>) -> (&'static str, Data<'a>) {
             (Some(html), _) => (HTML_ITEM, "text/html", Body::Content { content: Value::text(html) }),
             (None, _) => {
                 let parsed = content.as_text().and_then(|text| value::read(text.as_bytes()).ok());
-                (JSON_ITEM, "application/json", Body::Content { content: parsed.unwrap_or_else(|| content.clone()) })
+                (
+                    JSON_ITEM,
+                    "application/json",
+                    Body::Content {
+                        content: parsed
+                            .or_else(|| content.as_text().map(|text| Value::text(without_markup(text))))
+                            .unwrap_or_else(|| content.clone()),
+                    },
+                )
             }
         },
     };

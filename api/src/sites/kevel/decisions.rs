@@ -16,7 +16,7 @@ use crate::context::request::HandlerResult;
 use crate::limits::{CLICK_TARGET_BYTES_MAX, HOST_BYTES_MAX};
 use crate::problem::Problem;
 use crate::response::json;
-use crate::sites::json::{Lenient, context, members};
+use crate::sites::json::{Lenient, context, members, without_markup};
 use crate::sites::kevel::EXPLAIN;
 use crate::sites::kevel::request::{self, FACTS};
 use crate::sites::offers::{Item, Offers, Question};
@@ -167,11 +167,11 @@ fn ad(visit: &Visit, offers: &Offers, item: &Item<'_>, placement: &Value, base: 
         (Some(html), _) => {
             json!({"type": "html", "body": html, "data": item.image_url().map_or(json!({}), |url| json!({"imageUrl": url}))})
         }
-        (None, Some(text)) => json!({"type": "raw", "body": text, "data": {}}),
+        (None, Some(text)) => json!({"type": "raw", "body": without_markup(text), "data": {}}),
         (None, None) => {
             let own = members(content).map(|(name, value)| (name, value.clone()));
             let data = Value::map(own.chain([("customData", content.clone())]));
-            json!({"type": "raw", "body": json!(Json(content)).to_string(), "data": Json(&data)})
+            json!({"type": "raw", "body": without_markup(&json!(Json(content)).to_string()), "data": Json(&data)})
         }
     };
     json!({

@@ -92,3 +92,16 @@ async fn json_content_is_escaped_once_as_an_object_and_as_text() {
         assert_eq!(filled.as_str().map_or(filled.clone(), |text| serde_json::from_str(text).unwrap()), wanted);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn json_content_brings_no_markup_into_a_body() {
+    let (shop, markup) = (Shop::plain().await, "<img src=x onerror=void(0)>");
+    let object = json!({"title": markup});
+    for content in [json!(markup), json!(object.to_string()), object.clone()] {
+        edit(&shop, "PUT", "creatives/Bike", json!({"contentType": "application/json", "content": content})).await;
+        let ads = shop.ads("v", json!({})).await;
+        let body = ads[0]["contents"][0]["body"].as_str().unwrap();
+        assert!(body.contains("onerror") && !body.contains('<'), "{body}");
+        assert!(content == markup || serde_json::from_str::<Value>(body).unwrap() == object, "{body}");
+    }
+}
