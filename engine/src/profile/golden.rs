@@ -299,7 +299,7 @@ fn a_shard_that_was_begun_anew_is_stored_with_its_generation() {
     let before = state.encode_chunks().count();
     state.begin_generation(3, (&crate::budget::ledger::Ledger::default(), ShardId(0)), Revision(7), Timestamp(5));
     let pieces: Vec<Vec<u8>> = state.encode_chunks().collect();
-    assert_eq!((pieces.len(), &pieces[1][..]), (before + 1, &[0, 9, 3][..]));
+    assert_eq!((pieces.len(), &pieces[1][..]), (before + 1, &[0, 8, 3][..]));
     let restored = ShardState::decode_chunks(&pieces).unwrap();
     assert_eq!(restored.hash(), state.hash());
     let doubled = [&pieces[..2], &pieces[1..]].concat();
@@ -471,7 +471,7 @@ fn what_merges_say_and_keep_keeps_its_bytes() {
             assert_eq!(outcome, Outcome::Done);
         }
         let pieces: Vec<Vec<u8>> = state.encode_chunks().collect();
-        assert_eq!(pieces[pieces.len() - 3], [b"\0\x0d\x01\0\x03ann", bytes].concat());
+        assert_eq!(pieces[pieces.len() - 3], [b"\0\x0c\x01\0\x03ann", bytes].concat());
         let restored = ShardState::decode_chunks(&pieces).unwrap();
         assert_eq!((restored.hash(), restored.is_merging()), (state.hash(), state.is_merging()));
         let mut late = pieces.clone();
