@@ -176,6 +176,8 @@ async fn an_older_copy_of_a_disk_is_let_in_by_nobody_who_knows_better_and_the_ne
     cluster.write(1, 1.0).await;
     let older = cluster.disks[2].copy();
     cluster.write(1, 2.0).await;
+    // The copy lacks a catalog entry too: its shard replicas leave their groups below, and then no longer count against it.
+    change(cluster.node(1), offer("one", 50, vec![])).await;
     sleep(Duration::from_secs(15)).await;
     cluster.crash(3, true).await;
     // What was heard outlives those who have heard it.
@@ -189,6 +191,7 @@ async fn an_older_copy_of_a_disk_is_let_in_by_nobody_who_knows_better_and_the_ne
     // Who comes now has not heard it from that node, and is told by the one that lets it in.
     cluster.add().await;
     sleep(Duration::from_secs(10)).await;
+    assert_eq!(cluster.node(1).roster().replicas_of(own).count(), 1, "the new node has taken over its shards");
     assert!(!copy.status().ready, "{:?}", copy.status());
     for node in [1, 2, 4] {
         let report = cluster.node(node).report();
