@@ -107,7 +107,7 @@ async fn a_refusal_while_signed_in_holds_after_the_sign_out() {
 
 #[tokio::test(start_paused = true)]
 async fn a_claimed_id_neither_follows_nor_ends_an_alias() {
-    let shop = shop_with(json!({"trustClaimedIds": true})).await;
+    let shop = shop_with(json!({"trustClaimedIds": true, "claimedAttributes": ["name"]})).await;
     merge(&shop, "b1").await;
     assert_eq!(ad_name(&shop.ads("ann", json!({})).await[0]), "Bike");
     assert_eq!(ad_name(&shop.ads("b1", json!({})).await[0]), "Book");
