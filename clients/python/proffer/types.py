@@ -177,6 +177,7 @@ class AuditPage(TypedDict):
 
 class BatchDecisions(TypedDict):
     dryRun: NotRequired[bool | None]
+    includeVisitors: NotRequired[bool | None]
     request: Any
     segment: NotRequired[str | None]
 
@@ -475,6 +476,24 @@ class CustomOutcomeInput(TypedDict):
     sentiment: NotRequired[Literal["positive", "neutral", "negative"] | None]
 
 
+DayRange = TypedDict(
+    "DayRange",
+    {
+        "from": str,
+        "to": str,
+    },
+)
+
+
+DayRangeInput = TypedDict(
+    "DayRangeInput",
+    {
+        "from": str,
+        "to": str,
+    },
+)
+
+
 LapsedRank: TypeAlias = int
 
 
@@ -615,6 +634,24 @@ class Evidence(TypedDict):
     shown: int
 
 
+EvidencePeriod = TypedDict(
+    "EvidencePeriod",
+    {
+        "anonymous": bool,
+        "from": str,
+        "positive": int,
+        "shown": int,
+        "siteId": str | None,
+        "to": str,
+        "weight": float,
+    },
+)
+
+
+class EvidencePeriods(TypedDict):
+    items: list[EvidencePeriod]
+
+
 class Experiment(TypedDict):
     arm: str
     key: str
@@ -637,6 +674,14 @@ ExportedCap = TypedDict(
         "usedAt": NotRequired[list[str]],
     },
 )
+
+
+class ExportedLine(TypedDict):
+    customerId: str
+    exportedAt: str
+    exportedFrom: str
+    id: str | None
+    scope: str
 
 
 class ExportedMark(TypedDict):
@@ -989,6 +1034,7 @@ class NewCustomerToken(TypedDict):
 
 
 class Node(TypedDict):
+    canWrite: bool
     httpAddress: str
     isUp: bool
     leads: int
@@ -1052,6 +1098,11 @@ class Opened(TypedDict):
 class OptOutEntry(TypedDict):
     id: str | None
     scope: str
+
+
+class OptOutPage(TypedDict):
+    items: list[ExportedLine]
+    nextCursor: str | None
 
 
 class OriginalAmount(TypedDict):
@@ -1211,13 +1262,20 @@ class Quotas(TypedDict):
     eventKeys: int
     flowBytes: int
     historySeconds: int
+    mayClaimHosts: bool
     names: int
     outcomeKeySeconds: int
     outcomeKeys: int
     profileBytes: int
     profiles: int
+    siteOutcomeKeys: int
     tags: int
     throttled: bool
+    visitorBytes: int
+    visitorErasures: int
+    visitorIdleSeconds: int
+    visitorOptOuts: int
+    visitors: int
 
 
 class QuotasUpdate(TypedDict):
@@ -1231,13 +1289,20 @@ class QuotasUpdate(TypedDict):
     eventKeys: NotRequired[int | None]
     flowBytes: NotRequired[int | None]
     historySeconds: NotRequired[int | None]
+    mayClaimHosts: NotRequired[bool | None]
     names: NotRequired[int | None]
     outcomeKeySeconds: NotRequired[int | None]
     outcomeKeys: NotRequired[int | None]
     profileBytes: NotRequired[int | None]
     profiles: NotRequired[int | None]
+    siteOutcomeKeys: NotRequired[int | None]
     tags: NotRequired[int | None]
     throttled: NotRequired[bool | None]
+    visitorBytes: NotRequired[int | None]
+    visitorErasures: NotRequired[int | None]
+    visitorIdleSeconds: NotRequired[int | None]
+    visitorOptOuts: NotRequired[int | None]
+    visitors: NotRequired[int | None]
 
 
 class Reaction(TypedDict):
@@ -1371,6 +1436,7 @@ class RouteInput(TypedDict):
 
 
 class Sample(TypedDict):
+    includeVisitors: NotRequired[bool | None]
     limit: NotRequired[int | None]
     request: Any
     segment: NotRequired[str | None]
@@ -1470,6 +1536,8 @@ class Sequential(TypedDict):
 class Settings(TypedDict):
     customerTimeZoneAttribute: str | None
     defaultFlowKey: str | None
+    droppedEvidence: list[DayRange]
+    evidenceDays: int
     exchangeRates: dict[str, float]
     explainLimit: int
     fatigueHalfLifeHours: float
@@ -1495,6 +1563,8 @@ class Settings(TypedDict):
 class SettingsUpdate(TypedDict):
     customerTimeZoneAttribute: NotRequired[str | None]
     defaultFlowKey: NotRequired[str | None]
+    droppedEvidence: NotRequired[list[DayRangeInput] | None]
+    evidenceDays: NotRequired[int | None]
     exchangeRates: NotRequired[dict[str, float] | None]
     explainLimit: NotRequired[int | None]
     fatigueHalfLifeHours: NotRequired[float | None]
@@ -1581,23 +1651,32 @@ class SiteSlotInput(TypedDict):
 
 
 class SiteUpdate(TypedDict):
+    allowActiveHtml: NotRequired[bool | None]
     allowedOrigins: NotRequired[list[str] | None]
     callsPerSecond: NotRequired[int | None]
     callsPerSecondPerAddress: NotRequired[int | None]
+    capPercentAnonymous: NotRequired[float | None]
+    capPercentPerAddress: NotRequired[float | None]
+    claimedAttributes: NotRequired[list[str] | None]
+    claimedSegments: NotRequired[list[str] | None]
     description: NotRequired[str | None]
+    droppedEvidence: NotRequired[list[DayRangeInput] | None]
     events: NotRequired[list[SiteEventInput] | None]
+    evidenceVisitorsPerAddress: NotRequired[int | None]
+    evidenceWeight: NotRequired[float | None]
     filterBots: NotRequired[bool | None]
+    honorGpc: NotRequired[bool | None]
+    hosts: NotRequired[list[str] | None]
     id: NotRequired[str]
     kind: NotRequired[Literal["alloy", "kevel", "proffer"] | None]
     mergeOnSignIn: NotRequired[bool | None]
     name: NotRequired[str | None]
     orgId: NotRequired[str | None]
     publicUrl: NotRequired[str | None]
-    reservationsPerHour: NotRequired[int | None]
-    reservationsPerHourPerAddress: NotRequired[int | None]
     siteKey: NotRequired[str | None]
     slots: NotRequired[list[SiteSlotInput] | None]
     status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
+    tcfVendorId: NotRequired[int | None]
     tokenVersion: NotRequired[int | None]
     trustClaimedIds: NotRequired[bool | None]
 
@@ -1625,6 +1704,7 @@ class Status(TypedDict):
     metaLeader: str | None
     node: str
     nodes: list[Node]
+    notice: str | None
     reasons: list[str]
     redundancy: str
     shards: int
@@ -2585,6 +2665,7 @@ class SeriesEntry(TypedDict):
 
 
 class Shard(TypedDict):
+    lag: dict[str, int | None]
     leader: str | None
     learners: list[str]
     recovered: NotRequired[Recovered | None]
@@ -2596,29 +2677,39 @@ class Shard(TypedDict):
 
 
 class Shards(TypedDict):
+    pending: list[str]
     shards: list[Shard]
 
 
 class Site(TypedDict):
+    allowActiveHtml: bool
     allowedOrigins: list[str]
     callsPerSecond: int
     callsPerSecondPerAddress: int
+    capPercentAnonymous: float
+    capPercentPerAddress: float
+    claimedAttributes: list[str]
+    claimedSegments: list[str]
     createdAt: str
     description: str
+    droppedEvidence: list[DayRange]
     events: list[SiteEvent]
+    evidenceVisitorsPerAddress: int
+    evidenceWeight: float
     filterBots: bool
+    honorGpc: bool
+    hosts: list[str]
     id: str
     kind: Literal["alloy", "kevel", "proffer"]
     mergeOnSignIn: bool
     name: str
     orgId: str | None
     publicUrl: str | None
-    reservationsPerHour: int
-    reservationsPerHourPerAddress: int
     revision: int
     siteKey: str
     slots: list[SiteSlot]
     status: Literal["draft", "active", "paused", "archived"]
+    tcfVendorId: int | None
     tokenVersion: int
     trustClaimedIds: bool
     updatedAt: str
@@ -2626,22 +2717,31 @@ class Site(TypedDict):
 
 
 class SiteInput(TypedDict):
+    allowActiveHtml: NotRequired[bool | None]
     allowedOrigins: NotRequired[list[str] | None]
     callsPerSecond: NotRequired[int | None]
     callsPerSecondPerAddress: NotRequired[int | None]
+    capPercentAnonymous: NotRequired[float | None]
+    capPercentPerAddress: NotRequired[float | None]
+    claimedAttributes: NotRequired[list[str] | None]
+    claimedSegments: NotRequired[list[str] | None]
     description: NotRequired[str | None]
+    droppedEvidence: NotRequired[list[DayRangeInput] | None]
     events: NotRequired[list[SiteEventInput] | None]
+    evidenceVisitorsPerAddress: NotRequired[int | None]
+    evidenceWeight: NotRequired[float | None]
     filterBots: NotRequired[bool | None]
+    honorGpc: NotRequired[bool | None]
+    hosts: NotRequired[list[str] | None]
     kind: Literal["alloy", "kevel", "proffer"]
     mergeOnSignIn: NotRequired[bool | None]
     name: str
     orgId: NotRequired[str | None]
     publicUrl: NotRequired[str | None]
-    reservationsPerHour: NotRequired[int | None]
-    reservationsPerHourPerAddress: NotRequired[int | None]
     siteKey: str
     slots: NotRequired[list[SiteSlotInput] | None]
     status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
+    tcfVendorId: NotRequired[int | None]
     tokenVersion: NotRequired[int | None]
     trustClaimedIds: NotRequired[bool | None]
 
@@ -2763,6 +2863,7 @@ class Export(TypedDict):
     exposures: list[Shown]
     idempotencyKeys: list[Key]
     lastPositiveOutcomes: list[At]
+    lastVisitAt: NotRequired[str | None]
     mandatory: Mandatory | None
     merged: list[Merged]
     metricSeries: list[SeriesEntry]

@@ -736,6 +736,23 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/api/v1/evidence": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** List the evidence for learning, by source and day */
+        get: operations["getEvidence"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/api/v1/experiments/{key}/results": {
         parameters: {
             query?: never;
@@ -959,6 +976,23 @@ export interface paths {
         };
         /** This document */
         get: operations["getOpenapiJson"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/api/v1/opt-outs": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** List all opt-outs */
+        get: operations["getOptOuts"];
         put?: never;
         post?: never;
         delete?: never;
@@ -2126,6 +2160,8 @@ export interface components {
         BatchDecisions: {
             /** @default false */
             dryRun?: boolean | null;
+            /** @default false */
+            includeVisitors?: boolean | null;
             request: unknown;
             /** @default null */
             segment?: string | null;
@@ -2645,6 +2681,14 @@ export interface components {
             /** @default neutral */
             sentiment?: ("positive" | "neutral" | "negative") | null;
         };
+        DayRange: {
+            from: string;
+            to: string;
+        };
+        DayRangeInput: {
+            from: string;
+            to: string;
+        };
         Decision: {
             answerableUntil: string;
             at: string;
@@ -2825,6 +2869,18 @@ export interface components {
             positive: number;
             shown: number;
         };
+        EvidencePeriod: {
+            anonymous: boolean;
+            from: string;
+            positive: number;
+            shown: number;
+            siteId: string | null;
+            to: string;
+            weight: number;
+        };
+        EvidencePeriods: {
+            items: components["schemas"]["EvidencePeriod"][];
+        };
         Experiment: {
             arm: string;
             key: string;
@@ -2849,6 +2905,7 @@ export interface components {
             exposures: components["schemas"]["Shown"][];
             idempotencyKeys: components["schemas"]["Key"][];
             lastPositiveOutcomes: components["schemas"]["At"][];
+            lastVisitAt?: string | null;
             mandatory: components["schemas"]["Mandatory"] | null;
             merged: components["schemas"]["Merged"][];
             metricSeries: components["schemas"]["SeriesEntry"][];
@@ -2887,6 +2944,13 @@ export interface components {
             moved: boolean;
             offers: components["schemas"]["Opened"][];
             outcomes: components["schemas"]["Reaction"][];
+        };
+        ExportedLine: {
+            customerId: string;
+            exportedAt: string;
+            exportedFrom: string;
+            id: string | null;
+            scope: string;
         };
         ExportedMark: {
             hash: string;
@@ -3277,6 +3341,7 @@ export interface components {
             profileAccess?: boolean | null;
         };
         Node: {
+            canWrite: boolean;
             httpAddress: string;
             isUp: boolean;
             leads: number;
@@ -3528,6 +3593,10 @@ export interface components {
             id: string | null;
             scope: string;
         };
+        OptOutPage: {
+            items: components["schemas"]["ExportedLine"][];
+            nextCursor: string | null;
+        };
         OriginalAmount: {
             currency: string;
             value: number;
@@ -3759,13 +3828,20 @@ export interface components {
             eventKeys: number;
             flowBytes: number;
             historySeconds: number;
+            mayClaimHosts: boolean;
             names: number;
             outcomeKeySeconds: number;
             outcomeKeys: number;
             profileBytes: number;
             profiles: number;
+            siteOutcomeKeys: number;
             tags: number;
             throttled: boolean;
+            visitorBytes: number;
+            visitorErasures: number;
+            visitorIdleSeconds: number;
+            visitorOptOuts: number;
+            visitors: number;
         };
         QuotasUpdate: {
             callsPerSecond?: number | null;
@@ -3778,13 +3854,20 @@ export interface components {
             eventKeys?: number | null;
             flowBytes?: number | null;
             historySeconds?: number | null;
+            mayClaimHosts?: boolean | null;
             names?: number | null;
             outcomeKeySeconds?: number | null;
             outcomeKeys?: number | null;
             profileBytes?: number | null;
             profiles?: number | null;
+            siteOutcomeKeys?: number | null;
             tags?: number | null;
             throttled?: boolean | null;
+            visitorBytes?: number | null;
+            visitorErasures?: number | null;
+            visitorIdleSeconds?: number | null;
+            visitorOptOuts?: number | null;
+            visitors?: number | null;
         };
         RankingScores: {
             boost: number;
@@ -4029,6 +4112,8 @@ export interface components {
             placementId?: string | null;
         };
         Sample: {
+            /** @default false */
+            includeVisitors?: boolean | null;
             /** @default 1000 */
             limit?: number | null;
             request: unknown;
@@ -4134,6 +4219,8 @@ export interface components {
         Settings: {
             customerTimeZoneAttribute: string | null;
             defaultFlowKey: string | null;
+            droppedEvidence: components["schemas"]["DayRange"][];
+            evidenceDays: number;
             exchangeRates: {
                 [key: string]: number;
             };
@@ -4159,6 +4246,8 @@ export interface components {
         SettingsUpdate: {
             customerTimeZoneAttribute?: string | null;
             defaultFlowKey?: string | null;
+            droppedEvidence?: components["schemas"]["DayRangeInput"][] | null;
+            evidenceDays?: number | null;
             exchangeRates?: {
                 [key: string]: number;
             } | null;
@@ -4182,6 +4271,9 @@ export interface components {
             propensity: number;
         };
         Shard: {
+            lag: {
+                [key: string]: number | null;
+            };
             leader: string | null;
             learners: string[];
             recovered?: components["schemas"]["Recovered"] | null;
@@ -4198,6 +4290,7 @@ export interface components {
             shard: components["schemas"]["ShardName"];
         };
         Shards: {
+            pending: string[];
             shards: components["schemas"]["Shard"][];
         };
         Shown: {
@@ -4218,13 +4311,23 @@ export interface components {
             tenant: string;
         };
         Site: {
+            allowActiveHtml: boolean;
             allowedOrigins: string[];
             callsPerSecond: number;
             callsPerSecondPerAddress: number;
+            capPercentAnonymous: number;
+            capPercentPerAddress: number;
+            claimedAttributes: string[];
+            claimedSegments: string[];
             createdAt: string;
             description: string;
+            droppedEvidence: components["schemas"]["DayRange"][];
             events: components["schemas"]["SiteEvent"][];
+            evidenceVisitorsPerAddress: number;
+            evidenceWeight: number;
             filterBots: boolean;
+            honorGpc: boolean;
+            hosts: string[];
             id: string;
             /** @enum {string} */
             kind: "alloy" | "kevel" | "proffer";
@@ -4232,13 +4335,12 @@ export interface components {
             name: string;
             orgId: string | null;
             publicUrl: string | null;
-            reservationsPerHour: number;
-            reservationsPerHourPerAddress: number;
             revision: number;
             siteKey: string;
             slots: components["schemas"]["SiteSlot"][];
             /** @enum {string} */
             status: "draft" | "active" | "paused" | "archived";
+            tcfVendorId: number | null;
             tokenVersion: number;
             trustClaimedIds: boolean;
             updatedAt: string;
@@ -4256,18 +4358,38 @@ export interface components {
             outcome: string;
         };
         SiteInput: {
+            /** @default false */
+            allowActiveHtml?: boolean | null;
             /** @default [] */
             allowedOrigins?: string[] | null;
             /** @default 2000 */
             callsPerSecond?: number | null;
             /** @default 50 */
             callsPerSecondPerAddress?: number | null;
+            /** @default 100 */
+            capPercentAnonymous?: number | null;
+            /** @default 10 */
+            capPercentPerAddress?: number | null;
+            /** @default [] */
+            claimedAttributes?: string[] | null;
+            /** @default [] */
+            claimedSegments?: string[] | null;
             /** @default  */
             description?: string | null;
             /** @default [] */
+            droppedEvidence?: components["schemas"]["DayRangeInput"][] | null;
+            /** @default [] */
             events?: components["schemas"]["SiteEventInput"][] | null;
+            /** @default 1 */
+            evidenceVisitorsPerAddress?: number | null;
+            /** @default 1 */
+            evidenceWeight?: number | null;
             /** @default true */
             filterBots?: boolean | null;
+            /** @default false */
+            honorGpc?: boolean | null;
+            /** @default [] */
+            hosts?: string[] | null;
             /** @enum {string} */
             kind: "alloy" | "kevel" | "proffer";
             /** @default false */
@@ -4277,15 +4399,13 @@ export interface components {
             orgId?: string | null;
             /** @default null */
             publicUrl?: string | null;
-            /** @default 0 */
-            reservationsPerHour?: number | null;
-            /** @default 120 */
-            reservationsPerHourPerAddress?: number | null;
             siteKey: string;
             /** @default [] */
             slots?: components["schemas"]["SiteSlotInput"][] | null;
             /** @default active */
             status?: ("draft" | "active" | "paused" | "archived") | null;
+            /** @default null */
+            tcfVendorId?: number | null;
             /** @default 0 */
             tokenVersion?: number | null;
             /** @default false */
@@ -4313,23 +4433,32 @@ export interface components {
             zoneId?: number | null;
         };
         SiteUpdate: {
+            allowActiveHtml?: boolean | null;
             allowedOrigins?: string[] | null;
             callsPerSecond?: number | null;
             callsPerSecondPerAddress?: number | null;
+            capPercentAnonymous?: number | null;
+            capPercentPerAddress?: number | null;
+            claimedAttributes?: string[] | null;
+            claimedSegments?: string[] | null;
             description?: string | null;
+            droppedEvidence?: components["schemas"]["DayRangeInput"][] | null;
             events?: components["schemas"]["SiteEventInput"][] | null;
+            evidenceVisitorsPerAddress?: number | null;
+            evidenceWeight?: number | null;
             filterBots?: boolean | null;
+            honorGpc?: boolean | null;
+            hosts?: string[] | null;
             id?: string;
             kind?: ("alloy" | "kevel" | "proffer") | null;
             mergeOnSignIn?: boolean | null;
             name?: string | null;
             orgId?: string | null;
             publicUrl?: string | null;
-            reservationsPerHour?: number | null;
-            reservationsPerHourPerAddress?: number | null;
             siteKey?: string | null;
             slots?: components["schemas"]["SiteSlotInput"][] | null;
             status?: ("draft" | "active" | "paused" | "archived") | null;
+            tcfVendorId?: number | null;
             tokenVersion?: number | null;
             trustClaimedIds?: boolean | null;
         };
@@ -4373,6 +4502,7 @@ export interface components {
             metaLeader: string | null;
             node: string;
             nodes: components["schemas"]["Node"][];
+            notice: string | null;
             reasons: string[];
             redundancy: string;
             shards: number;
@@ -6997,12 +7127,35 @@ export interface operations {
             default: components["responses"]["problem"];
         };
     };
+    getEvidence: {
+        parameters: {
+            query?: {
+                offerId?: string;
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["EvidencePeriods"];
+                };
+            };
+            default: components["responses"]["problem"];
+        };
+    };
     getExperimentsKeyResults: {
         parameters: {
             query?: {
                 offerId?: string;
                 outcome?: string;
                 model?: string;
+                source?: string;
             };
             header?: never;
             path: {
@@ -7601,6 +7754,28 @@ export interface operations {
                 };
                 content: {
                     "application/json": unknown;
+                };
+            };
+            default: components["responses"]["problem"];
+        };
+    };
+    getOptOuts: {
+        parameters: {
+            query?: {
+                cursor?: string;
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["OptOutPage"];
                 };
             };
             default: components["responses"]["problem"];
