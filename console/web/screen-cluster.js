@@ -76,7 +76,10 @@ async function state({ signal }, out, reload) {
     ),
     card(
       "Shards",
-      hint(moving ? `${count(moving, "group")} moving.` : pending.length ? "The cluster has not settled." : "Nothing is moving.", " The group meta holds the catalogue."),
+      hint(
+        moving ? `${count(moving, "group")} moving.` : pending.length ? "The cluster has not settled." : "Nothing is moving.",
+        " The group meta holds the catalogue.",
+      ),
       table("Shards", ["Shard", ...status.nodes.map(({ node }) => node), "Changes"], groups),
     ),
   ];
