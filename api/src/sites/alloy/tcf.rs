@@ -1,6 +1,6 @@
 //! Reads a TC string of IAB Europe's Transparency and Consent Framework, versions 2.0 to 2.3.
 //!
-//! The crate `iab_gpp` does not fit: it expands ranges of vendors, so a short string from a stranger could take much memory.
+//! The reader looks up one vendor without expanding the ranges of vendors, so its work is bounded by the length of the string.
 
 /// Purposes 1 (storage on the device) and 4 (personalized advertising).
 const PURPOSES: [u64; 2] = [1, 4];
