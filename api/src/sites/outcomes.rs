@@ -133,6 +133,8 @@ async fn deliver(app: &App, reports: Vec<Report>, until: Instant) -> bool {
         };
         match result {
             Ok(()) => app.site_meters.recorded.add(1),
+            // The customer was erased since the decision, or the outcome type was deleted.
+            Err(Error::NotFound(_)) => app.site_meters.ignored.add(1),
             Err(error) => {
                 is_settled &= !error.retryable();
                 app.site_meters.lost.add(1);

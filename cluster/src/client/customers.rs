@@ -166,7 +166,9 @@ impl Handle {
         if call.idempotency.is_none() {
             return Err(Error::Invalid("what happened needs an idempotency key".to_owned()));
         }
-        let record = Arc::new(RecordRequest { event, call });
+        let erasure_digest =
+            (call.trust != Trust::Key).then(|| self.inner.router.digest(event.tenant(), event.customer()));
+        let record = Arc::new(RecordRequest { event, call, erasure_digest });
         let request = |customer: &CustomerId| ShardRequest::Record(record_for(&record, customer));
         let (_, result) = self
             .call_following_merges(&view, record.event.customer(), Retry::Idempotent, &request, call.deadline)

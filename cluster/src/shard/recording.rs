@@ -5,6 +5,7 @@ use std::time::Duration;
 use proffer_engine::budget::message::AccountId;
 use proffer_engine::profile::access::{ProfileId, StateReader};
 use proffer_engine::profile::command::{CountEvent, Leader, ShardOp, TakeAccount};
+use proffer_engine::profile::erasures::was_erased_since;
 use proffer_engine::profile::evidence_rules::Provenance;
 use proffer_engine::profile::measuring::{measure_event, measure_respond};
 use proffer_engine::profile::planning::{self, plan_respond};
@@ -23,7 +24,7 @@ use crate::types::limits::OUTCOME_WAIT_MS;
 impl ShardLeader {
     pub(super) fn record(
         &mut self,
-        RecordRequest { event, call }: &RecordRequest,
+        RecordRequest { event, call, erasure_digest }: &RecordRequest,
         attempts: &Attempts,
         leader: Leader,
     ) -> Result<Step, Error> {
@@ -33,6 +34,9 @@ impl ShardLeader {
         let key =
             call.idempotency.ok_or_else(|| Error::Invalid("what happened needs an idempotency key".to_owned()))?;
         let id = ProfileId { tenant: view.tenant.clone(), customer: event.customer().clone() };
+        if erasure_digest.is_some_and(|digest| self.predates_erasure(&id, digest, event)) {
+            return Err(Error::NotFound("the customer of this decision".to_owned()));
+        }
         self.trim(id, view, leader);
         let op = guarded(|| self.plan_event(event, stored_key(key, leader), call.provenance(), view));
         if matches!(op, Err(Error::Poisonous)) {
@@ -46,6 +50,17 @@ impl ShardLeader {
             return Ok(Step::Wait(CallStage::AwaitsUnits(self.now.instant + Duration::from_millis(OUTCOME_WAIT_MS))));
         }
         Ok(Step::Record(op, in_force.revision))
+    }
+
+    /// Returns true for the outcome of a decision whose customer was erased afterwards. It would bring the customer back without their opt-outs.
+    fn predates_erasure(&self, id: &ProfileId, digest: u64, event: &CustomerEvent) -> bool {
+        let CustomerEvent::Outcome(request) = event else { return false };
+        let Some(((decision, _), decided_at)) = request.proposition.zip(request.decided_at) else { return false };
+        let reader = self.overlay.view(&self.state);
+        // The list rounds its times up. A decision that the profile knows came after the erasure.
+        let history = || reader.profile(id).and_then(|profile| profile.interactions.as_ref());
+        was_erased_since(&reader, id, digest, decided_at)
+            && !history().is_some_and(|history| history.decisions.iter().any(|known| known.decision == decision))
     }
 
     /// Returns the operation that records the event, with its changes to behavioral metrics, and the strict accounts in which it lacks a unit.

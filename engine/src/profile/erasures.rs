@@ -23,6 +23,17 @@ pub struct Erasure {
     pub at: Timestamp,
 }
 
+/// Returns true if the list has an erasure of `id` at or after `since`, or up to two seconds before. `digest` is that of [`Erasure`].
+pub fn was_erased_since(reader: &impl StateReader, id: &ProfileId, digest: u64, since: Timestamp) -> bool {
+    let kind = if id.customer.is_visitor() { KeyKind::VisitorErasure } else { KeyKind::Erasure };
+    let time_of_day = since.0.rem_euclid(DAY_MS);
+    // The entries of that day expire at this time, and those of later days outlast it.
+    let expiry = since.plus_ms(ERASURE_LISTED_MS - time_of_day);
+    let listed_at = |time| reader.key(&id.tenant, kind, digest, time);
+    listed_at(expiry.plus_ms(-1))
+        .is_some_and(|tag| i64::from(tag) * TAG_MS > time_of_day || listed_at(expiry).is_some())
+}
+
 impl<L: StateReader> Draft<'_, L> {
     pub(super) fn list_erasures(&mut self, tenant: &TenantId, digests: &[u64], is_visitor: bool) {
         let kind = if is_visitor { KeyKind::VisitorErasure } else { KeyKind::Erasure };
