@@ -10,7 +10,7 @@ use proffer_engine::keys::ShardId;
 
 use crate::catalogue::command::MetaOp;
 use crate::catalogue::placement::{self, Candidate, Placed, Placement, REPLICAS};
-use crate::catalogue::roster::{Members, NodeRecord, NodeStanding, Roster};
+use crate::catalogue::roster::{Members, NodeInfo, NodeRecord, NodeStanding, Roster};
 use crate::types::group::Group;
 use crate::types::limits::{LEADERS_MOVED_PER_ROUND, SHARDS_MOVING_MAX};
 
@@ -67,16 +67,25 @@ pub fn next(roster: &Roster, silent: &BTreeSet<u64>) -> Vec<MetaOp> {
 
 /// Returns the nodes to pass to [`next`] as silent. `gone`: nodes that are not heard at present.
 ///
-/// A short absence starts no move. But while replicas move anyway, they leave the nodes that are down first, and none goes there. A member whose
-/// address a live new node has taken counts as silent at once.
+/// A short absence starts no move. But while replicas move anyway, they leave the nodes that are down first, and none goes there. A member that is
+/// gone, and whose address a live new node has taken, counts as silent at once.
 pub fn avoided(roster: &Roster, mut silent: BTreeSet<u64>, gone: &BTreeSet<u64>) -> BTreeSet<u64> {
-    silent.extend(roster.successions().filter(|(_, new)| !gone.contains(new)).map(|(old, _)| old));
+    silent.extend(
+        roster.successions().filter(|(old, new)| gone.contains(old) && !gone.contains(new)).map(|(old, _)| old),
+    );
     if !gone.is_subset(&silent)
         && shards(roster, &silent).iter().any(|(group, placed)| !is_placed(roster, *group, placed))
     {
         silent.extend(gone);
     }
     silent
+}
+
+/// Returns the live member whose address a new node advertises. The new node must wait, or it would become that member's successor.
+pub fn live_member_at(roster: &Roster, newcomer: &NodeInfo, gone: &BTreeSet<u64>) -> Option<u64> {
+    let mut live = roster.nodes().filter(|(node, record)| !gone.contains(node) && !is_removing(record));
+    let holder = live.find(|(_, record)| record.info.peer_address == newcomer.peer_address);
+    holder.filter(|_| roster.node_of_disk(newcomer.disk).is_none()).map(|(node, _)| node)
 }
 
 /// Returns a dead member and the live node that has joined at its address, if every group has a live majority without that member.

@@ -134,6 +134,13 @@ impl MembershipCoordinator {
     /// Returns the next request as commands that go into one entry. A request that needs no command is answered at once.
     pub(super) fn next_request(&mut self, roster: &Roster) -> Option<Vec<(MetaOp, PendingMembershipChange)>> {
         let (request, reply) = self.asked.pop_front()?;
+        if let Queued::Op(MetaOp::Enroll(info)) = &request
+            && let Some(node) = planner::live_member_at(roster, info, &self.failure_detector.gone())
+        {
+            let address = &info.peer_address;
+            reply.send(Err(Error::Invalid(format!("node n{node} is still up at {address}: check --advertise"))));
+            return Some(Vec::new());
+        }
         let planned = match request {
             Queued::Op(op) => Ok((MetaAnswer::Noted, vec![op])),
             Queued::Report(report) => {

@@ -261,7 +261,12 @@ fn only_a_new_node_at_a_dead_members_address_replaces_it_and_only_with_a_majorit
     swapped.enroll(&at_address_of_three(2, 2), 0, 900).unwrap();
     assert_eq!(replaceable(&swapped, &[three].into()), None, "members that trade addresses replace nobody");
 
+    for (disk, gone, expected) in [(4, &[][..], Some(three)), (4, &[three], None), (2, &[], None)] {
+        let gone = gone.iter().copied().collect();
+        assert_eq!(live_member_at(&fixture.roster, &at_address_of_three(disk, 2), &gone), expected);
+    }
     let (new, _) = fixture.roster.enroll(&at_address_of_three(4, 1), 0, 900).unwrap();
+    assert_eq!(avoided(&fixture.roster, BTreeSet::new(), &BTreeSet::new()), BTreeSet::new(), "the member is heard");
     let mut pieces = fixture.roster.encode_pieces();
     let roster = Roster::decode_pieces(fixture.roster.len(), fixture.roster.last_id(), &mut pieces).unwrap();
     for (gone, expected) in
