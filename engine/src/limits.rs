@@ -47,6 +47,8 @@ pub const ALIAS_UNEVICTABLE_MS: i64 = 60_000;
 pub const EVICTIONS_PER_COMMAND: usize = 128;
 /// Bytes that a tenant's visitors may grow to in one shard while memory is tight.
 pub const VISITOR_BYTES_FLOOR: u64 = 1 << 20;
+/// While memory is tight, a shard's visitors grow to the next multiple of this many bytes. The space that an eviction frees can then be used again.
+pub const VISITOR_BYTES_STEP: u64 = 1 << 16;
 /// A visitor takes one entry of `visitorOptOuts` for this many opt-outs.
 pub const OPT_OUTS_PER_ENTRY: usize = 16;
 /// The largest work budget of a decision that an operator can set, in steps.

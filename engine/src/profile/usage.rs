@@ -9,7 +9,7 @@ use crate::keys::TenantId;
 use crate::limits::{
     ATTRIBUTE_BYTES, ATTRIBUTES_PER_PROFILE, EVICTIONS_PER_COMMAND, INTERACTIONS_PER_PROFILE, KEYED_BYTES_PER_PROFILE,
     MERGES_PER_PROFILE, OPT_OUTS_PER_ENTRY, ROLLING_TIMES_PER_PROFILE, SEGMENTS_PER_PROFILE, VALUE_BYTES_PER_PROFILE,
-    VISITOR_BYTES_FLOOR,
+    VISITOR_BYTES_FLOOR, VISITOR_BYTES_STEP,
 };
 use crate::model::quotas::{Quotas, ShardTable};
 use crate::profile::access::StateReader;
@@ -113,7 +113,7 @@ pub enum Pressure {
     Tight,
     /// Calls without a key store nothing new, except opt-outs.
     Scarce,
-    /// Calls with a key store no new customers or data either.
+    /// Calls with a key store no new customers or data either, and calls without a key no new opt-outs of visitors.
     Low,
 }
 
@@ -177,7 +177,7 @@ pub struct Allowance<'a> {
 }
 
 impl Allowance<'_> {
-    /// Refuses writes that add to a full table, and returns the visitors to evict, if any. With a key, the write that fills a table
+    /// Refuses writes that add to a full table, and returns the visitors and keys to drop, if any. With a key, the write that fills a table
     /// passes, except for names. O(1) for a call with a key about a customer, while there is room.
     pub(super) fn check(
         &self,
@@ -185,7 +185,7 @@ impl Allowance<'_> {
         priority: Priority,
         draft: &mut Draft<'_, View<'_>>,
     ) -> Result<Option<Evictions>, Refusal> {
-        use ShardTable::{Names, ProfileBytes, Profiles, VisitorBytes, VisitorOptOuts, Visitors};
+        use ShardTable::{Names, ProfileBytes, Profiles, SiteOutcomeKeys, VisitorBytes, VisitorOptOuts, Visitors};
         let (reader, now, has_key) = (*draft.reader(), draft.now(), draft.trust == Trust::Key);
         if has_key && priority == Priority::Transfer {
             return Ok(None);
@@ -204,6 +204,10 @@ impl Allowance<'_> {
 
         let mut after = before;
         writes.keys.iter().for_each(|(_, kind, _)| after[kind.table()] += 1);
+        // A page's outcome must count against caps even if its key has no room. The profile still recognizes a repeat.
+        let keeps_keys = before[SiteOutcomeKeys] < self.share(SiteOutcomeKeys) && self.pressure < Pressure::Scarce;
+        let drops_key = !keeps_keys && after[SiteOutcomeKeys] > before[SiteOutcomeKeys];
+        after[SiteOutcomeKeys] = before[SiteOutcomeKeys];
         for (id, profile) in &writes.profiles {
             after.replace(&id.customer.0, reader.profile(id), profile);
             if !has_key {
@@ -221,6 +225,9 @@ impl Allowance<'_> {
             (_, true) => grows(ProfileBytes),
             (_, false) => refusing().any(grows),
         };
+        if !has_key && grows(VisitorOptOuts) && self.pressure == Pressure::Low {
+            return Err(Refusal::QuotaExceeded(VisitorOptOuts));
+        }
         if needs_memory && self.pressure >= if has_key { Pressure::Low } else { Pressure::Scarce } {
             return Err(if has_key { Refusal::MemoryLow } else { Refusal::QuotaExceeded(ProfileBytes) });
         }
@@ -228,8 +235,11 @@ impl Allowance<'_> {
         // A table that is over its quota stays level. So a lower quota costs no call more evictions than its own size.
         let room = |table| match self.share(table).max(before[table]) {
             room if table == VisitorBytes && self.pressure >= Pressure::Tight => {
-                let level = before[table].saturating_sub(grows(VisitorOptOuts).into());
-                level.max(room.min(VISITOR_BYTES_FLOOR))
+                let level = match grows(VisitorOptOuts) {
+                    true => before[table].saturating_sub(1),
+                    false => before[table].next_multiple_of(VISITOR_BYTES_STEP),
+                };
+                room.min(level.max(VISITOR_BYTES_FLOOR))
             }
             room => room,
         };
@@ -253,8 +263,7 @@ impl Allowance<'_> {
                 None => return Err(Refusal::QuotaExceeded(table)),
             }
         }
-        let keeps_impressions = after[ShardTable::SiteOutcomeKeys] < self.share(ShardTable::SiteOutcomeKeys);
-        Ok((!visitors.is_empty()).then_some(Evictions { visitors, keeps_impressions }))
+        Ok((drops_key || !visitors.is_empty()).then_some(Evictions { visitors, keeps_keys }))
     }
 
     /// Returns this shard's part of a quota.

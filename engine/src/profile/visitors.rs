@@ -14,6 +14,7 @@ use crate::primitives::counting::Window;
 use crate::profile::access::{ProfileId, StateReader};
 use crate::profile::command::{OptOut, ShardOp, TakeAccount};
 use crate::profile::draft::Draft;
+use crate::profile::key_table::KeyKind;
 use crate::profile::measured::MeasuredOp;
 use crate::profile::merging::{Merges, unlink};
 use crate::profile::state::{InteractionHistory, Profile};
@@ -41,21 +42,16 @@ pub struct Visitor {
     pub(super) opt_outs: Box<[OptOut]>,
 }
 
-/// The visitors that a command evicts to make room. The leader chooses them, so replicas need no quotas.
+/// The visitors and keys that a command drops to make room. The leader chooses them, so replicas need no quotas.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Evictions {
     /// The visitors, of the command's tenant.
     pub visitors: Vec<CustomerId>,
-    /// True if `siteOutcomeKeys` has room to remember their recent impressions.
-    pub keeps_impressions: bool,
+    /// True if `siteOutcomeKeys` has room for the command's own key, and for the recent impressions of the visitors.
+    pub keeps_keys: bool,
 }
 
 impl Profile {
-    /// Returns true if the profile is a visitor's, and has nothing but opt-outs.
-    pub fn is_opt_out_record(&self) -> bool {
-        self.visitor.is_some() && !self.has_data()
-    }
-
     /// Returns true if a visit at `now` must be recorded, even if its decision writes nothing else.
     pub fn is_visit_due(&self, now: Timestamp) -> bool {
         let grain = if self.has_data() { VISIT_GRAIN_MS } else { DAY_MS };
@@ -158,24 +154,27 @@ impl<L: StateReader> Draft<'_, L> {
         }
     }
 
-    /// Drops the visitors that the leader has chosen.
+    /// Drops the visitors and keys that the leader has chosen.
     pub(super) fn evict(&mut self, tenant: &TenantId, evictions: &Evictions) {
+        if !evictions.keeps_keys {
+            self.writes().keys.retain(|(_, kind, _)| *kind != KeyKind::SiteOutcome);
+        }
         for customer in &evictions.visitors {
             let id = ProfileId { tenant: tenant.clone(), customer: customer.clone() };
             let is_written = self.writes().profiles.iter().any(|(written, _)| *written == id);
             if !is_written && self.reader().profile(&id).and_then(Profile::expiry).is_some() {
-                self.drop_visitor(id, evictions.keeps_impressions);
+                self.drop_visitor(id, evictions.keeps_keys);
             }
         }
     }
 
     /// Removes all of a visitor but unexpired opt-outs. Reserved units go back, and experiments keep the visitor in their sums.
-    pub(super) fn drop_visitor(&mut self, id: ProfileId, keeps_impressions: bool) {
+    pub(super) fn drop_visitor(&mut self, id: ProfileId, keeps_keys: bool) {
         let (mut profile, now) = (self.open_profile(&id), self.now());
         unlink(&mut profile);
         let mut history = profile.interactions.unwrap_or_default();
         history.give_back(self, |_| true);
-        let recent = history.decisions.iter().filter(|record| keeps_impressions && now.since_ms(record.at) < DAY_MS);
+        let recent = history.decisions.iter().filter(|record| keeps_keys && now.since_ms(record.at) < DAY_MS);
         let recent: BTreeSet<_> = recent.map(|record| record.decision).collect();
         // Only the first positive outcome of a proposition is evidence.
         let positive = history.answers.iter().filter(|answer| answer.positive);
@@ -186,16 +185,23 @@ impl<L: StateReader> Draft<'_, L> {
                 self.keep_impression(&id, proposition, shown.is_evidence && !positive.contains(&proposition));
             }
         }
-        let participations = history.experiments.participations().iter();
-        let enrolled = participations.clone().filter_map(|part| part.began()).map(Day::of);
-        let counted = history.answers.iter().filter(|answer| answer.is_evidence).map(|answer| answer.day);
-        let is_recent = |day: &Day| keeps_impressions && Day::of(now).since(*day) < 2;
-        for day in enrolled.chain(counted).filter(is_recent).collect::<BTreeSet<_>>() {
-            self.close_day(&id, day);
+        if keeps_keys {
+            self.close_counted_days(&id, &history);
         }
+        let participations = history.experiments.participations().iter();
         self.writes().departed.extend(participations.map(|part| (id.tenant.clone(), part.clone())));
         let visitor = profile.visitor.filter(|visitor| now < visitor.opt_out_expiry());
         let visitor = visitor.map(|visitor| Box::new(Visitor { opt_outs: history.opt_outs.into(), ..*visitor }));
         self.writes().profiles.push((id, Profile { visitor, ..Profile::default() }));
+    }
+
+    /// Closes today and yesterday for a visitor whose history goes away, if the visitor was evidence or was enrolled then.
+    pub(super) fn close_counted_days(&mut self, id: &ProfileId, history: &InteractionHistory) {
+        let enrolled = history.experiments.participations().iter().filter_map(|part| part.began()).map(Day::of);
+        let counted = history.answers.iter().filter(|answer| answer.is_evidence).map(|answer| answer.day);
+        let today = Day::of(self.now());
+        for day in enrolled.chain(counted).filter(|day| today.since(*day) < 2).collect::<BTreeSet<_>>() {
+            self.close_day(id, day);
+        }
     }
 }

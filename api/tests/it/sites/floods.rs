@@ -207,14 +207,14 @@ async fn pages_stop_taking_memory_before_calls_with_a_key_do() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_pixel_with_a_key_counts_when_pages_have_filled_their_table() {
+async fn a_pixel_with_a_key_keeps_its_key_when_pages_have_filled_their_table() {
     let (shop, key) = (open().await, key_of(Role::Channel));
     shop.set_quotas(json!({"siteOutcomeKeys": 0})).await;
     let request = json!({"placements": [{"networkId": 23, "adTypes": [5]}], "user": {"key": "ann"}});
     let ads = browse(&shop.node, "POST", "/api/v2", &[("X-Adzerk-ApiKey", &key)], &request).await.json();
     let pixel = ads["decisions"]["div0"]["impressionUrl"].as_str().unwrap().trim_start_matches("http://offers.example");
-    for (key, impressions) in [("wrong", 0), (key.as_str(), 1)] {
+    for (key, is_kept) in [("wrong", false), (key.as_str(), true)] {
         assert_eq!(browse(&shop.node, "GET", pixel, &[("X-Adzerk-ApiKey", key)], &Value::Null).await.status, 200);
-        assert_eq!(shop.history("ann").await.0, impressions);
+        assert_eq!((shop.history("ann").await.0, used(&shop, "outcomeKeys").await > 0), (1, is_kept));
     }
 }

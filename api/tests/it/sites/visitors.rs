@@ -258,7 +258,29 @@ async fn batches_and_samples_leave_visitors_out_unless_asked() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn with_tight_memory_each_new_visitor_replaces_another() {
+async fn a_cap_still_counts_once_when_there_is_no_room_for_the_keys_of_outcomes() {
+    for (quotas, memory) in [(json!({"siteOutcomeKeys": 0}), 0), (json!({}), 85)] {
+        let shop = open(json!([{"scope": "profile", "limit": 2}]), quotas).await;
+        shop.node.handle.memory().set(memory, 100);
+        let first = visit(&shop, "v").await;
+        shop.report(&first["token"], "impression").await;
+        assert_eq!(shop.history("visitor:web:v").await.0, 1);
+        assert_eq!(name(&visit(&shop, "v").await), "Bike");
+        assert_eq!((name(&visit(&shop, "v").await), used(&shop, "siteOutcomeKeys").await), ("Book", 0));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn pages_store_no_new_opt_out_when_memory_is_low() {
+    let shop = open(json!([]), json!({})).await;
+    for (memory, status) in [(85, 200), (90, 409)] {
+        shop.node.handle.memory().set(memory, 100);
+        assert_eq!(opt_out(&shop, &memory.to_string()).await, status);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn with_tight_memory_the_table_of_visitors_stays_level() {
     let shop = open(json!([]), json!({})).await;
     let note = json!({"attributes": {"note": "x".repeat(50_000)}}).to_string();
     for number in 0..100 {
@@ -269,8 +291,11 @@ async fn with_tight_memory_each_new_visitor_replaces_another() {
     for number in 0..20 {
         shop.node.clock.advance(Duration::from_millis(1));
         assert_eq!(name(&visit(&shop, number).await), "Bike");
+        shop.node.ok("PUT", &format!("/api/v1/profiles/visitor:web:new{number}"), &note).await;
     }
-    assert!(used(&shop, "visitorBytes").await <= before);
+    // The table neither grows nor drains: each of the two shards stays within one step of its size.
+    let after = used(&shop, "visitorBytes").await;
+    assert!(after.abs_diff(before) <= 2 * 65_536, "{before} became {after}");
 }
 
 #[tokio::test(start_paused = true)]
