@@ -176,10 +176,12 @@ impl Planner<'_> {
 
         let decision_id = decision_id(seed, now, attempts.proposed);
         let held = reader.escrow(view.number);
-        let enrolments = match call.is_excess {
-            true => Vec::new(),
-            false => enrolments_of(&view.snapshot, reader.profile(id), &request, &decision, &at),
-        };
+        let profile = reader.profile(id);
+        let mut enrolments = enrolments_of(&view.snapshot, profile, &request, &decision, &at);
+        // Such a caller is not enrolled. Its profile only notes the arm, once.
+        if call.is_excess {
+            enrolments.retain(|enrolment| !profile.is_some_and(|profile| profile.has_arm_in(enrolment.experiment)));
+        }
         let taking = Taking {
             decision: decision_id,
             idempotency: call

@@ -45,7 +45,7 @@ impl Profile {
         if interactions.mandatory.as_ref().is_some_and(|(day, _)| day.until <= now) {
             interactions.mandatory = None;
         }
-        self.prune_buckets();
+        self.prune_buckets(now);
     }
 
     /// Returns the time when [`Profile::lapse`] has work that others wait for: units to return, keys to drop, and expired experiments and ids. The

@@ -2,9 +2,6 @@
 //!
 //! Every step names the merge that it belongs to and looks at how far its profile is: said again, late or out of order it changes nothing.
 
-use bincode::de::Decoder;
-use bincode::enc::Encoder;
-use bincode::error::{DecodeError, EncodeError};
 use bincode::{Decode, Encode};
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -410,7 +407,11 @@ impl<L: StateReader> Draft<'_, L> {
             MergeStep::Seal { into } => self.seal(&mut profile, merge, into)?,
             MergeStep::Receive(transfer) => self.receive(&mut profile, merge, transfer)?,
             MergeStep::Leave if is_sealed(&profile, merge.merge) => {
-                let InteractionHistory { merges, opt_outs, .. } = *profile.interactions.take().unwrap_or_default();
+                let history = profile.interactions.take().unwrap_or_default();
+                if profile.visitor.is_some() {
+                    self.close_counted_days(&id, &history);
+                }
+                let InteractionHistory { merges, opt_outs, .. } = *history;
                 let left = InteractionHistory { merges, ..InteractionHistory::default() };
                 profile = Profile { visitor: profile.visitor, ..Profile::default() };
                 let until = self.now().plus_ms(MERGED_MS);
@@ -507,7 +508,7 @@ impl<L: StateReader> Draft<'_, L> {
         other.lapse(self);
         profile.inherit_buckets(&other, &from);
         profile.take_in(other, key_scope(&from))?;
-        profile.prune_buckets();
+        profile.prune_buckets(self.now());
         if let Some(history) = &mut profile.interactions {
             self.unite_orders(history);
         }
@@ -583,17 +584,3 @@ fn is_sealed(profile: &Profile, merge: MergeId) -> bool {
     let away = profile.merges().and_then(Merges::away);
     away.is_some_and(|away| away.merge == merge && matches!(away.leaving, Leaving::Sealed(_)))
 }
-
-// Kept out of the bytes of interactions, as metrics are.
-impl Encode for Merges {
-    fn encode<E: Encoder>(&self, _: &mut E) -> Result<(), EncodeError> {
-        Ok(())
-    }
-}
-
-impl<C> Decode<C> for Merges {
-    fn decode<D: Decoder<Context = C>>(_: &mut D) -> Result<Self, DecodeError> {
-        Ok(Merges::default())
-    }
-}
-bincode::impl_borrow_decode!(Merges);

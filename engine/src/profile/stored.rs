@@ -3,6 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use bincode::de::Decoder;
+use bincode::enc::Encoder;
+use bincode::error::EncodeError;
 use bincode::{Decode, Encode};
 use xxhash_rust::xxh3::Xxh3;
 
@@ -404,3 +407,17 @@ fn read(bytes: &[u8]) -> Result<PieceV1, DecodeError> {
     let StoredPiece::V1(piece) = decode(WHAT, bytes)?;
     Ok(piece)
 }
+
+// Merges are kept out of the bytes of interactions, as metrics are.
+impl Encode for Merges {
+    fn encode<E: Encoder>(&self, _: &mut E) -> Result<(), EncodeError> {
+        Ok(())
+    }
+}
+
+impl<C> Decode<C> for Merges {
+    fn decode<D: Decoder<Context = C>>(_: &mut D) -> Result<Self, bincode::error::DecodeError> {
+        Ok(Merges::default())
+    }
+}
+bincode::impl_borrow_decode!(Merges);

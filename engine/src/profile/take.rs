@@ -166,10 +166,12 @@ impl<L: StateReader> Draft<'_, L> {
                 interactions.ghosts.push((*ghost, self.now()));
             }
         }
-        if !self.enrolments.is_empty() && !self.may_count(&id, take.provenance, Day::of(self.now())) {
-            self.enrolments.clear();
+        let mut enrolments = std::mem::take(&mut self.enrolments);
+        if !enrolments.is_empty() && !self.may_count(&id, take.provenance, Day::of(self.now())) {
+            enrolments.drain(..).for_each(|enrolment| profile.note_arm(enrolment.experiment, &id.customer, self.now()));
         }
-        for enrolment in &std::mem::take(&mut self.enrolments) {
+        let interactions = profile.interactions.get_or_insert_default();
+        for enrolment in &enrolments {
             let joined = interactions.experiments.enrol(enrolment, take.provenance.source(), self.now());
             self.writes().contribution.extend(joined.into_iter().map(|seen| (take.tenant.clone(), seen)));
         }

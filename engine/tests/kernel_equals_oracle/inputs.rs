@@ -327,7 +327,11 @@ fn profile(catalog: &TenantCatalog, symbols: &mut Symbols, at: &Instant, dice: &
         *seen = seen.in_category(latest[&seen.offer]);
     }
     if dice.chance(20) {
-        interactions.bucketing_ids.push(BucketingId { experiment: None, id: CustomerId::new("visitor") });
+        interactions.bucketing_ids.push(BucketingId {
+            experiment: None,
+            id: CustomerId::new("visitor"),
+            unenrolled_at: None,
+        });
     }
     interactions.metrics = measured(catalog, at, dice);
     if interactions != InteractionHistory::default() {

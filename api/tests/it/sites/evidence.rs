@@ -343,3 +343,15 @@ async fn an_address_that_evicts_its_own_visitor_does_not_count_again_on_that_day
         shop.node.clock.advance(DAY);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn signing_in_does_not_let_a_visitor_count_twice_on_one_day() {
+    let shop = Shop::plain().await;
+    let click = async || shop.report(&shop.hero(json!({"visitor": "v"})).await["token"], "click").await;
+    click().await;
+    let once = shop.settled("/api/v1/offers/Bike/propensity").await;
+    shop.node.ok("POST", "/api/v1/profiles/ann/merge", r#"{"from": "visitor:web:v"}"#).await;
+    click().await;
+    assert_eq!(shop.history("visitor:web:v").await.1, ["click"]);
+    assert_eq!(shop.settled("/api/v1/offers/Bike/propensity").await, once);
+}

@@ -122,8 +122,8 @@ async fn a_visitor_who_signs_in_keeps_the_caps_if_the_site_says_so() {
 
 #[tokio::test(start_paused = true)]
 async fn a_visitor_who_signs_in_keeps_the_arm_of_the_experiment() {
-    // All visitors of this test share an address, and only an enrolled visitor has an arm to keep.
-    let shop = Shop::open(json!([]), json!({"mergeOnSignIn": true, "evidenceVisitorsPerAddress": 0})).await;
+    // All visitors of this test share an address, so only the first one is enrolled.
+    let shop = Shop::open(json!([]), json!({"mergeOnSignIn": true})).await;
     let experiment = json!({"enabled": true, "key": "spring", "holdoutPercent": 50, "controlGroupAction": "no_offers"});
     let nodes = json!([{"id": "all", "type": "inventory", "phase": 1, "position": 0, "config": {}}]);
     let flow = json!({"key": "shop", "name": "Shop", "draftConfig": {"version": 2, "flowConfig": {"experiment": experiment}, "nodes": nodes}});
