@@ -251,13 +251,15 @@ async fn find_site(
 
 /// Refuses a call under a host that the site does not list. A site without hosts answers under any that no other tenant lists.
 fn check_host(app: &App, view: &TenantView, site: &SiteRow, headers: &HeaderMap) -> Result<(), Problem> {
-    let authority = headers.get(header::HOST).and_then(|host| Authority::try_from(host.as_bytes()).ok());
+    let unknown = || Problem::not_found("a site with this siteKey under this host");
+    let authority = headers.get(header::HOST).map(|host| Authority::try_from(host.as_bytes()));
+    let authority = authority.transpose().map_err(|_| unknown())?;
     let host = authority.as_ref().map_or("", Authority::host).trim_end_matches('.').to_ascii_lowercase();
     let is_allowed = match site.body.hosts.is_empty() {
         true => app.handle.tenant_of_site(SiteName::Host, &host).is_none_or(|owner| owner.tenant == view.tenant),
         false => site.body.hosts.contains(&host),
     };
-    is_allowed.then_some(()).ok_or_else(|| Problem::not_found("a site with this siteKey under this host"))
+    is_allowed.then_some(()).ok_or_else(unknown)
 }
 
 /// Returns the holder of a server's API key.

@@ -268,6 +268,12 @@ fn data<'a>(item: &Item<'a>, shape: Shape<'a>) -> (&'static str, Data<'a>) {
                     "application/json",
                     Body::Content { content: Value::text(without_markup(text)) },
                 ),
+                // Many pages insert every item as HTML, whatever its format.
+                (Some(text), Escape::None) if text.contains('<') => (
+                    schema!(offer "html"),
+                    "text/html",
+                    Body::Content { content: Value::text(Escape::Html.apply(text)) },
+                ),
                 (Some(_), Escape::None) => (schema!(offer "text"), "text/plain", as_given),
                 // Pages of Offer Decisioning parse the JSON themselves.
                 (None, _) => {

@@ -102,6 +102,7 @@ async fn another_tenants_site_neither_redirects_nor_reads_cookies_under_a_listed
         [clicked, identified, own].map(|reply| reply.status.as_u16())
     };
     assert_eq!(statuses("offers.example").await, [302, 200, 200]);
+    assert_eq!(statuses("not a host").await, [404, 404, 404]);
 
     // Without an operator's consent, one tenant could shut all others out of the cluster's shared host.
     let hosts = r#"{"hosts": ["offers.example"]}"#;

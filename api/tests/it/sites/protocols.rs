@@ -178,3 +178,12 @@ async fn kevel_honours_blocked_creatives_and_a_refused_consent() {
     shop.get(impersonal["impressionUrl"].as_str().unwrap()).await;
     assert_eq!((&impersonal["contents"][0]["body"], shop.node.counted().await), (&json!("Hello &lt;all&gt;"), before));
 }
+
+#[tokio::test(start_paused = true)]
+async fn plain_text_with_markup_is_escaped_for_pages_that_insert_every_offer_as_html() {
+    let shop = Shop::plain().await;
+    let text = json!({"contentType": "text", "content": "Bike for {{context.xdm.name|<you>}}"});
+    shop.node.ok("PUT", "/api/v1/creatives/Bike?wait=all", &text.to_string()).await;
+    let data = propositions(&shop, "1", json!([offer_scope(1)])).await[0]["items"][0]["data"].clone();
+    assert_eq!([&data["format"], &data["content"]], ["text/html", "Bike for &lt;you&gt;"]);
+}
