@@ -119,8 +119,8 @@ impl Visit {
             self.renew_opt_out(person, &found).await;
             return Ok(());
         }
-        // Each new visitor who opts out costs an entry of `visitorOptOuts`.
-        if *proof == Proof::Visitor && found.profile.is_none() {
+        // A visitor's first opt-out costs an entry of `visitorOptOuts`.
+        if *proof == Proof::Visitor && stored.count() == 0 {
             self.take(Limited::Consents).ok_or_else(too_many_calls)?;
         }
         let opt_outs = match is_given {

@@ -5,7 +5,7 @@ use crate::model::quotas::Quotas;
 use crate::profile::access::ProfileId;
 use crate::profile::command::{OptOut, ShardOp};
 use crate::profile::draft::Draft;
-use crate::profile::merging::{Away, Leaving, Merges};
+use crate::profile::merging::{Away, Leaving, Merges, unlink};
 use crate::profile::shard::{CHUNKS, ShardState};
 use crate::profile::state::Profile;
 use crate::profile::trust::Caller;
@@ -26,7 +26,12 @@ impl ShardState {
     fn opt_outs_in(&self, tenant: &TenantId, part: usize) -> impl Iterator<Item = (&str, OptOut)> {
         let number = self.numbers.get(tenant).copied();
         let entries = self.sorted_chunk(part).into_iter().filter(move |entry| Some(entry.tenant) == number);
-        entries.flat_map(|entry| entry.profile.own_opt_outs().iter().map(|opt_out| (&*entry.customer, *opt_out)))
+        entries.flat_map(|entry| {
+            // A backup from before a merge still has the merged id as a customer, who must get the later opt-outs too.
+            let merged = entry.profile.merges().into_iter().flat_map(Merges::joined).map(|arrival| &arrival.from);
+            let ids = std::iter::once(&*entry.customer).chain(merged.filter(|id| !id.is_visitor()).map(|id| &*id.0));
+            ids.flat_map(|id| entry.profile.own_opt_outs().iter().map(move |opt_out| (id, *opt_out)))
+        })
     }
 
     /// Returns a tenant's opt-outs in whole parts from `first` on, until there are `enough`, and the part to go on with.
@@ -59,6 +64,10 @@ impl ShardState {
         let now = self.log_time;
         let mut draft = Draft::new(&*self, now);
         let mut profile = draft.open_profile(&id);
+        // The first tick would drop an alias that has ended since the backup, together with its opt-outs.
+        if profile.check_active(exported_at).is_ok() {
+            unlink(&mut profile);
+        }
         let history = profile.interactions.get_or_insert_default();
         if !history.merges.keep_in_alias(opt_out) {
             history.bar(opt_out);

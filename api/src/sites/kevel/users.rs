@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use axum::http::{Method, StatusCode};
+use axum::http::header::AUTHORIZATION;
+use axum::http::{HeaderValue, Method, StatusCode};
 use proffer_engine::fields::fault::Faults;
 use proffer_engine::value::Value;
 use serde_json::json;
@@ -79,7 +80,9 @@ pub(super) async fn serve(visit: &Visit, call: UserCall, body: &Value) -> Handle
         return Err(Problem::Unauthenticated("userKey is a customer token that is not valid, or not any more"));
     }
     // Such a caller means the customer, but would change the site's visitor with this key.
-    if !is_token && !visit.has_key() && ctx.headers.contains_key("x-api-key") {
+    let is_bearer = |value: &HeaderValue| value.as_bytes().to_ascii_lowercase().starts_with(b"bearer ");
+    let has_other_key = ctx.headers.contains_key("x-api-key") || ctx.headers.get(AUTHORIZATION).is_some_and(is_bearer);
+    if !is_token && !visit.has_key() && has_other_key {
         return Err(Problem::Unauthenticated("Kevel's routes take the API key in X-Adzerk-ApiKey"));
     }
     let person = person(visit, key);

@@ -252,9 +252,66 @@ async fn an_opt_out_also_empties_a_later_slot_on_another_channel() {
 async fn an_opt_out_with_a_key_in_another_header_is_refused_instead_of_reaching_a_visitor() {
     let shop = Shop::plain().await;
     let key = crate::node::key_of(Role::Channel);
-    for header in [("X-API-Key", key.as_str()), ("X-Adzerk-ApiKey", key.as_str())] {
+    let bearer = format!("Bearer {key}");
+    for header in [("X-API-Key", key.as_str()), ("Authorization", &bearer), ("X-Adzerk-ApiKey", &key)] {
         let reply = browse(&shop.node, "GET", "/udb/23/optout/i.gif?userKey=ann", &[header], &Value::Null).await;
-        let expected = if header.0 == "X-API-Key" { (401, 0) } else { (200, 1) };
+        let expected = if header.0 == "X-Adzerk-ApiKey" { (200, 1) } else { (401, 0) };
         assert_eq!((reply.status.as_u16(), shop.opt_outs("ann").await.len()), expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_late_report_of_a_page_does_not_bring_an_erased_customer_back() {
+    for days in [0, 1] {
+        let shop = Shop::plain().await;
+        let who = json!({"customer": shop.token("web", json!({})).await});
+        let (hers, anonymous) = (shop.hero(who).await, shop.hero(json!({"visitor": "v"})).await);
+        shop.node.clock.advance(Duration::from_secs(days * 13 * 3_600));
+        sleep(Duration::from_secs(1)).await;
+        for (customer, offer) in [("ann", hers), ("visitor:web:v", anonymous)] {
+            let path = format!("/api/v1/profiles/{customer}");
+            shop.node.ok("DELETE", &path, "").await;
+            shop.report(&offer["token"], "click").await;
+            assert_eq!(shop.node.call("GET", &path, "").await.status, 404, "{customer} after {days} days");
+        }
+        // A decision after the erasure is a new visit.
+        shop.node.clock.advance(Duration::from_secs(3));
+        shop.report(&shop.hero(json!({"visitor": "v"})).await["token"], "impression").await;
+        assert_eq!(shop.history("visitor:web:v").await.0, 1);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_export_lists_a_customers_opt_outs_under_her_merged_ids() {
+    let shop = Shop::plain().await;
+    for from in ["old", "visitor:web:v"] {
+        shop.node.ok("POST", "/api/v1/profiles/ann/merge", &json!({"from": from}).to_string()).await;
+    }
+    shop.opt_out("ann", "all", None).await;
+    assert_eq!(Vec::from_iter(summary(&shop.exported().await)), ["ann all", "old all"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_an_admin_renames_a_channel() {
+    let shop = Shop::plain().await;
+    let id = shop.node.ok("GET", "/api/v1/channels/email", "").await["id"].clone();
+    let import = json!({"channels": [{"id": id, "name": "old"}]}).to_string();
+    for (method, path, body) in [("PUT", "channels/email", r#"{"name": "old"}"#), ("POST", "import", &import)] {
+        let refused = shop.node.call_as(Role::Editor, method, &format!("/api/v1/{path}"), body).await;
+        assert!(refused.json().to_string().contains("only an admin may rename a channel"), "{}", refused.json());
+    }
+    let same = r#"{"name": "email", "description": "Newsletter"}"#;
+    assert_eq!(shop.node.call_as(Role::Editor, "PUT", "/api/v1/channels/email", same).await.status, 200);
+    shop.node.ok("PUT", "/api/v1/channels/email", r#"{"name": "old"}"#).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_limit_on_opt_outs_also_counts_visitors_who_have_a_profile() {
+    let shop = Shop::open(json!([]), json!({"callsPerSecond": 0, "callsPerSecondPerAddress": 0})).await;
+    let profiles = (0..=600).map(|number| json!({"customerId": format!("visitor:23:{number}"), "segments": ["a"]}));
+    shop.node.ok("POST", "/api/v1/import", &json!({"profiles": Vec::from_iter(profiles)}).to_string()).await;
+    for number in 0..=600 {
+        let status = super::visitors::opt_out(&shop, &number.to_string()).await;
+        assert_eq!(status, if number < 600 { 200 } else { 429 });
     }
 }

@@ -225,3 +225,13 @@ fn a_profile_is_not_deleted_while_it_takes_part_in_a_merge() {
     assert_eq!(run(&mut state, START, delete("b")), Outcome::Done);
     assert_eq!(state.profile_count(), 0);
 }
+
+#[test]
+fn a_replayed_opt_out_survives_an_alias_that_has_ended_since_the_backup() {
+    let mut state = ShardState::new();
+    merge_within(&mut state, START, 1, "old", "ann").unwrap();
+    let exported_at = START.plus_ms(MERGED_MS + DAY_MS);
+    state.replay_opt_out(id("old"), OptOut::All, exported_at, &Default::default());
+    run(&mut state, exported_at, ShardOp::Tick);
+    assert_eq!(state.profile(&id("old")).unwrap().opt_outs(), [OptOut::All]);
+}
