@@ -113,7 +113,7 @@ pub enum Pressure {
     Tight,
     /// Calls without a key store nothing new, except opt-outs.
     Scarce,
-    /// Calls with a key store no new customers or data either, and calls without a key no new opt-outs of visitors.
+    /// Calls with a key store no new customers or data either, and calls without a key no opt-outs of new visitors.
     Low,
 }
 
@@ -225,7 +225,8 @@ impl Allowance<'_> {
             (_, true) => grows(ProfileBytes),
             (_, false) => refusing().any(grows),
         };
-        if !has_key && grows(VisitorOptOuts) && self.pressure == Pressure::Low {
+        let is_new = || writes.profiles.iter().any(|(id, _)| reader.profile(id).is_none());
+        if !has_key && self.pressure == Pressure::Low && grows(VisitorOptOuts) && is_new() {
             return Err(Refusal::QuotaExceeded(VisitorOptOuts));
         }
         if needs_memory && self.pressure >= if has_key { Pressure::Low } else { Pressure::Scarce } {

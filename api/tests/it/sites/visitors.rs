@@ -271,11 +271,12 @@ async fn a_cap_still_counts_once_when_there_is_no_room_for_the_keys_of_outcomes(
 }
 
 #[tokio::test(start_paused = true)]
-async fn pages_store_no_new_opt_out_when_memory_is_low() {
+async fn with_low_memory_only_a_stored_visitor_can_opt_out() {
     let shop = open(json!([]), json!({})).await;
-    for (memory, status) in [(85, 200), (90, 409)] {
+    shop.node.ok("PUT", "/api/v1/profiles/visitor:23:stored", r#"{"segments": ["a"]}"#).await;
+    for (memory, user, status) in [(85, "first", 200), (90, "second", 409), (90, "stored", 200)] {
         shop.node.handle.memory().set(memory, 100);
-        assert_eq!(opt_out(&shop, &memory.to_string()).await, status);
+        assert_eq!(opt_out(&shop, user).await, status, "{user}");
     }
 }
 
