@@ -3,7 +3,7 @@
 use bincode::{Decode, Encode};
 
 use crate::keys::CustomerId;
-use crate::limits::RETENTION_MS;
+use crate::limits::{EXPERIMENTS_PER_PROFILE, RETENTION_MS};
 use crate::profile::experiments::ExperimentId;
 use crate::profile::state::{Exposure, Profile};
 use crate::time::Timestamp;
@@ -47,7 +47,7 @@ impl Profile {
 
     /// Notes that the visitor `id` got an arm without being enrolled, so that a sign-in keeps the arm.
     pub(crate) fn note_arm(&mut self, experiment: ExperimentId, id: &CustomerId, now: Timestamp) {
-        if !self.has_arm_in(experiment) {
+        if !self.has_arm_in(experiment) && self.bucketing_ids().len() < EXPERIMENTS_PER_PROFILE {
             let ids = &mut self.interactions.get_or_insert_default().bucketing_ids;
             ids.push(BucketingId { experiment: Some(experiment), id: id.clone(), unenrolled_at: Some(now) });
         }
@@ -75,7 +75,9 @@ impl Profile {
             return;
         };
         let mut ids = std::mem::take(&mut interactions.bucketing_ids);
-        let is_recent = |at| now.since_ms(at) < RETENTION_MS;
+        // A merge can bring more ids than a profile may hold. Those without an enrollment go then.
+        let has_room = ids.len() <= EXPERIMENTS_PER_PROFILE + 1;
+        let is_recent = |at| has_room && now.since_ms(at) < RETENTION_MS;
         ids.retain(|known| {
             known.unenrolled_at.is_some_and(is_recent) || self.assigned_at(known.experiment) < UNASSIGNED
         });
@@ -95,5 +97,25 @@ impl Profile {
         let first = windows.map(|window| window.at).chain(proposed).min();
         let noted = self.find_bucketing_id(experiment).and_then(|known| known.unenrolled_at);
         (first.unwrap_or(Timestamp::FOREVER), noted.filter(|_| first.is_none()).unwrap_or(Timestamp::FOREVER))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn arms_without_an_enrollment_stay_within_the_limit_of_a_profile() {
+        let (id, now) = (CustomerId::new("v"), Timestamp(0));
+        let noted = |prefix: &str| {
+            let mut profile = Profile::default();
+            (0..100).for_each(|number| profile.note_arm(ExperimentId::of(&format!("{prefix}{number}")), &id, now));
+            profile
+        };
+        let mut profile = noted("a");
+        assert_eq!(profile.bucketing_ids().len(), EXPERIMENTS_PER_PROFILE);
+        profile.inherit_buckets(&noted("b"), &id);
+        profile.prune_buckets(now);
+        assert!(profile.bucketing_ids().len() <= EXPERIMENTS_PER_PROFILE + 1);
     }
 }
