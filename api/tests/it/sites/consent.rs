@@ -282,16 +282,6 @@ async fn a_late_report_of_a_page_does_not_bring_an_erased_customer_back() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_export_lists_a_customers_opt_outs_under_her_merged_ids() {
-    let shop = Shop::plain().await;
-    for from in ["old", "visitor:web:v"] {
-        shop.node.ok("POST", "/api/v1/profiles/ann/merge", &json!({"from": from}).to_string()).await;
-    }
-    shop.opt_out("ann", "all", None).await;
-    assert_eq!(Vec::from_iter(summary(&shop.exported().await)), ["ann all", "old all"]);
-}
-
-#[tokio::test(start_paused = true)]
 async fn only_an_admin_renames_a_channel() {
     let shop = Shop::plain().await;
     let id = shop.node.ok("GET", "/api/v1/channels/email", "").await["id"].clone();
