@@ -138,7 +138,7 @@ impl MembershipCoordinator {
             && let Some(node) = planner::live_member_at(roster, info, &self.failure_detector.gone())
         {
             let address = &info.peer_address;
-            reply.send(Err(Error::Invalid(format!("node n{node} is still up at {address}: check --advertise"))));
+            reply.send(Err(Error::Invalid(format!("node n{node} is still up at {address}: check --advertise-peer"))));
             return Some(Vec::new());
         }
         let planned = match request {

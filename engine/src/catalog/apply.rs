@@ -135,6 +135,10 @@ fn create<T: Authored>(
     let Some(key) = table.next_key() else {
         return Err(Refusal::conflict("all keys of this kind were given"));
     };
+    // A reference matches an id before a name. The new channel would get the calls of the other one, without its opt-outs.
+    if T::KIND == EntityKind::Channel && table.iter().any(|row| row.body.name() == id && row.id != id) {
+        return Err(Refusal::conflict(format!("the id {id:?} is the name of another channel")));
+    }
     let category_slug = (T::KIND == EntityKind::Category).then(|| slug(body.name(), '_'));
     let id = match &category_slug {
         Some(slug) => derive_category_id(tenant, slug),

@@ -282,7 +282,7 @@ async fn a_late_report_of_a_page_does_not_bring_an_erased_customer_back() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_an_admin_renames_a_channel() {
+async fn an_editor_cannot_give_a_channels_name_to_another_channel() {
     let shop = Shop::plain().await;
     let id = shop.node.ok("GET", "/api/v1/channels/email", "").await["id"].clone();
     let import = json!({"channels": [{"id": id, "name": "old"}]}).to_string();
@@ -290,6 +290,9 @@ async fn only_an_admin_renames_a_channel() {
         let refused = shop.node.call_as(Role::Editor, method, &format!("/api/v1/{path}"), body).await;
         assert!(refused.json().to_string().contains("only an admin may rename a channel"), "{}", refused.json());
     }
+    let shadow = r#"{"channels": [{"id": "email", "name": "other"}]}"#;
+    let refused = shop.node.call_as(Role::Editor, "POST", "/api/v1/import", shadow).await.json().to_string();
+    assert!(refused.contains("is the name of another channel"), "{refused}");
     let same = r#"{"name": "email", "description": "Newsletter"}"#;
     assert_eq!(shop.node.call_as(Role::Editor, "PUT", "/api/v1/channels/email", same).await.status, 200);
     shop.node.ok("PUT", "/api/v1/channels/email", r#"{"name": "old"}"#).await;
