@@ -31,7 +31,7 @@ use crate::limits::{
     KEY_CHECK_FRESH, LAST_WORD, LOST_RETRY_AFTER_MS, PARSED_BYTES_MAX, PARSED_CATALOGUE_BYTES_MAX, SMALL_ANSWER_BYTES,
 };
 use crate::problem::Problem;
-use crate::response::{CATALOG_REVISION, Pause};
+use crate::response::{CATALOG_REVISION, FailedRoute, Pause};
 use crate::wire::resolve;
 use crate::wire::value::parsed_bytes;
 
@@ -252,7 +252,9 @@ async fn answer_until_revoked(ctx: RequestContext, route: &Route, handler: &Hand
 /// Renders a problem, and marks a 429 for a pause.
 fn finish(route: &Route, answered: Result<Response, Problem>) -> Response {
     let mut response = answered.unwrap_or_else(Problem::into_response);
-    if response.status() == StatusCode::TOO_MANY_REQUESTS {
+    if response.status().is_server_error() {
+        response.extensions_mut().insert(FailedRoute(format!("{} {}", route.method, route.path)));
+    } else if response.status() == StatusCode::TOO_MANY_REQUESTS {
         response.extensions_mut().insert(Pause(if route.weight == Weight::Bulk {
             BULK_BUSY_PAUSE
         } else {

@@ -61,6 +61,10 @@ pub const NODE: HeaderName = HeaderName::from_static("proffer-node");
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pause(pub Duration);
 
+/// A response extension for the log line of a server error: the method and the path pattern of its route.
+#[derive(Clone, Debug)]
+pub(crate) struct FailedRoute(pub(crate) String);
+
 /// Returns the schema of a response type.
 pub fn schema_of<T: JsonSchema + ?Sized>(generator: &mut SchemaGenerator) -> Schema {
     generator.subschema_for::<T>()

@@ -136,6 +136,6 @@ async fn a_collector_that_is_gone_or_silent_stops_no_node() {
         let said = std::fs::read_to_string(log.path()).unwrap();
         assert!(said.contains("did not reach the collector"), "{said}");
         let failed = said.lines().find(|line| line.contains("failed")).expect("the log tells of a call that failed");
-        assert!(failed.contains(&"ab".repeat(16)), "{failed}");
+        assert!(failed.contains(&"ab".repeat(16)) && failed.contains("GET /api/v1/offers"), "{failed}");
     }
 }

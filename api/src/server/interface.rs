@@ -24,7 +24,7 @@ use crate::gate::{Gated, Routes, unwanted};
 use crate::ids::request_id;
 use crate::limits::{BUSY_PAUSE, OUTCOME_RETRY_PAUSE};
 use crate::problem::Problem;
-use crate::response::{Pause, add_common_headers};
+use crate::response::{FailedRoute, Pause, add_common_headers};
 use crate::sites;
 
 /// The HTTP interface of a node. Cheap to clone.
@@ -77,7 +77,10 @@ impl Interface {
         });
         if response.status().is_server_error() {
             let span = response.extensions_mut().remove().unwrap_or_else(Span::none);
-            span.in_scope(|| tracing::warn!(request_id = shown(), status = response.status().as_u16(), "failed"));
+            let route = response.extensions_mut().remove().map(|FailedRoute(route)| route);
+            span.in_scope(|| {
+                tracing::warn!(request_id = shown(), route, status = response.status().as_u16(), "failed")
+            });
         }
         add_common_headers(&mut response, id);
         response

@@ -181,7 +181,10 @@ fn check_identity(common: &Common, hello: &Hello) -> Result<(), String> {
         return Err("the hello is too long".to_owned());
     }
     if hello.nonce == common.nonce {
-        return Err(format!("this is node {} itself: is its own address given as another's?", config.node));
+        return Err(format!(
+            "the address leads to node {} itself. That is expected while it replaces a member at the same address",
+            config.node
+        ));
     }
     if hello.node == config.node {
         return Err(format!("both are node {}: an id is given once", config.node));
