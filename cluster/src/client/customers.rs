@@ -166,8 +166,7 @@ impl Handle {
         if call.idempotency.is_none() {
             return Err(Error::Invalid("what happened needs an idempotency key".to_owned()));
         }
-        let erasure_digest =
-            (call.trust != Trust::Key).then(|| self.inner.router.digest(event.tenant(), event.customer()));
+        let erasure_digest = self.inner.router.digest(event.tenant(), event.customer());
         let record = Arc::new(RecordRequest { event, call, erasure_digest });
         let request = |customer: &CustomerId| ShardRequest::Record(record_for(&record, customer));
         let (_, result) = self
@@ -284,7 +283,7 @@ impl Handle {
             let unlinked = merged.iter().map(|arrival| arrival.merge).collect();
             let op = ShardOp::DeleteProfile { tenant: tenant.clone(), customer: customer.clone(), unlinked };
             ids.lock().expect("no holder panics").extend(merged.into_iter().map(|arrival| arrival.from));
-            self.list_erasures(tenant, customer, [customer], call).await?;
+            self.list_erasure(tenant, customer, customer.is_visitor(), call).await?;
             let request = |_: &CustomerId| write_request(tenant, op.clone(), trust);
             self.call(&*self.known(tenant)?, customer, Retry::Never, &request, deadline).await.map(drop)
         };

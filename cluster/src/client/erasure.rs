@@ -64,20 +64,18 @@ impl Handle {
         Ok(ErasureList { key_id: self.inner.router.key_id(), erasures: all })
     }
 
-    /// Lists `ids` in the shard of `customer`. A full list is an error: a restore would bring an unlisted customer back.
-    pub(crate) async fn list_erasures(
+    /// Lists an erasure in the id's own shard, where its late outcomes arrive. `is_visitor` chooses the list.
+    ///
+    /// A full list is an error: a restore would bring an unlisted customer back.
+    pub(crate) async fn list_erasure(
         &self,
         tenant: &TenantId,
-        customer: &CustomerId,
-        ids: impl IntoIterator<Item = &CustomerId>,
+        id: &CustomerId,
+        is_visitor: bool,
         call: Call,
     ) -> Result<(), Error> {
-        let digests: Vec<_> = ids.into_iter().map(|id| self.inner.router.digest(tenant, id)).collect();
-        if digests.is_empty() {
-            return Ok(());
-        }
-        let op = ShardOp::ListErasures { tenant: tenant.clone(), digests, is_visitor: customer.is_visitor() };
-        self.write_one(tenant, customer, op, call).await
+        let digests = vec![self.inner.router.digest(tenant, id)];
+        self.write_one(tenant, id, ShardOp::ListErasures { tenant: tenant.clone(), digests, is_visitor }, call).await
     }
 }
 

@@ -8,14 +8,12 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use futures_util::future::join_all;
+use futures_util::future::try_join_all;
 use futures_util::stream::FuturesUnordered;
 use proffer_engine::keys::{CustomerId, ShardId, TenantId};
 use proffer_engine::profile::apply::Refusal;
 use proffer_engine::profile::command::ShardOp;
-use proffer_engine::profile::merging::{
-    Arrival, Arriving, Merge, MergeId, MergeStep, Merges, OpenMerge, ProfileTransfer,
-};
+use proffer_engine::profile::merging::{Arrival, Arriving, Merge, MergeId, MergeStep, OpenMerge, ProfileTransfer};
 use proffer_engine::profile::trust::Trust;
 use tokio::time::{Instant, sleep};
 
@@ -42,6 +40,12 @@ pub(crate) struct Pair<'a> {
     pub(crate) merge: MergeId,
     /// The trust level of the call that began the merge.
     pub(crate) trust: Trust,
+}
+
+impl<'a> Pair<'a> {
+    fn of(tenant: &'a TenantId, target: &'a CustomerId, arrival: &'a Arrival) -> Self {
+        Pair { tenant, source: &arrival.from, target, merge: arrival.merge, trust: arrival.trust }
+    }
 }
 
 impl Merging {
@@ -203,7 +207,54 @@ impl Handle {
         from: &CustomerId,
         call: Call,
     ) -> Result<(), Error> {
-        repeat(call.deadline, || self.try_to_merge(tenant, customer, from, call)).await
+        repeat(call.deadline, || async {
+            loop {
+                match self.try_to_merge(tenant, customer, from, call).await {
+                    // Anybody with a token can merge a visitor into `from`. That must not block a call with a key.
+                    Err(Error::Unmergeable(_))
+                        if call.trust == Trust::Key
+                            && customer != from
+                            && self.end_sign_ins(tenant, from, call).await? => {}
+                    result => return result,
+                }
+            }
+        })
+        .await
+    }
+
+    /// Signs out the visitors who were merged into a customer, if no call with a key has merged another. Returns true if there were any.
+    async fn end_sign_ins(&self, tenant: &TenantId, customer: &CustomerId, call: Call) -> Result<bool, Error> {
+        let (_, arrivals) = self.links(tenant, customer, call.deadline).await?;
+        if arrivals.is_empty() || arrivals.iter().any(|arrival| arrival.trust == Trust::Key) {
+            return Ok(false);
+        }
+        check_settled(&arrivals)?;
+        // A later erasure of the customer would no longer find these traces.
+        let visitors: Vec<_> = arrivals.iter().map(|arrival| arrival.from.clone()).collect();
+        self.forget_traces(tenant, &visitors, call.deadline).await;
+        let merging = &self.inner.merging();
+        let ended = arrivals.iter().map(async |arrival| {
+            let of = Pair::of(tenant, customer, arrival);
+            merging.step(of, of.source, MergeStep::Unlink, call.deadline).await?;
+            merging.step(of, of.source, MergeStep::Forget, call.deadline).await?;
+            merging.step(of, of.target, MergeStep::Forget, call.deadline).await
+        });
+        try_join_all(ended).await.map(|_| true)
+    }
+
+    /// Returns the customer that an id was merged into, and the merges into the id's own profile.
+    async fn links(
+        &self,
+        tenant: &TenantId,
+        id: &CustomerId,
+        deadline: Instant,
+    ) -> Result<(Option<CustomerId>, Vec<Arrival>), Error> {
+        let profile = match self.get_profile(tenant, id, deadline).await {
+            Err(Error::Moved { into }) => return Ok((Some(into), Vec::new())),
+            profile => profile?,
+        };
+        let merges = &profile.and_then(|profile| profile.interactions).unwrap_or_default().merges;
+        Ok((merges.away().map(|away| away.into.clone()), merges.arrivals().to_vec()))
     }
 
     async fn try_to_merge(
@@ -219,11 +270,9 @@ impl Handle {
             let merge = Merge { tenant: tenant.clone(), customer: customer.clone(), merge, step };
             self.write_one(tenant, customer, ShardOp::Merge(Box::new(merge)), call).await?;
             // An earlier call may have begun the same.
-            let known = self.get_profile(tenant, customer, deadline).await?;
-            let merges = known.as_ref().and_then(|profile| Some(&profile.interactions.as_ref()?.merges));
-            let mut arrivals = merges.map_or(&[][..], Merges::arrivals).iter();
+            let (_, arrivals) = self.links(tenant, customer, deadline).await?;
             let is_open = |arrival: &&Arrival| arrival.from == *from && arrival.arriving != Arriving::Settled;
-            if let Some(open) = arrivals.find(is_open) {
+            if let Some(open) = arrivals.iter().find(is_open) {
                 break (open.merge, open.arriving);
             }
             // And ended it since. Whether it came or was given up is not known any more: the next one finds out.
@@ -239,7 +288,7 @@ impl Handle {
         Ok(())
     }
 
-    /// Makes the ids of profiles that were merged into this one lead nowhere. Returns those merges.
+    /// Prepares the erasure of an id: no other profile names it afterwards, and the ids that were merged into it are erased. Returns their merges.
     ///
     /// # Errors
     /// See [`Error`]: some may still lead here.
@@ -249,26 +298,32 @@ impl Handle {
         customer: &CustomerId,
         call @ Call { deadline, .. }: Call,
     ) -> Result<Vec<Arrival>, Error> {
-        let known = match self.get_profile(tenant, customer, deadline).await {
-            // Only the way to another profile is left of it.
-            Err(Error::Moved { .. }) => return Ok(Vec::new()),
-            known => known?,
-        };
-        let merges = known.as_ref().and_then(|profile| Some(&profile.interactions.as_ref()?.merges));
-        let arrivals = merges.map_or(&[][..], Merges::arrivals);
-        if arrivals.iter().any(|arrival| arrival.arriving != Arriving::Settled) {
-            // It cannot be deleted now: until it can, the ids that lead to it have to.
-            return Err(Error::NotLed { reason: Refusal::Moving.to_string() });
+        let ((into, arrivals), merging) = (self.links(tenant, customer, deadline).await?, &self.inner.merging());
+        if let Some(target) = &into {
+            let (_, mut own) = self.links(tenant, target, deadline).await?;
+            own.retain(|arrival| arrival.from == *customer);
+            check_settled(&own)?;
+            // A full list must refuse the erasure while the target can still end the alias.
+            self.list_erasure(tenant, customer, customer.is_visitor(), call).await?;
+            for arrival in &own {
+                merging.step(Pair::of(tenant, target, arrival), target, MergeStep::Forget, deadline).await?;
+            }
         }
-        // First, because a retry would no longer find these ids.
-        self.list_erasures(tenant, customer, arrivals.iter().map(|arrival| &arrival.from), call).await?;
-        let merging = &self.inner.merging();
-        let forgotten = arrivals.iter().map(|arrival| {
-            let of =
-                Pair { tenant, source: &arrival.from, target: customer, merge: arrival.merge, trust: arrival.trust };
-            async move { merging.step(of, of.source, MergeStep::Forget, deadline).await.map(|()| arrival.clone()) }
+        check_settled(&arrivals)?;
+        let forgotten = arrivals.iter().map(async |arrival| {
+            self.list_erasure(tenant, &arrival.from, customer.is_visitor(), call).await?;
+            merging.step(Pair::of(tenant, customer, arrival), &arrival.from, MergeStep::Forget, deadline).await
         });
-        join_all(forgotten).await.into_iter().collect()
+        try_join_all(forgotten).await?;
+        Ok(arrivals)
+    }
+}
+
+/// Returns an error that makes the caller try again, unless all of these merges are complete.
+fn check_settled(arrivals: &[Arrival]) -> Result<(), Error> {
+    match arrivals.iter().all(|arrival| arrival.arriving == Arriving::Settled) {
+        true => Ok(()),
+        false => Err(Error::NotLed { reason: Refusal::Moving.to_string() }),
     }
 }
 

@@ -138,8 +138,8 @@ pub(crate) struct DecideRequest {
 pub(crate) struct RecordRequest {
     pub(crate) event: CustomerEvent,
     pub(crate) call: Call,
-    /// The hash under which an erasure of the customer is listed. Only a call without a key has it.
-    pub(crate) erasure_digest: Option<u64>,
+    /// The hash under which an erasure of the customer is listed.
+    pub(crate) erasure_digest: u64,
 }
 
 /// An outcome or event of a customer.

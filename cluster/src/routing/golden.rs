@@ -242,7 +242,7 @@ pub(super) fn messages() -> Vec<Message> {
         properties: Default::default(),
         order: None,
     };
-    let record = |event| shard(ShardRequest::Record(Arc::new(RecordRequest { event, call, erasure_digest: Some(7) })));
+    let record = |event| shard(ShardRequest::Record(Arc::new(RecordRequest { event, call, erasure_digest: 7 })));
     let write = |class| shard(ShardRequest::Write { class, ops: vec![ShardOp::Fence(Revision(9))] });
     let lookup = |lookup| shard(ShardRequest::Lookup(tenant(), lookup));
     let scan = |scan| shard(ShardRequest::Scan(scan));

@@ -34,8 +34,8 @@ impl ShardLeader {
         let key =
             call.idempotency.ok_or_else(|| Error::Invalid("what happened needs an idempotency key".to_owned()))?;
         let id = ProfileId { tenant: view.tenant.clone(), customer: event.customer().clone() };
-        if erasure_digest.is_some_and(|digest| self.predates_erasure(&id, digest, event)) {
-            return Err(Error::NotFound("the customer of this decision".to_owned()));
+        if self.predates_erasure(&id, *erasure_digest, event) {
+            return Err(Error::NotFound("the customer of this decision, who was erased after it,".to_owned()));
         }
         self.trim(id, view, leader);
         let op = guarded(|| self.plan_event(event, stored_key(key, leader), call.provenance(), view));
@@ -53,13 +53,15 @@ impl ShardLeader {
     }
 
     /// Returns true for the outcome of a decision whose customer was erased afterwards. It would bring the customer back without their opt-outs.
+    /// A new opt-out is always stored.
     fn predates_erasure(&self, id: &ProfileId, digest: u64, event: &CustomerEvent) -> bool {
         let CustomerEvent::Outcome(request) = event else { return false };
         let Some(((decision, _), decided_at)) = request.proposition.zip(request.decided_at) else { return false };
         let reader = self.overlay.view(&self.state);
         // The list rounds its times up. A decision that the profile knows came after the erasure.
         let history = || reader.profile(id).and_then(|profile| profile.interactions.as_ref());
-        was_erased_since(&reader, id, digest, decided_at)
+        request.opt_out.is_none()
+            && was_erased_since(&reader, &id.tenant, digest, decided_at)
             && !history().is_some_and(|history| history.decisions.iter().any(|known| known.decision == decision))
     }
 

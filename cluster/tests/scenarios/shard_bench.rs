@@ -202,7 +202,7 @@ impl Bench {
             withheld: false,
             order: None,
         };
-        let record = RecordRequest { event: CustomerEvent::Outcome(request), call: keyed(key), erasure_digest: None };
+        let record = RecordRequest { event: CustomerEvent::Outcome(request), call: keyed(key), erasure_digest: 0 };
         self.send(ShardRequest::Record(Arc::new(record)))
     }
 

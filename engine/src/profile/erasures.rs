@@ -13,6 +13,8 @@ use crate::time::{DAY_MS, Timestamp};
 
 /// The list has a bucket for each day. The tag is the time of day in this unit, rounded up.
 const TAG_MS: i64 = 2_000;
+/// The lists of erased customers and of erased visitors. A visitor who is erased together with a customer is in the first.
+const LISTS: [KeyKind; 2] = [KeyKind::Erasure, KeyKind::VisitorErasure];
 
 /// One erased customer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
@@ -23,15 +25,16 @@ pub struct Erasure {
     pub at: Timestamp,
 }
 
-/// Returns true if the list has an erasure of `id` at or after `since`, or up to two seconds before. `digest` is that of [`Erasure`].
-pub fn was_erased_since(reader: &impl StateReader, id: &ProfileId, digest: u64, since: Timestamp) -> bool {
-    let kind = if id.customer.is_visitor() { KeyKind::VisitorErasure } else { KeyKind::Erasure };
+/// Returns true if the list has an [`Erasure`] with this digest at or after `since`, or up to two seconds before.
+pub fn was_erased_since(reader: &impl StateReader, tenant: &TenantId, digest: u64, since: Timestamp) -> bool {
     let time_of_day = since.0.rem_euclid(DAY_MS);
     // The entries of that day expire at this time, and those of later days outlast it.
     let expiry = since.plus_ms(ERASURE_LISTED_MS - time_of_day);
-    let listed_at = |time| reader.key(&id.tenant, kind, digest, time);
-    listed_at(expiry.plus_ms(-1))
-        .is_some_and(|tag| i64::from(tag) * TAG_MS > time_of_day || listed_at(expiry).is_some())
+    LISTS.into_iter().any(|kind| {
+        let listed_at = |time| reader.key(tenant, kind, digest, time);
+        listed_at(expiry.plus_ms(-1))
+            .is_some_and(|tag| i64::from(tag) * TAG_MS > time_of_day || listed_at(expiry).is_some())
+    })
 }
 
 impl<L: StateReader> Draft<'_, L> {
@@ -61,8 +64,7 @@ impl ShardState {
             if found.len() >= enough {
                 return (found, Some(prefix));
             }
-            let lists = [KeyKind::Erasure, KeyKind::VisitorErasure];
-            let lists = self.tenants.iter().flat_map(|tenant| lists.map(|kind| &tenant.keys[kind as usize]));
+            let lists = self.tenants.iter().flat_map(|tenant| LISTS.map(|kind| &tenant.keys[kind as usize]));
             let entries = lists.flat_map(|list| list.with_prefix(prefix));
             let erasures = entries.map(|KeyEntry { digest, tag, until }| Erasure {
                 digest,

@@ -61,9 +61,9 @@ pub enum MergeStep {
     Abandon,
     /// At the source: the target does not know of it.
     Reopen,
-    /// At the source: the target is to be forgotten, and the way to it.
+    /// At either profile: the record of this merge goes, if the merge is complete. The source's id then no longer leads to the target.
     Forget,
-    /// At the source, whatever the merge's id: the alias ends. The id is an empty profile again, with the opt-outs that it had.
+    /// At the source: the alias ends. The id is an empty profile again, with the opt-outs that it had. The default id stands for any merge.
     Unlink,
 }
 
@@ -401,7 +401,7 @@ impl<L: StateReader> Draft<'_, L> {
     pub(crate) fn merge(&mut self, merge: &Merge) -> Result<Outcome, Refusal> {
         let id = ProfileId { tenant: merge.tenant.clone(), customer: merge.customer.clone() };
         let mut profile = self.open_profile(&id);
-        let is_away = profile.merges().and_then(Merges::away).is_some();
+        let left_by = profile.merges().and_then(Merges::away).map(|away| away.merge);
         match &merge.step {
             MergeStep::Expect { from } => self.expect(&mut profile, merge, from)?,
             MergeStep::Seal { into } => self.seal(&mut profile, merge, into)?,
@@ -424,18 +424,18 @@ impl<L: StateReader> Draft<'_, L> {
             MergeStep::Reopen if is_sealed(&profile, merge.merge) => self.reopen(&mut profile),
             MergeStep::Settle => self.arrive(&mut profile, merge.merge, Arriving::Received, Some(Arriving::Settled)),
             MergeStep::Abandon => self.arrive(&mut profile, merge.merge, Arriving::Expected, None),
-            MergeStep::Forget
-                if profile.merges().and_then(Merges::away).is_some_and(|away| away.merge == merge.merge) =>
-            {
+            MergeStep::Forget if left_by == Some(merge.merge) => {
                 if !profile.is_merging()
                     && let Some(interactions) = &mut profile.interactions
                 {
                     interactions.merges.change(|known| known.away = None);
                 }
             }
-            MergeStep::Unlink if profile.is_merging() && is_away => return Err(Refusal::Moving),
+            MergeStep::Forget => self.arrive(&mut profile, merge.merge, Arriving::Settled, None),
+            MergeStep::Unlink if merge.merge != MergeId::default() && left_by != Some(merge.merge) => {}
+            MergeStep::Unlink if profile.is_merging() && left_by.is_some() => return Err(Refusal::Moving),
             MergeStep::Unlink => unlink(&mut profile),
-            MergeStep::Leave | MergeStep::Reopen | MergeStep::Forget => {}
+            MergeStep::Leave | MergeStep::Reopen => {}
         }
         self.store_profile(id, profile);
         Ok(Outcome::Done)

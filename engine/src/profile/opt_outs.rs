@@ -26,7 +26,12 @@ impl ShardState {
     fn opt_outs_in(&self, tenant: &TenantId, part: usize) -> impl Iterator<Item = (&str, OptOut)> {
         let number = self.numbers.get(tenant).copied();
         let entries = self.sorted_chunk(part).into_iter().filter(move |entry| Some(entry.tenant) == number);
-        entries.flat_map(|entry| entry.profile.own_opt_outs().iter().map(|opt_out| (&*entry.customer, *opt_out)))
+        entries.flat_map(|entry| {
+            // A backup from before a merge still has the merged id as a customer, who must get the later opt-outs too.
+            let merged = entry.profile.merges().into_iter().flat_map(Merges::joined).map(|arrival| &arrival.from);
+            let ids = std::iter::once(&*entry.customer).chain(merged.filter(|id| !id.is_visitor()).map(|id| &*id.0));
+            ids.flat_map(|id| entry.profile.own_opt_outs().iter().map(move |opt_out| (id, *opt_out)))
+        })
     }
 
     /// Returns a tenant's opt-outs in whole parts from `first` on, until there are `enough`, and the part to go on with.

@@ -308,3 +308,49 @@ async fn the_limit_on_opt_outs_also_counts_visitors_who_have_a_profile() {
         assert_eq!(status, if number < 600 { 200 } else { 429 });
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_export_lists_a_customers_opt_outs_under_her_merged_ids_until_they_are_erased() {
+    let shop = Shop::plain().await;
+    for from in ["old", "older", "visitor:web:v"] {
+        shop.node.ok("POST", "/api/v1/profiles/ann/merge", &json!({"from": from}).to_string()).await;
+    }
+    shop.opt_out("ann", "all", None).await;
+    assert_eq!(Vec::from_iter(summary(&shop.exported().await)), ["ann all", "old all", "older all"]);
+    shop.node.ok("DELETE", "/api/v1/profiles/older", "").await;
+    assert_eq!(Vec::from_iter(summary(&shop.exported().await)), ["ann all", "old all"]);
+    assert!(!shop.export("ann").await.to_string().contains("\"older\","), "her profile no longer names the erased id");
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_late_report_under_any_id_of_an_erased_customer_creates_a_profile() {
+    let shop = Shop::open(json!([]), json!({"mergeOnSignIn": true})).await;
+    let mut late = Vec::new();
+    // Enough ids to have some in another shard than Ann's.
+    for id in ["a", "b", "c", "d", "e", "f"] {
+        let page = shop.hero(json!({"visitor": id})).await;
+        shop.hero(json!({"visitor": id, "customer": shop.token("web", json!({})).await})).await;
+        let request = json!({"customerId": id, "channel": "web"}).to_string();
+        let mail = shop.node.ok("POST", "/api/v1/recommend", &request).await;
+        shop.node.ok("POST", "/api/v1/profiles/ann/merge", &json!({"from": id}).to_string()).await;
+        late.push((id, page["token"].clone(), mail["recommendationId"].clone()));
+    }
+    shop.node.ok("DELETE", "/api/v1/profiles/ann", "").await;
+    let respond = async |id: &str, recommendation: &Value, more: Value| {
+        let body = json!({"customerId": id, "recommendationId": recommendation, "rank": 1, "idempotencyKey": "k"});
+        shop.node.call("POST", "/api/v1/respond", &with(body, &more).to_string()).await
+    };
+    for (id, token, recommendation) in &late {
+        shop.report(token, "click").await;
+        let refused = respond(id, recommendation, json!({"outcome": "click"})).await;
+        assert!(refused.status == 404 && refused.json().to_string().contains("erased"), "{}", refused.json());
+    }
+    assert_eq!(
+        [super::visitors::used(&shop, "profiles").await, super::visitors::used(&shop, "visitors").await],
+        [0, 0]
+    );
+
+    let (id, _, recommendation) = &late[0];
+    assert_eq!(respond(id, recommendation, json!({"outcome": "opt_out"})).await.status, 200);
+    assert_eq!(shop.opt_outs(id).await, ["offer"]);
+}
