@@ -8,6 +8,7 @@ use proffer_engine::profile::access::{ProfileId, StateReader};
 use proffer_engine::profile::command::{Leader, Release, ShardOp, Take};
 use proffer_engine::profile::measuring;
 use proffer_engine::profile::overlay::Sequence;
+use proffer_engine::profile::trust::Trust;
 use proffer_engine::profile::view::Instant as Moment;
 use proffer_engine::time::Timestamp;
 
@@ -34,17 +35,25 @@ impl ShardLeader {
         leader: Leader,
     ) -> Result<Step, Error> {
         let (request, now, in_force) = (&decide.request, self.log_time(), self.context.views.load());
-        let call = Call { idempotency: decide.call.idempotency.map(|key| stored_key(key, leader)), ..decide.call };
         if in_force.is_held(&request.tenant) {
             // Its view lacks an exclusion that may be acknowledged already. The next review tries again.
             return Ok(Step::Wait(CallStage::AwaitsCatalogue(in_force.revision)));
         }
         let view = in_force.tenants.get(&request.tenant);
         let view = view.ok_or_else(|| Error::UnknownTenant(request.tenant.to_string()))?;
+        let call = Call {
+            idempotency: decide.call.idempotency.map(|key| stored_key(key, leader)),
+            is_excess: decide.call.is_excess || self.may_be_replay(decide.call.trust, view),
+            ..decide.call
+        };
         let id = ProfileId { tenant: request.tenant.clone(), customer: request.customer.clone() };
         if let Some(Err(refusal)) = self.overlay.view(&self.state).profile(&id).map(|profile| profile.check_active(now))
         {
             return after_commit(self.overlay.touched_profile(&id), Err(refused(&refusal)));
+        }
+        if call.trust != Trust::Key && !call.dry_run {
+            let room = self.allowance(view).check_room_for_impression(self.overlay.view(&self.state), &id, call.trust);
+            room.map_err(|refusal| refused(&refusal))?;
         }
         if let Some(earlier) = call.supersedes
             && first_call(&self.overlay.view(&self.state), &id, &call, now).is_none()

@@ -73,7 +73,7 @@ impl ShardLeader {
         provenance: Provenance,
         view: &TenantView,
     ) -> Result<(ShardOp, Vec<AccountId>), Error> {
-        let now = self.log_time();
+        let (now, may_be_replay) = (self.log_time(), self.may_be_replay(provenance.trust, view));
         let (_, _, frame) = self.caches.of(view, now);
         let reader = self.overlay.view(&self.state);
         let id = ProfileId { tenant: event.tenant().clone(), customer: event.customer().clone() };
@@ -93,7 +93,8 @@ impl ShardLeader {
         let window_ms = view.catalog.outcome_window_ms();
         let proposition = request.proposition.zip(request.decided_at).map(|((decision, rank), decided_at)| {
             let answerable_until = decided_at.plus_ms(window_ms);
-            planning::Proposed { decision, rank, decided_at, answerable_until, evidence: request.evidence }
+            let evidence = request.evidence && !may_be_replay;
+            planning::Proposed { decision, rank, decided_at, answerable_until, evidence }
         });
         let planned = planning::RespondRequest {
             tenant: request.tenant.clone(),

@@ -12,7 +12,7 @@ use crate::limits::{
     VISITOR_BYTES_FLOOR, VISITOR_BYTES_STEP,
 };
 use crate::model::quotas::{Quotas, ShardTable};
-use crate::profile::access::StateReader;
+use crate::profile::access::{ProfileId, StateReader};
 use crate::profile::apply::Refusal;
 use crate::profile::command::ShardOp;
 use crate::profile::draft::Draft;
@@ -22,6 +22,9 @@ use crate::profile::overlay::View;
 use crate::profile::state::Profile;
 use crate::profile::trust::Trust;
 use crate::profile::visitors::Evictions;
+
+/// The room that a decision without a key needs for its outcomes. A new profile with three impressions takes about half of it.
+const IMPRESSION_BYTES: u64 = 2_048;
 
 /// Entries or bytes in each [`ShardTable`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
@@ -205,7 +208,7 @@ impl Allowance<'_> {
         let mut after = before;
         writes.keys.iter().for_each(|(_, kind, _)| after[kind.table()] += 1);
         // A page's outcome must count against caps even if its key has no room. The profile still recognizes a repeat.
-        let keeps_keys = before[SiteOutcomeKeys] < self.share(SiteOutcomeKeys) && self.pressure < Pressure::Scarce;
+        let keeps_keys = self.has_room_for_site_keys(reader, tenant);
         let drops_key = !keeps_keys && after[SiteOutcomeKeys] > before[SiteOutcomeKeys];
         after[SiteOutcomeKeys] = before[SiteOutcomeKeys];
         for (id, profile) in &writes.profiles {
@@ -265,6 +268,32 @@ impl Allowance<'_> {
             }
         }
         Ok((drops_key || !visitors.is_empty()).then_some(Evictions { visitors, keeps_keys }))
+    }
+
+    /// Returns true if the keys of pages' outcomes are stored. Without them, an evicted visitor's replay looks like a new outcome.
+    pub fn has_room_for_site_keys(&self, reader: View<'_>, tenant: &TenantId) -> bool {
+        let table = ShardTable::SiteOutcomeKeys;
+        reader.usage(tenant)[table] < self.share(table) && self.pressure < Pressure::Scarce
+    }
+
+    /// Checks that the impression of a decision without a key could be stored. Otherwise its offers would be shown past their soft caps.
+    ///
+    /// # Errors
+    /// [`Refusal::QuotaExceeded`] if the profile is a customer's, and pages have used their room. A visitor evicts others instead.
+    pub fn check_room_for_impression(&self, reader: View<'_>, id: &ProfileId, trust: Trust) -> Result<(), Refusal> {
+        let profile = reader.profile(id);
+        if profile.map_or(id.customer.is_visitor() || trust.is_anonymous(), |profile| profile.visitor.is_some()) {
+            return Ok(());
+        }
+        let used = reader.usage(&id.tenant);
+        let is_full = |table, more| used[table] + more > self.limit(table, Priority::Traffic, false);
+        if self.pressure >= Pressure::Scarce || is_full(ShardTable::ProfileBytes, IMPRESSION_BYTES) {
+            return Err(Refusal::QuotaExceeded(ShardTable::ProfileBytes));
+        }
+        if profile.is_none() && is_full(ShardTable::Profiles, 1) {
+            return Err(Refusal::QuotaExceeded(ShardTable::Profiles));
+        }
+        Ok(())
     }
 
     /// Returns this shard's part of a quota.

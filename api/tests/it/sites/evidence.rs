@@ -355,3 +355,15 @@ async fn signing_in_does_not_let_a_visitor_count_twice_on_one_day() {
     assert_eq!(shop.history("visitor:web:v").await.1, ["click"]);
     assert_eq!(shop.settled("/api/v1/offers/Bike/propensity").await, once);
 }
+
+#[tokio::test(start_paused = true)]
+async fn anonymous_outcomes_teach_nothing_while_a_replay_could_not_be_recognized() {
+    let shop = Shop::learning(None, holdout()).await;
+    for (keys, expected) in [(0, 0..1), (1_000_000, 100..200)] {
+        shop.set_quotas(json!({"siteOutcomeKeys": keys})).await;
+        assert!(shop.click_book(many_ids, many_addresses).await > 140);
+        let counts = [shop.settled(BOOK).await["offer"]["shown"].as_u64().unwrap(), shop.treated("").await[0]];
+        assert!(counts.iter().all(|count| expected.contains(count)), "{counts:?} with {keys} keys");
+        shop.node.clock.advance(DAY);
+    }
+}

@@ -218,3 +218,42 @@ async fn a_pixel_with_a_key_keeps_its_key_when_pages_have_filled_their_table() {
         assert_eq!((shop.history("ann").await.0, used(&shop, "outcomeKeys").await > 0), (1, is_kept));
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_sign_in_does_not_block_a_merge_with_a_key() {
+    let shop = open().await;
+    let sign_in = async |visitor: &str, customer: &str| {
+        let token = shop.token("web", json!({"customerId": customer})).await;
+        shop.hero(json!({"visitor": visitor, "customer": token})).await;
+    };
+    let leads_to = async |id: &str| shop.node.call("GET", &format!("/api/v1/profiles/{id}"), "").await.json();
+    for visitor in ["phone", "shared"] {
+        shop.report(&shop.hero(json!({"visitor": visitor})).await["token"], "impression").await;
+        sign_in(visitor, "ann").await;
+    }
+    shop.hero(json!({"visitor": "shared"})).await;
+    sign_in("shared", "cat").await;
+
+    shop.node.ok("POST", "/api/v1/profiles/bob/merge", r#"{"from": "ann"}"#).await;
+    assert_eq!(shop.history("bob").await.0, 2);
+    assert_eq!(leads_to("ann").await["customerId"], "bob");
+    assert_eq!(leads_to("visitor:web:phone").await["status"], 404);
+    assert_eq!(leads_to("visitor:web:shared").await["customerId"], "cat");
+    // The id `ann` must go on leading to Bob.
+    assert_eq!(shop.node.call("POST", "/api/v1/profiles/dan/merge", r#"{"from": "bob"}"#).await.status, 409);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_page_gets_no_offer_whose_impression_has_no_room() {
+    for (quotas, memory, customer) in
+        [(json!({}), 85, "ann"), (json!({"profileBytes": 2_000}), 0, "ann"), (json!({"profiles": 2}), 0, "new")]
+    {
+        let shop = Shop::open(json!([{"scope": "profile", "limit": 1, "enforcement": "soft"}]), json!({})).await;
+        let who = json!({"customer": shop.token("web", json!({"customerId": customer})).await});
+        assert_eq!(name(&shop.hero(who.clone()).await), "Bike");
+        shop.set_quotas(quotas).await;
+        shop.node.handle.memory().set(memory, 100);
+        assert_eq!(shop.ask(&[], who).await.headers["proffer-degraded"], "room");
+        assert_eq!(name(&shop.hero(json!({"visitor": "v"})).await), "Bike");
+    }
+}

@@ -105,6 +105,18 @@ impl ShardLeader {
         }
     }
 
+    /// Returns the room that this shard has for a tenant's commands.
+    pub(in crate::shard) fn allowance<'a>(&self, view: &'a TenantView) -> Allowance<'a> {
+        let (shards, pressure) = (self.context.shards, self.context.memory.pressure());
+        Allowance { quotas: view.catalog.quotas(), shards, pressure }
+    }
+
+    /// Returns true if a call is no evidence because this shard could not tell it from a replay by an evicted visitor.
+    pub(in crate::shard) fn may_be_replay(&self, trust: Trust, view: &TenantView) -> bool {
+        trust.is_anonymous()
+            && !self.allowance(view).has_room_for_site_keys(self.overlay.view(&self.state), &view.tenant)
+    }
+
     /// Runs the command on the overlay, as `apply` will. A command that panics must never enter the log.
     fn apply_speculatively(
         &mut self,
@@ -113,8 +125,7 @@ impl ShardLeader {
     ) -> Result<(Sequence, Outcome), Error> {
         let (position, in_force) = (Position { leader, index: self.applied.index }, self.context.views.load());
         let view = op_of(command).growth().and_then(|(tenant, _)| in_force.tenants.get(tenant));
-        let (shards, pressure) = (self.context.shards, self.context.memory.pressure());
-        let allowance = view.map(|view| Allowance { quotas: view.catalog.quotas(), shards, pressure });
+        let allowance = view.map(|view| self.allowance(view));
         let ran = catch_unwind(AssertUnwindSafe(|| match allowance {
             Some(allowance) => self.overlay.apply_within(&self.state, position, command, allowance),
             None => self.overlay.apply(&self.state, position, command),
