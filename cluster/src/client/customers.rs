@@ -283,7 +283,6 @@ impl Handle {
             let unlinked = merged.iter().map(|arrival| arrival.merge).collect();
             let op = ShardOp::DeleteProfile { tenant: tenant.clone(), customer: customer.clone(), unlinked };
             ids.lock().expect("no holder panics").extend(merged.into_iter().map(|arrival| arrival.from));
-            self.list_erasure(tenant, customer, customer.is_visitor(), call).await?;
             let request = |_: &CustomerId| write_request(tenant, op.clone(), trust);
             self.call(&*self.known(tenant)?, customer, Retry::Never, &request, deadline).await.map(drop)
         };

@@ -13,7 +13,9 @@ use futures_util::stream::FuturesUnordered;
 use proffer_engine::keys::{CustomerId, ShardId, TenantId};
 use proffer_engine::profile::apply::Refusal;
 use proffer_engine::profile::command::ShardOp;
-use proffer_engine::profile::merging::{Arrival, Arriving, Merge, MergeId, MergeStep, OpenMerge, ProfileTransfer};
+use proffer_engine::profile::merging::{
+    Arrival, Arriving, Merge, MergeId, MergeStep, OpenMerge, ProfileTransfer, Unmergeable,
+};
 use proffer_engine::profile::trust::Trust;
 use tokio::time::{Instant, sleep};
 
@@ -211,9 +213,9 @@ impl Handle {
             loop {
                 match self.try_to_merge(tenant, customer, from, call).await {
                     // Anybody with a token can merge a visitor into `from`. That must not block a call with a key.
-                    Err(Error::Unmergeable(_))
+                    Err(Error::Unmergeable(why))
                         if call.trust == Trust::Key
-                            && customer != from
+                            && why == Unmergeable::Chained.to_string()
                             && self.end_sign_ins(tenant, from, call).await? => {}
                     result => return result,
                 }
@@ -239,7 +241,7 @@ impl Handle {
             merging.step(of, of.source, MergeStep::Forget, call.deadline).await?;
             merging.step(of, of.target, MergeStep::Forget, call.deadline).await
         });
-        try_join_all(ended).await.map(|_| true)
+        in_batches(ended.collect()).await.map(|()| true)
     }
 
     /// Returns the customer that an id was merged into, and the merges into the id's own profile.
@@ -288,7 +290,7 @@ impl Handle {
         Ok(())
     }
 
-    /// Prepares the erasure of an id: no other profile names it afterwards, and the ids that were merged into it are erased. Returns their merges.
+    /// Lists an id as erased, removes its mention in another profile, and erases the ids that were merged into it. Returns their merges.
     ///
     /// # Errors
     /// See [`Error`]: some may still lead here.
@@ -299,24 +301,33 @@ impl Handle {
         call @ Call { deadline, .. }: Call,
     ) -> Result<Vec<Arrival>, Error> {
         let ((into, arrivals), merging) = (self.links(tenant, customer, deadline).await?, &self.inner.merging());
-        if let Some(target) = &into {
-            let (_, mut own) = self.links(tenant, target, deadline).await?;
-            own.retain(|arrival| arrival.from == *customer);
-            check_settled(&own)?;
-            // A full list must refuse the erasure while the target can still end the alias.
-            self.list_erasure(tenant, customer, customer.is_visitor(), call).await?;
-            for arrival in &own {
-                merging.step(Pair::of(tenant, target, arrival), target, MergeStep::Forget, deadline).await?;
-            }
-        }
-        check_settled(&arrivals)?;
+        let mut own = match &into {
+            Some(target) => self.links(tenant, target, deadline).await?.1,
+            None => Vec::new(),
+        };
+        own.retain(|arrival| arrival.from == *customer);
+        check_settled(&own).and(check_settled(&arrivals))?;
         let forgotten = arrivals.iter().map(async |arrival| {
             self.list_erasure(tenant, &arrival.from, customer.is_visitor(), call).await?;
             merging.step(Pair::of(tenant, customer, arrival), &arrival.from, MergeStep::Forget, deadline).await
         });
-        try_join_all(forgotten).await?;
+        in_batches(forgotten.collect()).await?;
+        // A full list must refuse the erasure while the target can still end the alias.
+        self.list_erasure(tenant, customer, customer.is_visitor(), call).await?;
+        for (target, arrival) in into.iter().cycle().zip(&own) {
+            merging.step(Pair::of(tenant, target, arrival), target, MergeStep::Forget, deadline).await?;
+        }
         Ok(arrivals)
     }
+}
+
+/// Runs calls to shards a few at a time, because all at once could overflow a shard's inbox.
+async fn in_batches(mut calls: Vec<impl Future<Output = Result<(), Error>>>) -> Result<(), Error> {
+    const BATCH: usize = 64;
+    while !calls.is_empty() {
+        try_join_all(calls.split_off(calls.len().saturating_sub(BATCH))).await?;
+    }
+    Ok(())
 }
 
 /// Returns an error that makes the caller try again, unless all of these merges are complete.

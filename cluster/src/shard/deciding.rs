@@ -6,6 +6,7 @@ use std::time::Duration;
 use proffer_engine::keys::Revision;
 use proffer_engine::profile::access::{ProfileId, StateReader};
 use proffer_engine::profile::command::{Leader, Release, ShardOp, Take};
+use proffer_engine::profile::decision::PropositionKind;
 use proffer_engine::profile::measuring;
 use proffer_engine::profile::overlay::Sequence;
 use proffer_engine::profile::trust::Trust;
@@ -16,7 +17,7 @@ use crate::catalogue::view::TenantView;
 use crate::inbox::pending::{Attempts, CallStage, Served};
 use crate::inbox::planned::Plan;
 use crate::inbox::shard_request::DecideRequest;
-use crate::requests::Call;
+use crate::requests::{Call, Decided};
 use crate::shard::leader::{ShardLeader, Step, refused};
 use crate::shard::plan::{Caches, Params, PlanJob, Planner, guarded};
 use crate::shard::retry::{first_call, seed_of, stored_key};
@@ -50,10 +51,6 @@ impl ShardLeader {
         if let Some(Err(refusal)) = self.overlay.view(&self.state).profile(&id).map(|profile| profile.check_active(now))
         {
             return after_commit(self.overlay.touched_profile(&id), Err(refused(&refusal)));
-        }
-        if call.trust != Trust::Key && !call.dry_run {
-            let room = self.allowance(view).check_room_for_impression(self.overlay.view(&self.state), &id, call.trust);
-            room.map_err(|refusal| refused(&refusal))?;
         }
         if let Some(earlier) = call.supersedes
             && first_call(&self.overlay.view(&self.state), &id, &call, now).is_none()
@@ -113,6 +110,14 @@ impl ShardLeader {
             return Ok(Step::Wait(CallStage::AwaitsUnits(self.now.instant + Duration::from_millis(ESCROW_WAIT_MS))));
         }
         let Some(take) = take else {
+            // An answer without offers must pass: the page's fallback offers would ignore an opt-out.
+            let Decided { decision, view, duplicate, .. } = &draft.decided;
+            let has_offer = || decision.propositions.iter().any(|one| one.kind != PropositionKind::Fallback);
+            if call.trust != Trust::Key && !call.dry_run && !duplicate && has_offer() {
+                let room =
+                    self.allowance(view).check_room_for_impression(self.overlay.view(&self.state), &id, call.trust);
+                room.map_err(|refusal| refused(&refusal))?;
+            }
             // A decision that takes nothing writes nothing. It waits only for the commands that it has read.
             let escrow = self.overlay.touched_escrow().filter(|_| !draft.decided.duplicate);
             let read = self.overlay.touched_profile(&id).max(escrow);

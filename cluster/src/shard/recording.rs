@@ -5,16 +5,17 @@ use std::time::Duration;
 use proffer_engine::budget::message::AccountId;
 use proffer_engine::profile::access::{ProfileId, StateReader};
 use proffer_engine::profile::command::{CountEvent, Leader, ShardOp, TakeAccount};
-use proffer_engine::profile::erasures::was_erased_since;
+use proffer_engine::profile::erasures::{ERASURE_TICK_MS, was_erased_since};
 use proffer_engine::profile::evidence_rules::Provenance;
 use proffer_engine::profile::measuring::{measure_event, measure_respond};
 use proffer_engine::profile::planning::{self, plan_respond};
+use proffer_engine::profile::trust::Trust;
 use proffer_engine::profile::view::Instant as Moment;
 
 use crate::catalogue::view::TenantView;
 use crate::inbox::pending::{Attempts, CallStage};
 use crate::inbox::shard_request::{CustomerEvent, RecordRequest};
-use crate::requests::CallKey;
+use crate::requests::{CallKey, RespondRequest};
 use crate::shard::leader::{ShardLeader, Step};
 use crate::shard::plan::guarded;
 use crate::shard::retry::{idempotency, stored_key};
@@ -34,9 +35,19 @@ impl ShardLeader {
         let key =
             call.idempotency.ok_or_else(|| Error::Invalid("what happened needs an idempotency key".to_owned()))?;
         let id = ProfileId { tenant: view.tenant.clone(), customer: event.customer().clone() };
-        if self.predates_erasure(&id, *erasure_digest, event) {
-            return Err(Error::NotFound("the customer of this decision, who was erased after it,".to_owned()));
-        }
+        let opt_out;
+        let event = match event {
+            CustomerEvent::Outcome(request) if self.predates_erasure(&id, *erasure_digest, request, call.trust) => {
+                if request.opt_out.is_none() {
+                    return Err(Error::NotFound("the customer of this decision, who was erased after it,".to_owned()));
+                }
+                // An opt-out is always stored, but without its decision and without an implied impression.
+                opt_out =
+                    CustomerEvent::Outcome(RespondRequest { proposition: None, withheld: true, ..request.clone() });
+                &opt_out
+            }
+            CustomerEvent::Outcome(_) | CustomerEvent::Event(_) => event,
+        };
         self.trim(id, view, leader);
         let op = guarded(|| self.plan_event(event, stored_key(key, leader), call.provenance(), view));
         if matches!(op, Err(Error::Poisonous)) {
@@ -53,15 +64,13 @@ impl ShardLeader {
     }
 
     /// Returns true for the outcome of a decision whose customer was erased afterwards. It would bring the customer back without their opt-outs.
-    /// A new opt-out is always stored.
-    fn predates_erasure(&self, id: &ProfileId, digest: u64, event: &CustomerEvent) -> bool {
-        let CustomerEvent::Outcome(request) = event else { return false };
+    fn predates_erasure(&self, id: &ProfileId, digest: u64, request: &RespondRequest, trust: Trust) -> bool {
         let Some(((decision, _), decided_at)) = request.proposition.zip(request.decided_at) else { return false };
         let reader = self.overlay.view(&self.state);
-        // The list rounds its times up. A decision that the profile knows came after the erasure.
+        // The list rounds its times up. In doubt, a call with a key passes. A decision that the profile knows came after the erasure.
+        let since = decided_at.plus_ms(if trust == Trust::Key { ERASURE_TICK_MS } else { 0 });
         let history = || reader.profile(id).and_then(|profile| profile.interactions.as_ref());
-        request.opt_out.is_none()
-            && was_erased_since(&reader, &id.tenant, digest, decided_at)
+        was_erased_since(&reader, &id.tenant, digest, since)
             && !history().is_some_and(|history| history.decisions.iter().any(|known| known.decision == decision))
     }
 

@@ -7,12 +7,13 @@ use crate::limits::ERASURE_LISTED_MS;
 use crate::profile::access::{ProfileId, StateReader};
 use crate::profile::draft::Draft;
 use crate::profile::key_table::{KeyEntry, KeyKind};
+use crate::profile::merging::{Merge, MergeStep, Merges};
 use crate::profile::shard::ShardState;
 use crate::profile::state::Profile;
 use crate::time::{DAY_MS, Timestamp};
 
 /// The list has a bucket for each day. The tag is the time of day in this unit, rounded up.
-const TAG_MS: i64 = 2_000;
+pub const ERASURE_TICK_MS: i64 = 2_000;
 /// The lists of erased customers and of erased visitors. A visitor who is erased together with a customer is in the first.
 const LISTS: [KeyKind; 2] = [KeyKind::Erasure, KeyKind::VisitorErasure];
 
@@ -33,7 +34,7 @@ pub fn was_erased_since(reader: &impl StateReader, tenant: &TenantId, digest: u6
     LISTS.into_iter().any(|kind| {
         let listed_at = |time| reader.key(tenant, kind, digest, time);
         listed_at(expiry.plus_ms(-1))
-            .is_some_and(|tag| i64::from(tag) * TAG_MS > time_of_day || listed_at(expiry).is_some())
+            .is_some_and(|tag| i64::from(tag) * ERASURE_TICK_MS > time_of_day || listed_at(expiry).is_some())
     })
 }
 
@@ -41,7 +42,8 @@ impl<L: StateReader> Draft<'_, L> {
     pub(super) fn list_erasures(&mut self, tenant: &TenantId, digests: &[u64], is_visitor: bool) {
         let kind = if is_visitor { KeyKind::VisitorErasure } else { KeyKind::Erasure };
         let time_of_day = self.now().0.rem_euclid(DAY_MS);
-        let (tag, until) = ((time_of_day / TAG_MS + 1) as u16, self.now().plus_ms(ERASURE_LISTED_MS - time_of_day));
+        let (tag, until) =
+            ((time_of_day / ERASURE_TICK_MS + 1) as u16, self.now().plus_ms(ERASURE_LISTED_MS - time_of_day));
         self.writes()
             .keys
             .extend(digests.iter().map(|&digest| (tenant.clone(), kind, KeyEntry { digest, tag, until })));
@@ -68,7 +70,7 @@ impl ShardState {
             let entries = lists.flat_map(|list| list.with_prefix(prefix));
             let erasures = entries.map(|KeyEntry { digest, tag, until }| Erasure {
                 digest,
-                at: until.plus_ms(i64::from(tag) * TAG_MS - ERASURE_LISTED_MS),
+                at: until.plus_ms(i64::from(tag) * ERASURE_TICK_MS - ERASURE_LISTED_MS),
             });
             found.extend(erasures.filter(|erasure| erasure.at >= since));
         }
@@ -91,8 +93,22 @@ impl ShardState {
             tenant: self.tenants[entry.tenant as usize].id.clone(),
             customer: CustomerId::new(&entry.customer),
         });
-        let found: Vec<_> = ids.filter_map(|id| Some((erased(&id)?, id))).collect();
+        let (mut found, mut mentions) = (Vec::new(), Vec::new());
+        for (id, entry) in ids.zip(self.unsorted()) {
+            let is_erased = |from: &CustomerId| erased(&ProfileId { customer: from.clone(), ..id.clone() }).is_some();
+            let arrivals = entry.profile.merges().into_iter().flat_map(Merges::arrivals);
+            mentions
+                .extend(arrivals.filter(|arrival| is_erased(&arrival.from)).map(|arrival| (id.clone(), arrival.merge)));
+            found.extend(erased(&id).map(|digest| (digest, id)));
+        }
         let (count, now) = (found.len(), self.log_time);
+        // A customer must not name an erased id, or an export of opt-outs would bring the id back.
+        for (ProfileId { tenant, customer }, merge) in mentions {
+            let mut draft = Draft::new(&*self, now);
+            if draft.merge(&Merge { tenant, customer, merge, step: MergeStep::Forget }).is_ok() {
+                draft.finish().commit(self, now);
+            }
+        }
         let mut draft = Draft::new(&*self, now);
         for (digest, id) in found {
             draft.list_erasures(&id.tenant, &[digest], id.customer.is_visitor());

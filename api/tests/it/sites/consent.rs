@@ -335,6 +335,8 @@ async fn no_late_report_under_any_id_of_an_erased_customer_creates_a_profile() {
         shop.node.ok("POST", "/api/v1/profiles/ann/merge", &json!({"from": id}).to_string()).await;
         late.push((id, page["token"].clone(), mail["recommendationId"].clone()));
     }
+    shop.node.clock.advance(Duration::from_secs(3));
+    sleep(Duration::from_secs(1)).await;
     shop.node.ok("DELETE", "/api/v1/profiles/ann", "").await;
     let respond = async |id: &str, recommendation: &Value, more: Value| {
         let body = json!({"customerId": id, "recommendationId": recommendation, "rank": 1, "idempotencyKey": "k"});
@@ -352,5 +354,9 @@ async fn no_late_report_under_any_id_of_an_erased_customer_creates_a_profile() {
 
     let (id, _, recommendation) = &late[0];
     assert_eq!(respond(id, recommendation, json!({"outcome": "opt_out"})).await.status, 200);
-    assert_eq!(shop.opt_outs(id).await, ["offer"]);
+    assert_eq!((shop.opt_outs(id).await, shop.history(id).await.0), (vec!["offer".to_owned()], 0));
+
+    // A decision right after the erasure is a new one.
+    let new = shop.node.ok("POST", "/api/v1/recommend", r#"{"customerId": "ann", "channel": "web"}"#).await;
+    assert_eq!(respond("ann", &new["recommendationId"], json!({"outcome": "click"})).await.status, 200);
 }

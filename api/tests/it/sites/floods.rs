@@ -257,3 +257,21 @@ async fn a_page_gets_no_offer_whose_impression_has_no_room() {
         assert_eq!(name(&shop.hero(json!({"visitor": "v"})).await), "Bike");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_customer_who_opted_out_gets_no_fallback_when_pages_have_no_room() {
+    let shop = Shop::plain().await;
+    shop.node.ok("PUT", "/api/v1/profiles/ann/preferences", r#"{"optOuts": [{"scope": "all"}]}"#).await;
+    shop.node.handle.memory().set(85, 100);
+    assert_eq!(shop.hero(json!({"customer": shop.token("web", json!({})).await})).await, Value::Null);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_customer_with_hundreds_of_merged_ids_can_be_erased() {
+    let shop = Shop::plain().await;
+    for number in 0..600 {
+        shop.node.ok("POST", "/api/v1/profiles/ann/merge", &json!({"from": format!("id{number}")}).to_string()).await;
+    }
+    shop.node.ok("DELETE", "/api/v1/profiles/ann", "").await;
+    assert_eq!(used(&shop, "profiles").await, 0);
+}

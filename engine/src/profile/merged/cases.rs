@@ -235,3 +235,14 @@ fn a_replayed_opt_out_survives_an_alias_that_has_ended_since_the_backup() {
     run(&mut state, exported_at, ShardOp::Tick);
     assert_eq!(state.profile(&id("old")).unwrap().opt_outs(), [OptOut::All]);
 }
+
+#[test]
+fn a_restore_removes_the_mention_of_an_erased_alias() {
+    let mut state = ShardState::new();
+    for (merge, source) in [(1, "old"), (2, "older")] {
+        merge_within(&mut state, START, merge, source, "ann").unwrap();
+    }
+    assert_eq!(state.erase_where(|erased| (*erased == id("older")).then_some(7)), 1);
+    let arrivals = state.profile(&id("ann")).unwrap().merges().unwrap().arrivals();
+    assert_eq!(Vec::from_iter(arrivals.iter().map(|arrival| &*arrival.from.0)), ["old"]);
+}
