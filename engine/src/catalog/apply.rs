@@ -135,9 +135,8 @@ fn create<T: Authored>(
     let Some(key) = table.next_key() else {
         return Err(Refusal::conflict("all keys of this kind were given"));
     };
-    // A reference matches an id before a name. The new channel would get the calls of the other one, without its opt-outs.
-    if T::KIND == EntityKind::Channel && table.iter().any(|row| row.body.name() == id && row.id != id) {
-        return Err(Refusal::conflict(format!("the id {id:?} is the name of another channel")));
+    if selects_channel(T::KIND) && table.is_name_taken(id, None) {
+        return Err(Refusal::conflict(format!("the id {id:?} is the name of another {}", T::KIND.noun())));
     }
     let category_slug = (T::KIND == EntityKind::Category).then(|| slug(body.name(), '_'));
     let id = match &category_slug {
@@ -249,7 +248,10 @@ fn mend<T: Authored>(value: &Value, faults: &[Fault]) -> Option<(T, Rest)> {
 }
 
 fn check_name<T: Authored>(body: &T, context: &Context<'_, T>, findings: &mut Findings) {
-    if T::UNIQUE_NAME && T::table(context.tenant).is_name_taken(body.name(), context.key()) {
+    let shadowing = T::table(context.tenant).key_of(body.name()).filter(|key| Some(*key) != context.key());
+    if selects_channel(T::KIND) && shadowing.is_some() {
+        findings.conflicts.add_at("name", format!("is the id of another {}", T::KIND.noun()));
+    } else if T::UNIQUE_NAME && T::table(context.tenant).is_name_taken(body.name(), context.key()) {
         let message = format!("another {} is named {:?}", T::KIND.noun(), body.name());
         findings.conflicts.add_at("name", message);
     }
@@ -323,4 +325,10 @@ pub(crate) fn derive_category_id(tenant: &TenantCatalog, slug: &str) -> String {
 
 fn count_slug(tenant: &mut TenantCatalog, slug: String) {
     *tenant.state.category_slugs.entry(slug).or_insert(0) += 1;
+}
+
+/// Returns true if a call's channel follows from this kind. No id of such a kind may be another's name:
+/// a reference matches an id first, so the call would move to another channel, and escape its opt-outs.
+fn selects_channel(kind: EntityKind) -> bool {
+    matches!(kind, EntityKind::Channel | EntityKind::Placement)
 }

@@ -293,6 +293,12 @@ async fn an_editor_cannot_give_a_channels_name_to_another_channel() {
     let shadow = r#"{"channels": [{"id": "email", "name": "other"}]}"#;
     let refused = shop.node.call_as(Role::Editor, "POST", "/api/v1/import", shadow).await.json().to_string();
     assert!(refused.contains("is the name of another channel"), "{refused}");
+    let placement = r#"{"placements": [{"id": "Hero", "name": "other", "channelId": "email"}]}"#;
+    let refused = shop.node.call_as(Role::Editor, "POST", "/api/v1/import", placement).await.json().to_string();
+    assert!(refused.contains("is the name of another placement"), "{refused}");
+    shop.node.ok("POST", "/api/v1/import?wait=all", r#"{"channels": [{"id": "sms", "name": "planted"}]}"#).await;
+    let refused = shop.node.call("POST", "/api/v1/channels", r#"{"name": "sms"}"#).await.json().to_string();
+    assert!(refused.contains("is the id of another channel"), "{refused}");
     let same = r#"{"name": "email", "description": "Newsletter"}"#;
     assert_eq!(shop.node.call_as(Role::Editor, "PUT", "/api/v1/channels/email", same).await.status, 200);
     shop.node.ok("PUT", "/api/v1/channels/email", r#"{"name": "old"}"#).await;
