@@ -64,17 +64,11 @@ impl Handle {
         Ok(ErasureList { key_id: self.inner.router.key_id(), erasures: all })
     }
 
-    /// Lists an erasure in the id's own shard, where its late outcomes arrive. `is_visitor` chooses the list.
+    /// Lists an erasure in the id's own shard, where its late outcomes arrive.
     ///
     /// A full list is an error: a restore would bring an unlisted customer back.
-    pub(crate) async fn list_erasure(
-        &self,
-        tenant: &TenantId,
-        id: &CustomerId,
-        is_visitor: bool,
-        call: Call,
-    ) -> Result<(), Error> {
-        let digests = vec![self.inner.router.digest(tenant, id)];
+    pub(crate) async fn list_erasure(&self, tenant: &TenantId, id: &CustomerId, call: Call) -> Result<(), Error> {
+        let (digests, is_visitor) = (vec![self.inner.router.digest(tenant, id)], id.is_visitor());
         self.write_one(tenant, id, ShardOp::ListErasures { tenant: tenant.clone(), digests, is_visitor }, call).await
     }
 }

@@ -308,12 +308,16 @@ impl Handle {
         own.retain(|arrival| arrival.from == *customer);
         check_settled(&own).and(check_settled(&arrivals))?;
         let forgotten = arrivals.iter().map(async |arrival| {
-            self.list_erasure(tenant, &arrival.from, customer.is_visitor(), call).await?;
+            match self.list_erasure(tenant, &arrival.from, call).await {
+                // Anybody with a token can merge visitors into a customer. They must not block the customer's erasure.
+                Err(Error::QuotaExceeded(_)) if arrival.from.is_visitor() => {}
+                listed => listed?,
+            }
             merging.step(Pair::of(tenant, customer, arrival), &arrival.from, MergeStep::Forget, deadline).await
         });
         in_batches(forgotten.collect()).await?;
         // A full list must refuse the erasure while the target can still end the alias.
-        self.list_erasure(tenant, customer, customer.is_visitor(), call).await?;
+        self.list_erasure(tenant, customer, call).await?;
         for (target, arrival) in into.iter().cycle().zip(&own) {
             merging.step(Pair::of(tenant, target, arrival), target, MergeStep::Forget, deadline).await?;
         }

@@ -14,7 +14,7 @@ use crate::time::{DAY_MS, Timestamp};
 
 /// The list has a bucket for each day. The tag is the time of day in this unit, rounded up.
 pub const ERASURE_TICK_MS: i64 = 2_000;
-/// The lists of erased customers and of erased visitors. A visitor who is erased together with a customer is in the first.
+/// The lists of erased customers and of erased visitors.
 const LISTS: [KeyKind; 2] = [KeyKind::Erasure, KeyKind::VisitorErasure];
 
 /// One erased customer.

@@ -275,3 +275,15 @@ async fn a_customer_with_hundreds_of_merged_ids_can_be_erased() {
     shop.node.ok("DELETE", "/api/v1/profiles/ann", "").await;
     assert_eq!(used(&shop, "profiles").await, 0);
 }
+
+#[tokio::test(start_paused = true)]
+async fn sign_ins_neither_block_an_erasure_nor_fill_the_list_of_erased_customers() {
+    let shop = open().await;
+    shop.set_quotas(json!({"erasures": 2, "visitorErasures": 2})).await;
+    for number in 0..16 {
+        shop.hero(json!({"visitor": number.to_string(), "customer": shop.token("web", json!({})).await})).await;
+    }
+    shop.node.ok("DELETE", "/api/v1/profiles/ann", "").await;
+    assert_eq!((used(&shop, "profiles").await, used(&shop, "visitors").await), (0, 0));
+    assert!(used(&shop, "erasures").await <= 2 && used(&shop, "visitorErasures").await > 0);
+}
