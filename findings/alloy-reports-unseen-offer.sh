@@ -67,5 +67,5 @@ const handle = [{ type: "personalization:decisions", payload: [offer("sale", "#h
 JS
 
 node run.cjs | tee now.txt
-diff -u seen.txt now.txt || { echo "The behaviour has changed." >&2; exit 1; }
+diff -u seen.txt now.txt || { echo "The behavior has changed." >&2; exit 1; }
 echo "The finding holds."

@@ -48,5 +48,5 @@ for (const [name, agent] of Object.entries(callers)) {
 JS
 
 node run.cjs | tee now.txt
-diff -u seen.txt now.txt || { echo "The behaviour has changed." >&2; exit 1; }
+diff -u seen.txt now.txt || { echo "The behavior has changed." >&2; exit 1; }
 echo "The finding holds."

@@ -96,5 +96,5 @@ table("country", "!=", "DE", ["FR", "DE", undefined, null, "", 49, ["DE", "FR"],
 JS
 
 node run.cjs | tee now.txt
-diff -u seen.txt now.txt || { echo "The behaviour has changed." >&2; exit 1; }
+diff -u seen.txt now.txt || { echo "The behavior has changed." >&2; exit 1; }
 echo "The finding holds."

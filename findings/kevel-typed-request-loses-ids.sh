@@ -53,5 +53,5 @@ for form, request in requests.items():
 PY
 
 python/bin/python run.py | tee now.txt
-diff -u seen.txt now.txt || { echo "The behaviour has changed." >&2; exit 1; }
+diff -u seen.txt now.txt || { echo "The behavior has changed." >&2; exit 1; }
 echo "The finding holds."

@@ -65,5 +65,5 @@ server.listen(0, "127.0.0.1", async () => {
 JS
 
 node run.cjs | tee now.txt
-diff -u seen.txt now.txt || { echo "The behaviour has changed." >&2; exit 1; }
+diff -u seen.txt now.txt || { echo "The behavior has changed." >&2; exit 1; }
 echo "The finding holds."

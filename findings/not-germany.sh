@@ -133,5 +133,5 @@ async function table(attribute, values, rules) {
 JS
 
 node run.cjs | tee now.txt
-diff -u seen.txt now.txt || { echo "The behaviour has changed." >&2; exit 1; }
+diff -u seen.txt now.txt || { echo "The behavior has changed." >&2; exit 1; }
 echo "The finding holds."

@@ -121,14 +121,14 @@ tests:
     input_series:
       - {series: 'proffer_catalog_lease{instance="a"}', values: 1 1 0x5}
     alert_rule_test:
-      - {alertname: ProfferNoCatalogueLease, eval_time: 1m}
-      - alertname: ProfferNoCatalogueLease
+      - {alertname: ProfferNoCatalogLease, eval_time: 1m}
+      - alertname: ProfferNoCatalogLease
         eval_time: 4m
         exp_alerts:
           - exp_labels: {severity: critical, instance: a}
             exp_annotations:
-              summary: "a decides nothing: it holds no catalogue lease"
-              runbook: docs/operations/runbooks.md#proffernocataloguelease
+              summary: "a decides nothing: it holds no catalog lease"
+              runbook: docs/operations/runbooks.md#proffernocataloglease
 
   - name: one node misses a revision
     interval: 1m
@@ -136,28 +136,28 @@ tests:
       - {series: 'proffer_catalog_revision{instance="a"}', values: 5 5 6x9}
       - {series: 'proffer_catalog_revision{instance="b"}', values: 5x11}
     alert_rule_test:
-      - {alertname: ProfferCatalogueBehind, eval_time: 2m}
-      - alertname: ProfferCatalogueBehind
+      - {alertname: ProfferCatalogBehind, eval_time: 2m}
+      - alertname: ProfferCatalogBehind
         eval_time: 6m
         exp_alerts:
           - exp_labels: {severity: warning, instance: b}
             exp_annotations:
-              summary: "b decides by a catalogue that is older than a minute"
-              runbook: docs/operations/runbooks.md#proffercataloguebehind
+              summary: "b decides by a catalog that is older than a minute"
+              runbook: docs/operations/runbooks.md#proffercatalogbehind
 
   - name: a catalog does not compile
     interval: 1m
     input_series:
       - {series: 'proffer_catalog_broken_tenants{instance="a"}', values: 0 0 2x5}
     alert_rule_test:
-      - {alertname: ProfferCatalogueBroken, eval_time: 1m}
-      - alertname: ProfferCatalogueBroken
+      - {alertname: ProfferCatalogBroken, eval_time: 1m}
+      - alertname: ProfferCatalogBroken
         eval_time: 4m
         exp_alerts:
           - exp_labels: {severity: critical, instance: a}
             exp_annotations:
-              summary: "2 tenants are decided for by an older catalogue on a"
-              runbook: docs/operations/runbooks.md#proffercataloguebroken
+              summary: "2 tenants are decided for by an older catalog on a"
+              runbook: docs/operations/runbooks.md#proffercatalogbroken
 
   - name: one violation is enough, and stays
     interval: 1m

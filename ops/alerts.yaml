@@ -60,29 +60,29 @@ groups:
           summary: "{{ $labels.instance }} lacks {{ $value }} entries of group {{ $labels.shard }}"
           runbook: docs/operations/runbooks.md#profferreplicabehind
 
-      - alert: ProfferNoCatalogueLease
+      - alert: ProfferNoCatalogLease
         expr: proffer_catalog_lease == 0
         for: 15s
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} decides nothing: it holds no catalogue lease"
-          runbook: docs/operations/runbooks.md#proffernocataloguelease
+          summary: "{{ $labels.instance }} decides nothing: it holds no catalog lease"
+          runbook: docs/operations/runbooks.md#proffernocataloglease
 
-      - alert: ProfferCatalogueBehind
+      - alert: ProfferCatalogBehind
         expr: proffer_catalog_revision < scalar(max(proffer_catalog_revision offset 1m))
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} decides by a catalogue that is older than a minute"
-          runbook: docs/operations/runbooks.md#proffercataloguebehind
+          summary: "{{ $labels.instance }} decides by a catalog that is older than a minute"
+          runbook: docs/operations/runbooks.md#proffercatalogbehind
 
-      - alert: ProfferCatalogueBroken
+      - alert: ProfferCatalogBroken
         expr: proffer_catalog_broken_tenants > 0
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $value }} tenants are decided for by an older catalogue on {{ $labels.instance }}"
-          runbook: docs/operations/runbooks.md#proffercataloguebroken
+          summary: "{{ $value }} tenants are decided for by an older catalog on {{ $labels.instance }}"
+          runbook: docs/operations/runbooks.md#proffercatalogbroken
 
       # It stays until the node restarts: a violation is not over when it is no longer counted.
       - alert: ProfferInvariantViolated

@@ -12,7 +12,7 @@ use proffer_engine::time::Timestamp;
 use proffer_engine::value::Value;
 use proffer_fuzz::Choices;
 
-use crate::handlers::catalogue::import::read_catalogue;
+use crate::handlers::catalog::import::read_catalog;
 use crate::limits::{BULK_LINES_MAX, RECOMMENDATION_ID_BYTES_MAX};
 use crate::problem::Problem;
 use crate::tokens::recommendation::{Refused, Token, TokenArm, TokenKey, TokenKeys, TokenProposition, customer_hash};
@@ -22,7 +22,7 @@ use crate::wire::recommend::Recommend;
 use crate::wire::respond::{Release, Respond};
 use crate::wire::value::{self, Json};
 
-proffer_fuzz::targets!(json, bodies, catalogue, any_id, damaged_id);
+proffer_fuzz::targets!(json, bodies, bulk_bodies, any_id, damaged_id);
 
 /// Text that is nearly JSON: what is read is what another reader reads, and reads back as it is written.
 fn json(bytes: &[u8]) {
@@ -124,8 +124,8 @@ fn reads_back<T: Field + PartialEq + std::fmt::Debug>(body: &Value) {
     }
 }
 
-/// Bulk bodies: lines of one kind, and objects of lists by kind. What can be read is tried on a catalogue, as an import does.
-fn catalogue(bytes: &[u8]) {
+/// Bulk bodies: lines of one kind, and objects of lists by kind. What can be read is tried on a catalog, as an import does.
+fn bulk_bodies(bytes: &[u8]) {
     let mut bad = BadLines::default();
     let read = lines::read(bytes, &mut bad, &|| ());
     assert!(read.len() <= BULK_LINES_MAX && read.iter().all(|line| !line.members().contains_key("\n")));
@@ -153,7 +153,7 @@ fn catalogue(bytes: &[u8]) {
     if choices.below(4) == 0 {
         choices.damage(&mut text);
     }
-    let Ok(batches) = read_catalogue(&text, &mut BadLines::default()) else { return };
+    let Ok(batches) = read_catalog(&text, &mut BadLines::default()) else { return };
     let tenant = TenantId::new("t");
     let mut catalog = Catalog::default();
     let actor = || Actor::system("test");

@@ -1,4 +1,4 @@
-//! Routes with their gate: every handler stands behind authentication, its declared roles, the wait for a catalogue revision
+//! Routes with their gate: every handler stands behind authentication, its declared roles, the wait for a catalog revision
 //! and a time limit.
 
 mod caller;
@@ -28,7 +28,7 @@ use crate::context::request::{HandlerResult, QueryParams, RequestContext, discar
 use crate::context::request_meters::RouteIndex;
 use crate::limits::{
     AUTHOR_PATIENCE, BODY_BYTES_MAX, BULK_BODY_BYTES_MAX, BULK_BUSY_PAUSE, BULK_TIMEOUT, BUSY_PAUSE, IMPORT_TIMEOUT,
-    KEY_CHECK_FRESH, LAST_WORD, LOST_RETRY_AFTER_MS, PARSED_BYTES_MAX, PARSED_CATALOGUE_BYTES_MAX, SMALL_ANSWER_BYTES,
+    KEY_CHECK_FRESH, LAST_WORD, LOST_RETRY_AFTER_MS, PARSED_BYTES_MAX, PARSED_CATALOG_BYTES_MAX, SMALL_ANSWER_BYTES,
 };
 use crate::problem::Problem;
 use crate::response::{CATALOG_REVISION, FailedRoute, Pause};
@@ -162,7 +162,7 @@ impl Gated {
         let mut caller = None;
         let answering = async {
             let mut ctx = pass(app, route, deadline, path, parts, &mut body).await?;
-            let everywhere = route.writes_catalogue && is_everywhere(&mut ctx.query)?;
+            let everywhere = route.writes_catalog && is_everywhere(&mut ctx.query)?;
             ctx.query.only(route.contract.query)?;
             let identity = &*caller.insert(Arc::clone(&ctx.identity));
             let is_background = ctx.ticket.as_ref().is_some_and(|ticket| ticket.is_background);
@@ -201,9 +201,8 @@ impl Gated {
 
 async fn work(ctx: RequestContext, route: &Route, handler: &Handler) -> Result<Response, Problem> {
     if route.weight == Weight::Bulk {
-        let is_catalogue =
-            matches!(route.contract.takes, Takes::Catalogue) && access::allows(WRITE, &ctx.identity.roles);
-        let limit = if is_catalogue { PARSED_CATALOGUE_BYTES_MAX } else { PARSED_BYTES_MAX };
+        let is_catalog = matches!(route.contract.takes, Takes::Catalog) && access::allows(WRITE, &ctx.identity.roles);
+        let limit = if is_catalog { PARSED_CATALOG_BYTES_MAX } else { PARSED_BYTES_MAX };
         if parsed_bytes(&ctx.body) > limit {
             return Err(Problem::invalid(
                 "",
@@ -283,7 +282,7 @@ fn filter(route: &Route) -> MethodFilter {
 
 fn time_limit(app: &App, route: &Route) -> Duration {
     match route.weight {
-        Weight::Ordinary if route.writes_catalogue => app.config.request_timeout * AUTHOR_PATIENCE,
+        Weight::Ordinary if route.writes_catalog => app.config.request_timeout * AUTHOR_PATIENCE,
         Weight::Ordinary => app.config.request_timeout,
         Weight::Bulk if route.access == LOAD => IMPORT_TIMEOUT,
         Weight::Bulk => BULK_TIMEOUT,
@@ -313,10 +312,10 @@ async fn pass(
         let message = "is for PUT of entities and settings: without it this would do what it was to prevent";
         return Err(Problem::invalid("/headers/If-Match", message));
     }
-    let makes = route.writes_catalogue && route.method == "POST";
+    let makes = route.writes_catalog && route.method == "POST";
     if makes && parts.headers.contains_key("idempotency-key") {
         let message =
-            "is honoured by calls about customers only: look whether the first call did it before you repeat one";
+            "is honored by calls about customers only: look whether the first call did it before you repeat one";
         return Err(Problem::invalid("/headers/Idempotency-Key", message));
     }
     let mut path = path.ok_or_else(|| Problem::invalid("/path", "must be UTF-8"))?;
@@ -325,7 +324,7 @@ async fn pass(
         app.handle.wait_for_revision(&caller.tenant, revision, deadline).await?;
     }
     // Writes and operators show no offer, and are needed to repair a tenant that is held.
-    if !route.works_without_lease && !route.writes_catalogue && !is_for_operators(route) {
+    if !route.works_without_lease && !route.writes_catalog && !is_for_operators(route) {
         app.handle.leased_for(&caller.tenant, deadline).await?;
     }
     let body = match route.weight {
@@ -357,7 +356,7 @@ async fn pass(
     };
     ctx.app.fairness.schedule(&mut ticket, route, &ctx).await?;
     if ticket.may_have_waited() {
-        // Its key and its catalogue have to be those of now.
+        // Its key and its catalog have to be those of now.
         ctx.view = tenant_view(&ctx.app, &*admit(&ctx.app, route, &ctx.headers)?)?;
     }
     ctx.ticket = Some(Arc::new(ticket));
@@ -404,11 +403,11 @@ pub async fn wait_everywhere(
 fn least_revision(headers: &HeaderMap) -> Result<Option<Revision>, Problem> {
     let Some(given) = headers.get("x-min-catalog-revision") else { return Ok(None) };
     let revision = given.to_str().ok().and_then(|text| text.parse().ok()).map(Revision);
-    let fault = || Problem::invalid("/headers/X-Min-Catalog-Revision", "must be a catalogue revision");
+    let fault = || Problem::invalid("/headers/X-Min-Catalog-Revision", "must be a catalog revision");
     revision.map(Some).ok_or_else(fault)
 }
 
-/// Returns true before the node has any catalogue, as after a restart without a majority.
+/// Returns true before the node has any catalog, as after a restart without a majority.
 /// It can check no key then, and its reasons name no tenant, so it tells them to anybody.
 pub(crate) fn knows_no_keys(handle: &Handle) -> bool {
     handle.revision().0 == 0
@@ -416,7 +415,7 @@ pub(crate) fn knows_no_keys(handle: &Handle) -> bool {
 
 #[cfg(test)]
 pub(crate) mod tests {
-    use proffer_cluster::catalogue::keyring::Identity;
+    use proffer_cluster::catalog::keyring::Identity;
     use proffer_cluster::ports::clock::ManualClock;
     use proffer_cluster::ports::entropy::SeededEntropy;
     use proffer_cluster::ports::fatal::RecordedFatal;

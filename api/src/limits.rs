@@ -12,8 +12,8 @@ pub const DISCARD_TIMEOUT: Duration = Duration::from_secs(1);
 pub const PACED_DISCARD_TIMEOUT: Duration = Duration::from_secs(10);
 /// Pause for each MiB of such a body from the second on, while the node serves customers. All such bodies take turns.
 pub const DISCARD_TIME_PER_MIB: Duration = Duration::from_millis(20);
-/// Deepest nesting of a body that holds a whole catalogue: its lines lie in a list in an object.
-pub const CATALOGUE_DEPTH_MAX: usize = JSON_DEPTH_MAX + 2;
+/// Deepest nesting of a body that holds a whole catalog: its lines lie in a list in an object.
+pub const CATALOG_DEPTH_MAX: usize = JSON_DEPTH_MAX + 2;
 /// Largest body of a bulk request: rows of a schema, an import.
 pub const BULK_BODY_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// One client may have so many times as many connections as there are places left.
@@ -33,7 +33,7 @@ pub const BUSY_RETRY_AFTER_MS: u64 = 200;
 /// Delay of the next call on the connection of a client that an overloaded node has just rejected.
 pub const BUSY_PAUSE: Duration = Duration::from_millis(BUSY_RETRY_AFTER_MS);
 /// Bulk requests that are read, tried or written at a time: each holds its body and what was made of it, and an import a copy of
-/// the catalogue's tables.
+/// the catalog's tables.
 pub const BULK_REQUESTS_MAX: usize = 4;
 /// Batches of decisions on one node at a time.
 pub const BATCHES_MAX: usize = 8;
@@ -47,7 +47,7 @@ pub const OPEN_CALLS_PER_TENANT: usize = 4_096;
 pub const SMALL_BODY_BYTES: usize = 16 * 1024;
 /// Bytes of one tenant's large answers that wait for their clients on a node. The answer that reaches it may overshoot it.
 pub const UNREAD_BYTES_PER_TENANT: usize = 256 * 1024 * 1024;
-/// A larger answer counts towards that. A larger line of a stream waits for its client alone.
+/// A larger answer counts toward that. A larger line of a stream waits for its client alone.
 pub const SMALL_ANSWER_BYTES: usize = 64 * 1024;
 /// Calls of a tenant that work at full priority while another tenant is active. Most of them wait for a commit.
 pub const FOREGROUND_CALLS_PER_PROCESSOR: usize = 16;
@@ -55,14 +55,14 @@ pub const FOREGROUND_CALLS_PER_PROCESSOR: usize = 16;
 pub const OVERFLOW_CALLS_PER_PROCESSOR: usize = 32;
 /// Calls of a tenant with a large body, or about no customer, that work at a time while another tenant is active.
 pub const HEAVY_CALLS_PER_TENANT: usize = 2;
-/// Time between two catalogue writes of a tenant while another tenant is active.
+/// Time between two catalog writes of a tenant while another tenant is active.
 pub const EDIT_PAUSE: Duration = Duration::from_millis(25);
 /// Processor time that an import may take between two pauses while another tenant is active.
 pub const COMPUTATION_SLICE: Duration = Duration::from_micros(500);
 /// Memory that the values of one bulk body may take once they are parsed.
 pub const PARSED_BYTES_MAX: usize = 128 * 1024 * 1024;
-/// The same for a whole catalogue, which an editor or admin sends in one call.
-pub const PARSED_CATALOGUE_BYTES_MAX: usize = 4 * PARSED_BYTES_MAX;
+/// The same for a whole catalog, which an editor or admin sends in one call.
+pub const PARSED_CATALOG_BYTES_MAX: usize = 4 * PARSED_BYTES_MAX;
 /// Decisions of one batch that are under way at a time: little of what a shard takes.
 pub const BATCH_IN_FLIGHT: usize = 8;
 /// The same where each copies what it reads: dry runs and explanations.
@@ -87,9 +87,9 @@ pub const BULK_BUSY_PAUSE: Duration = Duration::from_millis(BULK_RETRY_AFTER_MS)
 pub const JSON_DEPTH_MAX: usize = 32;
 /// Time an ordinary request may take, unless configured.
 pub const REQUEST_TIMEOUT: Duration = Duration::from_millis(2_000);
-/// A call whose body arrives within this time, under the same catalogue, has its key checked only once.
+/// A call whose body arrives within this time, under the same catalog, has its key checked only once.
 pub const KEY_CHECK_FRESH: Duration = Duration::from_micros(200);
-/// Timeout multiplier for catalogue changes. An exclusion waits for the lease of a stopped node, and for an election if that node led the catalogue.
+/// Timeout multiplier for catalog changes. An exclusion waits for the lease of a stopped node, and for an election if that node led the catalog.
 pub const AUTHOR_PATIENCE: u32 = 3;
 /// Time before its deadline at which a write stops waiting for other nodes. This leaves time to report that it is written.
 pub const LAST_WORD: Duration = Duration::from_millis(20);

@@ -48,7 +48,7 @@ pub(crate) fn at_revision(mut response: Response, revision: Revision) -> Respons
     response
 }
 
-/// The catalogue revision in force when the request was answered, or the one that a write made.
+/// The catalog revision in force when the request was answered, or the one that a write made.
 pub const CATALOG_REVISION: HeaderName = HeaderName::from_static("x-catalog-revision");
 
 /// The node that leads the shard of the call's customer. A call at that node saves a hop.

@@ -120,7 +120,7 @@ pub struct Request {
     pub body: Value,
     /// Idempotency key.
     pub key: Option<String>,
-    /// Least revision of the catalogue.
+    /// Least revision of the catalog.
     pub least: Option<u64>,
     /// It may be made again when it is not known what became of it.
     pub may_repeat: bool,

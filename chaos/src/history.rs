@@ -80,7 +80,7 @@ pub enum Call {
         /// The number: no other edit of this offer has it.
         value: u64,
     },
-    /// Reads that number, of a catalogue that is not older than a revision. Answered with [`Answer::Offer`].
+    /// Reads that number, of a catalog that is not older than a revision. Answered with [`Answer::Offer`].
     ReadOffer {
         /// The offer to read.
         offer: String,
@@ -116,7 +116,7 @@ pub enum Answer {
     Budget(Budget),
     /// An edit is in force as of this revision.
     Revised {
-        /// The catalogue revision.
+        /// The catalog revision.
         revision: u64,
     },
     /// An offer.

@@ -32,7 +32,7 @@ fn draw(per_second: &[usize], faults: &[(u64, u64, Kind)]) -> Result<String, std
         writeln!(
             svg,
             r#"<rect x="{from:.1}" y="{TOP}" width="{width:.1}" height="{height:.1}" fill="{}" opacity="0.35"><title>{}</title></rect>"#,
-            colour(*kind),
+            color(*kind),
             kind.as_str(),
         )?;
     }
@@ -56,7 +56,7 @@ fn draw(per_second: &[usize], faults: &[(u64, u64, Kind)]) -> Result<String, std
     kinds.sort_unstable();
     kinds.dedup();
     for kind in kinds {
-        writeln!(svg, r#"<rect x="{at}" y="6" width="10" height="10" fill="{}" opacity="0.6"/>"#, colour(kind))?;
+        writeln!(svg, r#"<rect x="{at}" y="6" width="10" height="10" fill="{}" opacity="0.6"/>"#, color(kind))?;
         writeln!(svg, r#"<text x="{}" y="15">{}</text>"#, at + 14.0, kind.as_str())?;
         at += 100.0;
     }
@@ -64,7 +64,7 @@ fn draw(per_second: &[usize], faults: &[(u64, u64, Kind)]) -> Result<String, std
     Ok(svg)
 }
 
-fn colour(kind: Kind) -> &'static str {
+fn color(kind: Kind) -> &'static str {
     match kind {
         Kind::Kill => "#ef4444",
         Kind::Pause => "#f59e0b",

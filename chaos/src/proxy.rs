@@ -99,8 +99,8 @@ async fn relay(
 ) -> io::Result<()> {
     from.set_nodelay(true)?;
     let first = timeout(TRY_MAX, first_message(&mut from)).await.map_err(io::Error::other)??;
-    let dialler = dialler(&first, addresses);
-    let (there, back) = (dialler.map(|dialler| (dialler, number)), dialler.map(|dialler| (number, dialler)));
+    let dialer = dialer(&first, addresses);
+    let (there, back) = (dialer.map(|dialer| (dialer, number)), dialer.map(|dialer| (number, dialer)));
     links.open(there).await;
     let mut to = TcpStream::connect(upstream).await?;
     to.set_nodelay(true)?;
@@ -151,7 +151,7 @@ async fn first_message(from: &mut TcpStream) -> io::Result<Vec<u8>> {
 }
 
 /// Returns the index of the longest address that occurs in the message.
-fn dialler(message: &[u8], addresses: &[String]) -> Option<usize> {
+fn dialer(message: &[u8], addresses: &[String]) -> Option<usize> {
     let is_in = |address: &str| message.windows(address.len()).any(|window| window == address.as_bytes());
     let known = addresses.iter().enumerate().filter(|(_, address)| is_in(address));
     known.max_by_key(|(_, address)| address.len()).map(|(number, _)| number)
@@ -238,11 +238,11 @@ mod tests {
     }
 
     #[test]
-    fn the_dialler_is_whose_whole_address_is_told() {
+    fn the_dialer_is_whose_whole_address_is_told() {
         let addresses = ["10.0.0.1:700".to_owned(), "10.0.0.1:7000".to_owned()];
-        assert_eq!(dialler(&hello("10.0.0.1:700"), &addresses), Some(0));
-        assert_eq!(dialler(&hello("10.0.0.1:7000"), &addresses), Some(1));
-        assert_eq!(dialler(&hello("10.0.0.2:700"), &addresses), None);
-        assert_eq!(dialler(b"GET / HTTP/1.1", &addresses), None);
+        assert_eq!(dialer(&hello("10.0.0.1:700"), &addresses), Some(0));
+        assert_eq!(dialer(&hello("10.0.0.1:7000"), &addresses), Some(1));
+        assert_eq!(dialer(&hello("10.0.0.2:700"), &addresses), None);
+        assert_eq!(dialer(b"GET / HTTP/1.1", &addresses), None);
     }
 }

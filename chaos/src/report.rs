@@ -187,7 +187,7 @@ impl Report {
     }
 }
 
-/// Such calls wait for a leader only; writes of the catalogue may have to wait for leases to lapse.
+/// Such calls wait for a leader only; writes of the catalog may have to wait for leases to lapse.
 fn is_about_a_customer(call: &Call) -> bool {
     match call {
         Call::Recommend { .. }

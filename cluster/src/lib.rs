@@ -1,6 +1,6 @@
 //! # proffer-cluster
 //!
-//! Shards, catalogue replication and escrow transfers behind ports. [`start()`] recovers a node and returns its [`Handle`].
+//! Shards, catalog replication and escrow transfers behind ports. [`start()`] recovers a node and returns its [`Handle`].
 //!
 //! Each module imports only those above it in this table (`tests/it/layers.rs`).
 //!
@@ -9,17 +9,17 @@
 //! | [`types`] | configuration, errors, group ids, limits, timing, shard hashing, counters, fault-injection points |
 //! | [`ports`] | clock, disk, entropy, network, offload, propose; in-memory adapters and conformance suites |
 //! | [`storage`] | write-ahead log, snapshots, node identity file |
-//! | [`catalogue`] | the replicated catalogue state, cluster roster, placement planner, compiled views |
+//! | [`catalog`] | the replicated catalog state, cluster roster, placement planner, compiled views |
 //! | [`requests`] | the requests and results of the [`Handle`] |
 //! | [`traces`] | the traces of decisions that a node keeps |
 //! | [`delivery`] | the sample of decisions that says why offers are not chosen |
 //! | `learning` | merged tallies |
 //! | [`raft`] | replicas, log store, state-machine adapter |
 //! | [`transport`] | connections between nodes |
-//! | `lease` | catalogue leases |
-//! | [`inbox`] | admission and queues in front of shard and catalogue leaders |
+//! | `lease` | catalog leases |
+//! | [`inbox`] | admission and queues in front of shard and catalog leaders |
 //! | `shard` | the shard leader: decide, apply, escrow client |
-//! | `meta` | the catalogue leader: writes, membership coordinator, lease granter |
+//! | `meta` | the catalog leader: writes, membership coordinator, lease granter |
 //! | `actors` | the actors that run both kinds of leader |
 //! | [`routing`] | finding leaders, sending requests, retries |
 //! | [`membership`] | joining, peer admission, reconciliation, replica repair |
@@ -31,7 +31,7 @@
 //! the engine's `apply`, of entries that came out of a log.
 
 mod actors;
-pub mod catalogue;
+pub mod catalog;
 pub mod client;
 pub mod delivery;
 #[cfg(test)]
@@ -56,7 +56,7 @@ pub mod traces;
 pub mod transport;
 pub mod types;
 
-pub use catalogue::view::TenantView;
+pub use catalog::view::TenantView;
 pub use client::handle::Handle;
 pub use inbox::shard_request::Notice;
 pub use maintenance::force_recover::begin_alone;

@@ -29,8 +29,8 @@ use proffer_engine::time::{Span, Timestamp};
 use proffer_engine::value::Value;
 use tokio::time::Instant;
 
-use crate::catalogue::roster::NodeStanding;
-use crate::catalogue::view::TenantView;
+use crate::catalog::roster::NodeStanding;
+use crate::catalog::view::TenantView;
 use crate::types::group::Group;
 
 /// Identifies a retried call: a 128-bit hash of the caller's key, XXH3-64 of the canonical body.
@@ -146,7 +146,7 @@ pub struct ClusterReport {
     pub cluster: u128,
     /// The node that says so.
     pub node: u64,
-    /// The node that leads the catalogue.
+    /// The node that leads the catalog.
     pub meta_leader: Option<u64>,
     /// All nodes, by id.
     pub nodes: Vec<NodeReport>,
@@ -275,7 +275,7 @@ pub struct Decided<View = Arc<TenantView>> {
     pub comparisons: BTreeMap<OfferKey, Vec<Comparison>>,
     /// Less than it could have been.
     pub degraded: Option<Degraded>,
-    /// The catalogue it was decided under (of a duplicate: the newest one), or another in which all that it shows is the same.
+    /// The catalog it was decided under (of a duplicate: the newest one), or another in which all that it shows is the same.
     pub view: View,
     /// Expiry time of each proposition's reserved units; `None` for propositions that reserve none.
     pub expires: Vec<Option<Timestamp>>,
@@ -425,7 +425,7 @@ pub struct CustomerRow {
     pub merge: bool,
 }
 
-/// An accepted change to the catalogue; the snapshot of its revision is in force.
+/// An accepted change to the catalog; the snapshot of its revision is in force.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Changed {
     /// Revision that holds it.
@@ -526,7 +526,7 @@ pub struct Status {
     pub reasons: Vec<String>,
     /// Notices for the operator that do not block anything: the durability guarantee, and the replicas that are being replaced.
     pub remarks: Vec<String>,
-    /// Newest catalogue revision in force here.
+    /// Newest catalog revision in force here.
     pub revision: Revision,
     /// Number of shards.
     pub shards: u16,
@@ -559,6 +559,6 @@ pub enum Operation {
         /// The node that becomes the leader.
         node: u64,
     },
-    /// Leaderships are levelled again, those too that were transferred.
+    /// Leaderships are leveled again, those too that were transferred.
     Rebalance,
 }

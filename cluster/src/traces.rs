@@ -24,7 +24,7 @@ pub struct KeptTrace {
     pub customer: CustomerId,
     /// Time of the decision.
     pub at: Timestamp,
-    /// Under which catalogue.
+    /// Under which catalog.
     pub revision: Revision,
     /// The encoded trace. It is empty in an export that has no room for it.
     pub record: Arc<[u8]>,
@@ -39,7 +39,7 @@ pub struct TraceSummary {
     pub customer: CustomerId,
     /// Time of the decision.
     pub at: Timestamp,
-    /// The revision of the catalogue that decided.
+    /// The revision of the catalog that decided.
     pub revision: Revision,
     /// The channel that the request named.
     pub channel: Option<ChannelKey>,
@@ -58,7 +58,7 @@ pub struct TraceSummary {
 }
 
 impl KeptTrace {
-    /// Summarises the trace; `None` if its record is left out. O(record).
+    /// Summarizes the trace; `None` if its record is left out. O(record).
     pub(crate) fn summary(&self) -> Option<TraceSummary> {
         let Recorded { request, decision, contention, .. } = Trace::decode(&self.record).ok()?.recorded;
         Some(TraceSummary {

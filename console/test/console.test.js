@@ -301,7 +301,7 @@ test("an operator transfers a shard, runs the doctor and drains a node", async (
   await page.getByRole("button", { name: "Drain n3", exact: true }).waitFor();
 });
 
-for (const paused of ["a follower", "the catalogue's leader"]) {
+for (const paused of ["a follower", "the catalog's leader"]) {
   test(`a stop by keyboard gets its receipt while ${paused} is paused, and no node proposes the offer`, async () => {
     const { metaLeader, nodes } = await api(origin, "/cluster/status");
     const leader = demo.nodes.find(({ url }) => url.endsWith(nodes.find(({ node }) => node === metaLeader).httpAddress));

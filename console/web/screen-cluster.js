@@ -78,7 +78,7 @@ async function state({ signal }, out, reload) {
       "Shards",
       hint(
         moving ? `${count(moving, "group")} moving.` : pending.length ? "The cluster has not settled." : "Nothing is moving.",
-        " The group meta holds the catalogue.",
+        " The group meta holds the catalog.",
       ),
       table("Shards", ["Shard", ...status.nodes.map(({ node }) => node), "Changes"], groups),
     ),

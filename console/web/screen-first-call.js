@@ -56,8 +56,8 @@ function memberField(name, schema, value, suggestions) {
   return [field(name, control, [schema.description?.replaceAll("`", ""), placeholder && `As JSON: ${placeholder}`].filter(Boolean).join(" ")), list];
 }
 
-/** Returns names from the tenant's catalogue, by the member that takes them. @param {View} view */
-async function catalogueValues({ signal }) {
+/** Returns names from the tenant's catalog, by the member that takes them. @param {View} view */
+async function catalogValues({ signal }) {
   /** @type {Record<string, string[]>} */
   const values = { outcome: ["impression", "click", "conversion"] };
   if (!may(READ)) return values;
@@ -142,7 +142,7 @@ function nextSteps({ customerId, recommendationId, count }) {
 /** @type {(view: View, route: string) => Promise<Child>} */
 async function editor(view, route) {
   const url = `/api/v1/${route}`;
-  const [text, known] = await Promise.all([send("get", "/api/v1/openapi.json", { signal: view.signal }), catalogueValues(view)]);
+  const [text, known] = await Promise.all([send("get", "/api/v1/openapi.json", { signal: view.signal }), catalogValues(view)]);
   const { paths, components } = JSON.parse(text);
   const operation = paths[url].post;
   /** @type {Schema} */

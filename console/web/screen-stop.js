@@ -47,7 +47,7 @@ const receipt = (offer, tookMs) =>
       ["Offer", [named(offer.name), " ", h("code", {}, offer.id)]],
       ["Stopped by", named(session.caller?.name ?? "")],
       ["Confirmed on", time(Date.now(), "long")],
-      ["Catalogue revision", offer.revision],
+      ["Catalog revision", offer.revision],
       ["It took", `${number(Math.round(tookMs))} ms`],
     ]),
     p(

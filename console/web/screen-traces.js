@@ -88,9 +88,9 @@ async function one({ signal }, id) {
     facts([
       ["Customer", link(named(customerId), "why", { customer: customerId, traced: true })],
       ["Decided on", time(decidedAt, "long")],
-      ["Catalogue revision", revision],
+      ["Catalog revision", revision],
     ]),
-    p("A replay decides again, with the profile and the catalogue of that moment."),
+    p("A replay decides again, with the profile and the catalog of that moment."),
     action("Replay", READ, out, replay, { class: "primary" }),
     roleHint("A replay", [READ]),
     out,

@@ -1,5 +1,5 @@
 //! The memory cost of profiles: heap bytes of a shard of 100,000, by count of every allocation. The
-//! numbers do not depend on optimisation: `cargo test -p proffer-engine --bench memory` prints the same.
+//! numbers do not depend on optimization: `cargo test -p proffer-engine --bench memory` prints the same.
 
 use proffer_engine::keys::{
     CategoryKey, ChannelKey, CreativeKey, CustomerId, OfferKey, PlacementKey, Revision, SchemaKey, Symbol, TenantId,

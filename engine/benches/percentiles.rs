@@ -47,7 +47,7 @@ struct Row {
     target: Option<f64>,
 }
 
-/// Rows over the same catalogue follow each other.
+/// Rows over the same catalog follow each other.
 const ROWS: [Row; 30] = [
     row("wide slot", 1_000, Workload::wide, None),
     row("30 activities, dedup", 1_000, Workload::thirty, None),
@@ -139,7 +139,7 @@ fn evidence(load: &Workload) -> Learned {
     Learned::new(Tallies { all, offers, ..Tallies::default() })
 }
 
-/// A catalogue and whom to decide for.
+/// A catalog and whom to decide for.
 struct Bench {
     load: Workload,
     snapshot: Snapshot,
@@ -183,7 +183,7 @@ impl Bench {
                 last = Some(decision);
             }
         };
-        // The first run warms up: caches fill, and the allocator is done with what making the catalogue left behind.
+        // The first run warms up: caches fill, and the allocator is done with what making the catalog left behind.
         run(&mut times);
         times.reset();
         instrument("on");
@@ -203,7 +203,7 @@ impl Bench {
     }
 }
 
-/// Switches callgrind on or off, if `CALLGRIND` is set. Building a catalogue under it would take minutes.
+/// Switches callgrind on or off, if `CALLGRIND` is set. Building a catalog under it would take minutes.
 fn instrument(state: &str) {
     if std::env::var_os("CALLGRIND").is_some() {
         let arguments = ["-i", state, &std::process::id().to_string()];

@@ -1,4 +1,4 @@
-//! The decide workload, made from a seed by catalogue commands: 20 attributes, three indexable
+//! The decide workload, made from a seed by catalog commands: 20 attributes, three indexable
 //! conditions per offer with distinct thresholds, a wide slot (half of the offers, about 16 % of them eligible), PRIE-U,
 //! eight policies of five types, profile caps on every fifth offer, ten exposures in each profile.
 
@@ -83,13 +83,13 @@ pub enum Extra {
     Expressions,
     /// Flows score by models, over the offers of a slot or over all there are.
     Models,
-    /// All offers have the same priority and business value: whoever imports them without either has such a catalogue.
+    /// All offers have the same priority and business value: whoever imports them without either has such a catalog.
     Alike,
     /// The best tenth of the offers has a daily budget.
     Budgets(Pacing),
 }
 
-/// A tenant's catalogue with all that is asked of it.
+/// A tenant's catalog with all that is asked of it.
 #[derive(Clone)]
 pub struct Workload {
     pub tenant: TenantId,
@@ -108,7 +108,7 @@ fn number(number: u64) -> Value {
 }
 
 impl Workload {
-    /// A catalogue of `offers` active offers.
+    /// A catalog of `offers` active offers.
     pub fn new(offers: usize, extra: Extra) -> Self {
         let mut symbols = Symbols::default();
         for attribute in 0..ATTRIBUTES {

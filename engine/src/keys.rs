@@ -46,7 +46,7 @@ key! {
     FlowKey(u32);
     /// A guardrail.
     GuardrailKey(u32);
-    /// A behavioural metric.
+    /// A behavioral metric.
     MetricKey(u32);
     /// A model that P comes from.
     ModelKey(u32);
@@ -63,7 +63,7 @@ key! {
     ShardId(u16);
     /// Index of a fact in a compiled snapshot. Never stored.
     Slot(u16);
-    /// Catalogue revision: index of the meta entry that made it.
+    /// Catalog revision: index of the meta entry that made it.
     Revision(u64);
 }
 

@@ -14,7 +14,7 @@
 //! | [`catalog`] | the authored state machine |
 //! | [`profile`] | a shard's state machine: profiles, caps, outcomes, stored decisions |
 //! | [`learn`] | propensities, uplift and results of experiments, from the tallies of all shards |
-//! | [`snapshot`] | the catalogue, compiled for deciding |
+//! | [`snapshot`] | the catalog, compiled for deciding |
 //! | [`decide`] | one decision |
 //!
 //! Invariant: nothing here knows of tokio, clocks, randomness, files or sockets. Time, ids and seeds are arguments; maps

@@ -55,7 +55,7 @@ pub const OPT_OUTS_PER_ENTRY: usize = 16;
 pub const DECISION_STEPS_MAX: u32 = 100_000_000;
 /// Bytes of an answer kept for retries: above, it is kept without its computed fields, which are of any size.
 pub const KEPT_ANSWER_BYTES: usize = 128 * 1_024;
-/// Series of behavioural metrics in one profile: one for each metric that does not count apart, and as many groups as there
+/// Series of behavioral metrics in one profile: one for each metric that does not count apart, and as many groups as there
 /// is room for. Of more groups, the one that was fed least recently goes.
 pub const METRIC_SERIES_PER_PROFILE: usize = 256;
 /// Stretches of time that one series of a rolling window keeps apart. Of more, those in one 64th of the window are counted
@@ -76,7 +76,7 @@ pub const STRATA_PER_TENANT: usize = 8_192;
 pub const RECEPTIONS_PER_TENANT: usize = 8_192;
 /// Further counters in a full table, which calibration shares between offers.
 pub const RECEPTIONS_SPARE: usize = 1_024;
-/// Regular expressions in one flow. Each takes milliseconds to compile, and the catalogue's leader checks them.
+/// Regular expressions in one flow. Each takes milliseconds to compile, and the catalog's leader checks them.
 pub const FLOW_PATTERNS_MAX: usize = 16;
 /// Default of the setting `evidenceDays`.
 pub const EVIDENCE_DAYS_DEFAULT: u32 = 400;
@@ -90,7 +90,7 @@ pub const EVIDENCE_SINGLE_DAYS_MIN: u32 = 3;
 pub const EVIDENCE_COUNTERS_MAX: usize = 500_000;
 /// Ranges in `droppedEvidence`, of a tenant or of one site.
 pub const EVIDENCE_DROPS_MAX: usize = 100;
-/// Counters of deleted offers and categories that a shard may keep, however small the catalogue is.
+/// Counters of deleted offers and categories that a shard may keep, however small the catalog is.
 pub const EVIDENCE_SLACK: usize = 64;
 /// Counters of offers, and as many of categories, that one command drops.
 pub const EVIDENCE_FORGOTTEN_MAX: usize = 8_192;
@@ -109,17 +109,17 @@ pub const PROFILE_TRANSFER_BYTES: usize = 768 * 1_024;
 pub const PROPOSITIONS_PER_TAKE: usize = 10_000;
 /// Size in memory at which a piece of an encoded shard is closed; one profile may exceed it.
 pub const PIECE_BYTES: usize = 1_024 * 1_024;
-/// Revisions of a tenant's catalogue that can be gone back to, so that decisions are made again under them.
+/// Revisions of a tenant's catalog that can be gone back to, so that decisions are made again under them.
 pub const PAST_REVISIONS_MAX: usize = 1_000;
-/// Size in memory of what was replaced since, at most: it is stored with the catalogue.
+/// Size in memory of what was replaced since, at most: it is stored with the catalog.
 pub const PAST_BYTES_MAX: usize = 4 * 1_024 * 1_024;
 /// Changes of a tenant that are kept to be read: all are counted and sealed.
 pub const TRAIL_ENTRIES_MAX: usize = 10_000;
-/// Their encoded size at most: they are stored with the catalogue.
+/// Their encoded size at most: they are stored with the catalog.
 pub const TRAIL_BYTES_MAX: usize = 4 * 1_024 * 1_024;
 /// Maximum number of items that an audit trail entry lists as changed together with its subject.
 pub const TRAIL_ALSO_MAX: usize = 1_000;
-/// Ids in one record of an encoded catalogue.
+/// Ids in one record of an encoded catalog.
 pub const IDS_PER_RECORD: usize = 4_096;
 
 // Global caps (budget/).
@@ -132,7 +132,7 @@ pub const OPEN_AHEAD_MS: i64 = 3_600 * SECOND_MS;
 pub const STARVING_MS: i64 = 5 * SECOND_MS;
 /// Most slices of a pacing plan: the hours of a week.
 pub const PLAN_SLICES_MAX: usize = 168;
-/// Most decisions that a forecast simulates for one catalogue.
+/// Most decisions that a forecast simulates for one catalog.
 pub const FORECAST_VISITS: u64 = 60_000;
 /// Most of them on one day.
 pub const FORECAST_DAY_VISITS: u64 = 10_000;
@@ -177,7 +177,7 @@ pub const COLLECTION_OFFERS_MAX: usize = 10_000;
 pub const SCHEMA_FIELDS_MAX: usize = 500;
 /// Rows of one reference schema.
 pub const REFERENCE_ROWS_MAX: usize = 100_000;
-/// Bytes of all reference rows of one tenant, as counted when they are read: every node holds them, and a snapshot of the catalogue does.
+/// Bytes of all reference rows of one tenant, as counted when they are read: every node holds them, and a snapshot of the catalog does.
 pub const REFERENCE_BYTES_MAX: usize = 128 * 1_024 * 1_024;
 /// Custom outcomes a tenant ever has.
 pub const CUSTOM_OUTCOMES_MAX: usize = 1_000;
@@ -226,7 +226,7 @@ pub const CAP_LIMIT_MAX: u64 = 1_000_000_000_000;
 pub const RESERVATION_SECONDS_MAX: u32 = 86_400;
 /// Longest look back of a rule or policy, in days: shorter than [`RETENTION_MS`].
 pub const LOOKBACK_DAYS_MAX: f64 = 365.0;
-/// Behavioural metrics of one tenant.
+/// Behavioral metrics of one tenant.
 pub const METRICS_MAX: usize = 100;
 /// Highest value of one unit of a currency in the reporting currency.
 pub const EXCHANGE_RATE_MAX: f64 = 1e9;

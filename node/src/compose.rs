@@ -81,7 +81,7 @@ pub struct Composition {
     pub zone: String,
     /// The storage for the node's state.
     pub storage: Storage,
-    /// The durability that an acknowledgement guarantees.
+    /// The durability that an acknowledgment guarantees.
     pub durability: Durability,
     /// The method by which a shard leader confirms reads.
     pub reads: Reads,

@@ -28,7 +28,7 @@ pub enum FirstKey {
     Kept,
 }
 
-/// A node's [`FirstKey`] on its way into the catalogue.
+/// A node's [`FirstKey`] on its way into the catalog.
 #[derive(Debug)]
 pub struct PendingFirstKey(Option<oneshot::Receiver<anyhow::Error>>);
 
@@ -45,7 +45,7 @@ impl FirstKey {
 }
 
 impl PendingFirstKey {
-    /// Ensures that `first` is accepted, and that [`DEV_KEY`] is rejected if `first` is a different key. While the catalogue cannot be written, the
+    /// Ensures that `first` is accepted, and that [`DEV_KEY`] is rejected if `first` is a different key. While the catalog cannot be written, the
     /// node keeps running and this step keeps retrying.
     ///
     /// # Errors
@@ -65,7 +65,7 @@ impl PendingFirstKey {
             Ok(Ok(error)) => Err(error),
             Ok(Err(_)) => Ok(PendingFirstKey(None)),
             Err(_) => {
-                tracing::warn!("the catalogue cannot be written now: the API keys stay unchanged until it can");
+                tracing::warn!("the catalog cannot be written now: the API keys stay unchanged until it can");
                 Ok(PendingFirstKey(Some(refused)))
             }
         }

@@ -280,7 +280,7 @@ impl ClientListener {
                 Ok((stream, address)) => {
                     let address = address.ip();
                     if let Some(place) = self.connections.take(address) {
-                        // Without it an answer waits for the acknowledgement of the one before; a failure is the connection's own.
+                        // Without it an answer waits for the acknowledgment of the one before; a failure is the connection's own.
                         let _ = stream.set_nodelay(true);
                         return (stream, Client(address), place);
                     }

@@ -13,7 +13,7 @@ use tracing_subscriber::{Layer, registry};
 /// The format of the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum LogFormat {
-    /// Text lines, coloured on a terminal.
+    /// Text lines, colored on a terminal.
     Pretty,
     /// One JSON object per line, for log collectors.
     Json,

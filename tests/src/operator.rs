@@ -2,7 +2,7 @@
 
 use axum::body::Body;
 use axum::http::Request;
-use proffer_cluster::catalogue::roster::NodeStanding;
+use proffer_cluster::catalog::roster::NodeStanding;
 use serde_json::{Value, json};
 
 use crate::sim::faults::Faults;

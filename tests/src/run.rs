@@ -79,7 +79,7 @@ pub struct Report {
 
 /// The coverage goals that a batch must reach in at least one run. Otherwise it has not tested the critical cases.
 pub const SOMETIMES: [&str; 16] = [
-    "the catalogue's leader changed while units were in flight",
+    "the catalog's leader changed while units were in flight",
     "a shard's leader changed under load",
     "the last unit was sold while things went wrong",
     "a call was answered elsewhere after an attempt was lost",
@@ -113,7 +113,7 @@ struct Examination {
 #[derive(Clone, Copy, Debug)]
 struct Excluding {
     operation: usize,
-    /// The host that led the catalogue when the exclusion was requested.
+    /// The host that led the catalog when the exclusion was requested.
     leader: usize,
     /// A node was stopped at some time since.
     with_a_pause: bool,
@@ -265,7 +265,7 @@ impl Run {
         None
     }
 
-    /// The cluster comes up, and the catalogue is written.
+    /// The cluster comes up, and the catalog is written.
     fn found(&mut self) -> bool {
         self.workload.is_over = true;
         let until = FOUNDED_MS_MAX;
@@ -407,7 +407,7 @@ impl Run {
                 tell!(self.sim, "{} is led by h{} in term {term}", seen.group, seen.host);
                 let is_meta = seen.group == Group::Meta;
                 let (in_flight, over) = (self.were_in_flight, self.workload.is_over);
-                self.reach("the catalogue's leader changed while units were in flight", is_meta && in_flight);
+                self.reach("the catalog's leader changed while units were in flight", is_meta && in_flight);
                 let is_full = self.sim.host(before.0).inspect(|handle| {
                     handle.report().nodes.iter().any(|node| node.node == handle.node() && !node.can_write)
                 });

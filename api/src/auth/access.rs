@@ -35,7 +35,7 @@ pub struct Contract {
     pub query: &'static [&'static str],
     /// The query parameters that are required.
     pub needs: &'static [&'static str],
-    /// True if it honours `Idempotency-Key`, as those do that take units.
+    /// True if it honors `Idempotency-Key`, as those do that take units.
     pub keyed: bool,
     /// The request body.
     pub takes: Takes,
@@ -63,7 +63,7 @@ pub enum Takes {
     /// An object a line.
     Lines,
     /// An object with a list of entities for each kind.
-    Catalogue,
+    Catalog,
 }
 
 /// The content of a response body.
@@ -106,14 +106,14 @@ pub struct Route {
     pub reads_customers: bool,
     /// Body size limit and time limit.
     pub weight: Weight,
-    /// True if it honours `If-Match`. Others refuse the header: one that is ignored guards nothing.
+    /// True if it honors `If-Match`. Others refuse the header: one that is ignored guards nothing.
     pub conditional: bool,
-    /// True if each call is about one customer. Such calls count towards the node's load and the tenant's rate.
+    /// True if each call is about one customer. Such calls count toward the node's load and the tenant's rate.
     pub is_of_customer: bool,
-    /// True if the route is also answered without a catalogue lease. Callers are then authenticated against the last known state.
+    /// True if the route is also answered without a catalog lease. Callers are then authenticated against the last known state.
     pub works_without_lease: bool,
-    /// True if it writes the catalogue: `?wait=all` is answered when the write is in force on every node.
-    pub writes_catalogue: bool,
+    /// True if it writes the catalog: `?wait=all` is answered when the write is in force on every node.
+    pub writes_catalog: bool,
     /// The public description of the route.
     pub contract: Contract,
 }
@@ -147,7 +147,7 @@ impl Route {
         Route { reads_customers: true, ..self }
     }
 
-    /// It honours `Idempotency-Key`.
+    /// It honors `Idempotency-Key`.
     pub(crate) const fn keyed(mut self) -> Route {
         self.contract.keyed = true;
         self
@@ -177,7 +177,7 @@ pub(crate) const CHANNEL: Access = Access::Roles(&[Role::Channel, Role::Admin]);
 pub(crate) const READ: Access = Access::Roles(&[Role::Viewer, Role::Editor, Role::Admin]);
 /// Everybody who works with the tenant's data.
 pub(crate) const TENANT: Access = Access::Roles(&[Role::Channel, Role::Viewer, Role::Editor, Role::Admin]);
-/// Writing what is authored (mandatory offers need more: the catalogue says so).
+/// Writing what is authored (mandatory offers need more: the catalog says so).
 pub(crate) const WRITE: Access = Access::Roles(&[Role::Editor, Role::Admin]);
 /// Writing rows and profiles in bulk.
 pub(crate) const LOAD: Access = Access::Roles(&[Role::Channel, Role::Editor, Role::Admin]);
@@ -209,7 +209,7 @@ pub(crate) const fn route(method: &'static str, path: &'static str, access: Acce
         conditional: false,
         is_of_customer: false,
         works_without_lease: false,
-        writes_catalogue: false,
+        writes_catalog: false,
         contract: Contract {
             summary: "",
             query: &[],
@@ -224,7 +224,7 @@ pub(crate) const fn route(method: &'static str, path: &'static str, access: Acce
 
 /// A write of what is authored.
 pub(crate) const fn write(method: &'static str, path: &'static str, access: Access) -> Route {
-    Route { writes_catalogue: true, ..route(method, path, access) }
+    Route { writes_catalog: true, ..route(method, path, access) }
 }
 
 /// A call about one customer.
@@ -232,7 +232,7 @@ pub(crate) const fn customer(method: &'static str, path: &'static str, access: A
     Route { is_of_customer: true, ..route(method, path, access) }
 }
 
-/// An update that honours `If-Match`.
+/// An update that honors `If-Match`.
 pub(crate) const fn update(path: &'static str) -> Route {
     Route { conditional: true, ..write("PUT", path, WRITE) }
 }

@@ -6,7 +6,7 @@ use axum::http::{HeaderMap, header};
 use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::jwk::{AlgorithmParameters, EllipticCurve, Jwk, JwkSet, PublicKeyUse};
 use jsonwebtoken::{Algorithm, DecodingKey, Validation, decode, decode_header};
-use proffer_cluster::catalogue::keyring::Identity;
+use proffer_cluster::catalog::keyring::Identity;
 use proffer_engine::catalog::Role;
 use proffer_engine::keys::TenantId;
 use proffer_engine::time::{SECOND_MS, Timestamp};

@@ -12,7 +12,7 @@ use axum::body::{Body, to_bytes};
 use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse, Response};
 use proffer_cluster::Outcome;
-use proffer_cluster::catalogue::keyring::Identity;
+use proffer_cluster::catalog::keyring::Identity;
 use proffer_cluster::ports::clock::Clock;
 use proffer_cluster::types::limits::TURN_WAIT;
 use proffer_cluster::types::metrics::Counter;
@@ -85,7 +85,7 @@ struct Share {
     overflow: Pool,
     /// Calls that always run at low priority.
     heavy: Pool,
-    /// Paces catalogue writes. Admins have their own, so that they can revoke the key of a flooding editor.
+    /// Paces catalog writes. Admins have their own, so that they can revoke the key of a flooding editor.
     edits: [Pool; 2],
     unread: Unread,
     /// The same for callers without a key. They must not fill that of the others.
@@ -306,7 +306,7 @@ impl Fairness {
             ticket.places.push(self.bulk.take().await);
             return Ok(());
         }
-        ticket.is_background = ctx.body.len() > SMALL_BODY_BYTES || !is_of_customer && !route.writes_catalogue;
+        ticket.is_background = ctx.body.len() > SMALL_BODY_BYTES || !is_of_customer && !route.writes_catalog;
         if is_of_customer {
             self.count_call(share, ctx)?;
             throttle.count_call();
@@ -318,10 +318,10 @@ impl Fairness {
             ticket.turn = Box::pin(self.wait(throttle.admit_call(Caller::Client))).await?;
         }
         if is_contended {
-            if !route.writes_catalogue && ticket.is_background {
+            if !route.writes_catalog && ticket.is_background {
                 ticket._permit = Some(Box::pin(self.wait(Arc::clone(throttle).acquire(Work::Large))).await?);
             }
-            if route.writes_catalogue {
+            if route.writes_catalog {
                 let _turn =
                     Box::pin(self.wait(share.edits[usize::from(ctx.identity.roles.contains(&Role::Admin))].take()))
                         .await?;

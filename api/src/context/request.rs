@@ -1,4 +1,4 @@
-//! A request that has passed the gate: its caller is known and allowed, its catalogue is new enough, its time is limited.
+//! A request that has passed the gate: its caller is known and allowed, its catalog is new enough, its time is limited.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -9,8 +9,8 @@ use axum::http::{HeaderMap, Uri, header};
 use axum::response::Response;
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 use proffer_cluster::Handle;
-use proffer_cluster::catalogue::keyring::Identity;
-use proffer_cluster::catalogue::view::TenantView;
+use proffer_cluster::catalog::keyring::Identity;
+use proffer_cluster::catalog::view::TenantView;
 use proffer_cluster::requests::{CallKey, LeaderLocation};
 use proffer_engine::catalog::{Actor, Command, CommandV1, Op, Role};
 use proffer_engine::fields::fault::Faults;
@@ -39,7 +39,7 @@ pub struct RequestContext {
     pub app: Arc<App>,
     /// The caller's identity.
     pub identity: Arc<Identity>,
-    /// The caller's catalogue, loaded once.
+    /// The caller's catalog, loaded once.
     pub view: Arc<TenantView>,
     /// Time when the caller stops waiting.
     pub deadline: Instant,
@@ -119,7 +119,7 @@ impl QueryParams {
     }
 }
 
-/// The catalogue in force of the caller's tenant.
+/// The catalog in force of the caller's tenant.
 ///
 /// # Errors
 /// The tenant is gone.
@@ -161,7 +161,7 @@ impl RequestContext {
         CallKey { key: self.app.pepper.digest(self.tenant(), named, key.key), ..key }
     }
 
-    /// The same request, of the same caller, under the catalogue of now.
+    /// The same request, of the same caller, under the catalog of now.
     ///
     /// # Errors
     /// The tenant is gone.
@@ -184,7 +184,7 @@ impl RequestContext {
         SiteCipher { keys: &self.app.config.token_keys, tenant: self.tenant(), site_id }
     }
 
-    /// A catalogue command of this caller.
+    /// A catalog command of this caller.
     pub fn command(&self, op: Op) -> Command {
         self.command_for(self.tenant(), op)
     }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use axum::http::HeaderMap;
-use proffer_cluster::catalogue::keyring::Identity;
+use proffer_cluster::catalog::keyring::Identity;
 
 use crate::auth::access::{self, Access, Route};
 use crate::auth::jwt::{self, Issuer};

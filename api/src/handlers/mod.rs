@@ -1,7 +1,7 @@
 //! The handlers, one file for each resource. Each folder declares its own routes; the files beside them are shared helpers.
 
 pub(crate) mod admin;
-pub(crate) mod catalogue;
+pub(crate) mod catalog;
 pub(crate) mod customers;
 pub(crate) mod decisions;
 pub(crate) mod insights;

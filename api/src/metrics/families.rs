@@ -42,10 +42,10 @@ fn node(encoder: &mut MetricsEncoder<'_>, app: &App, gauges: &Gauges) -> Result<
     let is_ready = u64::from(gauges.status.ready);
     encoder.gauge("proffer_ready", "1 if the node is ready to serve all decisions.", is_ready)?;
     let is_leased = u64::from(gauges.is_leased);
-    encoder.gauge("proffer_catalog_lease", "1 while the node holds a catalogue lease.", is_leased)?;
+    encoder.gauge("proffer_catalog_lease", "1 while the node holds a catalog lease.", is_leased)?;
     let revision = gauges.status.revision.0;
-    encoder.gauge("proffer_catalog_revision", "Newest catalogue revision in force on the node.", revision)?;
-    let help = "Tenants whose newest catalogue does not compile; an older revision stays in force.";
+    encoder.gauge("proffer_catalog_revision", "Newest catalog revision in force on the node.", revision)?;
+    let help = "Tenants whose newest catalog does not compile; an older revision stays in force.";
     encoder.gauge("proffer_catalog_broken_tenants", help, gauges.broken as u64)?;
     let rows = Invariant::ALL.map(|of| ([("invariant", of.name())], app.handle.violations().count(of)));
     encoder.counters("proffer_invariant_violations", "Violations of invariants that the node has found.", rows)?;
@@ -151,7 +151,7 @@ fn queues(encoder: &mut MetricsEncoder<'_>, app: &App, gauges: &Gauges) -> Resul
 
     let (bulk, batches) = (app.fairness.bulk.used(), app.fairness.batches.used());
     let rows = [
-        ([("queue", "catalogue")], gauges.catalogue_open as u64),
+        ([("queue", "catalog")], gauges.catalog_open as u64),
         ([("queue", "bulk")], bulk as u64),
         ([("queue", "batches")], batches as u64),
     ];
@@ -159,7 +159,7 @@ fn queues(encoder: &mut MetricsEncoder<'_>, app: &App, gauges: &Gauges) -> Resul
     let shards = app.handle.meters().map(|shard| shard.shed.get()).sum();
     let rows = [
         ([("queue", "shards")], shards),
-        ([("queue", "catalogue")], gauges.catalogue_shed),
+        ([("queue", "catalog")], gauges.catalog_shed),
         ([("queue", "bulk")], app.fairness.bulk_shed.get()),
         ([("queue", "batches")], app.fairness.batches_shed.get()),
         ([("queue", "calls")], app.load.shed.get()),

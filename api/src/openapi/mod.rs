@@ -120,7 +120,7 @@ pub(crate) fn describe(routes: &[Route]) -> Value {
         "info": {
             "title": "Proffer",
             "version": env!("CARGO_PKG_VERSION"),
-            "description": "The best offer for this customer, here, now. Any node answers any call. One that is cut off from the catalogue's leader may tell no more of an entity that it was told to write than its `id` and `revision`.",
+            "description": "The best offer for this customer, here, now. Any node answers any call. One that is cut off from the catalog's leader may tell no more of an entity that it was told to write than its `id` and `revision`.",
             "license": {"name": "Apache-2.0", "identifier": "Apache-2.0"},
         },
         "servers": [{"url": "/"}],
@@ -188,7 +188,7 @@ fn operation(route: &Route, answer: Option<Value>, shapes: &mut Shapes) -> Value
     let Route { method, path, access, contract, .. } = *route;
     let segments: Vec<&str> = path.split('/').filter(|part| !["", "api", "v1"].contains(part)).collect();
     let words = segments.iter().flat_map(|part| part.split(|c: char| !c.is_ascii_alphanumeric()));
-    let name = words.fold(method.to_lowercase(), |name, word| name + &capitalised(word));
+    let name = words.fold(method.to_lowercase(), |name, word| name + &capitalized(word));
     let mut operation = json!({
         "operationId": name,
         "summary": contract.summary,
@@ -227,7 +227,7 @@ fn operation(route: &Route, answer: Option<Value>, shapes: &mut Shapes) -> Value
         Takes::Entity(kind) => Some((true, json_of(shapes.new_entity(kind)))),
         Takes::Changes(kind) => Some((true, json_of(shapes.changes(kind)))),
         Takes::Lines => Some((true, json!({"application/x-ndjson": {"schema": {"type": "object"}}}))),
-        Takes::Catalogue => {
+        Takes::Catalog => {
             let entities = json!({"type": "array", "items": {"type": "object"}});
             Some((true, json_of(json!({"type": "object", "additionalProperties": entities}))))
         }
@@ -242,7 +242,7 @@ fn parameters(route: &Route) -> Vec<Value> {
     let in_path = route.path.split('/').filter_map(|part| part.strip_prefix('{')?.strip_suffix('}'));
     let mut parameters: Vec<Value> =
         in_path.map(|name| json!({"name": name, "in": "path", "required": true, "schema": named_by(name)})).collect();
-    let wait = route.writes_catalogue.then_some("wait");
+    let wait = route.writes_catalog.then_some("wait");
     for name in route.contract.query.iter().copied().chain(wait) {
         let meaning = QUERY.iter().find(|(known, _)| *known == name).map_or("", |(_, meaning)| meaning);
         let mut parameter = json!({"name": name, "in": "query", "description": meaning, "schema": asked_for(name)});
@@ -294,7 +294,7 @@ fn asked_for(name: &str) -> Value {
     }
 }
 
-fn capitalised(word: &str) -> String {
+fn capitalized(word: &str) -> String {
     let mut letters = word.chars();
     letters.next().map_or(String::new(), |first| first.to_uppercase().chain(letters).collect())
 }

@@ -7,7 +7,7 @@ use proffer_engine::fields::shape::{Declaration, Shape};
 use proffer_engine::limits::NAME_CHARS_MAX;
 use serde_json::{Map, Value, json};
 
-use crate::openapi::capitalised;
+use crate::openapi::capitalized;
 use crate::wire::value::Json;
 
 /// The purpose of a schema. One declaration describes the request body, the members that an update may change, and the response.
@@ -128,7 +128,7 @@ impl Shapes {
         self.with(shape, added, &["revision", "updatedAt", "warnings"])
     }
 
-    /// The schema of an entity that is to be made. That it has a name is asked by the catalogue, not by what reads the body.
+    /// The schema of an entity that is to be made. That it has a name is asked by the catalog, not by what reads the body.
     pub fn new_entity(&mut self, kind: EntityKind) -> Value {
         let reference = self.schema(&kind.shape(), Use::Sent);
         let schema = self.named(&reference);
@@ -236,7 +236,7 @@ impl Shapes {
             if !self.schemas.contains_key(&name) {
                 break;
             }
-            name = module.split('_').map(capitalised).collect::<String>() + &name;
+            name = module.split('_').map(capitalized).collect::<String>() + &name;
         }
         name
     }

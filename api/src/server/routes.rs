@@ -11,7 +11,7 @@ use crate::auth::access::{Access, Content, Route, route};
 use crate::context::app::App;
 use crate::context::request::QueryParams;
 use crate::gate::Routes;
-use crate::handlers::{admin, catalogue, customers, decisions, insights};
+use crate::handlers::{admin, catalog, customers, decisions, insights};
 use crate::problem::Problem;
 use crate::{metrics, openapi};
 
@@ -20,13 +20,13 @@ pub(crate) fn all() -> Routes {
     let parts = [
         admin::probe_routes,
         document_routes,
-        catalogue::entity_routes,
+        catalog::entity_routes,
         insights::routes,
-        catalogue::content_routes,
+        catalog::content_routes,
         admin::tenant_routes,
         decisions::routes,
         customers::routes,
-        catalogue::import_routes,
+        catalog::import_routes,
         metrics::routes,
         admin::cluster_routes,
     ];
@@ -93,10 +93,10 @@ mod tests {
         let (mut count, mut waited) = (0, 0);
         for route in written {
             count += 1;
-            waited += usize::from(route.writes_catalogue);
+            waited += usize::from(route.writes_catalog);
         }
         assert_eq!((count, waited), (5 * 14 + 5 + 5, count));
-        assert!(routes().iter().all(|route| !(route.writes_catalogue && route.method == "GET")));
+        assert!(routes().iter().all(|route| !(route.writes_catalog && route.method == "GET")));
     }
 
     #[test]

@@ -56,7 +56,7 @@ impl Lenient for Value {
 
 /// Returns `context.*` of a decision. Nested members get names with dots, such as `xdm.web.webPageDetails.URL`.
 ///
-/// It keeps only what the catalogue reads, within the limits of rules. A page says much about a visitor that no shard or trace needs. O(values).
+/// It keeps only what the catalog reads, within the limits of rules. A page says much about a visitor that no shard or trace needs. O(values).
 pub(super) fn context<'a>(
     snapshot: &Snapshot,
     named: impl IntoIterator<Item = (&'a str, &'a Value)>,

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use proffer_cluster::Error;
-use proffer_cluster::catalogue::view::TenantView;
+use proffer_cluster::catalog::view::TenantView;
 use proffer_cluster::requests::{Call, CallKey, Decided};
 use proffer_engine::decide::request::{EarlierChoice, Explain, Readable, Request, SlotRequest, SlotTarget};
 use proffer_engine::keys::{ActivityKey, CreativeKey, OfferKey};
@@ -25,7 +25,7 @@ use crate::tokens::site::{EventToken, TokenDecision};
 use crate::wire::answer::{Content, Words};
 use crate::wire::resolve::{channel_of_activity, for_activities};
 
-/// The activity of a slot, as the catalogue holds it.
+/// The activity of a slot, as the catalog holds it.
 pub(super) type ActivityRow = Entity<ActivityKey, Activity>;
 
 /// A page's request, with its names resolved.

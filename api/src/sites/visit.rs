@@ -34,7 +34,7 @@ const SECOND: Duration = Duration::from_secs(1);
 pub(super) const MINUTE: Duration = Duration::from_secs(60);
 const HOUR: Duration = Duration::from_secs(3_600);
 
-/// A site, as the catalogue holds it.
+/// A site, as the catalog holds it.
 pub(super) type SiteRow = Entity<SiteRowKey, Site>;
 
 /// A call that has passed the gate of the public routes.

@@ -30,7 +30,7 @@ const MAC_BYTES: usize = 16;
 /// The content of a recommendation id.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct Token {
-    /// The tenant that owns the catalogue.
+    /// The tenant that owns the catalog.
     pub tenant: TenantId,
     /// [`customer_hash`] of the decision's customer.
     pub customer: u128,
@@ -40,7 +40,7 @@ pub struct Token {
     pub at: Timestamp,
     /// First instant at which outcomes are no longer taken.
     pub expires_at: Timestamp,
-    /// Catalogue revision.
+    /// Catalog revision.
     pub revision: Revision,
     /// Flow and version; `None` for the base flow.
     pub flow: Option<(FlowKey, u32)>,

@@ -80,7 +80,7 @@ pub struct TokenDecision {
     pub at: Timestamp,
     /// The first instant at which outcomes no longer count.
     pub expires_at: Timestamp,
-    /// Catalogue revision.
+    /// Catalog revision.
     pub revision: Revision,
     /// True if the customer was held out.
     pub is_control: bool,

@@ -255,7 +255,7 @@ pub struct AdobeProposition<'a> {
     pub fallback: Option<Chosen<'a>>,
 }
 
-/// A thing of the catalogue, and what was asked for of it.
+/// A thing of the catalog, and what was asked for of it.
 #[derive(Debug, schemars::JsonSchema, Serialize)]
 pub struct Thing<'a> {
     /// Its id.
@@ -316,13 +316,13 @@ mod tests {
     fn every_fault_of_a_body_is_found_at_once() {
         let text = r#"{"xdm:propositionRequests": [{"xdm:activityId": "a", "xdm:itemCount": 31}],
             "xdm:profiles": [{"xdm:identityMap": {"Email": [{"xdm:id": ""}]}, "xdm:contextData": [{"xdm:data": 1}]}],
-            "xdm:responseFormat": {"xdm:includeMetadata": {"xdm:option": ["colour"]}}, "xdm:colour": 1}"#;
+            "xdm:responseFormat": {"xdm:includeMetadata": {"xdm:option": ["color"]}}, "xdm:color": 1}"#;
         let mut found = faults_of(text);
         found.sort();
         assert_eq!(
             found,
             [
-                "/xdm:colour",
+                "/xdm:color",
                 "/xdm:profiles/0/xdm:contextData/0/xdm:data",
                 "/xdm:profiles/0/xdm:identityMap/Email/0/xdm:id",
                 "/xdm:propositionRequests/0/xdm:itemCount",

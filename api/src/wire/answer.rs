@@ -1,4 +1,4 @@
-//! The answer of `recommend`, `decisions` and `simulate`: keys of a decision turned into the words of the catalogue it was
+//! The answer of `recommend`, `decisions` and `simulate`: keys of a decision turned into the words of the catalog it was
 //! decided under, borrowed from there.
 
 use std::borrow::Cow;
@@ -290,7 +290,7 @@ impl<'a> From<&'a Arm> for Experiment<'a> {
     }
 }
 
-/// The data that makes a decision repeatable: the same catalogue, profile, request, instant and seed give the same bytes.
+/// The data that makes a decision repeatable: the same catalog, profile, request, instant and seed give the same bytes.
 #[derive(Debug, schemars::JsonSchema, serde::Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Trace {
@@ -298,7 +298,7 @@ pub struct Trace {
     pub seed: String,
     /// Time of the decision.
     pub decided_at: String,
-    /// Catalogue revision.
+    /// Catalog revision.
     pub revision: u64,
     /// The id for requesting the trace from a node that keeps it.
     pub id: String,
@@ -336,10 +336,10 @@ pub struct RemovedEntry<'a> {
     pub pacing: Option<PacingEntry<'a>>,
 }
 
-/// Puts the catalogue's words to a decision's keys.
+/// Puts the catalog's words to a decision's keys.
 #[derive(Clone, Copy, Debug)]
 pub struct Words<'a> {
-    /// The catalogue it was decided under.
+    /// The catalog it was decided under.
     pub catalog: &'a TenantCatalog,
     /// Ids, scores and ranks only.
     pub compact: bool,

@@ -25,7 +25,7 @@ record! {
     pub struct AuditEntry {
         /// From 1, without gaps.
         pub number: u64 => "number",
-        /// The catalogue revision that it made.
+        /// The catalog revision that it made.
         pub revision: u64 => "revision",
         /// Time of the change.
         pub at: WrittenTime => "at",

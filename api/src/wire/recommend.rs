@@ -161,7 +161,7 @@ mod tests {
     #[test]
     fn every_fault_of_a_body_is_found_at_once() {
         let text = r#"{"customerId": "", "limit": 51, "placements": ["", {"placement": 3, "limit": 0, "x": 1}],
-            "attributes": [], "segments": [1], "arbitration": "best", "colour": "red"}"#;
+            "attributes": [], "segments": [1], "arbitration": "best", "color": "red"}"#;
         let mut found = faults_of(text);
         found.sort();
         assert_eq!(
@@ -169,7 +169,7 @@ mod tests {
             [
                 "/arbitration",
                 "/attributes",
-                "/colour",
+                "/color",
                 "/customerId",
                 "/limit",
                 "/placements/0",

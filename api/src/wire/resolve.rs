@@ -1,8 +1,8 @@
-//! Names of a request turned into keys of the catalogue, every unknown one reported.
+//! Names of a request turned into keys of the catalog, every unknown one reported.
 
 use std::sync::Arc;
 
-use proffer_cluster::catalogue::view::TenantView;
+use proffer_cluster::catalog::view::TenantView;
 use proffer_engine::catalog::table::{Resolved, Table, TableKey};
 use proffer_engine::catalog::{EntityKind, TenantCatalog};
 use proffer_engine::decide::request::{Duplicates, Explain, Request, SlotRequest, SlotTarget};

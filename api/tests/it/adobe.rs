@@ -16,14 +16,14 @@ async fn shop() -> Node {
     for name in ["Hero", "Side"] {
         node.create("placements", &json!({"name": name, "channelId": "web"}).to_string()).await;
     }
-    let fields = json!({"name": "x", "customFields": [{"name": "colour", "type": "text"}]});
+    let fields = json!({"name": "x", "customFields": [{"name": "color", "type": "text"}]});
     node.create("categories", &fields.to_string()).await;
     let offers = [("A", "general", 80), ("B", "general", 70), ("F", "fallback", 0)];
     for (name, kind, priority) in offers {
         let mut offer = json!({"name": name, "kind": kind, "status": "active", "priority": priority});
         if kind == "general" {
             offer["category"] = json!("x");
-            offer["customFields"] = json!({"colour": "red"});
+            offer["customFields"] = json!({"color": "red"});
         }
         node.create("offers", &offer.to_string()).await;
         for placement in ["Hero", "Side"] {
@@ -97,7 +97,7 @@ async fn an_answer_names_activity_placement_and_options_and_can_be_responded_to(
     assert_eq!((&option["@type"], &option["xdm:content"]), (&json!("text/html"), &json!("<b>A</b>")));
     assert_eq!((&option["xdm:score"], &option["xdm:name"]), (&json!(0.8), &json!("A")));
     assert_eq!((&option["proffer:rank"], &edge["xdm:options"][0]["proffer:rank"]), (&json!(1), &json!(2)));
-    assert_eq!(option["xdm:characteristics"], json!({"colour": "red"}));
+    assert_eq!(option["xdm:characteristics"], json!({"color": "red"}));
     assert_eq!(contents(&said), [["A"], ["B"]], "an offer stands once");
     let respond = json!({"customerId": "ann@example.org", "recommendationId": said["xdm:propositionId"], "rank": 2,
         "outcome": "click", "idempotencyKey": "k"});

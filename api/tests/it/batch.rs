@@ -168,7 +168,7 @@ async fn a_batch_that_nobody_could_answer_is_refused_before_it_begins() {
         (json!({"request": []}), vec!["/request"]),
         (json!({"request": {"customerId": "c"}}), vec!["/request/customerId"]),
         (json!({"request": {"supersedes": "x"}}), vec!["/request/supersedes"]),
-        (json!({"request": {"channel": "none", "limit": 0}, "colour": 1}), vec!["/colour"]),
+        (json!({"request": {"channel": "none", "limit": 0}, "color": 1}), vec!["/color"]),
         (json!({"request": {"channel": "none", "limit": 0}}), vec!["/request/channel", "/request/limit"]),
         (json!({"request": {"activities": ["none"]}}), vec!["/request/activities/0"]),
     ] {

@@ -27,7 +27,7 @@ async fn a_node_alone_says_that_nothing_may_be_lost() {
         (&listed[0]["node"], &listed[0]["standing"], &listed[0]["isUp"]),
         (&json!("n1"), &json!("up"), &json!(true))
     );
-    assert_eq!((&listed[0]["leads"], &listed[0]["replicas"]), (&json!(3), &json!(3)), "the catalogue and two shards");
+    assert_eq!((&listed[0]["leads"], &listed[0]["replicas"]), (&json!(3), &json!(3)), "the catalog and two shards");
     let shards = operate(&node, "GET", "/cluster/shards", "").await;
     let names: Vec<_> = shards["shards"].as_array().unwrap().iter().map(|shard| shard["shard"].clone()).collect();
     assert_eq!(names, [json!("meta"), json!(0), json!(1)]);

@@ -136,7 +136,7 @@ async fn why_not_refuses_what_it_does_not_know() {
         pointers
     };
     assert_eq!(refused("offerId=A").await, ["/query/customerId"]);
-    assert_eq!(refused("customerId=c&offerId=A&colour=red").await, ["/query/colour"]);
+    assert_eq!(refused("customerId=c&offerId=A&color=red").await, ["/query/color"]);
     let unknown = "customerId=c&offerId=Z&channel=fax&activity=none&decisionFlowKey=no";
     let expected = ["/query/activity", "/query/channel", "/query/decisionFlowKey", "/query/offerId"];
     assert_eq!(refused(unknown).await, expected);
@@ -189,7 +189,7 @@ async fn content_is_filled_from_the_fields_that_the_creative_lists_and_escaped_b
     let content =
         async || node.ok("POST", "/api/v1/recommend", body).await["decisions"][0]["creative"]["content"].clone();
     assert_eq!(content().await, json!({"body": "<b>For &lt;you&gt;</b>: 2.5 % <i>soon</i>"}));
-    let patch = json!({"content": ["{{colour}}", "{{"]}).to_string();
+    let patch = json!({"content": ["{{color}}", "{{"]}).to_string();
     let reply = node.call("PUT", &format!("/api/v1/creatives/{id}"), &patch).await;
     assert_eq!(reply.pointers(), ["/content/0", "/content/1"]);
     // Placeholders are filled without a list, too.

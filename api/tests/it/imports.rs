@@ -1,4 +1,4 @@
-//! Whole catalogues in one call, and rows.
+//! Whole catalogs in one call, and rows.
 
 use axum::http::StatusCode;
 use serde_json::{Value, json};
@@ -23,7 +23,7 @@ async fn a_dry_run_of_rows_validates_and_stores_nothing() {
 }
 
 /// Each kind refers to others by name; in alphabetical order none could be written.
-fn catalogue() -> Value {
+fn catalog() -> Value {
     let schema: Value = serde_json::from_str(SCHEMA).unwrap();
     json!({
         "activities": [{"name": "Top", "collectionId": "All", "placementId": "hero", "fallbackOfferId": "Last"}],
@@ -50,7 +50,7 @@ fn catalogue() -> Value {
 #[tokio::test]
 async fn kinds_that_refer_to_each_other_are_validated_and_written_together() {
     let node = Node::start().await;
-    let body = catalogue().to_string();
+    let body = catalog().to_string();
     let dry = node.ok("POST", "/api/v1/import?dryRun=true", &body).await;
     assert_eq!(dry["dryRun"], true);
     assert_eq!(node.ok("GET", "/api/v1/offers", "").await["items"], json!([]), "a dry run stores nothing");
@@ -69,7 +69,7 @@ async fn kinds_that_refer_to_each_other_are_validated_and_written_together() {
 #[tokio::test]
 async fn a_fault_in_one_kind_keeps_all_from_being_written_and_is_told_by_kind_and_line() {
     let node = Node::start().await;
-    let mut body = catalogue();
+    let mut body = catalog();
     body["offers"][1]["priority"] = json!(101);
     body["creatives"][0]["offerId"] = json!("nothing of that name");
     body["rows:customer"][0]["tenure"] = json!("long");

@@ -192,7 +192,7 @@ async fn a_caller_shows_one_thing_and_stays_in_one_tenant() {
 }
 
 #[tokio::test]
-async fn without_a_catalogue_lease_no_token_lets_in() {
+async fn without_a_catalog_lease_no_token_lets_in() {
     let provider = Provider::new();
     let node = Node::start().await.taking(provider.issuer());
     node.stop().await;

@@ -1,4 +1,4 @@
-//! Behavioural metrics over HTTP: events count at once, and once.
+//! Behavioral metrics over HTTP: events count at once, and once.
 
 use axum::http::StatusCode;
 use serde_json::{Value, json};

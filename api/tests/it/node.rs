@@ -8,7 +8,7 @@ use proffer_api::auth::jwt::Issuer;
 use proffer_api::auth::key::Pepper;
 use proffer_api::tokens::recommendation::{TokenKey, TokenKeys};
 use proffer_api::{Config, Interface, interface};
-use proffer_cluster::catalogue::state::MetaState;
+use proffer_cluster::catalog::state::MetaState;
 use proffer_cluster::ports::clock::ManualClock;
 use proffer_cluster::ports::entropy::SeededEntropy;
 use proffer_cluster::ports::fatal::RecordedFatal;
@@ -46,7 +46,7 @@ pub struct Node {
     pub handle: Handle,
 }
 
-/// The contents of shards and catalogue, but for what they do among themselves after a call is answered: a shard tells the ledger what it has used of global
+/// The contents of shards and catalog, but for what they do among themselves after a call is answered: a shard tells the ledger what it has used of global
 /// caps, and asks it for more.
 #[derive(Debug, Default, PartialEq)]
 pub struct Counted {
@@ -54,7 +54,7 @@ pub struct Counted {
     evidence: Vec<Option<Evidence>>,
     /// Reserved and spent, by shard and account; an account that nothing was taken of may not have been heard of yet.
     units: BTreeMap<(u16, AccountId), [u64; 2]>,
-    catalogue: u64,
+    catalog: u64,
 }
 
 /// A response.
@@ -120,7 +120,7 @@ impl Node {
         node
     }
 
-    /// Changes the catalogue without a call.
+    /// Changes the catalog without a call.
     pub async fn author(&self, op: Op) {
         let actor = Actor::system("test");
         let command = CommandV1 { tenant: TenantId::new("default"), actor, at: NOON, op };
@@ -169,8 +169,8 @@ impl Node {
                 accounts.map(|(id, account)| ((shard, id), [account.reserved(), account.spent().try_into().unwrap()]));
             counted.units.extend(units.filter(|(_, units)| *units != [0, 0]));
         }
-        let catalogue = MetaState::decode_chunks(self.stored(Group::Meta).await.into_iter()).unwrap();
-        counted.catalogue = catalogue.catalog().hash();
+        let catalog = MetaState::decode_chunks(self.stored(Group::Meta).await.into_iter()).unwrap();
+        counted.catalog = catalog.catalog().hash();
         counted
     }
 
@@ -224,7 +224,7 @@ impl Node {
 fn config(clock: &Arc<ManualClock>, seed: u64) -> Config {
     let defaults =
         Config::new(clock.clone(), Arc::new(SeededEntropy::new(seed)), Arc::new(InlineOffload), token_keys());
-    // Unoptimised code on a busy machine must not run into the deadline.
+    // Unoptimized code on a busy machine must not run into the deadline.
     Config { request_timeout: Duration::from_secs(10), ..defaults }
 }
 

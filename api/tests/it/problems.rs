@@ -53,7 +53,7 @@ async fn a_missing_or_unknown_key_is_unauthenticated() {
 }
 
 #[tokio::test]
-async fn without_a_catalogue_lease_nobody_is_let_in_nor_sent_away_for_good() {
+async fn without_a_catalog_lease_nobody_is_let_in_nor_sent_away_for_good() {
     let node = Node::start().await;
     node.stop().await;
     // Nobody renews it any more, and it runs out.
@@ -62,7 +62,7 @@ async fn without_a_catalogue_lease_nobody_is_let_in_nor_sent_away_for_good() {
         let request = Request::builder().uri("/api/v1/offers").header("X-API-Key", key);
         let reply = node.send(request.body(Body::empty()).unwrap()).await;
         assert_problem(&reply, StatusCode::SERVICE_UNAVAILABLE, "unavailable");
-        assert!(reply.json()["detail"].as_str().unwrap().contains("no catalogue lease"), "{reply:?}");
+        assert!(reply.json()["detail"].as_str().unwrap().contains("no catalog lease"), "{reply:?}");
         assert_eq!(reply.json()["outcome"], "notApplied");
         assert_eq!(reply.header("retry-after"), "1");
     }
@@ -107,11 +107,11 @@ async fn a_form_is_no_supported_media_type() {
 async fn faults_of_a_write_come_all_at_once_with_pointers() {
     let node = Node::start().await;
     let body =
-        r#"{"name": "", "priority": 101, "status": "gone", "colour": "red", "caps": [{"scope": "all", "limit": 1}]}"#;
+        r#"{"name": "", "priority": 101, "status": "gone", "color": "red", "caps": [{"scope": "all", "limit": 1}]}"#;
     let reply = node.call("POST", "/api/v1/offers", body).await;
     assert_problem(&reply, StatusCode::BAD_REQUEST, "invalid");
     let pointers = reply.pointers();
-    for pointer in ["/priority", "/status", "/colour", "/caps/0/scope"] {
+    for pointer in ["/priority", "/status", "/color", "/caps/0/scope"] {
         assert!(pointers.iter().any(|found| found == pointer), "{pointer} in {pointers:?}");
     }
 }

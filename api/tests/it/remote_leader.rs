@@ -16,7 +16,7 @@ use crate::node::{Node, Reply};
 
 const ANN: &str = r#"{"customerId": "ann", "channel": "web"}"#;
 
-/// The node that leads Ann's shard, and the other one. The catalogue has one offer with a global cap.
+/// The node that leads Ann's shard, and the other one. The catalog has one offer with a global cap.
 struct Pair {
     asked: Node,
     leader: Node,

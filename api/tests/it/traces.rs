@@ -1,4 +1,4 @@
-//! Traces: what was decided is decided again to the same bytes, whatever the catalogue has become.
+//! Traces: what was decided is decided again to the same bytes, whatever the catalog has become.
 
 use axum::http::StatusCode;
 use base64::Engine as _;
@@ -54,7 +54,7 @@ async fn replay(node: &Node, record: &Value) -> Value {
 }
 
 #[tokio::test]
-async fn every_decision_of_a_mixed_run_replays_to_the_same_bytes_also_after_the_catalogue_changed() {
+async fn every_decision_of_a_mixed_run_replays_to_the_same_bytes_also_after_the_catalog_changed() {
     let node = shop().await;
     let mut records = Vec::new();
     for turn in 0..60_u32 {

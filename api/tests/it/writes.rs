@@ -96,7 +96,7 @@ async fn with_if_match(node: &Node, method: &str, path: &str, tag: &str, body: &
 }
 
 #[tokio::test]
-async fn if_match_is_honoured_or_refused_but_never_ignored() {
+async fn if_match_is_honored_or_refused_but_never_ignored() {
     let node = Node::start().await;
     let channel = node.create("channels", r#"{"name": "web"}"#).await;
     let flow = json!({"key": "f", "name": "f", "draftConfig": {"version": 2, "nodes": [

@@ -43,7 +43,7 @@ mod tests {
     }
 
     #[test]
-    fn an_acknowledgement_that_came_of_a_second_try_is_one() {
+    fn an_acknowledgment_that_came_of_a_second_try_is_one() {
         let tried_twice = Responded { duplicate: true, ..COUNTED };
         let [_, again] = history(tried_twice);
         let first = ok(20, super::super::fixtures::respond("a"), Answer::Responded(tried_twice));

@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cap_that_is_exceeded_is_seen_by_its_acknowledgements_and_by_its_account() {
+    fn a_cap_that_is_exceeded_is_seen_by_its_acknowledgments_and_by_its_account() {
         let history = [create(Some(1), None), shown(20, "a"), shown(40, "b")];
         assert_eq!(check(&history).violations, 1);
         let over = Budget { reserved: 2, spent: 9, ..spent(10, 9) };

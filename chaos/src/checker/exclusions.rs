@@ -52,7 +52,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_sent_before_the_acknowledgement_may_still_be_answered_with_it() {
+    fn what_was_sent_before_the_acknowledgment_may_still_be_answered_with_it() {
         let excluded = ok(100, exclude("o"), Answer::Done);
         assert_eq!(check(&[recommend(50, 50, "o"), excluded.clone(), recommend(105, 105, "o")]).violations, 0);
         assert_eq!(check(&[excluded.clone(), recommend(120, 120, "o")]).violations, 1);

@@ -1,5 +1,5 @@
 //! Checks whether calls that overlap could have happened one after the other, each at an instant between its invocation and its answer: the
-//! search of Wing and Gong, memoised as Lowe does it, over any sequential model.
+//! search of Wing and Gong, memoized as Lowe does it, over any sequential model.
 //!
 //! Two observations keep it short on long histories, and lose nothing. A read that fits now may stand here: it changes nothing, so
 //! whatever order works with it later works with it here. And of calls that do the same, the one that must be over first may go

@@ -1,4 +1,4 @@
-//! Reading one's own writes of the catalogue.
+//! Reading one's own writes of the catalog.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +14,7 @@ struct Edits {
     unknown: BTreeSet<u64>,
 }
 
-/// A read that asks for a revision is answered by a catalogue that is not older, and with an offer that no acknowledged edit up to there has
+/// A read that asks for a revision is answered by a catalog that is not older, and with an offer that no acknowledged edit up to there has
 /// changed since; no edit is answered with the revision of another of the same offer, nor read with another's value. Edits of two offers
 /// may be one revision: an entry of the log is one, and takes what waits for it.
 pub fn check(history: &[Operation]) -> Verdict {
@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn an_older_catalogue_or_a_missed_edit_or_another_value_is_seen() {
+    fn an_older_catalog_or_a_missed_edit_or_another_value_is_seen() {
         assert_eq!(read(9, 8, 9, Some(2)), 1);
         assert_eq!((read(9, 9, 5, Some(1)), read(5, 5, 2, None)), (1, 1));
         for (revision, value) in [(9, Some(1)), (5, Some(2)), (9, None), (7, None), (4, Some(1)), (9, Some(7))] {

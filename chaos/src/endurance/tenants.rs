@@ -39,11 +39,11 @@ pub enum Abuse {
     /// The same as dry runs, measured from the upload on.
     DryImports,
     /// An editor rewrites 1,000 offers a call.
-    Catalogue,
+    Catalog,
     /// An editor rewrites 30,000 offers a call. The measurement begins with the first write.
-    LargeCatalogue,
+    LargeCatalog,
     /// The same as dry runs, measured from the upload on.
-    DryCatalogue,
+    DryCatalog,
     /// An editor changes a rule that 30,000 offers are compiled for.
     Edits,
     /// An editor publishes a flow with 64 ways and 16 costly regular expressions, which 30,000 offers are compiled for.
@@ -66,7 +66,7 @@ pub enum Abuse {
     FewNames,
     /// A channel decides for all its customers.
     Batch,
-    /// An editor compares two catalogues over all customers.
+    /// An editor compares two catalogs over all customers.
     WhatIf,
     /// A channel asks for ordinary decisions, and its tenant has a quota of 200 calls a second.
     Flood,
@@ -98,12 +98,12 @@ impl Abuse {
     }
 
     fn has_many_offers(self) -> bool {
-        matches!(self, Abuse::LargeCatalogue | Abuse::DryCatalogue | Abuse::Edits) || self.publishes()
+        matches!(self, Abuse::LargeCatalog | Abuse::DryCatalog | Abuse::Edits) || self.publishes()
     }
 
     /// Waits until a large import has begun to write.
     async fn begun(self, caller: &Caller) -> anyhow::Result<()> {
-        if !matches!(self, Abuse::LargeImports | Abuse::LargeCatalogue) {
+        if !matches!(self, Abuse::LargeImports | Abuse::LargeCatalog) {
             return Ok(());
         }
         let path = if self == Abuse::LargeImports { "profiles/c2000" } else { "offers/o0" };
@@ -136,7 +136,7 @@ impl Abuse {
             let quotas = json!({"callsPerSecond": FLOOD_QUOTA});
             send(operator.request(Method::PUT, "/cluster/tenants/hostile/quotas").json(&quotas)).await?;
         }
-        let roles = if self.has_many_offers() || matches!(self, Abuse::Catalogue | Abuse::WhatIf) {
+        let roles = if self.has_many_offers() || matches!(self, Abuse::Catalog | Abuse::WhatIf) {
             json!(["editor", "customer-reader"])
         } else {
             json!(["channel"])
@@ -158,9 +158,9 @@ impl Abuse {
             Abuse::Imports | Abuse::Uploads => profiles(caller, "import/profiles", 2_000, number),
             Abuse::LargeImports => profiles(caller, "import/profiles", 100_000, number),
             Abuse::DryImports => profiles(caller, "import/profiles?dryRun", 100_000, number),
-            Abuse::Catalogue => post("import", offers(1_000, number + 1)),
-            Abuse::LargeCatalogue => post("import", offers(30_000, number + 1)),
-            Abuse::DryCatalogue => post("import?dryRun", offers(30_000, number + 1)),
+            Abuse::Catalog => post("import", offers(1_000, number + 1)),
+            Abuse::LargeCatalog => post("import", offers(30_000, number + 1)),
+            Abuse::DryCatalog => post("import?dryRun", offers(30_000, number + 1)),
             Abuse::Edits => {
                 let rule = json!({"expression": format!("offer.priority > {number}")});
                 caller.request(Method::PUT, "guardrails/unseen").json(&rule)

@@ -60,7 +60,7 @@ impl Nemesis {
         let of = |status: &Value| -> Option<Value> {
             status["nodes"].as_array()?.iter().find(|node| node["node"] == *id).cloned()
         };
-        // What is left is its replica of the catalogue: every node has one.
+        // What is left is its replica of the catalog: every node has one.
         let is_empty =
             |status: &Value| of(status).is_some_and(|node| node["leads"] == 0 && node["replicas"].as_u64() <= Some(1));
         self.operator.until(&self.cluster, &format!("{id} empty"), is_empty).await?;

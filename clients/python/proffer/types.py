@@ -2387,7 +2387,7 @@ class Imported(TypedDict):
     warnings: NotRequired[list[str]]
 
 
-class ImportedCatalogue(TypedDict):
+class ImportedCatalog(TypedDict):
     dryRun: bool
     kinds: list[Imported]
 

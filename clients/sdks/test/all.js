@@ -19,4 +19,4 @@ after(async () => {
   await stopCluster();
 });
 
-for (const file of ["caps", "alloy", "kevel", "behaviours"]) await import(`./${file}.test.js`);
+for (const file of ["caps", "alloy", "kevel", "behaviors"]) await import(`./${file}.test.js`);

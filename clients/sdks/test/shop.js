@@ -18,24 +18,24 @@ function zoneAtNoon() {
 }
 
 /**
- * Imports the catalogue of the guide for `kind`, "alloy" or "kevel".
+ * Imports the catalog of the guide for `kind`, "alloy" or "kevel".
  * `site` and `slot` change the site and its slot. `offers` replace "Free delivery"; each may bring its `content` and `contentType`.
  */
 export async function openShop(kind, { site, slot, offers } = {}) {
   const guide = GUIDES[kind];
-  const catalogue = JSON.parse(/\$B\/import -d '([^']*)'/.exec(guide)[1]);
-  const [guideSite] = catalogue.sites;
+  const catalog = JSON.parse(/\$B\/import -d '([^']*)'/.exec(guide)[1]);
+  const [guideSite] = catalog.sites;
   const [guideKey, siteKey] = [guideSite.siteKey, String(1000 + ++shops)];
   Object.assign(guideSite.slots[0], slot);
   Object.assign(guideSite, { siteKey }, site);
   if (offers) {
-    catalogue.collections[0].offerIds = offers.map(({ name }) => name);
-    const [, fallback] = catalogue.offers;
-    const [model, fallbackCreative] = catalogue.creatives;
-    [catalogue.offers, catalogue.creatives] = [[fallback], [fallbackCreative]];
+    catalog.collections[0].offerIds = offers.map(({ name }) => name);
+    const [, fallback] = catalog.offers;
+    const [model, fallbackCreative] = catalog.creatives;
+    [catalog.offers, catalog.creatives] = [[fallback], [fallbackCreative]];
     for (const { name, content = `<b>${name}</b>`, contentType = "text/html", ...rest } of offers) {
-      catalogue.offers.push({ name, status: "active", ...rest });
-      catalogue.creatives.push({ ...model, name, offerId: name, content, contentType });
+      catalog.offers.push({ name, status: "active", ...rest });
+      catalog.creatives.push({ ...model, name, offerId: name, content, contentType });
     }
   }
 
@@ -43,7 +43,7 @@ export async function openShop(kind, { site, slot, offers } = {}) {
   await api("/cluster/tenants?wait=all", { tenant });
   const { key } = await api(`/cluster/tenants/${tenant}/api-keys`, { name: "tests", roles: ["admin"] });
   const call = (path, body, method) => api(`/api/v1${path}`, body, { key, method });
-  await call("/import", catalogue);
+  await call("/import", catalog);
   // This write comes last, so every node has the import when it returns.
   await call("/settings?wait=all", { timeZone: zoneAtNoon() }, "PUT");
   const offerNames = new Map((await call("/offers")).items.map(({ id, name }) => [id, name]));

@@ -3202,7 +3202,7 @@ export interface components {
             updated: number;
             warnings?: string[];
         };
-        ImportedCatalogue: {
+        ImportedCatalog: {
             dryRun: boolean;
             kinds: components["schemas"]["Imported"][];
         };
@@ -7413,7 +7413,7 @@ export interface operations {
                     [name: string]: unknown;
                 };
                 content: {
-                    "application/json": components["schemas"]["ImportedCatalogue"];
+                    "application/json": components["schemas"]["ImportedCatalog"];
                 };
             };
             default: components["responses"]["problem"];

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use crate::inbox::meta_request::{MetaAnswer, MetaRequest};
 use crate::inbox::pending::Served;
 use crate::inbox::shard_request::ShardRequest;
-use crate::meta::job::{Acknowledgement, Duties};
+use crate::meta::job::{Acknowledgment, Duties};
 use crate::meta::leader::Context;
 use crate::requests::Changed;
 use crate::types::error::Error;
@@ -26,8 +26,8 @@ use crate::types::limits::{
 /// lowered limit no longer covers is given back; one that nobody leads is told by the ledger's rounds, and of fences by
 /// [`Fences`](super::fences::Fences): what holds of an answer does not hang on it, for no node decides without an exclusion, and its answers are
 /// looked through once more when they go. When the caller stops waiting, nobody was promised anything.
-pub(super) async fn acknowledge(context: Context, ready: Acknowledgement) {
-    let Acknowledgement { answers, mut reply, duties, generations, fenced, .. } = ready;
+pub(super) async fn acknowledge(context: Context, ready: Acknowledgment) {
+    let Acknowledgment { answers, mut reply, duties, generations, fenced, .. } = ready;
     let answers = tokio::select! {
         biased;
         answers = see_to(&context, answers, (duties, generations), fenced) => answers,
@@ -114,8 +114,8 @@ mod tests {
 
     use super::super::fences::Fences;
     use super::*;
-    use crate::catalogue::roster::NodeInfo;
-    use crate::catalogue::view::Views;
+    use crate::catalog::roster::NodeInfo;
+    use crate::catalog::view::Views;
     use crate::inbox::background::Background;
     use crate::inbox::meta::{Awaited, MetaInbox};
     use crate::inbox::pending::Pending;
@@ -169,15 +169,15 @@ mod tests {
         Some((ops.clone(), pending))
     }
 
-    /// Returns the acknowledgement of a change that must reach a leaderless shard, and the receiver of its answer.
-    fn ready(context: &Context, fenced: Option<oneshot::Receiver<()>>) -> (Acknowledgement, Awaited) {
+    /// Returns the acknowledgment of a change that must reach a leaderless shard, and the receiver of its answer.
+    fn ready(context: &Context, fenced: Option<oneshot::Receiver<()>>) -> (Acknowledgment, Awaited) {
         let answer = context.inbox.send(MetaRequest::Holdings, Instant::now()).unwrap();
         let reply = context.inbox.next_call().unwrap().reply;
         let account = AccountId { tenant: 0, cap: CapKey(1), ordinal: 0 };
         let mut duties = Duties::default();
         duties.notices.push((ShardId(0), message(account)));
         let (answers, generations) = (Vec::new(), BTreeMap::new());
-        (Acknowledgement { answers, reply, duties, generations, fence: Some(Revision(7)), fenced }, answer)
+        (Acknowledgment { answers, reply, duties, generations, fence: Some(Revision(7)), fenced }, answer)
     }
 
     #[tokio::test(start_paused = true)]

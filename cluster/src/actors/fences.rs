@@ -36,7 +36,7 @@ impl Fences {
         fences
     }
 
-    /// A fence is committed, and in force where the catalogue is led.
+    /// A fence is committed, and in force where the catalog is led.
     pub(super) fn raise(&self, fence: Revision) {
         self.newest.send_if_modified(|newest| {
             let is_news = newest.fence < fence;

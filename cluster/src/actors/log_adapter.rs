@@ -6,8 +6,8 @@ use proffer_engine::profile::shard::ShardState;
 use ractor::{ActorRef, Message};
 use tokio::sync::{oneshot, watch};
 
-use crate::catalogue::command::{self, MetaOutcome};
-use crate::catalogue::state::MetaState;
+use crate::catalog::command::{self, MetaOutcome};
+use crate::catalog::state::MetaState;
 use crate::ports::BoxFuture;
 use crate::ports::propose::{Gone, InstallError, Machine, Pieces, Replicated};
 use crate::types::shard_command;

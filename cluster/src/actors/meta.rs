@@ -14,9 +14,9 @@ use crate::actors::check_level;
 use crate::actors::fences::Fences;
 use crate::actors::log_adapter::{LogAdapter, LogMsg};
 use crate::actors::timer::Alarm;
-use crate::catalogue::command::MetaOutcome;
-use crate::catalogue::compile::Compiled;
-use crate::catalogue::state::MetaState;
+use crate::catalog::command::MetaOutcome;
+use crate::catalog::compile::Compiled;
+use crate::catalog::state::MetaState;
 use crate::meta::leader::{Context, MetaLeader};
 use crate::ports::fatal::Fatal;
 use crate::ports::offload::{self, Lost, Offload, Pool};
@@ -82,7 +82,7 @@ impl Actor for MetaActor {
         task::spawn_in(&mut tasks, async move { adapter.follow(leads).await });
         let (views, waker) = (Arc::clone(&context.views), myself.clone());
         task::spawn_in(&mut tasks, async move {
-            // Once it is known how far the catalogue goes, what is recovered may be worth compiling.
+            // Once it is known how far the catalog goes, what is recovered may be worth compiling.
             views.known().await;
             let _ = waker.cast(MetaMsg::Work);
         });
@@ -171,7 +171,7 @@ impl MetaBody {
     ) -> Result<T, Lost> {
         let Some(mut leader) = self.leader.take_if(|_| is_long) else { return Ok(step(self.leader())) };
         let (result, leader) =
-            offload::call(&*self.offload, Pool::Catalogue, move || (step(&mut leader), leader)).await?;
+            offload::call(&*self.offload, Pool::Catalog, move || (step(&mut leader), leader)).await?;
         self.leader = Some(leader);
         Ok(result)
     }
@@ -208,8 +208,8 @@ impl MetaBody {
                         throttle.charge_edit(time);
                         let _ = myself.cast(MetaMsg::Compiled(Box::new(compiled)));
                     }
-                    // The thread is gone: no later catalogue can be put in force.
-                    Err(error) => fatal.stop(&format!("compiling the catalogue: {error}")),
+                    // The thread is gone: no later catalog can be put in force.
+                    Err(error) => fatal.stop(&format!("compiling the catalog: {error}")),
                 }
             });
         }
@@ -248,7 +248,7 @@ impl MetaBody {
             self.fences.raise(fence);
             self.fences.raise_level(level);
         }
-        for ready in self.leader().acknowledgements() {
+        for ready in self.leader().acknowledgments() {
             // Its exclusion is committed, also if another leads by now.
             ready.fence.into_iter().for_each(|fence| self.fences.raise(fence));
             task::spawn_in(&mut self.tasks, acknowledge(self.context.clone(), ready));

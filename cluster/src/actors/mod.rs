@@ -11,7 +11,7 @@ mod timer;
 use proffer_engine::level::Level;
 use ractor::ActorProcessingErr;
 
-use crate::catalogue::roster::change::too_old;
+use crate::catalog::roster::change::too_old;
 
 /// A replica whose group is at a feature level that this release cannot must not go on: it would apply entries otherwise than the others.
 fn check_level(at: Level, can: Level) -> Result<(), ActorProcessingErr> {

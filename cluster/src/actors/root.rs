@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use crate::actors::log_adapter::LogMsg;
 use crate::actors::meta::{MetaActor, MetaMsg, MetaStart};
 use crate::actors::shard::{ShardActor, ShardContext, ShardMsg, ShardStart};
-use crate::catalogue::state::MetaState;
+use crate::catalog::state::MetaState;
 use crate::meta::leader::Context as MetaContext;
 use crate::ports::fatal::Fatal;
 use crate::ports::offload::Offload;
@@ -111,7 +111,7 @@ impl Supervisor {
     }
 
     /// The meta group's state as it is applied here; `None` while nothing is.
-    pub(crate) async fn catalogue(&self) -> Option<MetaState> {
+    pub(crate) async fn catalog(&self) -> Option<MetaState> {
         let (reply, answer) = oneshot::channel();
         let _ = self.root.cast(RootMsg::ShareMeta(reply));
         // An error means that its actor is gone, and comes again.

@@ -1,5 +1,5 @@
 //! Bulk writes of profiles. A write is split by shard, and each shard's share goes through that shard's inbox chunk by chunk, waiting its turn.
-//! Shared rows go through the catalogue, a part of an entry at a time. This module also lists customers.
+//! Shared rows go through the catalog, a part of an entry at a time. This module also lists customers.
 
 use std::collections::BTreeMap;
 use std::iter::Peekable;
@@ -67,7 +67,7 @@ impl Handle {
     }
 
     /// Upserts rows of a reference schema, each whole: the revision under which all of them decide here. The caller has validated them;
-    /// `command` makes the catalogue's commands of what is to be done.
+    /// `command` makes the catalog's commands of what is to be done.
     ///
     /// # Errors
     /// [`Error::Partial`] says how many were applied and which were refused; repeating is harmless.

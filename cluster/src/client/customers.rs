@@ -16,7 +16,7 @@ use proffer_engine::time::Timestamp;
 use proffer_engine::value::Value;
 use tokio::time::Instant;
 
-use crate::catalogue::view::TenantView;
+use crate::catalog::view::TenantView;
 use crate::client::handle::Handle;
 use crate::inbox::reply::check_generation;
 use crate::inbox::shard_request::{
@@ -59,7 +59,7 @@ impl Handle {
             (false, Some(_)) => Retry::Idempotent,
             (false, None) => Retry::IfNotApplied,
         };
-        // Once the shard has decided, its units are taken, whatever fails afterwards.
+        // Once the shard has decided, its units are taken, whatever fails afterward.
         let doubt = |error: Error| if call.dry_run { error } else { error.in_doubt() };
         let (mut decide, mut tries) = (Arc::new(DecideRequest { request, call, assumed }), 0);
         let inbox = self.inner.leader_client.local.inbox(self.shard_number(&view.tenant, &decide.request.customer))?;
@@ -105,7 +105,7 @@ impl Handle {
         {
             return Ok(view);
         }
-        let past = self.catalogue_at(tenant, revision).ok_or(Error::Unknown)?;
+        let past = self.catalog_at(tenant, revision).ok_or(Error::Unknown)?;
         let (catalog, snapshot) =
             self.inner.background.run(tenant, move || past.open()).await?.ok_or(Error::Unknown)?;
         Ok(Arc::new(TenantView { tenant: tenant.clone(), number: view.number, revision, catalog, snapshot }))
@@ -128,7 +128,7 @@ impl Handle {
         self.known(&view.tenant)
     }
 
-    /// Returns true if the catalogue now in force excludes an offer that the answer shows.
+    /// Returns true if the catalog now in force excludes an offer that the answer shows.
     fn excludes(&self, decided: &Decided) -> bool {
         let Some(newest) = self.tenant(&decided.view.tenant) else { return false };
         let shown = |rank: &u16| !decided.excluded.contains_key(rank);

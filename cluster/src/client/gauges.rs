@@ -22,20 +22,20 @@ use crate::types::limits::HOLDINGS_WAIT_MS;
 pub struct Gauges {
     /// The node's readiness, and the revision in force.
     pub status: Status,
-    /// True if it holds a catalogue lease.
+    /// True if it holds a catalog lease.
     pub is_leased: bool,
     /// Milliseconds by which the node's clock is ahead of cluster time. `None` before its first lease.
     pub clock_ahead_ms: Option<i64>,
     /// Groups that nobody leads, as far as it knows.
     pub unled: usize,
-    /// Tenants whose newest catalogue cannot be compiled.
+    /// Tenants whose newest catalog cannot be compiled.
     pub broken: usize,
     /// The shards that it leads.
     pub shards: Vec<ShardGauges>,
-    /// Calls to the catalogue that are admitted here and not answered.
-    pub catalogue_open: usize,
-    /// Calls to the catalogue that were refused here because too much waited, since the node started.
-    pub catalogue_shed: u64,
+    /// Calls to the catalog that are admitted here and not answered.
+    pub catalog_open: usize,
+    /// Calls to the catalog that were refused here because too much waited, since the node started.
+    pub catalog_shed: u64,
     /// Its replicas of groups.
     pub replicas: Vec<ReplicaGauges>,
     /// Its log, if it has one.
@@ -44,7 +44,7 @@ pub struct Gauges {
     pub disk_free_bytes: Option<u64>,
     /// Frames that it has received from other nodes since it started.
     pub frames_received: u64,
-    /// The global accounts, if it leads the catalogue.
+    /// The global accounts, if it leads the catalog.
     pub holdings: Option<Holdings>,
     /// Each tenant's use of its tables.
     pub usage: Vec<(TenantId, Vec<TableUse>)>,
@@ -63,7 +63,7 @@ impl Handle {
         &self.inner.leader_client.local.violations
     }
 
-    /// Returns the node's gauges. O(shards); on the catalogue's leader, occasionally O(accounts × shards).
+    /// Returns the node's gauges. O(shards); on the catalog's leader, occasionally O(accounts × shards).
     pub async fn gauges(&self) -> Gauges {
         let (inner, holdings) = (&self.inner, self.holdings().await);
         let usage = self.local_usage().await;
@@ -75,8 +75,8 @@ impl Handle {
             unled: inner.unled().len(),
             broken: inner.views.load().broken.len(),
             shards: shards.map(|(shard, inbox)| inbox.gauges(shard)).collect(),
-            catalogue_open: inner.meta.open_calls(),
-            catalogue_shed: inner.meta.shed.get(),
+            catalog_open: inner.meta.open_calls(),
+            catalog_shed: inner.meta.shed.get(),
             replicas: inner.groups.replicas(),
             log: inner.groups.log(),
             disk_free_bytes: inner.leader_client.local.disk.free_bytes(),
@@ -87,7 +87,7 @@ impl Handle {
         }
     }
 
-    /// The global accounts all together, if the catalogue is led here by somebody who answers soon: one who waits for the log does not.
+    /// The global accounts all together, if the catalog is led here by somebody who answers soon: one who waits for the log does not.
     async fn holdings(&self) -> Option<Holdings> {
         let deadline = Instant::now() + Duration::from_millis(HOLDINGS_WAIT_MS);
         let answer = self.inner.meta.call(MetaRequest::Holdings, deadline).await;

@@ -16,10 +16,10 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
-use crate::catalogue::command::{exclusion_patch, is_exclusion};
-use crate::catalogue::keyring::Identity;
-use crate::catalogue::roster::{NodeStanding, Roster};
-use crate::catalogue::view::{CatalogueAt, SiteName, TenantSet, TenantView, Views};
+use crate::catalog::command::{exclusion_patch, is_exclusion};
+use crate::catalog::keyring::Identity;
+use crate::catalog::roster::{NodeStanding, Roster};
+use crate::catalog::view::{CatalogAt, SiteName, TenantSet, TenantView, Views};
 use crate::client::accounts::Sides;
 use crate::client::bulk::next_part;
 use crate::inbox::background::Background;
@@ -102,12 +102,12 @@ impl Handle {
         Handle { inner: Arc::new(inner) }
     }
 
-    /// The tenant's catalogue and snapshot in force; `None` if there is no such tenant. Load it once per request. O(log tenants).
+    /// The tenant's catalog and snapshot in force; `None` if there is no such tenant. Load it once per request. O(log tenants).
     pub fn tenant(&self, tenant: &TenantId) -> Option<Arc<TenantView>> {
         self.inner.views.tenant(tenant)
     }
 
-    /// Returns a tenant's latest authored catalogue, even if this release cannot decide with it. O(tenants).
+    /// Returns a tenant's latest authored catalog, even if this release cannot decide with it. O(tenants).
     pub fn authored(&self, tenant: &TenantId) -> Option<Arc<TenantCatalog>> {
         self.inner.views.newest(tenant)
     }
@@ -133,7 +133,7 @@ impl Handle {
     }
 
     /// Returns while this node may decide and authenticate: nothing of what was excluded or revoked before this was called is in force
-    /// here any more. Waits a little for a catalogue lease that has run out.
+    /// here any more. Waits a little for a catalog lease that has run out.
     ///
     /// # Errors
     /// [`Error::Unavailable`] if there is none.
@@ -141,7 +141,7 @@ impl Handle {
         self.inner.lease_holder.held(deadline).await
     }
 
-    /// As [`Handle::leased`], for a call that reads a tenant's catalogue. Waits a little while that lacks an emergency exclusion.
+    /// As [`Handle::leased`], for a call that reads a tenant's catalog. Waits a little while that lacks an emergency exclusion.
     ///
     /// # Errors
     /// [`Error::Unavailable`] if the wait is too long.
@@ -149,7 +149,7 @@ impl Handle {
         self.inner.lease_holder.held_for(tenant, deadline).await
     }
 
-    /// Cluster time, as far as it is known here: since the first catalogue lease.
+    /// Cluster time, as far as it is known here: since the first catalog lease.
     ///
     /// # Errors
     /// [`Error::Unavailable`] before that.
@@ -160,7 +160,7 @@ impl Handle {
     /// Cluster time, if this node may authenticate now.
     ///
     /// # Errors
-    /// [`Error::Unavailable`] without a catalogue lease.
+    /// [`Error::Unavailable`] without a catalog lease.
     pub fn leased_time(&self) -> Result<Timestamp, Error> {
         if self.inner.lease_holder.is_held() { self.time() } else { Err(self.inner.lease_holder.refusal()) }
     }
@@ -168,14 +168,14 @@ impl Handle {
     /// Returns the holder of the API key whose secret has this MAC, unless the key has expired.
     ///
     /// # Errors
-    /// [`Error::Unavailable`] without a catalogue lease: a key that is found here may have been revoked.
+    /// [`Error::Unavailable`] without a catalog lease: a key that is found here may have been revoked.
     pub fn verify_api_key(&self, mac: &[u8; 32]) -> Result<Option<Arc<Identity>>, Error> {
         // In this order: what was revoked before it is looked up is not in what is looked up.
         let (now, identity) = (self.leased_time()?, self.inner.views.identity(mac));
         Ok(identity.filter(|identity| now < identity.until))
     }
 
-    /// The same by the catalogue that was in force here last, lease or not: for what shows nothing of any tenant, and is wanted most when
+    /// The same by the catalog that was in force here last, lease or not: for what shows nothing of any tenant, and is wanted most when
     /// the node is cut off.
     pub fn last_known_api_key(&self, mac: &[u8; 32]) -> Option<Arc<Identity>> {
         let identity = self.inner.views.identity(mac);
@@ -197,12 +197,12 @@ impl Handle {
         self.inner.leader_client.local.current_notice()
     }
 
-    /// The catalogue of a tenant as it was at this revision, if it is in force or can be gone back to.
-    pub fn catalogue_at(&self, tenant: &TenantId, revision: Revision) -> Option<CatalogueAt> {
+    /// The catalog of a tenant as it was at this revision, if it is in force or can be gone back to.
+    pub fn catalog_at(&self, tenant: &TenantId, revision: Revision) -> Option<CatalogAt> {
         self.inner.views.at(tenant, revision)
     }
 
-    /// Returns the newest catalogue revision that this node has applied. Keys are checked at it. A tenant's view may be older.
+    /// Returns the newest catalog revision that this node has applied. Keys are checked at it. A tenant's view may be older.
     pub fn revision(&self) -> Revision {
         self.inner.views.load_revision()
     }
@@ -234,17 +234,17 @@ impl Handle {
         let _ = self.inner.leader_client.local.spans.set(spans);
     }
 
-    /// Changes the catalogue. Answered when the snapshot that holds the change decides (and, for an emergency exclusion, when no
+    /// Changes the catalog. Answered when the snapshot that holds the change decides (and, for an emergency exclusion, when no
     /// shard can take under an older one).
     ///
     /// # Errors
-    /// [`Error::Refused`] says why the catalogue stays as it is.
+    /// [`Error::Refused`] says why the catalog stays as it is.
     pub async fn change(&self, command: Command, deadline: Instant) -> Result<Changed, Error> {
         let mut answers = self.change_many(vec![command], deadline).await?;
         answers.pop().expect("one answer for one command")
     }
 
-    /// Changes the catalogue in bulk: each command applies wholly or not at all, in order; one that is refused does not stop
+    /// Changes the catalog in bulk: each command applies wholly or not at all, in order; one that is refused does not stop
     /// those after it. The outer error means that it is not known of any of them.
     ///
     /// # Errors
@@ -276,7 +276,7 @@ impl Handle {
         }
         let newest = answers.iter().flatten().map(|changed: &Changed| changed.revision).max();
         if let Some(newest) = newest {
-            // It is in force where the catalogue is led. Whoever reads here next finds it here too, unless this node is far behind.
+            // It is in force where the catalog is led. Whoever reads here next finds it here too, unless this node is far behind.
             let patience = Instant::now() + Duration::from_millis(CHANGED_HERE_MS);
             for tenant in &tenants {
                 let _ = self.wait_for_revision(tenant, newest, deadline.min(patience)).await;
@@ -285,7 +285,7 @@ impl Handle {
         Ok(answers)
     }
 
-    /// Sends commands to the catalogue's leader. Their time includes the compile, so a costly edit earns a long pause.
+    /// Sends commands to the catalog's leader. Their time includes the compile, so a costly edit earns a long pause.
     async fn change_part(
         &self,
         commands: Vec<Command>,
@@ -314,7 +314,7 @@ impl Handle {
     ) -> Result<(), Error> {
         let reached = self.inner.views.wait_until(|views| views.revision_of(tenant) >= revision);
         timeout_at(deadline, reached).await.map_err(|_late| Error::Unavailable {
-            reason: format!("catalogue revision {revision} is not in force here yet"),
+            reason: format!("catalog revision {revision} is not in force here yet"),
             retry_after_ms: RETRY_AFTER_START_MS,
         })
     }
@@ -327,7 +327,7 @@ impl Handle {
     /// Waits until revision `revision` is in force on every node that may decide: for one tenant, or else for all.
     ///
     /// # Errors
-    /// [`Error::NotLed`] if nobody leads the catalogue, [`Error::Unavailable`] past the deadline.
+    /// [`Error::NotLed`] if nobody leads the catalog, [`Error::Unavailable`] past the deadline.
     pub async fn wait_everywhere(
         &self,
         tenant: Option<&TenantId>,
@@ -340,7 +340,7 @@ impl Handle {
         match self.inner.leader_client.call(Group::Meta, &MetaRequest::Everywhere(revision, tenants), deadline).await {
             Ok(_) => Ok(()),
             Err(Error::Unknown | Error::Expired) => Err(Error::Unavailable {
-                reason: format!("catalogue revision {revision} is not in force on every node yet"),
+                reason: format!("catalog revision {revision} is not in force on every node yet"),
                 retry_after_ms: RETRY_AFTER_START_MS,
             }),
             Err(error) => Err(error),
@@ -442,7 +442,7 @@ impl Handle {
         reasons.extend(self.inner.groups.trouble());
         for (tenant, catalog) in &self.inner.views.load().broken {
             let revision = catalog.revision();
-            reasons.push(format!("the catalogue of tenant {tenant} at revision {revision} cannot be compiled"));
+            reasons.push(format!("the catalog of tenant {tenant} at revision {revision} cannot be compiled"));
         }
         let (roster, own) = (self.roster(), self.node());
         // Until the votes have moved, stopping another node would cost a majority. Readiness holds back a rollout that long.

@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 use proffer_engine::keys::ShardId;
 use tokio::time::Instant;
 
-use crate::catalogue::roster::{Members, Roster};
+use crate::catalog::roster::{Members, Roster};
 use crate::client::handle::Handle;
 use crate::inbox::meta_request::MetaRequest;
 use crate::requests::{ClusterReport, GroupReport, NodeReport, Operation, Progress, RecoveryReport};
@@ -102,7 +102,7 @@ impl Handle {
     /// Without `accept_loss` nothing is done, and the refusal describes the possible loss. `by` is the requester, for the record.
     ///
     /// # Errors
-    /// If it was not done, or is not known to be; [`Error::NotLed`] if the catalogue's majority is lost too.
+    /// If it was not done, or is not known to be; [`Error::NotLed`] if the catalog's majority is lost too.
     pub async fn recover(
         &self,
         shard: ShardId,

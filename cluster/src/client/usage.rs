@@ -10,7 +10,7 @@ use proffer_engine::profile::access::StateReader;
 use proffer_engine::profile::usage::Usage;
 use tokio::time::Instant;
 
-use crate::catalogue::view::TenantView;
+use crate::catalog::view::TenantView;
 use crate::client::handle::Handle;
 use crate::inbox::shard_request::{Lookup, ShardAnswer, ShardRequest};
 use crate::types::activity::Activity;

@@ -24,7 +24,7 @@ pub enum Fate {
 }
 
 impl Fate {
-    /// Returns true for the reasons of which a catalogue can have any number.
+    /// Returns true for the reasons of which a catalog can have any number.
     fn names_a_rule(self) -> bool {
         use RemovalReason::{Filter, GlobalCap, Guardrail, Paced, Policy, ProfileCap, Rule};
         matches!(

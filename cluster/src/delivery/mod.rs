@@ -23,7 +23,7 @@ use self::days::Days;
 pub use self::days::{Day, DaysReport};
 pub(crate) use self::sampler::Sample;
 use self::sampler::Sampler;
-use crate::catalogue::view::TenantView;
+use crate::catalog::view::TenantView;
 use crate::ports::clock::Clock;
 use crate::types::limits::CERTIFICATE_SAMPLES_WAITING;
 

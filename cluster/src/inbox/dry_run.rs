@@ -24,7 +24,7 @@ use proffer_engine::time::Timestamp;
 use proffer_engine::value::Value;
 use tokio::time::Instant;
 
-use crate::catalogue::view::TenantView;
+use crate::catalog::view::TenantView;
 use crate::inbox::planned::{Searched, offers_on_page};
 use crate::requests::{Call, Decided};
 use crate::types::error::Error;

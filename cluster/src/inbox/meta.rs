@@ -99,7 +99,7 @@ impl MetaReply {
     }
 }
 
-/// An entry in the queue for catalogue leases, which never waits for the log.
+/// An entry in the queue for catalog leases, which never waits for the log.
 pub(crate) enum LeaseRequest {
     /// A node asks for a lease.
     Renew { renew: Renew, reply: oneshot::Sender<Grant> },
@@ -108,7 +108,7 @@ pub(crate) enum LeaseRequest {
 }
 
 fn not_led() -> Error {
-    Error::NotLed { reason: "the catalogue".to_owned() }
+    Error::NotLed { reason: "the catalog".to_owned() }
 }
 
 impl Default for MetaInbox {
@@ -145,12 +145,12 @@ impl MetaInbox {
         waiting.hold = None;
     }
 
-    /// Sets the waker to use when shard reports are waiting and this node does not lead the catalogue.
+    /// Sets the waker to use when shard reports are waiting and this node does not lead the catalog.
     pub(crate) fn when_not_led(&self, forwarder: Waker) {
         self.wake_signal.when_closed(forwarder);
     }
 
-    /// Reports that wait, if the catalogue is not led here.
+    /// Reports that wait, if the catalog is not led here.
     pub(crate) fn take_reports_unless_led(&self) -> Option<(ShardId, u64, Vec<EscrowReport>)> {
         if self.is_up() { None } else { self.next_reports() }
     }
@@ -255,7 +255,7 @@ impl MetaInbox {
     }
 
     /// Reports that come from now on wait until [`MetaInbox::let_reports_go`], or a little while: nothing that shards give back is booked. `term`: in
-    /// which the catalogue is led here.
+    /// which the catalog is led here.
     pub(crate) fn hold_reports(&self, backup: u64, term: u64) {
         self.lock().hold = Some(Hold { backup, term, until: Instant::now() + Duration::from_millis(BACKUP_HOLD_MS) });
     }

@@ -14,8 +14,8 @@ use proffer_engine::keys::{OfferKey, Revision, ShardId, TenantId};
 use proffer_engine::level::Level;
 use proffer_engine::time::Span;
 
-use crate::catalogue::roster::{Configured, NodeInfo, Recover};
-use crate::catalogue::view::TenantSet;
+use crate::catalog::roster::{Configured, NodeInfo, Recover};
+use crate::catalog::view::TenantSet;
 use crate::lease::{Grant, Renew, Report};
 use crate::requests::{Changed, Operation, Spending};
 use crate::types::error::Error;
@@ -27,7 +27,7 @@ use crate::types::limits::ENTRY_OVERHEAD_BYTES;
 pub(crate) enum MetaRequest {
     /// Books a shard's totals. Safe to lose.
     Report { shard: ShardId, generation: u64, reports: Vec<EscrowReport> },
-    /// Changes the catalogue. The commands apply in order, each wholly or not at all.
+    /// Changes the catalog. The commands apply in order, each wholly or not at all.
     Change(Vec<Command>),
     /// Reads the ledger's side of an offer's accounts.
     Budget { tenant: TenantId, offer: OfferKey },
@@ -41,11 +41,11 @@ pub(crate) enum MetaRequest {
     Configured(Configured),
     /// Carries out an operator's request.
     Operate(Operation),
-    /// Renews a node's catalogue lease.
+    /// Renews a node's catalog lease.
     Renew(Renew),
     /// Records the revision that is in force on a node. Safe to lose.
     InForce(Report),
-    /// Answers when a revision is applied on every node that holds a catalogue lease, and compiled there for these tenants.
+    /// Answers when a revision is applied on every node that holds a catalog lease, and compiled there for these tenants.
     Everywhere(Revision, TenantSet),
     /// Reads the units that shards were granted and have not counted.
     Grants,

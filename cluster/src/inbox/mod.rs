@@ -1,4 +1,4 @@
-//! Admission and queues in front of the leaders of shards and of the catalogue, and the requests that wait in them.
+//! Admission and queues in front of the leaders of shards and of the catalog, and the requests that wait in them.
 
 pub(crate) mod background;
 pub(crate) mod dry_run;

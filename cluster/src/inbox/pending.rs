@@ -62,8 +62,8 @@ pub(crate) enum CallStage {
     Planned(Box<Offloaded>),
     /// Units from the ledger, until this time.
     AwaitsUnits(Instant),
-    /// This revision of the catalogue.
-    AwaitsCatalogue(Revision),
+    /// This revision of the catalog.
+    AwaitsCatalog(Revision),
     /// The commit of a command that it has read. It then gets this result, or reads again if there is none.
     AwaitsCommit(Sequence, Option<Result<Served, Error>>),
     /// The commit of its own command. A decision keeps its draft here.
@@ -137,7 +137,7 @@ impl Pending {
         }
     }
 
-    /// Counts a decision's time towards `stage` from now on. Only metrics and spans read the timer.
+    /// Counts a decision's time toward `stage` from now on. Only metrics and spans read the timer.
     pub(crate) fn time(&mut self, stage: Stage) {
         if let Some(timer) = &mut self.timer {
             timer.enter(stage, Instant::now());

@@ -6,7 +6,7 @@ use proffer_engine::budget::message::AccountId;
 use proffer_engine::keys::{CapKey, OfferKey, Revision};
 use proffer_engine::profile::access::{ProfileId, StateReader};
 use proffer_engine::profile::command::Take;
-use proffer_engine::profile::experiments::Enrolment;
+use proffer_engine::profile::experiments::Enrollment;
 use proffer_engine::profile::state::Profile;
 use proffer_engine::profile::view::{EscrowView, Free};
 use proffer_engine::time::{SECOND_MS, Timestamp};
@@ -21,7 +21,7 @@ use crate::types::limits::MISSES_MAX;
 pub(crate) struct Plan {
     pub(crate) draft: Box<Draft>,
     pub(crate) take: Option<Box<Take>>,
-    pub(crate) enrolments: Vec<Enrolment>,
+    pub(crate) enrollments: Vec<Enrollment>,
     /// Accounts in which it found no unit.
     pub(crate) missed: Vec<AccountId>,
 }

@@ -34,7 +34,7 @@ pub(crate) enum ShardRequest {
     Record(Arc<RecordRequest>),
     /// Reads a profile, once all changes to it have committed.
     Profile { tenant: TenantId, customer: CustomerId },
-    /// Applies commands that need no catalogue, in order.
+    /// Applies commands that need no catalog, in order.
     Write { class: TrafficClass, ops: Vec<ShardOp> },
     /// Delivers the ledger's totals. Safe to lose.
     Notice(Notice),
@@ -152,7 +152,7 @@ pub(crate) enum CustomerEvent {
 }
 
 impl CustomerEvent {
-    /// Returns the tenant whose catalogue determines what the event counts for.
+    /// Returns the tenant whose catalog determines what the event counts for.
     pub(crate) fn tenant(&self) -> &TenantId {
         match self {
             CustomerEvent::Outcome(request) => &request.tenant,

@@ -1,4 +1,4 @@
-//! The meta leader's side of the catalogue lease: what it granted, what it was told, and from when on nobody can decide without a
+//! The meta leader's side of the catalog lease: what it granted, what it was told, and from when on nobody can decide without a
 //! fence any more.
 
 use std::cmp::Ordering;
@@ -9,7 +9,7 @@ use proffer_engine::keys::Revision;
 use proffer_engine::time::Timestamp;
 
 use super::{Grant, Renew, Report};
-use crate::catalogue::view::TenantSet;
+use crate::catalog::view::TenantSet;
 use crate::types::limits::{CLOCK_OFF_MS, LEASE_FENCES_MAX};
 
 /// Everything it knows is in memory: the next leader begins with nothing, and waits.

@@ -1,4 +1,4 @@
-//! A node's side of the catalogue lease: looked at twice by every request, so nothing but atomics.
+//! A node's side of the catalog lease: looked at twice by every request, so nothing but atomics.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

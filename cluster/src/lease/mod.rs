@@ -1,5 +1,5 @@
-//! The catalogue lease (docs/adr/0013): a node decides and authenticates only while the meta group's leader has told it, lately, how
-//! new its catalogue has to be.
+//! The catalog lease (docs/adr/0013): a node decides and authenticates only while the meta group's leader has told it, lately, how
+//! new its catalog has to be.
 //!
 //! `holder` is every node's side, `granter` the leader's; both are pure, time comes in. `cluster_clock` tells the time that grants
 //! carry. `renewal` keeps a node's lease renewed.
@@ -15,7 +15,7 @@ use bincode::{Decode, Encode};
 use proffer_engine::keys::Revision;
 use proffer_engine::time::Timestamp;
 
-use crate::catalogue::view::TenantSet;
+use crate::catalog::view::TenantSet;
 use crate::ports::BoxFuture;
 
 pub(crate) use cluster_clock::ClusterClock;

@@ -9,12 +9,12 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::{ClusterClock, Grantor, Lease, Renew, Report};
-use crate::catalogue::view::Views;
+use crate::catalog::view::Views;
 use crate::ports::clock::Clock;
 use crate::types::error::{Error, REMOVED};
 use crate::types::limits::{LEASE_ANSWER_MS, LEASE_ASK_AGAIN_MS, LEASE_RENEW_MS, LEASE_WAIT_MS, RETRY_AFTER_BUSY_MS};
 
-/// Holds this node's catalogue lease and keeps it renewed.
+/// Holds this node's catalog lease and keeps it renewed.
 pub(crate) struct LeaseHolder {
     lease: Lease,
     views: Arc<Views>,
@@ -75,7 +75,7 @@ impl LeaseHolder {
             if Instant::now() >= until {
                 return Err(self.refusal());
             }
-            // If there is one, and it is the catalogue that is behind, asking for another does not help.
+            // If there is one, and it is the catalog that is behind, asking for another does not help.
             if self.lost_for().is_some() {
                 self.wanted.notify_one();
             }
@@ -92,11 +92,11 @@ impl LeaseHolder {
         if self.views.read(|views| self.lease.is_held(views.revision) && !views.is_held(tenant)) {
             return Ok(());
         }
-        // The lease comes first: the views read afterwards have its fence.
+        // The lease comes first: the views read afterward have its fence.
         self.held(deadline).await?;
         let until = deadline.min(Instant::now() + Duration::from_millis(LEASE_WAIT_MS));
         Box::pin(timeout_at(until, self.views.wait_until(|views| !views.is_held(tenant)))).await.map_err(|_late| {
-            let reason = "the tenant's catalogue is being compiled, and the older one must not decide".to_owned();
+            let reason = "the tenant's catalog is being compiled, and the older one must not decide".to_owned();
             Error::Unavailable { reason, retry_after_ms: RETRY_AFTER_BUSY_MS }
         })
     }
@@ -115,8 +115,8 @@ impl LeaseHolder {
     pub(crate) fn refusal(&self) -> Error {
         let reason = match self.lost_for() {
             _ if self.is_removed() => format!("this node {REMOVED}"),
-            Some(lost) => format!("no catalogue lease for {} ms", lost.as_millis()),
-            None => "no catalogue lease: this node's catalogue is out of date".to_owned(),
+            Some(lost) => format!("no catalog lease for {} ms", lost.as_millis()),
+            None => "no catalog lease: this node's catalog is out of date".to_owned(),
         };
         Error::Unavailable { reason, retry_after_ms: RETRY_AFTER_BUSY_MS }
     }

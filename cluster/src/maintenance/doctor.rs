@@ -25,7 +25,7 @@ pub struct Diagnosis {
     pub nodes: BTreeMap<u64, Option<Condition>>,
     /// All groups, with their replicas.
     pub groups: Vec<Comparison>,
-    /// Actions of global caps that no decision can use, by the shard that they were granted to. `None`: the catalogue's leader did not answer.
+    /// Actions of global caps that no decision can use, by the shard that they were granted to. `None`: the catalog's leader did not answer.
     pub stranded: Option<Vec<Stranded>>,
     /// One sentence for each paced offer that flows of very different scores draw on.
     pub unlike_flows: Vec<String>,
@@ -251,7 +251,7 @@ mod tests {
                 "n4 does not answer",
                 "n2 differs from the other replicas of shard 3 after entry 9",
                 "n2 did not reach entry 9 of shard 5 in time",
-                "the catalogue cannot be written",
+                "the catalog cannot be written",
                 "12 actions of global caps are stranded in shard 3, which has no leader",
                 "12 actions of global caps were granted to shard 3 but have not arrived",
             ]

@@ -1,4 +1,4 @@
-//! Recovers a cluster from its only surviving disk: the catalogue and every shard start a new generation from the data on it (docs/adr/0012). Nothing
+//! Recovers a cluster from its only surviving disk: the catalog and every shard start a new generation from the data on it (docs/adr/0012). Nothing
 //! may be running on the disk meanwhile.
 
 use std::collections::BTreeMap;
@@ -7,7 +7,7 @@ use std::sync::Arc;
 use proffer_engine::keys::ShardId;
 use proffer_engine::profile::shard::ShardState;
 
-use crate::catalogue::roster::SurvivingReplica;
+use crate::catalog::roster::SurvivingReplica;
 use crate::maintenance::offline::{replicas_of, unread};
 use crate::ports::Ports;
 use crate::ports::offload::{self, Pool};
@@ -45,7 +45,7 @@ pub async fn begin_alone(ports: Ports, accept_loss: bool, by: String) -> Result<
     }
     if !accept_loss {
         return Err(refused(&format!(
-            "node n{} would be the only one, with the catalogue and {shards} shards as they lie here; what only other nodes knew is lost, and \
+            "node n{} would be the only one, with the catalog and {shards} shards as they lie here; what only other nodes knew is lost, and \
              none of their disks may ever run again. Nothing was done: accept that with --accept-loss",
             identity_store.node
         )));
@@ -86,22 +86,22 @@ impl Offline {
         }
         let now = self.ports.clock.wall();
         let (survivor, last) = found[&Group::Meta];
-        let (source, mut catalogue) = groups.catalogue_of(survivor).await.map_err(unread)?;
-        catalogue.begin_alone(&SurvivingReplica { node, found, by }, now, last).map_err(|words| refused(&words))?;
-        let roster = Arc::clone(catalogue.roster());
-        let spent_by = catalogue.log_time().plus_ms(GENERATION_GRACE_MS);
+        let (source, mut catalog) = groups.catalog_of(survivor).await.map_err(unread)?;
+        catalog.begin_alone(&SurvivingReplica { node, found, by }, now, last).map_err(|words| refused(&words))?;
+        let roster = Arc::clone(catalog.roster());
+        let spent_by = catalog.log_time().plus_ms(GENERATION_GRACE_MS);
         for (group, recovery) in roster.recoveries() {
             let Group::Shard(shard) = group else { continue };
             let amend_state = |state: &mut ShardState| {
-                let fence = catalogue.fence();
-                state.begin_generation(recovery.of.generation, (catalogue.ledger(), shard), fence, spent_by);
+                let fence = catalog.fence();
+                state.begin_generation(recovery.of.generation, (catalog.ledger(), shard), fence, spent_by);
             };
             let (survivor, heir) = (recovery.of.survivor, recovery.founder);
             groups.force_recover_shard((survivor, heir), recovery.term_floor(), amend_state).await.map_err(unread)?;
         }
         let recovery = roster.recovery(Group::Meta).expect("it was begun anew just now");
         let (heir, term_floor) = (recovery.founder, recovery.term_floor());
-        groups.force_recover_catalogue(source, heir, term_floor, catalogue).await.map_err(unread)?;
+        groups.force_recover_catalog(source, heir, term_floor, catalog).await.map_err(unread)?;
         let heirs: BTreeMap<Group, u64> =
             roster.recoveries().map(|(group, recovery)| (group, recovery.founder)).collect();
         let settled = self.identity_store.change_belonging(|belonging| {

@@ -6,7 +6,7 @@ use proffer_engine::keys::{FlowKey, OfferKey};
 use proffer_engine::model::offer::Pacing;
 use tokio::time::Instant;
 
-use crate::catalogue::view::TenantView;
+use crate::catalog::view::TenantView;
 use crate::client::handle::Handle;
 use crate::delivery::Day;
 

@@ -11,7 +11,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::actors::root::Supervisor;
-use crate::catalogue::roster::Roster;
+use crate::catalog::roster::Roster;
 use crate::inbox::meta_request::{MetaAnswer, MetaRequest};
 use crate::raft::groups::{Groups, RaftGroups};
 use crate::routing::LeaderClient;
@@ -165,15 +165,15 @@ impl Hosting {
             self.groups.unassign(group).await;
             self.supervisor.unhost(group).await;
             self.unbegun.remove(&group);
-            let catalogue = self.supervisor.catalogue().await.ok_or("the catalogue is being recovered here")?;
-            if catalogue.roster().recovery(group) != Some(recovery) {
+            let catalog = self.supervisor.catalog().await.ok_or("the catalog is being recovered here")?;
+            if catalog.roster().recovery(group) != Some(recovery) {
                 // What is applied here was read from the disk anew, and is older than what was heard before.
-                return Err(format!("the catalogue here does not know that {group} begins anew"));
+                return Err(format!("the catalog here does not know that {group} begins anew"));
             }
-            let spent_by = catalogue.log_time().max(recovery.at).plus_ms(GENERATION_GRACE_MS);
+            let spent_by = catalog.log_time().max(recovery.at).plus_ms(GENERATION_GRACE_MS);
             let amend_state = |state: &mut ShardState| {
-                let fence = catalogue.fence();
-                state.begin_generation(recovery.of.generation, (catalogue.ledger(), shard), fence, spent_by);
+                let fence = catalog.fence();
+                state.begin_generation(recovery.of.generation, (catalog.ledger(), shard), fence, spent_by);
             };
             self.groups.force_recover_shard((survivor, heir), recovery.term_floor(), amend_state).await?;
             self.change_belonging(|belonging| {

@@ -11,9 +11,9 @@ use proffer_engine::level::Level;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::catalogue::roster::change::too_old;
-use crate::catalogue::roster::{NodeInfo, Roster};
-use crate::catalogue::view::Views;
+use crate::catalog::roster::change::too_old;
+use crate::catalog::roster::{NodeInfo, Roster};
+use crate::catalog::view::Views;
 use crate::inbox::meta_request::{MetaAnswer, MetaRequest};
 use crate::membership::stale_disk_check::StaleDiskCheck;
 use crate::ports::entropy::Entropy;

@@ -7,8 +7,8 @@ use proffer_engine::codec;
 use proffer_engine::level::Level;
 use tokio::sync::watch;
 
-use crate::catalogue::roster::Roster;
-use crate::catalogue::roster::change::too_old;
+use crate::catalog::roster::Roster;
+use crate::catalog::roster::change::too_old;
 use crate::lease::LeaseHolder;
 use crate::membership::stale_disk_check::StaleDiskCheck;
 use crate::raft::groups::RaftGroups;

@@ -8,8 +8,8 @@ use proffer_engine::profile::command::Position;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
-use crate::catalogue::roster::{Recover, Roster};
-use crate::catalogue::view::TenantSet;
+use crate::catalog::roster::{Recover, Roster};
+use crate::catalog::view::TenantSet;
 use crate::inbox::meta_request::{MetaAnswer, MetaRequest};
 use crate::raft::ReplicaSurvey;
 use crate::routing::{Answer, LeaderClient, Message, Request, Retry, ToNode, ToRecover};
@@ -65,7 +65,7 @@ impl LeaderClient {
     /// As [`LeaderClient::recover`], where the meta group is led.
     async fn recover_here(&self, ask: ToRecover, deadline: Instant) -> Result<MetaAnswer, Error> {
         if !self.local.meta.is_up() {
-            return Err(crate::routing::not_led("the catalogue"));
+            return Err(crate::routing::not_led("the catalog"));
         }
         let group = Group::Shard(ask.shard);
         let roster = self.local.roster.borrow().clone();
@@ -173,12 +173,12 @@ fn in_words<'a>(nodes: impl Iterator<Item = &'a u64>) -> String {
     if names.is_empty() { "no node".to_owned() } else { names.join(", ") }
 }
 
-/// Explains in the error that no recovery is possible without the catalogue, which records the placement of replicas and the grants.
+/// Explains in the error that no recovery is possible without the catalog, which records the placement of replicas and the grants.
 fn without_meta(error: Error) -> Error {
     if !matches!(error, Error::NotLed { .. }) {
         return error;
     }
-    let reason = "the catalogue, without which no shard is begun anew; if its majority too is lost for good, see \
+    let reason = "the catalog, without which no shard is begun anew; if its majority too is lost for good, see \
                   recover-meta in docs/operations/recovery.md";
     Error::NotLed { reason: reason.to_owned() }
 }
@@ -241,8 +241,8 @@ mod tests {
     }
 
     #[test]
-    fn an_error_for_want_of_the_catalogues_majority_says_what_to_do() {
-        let Error::NotLed { reason } = without_meta(crate::routing::not_led("the catalogue")) else { panic!() };
+    fn an_error_for_want_of_the_catalogs_majority_says_what_to_do() {
+        let Error::NotLed { reason } = without_meta(crate::routing::not_led("the catalog")) else { panic!() };
         assert!(reason.contains("docs/operations/recovery.md"), "{reason}");
     }
 }

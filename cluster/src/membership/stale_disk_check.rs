@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-use crate::catalogue::roster::Roster;
+use crate::catalog::roster::Roster;
 use crate::raft::groups::RaftGroups;
 use crate::routing::{LeaderClient, Message};
 use crate::storage::identity::Reach;
@@ -27,7 +27,7 @@ impl Reach {
     }
 }
 
-/// Remembers how far other nodes' replicas had come, to recognise an older copy of a disk.
+/// Remembers how far other nodes' replicas had come, to recognize an older copy of a disk.
 #[derive(Default)]
 pub(crate) struct StaleDiskCheck {
     seen: Mutex<BTreeMap<u64, Reach>>,

@@ -1,4 +1,4 @@
-//! Hands this node's leaderships to healthier nodes when it may not decide, its catalogue is behind, its clock is wrong, its disk is full,
+//! Hands this node's leaderships to healthier nodes when it may not decide, its catalog is behind, its clock is wrong, its disk is full,
 //! or it is about to end (docs/adr/0013, docs/adr/0059).
 
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use crate::types::limits::{
 };
 use crate::types::task;
 
-/// A revision that was announced to this node and is not yet in force here, and since when. The node may be cut off from the catalogue's leader and
+/// A revision that was announced to this node and is not yet in force here, and since when. The node may be cut off from the catalog's leader and
 /// get its lease through another node.
 #[derive(Default)]
 struct Lacking(Option<(Revision, Instant)>);
@@ -76,7 +76,7 @@ impl StepDown {
                         // When all nodes start together none has a lease yet, and none could lead better.
                         let has_heir = node.hand_over(group).await;
                         if (has_heir && is_unfit) || is_wrong {
-                            tracing::warn!(%group, is_unfit, is_wrong, "this node should not lead: it has no catalogue lease, an outdated catalogue or a wrong clock");
+                            tracing::warn!(%group, is_unfit, is_wrong, "this node should not lead: it has no catalog lease, an outdated catalog or a wrong clock");
                         }
                     });
                     // Transfers run one at a time, because many elections at once would add to an overload. On a full disk a transfer

@@ -1,4 +1,4 @@
-//! The work in progress of the catalogue's leader: calls that change the catalogue, and the space left in an entry.
+//! The work in progress of the catalog's leader: calls that change the catalog, and the space left in an entry.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -9,7 +9,7 @@ use proffer_engine::catalog::{self, CommandV1, Op};
 use proffer_engine::keys::{Revision, ShardId, TenantId};
 use tokio::sync::oneshot;
 
-use crate::catalogue::command::MetaOutcome;
+use crate::catalog::command::MetaOutcome;
 use crate::inbox::meta::MetaReply;
 use crate::meta::membership_coordinator::PendingMembershipChange;
 use crate::requests::Changed;
@@ -75,12 +75,12 @@ pub(super) enum Part {
     /// A shard's escrow reports.
     Settle(ShardId, Vec<EscrowReport>),
     Roster(PendingMembershipChange),
-    /// This node's own enrolment.
+    /// This node's own enrollment.
     OwnStart,
     Own,
 }
 
-/// One call that changes the catalogue.
+/// One call that changes the catalog.
 pub(super) struct Job {
     pub(super) todo: VecDeque<(usize, catalog::Command)>,
     pub(super) answers: Vec<Option<Result<Changed, Error>>>,
@@ -95,7 +95,7 @@ pub(super) struct Job {
 pub(crate) struct Duties {
     /// The newest revision of its changes.
     pub(crate) revision: Revision,
-    /// The tenants whose catalogues are changed.
+    /// The tenants whose catalogs are changed.
     pub(super) tenants: BTreeSet<TenantId>,
     /// Totals that shards must have.
     pub(crate) notices: Vec<(ShardId, EscrowMessage)>,
@@ -106,7 +106,7 @@ pub(crate) struct Duties {
 }
 
 /// A call whose changes are in force, with what is left to do.
-pub(crate) struct Acknowledgement {
+pub(crate) struct Acknowledgment {
     pub(crate) answers: Vec<Result<Changed, Error>>,
     pub(crate) reply: MetaReply,
     pub(crate) duties: Duties,

@@ -1,4 +1,4 @@
-//! The meta leader's part in catalogue leases (docs/adr/0013). It grants a requested lease after a round that confirms its leadership. It notifies
+//! The meta leader's part in catalog leases (docs/adr/0013). It grants a requested lease after a round that confirms its leadership. It notifies
 //! callers that wait for a fence or a revision when no node can decide without it any more.
 //!
 //! It runs in a task of its own, so that no lease waits while the meta actor checks or applies a change (docs/adr/0047).
@@ -13,9 +13,9 @@ use proffer_engine::time::Timestamp;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep_until};
 
-use crate::catalogue::roster::Roster;
-use crate::catalogue::state::MetaState;
-use crate::catalogue::view::TenantSet;
+use crate::catalog::roster::Roster;
+use crate::catalog::state::MetaState;
+use crate::catalog::view::TenantSet;
 use crate::inbox::meta::{LeaseRequest, MetaInbox, MetaReply};
 use crate::inbox::meta_request::MetaAnswer;
 use crate::lease::{Clocks, Grant, Granter, LeaseHolder, Renew};
@@ -54,7 +54,7 @@ impl Applied {
     }
 }
 
-/// Grants catalogue leases for the meta leader. The leader and the task [`LeaseGranter::run`] share it.
+/// Grants catalog leases for the meta leader. The leader and the task [`LeaseGranter::run`] share it.
 pub(crate) struct LeaseGranter {
     leases: Mutex<Leases>,
     /// Wakes the task.
@@ -158,7 +158,7 @@ impl Leases {
             round.clear();
         }
         for (.., reply) in self.everywhere.drain(..) {
-            reply.send(Err(Error::NotLed { reason: "the catalogue".to_owned() }));
+            reply.send(Err(Error::NotLed { reason: "the catalog".to_owned() }));
         }
     }
 
@@ -218,7 +218,7 @@ impl Leases {
         let is_news = self.warned_at.is_none_or(|at| at.elapsed() >= Duration::from_millis(CLOCK_WARNING_MS));
         if is_news {
             self.warned_at = Some(Instant::now());
-            tracing::error!(off_ms, "this node leads the catalogue, and its clock differs from the majority's");
+            tracing::error!(off_ms, "this node leads the catalog, and its clock differs from the majority's");
         }
     }
 

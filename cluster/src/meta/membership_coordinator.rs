@@ -8,9 +8,9 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::catalogue::command::{MetaOp, MetaOutcome};
-use crate::catalogue::planner;
-use crate::catalogue::roster::{Configured, GroupRecord, NodeInfo, NodeStanding, Recover, Roster};
+use crate::catalog::command::{MetaOp, MetaOutcome};
+use crate::catalog::planner;
+use crate::catalog::roster::{Configured, GroupRecord, NodeInfo, NodeStanding, Recover, Roster};
 use crate::inbox::meta::MetaReply;
 use crate::inbox::meta_request::MetaAnswer;
 use crate::meta::failure_detector::{FailureDetector, Heartbeats};
@@ -124,7 +124,7 @@ impl MembershipCoordinator {
     }
 
     /// The start of this node, while the roster does not know it.
-    pub(super) fn own_enrolment(&self, roster: &Roster) -> Option<MetaOp> {
+    pub(super) fn own_enrollment(&self, roster: &Roster) -> Option<MetaOp> {
         let info = &self.context.info;
         let is_known = roster.knows_start(info.disk, info.boots);
         let is_own = roster.nodes().next().is_none() || roster.node_of_disk(info.disk).is_some();

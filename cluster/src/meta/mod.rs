@@ -1,5 +1,5 @@
-//! The leader of the meta group: it proposes catalogue writes, coordinates membership and grants leases. The group's state is in
-//! [`crate::catalogue`].
+//! The leader of the meta group: it proposes catalog writes, coordinates membership and grants leases. The group's state is in
+//! [`crate::catalog`].
 
 pub(crate) mod failure_detector;
 pub(crate) mod job;

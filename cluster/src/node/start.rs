@@ -13,8 +13,8 @@ use tokio::time::Instant;
 
 use crate::actors::root::{self, RootStart, Supervisor};
 use crate::actors::shard::ShardContext;
-use crate::catalogue::roster::NodeInfo;
-use crate::catalogue::view::Views;
+use crate::catalog::roster::NodeInfo;
+use crate::catalog::view::Views;
 use crate::client::erasure;
 use crate::client::handle::{Handle, Inner};
 use crate::delivery::Delivery;
@@ -498,7 +498,7 @@ fn meet(node: &mut Built, ports: &Ports, standing: Standing) {
 }
 
 impl Handle {
-    /// Waits until this node's catalogue is recent enough, and every group in the cluster has a leader or has been without one for a while. From then
+    /// Waits until this node's catalog is recent enough, and every group in the cluster has a leader or has been without one for a while. From then
     /// on the node accepts leaderships. A full disk does not make it wait forever either: callers are informed of what is missing.
     pub async fn wait_until_started(&self) {
         let inner = &self.inner;

@@ -5,7 +5,7 @@ use std::sync::Mutex;
 /// Ends the node.
 ///
 /// Contract: the real adapter logs the reason and aborts the process: it does not return. A simulated one marks the host as
-/// crashed and returns; callers must therefore stay safe afterwards (the log refuses everything from then on).
+/// crashed and returns; callers must therefore stay safe afterward (the log refuses everything from then on).
 pub trait Fatal: Send + Sync + 'static {
     /// A fault was met that must not be survived, an fsync error for example.
     fn stop(&self, reason: &str);

@@ -14,7 +14,7 @@ use super::BoxFuture;
 use super::network::{Caller, Network, Stream};
 use super::pipe::{Link, Pipe, PipeStream};
 
-/// Connections that wait to be accepted; beyond, dialling is refused.
+/// Connections that wait to be accepted; beyond, dialing is refused.
 const BACKLOG_MAX: usize = 128;
 
 /// The state of the one-way link from one host to another.

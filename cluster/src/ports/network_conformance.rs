@@ -115,6 +115,6 @@ async fn an_abandoned_accept_loses_nothing<N: Network>(nodes: &[(String, N); 2])
 
 async fn nobody_is_not_reached<N: Network>([(_, a), (address, b)]: [(String, N); 2]) {
     drop(b);
-    let dialled = timeout(LONG, a.dial(&address)).await.expect("a refusal is told");
-    assert!(dialled.is_err(), "nobody listens there");
+    let dialed = timeout(LONG, a.dial(&address)).await.expect("a refusal is told");
+    assert!(dialed.is_err(), "nobody listens there");
 }

@@ -10,12 +10,12 @@ use std::time::Duration;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Pool {
     /// The log's writes and syncs: one dedicated thread, jobs strictly in the order in which they were submitted. Nothing
-    /// else runs there, so that no snapshot and no compile ever delays an acknowledgement.
+    /// else runs there, so that no snapshot and no compile ever delays an acknowledgment.
     Log,
     /// Everything else (snapshots, log reads, compiles): several at a time, in no order.
     Bulk,
-    /// Checking and applying changes of the catalogue. As [`Pool::Bulk`]. The meta actor waits for each job.
-    Catalogue,
+    /// Checking and applying changes of the catalog. As [`Pool::Bulk`]. The meta actor waits for each job.
+    Catalog,
     /// Long computations that a tenant asks for. As [`Pool::Bulk`], at a low priority.
     Background,
 }

@@ -58,7 +58,7 @@ struct Task {
 
 impl Appender {
     /// Starts the writer as a task of the current runtime. The writer reports durable entries to `recent`. A caller that ends the task early must let
-    /// the log [finish what was submitted](Log::wait_for_submitted) afterwards.
+    /// the log [finish what was submitted](Log::wait_for_submitted) afterward.
     pub(super) fn start(log: Log, group: GroupId, recent: Arc<Mutex<Recent>>) -> (Self, JoinHandle<()>) {
         let (sender, queue) = mpsc::channel(APPENDS_WAITING_MAX);
         let appender = Appender { queue: sender, waits_for_room: Arc::default() };

@@ -11,8 +11,8 @@ use proffer_engine::profile::shard::ShardState;
 use tokio::time::Instant;
 use xxhash_rust::xxh3::Xxh3;
 
-use crate::catalogue::command::{Command as MetaEntry, MetaOutcome};
-use crate::catalogue::state::MetaState;
+use crate::catalog::command::{Command as MetaEntry, MetaOutcome};
+use crate::catalog::state::MetaState;
 use crate::ports::BoxFuture;
 use crate::ports::offload::{self, Pool};
 use crate::ports::propose::{Pieces, Propose, Replicated};
@@ -236,11 +236,11 @@ impl RaftGroups {
         Ok((source, state))
     }
 
-    /// The catalogue's state as a replica left it, with all of its log applied.
+    /// The catalog's state as a replica left it, with all of its log applied.
     ///
     /// # Errors
     /// If it cannot be read.
-    pub(crate) async fn catalogue_of(&self, survivor: u64) -> Result<(RecoverySource, MetaState), String> {
+    pub(crate) async fn catalog_of(&self, survivor: u64) -> Result<(RecoverySource, MetaState), String> {
         let mut source = RecoverySource::of(survivor, Kind::Meta, &self.ports).await?;
         let mut state = match source.pieces() {
             Some(pieces) => MetaState::decode_chunks(pieces.into_iter()).map_err(|error| error.to_string())?,
@@ -261,16 +261,16 @@ impl RaftGroups {
     /// If it cannot be read.
     pub(crate) async fn last_of(&self, replica: u64, group: Group) -> Result<Option<Position>, String> {
         match group {
-            Group::Meta => self.catalogue_of(replica).await.map(|(source, _)| source.last()),
+            Group::Meta => self.catalog_of(replica).await.map(|(source, _)| source.last()),
             Group::Shard(_) => self.shard_of(replica).await.map(|(source, _)| source.last()),
         }
     }
 
-    /// Makes what the replica `heir` of the catalogue begins with, as [`RaftGroups::force_recover_shard`] does of a shard.
+    /// Makes what the replica `heir` of the catalog begins with, as [`RaftGroups::force_recover_shard`] does of a shard.
     ///
     /// # Errors
     /// As there.
-    pub(crate) async fn force_recover_catalogue(
+    pub(crate) async fn force_recover_catalog(
         &self,
         source: RecoverySource,
         heir: u64,

@@ -15,7 +15,7 @@ use super::marks::Marks;
 use super::store::Applied;
 use super::stored::{decode_meta, encode_meta};
 use super::types::{Commands, Kind, LogId, Payload, Results, SnapshotMeta, StoredMembership, Types, position_of};
-use crate::catalogue::command::{Command as MetaEntry, MetaOutcome};
+use crate::catalog::command::{Command as MetaEntry, MetaOutcome};
 use crate::ports::offload::{self, Offload, Pool};
 use crate::ports::propose::{Gone, InstallError, Pieces, Replicated};
 use crate::storage::log::GroupId;
@@ -140,7 +140,7 @@ impl SnapshotStore {
         offload::call(&*self.offload, Pool::Bulk, load).await.map_err(io::Error::other)?
     }
 
-    /// The pieces of a snapshot, which lies in this store afterwards.
+    /// The pieces of a snapshot, which lies in this store afterward.
     async fn take_in(
         &self,
         meta: &SnapshotMeta,

@@ -201,7 +201,7 @@ impl Replica {
             && let Err(error) = raft.initialize(first).await
         {
             // It has begun before: what it is a member of stands in its log.
-            tracing::debug!(replica = self.id, %error, "the group is already initialised");
+            tracing::debug!(replica = self.id, %error, "the group is already initialized");
         }
         let _ = self.raft.set(raft.clone());
         // The metrics lag behind a start, so the core itself is asked.

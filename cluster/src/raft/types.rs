@@ -11,7 +11,7 @@ use proffer_engine::codec::{self, DecodeError};
 use proffer_engine::profile::apply::Outcome;
 use proffer_engine::profile::command::{Leader, Position};
 
-use crate::catalogue::command::{Command as MetaEntry, MetaOutcome};
+use crate::catalog::command::{Command as MetaEntry, MetaOutcome};
 use crate::types::shard_command::Command as ShardEntry;
 
 openraft::declare_raft_types!(

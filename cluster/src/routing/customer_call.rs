@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use tracing::{Instrument, Span};
 
 use super::{Answer, LeaderClient, Local, Message, Request, Retry, not_led};
-use crate::catalogue::view::TenantView;
+use crate::catalog::view::TenantView;
 use crate::delivery::Sample;
 use crate::inbox::dry_run::{Draft, Inputs};
 use crate::inbox::pending::Served;
@@ -45,7 +45,7 @@ pub(crate) struct CustomerCall<'a> {
 /// A call between two nodes.
 #[derive(Clone, Debug, Encode, Decode)]
 pub(crate) struct PeerCall {
-    /// The leader serves the call under this revision of the catalogue, or a later one.
+    /// The leader serves the call under this revision of the catalog, or a later one.
     pub(crate) revision: Revision,
     /// The context of the call's span, if the call is followed.
     pub(crate) span: Vec<(String, String)>,
@@ -120,7 +120,7 @@ impl PeerCall {
 }
 
 impl Local {
-    /// Waits until this node has a lease and the peer's revision of the catalogue. Returns the view of the request's tenant.
+    /// Waits until this node has a lease and the peer's revision of the catalog. Returns the view of the request's tenant.
     async fn catch_up(
         &self,
         shard: ShardId,
@@ -134,7 +134,7 @@ impl Local {
         }
         let arrival = self.views.wait_until(|views| views.revision_of(tenant) >= revision);
         if timeout_at(deadline.min(Instant::now() + REVISION_WAIT), arrival).await.is_err() {
-            return Err(not_led("the shard's leader lags behind the catalogue"));
+            return Err(not_led("the shard's leader lags behind the catalog"));
         }
         self.lease_holder.held_for(tenant, deadline).await?;
         self.views.tenant(tenant).ok_or_else(|| Error::UnknownTenant(tenant.to_string()))

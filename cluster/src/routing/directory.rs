@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::types::group::Group;
-use crate::types::limits::{GOSSIP_SILENT_MS, GOSSIP_UNLINKED_MS, RUMOURS_UNLINKED_MS};
+use crate::types::limits::{GOSSIP_SILENT_MS, GOSSIP_UNLINKED_MS, RUMORS_UNLINKED_MS};
 
 /// The groups that a node claims to lead, each with the term.
 pub(crate) type LedGroups = BTreeMap<Group, u64>;
@@ -31,7 +31,7 @@ pub(crate) struct LeadershipGossip {
     pub(crate) takes_leads: bool,
     /// False while its disk is full.
     pub(crate) can_write: bool,
-    /// The newest catalogue revision in force there.
+    /// The newest catalog revision in force there.
     pub(crate) in_force: Revision,
     /// Age of the announcement in milliseconds, excluding time in transit.
     pub(crate) age_ms: u64,
@@ -59,7 +59,7 @@ pub(crate) struct Directory {
     boots: Mutex<BTreeMap<u64, u64>>,
     /// This node takes nothing: it is not ready yet, or about to end.
     leaving: AtomicBool,
-    /// It has no catalogue lease: what it leads is better led elsewhere.
+    /// It has no catalog lease: what it leads is better led elsewhere.
     unfit: AtomicBool,
     /// Counts changes.
     changed: watch::Sender<u64>,
@@ -114,7 +114,7 @@ impl Directory {
     }
 
     /// Returns the announcements to relay to other nodes: those that this node received directly.
-    pub(crate) fn rumours(&self) -> Vec<LeadershipGossip> {
+    pub(crate) fn rumors(&self) -> Vec<LeadershipGossip> {
         let claims = self.lock_gossip();
         let heard = claims.iter().filter(|(node, heard)| **node != self.own && heard.via.is_none());
         heard
@@ -163,7 +163,7 @@ impl Directory {
         !self.leaving.load(Ordering::Relaxed) && !self.unfit.load(Ordering::Relaxed)
     }
 
-    /// Sets whether this node has been without a catalogue lease for too long to lead anything.
+    /// Sets whether this node has been without a catalog lease for too long to lead anything.
     pub(crate) fn is_unfit(&self, is_unfit: bool) {
         self.unfit.store(is_unfit, Ordering::Relaxed);
     }
@@ -187,7 +187,7 @@ impl Directory {
 
     /// Returns true if a node's word counts though there is no link to it: it is quite new, for the way that it took.
     pub(crate) fn is_fresh(&self, node: u64) -> bool {
-        let within = |heard: &Heard| if heard.via.is_some() { RUMOURS_UNLINKED_MS } else { GOSSIP_UNLINKED_MS };
+        let within = |heard: &Heard| if heard.via.is_some() { RUMORS_UNLINKED_MS } else { GOSSIP_UNLINKED_MS };
         let is_new = |heard: &Heard| heard.at.elapsed() < Duration::from_millis(within(heard));
         self.lock_gossip().get(&node).is_some_and(is_new)
     }
@@ -292,21 +292,18 @@ mod tests {
         let (directory, between) = (Directory::new(1), Directory::new(2));
         between.hear(3, says(3, 1, &[(SHARD, 7)]));
         tokio::time::advance(Duration::from_millis(200)).await;
-        let rumours = between.rumours();
-        assert_eq!(rumours[0].age_ms, 200);
-        assert!(directory.hear(2, rumours[0].clone()));
+        let rumors = between.rumors();
+        assert_eq!(rumors[0].age_ms, 200);
+        assert!(directory.hear(2, rumors[0].clone()));
         assert_eq!((directory.leader(SHARD), directory.way_to(3)), (Some((3, 7)), Some(2)));
         assert!(!directory.can_lead(3), "there is no telling whether it would hear of it");
-        assert!(directory.rumours().is_empty(), "what was heard of others is not passed on");
-        assert!(
-            !directory.hear(2, LeadershipGossip { node: 1, word: (9, 9), ..rumours[0].clone() }),
-            "it knows better"
-        );
-        tokio::time::advance(Duration::from_millis(RUMOURS_UNLINKED_MS - 201)).await;
+        assert!(directory.rumors().is_empty(), "what was heard of others is not passed on");
+        assert!(!directory.hear(2, LeadershipGossip { node: 1, word: (9, 9), ..rumors[0].clone() }), "it knows better");
+        tokio::time::advance(Duration::from_millis(RUMORS_UNLINKED_MS - 201)).await;
         assert!(directory.is_fresh(3));
         tokio::time::advance(Duration::from_millis(1)).await;
         assert!(!directory.is_fresh(3));
-        assert!(!directory.hear(2, rumours[0].clone()), "the same again makes it no newer");
+        assert!(!directory.hear(2, rumors[0].clone()), "the same again makes it no newer");
         tokio::time::advance(Duration::from_millis(GOSSIP_SILENT_MS)).await;
         directory.lose_silent();
         assert_eq!(directory.leader(SHARD), None);

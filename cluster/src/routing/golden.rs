@@ -39,8 +39,8 @@ use tokio::time::Instant;
 
 use self::bytes::{ANSWERS, MESSAGES};
 use super::message::{Answer, Message, Recipient, ToRecover};
-use crate::catalogue::roster::{Configured, Members, NodeInfo, Recover};
-use crate::catalogue::view::TenantSet;
+use crate::catalog::roster::{Configured, Members, NodeInfo, Recover};
+use crate::catalog::view::TenantSet;
 use crate::inbox::meta_request::{LedgerRow, MetaAnswer, MetaRequest};
 use crate::inbox::shard_request::{
     CustomerEvent, DecideRequest, Held, Lookup, Notice, RecordRequest, Scan, ShardAnswer, ShardRequest, TrafficClass,

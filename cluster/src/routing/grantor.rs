@@ -1,4 +1,4 @@
-//! Obtains a node's catalogue lease: locally if the node leads the meta group, otherwise from the leader, directly or through any node that can reach
+//! Obtains a node's catalog lease: locally if the node leads the meta group, otherwise from the leader, directly or through any node that can reach
 //! it.
 
 use std::sync::atomic::{AtomicUsize, Ordering};

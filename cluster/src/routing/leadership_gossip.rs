@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::{LeaderClient, Message};
-use crate::catalogue::view::Views;
+use crate::catalog::view::Views;
 use crate::raft::groups::RaftGroups;
 use crate::routing::directory::LeadershipGossip;
 use crate::types::limits::{GOSSIP_INTERVAL_MS, GOSSIP_POLL_MS};
@@ -37,7 +37,7 @@ pub(crate) async fn gossip_leadership(
             };
             leader_client.directory.hear(own, claim.clone());
             leader_client.directory.lose_silent();
-            let heard = [claim].into_iter().chain(leader_client.directory.rumours()).collect();
+            let heard = [claim].into_iter().chain(leader_client.directory.rumors()).collect();
             leader_client.tell_all(&Message::Leading(heard), Duration::from_millis(GOSSIP_INTERVAL_MS));
             (last_sent, sent_at) = (Some((claims, can_write)), Instant::now());
         }

@@ -10,8 +10,8 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
 use super::{LeaderClient, Message, Request, Retry};
-use crate::catalogue::roster::Roster;
-use crate::catalogue::view::Views;
+use crate::catalog::roster::Roster;
+use crate::catalog::view::Views;
 use crate::delivery::Delivery;
 use crate::inbox::background::Background;
 use crate::inbox::meta::MetaInbox;

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use super::message::Condition;
 use super::{Answer, LeaderClient, Local, Message, Request, Retry, not_led};
-use crate::catalogue::planner;
+use crate::catalog::planner;
 use crate::delivery::DeliveryQuery;
 use crate::requests::Progress;
 use crate::traces::KeptTrace;
@@ -46,7 +46,7 @@ pub(crate) enum ToNode {
     ExportTraces(ExportTraces),
     /// Forget the traces of these customers.
     ForgetTraces { tenant: TenantId, customers: Vec<CustomerId> },
-    /// Summarise the newest traces of a tenant.
+    /// Summarize the newest traces of a tenant.
     ListTraces(TenantId),
     /// Return the trace with this id.
     FindTrace { tenant: TenantId, id: String },
@@ -104,7 +104,7 @@ impl Request for ToLeader {
                 let cut = local.groups.take_consistent_snapshot(group).await.ok_or_else(not_led)?;
                 // Reports are booked again only after the ledger was cut.
                 if group == Group::Meta && !local.meta.let_reports_go(backup, cut.term) {
-                    let reason = "the backup took too long, or the catalogue's leader changed".to_owned();
+                    let reason = "the backup took too long, or the catalog's leader changed".to_owned();
                     return Err(Error::Unavailable { reason, retry_after_ms: RETRY_AFTER_START_MS });
                 }
                 local.snapshots.keep(backup, group, cut.pieces);
@@ -155,8 +155,8 @@ impl ToNode {
             }
             ToNode::ListTraces(tenant) => {
                 let kept = local.traces.of(&tenant);
-                let summarise = move || kept.iter().take(LISTED_TRACES_MAX).filter_map(KeptTrace::summary).collect();
-                local.background.run(&tenant, summarise).await.map(Answer::TraceSummaries)
+                let summarize = move || kept.iter().take(LISTED_TRACES_MAX).filter_map(KeptTrace::summary).collect();
+                local.background.run(&tenant, summarize).await.map(Answer::TraceSummaries)
             }
             ToNode::FindTrace { tenant, id } => {
                 Ok(Answer::Traces(local.traces.of(&tenant).into_iter().filter(|kept| kept.id == id).take(1).collect()))

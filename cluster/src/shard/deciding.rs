@@ -13,7 +13,7 @@ use proffer_engine::profile::trust::Trust;
 use proffer_engine::profile::view::Instant as Moment;
 use proffer_engine::time::Timestamp;
 
-use crate::catalogue::view::TenantView;
+use crate::catalog::view::TenantView;
 use crate::inbox::pending::{Attempts, CallStage, Served};
 use crate::inbox::planned::Plan;
 use crate::inbox::shard_request::DecideRequest;
@@ -38,7 +38,7 @@ impl ShardLeader {
         let (request, now, in_force) = (&decide.request, self.log_time(), self.context.views.load());
         if in_force.is_held(&request.tenant) {
             // Its view lacks an exclusion that may be acknowledged already. The next review tries again.
-            return Ok(Step::Wait(CallStage::AwaitsCatalogue(in_force.revision)));
+            return Ok(Step::Wait(CallStage::AwaitsCatalog(in_force.revision)));
         }
         let view = in_force.tenants.get(&request.tenant);
         let view = view.ok_or_else(|| Error::UnknownTenant(request.tenant.to_string()))?;
@@ -98,7 +98,7 @@ impl ShardLeader {
     /// Waits for units, answers with the plan, or proposes what it takes.
     fn carry_out(
         &mut self,
-        Plan { draft, take, enrolments, missed }: Plan,
+        Plan { draft, take, enrollments, missed }: Plan,
         revision: Revision,
         Params { id, call, .. }: Params,
         attempts: &Attempts,
@@ -125,11 +125,11 @@ impl ShardLeader {
             return after_commit(read.filter(|_| !is(InjectedFault::AnsweredFromOverlay)), Ok(Served::Decision(draft)));
         };
         let op = self.measure_take(take, &id, &draft.decided.view, draft.decided.at);
-        let op = enrolments.into_iter().fold(op, ShardOp::enrolling);
+        let op = enrollments.into_iter().fold(op, ShardOp::enrolling);
         Ok(Step::Take { op, revision, id, draft, supersedes: call.supersedes.is_some() })
     }
 
-    /// Returns the operation that takes the units, with the changes to behavioural metrics that follow at once.
+    /// Returns the operation that takes the units, with the changes to behavioral metrics that follow at once.
     fn measure_take(&mut self, take: Box<Take>, id: &ProfileId, view: &TenantView, now: Timestamp) -> ShardOp {
         if view.catalog.metrics().is_empty() {
             return ShardOp::Take(take);

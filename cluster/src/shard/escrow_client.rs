@@ -1,7 +1,7 @@
 //! The shard's side of escrow transfers: it reports totals, asks for more units and returns them.
 //!
 //! Only totals travel, so a message may be lost, doubled or overtaken. The giver commits before the receiver does. The ledger's side is
-//! part of the meta group's state machine ([`crate::catalogue::state`]).
+//! part of the meta group's state machine ([`crate::catalog::state`]).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use proffer_engine::decide::request::{Explain, Request};
 use proffer_engine::decide::trace::{Contention, Noting, Read, Trace};
-use proffer_engine::decide::{Scratch, Taking, certificate, decide, enrolments_of, take_of};
+use proffer_engine::decide::{Scratch, Taking, certificate, decide, enrollments_of, take_of};
 use proffer_engine::keys::{Revision, TenantId};
 use proffer_engine::learn::Learned;
 use proffer_engine::model::channel::ImpressionMode;
@@ -20,7 +20,7 @@ use proffer_engine::snapshot::Binding;
 use proffer_engine::time::{CalendarFrame, Timestamp};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::catalogue::view::TenantView;
+use crate::catalog::view::TenantView;
 use crate::inbox::dry_run::{Draft, Inputs};
 use crate::inbox::pending::Attempts;
 use crate::inbox::planned::{Offloaded, Plan, Searched, offers_on_page};
@@ -131,7 +131,7 @@ impl Planner<'_> {
         #[cfg(test)]
         assert_ne!(self.params.seed, PANICKING_SEED);
         match self.repeat() {
-            Some(draft) => Ok(Plan { draft: draft?, take: None, enrolments: Vec::new(), missed: Vec::new() }),
+            Some(draft) => Ok(Plan { draft: draft?, take: None, enrollments: Vec::new(), missed: Vec::new() }),
             None => self.decide(),
         }
     }
@@ -177,10 +177,10 @@ impl Planner<'_> {
         let decision_id = decision_id(seed, now, attempts.proposed);
         let held = reader.escrow(view.number);
         let profile = reader.profile(id);
-        let mut enrolments = enrolments_of(&view.snapshot, profile, &request, &decision, &at);
+        let mut enrollments = enrollments_of(&view.snapshot, profile, &request, &decision, &at);
         // Such a caller is not enrolled. Its profile only notes the arm, once.
         if call.is_excess {
-            enrolments.retain(|enrolment| !profile.is_some_and(|profile| profile.has_arm_in(enrolment.experiment)));
+            enrollments.retain(|enrollment| !profile.is_some_and(|profile| profile.has_arm_in(enrollment.experiment)));
         }
         let taking = Taking {
             decision: decision_id,
@@ -189,7 +189,7 @@ impl Planner<'_> {
                 .map(|key| idempotency(key, now.plus_ms(view.catalog.quotas().decision_key_ms()))),
             supersedes: call.supersedes,
             contended: is_contended,
-            enrols: !enrolments.is_empty(),
+            enrolls: !enrollments.is_empty(),
             page: call.page,
             provenance: call.provenance(),
         };
@@ -221,7 +221,7 @@ impl Planner<'_> {
             inputs,
             took: Times::default(),
         };
-        Ok(Plan { draft: Box::new(draft), take: take.map(Box::new), enrolments, missed })
+        Ok(Plan { draft: Box::new(draft), take: take.map(Box::new), enrollments, missed })
     }
 }
 

@@ -12,7 +12,7 @@ use proffer_engine::profile::planning::{self, plan_respond};
 use proffer_engine::profile::trust::Trust;
 use proffer_engine::profile::view::Instant as Moment;
 
-use crate::catalogue::view::TenantView;
+use crate::catalog::view::TenantView;
 use crate::inbox::pending::{Attempts, CallStage};
 use crate::inbox::shard_request::{CustomerEvent, RecordRequest};
 use crate::requests::{CallKey, RespondRequest};
@@ -63,7 +63,7 @@ impl ShardLeader {
         Ok(Step::Record(op, in_force.revision))
     }
 
-    /// Returns true for the outcome of a decision whose customer was erased afterwards. It would bring the customer back without their opt-outs.
+    /// Returns true for the outcome of a decision whose customer was erased afterward. It would bring the customer back without their opt-outs.
     fn predates_erasure(&self, id: &ProfileId, digest: u64, request: &RespondRequest, trust: Trust) -> bool {
         let Some(((decision, _), decided_at)) = request.proposition.zip(request.decided_at) else { return false };
         let reader = self.overlay.view(&self.state);

@@ -29,7 +29,7 @@ pub(super) struct Met {
     pub(super) frames_received: Arc<Counter>,
 }
 
-/// Says who we are to the node that was dialled, which must be `expected` if that is known.
+/// Says who we are to the node that was dialed, which must be `expected` if that is known.
 pub(super) async fn introduce(
     common: &Common,
     stream: Stream,
@@ -68,7 +68,7 @@ pub(super) async fn introduce(
     }
 }
 
-/// Hears who dialled, and answers. With a `proof` that has to bear out where it says it listens.
+/// Hears who dialed, and answers. With a `proof` that has to bear out where it says it listens.
 pub(super) async fn receive(common: &Common, stream: Stream, proof: Option<Proof>) -> Result<Met, Ended> {
     let (mut reader, mut writer) = split(common, stream);
     match timeout(common.config.dial_within, meet(common, &mut reader, &mut writer, proof)).await {

@@ -15,7 +15,7 @@ use super::{Common, Lane, Standing, Unreached};
 use crate::types::limits::PEER_START_GRACE_MS;
 use crate::types::task;
 
-/// A connection that lived so long was sound: the next one is dialled without much waiting.
+/// A connection that lived so long was sound: the next one is dialed without much waiting.
 const SOUND: Duration = Duration::from_secs(1);
 
 /// A peer and its two links.
@@ -49,7 +49,7 @@ impl Node {
         let link = |lane| {
             let state = Arc::new(watch::Sender::new(State::Down(NO_ADDRESS.to_owned())));
             let wanted = Arc::new(Notify::new());
-            let dialler = Dialler {
+            let dialer = Dialer {
                 common: Arc::clone(common),
                 node,
                 lane,
@@ -59,13 +59,13 @@ impl Node {
                 there: Arc::clone(&there),
                 standing: standing.clone(),
             };
-            Link { state, wanted, task: task::spawn(dialler.keep()).abort_handle() }
+            Link { state, wanted, task: task::spawn(dialer.keep()).abort_handle() }
         };
         let (control, bulk) = (link(Lane::Control), link(Lane::Bulk));
         Node { route, standing, control, bulk, there }
     }
 
-    /// Signals that the node was heard from, which ends any wait before redialling it.
+    /// Signals that the node was heard from, which ends any wait before redialing it.
     pub(super) fn is_there(&self) {
         self.there.notify_waiters();
     }
@@ -121,7 +121,7 @@ impl Drop for Node {
 pub(super) const NO_ADDRESS: &str = "its address is not known";
 
 /// The task that keeps one link up.
-struct Dialler {
+struct Dialer {
     common: Arc<Common>,
     node: u64,
     lane: Lane,
@@ -132,7 +132,7 @@ struct Dialler {
     standing: watch::Sender<Standing>,
 }
 
-impl Dialler {
+impl Dialer {
     async fn keep(mut self) {
         let common = Arc::clone(&self.common);
         let config = &common.config;
@@ -147,12 +147,12 @@ impl Dialler {
             let Some(address) = self.address().await else { return };
             let mut moved = self.route.clone();
             let start = Instant::now();
-            let dialled = tokio::select! {
+            let dialed = tokio::select! {
                 biased;
-                dialled = timeout(config.dial_within, self.open(&address)) => dialled,
+                dialed = timeout(config.dial_within, self.open(&address)) => dialed,
                 _ = moved.changed() => Ok(Err(Ended::Replaced)),
             };
-            let (was_up, ended) = match dialled {
+            let (was_up, ended) = match dialed {
                 Ok(Ok(met)) => (true, self.talk(met).await),
                 Ok(Err(ended)) => (false, ended),
                 Err(_) => (false, Ended::Silent(config.dial_within)),
@@ -189,7 +189,7 @@ impl Dialler {
             }
             match self.lane {
                 Lane::Control => {}
-                // It is dialled when somebody asks, who then waits for it.
+                // It is dialed when somebody asks, who then waits for it.
                 Lane::Bulk => drop(self.state.send_replace(State::Starting)),
             }
         }

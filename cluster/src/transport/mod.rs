@@ -1,6 +1,6 @@
 //! Transport between nodes: requests and answers over links that come and go.
 //!
-//! [`Peers::ask`] asks another node, a [`Service`] answers what others ask. Two lanes, a connection each and each dialled by the side
+//! [`Peers::ask`] asks another node, a [`Service`] answers what others ask. Two lanes, a connection each and each dialed by the side
 //! that asks: *control* for what is small and urgent, *bulk* for the rest. On a lane Raft's messages go first, the cluster's own next, channels' calls
 //! last. Every message is safe to lose: a link that breaks loses what is under way, and who asked is told.
 //!
@@ -79,7 +79,7 @@ impl Class {
 pub enum Lane {
     /// Small frames, so that nothing stands long before a heartbeat. Kept up.
     Control,
-    /// Large ones. Dialled when needed.
+    /// Large ones. Dialed when needed.
     Bulk,
 }
 
@@ -144,7 +144,7 @@ pub struct PeersConfig {
     pub silence: Duration,
     /// Longest time for a connection to be made, the hello included.
     pub dial_within: Duration,
-    /// First wait before dialling again; doubled for each further one.
+    /// First wait before dialing again; doubled for each further one.
     pub back_off_min: Duration,
     /// Longest wait.
     pub back_off_max: Duration,

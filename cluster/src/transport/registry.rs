@@ -8,7 +8,7 @@ use tokio::sync::Notify;
 use super::{Hello, Lane};
 use crate::types::limits::PEER_NODES_SEEN_MAX;
 
-/// The side that dialled.
+/// The side that dialed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Side {
     Theirs,

@@ -1,4 +1,4 @@
-//! The side that is dialled.
+//! The side that is dialed.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -18,7 +18,7 @@ use crate::ports::network::{Caller, Proof, Stream};
 use crate::types::limits::{PEER_ACCEPT_PAUSE_MS, PEER_CONNECTIONS_MAX, PEER_STRANGERS_MAX};
 use crate::types::task;
 
-/// The nodes that are dialled, by id.
+/// The nodes that are dialed, by id.
 pub(super) type Nodes = Mutex<BTreeMap<u64, Arc<Node>>>;
 
 /// Serves incoming connections. Never returns; dropping it ends all of its work.
@@ -78,7 +78,7 @@ async fn attend<P>(
     if met.hello.lane == Lane::Control
         && let Some(node) = nodes.lock().expect("no holder panics").get(&met.hello.node)
     {
-        // It is there, so it is worth dialling again at once.
+        // It is there, so it is worth dialing again at once.
         node.is_there();
     }
     let serving = Serving::new(met.hello.clone(), Arc::clone(service));

@@ -65,8 +65,8 @@ impl Serving {
                 self.begin(id, class, Duration::from_millis(within_ms.into()), body)
             }
             Message::Cancel { id } => {
-                let cancelled = self.working().remove(&id);
-                if let Some(work) = cancelled {
+                let canceled = self.working().remove(&id);
+                if let Some(work) = canceled {
                     work.abort();
                 } else {
                     self.outbox.withdraw(id);
@@ -112,7 +112,7 @@ impl Serving {
     }
 
     fn finish(&self, id: u64, answer: Result<Vec<u8>, Failure>) {
-        // Removed already: cancelled.
+        // Removed already: canceled.
         let Some(Work { class, slot, .. }) = self.working().remove(&id) else { return };
         let message = match answer {
             Ok(body) if body.len() > self.from.lane.body_bytes_max() => {

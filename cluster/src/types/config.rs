@@ -15,7 +15,7 @@ use crate::types::timing::Timing;
 pub struct Config {
     /// The way to initialize an empty disk. A disk that already belongs to a cluster stays in it.
     pub begin: Begin,
-    /// The durability that an acknowledgement guarantees.
+    /// The durability that an acknowledgment guarantees.
     pub durability: Durability,
     /// The amount of log that the node keeps. There is no need to change it. The simulator does, so that snapshots replace logs in runs of one
     /// minute.
@@ -106,7 +106,7 @@ impl Config {
     }
 }
 
-/// The durability that an acknowledgement guarantees.
+/// The durability that an acknowledgment guarantees.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Durability {
     /// The entry is synced: it outlives a power cut.

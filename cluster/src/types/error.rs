@@ -25,7 +25,7 @@ pub enum Outcome {
 /// The reason why a call failed.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, thiserror::Error)]
 pub enum Error {
-    /// The catalogue refused a change.
+    /// The catalog refused a change.
     #[error(transparent)]
     Refused(#[from] Refusal),
     /// No tenant of that name.
@@ -34,7 +34,7 @@ pub enum Error {
     /// No profile, decision or offer of that name.
     #[error("{0} does not exist")]
     NotFound(String),
-    /// The call contradicts itself or the catalogue; says how.
+    /// The call contradicts itself or the catalog; says how.
     #[error("{0}")]
     Invalid(String),
     /// The idempotency key was used with another body.

@@ -5,7 +5,7 @@
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum InjectedFault {
-    /// Nothing in a shard's log is refused for having been decided under an older catalogue.
+    /// Nothing in a shard's log is refused for having been decided under an older catalog.
     FenceSkipped = 1,
     /// A shard answers when it proposes.
     AcknowledgedBeforeCommit,
@@ -19,7 +19,7 @@ pub enum InjectedFault {
     SyncSkipped,
     /// A vote is cast before it is durable.
     VoteNotKept,
-    /// A catalogue lease counts from when it came.
+    /// A catalog lease counts from when it came.
     LeaseFromReceipt,
     /// An exclusion is acknowledged before all nodes know of it or have no lease any more.
     ExclusionNotAwaited,

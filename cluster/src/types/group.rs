@@ -1,4 +1,4 @@
-//! The groups of a cluster by name: the catalogue's, and one for each shard.
+//! The groups of a cluster by name: the catalog's, and one for each shard.
 
 use std::fmt;
 
@@ -8,7 +8,7 @@ use proffer_engine::keys::ShardId;
 /// Identifies a Raft group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
 pub enum Group {
-    /// Catalogue, ledger and roster.
+    /// Catalog, ledger and roster.
     Meta,
     /// A shard.
     Shard(ShardId),
@@ -18,7 +18,7 @@ impl Group {
     /// As operators call it.
     pub fn in_words(self) -> String {
         match self {
-            Group::Meta => "the catalogue".to_owned(),
+            Group::Meta => "the catalog".to_owned(),
             Group::Shard(shard) => format!("shard {}", shard.0),
         }
     }

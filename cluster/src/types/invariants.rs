@@ -15,7 +15,7 @@ pub enum Invariant {
     Ledger,
     /// A shard's escrow totals add up.
     Escrow,
-    /// The catalogue revision in force on a node only grows.
+    /// The catalog revision in force on a node only grows.
     Revision,
     /// A shard's applied position and fence only grow, and its log returns one outcome for each command.
     Log,

@@ -119,9 +119,9 @@ pub const ACTIVE_S: u64 = 2;
 pub const PAUSE_PER_FOREIGN_CALL: Duration = Duration::from_millis(20);
 /// The longest such pause. It fits into the deadline of a call.
 pub const CALL_PAUSE_MAX: Duration = Duration::from_millis(500);
-/// The same between changes of the catalogue. An edit can wait for it within its deadline.
+/// The same between changes of the catalog. An edit can wait for it within its deadline.
 pub const EDIT_PAUSE_MAX: Duration = Duration::from_millis(2_500);
-/// Catalogues that a node compiles at a time. A tenant waits for other tenants' compiles only if so many of them are slow at once.
+/// Catalogs that a node compiles at a time. A tenant waits for other tenants' compiles only if so many of them are slow at once.
 pub const COMPILES_MAX: usize = 16;
 /// Processor time after which the meta leader checks no further change for one entry. Other tenants' changes get into the next one.
 pub const ENTRY_CHECK_TIME: Duration = Duration::from_millis(10);
@@ -157,7 +157,7 @@ pub const MEMORY_LOW_PERCENT: u64 = 90;
 pub const MEMORY_SCARCE_PERCENT: u64 = 85;
 /// Share of its memory limit from which each new visitor evicts another.
 pub const MEMORY_TIGHT_PERCENT: u64 = 75;
-/// Calls to the catalogue that are admitted and not answered yet.
+/// Calls to the catalog that are admitted and not answered yet.
 pub const META_OPEN_MAX: usize = 4_096;
 /// Bytes of those calls.
 pub const META_OPEN_BYTES_MAX: usize = 128 * 1024 * 1024;
@@ -221,7 +221,7 @@ pub const SOFT_SHARES: u64 = 64;
 pub const OVER_READS_MAX: usize = 10;
 /// Wait between those looks, in milliseconds.
 pub const OVER_READ_MS: u64 = 5;
-/// Maximum time that the response to a catalogue change waits for the shards to receive their totals, in milliseconds.
+/// Maximum time that the response to a catalog change waits for the shards to receive their totals, in milliseconds.
 pub const SHARD_NOTICE_WAIT_MS: u64 = 300;
 /// Delay before a message that a shard did not confirm is resent, in milliseconds.
 pub const TELL_SHARDS_AGAIN_MS: u64 = 50;
@@ -237,7 +237,7 @@ pub const EXCLUDED_TRIES: u8 = 3;
 pub const MOVES_MAX: u8 = 3;
 /// Longest wait of a call for its tenant's turn. Then it is refused.
 pub const TURN_WAIT: Duration = Duration::from_secs(1);
-/// Time that a shard's leader waits for the catalogue revision of a call. Then the asking node looks for the leader again.
+/// Time that a shard's leader waits for the catalog revision of a call. Then the asking node looks for the leader again.
 pub const REVISION_WAIT: Duration = Duration::from_millis(100);
 /// Bytes of answers that wait to be fetched, because they are too large for the control lane.
 pub const KEPT_ANSWERS_BYTES_MAX: usize = 64 * 1024 * 1024;
@@ -258,7 +258,7 @@ pub const SAMPLE_PAYOFF_MIN: Duration = Duration::from_millis(100);
 pub const SAMPLES_PER_HALVING: u32 = 4;
 /// Counts for each offer in a bucket of samples. A full bucket counts further rules, caps and policies as `other`.
 pub const DELIVERY_COUNTS_PER_OFFER: usize = 3;
-/// Further counts in a bucket, so that a small catalogue keeps all its reasons.
+/// Further counts in a bucket, so that a small catalog keeps all its reasons.
 pub const DELIVERY_COUNTS_SPARE: usize = 1_024;
 /// Time that a node has to answer a question to all nodes. The answer then goes without it.
 pub const GATHER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -270,7 +270,7 @@ pub const EXPORTED_TRACE_BYTES_MAX: usize = 3 * 1024 * 1024;
 pub const FORGET_TIMEOUT: Duration = Duration::from_millis(200);
 /// Commands queued and not yet proposed: beyond, callers wait in the inbox.
 pub const QUEUED_BYTES_MAX: usize = 2 * ENTRY_BYTES_MAX;
-/// Delay before a call that needs a newer catalogue checks again, in milliseconds.
+/// Delay before a call that needs a newer catalog checks again, in milliseconds.
 pub const BEHIND_MS: u64 = 5;
 /// Bytes of a replica's newest entries that stay decoded in memory beside those that are not durable yet.
 pub const RECENT_BYTES_MAX: usize = 1024 * 1024;
@@ -343,9 +343,9 @@ pub const PEER_WARNING_MS: u64 = 60_000;
 pub const PEER_ACCEPT_PAUSE_MS: u64 = 20;
 /// Maximum time that startup waits for group leaders while nothing can be written, in milliseconds. The node then reports what is missing.
 pub const DEGRADED_START_MS: u64 = 10_000;
-/// Duration of a catalogue lease, in milliseconds (docs/adr/0013).
+/// Duration of a catalog lease, in milliseconds (docs/adr/0013).
 pub const LEASE_MS: u32 = 2_000;
-/// Interval at which a node renews its catalogue lease, in milliseconds.
+/// Interval at which a node renews its catalog lease, in milliseconds.
 pub const LEASE_RENEW_MS: u64 = 300;
 /// Delay before a node that was granted no lease asks again, in milliseconds.
 pub const LEASE_ASK_AGAIN_MS: u64 = 20;
@@ -365,13 +365,13 @@ pub const LEASE_POLL_MS: u64 = 100;
 pub const CLOCK_WARNING_MS: u64 = 60_000;
 
 /// Maximum time that the response to a change waits for the change to be in force on the node that received the request, in milliseconds. That node
-/// may be cut off from the catalogue's leader.
+/// may be cut off from the catalog's leader.
 pub const CHANGED_HERE_MS: u64 = 500;
 /// Maximum time that a stopping node spends transferring its leaderships, in milliseconds.
 pub const STEP_DOWN_MS_MAX: u64 = 2_000;
 /// Entries that a replica may lack to be handed the leadership: they reach it while nothing new is proposed.
 pub const HAND_OVER_ENTRIES_MAX: u64 = 256;
-/// Bytes of a bulk change of the catalogue that go to its leader at a time. A tenant that was alone is throttled only from the next part on.
+/// Bytes of a bulk change of the catalog that go to its leader at a time. A tenant that was alone is throttled only from the next part on.
 pub const CHANGE_BYTES_MAX: usize = 128 * 1024;
 /// Interval at which a node checks that it hosts the replicas it should, unless it is notified of a change, in milliseconds.
 pub const HOSTING_ROUND_MS: u64 = 60_000;
@@ -400,7 +400,7 @@ pub const GOSSIP_SILENT_MS: u64 = 1_000;
 /// A node to which there is no link leads nothing any more, as far as is known, when its last word is so old, in milliseconds.
 pub const GOSSIP_UNLINKED_MS: u64 = 300;
 /// The same of one that only others hear: its words have two rounds to come.
-pub const RUMOURS_UNLINKED_MS: u64 = 2 * GOSSIP_INTERVAL_MS + 100;
+pub const RUMORS_UNLINKED_MS: u64 = 2 * GOSSIP_INTERVAL_MS + 100;
 /// Interval at which a replica reports its counts for learning to its node, in milliseconds.
 pub const EVIDENCE_PUBLISH_MS: u64 = 200;
 /// Minimum interval at which a node sums up the shards' counts, in milliseconds.
@@ -425,7 +425,7 @@ pub const JOIN_RETRY_MS: u64 = 500;
 pub const JOIN_MS_MAX: u64 = 60_000;
 /// Nodes start one after the other. For this long, a peer that cannot be reached is no cause for a warning.
 pub const PEER_START_GRACE_MS: u64 = 10_000;
-/// A node without a catalogue lease for so long hands over what it leads, in milliseconds.
+/// A node without a catalog lease for so long hands over what it leads, in milliseconds.
 pub const STEP_DOWN_AFTER_MS: u64 = 500;
 /// A node that lacks a fence for so long, though others have it, hands over what it leads, in milliseconds.
 pub const FENCE_LACKING_MS: u64 = 500;
@@ -470,7 +470,7 @@ pub const BACKUP_BATCH_BYTES: usize = 4 * 1024 * 1024;
 pub const BACKUP_BATCH_MS: u64 = 30_000;
 /// Steps of merges that were taken this much before a backup may be missing in a part of it: clocks of leaders differ.
 pub const BACKUP_MERGES_MS: i64 = 10_000;
-/// A catalogue that comes out of a backup goes on so many entries later: revisions that were given and are lost are not given again.
+/// A catalog that comes out of a backup goes on so many entries later: revisions that were given and are lost are not given again.
 pub const REVISIONS_LOST_MAX: u64 = 1 << 32;
 
 /// Removed offers of one explanation whose compared values are listed.

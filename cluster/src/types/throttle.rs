@@ -26,7 +26,7 @@ pub enum Work {
     Bulk,
     /// One part of a bulk write to a shard.
     Part,
-    /// A change of the catalogue, or one part of a large one.
+    /// A change of the catalog, or one part of a large one.
     Edit,
     /// One decision of a batch.
     Batch,

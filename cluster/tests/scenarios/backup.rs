@@ -13,7 +13,7 @@ use xxhash_rust::xxh3::xxh3_128;
 use super::cluster::{Cluster, address, age, put};
 use super::fixture::*;
 use super::merging::{pair, show};
-use crate::catalogue::state::MetaState;
+use crate::catalog::state::MetaState;
 use crate::client::handle::Handle;
 use crate::maintenance::backup::{ArchiveError, Contents, check, restore};
 use crate::node::start::launch;
@@ -88,7 +88,7 @@ async fn a_copy_of_a_working_cluster_becomes_another_that_sells_what_is_left_and
             Group::Shard(_) => assert_eq!(xxh3_128(&pieces.concat()), cut.hash, "{group}"),
             Group::Meta => {
                 let state = MetaState::decode_chunks(pieces.into_iter()).unwrap();
-                let lead = cluster.node(cluster.catalogue_leader().await).examine(Group::Meta).await.unwrap();
+                let lead = cluster.node(cluster.catalog_leader().await).examine(Group::Meta).await.unwrap();
                 let source = MetaState::decode_chunks(lead.pieces.into_iter()).unwrap();
                 assert!(state.catalog().records().eq(source.catalog().records()));
                 assert_eq!((state.revision(), state.roster().nodes().count()), (source.revision(), 0));

@@ -1,4 +1,4 @@
-//! Calls about a customer at a node that does not lead the shard: catalogues that differ, relays, and the tenant's activity.
+//! Calls about a customer at a node that does not lead the shard: catalogs that differ, relays, and the tenant's activity.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::requests::{Call, Decided};
 use crate::routing::{Answer, CallResult};
 use crate::types::error::Error;
 
-/// Starts three nodes with one offer. `far` leads the customer's shard, `leader` the catalogue, and `between` neither.
+/// Starts three nodes with one offer. `far` leads the customer's shard, `leader` the catalog, and `between` neither.
 async fn open(name: &'static str) -> (Cluster, Parts) {
     let cluster = Cluster::of(name, 3).await;
     change(cluster.node(1), command(Op::CreateTenant)).await;
@@ -36,7 +36,7 @@ fn priority(priority: f64) -> Value {
 }
 
 #[tokio::test(start_paused = true)]
-async fn leader_waits_for_the_catalogue_of_the_asked_node() {
+async fn leader_waits_for_the_catalog_of_the_asked_node() {
     let (cluster, Parts { leader, far, customer, between }) = open("leader-lags").await;
     cluster.network.slow(&address(leader), &address(far), Duration::from_millis(40));
     let revision = change(cluster.node(between), offer("two", 90, Vec::new())).await.revision;
@@ -45,7 +45,7 @@ async fn leader_waits_for_the_catalogue_of_the_asked_node() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn asked_node_waits_for_the_catalogue_of_the_decision() {
+async fn asked_node_waits_for_the_catalog_of_the_decision() {
     let (cluster, Parts { leader, far, customer, between }) = open("asker-lags").await;
     cluster.network.slow(&address(leader), &address(between), Duration::from_millis(40));
     let revision = change(cluster.node(far), offer("two", 90, Vec::new())).await.revision;

@@ -13,7 +13,7 @@ use proffer_engine::value::Value;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::fixture::*;
-use crate::catalogue::state::MetaState;
+use crate::catalog::state::MetaState;
 use crate::client::handle::Handle;
 use crate::node::start::launch;
 use crate::ports::Ports;
@@ -170,8 +170,8 @@ impl Cluster {
         &self.disks[number - 1]
     }
 
-    /// Returns the node that leads the catalogue.
-    pub(super) async fn catalogue_leader(&self) -> usize {
+    /// Returns the node that leads the catalog.
+    pub(super) async fn catalog_leader(&self) -> usize {
         for _ in 0..1_000 {
             let mut nodes = self.nodes.iter().zip(1..);
             if let Some((_, number)) = nodes.find(|(node, _)| node.inner.meta.is_up()) {
@@ -179,7 +179,7 @@ impl Cluster {
             }
             sleep(Duration::from_millis(10)).await;
         }
-        panic!("nobody leads the catalogue within ten seconds");
+        panic!("nobody leads the catalog within ten seconds");
     }
 
     /// Waits until every shard has as many replicas as there can be, and nothing is to be changed.

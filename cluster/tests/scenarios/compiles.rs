@@ -41,7 +41,7 @@ struct Machine {
 impl Offload for Machine {
     fn run(&self, pool: Pool, steps: Vec<Step>) -> Running {
         let is_slow = pool == Pool::Bulk && self.is_next_slow.swap(false, Ordering::SeqCst)
-            || pool == Pool::Catalogue && self.are_changes_slow.load(Ordering::SeqCst);
+            || pool == Pool::Catalog && self.are_changes_slow.load(Ordering::SeqCst);
         let job = InlineOffload.run(pool, steps);
         Box::pin(async move {
             if is_slow {
@@ -66,12 +66,12 @@ impl Clock for Machine {
     }
 }
 
-fn neighbour() -> TenantId {
-    TenantId::new("neighbour")
+fn neighbor() -> TenantId {
+    TenantId::new("neighbor")
 }
 
-fn of_neighbour(Command::V1(command): Command) -> Command {
-    Command::V1(CommandV1 { tenant: neighbour(), ..command })
+fn of_neighbor(Command::V1(command): Command) -> Command {
+    Command::V1(CommandV1 { tenant: neighbor(), ..command })
 }
 
 fn exclude(id: &str) -> Command {
@@ -87,7 +87,7 @@ async fn two_tenants(name: &str) -> (Handle, Arc<Machine>) {
     let node = start(Config::founding(name, 2), ports).await.unwrap();
     for made in [command(Op::CreateTenant), offer("one", 50, vec![profile_cap(99)]), offer("two", 40, vec![])] {
         change(&node, made.clone()).await;
-        change(&node, of_neighbour(made)).await;
+        change(&node, of_neighbor(made)).await;
     }
     (node, machine)
 }
@@ -115,12 +115,12 @@ async fn a_slow_compile_delays_no_decision_edit_or_exclusion_of_others() {
     sleep(Duration::from_secs(3)).await;
 
     let begun = Instant::now();
-    assert_eq!(best(&node, neighbour()).await.unwrap(), "one");
-    change(&node, of_neighbour(exclude("one"))).await;
-    assert_eq!(best(&node, neighbour()).await.unwrap(), "two");
-    change(&node, of_neighbour(offer("three", 90, vec![]))).await;
-    assert_eq!(best(&node, neighbour()).await.unwrap(), "three");
-    change(&node, of_neighbour(command(api_key(7, Timestamp::FOREVER)))).await;
+    assert_eq!(best(&node, neighbor()).await.unwrap(), "one");
+    change(&node, of_neighbor(exclude("one"))).await;
+    assert_eq!(best(&node, neighbor()).await.unwrap(), "two");
+    change(&node, of_neighbor(offer("three", 90, vec![]))).await;
+    assert_eq!(best(&node, neighbor()).await.unwrap(), "three");
+    change(&node, of_neighbor(command(api_key(7, Timestamp::FOREVER)))).await;
     assert!(node.verify_api_key(&[7; 32]).unwrap().is_some());
     assert!(begun.elapsed() < Duration::from_millis(500), "{:?}", begun.elapsed());
     assert!(node.status().ready);
@@ -140,7 +140,7 @@ async fn a_slow_check_or_apply_costs_no_tenant_its_lease() {
         while begun.elapsed() < 2 * SLOW {
             assert!(node.leased_time().is_ok(), "{:?}", begun.elapsed());
             assert_eq!(node.revision(), before, "the change is still being checked or applied");
-            assert_eq!(best(&node, neighbour()).await.unwrap(), "one");
+            assert_eq!(best(&node, neighbor()).await.unwrap(), "one");
             sleep(SLOW / 20).await;
         }
     });
@@ -160,11 +160,11 @@ async fn a_tenant_decides_and_loses_a_key_while_its_compile_runs() {
     assert!(node.verify_api_key(&[7; 32]).unwrap().is_none());
     assert_eq!(best(&node, tenant()).await.unwrap(), "one");
     let applied = node.revision();
-    assert_eq!((node.revision_of(&tenant()), node.revision_of(&neighbour())), (before, applied));
+    assert_eq!((node.revision_of(&tenant()), node.revision_of(&neighbor())), (before, applied));
     assert!(node.wait_for_revision(&tenant(), applied, soon()).await.is_err());
     assert!(node.wait_everywhere(Some(&tenant()), applied, soon()).await.is_err());
     assert!(node.wait_everywhere(None, applied, soon()).await.is_err());
-    node.wait_everywhere(Some(&neighbour()), applied, soon()).await.unwrap();
+    node.wait_everywhere(Some(&neighbor()), applied, soon()).await.unwrap();
     slow.await.unwrap();
     sleep(Duration::from_millis(50)).await;
     node.wait_everywhere(Some(&tenant()), applied, soon()).await.unwrap();
@@ -186,11 +186,11 @@ async fn costly_changes_get_an_entry_each_so_others_pass_between() {
 #[tokio::test(start_paused = true)]
 async fn a_costly_edit_pauses_the_next_edit_but_no_exclusion() {
     let (node, machine) = two_tenants("paused").await;
-    let (busy, number) = (node.clone(), node.tenant(&neighbour()).unwrap().number);
+    let (busy, number) = (node.clone(), node.tenant(&neighbor()).unwrap().number);
     tokio::spawn(async move {
         for _ in 0..10_000 {
             busy.activity().note(number);
-            (0..100).for_each(|_| busy.throttle(&neighbour()).count_call());
+            (0..100).for_each(|_| busy.throttle(&neighbor()).count_call());
             sleep(Duration::from_millis(10)).await;
         }
     });
@@ -205,7 +205,7 @@ async fn a_costly_edit_pauses_the_next_edit_but_no_exclusion() {
     let with_more = update("one", object([("emergencyExcluded", Value::Bool(true)), ("priority", Value::Number(1.0))]));
     node.change(exclude("one"), soon()).await.unwrap();
     assert!(matches!(node.change(with_more, soon()).await, Err(Error::Overloaded { .. })));
-    node.change(of_neighbour(offer("four", 1, vec![])), soon()).await.unwrap();
+    node.change(of_neighbor(offer("four", 1, vec![])), soon()).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
@@ -213,9 +213,9 @@ async fn an_import_that_began_alone_is_throttled_once_another_tenant_calls() {
     const OFFERS: usize = 4_000;
     let (node, machine) = two_tenants("began-alone").await;
     let offers = (0..OFFERS).map(|number| offer(&format!("o{number}"), 1, vec![])).collect();
-    // The neighbour begins to call during the first compile.
+    // The neighbor begins to call during the first compile.
     machine.is_next_slow.store(true, Ordering::SeqCst);
-    let (busy, number) = (node.clone(), node.tenant(&neighbour()).unwrap().number);
+    let (busy, number) = (node.clone(), node.tenant(&neighbor()).unwrap().number);
     tokio::spawn(async move {
         for _ in 0..100 {
             sleep(Duration::from_secs(1)).await;

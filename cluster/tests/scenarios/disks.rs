@@ -177,7 +177,7 @@ async fn a_start_ends_when_everything_acknowledged_decides() {
     let handle = try_node(&disk, "abrupt").await.unwrap();
     change(&handle, command(Op::CreateTenant)).await;
     change(&handle, offer("one", 50, vec![profile_cap(1)])).await;
-    // No snapshot was made: the catalogue is in the log alone.
+    // No snapshot was made: the catalog is in the log alone.
     disk.cut_power(|_, _| 0);
     let (mut ports, _) = ports(Arc::clone(&disk) as _, 8);
     ports.offload = Arc::new(SlowBulk);

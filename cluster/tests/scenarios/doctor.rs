@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 
 use super::cluster::{Cluster, put};
 use super::fixture::*;
-use crate::catalogue::state::MetaState;
+use crate::catalog::state::MetaState;
 use crate::maintenance::doctor::Comparison;
 use crate::types::group::Group;
 use crate::types::invariants::Invariant;
@@ -61,7 +61,7 @@ async fn units_that_were_never_granted_are_found_and_leave_the_pool() {
     let cluster = Cluster::of("audited", 3).await;
     change(cluster.node(1), command(Op::CreateTenant)).await;
     change(cluster.node(1), offer("one", 50, vec![global_cap(600)])).await;
-    let leader = cluster.node(cluster.catalogue_leader().await);
+    let leader = cluster.node(cluster.catalog_leader().await);
     let meta =
         async || MetaState::decode_chunks(leader.examine(Group::Meta).await.unwrap().pieces.into_iter()).unwrap();
     let before = meta().await;

@@ -66,7 +66,7 @@ async fn an_exclusion_is_in_force_on_every_node_when_it_is_answered_and_takes_no
 #[tokio::test(start_paused = true)]
 async fn an_exclusion_waits_for_the_lease_of_a_node_that_is_cut_off_and_for_no_more() {
     let cluster = with_offer("cut-lease").await;
-    let leader = cluster.catalogue_leader().await;
+    let leader = cluster.catalog_leader().await;
     let lost = 1 + leader % 3;
     // Until leaderships are spread: it decides for some customers, and now it proposes the offer.
     let spread = tokio::time::timeout(Duration::from_secs(60), async {
@@ -116,7 +116,7 @@ async fn proposes_somewhere(cluster: &Cluster, node: usize) -> Option<bool> {
 #[tokio::test(start_paused = true)]
 async fn a_node_that_cannot_reach_the_leader_has_its_lease_from_it_through_another() {
     let cluster = with_offer("relay").await;
-    let leader = cluster.catalogue_leader().await;
+    let leader = cluster.catalog_leader().await;
     let far = 1 + leader % 3;
     cluster.network.cut(&address(leader), &address(far));
     for _ in 0..100 {
@@ -130,7 +130,7 @@ async fn a_relay_that_cannot_reach_the_leader_either_is_not_asked_for_ever() {
     let cluster = Cluster::of("relays", 4).await;
     let mut rounds = 0;
     for third in 1..=4 {
-        let leader = cluster.catalogue_leader().await;
+        let leader = cluster.catalog_leader().await;
         let far = (1..=4).filter(|node| *node != leader && *node != third);
         if third == leader {
             continue;
@@ -151,9 +151,9 @@ async fn a_relay_that_cannot_reach_the_leader_either_is_not_asked_for_ever() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn leases_outlast_the_change_of_the_catalogues_leader_and_exclusions_hold_across_it() {
+async fn leases_outlast_the_change_of_the_catalogs_leader_and_exclusions_hold_across_it() {
     let cluster = with_offer("new-leader").await;
-    let old = cluster.catalogue_leader().await;
+    let old = cluster.catalog_leader().await;
     let others: Vec<usize> = (1..=3).filter(|other| *other != old).collect();
     for other in &others {
         cluster.network.cut(&address(old), &address(*other));
@@ -180,7 +180,7 @@ async fn leases_outlast_the_change_of_the_catalogues_leader_and_exclusions_hold_
 #[tokio::test(start_paused = true)]
 async fn a_node_without_a_lease_leads_nothing_for_long() {
     let cluster = with_offer("surrender").await;
-    let leader = cluster.catalogue_leader().await;
+    let leader = cluster.catalog_leader().await;
     let sick = 1 + leader % 3;
     let spread = tokio::time::timeout(Duration::from_secs(60), async {
         while proposes_somewhere(&cluster, sick).await != Some(true) {
@@ -210,7 +210,7 @@ fn lets_in(node: &Handle) -> bool {
 #[tokio::test(start_paused = true)]
 async fn a_key_works_at_every_node_when_it_is_answered_and_at_none_when_it_is_revoked() {
     let cluster = with_offer("revoke").await;
-    let leader = cluster.catalogue_leader().await;
+    let leader = cluster.catalog_leader().await;
     let lost = 1 + leader % 3;
     change(cluster.node(lost), command(api_key(3, Timestamp::FOREVER))).await;
     assert!(cluster.nodes.iter().all(lets_in));
@@ -234,7 +234,7 @@ async fn a_key_works_at_every_node_when_it_is_answered_and_at_none_when_it_is_re
 #[tokio::test(start_paused = true)]
 async fn a_key_expires_everywhere_at_one_time_whatever_a_nodes_own_clock_shows() {
     let cluster = with_offer("expire").await;
-    let wrong = 1 + cluster.catalogue_leader().await % 3;
+    let wrong = 1 + cluster.catalog_leader().await % 3;
     cluster.clocks[wrong - 1].ahead_ms.store(MONTH_MS, Ordering::SeqCst);
     let until = cluster.node(wrong).time().unwrap().plus_ms(10_000);
     change(cluster.node(wrong), command(api_key(3, until))).await;
@@ -250,13 +250,13 @@ const MONTH_MS: i64 = 30 * 86_400_000;
 #[tokio::test(start_paused = true)]
 async fn a_leader_whose_clock_is_not_what_the_others_show_does_not_set_the_clusters_time() {
     let cluster = with_offer("clock").await;
-    let wrong = cluster.catalogue_leader().await;
+    let wrong = cluster.catalog_leader().await;
     cluster.clocks[wrong - 1].ahead_ms.store(MONTH_MS, Ordering::SeqCst);
     for _ in 0..50 {
         sleep(Duration::from_millis(100)).await;
         let _ = cluster.node(wrong).change(excluded(false), soon()).await;
     }
-    let right = cluster.catalogue_leader().await;
+    let right = cluster.catalog_leader().await;
     assert_ne!(right, wrong);
     let walls: Vec<i64> = cluster.nodes.iter().map(|node| node.inner.lease_holder.clock().wall().0).collect();
     let own = cluster.clocks[right - 1].wall();

@@ -1,4 +1,4 @@
-//! A node to play with: manual disk, paused clock, a small catalogue.
+//! A node to play with: manual disk, paused clock, a small catalog.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};

@@ -14,9 +14,9 @@ use proffer_engine::time::Timestamp;
 use tokio::time::Instant;
 
 use super::fixture::*;
-use crate::catalogue::command::{Command as MetaEntry, MetaOutcome};
-use crate::catalogue::roster::NodeInfo;
-use crate::catalogue::state::MetaState;
+use crate::catalog::command::{Command as MetaEntry, MetaOutcome};
+use crate::catalog::roster::NodeInfo;
+use crate::catalog::state::MetaState;
 use crate::client::handle::Handle;
 use crate::meta::membership_coordinator::Whereabouts;
 use crate::node::start::assemble;

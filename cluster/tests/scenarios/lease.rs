@@ -1,4 +1,4 @@
-//! A node and its catalogue lease: it decides and authenticates under one, and an exclusion waits for those who might not know it.
+//! A node and its catalog lease: it decides and authenticates under one, and an exclusion waits for those who might not know it.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -12,7 +12,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::fixture::*;
-use crate::catalogue::roster::NodeInfo;
+use crate::catalog::roster::NodeInfo;
 use crate::client::handle::Handle;
 use crate::inbox::meta::LeaseRequest;
 use crate::inbox::meta_request::{MetaAnswer, MetaRequest};
@@ -39,7 +39,7 @@ fn exclusion(excluded: bool) -> proffer_engine::catalog::Command {
 }
 
 fn is_unleased<T: std::fmt::Debug>(answer: &Result<T, Error>) -> bool {
-    matches!(answer, Err(Error::Unavailable { reason, .. }) if reason.contains("no catalogue lease"))
+    matches!(answer, Err(Error::Unavailable { reason, .. }) if reason.contains("no catalog lease"))
 }
 
 /// Another node of the cluster, in the test's hands: it joins, and says only what it is told to.
@@ -105,7 +105,7 @@ async fn without_a_lease_nothing_is_decided_and_nobody_let_in() {
     assert!(is_unleased(&impression(&handle, 1, one, None, 1).await));
     assert!(is_unleased(&handle.verify_api_key(&[3; 32])));
     let status = handle.status();
-    assert!(!status.ready && status.reasons.iter().any(|reason| reason.contains("no catalogue lease")), "{status:?}");
+    assert!(!status.ready && status.reasons.iter().any(|reason| reason.contains("no catalog lease")), "{status:?}");
     assert!(handle.inner.lease_holder.lost_for().is_some_and(|lost| lost < Duration::from_secs(2)));
 }
 

@@ -15,7 +15,7 @@ use crate::types::error::Error;
 /// The nodes of a cluster of three by what they are.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Parts {
-    /// Leads the catalogue.
+    /// Leads the catalog.
     pub(super) leader: usize,
     /// Leads a shard, that of this customer.
     pub(super) far: usize,
@@ -38,11 +38,11 @@ impl Cluster {
         self.parts().await
     }
 
-    /// Waits until leaderships are spread: a node that does not lead the catalogue leads a shard.
+    /// Waits until leaderships are spread: a node that does not lead the catalog leads a shard.
     async fn parts(&self) -> Parts {
         let spread = timeout(Duration::from_secs(60), async {
             loop {
-                let leader = self.catalogue_leader().await;
+                let leader = self.catalog_leader().await;
                 let far = 1 + leader % 3;
                 let led =
                     (0..40).find(|number| self.node(far).place(&tenant(), &customer(*number)) == LeaderLocation::Here);
@@ -88,7 +88,7 @@ async fn a_link_that_is_cut_between_two_leaders_costs_no_call_no_unit_and_no_exc
     let begun = Instant::now();
     let mut sold = 0;
     while sold < 3 {
-        // At the shard whose leader has no way to the catalogue's, and at all others.
+        // At the shard whose leader has no way to the catalog's, and at all others.
         for number in [parts.customer].into_iter().chain(100..110) {
             sold += usize::from(proposes(&cluster, 1 + number % 3, number).await.unwrap());
         }
@@ -111,7 +111,7 @@ async fn a_link_that_is_cut_between_two_leaders_costs_no_call_no_unit_and_no_exc
         let changed = update("one", object([("emergencyExcluded", Value::Bool(false))]));
         change(cluster.node(parts.leader), changed).await;
     }
-    // What cannot follow the catalogue leads no more, and everybody is answered by who can.
+    // What cannot follow the catalog leads no more, and everybody is answered by who can.
     sleep(Duration::from_secs(5)).await;
     assert_ne!(cluster.node(parts.far).place(&tenant(), &customer(parts.customer)), LeaderLocation::Here, "{parts:?}");
     for number in 0..12 {

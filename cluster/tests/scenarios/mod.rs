@@ -2,7 +2,7 @@
 
 mod backup;
 mod calls;
-mod catalogue;
+mod catalog;
 mod cluster;
 mod compiles;
 mod deaths;

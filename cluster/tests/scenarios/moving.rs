@@ -12,10 +12,10 @@ use crate::requests::Operation;
 use crate::types::group::Group;
 
 impl Cluster {
-    /// Has the catalogue's leader do what an operator wants.
+    /// Has the catalog's leader do what an operator wants.
     async fn operate(&self, operation: Operation) -> Result<String, String> {
         loop {
-            let leader = self.catalogue_leader().await;
+            let leader = self.catalog_leader().await;
             if let Ok(verdict) = self.node(leader).operate(operation, soon()).await {
                 return verdict;
             }

@@ -16,7 +16,7 @@ use proffer_engine::value::Value;
 use tokio::time::Instant;
 
 use super::fixture::*;
-use crate::catalogue::state::MetaState;
+use crate::catalog::state::MetaState;
 use crate::client::handle::Handle;
 use crate::node::start::start;
 use crate::ports::memory_disk::MemoryDisk;

@@ -256,7 +256,7 @@ async fn exclusions_and_caps_are_answered_while_a_shard_has_no_majority() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn without_the_catalogues_majority_no_shard_is_begun_anew_and_it_is_said_what_to_do() {
+async fn without_the_catalogs_majority_no_shard_is_begun_anew_and_it_is_said_what_to_do() {
     let cluster = Cluster::of("recovery-none", 3).await;
     change(cluster.node(1), command(Op::CreateTenant)).await;
     let loss = cluster.loss().await;

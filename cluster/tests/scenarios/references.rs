@@ -122,12 +122,12 @@ async fn an_exclusion_waits_for_no_load_of_rows_and_traces_of_before_it_replay()
     while cluster.node(1).tenant(&tenant()).unwrap().revision == before {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
-    // More than sixteen entries of rows may lie between: the catalogue is the same but for them.
+    // More than sixteen entries of rows may lie between: the catalog is the same but for them.
     change(cluster.node(1), update("one", object([("emergencyExcluded", Value::Bool(true))]))).await;
     assert!(!loading.is_finished(), "it takes more entries than that");
     loading.await.unwrap().unwrap();
     let view = cluster.node(2).tenant(&tenant()).unwrap();
     let schema = view.catalog.schemas().key_of("cities").unwrap();
     assert_eq!(view.catalog.reference_rows(schema).unwrap().len(), 1_500);
-    assert!(cluster.node(1).catalogue_at(&tenant(), before).is_some());
+    assert!(cluster.node(1).catalog_at(&tenant(), before).is_some());
 }

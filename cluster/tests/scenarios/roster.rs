@@ -1,4 +1,4 @@
-//! The catalogue's leader as the membership coordinator: nodes join, operators drain and remove, groups report.
+//! The catalog's leader as the membership coordinator: nodes join, operators drain and remove, groups report.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,10 +11,10 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::fixture::TokioClock;
-use crate::catalogue::command::{Command, MetaOutcome};
-use crate::catalogue::roster::{Configured, NodeInfo, NodeStanding, Roster};
-use crate::catalogue::state::MetaState;
-use crate::catalogue::view::Views;
+use crate::catalog::command::{Command, MetaOutcome};
+use crate::catalog::roster::{Configured, NodeInfo, NodeStanding, Roster};
+use crate::catalog::state::MetaState;
+use crate::catalog::view::Views;
 use crate::inbox::background::Background;
 use crate::inbox::meta::{Awaited, MetaInbox};
 use crate::inbox::meta_request::{MetaAnswer, MetaRequest};
@@ -38,7 +38,7 @@ fn says(disk: u128, boots: u64) -> NodeInfo {
     NodeInfo { disk, boots, peer_address, http_address, zone: String::new() }
 }
 
-/// Returns the node and its replica of the meta group, from the answer to an enrolment.
+/// Returns the node and its replica of the meta group, from the answer to an enrollment.
 fn enrolled(mut answer: Awaited) -> (u64, u64) {
     let answer = answer.try_recv().unwrap();
     let Ok(MetaAnswer::Enrolled { node, replica }) = answer else { panic!("{answer:?}") };
@@ -150,7 +150,7 @@ impl Bench {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_founder_enrols_itself_and_says_each_start_once() {
+async fn the_founder_enrolls_itself_and_says_each_start_once() {
     let bench = Bench::founded();
     let roster = bench.roster();
     assert_eq!(roster.node(1).unwrap().info, says(101, 1));
@@ -230,7 +230,7 @@ async fn a_node_that_is_not_heard_can_be_removed_soon_and_is_replaced_in_the_end
     bench.pass(1, &[four]).await;
     assert_eq!(bench.roster().replicas_of(four).count(), held, "it was this node that stood still");
     bench.pass(600, &[four]).await;
-    assert_eq!(bench.roster().replicas_of(four).count(), 1, "of the catalogue");
+    assert_eq!(bench.roster().replicas_of(four).count(), 1, "of the catalog");
     assert_eq!(bench.roster().node(four).unwrap().standing, NodeStanding::Up);
     bench.operate(remove).unwrap();
     bench.pass(1, &[four]).await;
@@ -238,7 +238,7 @@ async fn a_node_that_is_not_heard_can_be_removed_soon_and_is_replaced_in_the_end
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leadership_that_was_transferred_stays_until_all_is_levelled() {
+async fn a_leadership_that_was_transferred_stays_until_all_is_leveled() {
     let mut bench = Bench::founded();
     let (two, _) = (bench.join(102), bench.join(103));
     bench.pass(5, &[]).await;

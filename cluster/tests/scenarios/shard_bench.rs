@@ -15,10 +15,10 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::fixture::*;
-use crate::catalogue::command::{MetaCommand, MetaCommandV1, MetaOp, MetaOutcome};
-use crate::catalogue::compile::Compiler;
-use crate::catalogue::state::MetaState;
-use crate::catalogue::view::Views;
+use crate::catalog::command::{MetaCommand, MetaCommandV1, MetaOp, MetaOutcome};
+use crate::catalog::compile::Compiler;
+use crate::catalog::state::MetaState;
+use crate::catalog::view::Views;
 use crate::inbox::pending::{Pending, Served};
 use crate::inbox::shard_request::{
     CustomerEvent, DecideRequest, RecordRequest, ShardAnswer, ShardRequest, TrafficClass,

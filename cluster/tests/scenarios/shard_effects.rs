@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use super::fixture::*;
 use super::shard_bench::*;
-use crate::catalogue::view::InForce;
+use crate::catalog::view::InForce;
 use crate::inbox::pending::{Pending, Served};
 use crate::inbox::shard_request::{ShardAnswer, ShardRequest};
 use crate::ports::propose::{Committed, Proposed};
@@ -76,7 +76,7 @@ async fn a_read_of_a_changed_profile_waits_for_the_commit() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_decision_behind_the_fence_waits_for_the_catalogue_or_a_new_leader() {
+async fn a_decision_behind_the_fence_waits_for_the_catalog_or_a_new_leader() {
     let mut bench = capped();
     bench.write(vec![ShardOp::Fence(Revision(bench.views.revision().0 + 1))]);
     bench.run_until_idle();

@@ -103,12 +103,12 @@ async fn a_name_that_was_taken_back_leaves_no_trace_in_decisions() {
     tokio::time::advance(Duration::from_secs(3)).await;
     bench.run_until_idle();
     assert_eq!(early.error(), Error::Expired);
-    let kept = bench.write(vec![put(1, [("colour", Value::text("gold"))])]);
+    let kept = bench.write(vec![put(1, [("color", Value::text("gold"))])]);
     bench.run_until_idle();
     kept.result().unwrap();
     let decided = bench.decide(1, Call::until(soon()));
     bench.run_until_idle();
-    assert!(decided.decided().decision.propositions.is_empty(), "a colour is no tier");
+    assert!(decided.decided().decision.propositions.is_empty(), "a color is no tier");
     let kept = bench.write(vec![put(1, [("tier", Value::text("gold"))])]);
     bench.run_until_idle();
     kept.result().unwrap();

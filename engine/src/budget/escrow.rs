@@ -14,7 +14,7 @@ use crate::time::{SECOND_MS, Span, Timestamp};
 /// is free. `granted_seen`, `minted` and `returned` only grow.
 ///
 /// A soft account holds nothing free: what is counted in it is minted as it is spent, while the shard knows of something
-/// left, and the ledger hears of it afterwards.
+/// left, and the ledger hears of it afterward.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct EscrowAccount {
     span: Span,

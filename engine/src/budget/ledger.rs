@@ -20,7 +20,7 @@ pub use audit::Discrepancy;
 /// All global accounts. Invariant: for each, `pool + in flight + Σ shards (free + reserved + spent) = limit`; the giver
 /// subtracts before the receiver adds, so a fault can strand units for a while and never make one.
 ///
-/// In a soft account shards count first and tell afterwards (docs/adr/0014): what they have not told yet is in flight with a
+/// In a soft account shards count first and tell afterward (docs/adr/0014): what they have not told yet is in flight with a
 /// minus, and pool may be negative: by what the limit was overshot.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Ledger {

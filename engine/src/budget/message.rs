@@ -65,7 +65,7 @@ pub enum Recall {
 /// A global account: one cap in one period. Accounts are per tenant; the tenant's number makes them unique in a shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
 pub struct AccountId {
-    /// Tenant's number in the catalogue (never reused).
+    /// Tenant's number in the catalog (never reused).
     pub tenant: u32,
     /// Cap.
     pub cap: CapKey,

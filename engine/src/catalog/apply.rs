@@ -1,4 +1,4 @@
-//! The one way to change the catalogue.
+//! The one way to change the catalog.
 
 use std::sync::Arc;
 
@@ -273,7 +273,7 @@ fn store<T: Authored>(
     }
     let id = row.id.clone();
     put(tenant, row, before, &mut effect);
-    Changed { id, kind: Some(T::KIND), also, new_caps: Vec::new(), effect: Touched::normalise(effect) }
+    Changed { id, kind: Some(T::KIND), also, new_caps: Vec::new(), effect: Touched::normalize(effect) }
 }
 
 /// Puts a row and brings everything derived from it up to date.

@@ -34,7 +34,7 @@ impl<K: TableKey, V: Clone> ByKey<K, V> {
         self.chunks.get(index / CHUNK)?.get(index % CHUNK)?.as_ref()
     }
 
-    /// Sets the value of `key`, and returns the one it had. O(1) amortised for the next key.
+    /// Sets the value of `key`, and returns the one it had. O(1) amortized for the next key.
     pub(crate) fn insert(&mut self, key: K, value: V) -> Option<V> {
         let old = self.place_mut(key).replace(value);
         self.len += usize::from(old.is_none());

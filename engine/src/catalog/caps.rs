@@ -1,4 +1,4 @@
-//! The caps of an offer, normalised: authored caps, budget and frequency caps as one list with stable keys.
+//! The caps of an offer, normalized: authored caps, budget and frequency caps as one list with stable keys.
 
 use bincode::{Decode, Encode};
 

@@ -1,4 +1,4 @@
-//! Commands to the catalogue, as stored in the log.
+//! Commands to the catalog, as stored in the log.
 
 use bincode::{Decode, Encode};
 
@@ -8,7 +8,7 @@ use crate::keys::{Revision, TenantId};
 use crate::time::Timestamp;
 use crate::value::Value;
 
-/// A stored catalogue command, by format version.
+/// A stored catalog command, by format version.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub enum Command {
     /// The first format.
@@ -18,7 +18,7 @@ pub enum Command {
 /// One write by one actor to one tenant. Time and ids were chosen by the proposer: `apply` invents nothing.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct CommandV1 {
-    /// The tenant whose catalogue the command addresses.
+    /// The tenant whose catalog the command addresses.
     pub tenant: TenantId,
     /// The actor that issued the command.
     pub actor: Actor,
@@ -46,7 +46,7 @@ impl Actor {
     }
 }
 
-/// A change to a tenant's catalogue.
+/// A change to a tenant's catalog.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub enum Op {
     /// Makes the tenant of the command.
@@ -195,7 +195,7 @@ choice! {
         Flow => "decision-flows",
         /// A guardrail.
         Guardrail => "guardrails",
-        /// A behavioural metric.
+        /// A behavioral metric.
         Metric => "behavioral-metrics",
         /// A model that P comes from.
         Model => "algorithm-models",
@@ -259,7 +259,7 @@ impl EntityKind {
             EntityKind::Schema => "schema",
             EntityKind::Flow => "decision flow",
             EntityKind::Guardrail => "guardrail",
-            EntityKind::Metric => "behavioural metric",
+            EntityKind::Metric => "behavioral metric",
             EntityKind::Model => "algorithm model",
             EntityKind::Site => "site",
         }

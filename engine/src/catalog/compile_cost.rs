@@ -1,6 +1,6 @@
-//! The cost of compiling a catalogue, counted before a write is accepted (docs/adr/0045).
+//! The cost of compiling a catalog, counted before a write is accepted (docs/adr/0045).
 //!
-//! A small catalogue can compile to a huge snapshot in two ways, and each has a quota:
+//! A small catalog can compile to a huge snapshot in two ways, and each has a quota:
 //!
 //! * `flowBytes`: every way through a flow is compiled, with all the flows that it calls.
 //! * `compiledCells`: every test of offers, and every field that a test reads, is a column with one cell for each offer.

@@ -52,7 +52,7 @@ pub(crate) fn delete<T: Authored>(
     }
     remove::<T>(tenant, target, &mut done);
     done.also.retain(|(kind, other)| (*kind, other.as_str()) != (T::KIND, id));
-    let (also, effect) = (done.also, Touched::normalise(done.effect));
+    let (also, effect) = (done.also, Touched::normalize(done.effect));
     Ok(Changed { id: id.to_owned(), kind: Some(T::KIND), also, new_caps: Vec::new(), effect })
 }
 

@@ -1,4 +1,4 @@
-//! The values that recent changes of a tenant's catalogue replaced. They allow an earlier revision to be reconstructed, so that decisions can be
+//! The values that recent changes of a tenant's catalog replaced. They allow an earlier revision to be reconstructed, so that decisions can be
 //! replayed under it, on every node and after a restart. Replaced values are shared with their other holders; nothing is copied.
 
 use std::collections::VecDeque;
@@ -37,7 +37,7 @@ struct Step {
     bytes: usize,
 }
 
-/// The revision of a catalogue and its key counters at that revision.
+/// The revision of a catalog and its key counters at that revision.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub(crate) struct Before {
     revision: Revision,
@@ -58,7 +58,7 @@ pub(crate) struct PastSettings {
 }
 
 impl Before {
-    /// Captures the state of a catalogue that is about to change. O(1).
+    /// Captures the state of a catalog that is about to change. O(1).
     pub(crate) fn of(tenant: &TenantCatalog) -> Self {
         let next = |kind: &EntityKind| for_kind!(*kind, Body => Body::table(tenant).memory().0);
         let next = EntityKind::ALL.iter().map(next).collect();
@@ -191,7 +191,7 @@ impl TenantCatalog {
         self.history.steps.binary_search_by_key(&revision, |step| step.before.revision).ok()
     }
 
-    /// The catalogue as it was at `revision`, with today's API keys, reference rows and audit trail; `None` if that lies too far back. O(catalogue).
+    /// The catalog as it was at `revision`, with today's API keys, reference rows and audit trail; `None` if that lies too far back. O(catalog).
     pub fn at(&self, revision: Revision) -> Option<TenantCatalog> {
         let mut past = self.clone();
         if revision == self.revision() {

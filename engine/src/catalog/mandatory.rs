@@ -30,7 +30,7 @@ const COSMETIC: [&str; 5] = ["description", "icon", "color", "ordinal", "draftCo
 type Protected = Entity<OfferKey, Offer>;
 
 /// Refuses a write by an editor that reaches a mandatory offer. `None` stands for no entity.
-/// O(bodies + catalogue), but see [`Reach::add_activities`].
+/// O(bodies + catalog), but see [`Reach::add_activities`].
 pub(super) fn check_write<T: Authored>(
     tenant: &TenantCatalog,
     stamp: &Stamp<'_>,
@@ -53,14 +53,14 @@ pub(super) fn check_write<T: Authored>(
     reach.refuse(T::KIND)
 }
 
-/// The same for flow versions and shared rows, which bring the values of placeholders and computed fields. O(catalogue).
+/// The same for flow versions and shared rows, which bring the values of placeholders and computed fields. O(catalog).
 pub(super) fn check_inputs(tenant: &TenantCatalog, stamp: &Stamp<'_>, op: &Op) -> Result<(), Refusal> {
     let is_flow = matches!(op, Op::PublishFlow { .. } | Op::RollbackFlow { .. });
     if !is_flow && !matches!(op, Op::PutRows { .. } | Op::DeleteRows { .. }) {
         return Ok(());
     }
     let Some(mut reach) = Reach::new(tenant, stamp) else { return Ok(()) };
-    reach.add_personalised();
+    reach.add_personalized();
     reach.refuse(if is_flow { EntityKind::Flow } else { EntityKind::Schema })
 }
 
@@ -173,9 +173,9 @@ impl<'a> Reach<'a> {
                 let mut flows = others.into_iter().chain(tenant.flows.by_id(id).map(|row| &**row));
                 self.is_total |= flows.any(|flow| flow.body.status == Status::Active);
             }
-            EntityKind::Schema if exists => self.add_personalised(),
+            EntityKind::Schema if exists => self.add_personalized(),
             EntityKind::Metric if exists => {
-                self.add_personalised();
+                self.add_personalized();
                 for row in tenant.policies.iter().filter(|row| row.body.rule_type == PolicyType::MetricCondition) {
                     self.add_policy(&row.body);
                 }
@@ -250,7 +250,7 @@ impl<'a> Reach<'a> {
     }
 
     /// Adds the offers into whose answer placeholders, computed fields or a flow's properties bring values. O(fields + nodes of flows).
-    fn add_personalised(&mut self) {
+    fn add_personalized(&mut self) {
         let tenant = self.tenant;
         self.has_placeholders = true;
         let used: BTreeSet<&Ref> = self.protected.iter().filter_map(|offer| offer.body.category_id.as_ref()).collect();

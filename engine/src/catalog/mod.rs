@@ -65,7 +65,7 @@ pub(crate) use validate::formula::is_of_offer;
 
 use crate::keys::TenantId;
 
-/// The catalogues of all tenants.
+/// The catalogs of all tenants.
 #[derive(Clone, Debug, Default)]
 pub struct Catalog {
     tenants: BTreeMap<TenantId, TenantCatalog>,
@@ -77,12 +77,12 @@ impl Catalog {
         Self::default()
     }
 
-    /// A catalogue of one tenant to try commands on: it says what the whole would.
+    /// A catalog of one tenant to try commands on: it says what the whole would.
     pub fn of_tenant(tenant: TenantId, catalog: TenantCatalog) -> Self {
         Catalog { tenants: BTreeMap::from([(tenant, catalog)]) }
     }
 
-    /// A tenant's catalogue.
+    /// A tenant's catalog.
     pub fn tenant(&self, id: &TenantId) -> Option<&TenantCatalog> {
         self.tenants.get(id)
     }

@@ -1,4 +1,4 @@
-//! A tenant's quotas, and its use of the catalogue's tables (docs/reference/limits.md).
+//! A tenant's quotas, and its use of the catalog's tables (docs/reference/limits.md).
 
 use crate::catalog::command::EntityKind;
 use crate::catalog::entity::{Authored, for_kind};
@@ -27,7 +27,7 @@ impl TenantCatalog {
         (i64::from(self.settings().outcome_window_days) * DAY_MS).min(self.quotas().history_ms())
     }
 
-    /// Returns the use of each table of the catalogue.
+    /// Returns the use of each table of the catalog.
     pub fn usage(&self) -> Vec<TableUse> {
         let fixed = |table, used: usize, limit: usize| TableUse { table, used: used as u64, limit: limit as u64 };
         let mut all = vec![
@@ -52,7 +52,7 @@ impl TenantCatalog {
         (self.index.bytes + ids.sum::<usize>() * ID_BYTES_MAX) as u64
     }
 
-    /// Refuses a write that adds bytes to a full catalogue.
+    /// Refuses a write that adds bytes to a full catalog.
     pub(super) fn check_room(&self) -> Result<(), Refusal> {
         if self.bytes() < self.quotas().catalog_bytes {
             return Ok(());

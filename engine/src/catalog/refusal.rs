@@ -116,7 +116,7 @@ impl Touched {
     pub const LISTED_OFFERS_MAX: usize = 4_096;
 
     /// The fewest parts that say the same: sorted, without doubles or parts that a larger one covers.
-    pub(crate) fn normalise(mut effect: Vec<Touched>) -> Vec<Touched> {
+    pub(crate) fn normalize(mut effect: Vec<Touched>) -> Vec<Touched> {
         effect.sort_unstable();
         effect.dedup();
         if effect.contains(&Touched::Everything) || effect.len() > Self::LISTED_OFFERS_MAX {

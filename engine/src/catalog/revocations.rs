@@ -1,4 +1,4 @@
-//! Members that take access away. An older copy of an entity does not bring their older value back (docs/reference/catalogue.md).
+//! Members that take access away. An older copy of an entity does not bring their older value back (docs/reference/catalog.md).
 
 use crate::catalog::command::EntityKind;
 use crate::catalog::tenant::TenantCatalog;

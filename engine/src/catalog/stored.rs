@@ -1,4 +1,4 @@
-//! The catalogue as bytes: a stream of records, so that no single one is large.
+//! The catalog as bytes: a stream of records, so that no single one is large.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -40,7 +40,7 @@ use crate::model::schema::Schema;
 use crate::model::settings::TracePercent;
 use crate::model::site::Site;
 
-/// A record of a stored catalogue, by format version.
+/// A record of a stored catalog, by format version.
 #[derive(Encode, Decode)]
 enum Stored {
     /// The first format.
@@ -170,17 +170,17 @@ impl Catalog {
         self.tenants
             .iter()
             .flat_map(|(id, tenant)| records_of(id, tenant))
-            .map(|record| codec::encode_stored("catalogue record", &Stored::V1(record)))
+            .map(|record| codec::encode_stored("catalog record", &Stored::V1(record)))
     }
 
     /// The state that [`Catalog::records`] wrote.
     ///
     /// # Errors
-    /// If the records are not ones that a catalogue wrote, in their order. Never panics on corrupt bytes.
+    /// If the records are not ones that a catalog wrote, in their order. Never panics on corrupt bytes.
     pub fn from_records<B: AsRef<[u8]>>(records: impl IntoIterator<Item = B>) -> Result<Self, DecodeError> {
         let mut builder = Builder::default();
         for bytes in records {
-            let Stored::V1(record) = codec::decode("catalogue record", bytes.as_ref())?;
+            let Stored::V1(record) = codec::decode("catalog record", bytes.as_ref())?;
             builder.add(record).map_err(broken)?;
         }
         builder.finish().map_err(broken)
@@ -198,7 +198,7 @@ impl Catalog {
 }
 
 fn broken(reason: String) -> DecodeError {
-    DecodeError::new("catalogue", reason)
+    DecodeError::new("catalog", reason)
 }
 
 fn records_of<'a>(id: &TenantId, tenant: &'a TenantCatalog) -> impl Iterator<Item = Record> + 'a {

@@ -81,7 +81,7 @@ pub(crate) type SharedMap<K, V> = Map<K, V, 64>;
 /// The same as a set.
 pub(crate) type SharedSet<K> = Set<K, 64>;
 
-/// All entities of one kind. A clone shares nearly everything: each change of a catalogue makes one.
+/// All entities of one kind. A clone shares nearly everything: each change of a catalog makes one.
 #[derive(Clone, Debug)]
 pub struct Table<K: TableKey, T> {
     rows: ByKey<K, Arc<Entity<K, T>>>,

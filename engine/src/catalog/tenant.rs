@@ -1,4 +1,4 @@
-//! One tenant's catalogue: its tables and everything that is looked up in them.
+//! One tenant's catalog: its tables and everything that is looked up in them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -132,7 +132,7 @@ tables! {
     guardrails: GuardrailKey => Guardrail;
     /// Sites.
     sites: SiteRowKey => Site;
-    /// Behavioural metrics.
+    /// Behavioral metrics.
     metrics: MetricKey => BehavioralMetric;
     /// Models that P comes from.
     models: ModelKey => AlgorithmModel;
@@ -179,7 +179,7 @@ impl TenantCatalog {
         self.policy_configs.get(&key)
     }
 
-    /// All caps of an offer, normalised: authored ones in order, then budget, then frequency caps.
+    /// All caps of an offer, normalized: authored ones in order, then budget, then frequency caps.
     pub fn caps(&self, offer: OfferKey) -> &[CapDefinition] {
         self.caps.get(offer).map_or(&[], |caps| caps)
     }
@@ -248,7 +248,7 @@ impl TenantCatalog {
     }
 
     /// The creatives and rules that name each of `offers` (ascending), offer by offer: its place in `offers`, and what
-    /// names it. O(offers · log n + result), or O(catalogue) where that is less.
+    /// names it. O(offers · log n + result), or O(catalog) where that is less.
     pub(crate) fn visit_users(&self, offers: &[OfferKey], mut visit: impl FnMut(usize, OfferUser)) {
         self.index.visit_users(EntityKind::Offer, offers, |place, user| match user.kind {
             EntityKind::Creative => visit(place, OfferUser::Creative(user.key())),

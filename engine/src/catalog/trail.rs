@@ -44,7 +44,7 @@ choice! {
 pub struct TrailEntry {
     /// From 1, without gaps.
     pub number: u64,
-    /// The catalogue revision that it made; one revision may hold several.
+    /// The catalog revision that it made; one revision may hold several.
     pub revision: Revision,
     /// Time of the change, in cluster time.
     pub at: Timestamp,

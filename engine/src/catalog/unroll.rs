@@ -55,7 +55,7 @@ pub(crate) enum UnrollError {
 }
 
 impl<'a> InForce<'a> {
-    /// As the catalogue has them.
+    /// As the catalog has them.
     pub(crate) fn now(tenant: &'a TenantCatalog) -> Self {
         InForce { tenant, next: None }
     }

@@ -21,7 +21,7 @@ use crate::profile::command::{
 };
 use crate::profile::decision::{Decision, Proposition, PropositionKind};
 use crate::profile::evidence_rules::Provenance;
-use crate::profile::experiments::{Enrolment, ExperimentId, Experiments};
+use crate::profile::experiments::{Enrollment, ExperimentId, Experiments};
 use crate::profile::pages::PageKey;
 use crate::profile::phases::Phase;
 use crate::profile::state::Profile;
@@ -102,8 +102,8 @@ pub struct Taking {
     pub supersedes: Option<DecisionId>,
     /// Others took its units again and again: see [`FirstAnswer::contended`].
     pub contended: bool,
-    /// It is written for its customer's place in an experiment ([`enrolments_of`]), if for nothing else; then without its key.
-    pub enrols: bool,
+    /// It is written for its customer's place in an experiment ([`enrollments_of`]), if for nothing else; then without its key.
+    pub enrolls: bool,
     /// The page or visit that its offers are remembered for.
     pub page: Option<PageKey>,
     /// The caller.
@@ -112,13 +112,13 @@ pub struct Taking {
 
 /// The new places that `decision` gives its customer in the global holdout and in the flow's experiment. `decision`
 /// was made from the same snapshot, subject, request and instant. O(propositions and ghosts · log windows + windows).
-pub fn enrolments_of(
+pub fn enrollments_of(
     snapshot: &Snapshot,
     profile: Option<&Profile>,
     request: &Request,
     decision: &Decision,
     at: &Instant,
-) -> Vec<Enrolment> {
+) -> Vec<Enrollment> {
     let Some(arm) = &decision.arm else { return Vec::new() };
     let proposed = decision.propositions.iter().filter(|proposition| proposition.kind == PropositionKind::Regular);
     let withheld = decision.ghosts.iter().map(|ghost| ghost.offer);
@@ -133,13 +133,13 @@ pub fn enrolments_of(
     let of_flow = flow.and_then(|flow| flow.experiment.as_ref());
     let experiments =
         snapshot.shared.global_holdout.iter().chain(of_flow.filter(|experiment| experiment.key == arm.experiment));
-    let enrolments = experiments.map(|experiment| {
+    let enrollments = experiments.map(|experiment| {
         // A customer in a flow's experiment is in the global treatment group.
         let (control, stratum) =
             if experiment.key == arm.experiment { (arm.control, arm.stratum) } else { (false, None) };
         let window_days = u16::try_from(experiment.window_days).unwrap_or(u16::MAX);
         let id = ExperimentId::of(&experiment.key);
-        Enrolment {
+        Enrollment {
             experiment: id,
             control,
             phase: Phase::of(experiment.percent),
@@ -149,7 +149,7 @@ pub fn enrolments_of(
             stratum,
         }
     });
-    enrolments.filter_map(|enrolment| known.news(enrolment, at.now)).collect()
+    enrollments.filter_map(|enrollment| known.news(enrollment, at.now)).collect()
 }
 
 /// The command that takes what `decision` proposed; `None` when it takes nothing: such a decision writes nothing. `decision`
@@ -201,7 +201,7 @@ pub fn take_of(
                 || proposition.kind == PropositionKind::Mandatory
                 || implied(proposition.channel)
         });
-    if !takes_anything && !taking.enrols {
+    if !takes_anything && !taking.enrolls {
         return None;
     }
     // Enrolling twice is enrolling once: a retry may decide anew, as it does where nothing is taken, and its answer need not be kept.

@@ -37,6 +37,6 @@ pub mod variant;
 pub mod what_if;
 
 pub use case::{Scratch, StrataRead, TauRead};
-pub use effects::{Taking, enrolments_of, take_of};
+pub use effects::{Taking, enrollments_of, take_of};
 pub use kernel::decide;
 pub use situation::Situation;

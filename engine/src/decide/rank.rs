@@ -208,12 +208,12 @@ impl Scorer<'_, '_, '_> {
 
     /// No P is above this.
     fn ceiling(&self, columns: &PlanColumns) -> f64 {
-        if columns.modelled { 1.0 } else { self.context.case.learned.ceiling() }
+        if columns.modeled { 1.0 } else { self.context.case.learned.ceiling() }
     }
 
     /// Returns true if scores are other than with P = 0.5.
     fn is_adapted(&self, columns: &PlanColumns) -> bool {
-        columns.adaptive && (columns.modelled || !self.context.case.learned.is_neutral())
+        columns.adaptive && (columns.modeled || !self.context.case.learned.is_neutral())
     }
 
     /// Returns an offer's log-score before pacing.

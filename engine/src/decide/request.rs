@@ -1,4 +1,4 @@
-//! A channel's request, with every catalogue name already resolved to its key.
+//! A channel's request, with every catalog name already resolved to its key.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use crate::value::Value;
 /// One decision asked for.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct Request {
-    /// The tenant whose catalogue is used.
+    /// The tenant whose catalog is used.
     pub tenant: TenantId,
     /// The customer to decide for.
     pub customer: CustomerId,

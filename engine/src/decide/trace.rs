@@ -1,4 +1,4 @@
-//! Traces: everything a decision read but the catalogue, and what it came to. With the catalogue of its revision it is decided again
+//! Traces: everything a decision read but the catalog, and what it came to. With the catalog of its revision it is decided again
 //! to the same bytes, anywhere (docs/adr/0019).
 
 use std::cell::RefCell;
@@ -87,7 +87,7 @@ pub struct Trace {
 /// See [`Trace`].
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct Recorded {
-    /// The catalogue it was decided under.
+    /// The catalog it was decided under.
     pub revision: Revision,
     /// The request. Its excluded offers include those that `apply` refused.
     pub request: Request,
@@ -222,7 +222,7 @@ impl Trace {
         Trace { recorded, rows, learned, strata }
     }
 
-    /// Decides again, under the catalogue of its revision compiled as `snapshot`, or one that differs from it in reference rows only: they
+    /// Decides again, under the catalog of its revision compiled as `snapshot`, or one that differs from it in reference rows only: they
     /// are the trace's.
     pub fn replay(&self, snapshot: &Snapshot) -> Decision {
         let then = (!snapshot.references.is_empty() || snapshot.revision != self.recorded.revision)
@@ -232,7 +232,7 @@ impl Trace {
         decision
     }
 
-    /// Decides what was asked then under another catalogue, with its reference rows; by `flow`, if one is given, as if the request had named
+    /// Decides what was asked then under another catalog, with its reference rows; by `flow`, if one is given, as if the request had named
     /// it. A cap that was not looked up then has units.
     pub fn decide_under(&self, snapshot: &Snapshot, flow: Option<FlowKey>) -> Decision {
         let request = &self.recorded.request;

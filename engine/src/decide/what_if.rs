@@ -1,4 +1,4 @@
-//! What-if analysis: replays recorded decisions under two catalogues and reports the differences. It reads only traces and catalogues, so nothing can
+//! What-if analysis: replays recorded decisions under two catalogs and reports the differences. It reads only traces and catalogs, so nothing can
 //! be counted.
 
 use std::collections::BTreeMap;
@@ -70,16 +70,16 @@ pub struct Comparison {
     pub decisions: u64,
     /// Number of replayed decisions that propose different offers, or the same offers in a different order.
     pub changed: u64,
-    /// As the catalogue is.
+    /// As the catalog is.
     pub before: Totals,
     /// As it would be.
     pub after: Totals,
 }
 
-/// The catalogue and flow under which decisions are replayed.
+/// The catalog and flow under which decisions are replayed.
 #[derive(Clone, Copy, Debug)]
 pub struct Under<'a> {
-    /// The catalogue as authored.
+    /// The catalog as authored.
     pub catalog: &'a TenantCatalog,
     /// The same, compiled.
     pub snapshot: &'a Snapshot,

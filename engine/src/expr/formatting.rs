@@ -15,7 +15,7 @@ pub(super) fn url_encode(value: &Value) -> Option<String> {
     Some(utf8_percent_encode(&numbers::readable(value)?, RESERVED).to_string())
 }
 
-/// Capitalises each word. An apostrophe starts a word only after a single letter: `O'Neil`, but `Men's`.
+/// Capitalizes each word. An apostrophe starts a word only after a single letter: `O'Neil`, but `Men's`.
 pub(super) fn title_case(text: &str) -> String {
     let mut titled = String::with_capacity(text.len());
     let mut letters = 0;

@@ -38,7 +38,7 @@ pub enum Spender {
     Model(ModelKey),
     /// An offer's computed fields and placeholders.
     Offer(OfferKey),
-    /// A behavioural metric's filters.
+    /// A behavioral metric's filters.
     Metric(MetricKey),
     /// The search for the best way to share offers between slots.
     Arbitration,

@@ -29,7 +29,7 @@ pub enum Namespace {
     Attributes,
     /// `context.x`: the context of the request.
     Context,
-    /// `metric.x`: a behavioural metric of the profile.
+    /// `metric.x`: a behavioral metric of the profile.
     Metric,
     /// Another prefix, such as one an enrich node gives to its rows.
     Other(String),

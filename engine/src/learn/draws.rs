@@ -48,7 +48,7 @@ impl Draws {
             Purpose::Explored => 3,
             Purpose::Rounding => 4,
         };
-        // Neighbouring offers of neighbouring seeds have nothing in common after being mixed twice.
+        // Neighboring offers of neighboring seeds have nothing in common after being mixed twice.
         Draws(mix(seed ^ mix(purpose << 32 | u64::from(offer))))
     }
 

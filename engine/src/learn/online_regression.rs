@@ -10,7 +10,7 @@ use crate::keys::{ModelKey, OfferKey};
 use crate::profile::evidence::Tally;
 use crate::profile::receptions::{Groups, Reception};
 
-/// Strength of the regularization towards 0. It corresponds to a normal prior with a standard deviation of ½ on a group's contribution to the
+/// Strength of the regularization toward 0. It corresponds to a normal prior with a standard deviation of ½ on a group's contribution to the
 /// log-odds.
 const RIDGE: f64 = 4.0;
 /// Steps of a fit. A handful do; what needs more is another release's.
@@ -265,9 +265,9 @@ pub struct FeatureEffects<'a> {
 }
 
 impl FeatureEffects<'_> {
-    /// Towards an offer, in log-odds; `None` where nothing came of it yet. A look-up, and an addition for each feature.
+    /// Toward an offer, in log-odds; `None` where nothing came of it yet. A look-up, and an addition for each feature.
     #[inline]
-    pub fn towards(&self, offer: OfferKey) -> Option<f64> {
+    pub fn toward(&self, offer: OfferKey) -> Option<f64> {
         let weights = self.table?.row(offer)?;
         Some(self.places.iter().fold(weights[0], |sum, place| sum + weights[*place]))
     }
@@ -400,13 +400,13 @@ mod tests {
             let apart = learned(&turned, 3);
             for (model, offer, one, other) in (0..2).flat_map(|model| (0..4).flat_map(move |offer| (0..4).flat_map(move |one| (0..3).map(move |other| (model, offer, one, other))))) {
                 let (model, offer, groups) = (ModelKey(model), OfferKey(offer), Groups::of([one, other]));
-                let towards = |learned: &Learned| learned.regressions().of(model, groups).towards(offer).map(f64::to_bits);
-                prop_assert_eq!(towards(&apart), towards(&together));
+                let toward = |learned: &Learned| learned.regressions().of(model, groups).toward(offer).map(f64::to_bits);
+                prop_assert_eq!(toward(&apart), toward(&together));
                 // The table has what the regression says.
                 let of_offer: Vec<_> = together.tallies().receptions_of(model).iter().filter(|(place, _)| place.offer == offer).copied().collect();
                 let whole = together.propensity(offer, None).value;
                 let fitted = (!of_offer.is_empty()).then(|| Regression::fit(whole, &of_offer).offset(groups));
-                prop_assert_eq!(towards(&together), fitted.map(f64::to_bits));
+                prop_assert_eq!(toward(&together), fitted.map(f64::to_bits));
                 let stored = together.regressions().regression(model, offer).map(|stored| stored.offset(groups));
                 prop_assert_eq!(stored.map(f64::to_bits), fitted.map(f64::to_bits));
             }

@@ -200,7 +200,7 @@ pub fn always_valid(strata: &[[Share; 2]]) -> Option<AlwaysValid> {
     (total > 0.0).then_some(AlwaysValid { p, interval })
 }
 
-/// I_x(a, b), the regularised incomplete beta function, by its continued fraction (DLMF 8.17.22), evaluated as W. J. Lentz does
+/// I_x(a, b), the regularized incomplete beta function, by its continued fraction (DLMF 8.17.22), evaluated as W. J. Lentz does
 /// (Applied Optics 15, 1976) with the care of I. J. Thompson and A. R. Barnett (J. Comput. Phys. 64, 1986). For a, b > 0 up to about
 /// `MANY_DEGREES`; x outside [0, 1] counts as the nearer end.
 pub fn incomplete_beta(x: f64, a: f64, b: f64) -> f64 {

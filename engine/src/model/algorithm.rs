@@ -10,7 +10,7 @@ use crate::model::Status;
 use crate::value::Value;
 
 record! {
-    /// A model that P, or τ, comes from. `config` holds the members that its `model_type` names; the catalogue reads it with
+    /// A model that P, or τ, comes from. `config` holds the members that its `model_type` names; the catalog reads it with
     /// [`ModelConfig::read`] and stores it canonical.
     pub struct AlgorithmModel {
         /// Display name, unique in the tenant.

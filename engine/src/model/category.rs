@@ -12,7 +12,7 @@ record! {
         pub description: String => "description" = String::new(),
         /// Icon name for a user interface.
         pub icon: String => "icon" = String::new(),
-        /// Colour name for a user interface.
+        /// Color name for a user interface.
         pub color: String => "color" = "blue".to_owned(),
         /// Offers of a category that is not active are no candidates.
         pub status: Status => "status" = Status::Active,

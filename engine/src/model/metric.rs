@@ -1,4 +1,4 @@
-//! Behavioural metrics: what a customer did, counted as it happens.
+//! Behavioral metrics: what a customer did, counted as it happens.
 
 use crate::fields::record::{Field, choice, record};
 use crate::model::Status;

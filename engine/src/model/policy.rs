@@ -60,7 +60,7 @@ choice! {
         AllowOverride => "allow_override",
         /// After an offer of the same category was shown.
         CategorySuppression => "category_suppression",
-        /// While a behavioural metric holds.
+        /// While a behavioral metric holds.
         MetricCondition => "metric_condition",
     }
 }
@@ -245,7 +245,7 @@ record! {
 record! {
     /// Blocks while the condition holds.
     pub struct PolicyMetric {
-        /// Name of a behavioural metric.
+        /// Name of a behavioral metric.
         pub metric: String => "metric",
         /// The group to read, if the metric is grouped by a property.
         pub group: Option<String> => "group" = None,

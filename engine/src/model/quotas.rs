@@ -43,9 +43,9 @@ record! {
         pub tags: u64 => "tags" = 100_000,
         /// Steps of work in one decision.
         pub decision_steps: u32 => "decisionSteps" = 2_000_000,
-        /// Seconds for which a retry of a decision is recognised.
+        /// Seconds for which a retry of a decision is recognized.
         pub decision_key_seconds: u32 => "decisionKeySeconds" = 900,
-        /// Seconds for which a retry of an outcome, event or patch is recognised.
+        /// Seconds for which a retry of an outcome, event or patch is recognized.
         pub outcome_key_seconds: u32 => "outcomeKeySeconds" = 86_400,
         /// Seconds for which a profile keeps single impressions and outcomes. It also limits `outcomeWindowDays`.
         pub history_seconds: u32 => "historySeconds" = (RETENTION_MS / SECOND_MS) as u32,

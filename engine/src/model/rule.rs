@@ -7,7 +7,7 @@ use crate::model::{Ref, Status};
 use crate::value::Value;
 
 record! {
-    /// A rule over profile, request and offer. `config` holds the members its `rule_type` names; the catalogue reads it
+    /// A rule over profile, request and offer. `config` holds the members its `rule_type` names; the catalog reads it
     /// with [`RuleConfig::read`] and stores it canonical.
     pub struct QualificationRule {
         /// Display name.
@@ -139,7 +139,7 @@ record! {
         pub operator: Operator => "operator",
         /// With what; a list for in, not_in, between; absent for exists, not_exists.
         pub value: Value => "value" = Value::Null,
-        /// The behaviour when the attribute is missing.
+        /// The behavior when the attribute is missing.
         pub on_missing: OnMissing => "onMissing" = OnMissing::Fail,
         /// Texts that differ by case alone are equal.
         pub ignore_case: bool => "ignoreCase" = false,
@@ -189,7 +189,7 @@ record! {
 record! {
     /// Config of `metric_condition`.
     pub struct MetricCondition {
-        /// Name of a behavioural metric.
+        /// Name of a behavioral metric.
         pub metric: String => "metric",
         /// The group to read, if the metric is grouped by a property.
         pub group: Option<String> => "group" = None,
@@ -213,7 +213,7 @@ record! {
         pub operator: Operator => "operator",
         /// With what.
         pub value: Value => "value" = Value::Null,
-        /// The behaviour when the field is missing.
+        /// The behavior when the field is missing.
         pub on_missing: OnMissing => "onMissing" = OnMissing::Fail,
         /// Texts that differ by case alone are equal.
         pub ignore_case: bool => "ignoreCase" = false,

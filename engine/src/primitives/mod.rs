@@ -1,4 +1,4 @@
-//! Pure functions that the catalogue, the snapshot, the kernel and the oracle share: scores, windows, opening hours and stable draws.
+//! Pure functions that the catalog, the snapshot, the kernel and the oracle share: scores, windows, opening hours and stable draws.
 
 pub mod arrivals;
 pub mod challenge;

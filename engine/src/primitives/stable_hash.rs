@@ -1,5 +1,5 @@
 //! Stable draws: which variant, which arm. A pure function of names, so that it survives restarts, moves of shards and
-//! changes of the catalogue, and anybody can compute it again.
+//! changes of the catalog, and anybody can compute it again.
 
 use xxhash_rust::xxh3::Xxh3Default;
 

@@ -41,7 +41,7 @@ pub struct Due {
 pub trait StateReader {
     /// Log time: the latest `now` of any command applied.
     fn log_time(&self) -> Timestamp;
-    /// Oldest catalogue revision that commands may be decided under.
+    /// Oldest catalog revision that commands may be decided under.
     fn fence(&self) -> Revision;
     /// Returns the number of times the shard was restarted after a permanent loss of its majority.
     fn generation(&self) -> u64;

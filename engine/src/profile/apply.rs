@@ -78,7 +78,7 @@ pub enum Refusal {
     /// Another leader's entry.
     #[error("decided by another leader than the one that wrote it")]
     WrongLeader,
-    /// Decided under a catalogue too old: decide again.
+    /// Decided under a catalog too old: decide again.
     #[error("decided under a revision before {need}")]
     Fenced {
         /// Oldest revision that will do.
@@ -235,7 +235,7 @@ fn run<L: StateReader>(
     }
 }
 
-/// Returns true if a catalogue was looked at to say so.
+/// Returns true if a catalog was looked at to say so.
 fn was_decided(op: &ShardOp) -> bool {
     match op {
         ShardOp::Tick

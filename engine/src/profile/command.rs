@@ -1,5 +1,5 @@
 //! Commands of a shard: everything `apply` needs, times, limits and calendar spans included, so that replicas need neither
-//! clock nor catalogue.
+//! clock nor catalog.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ use crate::primitives::counting::Window;
 use crate::profile::decision::{Decision, Ghost};
 use crate::profile::evidence::Upkeep;
 use crate::profile::evidence_rules::Provenance;
-use crate::profile::experiments::Enrolment;
+use crate::profile::experiments::Enrollment;
 use crate::profile::measured::{Enrolled, Measured, MeasuredOp};
 use crate::profile::merging::{Merge, MergeId};
 use crate::profile::metrics::Series;
@@ -45,7 +45,7 @@ pub struct ShardCommandV1 {
     pub now: Timestamp,
     /// Leader that decided it; `apply` refuses another's. Opaque here: compared for equality with the position's.
     pub leader: Leader,
-    /// Catalogue revision it was decided under; `apply` refuses one older than the shard's fence.
+    /// Catalog revision it was decided under; `apply` refuses one older than the shard's fence.
     pub revision: Revision,
     /// The operation.
     pub op: ShardOp,
@@ -121,7 +121,7 @@ pub enum ShardOp {
     Level(Level),
     /// A command that metrics look at.
     Measured(Box<Measured>),
-    /// A command that enrols its customer in an experiment.
+    /// A command that enrolls its customer in an experiment.
     Enrolled(Box<Enrolled>),
     /// A step of a merge of two profiles.
     Merge(Box<Merge>),
@@ -153,14 +153,14 @@ pub enum ShardOp {
 }
 
 impl ShardOp {
-    /// The same command, which enrols its customer too if it is a take. Nothing else enrols.
+    /// The same command, which enrolls its customer too if it is a take. Nothing else enrolls.
     #[must_use]
-    pub fn enrolling(self, enrolment: Enrolment) -> Self {
+    pub fn enrolling(self, enrollment: Enrollment) -> Self {
         let measured = match self {
             ShardOp::Take(take) => Measured { op: MeasuredOp::Take(take), feeds: Vec::new(), gone: Vec::new() },
             ShardOp::Measured(measured) => *measured,
             ShardOp::Enrolled(mut enrolled) => {
-                enrolled.enrolments.push(enrolment);
+                enrolled.enrollments.push(enrollment);
                 return ShardOp::Enrolled(enrolled);
             }
             other @ (ShardOp::PutProfile(_)
@@ -180,7 +180,7 @@ impl ShardOp {
             | ShardOp::KeepUpEvidence { .. }
             | ShardOp::Merge(_)) => return other,
         };
-        ShardOp::Enrolled(Box::new(Enrolled { measured, enrolments: vec![enrolment] }))
+        ShardOp::Enrolled(Box::new(Enrolled { measured, enrollments: vec![enrollment] }))
     }
 
     /// The ledger's totals for one generation of a shard.
@@ -221,7 +221,7 @@ pub struct PutRow {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
 pub struct DecisionId(pub u64);
 
-/// Two hashes that make a keyed call recognisable: 128 bits of the idempotency key, XXH3-64 of the canonical body.
+/// Two hashes that make a keyed call recognizable: 128 bits of the idempotency key, XXH3-64 of the canonical body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
 pub struct Idempotency {
     /// Hash of the key.

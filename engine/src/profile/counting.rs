@@ -1,4 +1,4 @@
-//! Tests behavioural metrics against a full list of events that is summed from scratch each time.
+//! Tests behavioral metrics against a full list of events that is summed from scratch each time.
 
 use proptest::prelude::*;
 

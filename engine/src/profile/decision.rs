@@ -19,7 +19,7 @@ use crate::value::Value;
 /// An answer. The same snapshot, profile, escrow view, request, now and seed give the same bytes.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct Decision {
-    /// Catalogue revision it was decided under.
+    /// Catalog revision it was decided under.
     pub revision: Revision,
     /// Flow that decided.
     pub flow: FlowChoice,

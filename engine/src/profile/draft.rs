@@ -12,7 +12,7 @@ use crate::profile::access::{ProfileId, StateReader, StateWriter};
 use crate::profile::apply::Refusal;
 use crate::profile::command::TakeAccount;
 use crate::profile::evidence::{Observation, Upkeep};
-use crate::profile::experiments::{Enrolment, Participation};
+use crate::profile::experiments::{Enrollment, Participation};
 use crate::profile::key_table::{KeyEntry, KeyKind};
 use crate::profile::metrics::Feed;
 use crate::profile::state::Profile;
@@ -33,7 +33,7 @@ pub(crate) struct Draft<'a, L> {
     /// Metrics that are no more.
     pub(crate) gone: Vec<MetricKey>,
     /// The places in experiments that the command gives its customer.
-    pub(crate) enrolments: Vec<Enrolment>,
+    pub(crate) enrollments: Vec<Enrollment>,
 }
 
 /// The changes themselves, free of the state they were read from.
@@ -54,8 +54,8 @@ pub(crate) struct Writes {
 
 impl<'a, L: StateReader> Draft<'a, L> {
     pub(crate) fn new(reader: &'a L, now: Timestamp) -> Self {
-        let (writes, trust, feeds, gone, enrolments) = Default::default();
-        Draft { reader, now, writes, trust, feeds, gone, enrolments }
+        let (writes, trust, feeds, gone, enrollments) = Default::default();
+        Draft { reader, now, writes, trust, feeds, gone, enrollments }
     }
 
     pub(crate) fn reader(&self) -> &'a L {

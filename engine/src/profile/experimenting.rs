@@ -13,7 +13,7 @@ use crate::profile::apply::{Outcome, Responded, apply};
 use crate::profile::command::*;
 use crate::profile::evidence_rules::Source;
 use crate::profile::experiment_tally::{ArmTally, ExperimentTally, PhaseTally, PhasedTally};
-use crate::profile::experiments::{Enrolment, ExperimentId, Experiments, Slice};
+use crate::profile::experiments::{Enrollment, ExperimentId, Experiments, Slice};
 use crate::profile::overlay::Overlay;
 use crate::profile::phases::Phase;
 use crate::profile::shard::ShardState;
@@ -46,8 +46,8 @@ fn at() -> Position {
 }
 
 /// An enrollment under a holdout of 50 %, without models.
-fn joining(experiment: ExperimentId, control: bool, window_days: u16, offers: Vec<OfferKey>) -> Enrolment {
-    Enrolment { experiment, control, phase: Phase(5_000), sides: Vec::new(), window_days, offers, stratum: None }
+fn joining(experiment: ExperimentId, control: bool, window_days: u16, offers: Vec<OfferKey>) -> Enrollment {
+    Enrollment { experiment, control, phase: Phase(5_000), sides: Vec::new(), window_days, offers, stratum: None }
 }
 
 fn total(state: &ShardState, experiment: ExperimentId, slice: Slice) -> ExperimentTally {
@@ -60,7 +60,7 @@ fn phase_at(now: Timestamp) -> Phase {
 }
 
 /// A decision that takes nothing but its customer's place in an experiment.
-fn taking(customer: u8, decision: u64, now: Timestamp, enrolment: Enrolment) -> ShardOp {
+fn taking(customer: u8, decision: u64, now: Timestamp, enrollment: Enrollment) -> ShardOp {
     let ProfileId { tenant, customer } = id(customer);
     let take = Take {
         tenant,
@@ -79,7 +79,7 @@ fn taking(customer: u8, decision: u64, now: Timestamp, enrolment: Enrolment) -> 
         answer: None,
         page: None,
     };
-    ShardOp::Take(Box::new(take)).enrolling(enrolment)
+    ShardOp::Take(Box::new(take)).enrolling(enrollment)
 }
 
 fn responding(customer: u8, key: u128, now: Timestamp, offer: u32, outcome: u16, value: Option<i64>) -> Respond {
@@ -278,11 +278,11 @@ proptest! {
                     let shard = &mut shards[usize::from(customer) % SHARDS];
                     let control = is_control(customer, asked) != moved;
                     let keys = offers.iter().map(|offer| OfferKey(*offer)).collect();
-                    let enrolment = Enrolment { phase: phase_at(now), stratum: stratum(customer), ..joining(experiment(asked), control, days, keys) };
+                    let enrollment = Enrollment { phase: phase_at(now), stratum: stratum(customer), ..joining(experiment(asked), control, days, keys) };
                     let nothing = Experiments::default();
                     let known = shard.profile(&id(customer)).and_then(Profile::experiments).unwrap_or(&nothing);
                     let before = shard.hash();
-                    match known.news(enrolment.clone(), now) {
+                    match known.news(enrollment.clone(), now) {
                         Some(news) => {
                             // The leader foresees what is committed.
                             let command = command(now, taking(customer, number, now, news));
@@ -292,7 +292,7 @@ proptest! {
                             let seen = overlay.view(shard).profile(&id(customer)).and_then(Profile::experiments).cloned();
                             prop_assert_eq!(apply(shard, at(), &command), foreseen);
                             prop_assert_eq!(shard.profile(&id(customer)).and_then(Profile::experiments), seen.as_ref());
-                            prop_assert_eq!(seen.unwrap_or_default().news(enrolment, now), None);
+                            prop_assert_eq!(seen.unwrap_or_default().news(enrollment, now), None);
                         }
                         None => prop_assert_eq!(shard.hash(), before),
                     }
@@ -348,8 +348,8 @@ fn enrolled(decisions: &[(ExperimentId, Vec<u32>, u16)]) -> ShardState {
     let mut state = ShardState::new();
     for (number, (experiment, offers, window_days)) in (0_u64..).zip(decisions) {
         let offers = offers.iter().map(|offer| OfferKey(*offer)).collect();
-        let enrolment = joining(*experiment, false, *window_days, offers);
-        let outcome = apply(&mut state, at(), &command(START, taking(0, number, START, enrolment)));
+        let enrollment = joining(*experiment, false, *window_days, offers);
+        let outcome = apply(&mut state, at(), &command(START, taking(0, number, START, enrollment)));
         assert!(matches!(outcome, Outcome::Took(_)), "{outcome:?}");
     }
     state
@@ -454,23 +454,23 @@ proptest! {
         earlier in prop::collection::vec((0..500_i64, 0..3_u8, any::<bool>(), prop::collection::btree_set(1..9_u32, 0..4)), 0..9),
         (days, asked, control, offers) in (0..900_i64, 0..3_u64, any::<bool>(), prop::collection::btree_set(1..9_u32, 0..5)),
     ) {
-        let enrolment = |experiment: u64, control, offers: &BTreeSet<u32>| {
+        let enrollment = |experiment: u64, control, offers: &BTreeSet<u32>| {
             joining(ExperimentId(experiment), control, 7, offers.iter().map(|offer| OfferKey(*offer)).collect())
         };
         let mut experiments = Experiments::default();
         for (day, experiment, control, offers) in &earlier {
-            experiments.enrol(&enrolment((*experiment).into(), *control, offers), Source::Known, Timestamp(day * DAY_MS));
+            experiments.enroll(&enrollment((*experiment).into(), *control, offers), Source::Known, Timestamp(day * DAY_MS));
         }
         let now = Timestamp(days * DAY_MS);
-        let wanted = enrolment(asked, control, &offers);
+        let wanted = enrollment(asked, control, &offers);
         let mut kept = experiments.clone();
         kept.lapse(now);
         let (mut after, mut by_news) = (kept.clone(), kept.clone());
-        after.enrol(&wanted, Source::Known, now);
+        after.enroll(&wanted, Source::Known, now);
         let news = experiments.news(wanted, now);
         prop_assert_eq!(news.is_some(), after != kept);
         if let Some(news) = news {
-            by_news.enrol(&news, Source::Known, now);
+            by_news.enroll(&news, Source::Known, now);
             let windows = |experiments: &Experiments| experiments.participations().iter().map(|part| part.windows.len()).sum::<usize>();
             prop_assert_eq!(news.offers.len(), windows(&after) - windows(&kept), "nothing but what is new");
         }

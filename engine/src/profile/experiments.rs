@@ -1,7 +1,7 @@
 //! A customer's participation in experiments: the arm, the first proposition or ghost of each offer, and the outcomes within the window that it
 //! opened.
 //!
-//! Everything here is said by commands: an [`Enrolment`] opens windows, an outcome is heard in those that are open. Results are
+//! Everything here is said by commands: an [`Enrollment`] opens windows, an outcome is heard in those that are open. Results are
 //! added up from it when somebody asks ([`ShardState::experiment`]); there is no second counter that could disagree.
 
 use bincode::de::Decoder;
@@ -35,9 +35,9 @@ impl ExperimentId {
     }
 }
 
-/// A customer's enrolment in an experiment, as reported by a decision.
+/// A customer's enrollment in an experiment, as reported by a decision.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
-pub struct Enrolment {
+pub struct Enrollment {
     /// The id of the experiment.
     pub experiment: ExperimentId,
     /// Held out.
@@ -59,17 +59,17 @@ pub struct Enrolment {
 pub struct Participation {
     /// The id of the experiment.
     pub experiment: ExperimentId,
-    /// The arm of the first enrolment, which stays.
+    /// The arm of the first enrollment, which stays.
     pub control: bool,
-    /// The share that was held out at the first enrolment.
+    /// The share that was held out at the first enrollment.
     pub phase: Phase,
     /// The customer's sides of the `champion_challenger` models that scored them then.
     pub sides: Box<[Side]>,
     /// Was found in the other arm later: the share held out was changed, or flows that share the experiment differ in it.
     pub moved: bool,
-    /// The customer's uplift stratum, also set by the first enrolment.
+    /// The customer's uplift stratum, also set by the first enrollment.
     pub stratum: Option<Stratum>,
-    /// The source of the first enrolment.
+    /// The source of the first enrollment.
     pub source: Source,
     /// First proposition or ghost of each offer, by offer.
     pub windows: Vec<Opened>,
@@ -246,20 +246,20 @@ impl Experiments {
         Some(&self.0[place]).filter(|of| of.windows.iter().any(|window| window.is_kept(now)))
     }
 
-    /// Returns the part of an enrolment that is new at `now`; `None` if nothing is new. Data that has expired by then counts as absent. Copies
+    /// Returns the part of an enrollment that is new at `now`; `None` if nothing is new. Data that has expired by then counts as absent. Copies
     /// nothing: O(offers · log windows + windows), plus O(windows of all experiments) if an offer is new.
-    pub fn news(&self, mut enrolment: Enrolment, now: Timestamp) -> Option<Enrolment> {
-        let part = self.participation(enrolment.experiment, now);
+    pub fn news(&self, mut enrollment: Enrollment, now: Timestamp) -> Option<Enrollment> {
+        let part = self.participation(enrollment.experiment, now);
         let is_known = |offer: OfferKey| part.is_some_and(|part| part.window(offer, now).is_some());
-        enrolment.offers.retain(|offer| !is_known(*offer));
-        if !enrolment.offers.is_empty() {
-            enrolment.offers.truncate(self.room(part.is_some(), now));
+        enrollment.offers.retain(|offer| !is_known(*offer));
+        if !enrollment.offers.is_empty() {
+            enrollment.offers.truncate(self.room(part.is_some(), now));
         }
         let moves = part.is_some_and(|part| {
-            (!part.moved && part.control != enrolment.control)
-                || (!enrolment.sides.is_empty() && part.sides.iter().any(|side| side.is_left_in(&enrolment.sides)))
+            (!part.moved && part.control != enrollment.control)
+                || (!enrollment.sides.is_empty() && part.sides.iter().any(|side| side.is_left_in(&enrollment.sides)))
         });
-        (moves || !enrolment.offers.is_empty()).then_some(enrolment)
+        (moves || !enrollment.offers.is_empty()).then_some(enrollment)
     }
 
     /// For how many windows there is room in an experiment that the customer takes part in, or does not yet.
@@ -281,8 +281,8 @@ impl Experiments {
 
     /// Opens a window for each offer that has none, as long as there is room. Returns the resulting contributions to the uplift counts. O(offers ·
     /// (log windows + experiments)).
-    pub(crate) fn enrol(&mut self, enrolment: &Enrolment, source: Source, now: Timestamp) -> Vec<Contribution> {
-        let Enrolment { experiment, control, phase, ref sides, window_days: days, ref offers, stratum } = *enrolment;
+    pub(crate) fn enroll(&mut self, enrollment: &Enrollment, source: Source, now: Timestamp) -> Vec<Contribution> {
+        let Enrollment { experiment, control, phase, ref sides, window_days: days, ref offers, stratum } = *enrollment;
         let mut room = INTERACTIONS_PER_PROFILE.saturating_sub(self.0.iter().map(|of| of.windows.len()).sum());
         let place = match self.0.binary_search_by_key(&experiment, |of| of.experiment) {
             Ok(place) => {

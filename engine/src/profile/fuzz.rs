@@ -7,7 +7,7 @@ use crate::codec::{decode, encode};
 use crate::keys::{ModelKey, OfferKey, OutcomeKey};
 use crate::profile::apply::{Outcome, apply};
 use crate::profile::command::{Position, ShardCommand, ShardCommandV1, ShardOp};
-use crate::profile::experiments::{Enrolment, ExperimentId};
+use crate::profile::experiments::{Enrollment, ExperimentId};
 use crate::profile::phases::{Contest, Phase, Side};
 use crate::profile::shard::ShardState;
 use crate::profile::strata::Stratum;
@@ -86,7 +86,7 @@ fn go_on(mut state: ShardState) {
     }
 }
 
-/// Returns one command of each kind. Those that take something also enrol the customer in an experiment.
+/// Returns one command of each kind. Those that take something also enroll the customer in an experiment.
 fn actions() -> Vec<ShardOp> {
     let (experiment, offers) = (ExperimentId::of("spring"), vec![OfferKey(70), OfferKey(72)]);
     let stratum = Some(Stratum { model: Some(ModelKey(5)), number: 9, outcome: OutcomeKey(2) });
@@ -97,8 +97,8 @@ fn actions() -> Vec<ShardOp> {
         challenged: true,
         moved: false,
     }];
-    let enrolment = Enrolment { experiment, control: true, phase, sides, window_days: 30, offers, stratum };
-    commands().into_iter().map(|(_, op)| op.enrolling(enrolment.clone())).collect()
+    let enrollment = Enrollment { experiment, control: true, phase, sides, window_days: 30, offers, stratum };
+    commands().into_iter().map(|(_, op)| op.enrolling(enrollment.clone())).collect()
 }
 
 /// Returns the state that the commands produce.

@@ -15,7 +15,7 @@ use crate::profile::command::*;
 use crate::profile::decision::{
     Arm, Decision, FlowChoice, Funnel, Ghost, Proposition, PropositionKind, Remarks, SlotOutcome,
 };
-use crate::profile::experiments::{Enrolment, ExperimentId};
+use crate::profile::experiments::{Enrollment, ExperimentId};
 use crate::profile::measured::{Event, Measured, MeasuredOp};
 use crate::profile::merging::{Merge, MergeId, MergeStep};
 use crate::profile::metrics::{Feed, Group, Trigger};
@@ -380,7 +380,7 @@ fn what_metrics_count_keeps_its_bytes() {
 
 #[test]
 fn what_experiments_keep_keeps_its_bytes() {
-    let enrolment = Enrolment {
+    let enrollment = Enrollment {
         experiment: ExperimentId(0x0102_0304),
         control: true,
         phase: Phase(1_000),
@@ -400,7 +400,7 @@ fn what_experiments_keep_keeps_its_bytes() {
     for (name, op) in commands() {
         let is_respond = matches!(op, ShardOp::Respond(_));
         let is_row = matches!(op, ShardOp::PutProfile(_) | ShardOp::PutRow(_) | ShardOp::Escrow(_));
-        let op = if let ShardOp::Take(_) = op { op.enrolling(enrolment.clone()) } else { op };
+        let op = if let ShardOp::Take(_) = op { op.enrolling(enrollment.clone()) } else { op };
         if let ShardOp::Enrolled(_) = op {
             // What is inside is as ever: the beginning says that something is, and its place comes last.
             let bytes = encode(&op);
@@ -412,8 +412,8 @@ fn what_experiments_keep_keeps_its_bytes() {
         let outcome = apply(&mut state, at(1), &command(op));
         assert!(!matches!(outcome, Outcome::Refused(_)), "{outcome:?}");
     }
-    let other = ShardOp::Tick.enrolling(enrolment);
-    assert_eq!(other, ShardOp::Tick, "what takes nothing enrols nobody");
+    let other = ShardOp::Tick.enrolling(enrollment);
+    assert_eq!(other, ShardOp::Tick, "what takes nothing enrolls nobody");
 
     let pieces: Vec<Vec<u8>> = state.encode_chunks().collect();
     let piece = &pieces[pieces.len() - 3];

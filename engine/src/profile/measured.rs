@@ -8,7 +8,7 @@ use crate::profile::access::{ProfileId, StateReader};
 use crate::profile::apply::{Outcome, Refusal, Responded};
 use crate::profile::command::{Idempotency, Respond, Take};
 use crate::profile::draft::Draft;
-use crate::profile::experiments::Enrolment;
+use crate::profile::experiments::Enrollment;
 use crate::profile::key_table::KeyKind;
 use crate::profile::metrics::{Feed, Trigger};
 use crate::profile::orders::{Counter, Entry, Order};
@@ -31,7 +31,7 @@ pub struct Enrolled {
     /// The operation; it may feed no metric.
     pub measured: Measured,
     /// Its places: in the global holdout, and in the flow's experiment.
-    pub enrolments: Vec<Enrolment>,
+    pub enrollments: Vec<Enrollment>,
 }
 
 /// The commands that metrics look at.
@@ -83,10 +83,10 @@ impl<L: StateReader> Draft<'_, L> {
 
     /// As [`Draft::measured`], with a place in an experiment.
     pub(crate) fn enrolled(&mut self, enrolled: &Enrolled) -> Result<Outcome, Refusal> {
-        if enrolled.enrolments.iter().any(|enrolment| enrolment.offers.len() > PROPOSITIONS_PER_TAKE) {
+        if enrolled.enrollments.iter().any(|enrollment| enrollment.offers.len() > PROPOSITIONS_PER_TAKE) {
             return Err(Refusal::Malformed("too many offers".to_owned()));
         }
-        self.enrolments.clone_from(&enrolled.enrolments);
+        self.enrollments.clone_from(&enrolled.enrollments);
         self.measured(&enrolled.measured)
     }
 

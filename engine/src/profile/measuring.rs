@@ -1,4 +1,4 @@
-//! Derives the inputs to metrics from events and the catalogue. The leader plans them; `apply` counts them.
+//! Derives the inputs to metrics from events and the catalog. The leader plans them; `apply` counts them.
 
 use bincode::{Decode, Encode};
 
@@ -196,7 +196,7 @@ pub fn values<'a>(
     })
 }
 
-/// Metrics that the profile holds something of, and that were deleted. One that this catalogue has not heard of yet was not: the profile
+/// Metrics that the profile holds something of, and that were deleted. One that this catalog has not heard of yet was not: the profile
 /// was fed by a newer one.
 pub(crate) fn gone(catalog: &TenantCatalog, profile: Option<&Profile>) -> Vec<MetricKey> {
     let series = profile.and_then(Profile::metrics).map_or(&[][..], |metrics| metrics.series());
@@ -289,6 +289,6 @@ fn holds(catalog: &TenantCatalog, happening: &MetricEvent<'_>, condition: &Filte
             happening.properties.and_then(|properties| properties.get(name)).cloned().unwrap_or_default()
         }
     };
-    // The catalogue holds no filter of a metric with a regular expression.
+    // The catalog holds no filter of a metric with a regular expression.
     condition.condition().is_some_and(|condition| condition.holds(&actual, &Calendar::of(catalog.settings())))
 }

@@ -80,7 +80,7 @@ pub struct ProfileTransfer {
     pub exposures: Exposures,
     /// The rest, but for what follows.
     pub interactions: Option<Box<InteractionHistory>>,
-    /// The series of the behavioural metrics.
+    /// The series of the behavioral metrics.
     pub metrics: Vec<Series>,
     /// Experiments.
     pub experiments: Vec<Participation>,

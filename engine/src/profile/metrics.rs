@@ -1,4 +1,4 @@
-//! Behavioural metrics of one profile: what was counted, kept so that every window can be read exactly at any time.
+//! Behavioral metrics of one profile: what was counted, kept so that every window can be read exactly at any time.
 //!
 //! A series is what one metric counted for one group. A lifetime is one tally, a calendar period is the tally of the period that
 //! it is in, and a rolling window is a list of tallies by time. Each tally knows number, sum, least and most, so a series says the

@@ -3,7 +3,7 @@
 //! [`apply::apply`] runs a [`command::ShardCommand`] on [`access::StateWriter`]: the committed [`shard::ShardState`], or the leader's
 //! [`overlay::Overlay`] of what is proposed and not yet committed. The same code on both, so they agree.
 //!
-//! Invariant: `apply` and what it calls know no catalogue: what they need of it comes in the command. Only [`planning`],
+//! Invariant: `apply` and what it calls know no catalog: what they need of it comes in the command. Only [`planning`],
 //! which makes commands, does.
 
 pub mod access;

@@ -1,4 +1,4 @@
-//! Determines which of the catalogue's caps an outcome counts on. The leader plans this; `apply` checks it again.
+//! Determines which of the catalog's caps an outcome counts on. The leader plans this; `apply` checks it again.
 
 use crate::budget::message::AccountId;
 use crate::catalog::caps::CapDefinition;

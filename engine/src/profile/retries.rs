@@ -1,4 +1,4 @@
-//! Recognises retries of outcomes, events and patches.
+//! Recognizes retries of outcomes, events and patches.
 //!
 //! The tag of a key holds 12 bits of the body's hash and the 4 flags of the first answer.
 

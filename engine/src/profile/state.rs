@@ -1,5 +1,5 @@
 //! One profile: attributes, history and interactions, and the questions a decision asks of them. Sparse: everything here is
-//! what *this* customer has seen or done, so a decision costs what the history costs, not what the catalogue costs.
+//! what *this* customer has seen or done, so a decision costs what the history costs, not what the catalog costs.
 //!
 //! Fatigue, recency and every contact policy read the one [`Profile::exposures`] history (docs/adr/0007): there is no second
 //! counter that could disagree with it.
@@ -205,9 +205,9 @@ pub struct InteractionHistory {
     pub orders: Orders,
     /// Earlier ids that arms and variants are drawn by.
     pub bucketing_ids: Vec<BucketingId>,
-    /// The counts of the behavioural metrics.
+    /// The counts of the behavioral metrics.
     pub metrics: Metrics,
-    /// The customer's enrolments and outcomes in experiments.
+    /// The customer's enrollments and outcomes in experiments.
     pub experiments: Experiments,
     /// Other ids of the same person.
     pub merges: Merges,
@@ -489,12 +489,12 @@ impl Profile {
         }
     }
 
-    /// Returns the counts of the behavioural metrics.
+    /// Returns the counts of the behavioral metrics.
     pub fn metrics(&self) -> Option<&Metrics> {
         self.interactions.as_ref().map(|interactions| &interactions.metrics)
     }
 
-    /// Returns the customer's enrolments and outcomes in experiments.
+    /// Returns the customer's enrollments and outcomes in experiments.
     pub fn experiments(&self) -> Option<&Experiments> {
         self.interactions.as_ref().map(|interactions| &interactions.experiments)
     }

@@ -321,7 +321,7 @@ fn encode_metrics(entries: &[&Entry]) -> Vec<Vec<u8>> {
     pieces
 }
 
-/// Encodes these customers' enrolments and outcomes in experiments.
+/// Encodes these customers' enrollments and outcomes in experiments.
 fn encode_experiments(entries: &[&Entry]) -> Vec<Vec<u8>> {
     let mut pieces = Vec::new();
     let mut open = Vec::new();

@@ -166,13 +166,15 @@ impl<L: StateReader> Draft<'_, L> {
                 interactions.ghosts.push((*ghost, self.now()));
             }
         }
-        let mut enrolments = std::mem::take(&mut self.enrolments);
-        if !enrolments.is_empty() && !self.may_count(&id, take.provenance, Day::of(self.now())) {
-            enrolments.drain(..).for_each(|enrolment| profile.note_arm(enrolment.experiment, &id.customer, self.now()));
+        let mut enrollments = std::mem::take(&mut self.enrollments);
+        if !enrollments.is_empty() && !self.may_count(&id, take.provenance, Day::of(self.now())) {
+            enrollments
+                .drain(..)
+                .for_each(|enrollment| profile.note_arm(enrollment.experiment, &id.customer, self.now()));
         }
         let interactions = profile.interactions.get_or_insert_default();
-        for enrolment in &enrolments {
-            let joined = interactions.experiments.enrol(enrolment, take.provenance.source(), self.now());
+        for enrollment in &enrollments {
+            let joined = interactions.experiments.enroll(enrollment, take.provenance.source(), self.now());
             self.writes().contribution.extend(joined.into_iter().map(|seen| (take.tenant.clone(), seen)));
         }
         if let Some(keyed) = keyed {

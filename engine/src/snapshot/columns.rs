@@ -231,7 +231,7 @@ pub struct PlanColumns {
     /// Offers whose score depends on P.
     pub adaptive: bool,
     /// P may come of a model.
-    pub modelled: bool,
+    pub modeled: bool,
     /// Offers whose score depends on τ.
     pub uplifted: bool,
     /// Upper bound by block, in `order`.
@@ -287,7 +287,7 @@ impl PlanColumns {
             weighted,
             relevant,
             adaptive,
-            modelled: plan.models().next().is_some(),
+            modeled: plan.models().next().is_some(),
             uplifted,
             bounds: blocks.iter().map(|((bound, _), _)| *bound).collect(),
             standings: blocks.iter().map(|((_, first), _)| *first).collect(),

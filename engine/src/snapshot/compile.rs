@@ -1,4 +1,4 @@
-//! From the catalogue to a segment: the columns that follow from the offers alone. Offers are walked by key, which is how
+//! From the catalog to a segment: the columns that follow from the offers alone. Offers are walked by key, which is how
 //! they lie in memory, and what is found is put in its position.
 
 use std::collections::BTreeMap;

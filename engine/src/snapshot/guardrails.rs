@@ -20,7 +20,7 @@ pub struct Guardrails {
 }
 
 impl Guardrails {
-    /// Compiles those of a catalogue.
+    /// Compiles those of a catalog.
     pub(crate) fn new(catalog: &TenantCatalog, names: &mut Names, parts: &mut Parts) -> Self {
         let in_force = catalog.guardrails().iter().filter(|row| row.body.status == Status::Active);
         let mut rows: Vec<_> = in_force.collect();

@@ -1,4 +1,4 @@
-//! Behavioural metrics, compiled: what they are worth for the customer of a request, and for one offer. A request pays for those
+//! Behavioral metrics, compiled: what they are worth for the customer of a request, and for one offer. A request pays for those
 //! that something compiled reads; where nothing does, for nothing.
 
 use std::sync::Arc;
@@ -32,7 +32,7 @@ pub struct Reading {
     pub property: Option<Arc<str>>,
 }
 
-/// Active metrics of a catalogue, by key.
+/// Active metrics of a catalog, by key.
 pub(crate) fn compile(catalog: &TenantCatalog) -> Box<[Metric]> {
     let compile = |row: &Arc<Entity<MetricKey, BehavioralMetric>>| {
         let by = |dimension: &Dimension| row.body.group_by.contains(dimension);

@@ -1,4 +1,4 @@
-//! The catalogue compiled for deciding: immutable, one per tenant, swapped whole.
+//! The catalog compiled for deciding: immutable, one per tenant, swapped whole.
 //!
 //! A [`Snapshot`] is a large segment of offers, a small one of what changed since, and overlay bits for status and emergency
 //! exclusion; beside them what belongs to the tenant and not to an offer ([`shared`]). `update` makes the next snapshot
@@ -95,7 +95,7 @@ impl Part {
     }
 }
 
-/// A tenant's catalogue compiled for deciding.
+/// A tenant's catalog compiled for deciding.
 #[derive(Clone, Debug)]
 pub struct Snapshot {
     pub(crate) tenant: TenantId,
@@ -130,7 +130,7 @@ pub(crate) struct OfferPosition {
 }
 
 impl Snapshot {
-    /// Compiles a tenant's whole catalogue. O(catalogue).
+    /// Compiles a tenant's whole catalog. O(catalog).
     pub fn compile(tenant: &TenantId, catalog: &TenantCatalog, revision: Revision) -> Self {
         let mut names = Names::new();
         let shared = Shared::new(catalog, &mut names);
@@ -157,12 +157,12 @@ impl Snapshot {
         Snapshot { revision, references: self.references.of(rows), ..self.clone() }
     }
 
-    /// The catalogue's revision that this is compiled from.
+    /// The catalog's revision that this is compiled from.
     pub fn revision(&self) -> Revision {
         self.revision
     }
 
-    /// Returns the tenant that owns the catalogue.
+    /// Returns the tenant that owns the catalog.
     pub fn tenant(&self) -> &TenantId {
         &self.tenant
     }

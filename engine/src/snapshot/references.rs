@@ -1,4 +1,4 @@
-//! Reference rows as decisions read them: the tables of the catalogue, and which of their columns become which facts.
+//! Reference rows as decisions read them: the tables of the catalog, and which of their columns become which facts.
 
 use super::shared::Interner;
 use super::slots::Names;
@@ -30,7 +30,7 @@ pub(crate) struct Reference {
 }
 
 impl References {
-    /// Binds the columns of `sources` to the facts that `names` knows. O(columns): rows are shared with the catalogue.
+    /// Binds the columns of `sources` to the facts that `names` knows. O(columns): rows are shared with the catalog.
     pub(crate) fn new(catalog: &TenantCatalog, names: &Names, sources: &Interner<ReferenceSource>) -> Self {
         let bind = |source: &ReferenceSource| {
             let fields = catalog.schemas().get(source.schema).map_or(&[][..], |schema| &schema.body.fields);

@@ -123,7 +123,7 @@ pub struct Rule {
 }
 
 impl Rule {
-    /// Compiles a rule of the catalogue.
+    /// Compiles a rule of the catalog.
     pub(crate) fn new(
         catalog: &TenantCatalog,
         names: &mut Names,
@@ -193,7 +193,7 @@ pub(crate) fn compare_name(names: &mut Names, (name, condition): (Name, Conditio
     }
 }
 
-/// Compiles an expression of the catalogue; `None` for one that does not parse (none is stored).
+/// Compiles an expression of the catalog; `None` for one that does not parse (none is stored).
 pub(crate) fn program(names: &mut Names, text: &str) -> Option<Program> {
     let ast = expr::parse(text).ok()?;
     Some(expr::compile(&ast, names))

@@ -282,7 +282,7 @@ impl Shared {
     }
 }
 
-/// Divides the steps that a whole compile may spend between the catalogue's cells.
+/// Divides the steps that a whole compile may spend between the catalog's cells.
 pub(super) fn cell_steps(catalog: &TenantCatalog) -> u32 {
     let steps =
         catalog.quotas().compiled_cells.saturating_mul(COMPILE_STEPS_PER_CELL) / catalog.compiled_cells().max(1);

@@ -22,7 +22,7 @@ const NAMES_FREE: usize = 1_000;
 
 impl Snapshot {
     /// The snapshot of `catalog`, which differs from the one this was made of by `touched`. O(touched offers + delta), and
-    /// O(what belongs to no offer + columns that follow from what changed of it) if that was touched; O(catalogue) only
+    /// O(what belongs to no offer + columns that follow from what changed of it) if that was touched; O(catalog) only
     /// where everything was.
     #[must_use]
     pub fn update(&self, catalog: &TenantCatalog, touched: &[Touched], revision: Revision) -> Snapshot {

@@ -1,4 +1,4 @@
-//! Random profiles with histories, escrow views, requests and instants over a catalogue.
+//! Random profiles with histories, escrow views, requests and instants over a catalog.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -38,7 +38,7 @@ use proffer_engine::profile::view::{EscrowView, Free, Instant};
 use proffer_engine::time::{DAY_MS, HOUR_MS, Period, Span, Timestamp};
 use proffer_engine::value::Value;
 
-use super::catalogue::{SEGMENTS, START};
+use super::catalog::{SEGMENTS, START};
 use super::dice::Dice;
 
 /// The units that a shard may spend, by cap.
@@ -96,7 +96,7 @@ impl Escrow {
     }
 }
 
-/// Everything beside the catalogue that a decision reads, but the request.
+/// Everything beside the catalog that a decision reads, but the request.
 pub struct Inputs {
     pub profile: Option<Profile>,
     pub symbols: Symbols,
@@ -340,7 +340,7 @@ fn profile(catalog: &TenantCatalog, symbols: &mut Symbols, at: &Instant, dice: &
     profile
 }
 
-/// Draws a customer's events, and returns the catalogue's metrics of them.
+/// Draws a customer's events, and returns the catalog's metrics of them.
 fn measured(catalog: &TenantCatalog, at: &Instant, dice: &mut Dice) -> Metrics {
     let mut times: Vec<Timestamp> = (0..dice.below(12)).map(|_| ago(at, dice)).collect();
     times.sort_unstable();

@@ -1,9 +1,9 @@
-//! The kernel gives the same decision as the naive evaluation, over random catalogues, profiles and requests.
+//! The kernel gives the same decision as the naive evaluation, over random catalogs, profiles and requests.
 //!
-//! A case is one request; each catalogue is asked many, so that [`CATALOGUES`] × [`REQUESTS`] cases cost seconds.
+//! A case is one request; each catalog is asked many, so that [`CATALOGS`] × [`REQUESTS`] cases cost seconds.
 //! What fails is shrunk to few commands and kept in `proptest-regressions/`.
 
-mod catalogue;
+mod catalog;
 mod dice;
 mod inputs;
 mod learners;
@@ -28,12 +28,12 @@ use proffer_engine::catalog::TenantCatalog;
 use proffer_engine::codec::encode;
 use proffer_engine::decide::request::{Duplicates, Explain, Request, SlotTarget};
 use proffer_engine::decide::trace::{Contention, Noting, Read, Trace};
-use proffer_engine::decide::{Scratch, Situation, Taking, decide, enrolments_of, take_of};
+use proffer_engine::decide::{Scratch, Situation, Taking, decide, enrollments_of, take_of};
 use proffer_engine::keys::PlacementKey;
 use proffer_engine::model::settings::GLOBAL_HOLDOUT;
 use proffer_engine::profile::command::{DecisionId, Idempotency, Take};
 use proffer_engine::profile::decision::{Arm, Decision, Proposition, PropositionKind};
-use proffer_engine::profile::experiments::{Enrolment, ExperimentId};
+use proffer_engine::profile::experiments::{Enrollment, ExperimentId};
 use proffer_engine::profile::phases::Phase;
 use proffer_engine::profile::symbols::Symbols;
 use proffer_engine::profile::view::Subject;
@@ -42,12 +42,12 @@ use proptest::prelude::*;
 use proptest::strategy::ValueTree;
 use proptest::test_runner::TestRunner;
 
-use catalogue::{Made, Plan};
+use catalog::{Made, Plan};
 use inputs::Inputs;
 
-/// Random catalogues, each with a profile.
-const CATALOGUES: u32 = 85;
-/// Requests asked of each catalogue and profile, on average.
+/// Random catalogs, each with a profile.
+const CATALOGS: u32 = 85;
+/// Requests asked of each catalog and profile, on average.
 const REQUESTS: usize = 32;
 
 /// Small ones, in which everything meets everything.
@@ -147,7 +147,7 @@ impl Kernel {
         inputs: &Inputs,
         request: &Request,
         decision: &Decision,
-        (idempotency, enrols): (Option<Idempotency>, bool),
+        (idempotency, enrolls): (Option<Idempotency>, bool),
     ) -> Option<Take> {
         let earlier = inputs
             .profile
@@ -160,7 +160,7 @@ impl Kernel {
             idempotency,
             supersedes: None,
             contended: false,
-            enrols,
+            enrolls,
             page: None,
             provenance: Default::default(),
         };
@@ -290,10 +290,10 @@ fn check_equal(
     let found = kernel.decide(snapshot, inputs, request);
     prop_assert_eq!(&found, &expected, "kernel left, naive right, for {:?}", request);
     check_shape(catalog, request, &found)?;
-    let mut place = enrolments_of(snapshot, None, request, &found, &inputs.at);
+    let mut place = enrollments_of(snapshot, None, request, &found, &inputs.at);
     // The API's tests check the sides of models.
-    place.iter_mut().for_each(|enrolment| enrolment.sides.clear());
-    prop_assert_eq!(place, enrolments(catalog, &expected), "compiled left, authored right, for {:?}", request);
+    place.iter_mut().for_each(|enrollment| enrollment.sides.clear());
+    prop_assert_eq!(place, enrollments(catalog, &expected), "compiled left, authored right, for {:?}", request);
     let silent = Request { explain: Explain::Off, ..request.clone() };
     let unexplained = Decision { explanation: None, ..found };
     prop_assert_eq!(&kernel.decide(snapshot, inputs, &silent), &unexplained, "explaining changes {:?}", request);
@@ -305,7 +305,7 @@ fn check_equal(
 }
 
 /// The place in an experiment that a decision gives somebody new, by the flow as it is authored.
-fn enrolments(catalog: &TenantCatalog, decision: &Decision) -> Vec<Enrolment> {
+fn enrollments(catalog: &TenantCatalog, decision: &Decision) -> Vec<Enrollment> {
     let Some(arm) = &decision.arm else { return Vec::new() };
     let treated = Arm { experiment: GLOBAL_HOLDOUT.to_owned(), control: false, stratum: None };
     let is_global = arm.experiment == GLOBAL_HOLDOUT;
@@ -319,14 +319,14 @@ fn enrolments(catalog: &TenantCatalog, decision: &Decision) -> Vec<Enrolment> {
         flow.and_then(|flow| flow.config.flow_config.experiment.as_ref()).filter(|experiment| experiment.enabled);
     let places =
         global.into_iter().chain(authored.map(|experiment| (arm, experiment.holdout_percent, experiment.window_days)));
-    places.filter_map(|(arm, percent, days)| enrolment(decision, arm, percent, days)).collect()
+    places.filter_map(|(arm, percent, days)| enrollment(decision, arm, percent, days)).collect()
 }
 
-fn enrolment(decision: &Decision, arm: &Arm, percent: f64, window_days: u32) -> Option<Enrolment> {
+fn enrollment(decision: &Decision, arm: &Arm, percent: f64, window_days: u32) -> Option<Enrollment> {
     let regular = |proposed: &&Proposition| proposed.kind == PropositionKind::Regular;
     let proposed = decision.propositions.iter().filter(regular).map(|proposed| proposed.offer);
     let offers: BTreeSet<_> = proposed.chain(decision.ghosts.iter().map(|ghost| ghost.offer)).collect();
-    (!offers.is_empty()).then(|| Enrolment {
+    (!offers.is_empty()).then(|| Enrollment {
         experiment: ExperimentId::of(&arm.experiment),
         control: arm.control,
         phase: Phase::of(percent),
@@ -338,7 +338,7 @@ fn enrolment(decision: &Decision, arm: &Arm, percent: f64, window_days: u32) -> 
 }
 
 /// A trace of the decision, stored and read again, comes to the same bytes: under the snapshot it was made under, and under one
-/// that is compiled from nothing but the catalogue.
+/// that is compiled from nothing but the catalog.
 fn check_replayed(
     kernel: &mut Kernel,
     snapshot: &Snapshot,
@@ -386,13 +386,13 @@ fn check_replayed(
     Ok(())
 }
 
-/// So many catalogues, times `SOAK` if that is set.
-fn config(catalogues: u32) -> ProptestConfig {
-    ProptestConfig { cases: proffer_fuzz::soak(catalogues), max_shrink_iters: 3_000, ..ProptestConfig::default() }
+/// So many catalogs, times `SOAK` if that is set.
+fn config(catalogs: u32) -> ProptestConfig {
+    ProptestConfig { cases: proffer_fuzz::soak(catalogs), max_shrink_iters: 3_000, ..ProptestConfig::default() }
 }
 
 proptest! {
-    #![proptest_config(config(CATALOGUES))]
+    #![proptest_config(config(CATALOGS))]
 
     #[test]
     fn kernel_decides_as_the_naive_evaluation(
@@ -527,7 +527,7 @@ impl Seen {
 
 #[test]
 #[ignore = "slow: ops/test-long runs it"]
-fn random_catalogues_are_rich() {
+fn random_catalogs_are_rich() {
     let mut runner = TestRunner::deterministic();
     let (mut accepted, mut refused, mut seen) = (0, 0, Seen::default());
     for _ in 0..300 {

@@ -1,4 +1,4 @@
-//! Behavioural metrics in rules, policies, formulas, filters and branches, with answers worked out by hand.
+//! Behavioral metrics in rules, policies, formulas, filters and branches, with answers worked out by hand.
 
 use proffer_engine::calendar::Calendar;
 use proffer_engine::catalog::{EntityKind, Op};
@@ -238,9 +238,9 @@ fn another_meaning_begins_anew_and_another_description_does_not() {
     assert_eq!(scene.made.refused.len(), refused + 2, "{:?}", scene.made.refused);
 }
 
-/// The same catalogue, to be changed without changing that one.
-fn rebuilt(made: &super::catalogue::Made) -> super::catalogue::Made {
-    let mut copy = super::catalogue::Made::empty(1);
+/// The same catalog, to be changed without changing that one.
+fn rebuilt(made: &super::catalog::Made) -> super::catalog::Made {
+    let mut copy = super::catalog::Made::empty(1);
     copy.catalog = made.catalog.clone();
     copy
 }

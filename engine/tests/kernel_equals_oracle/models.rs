@@ -11,7 +11,7 @@ use proffer_engine::profile::receptions::{Groups, Level, Reception};
 use proffer_engine::time::HOUR_MS;
 use proffer_engine::value::Value;
 
-use super::catalogue::Made;
+use super::catalog::Made;
 use super::scene::{Members, Scene, close, number, text};
 use super::*;
 

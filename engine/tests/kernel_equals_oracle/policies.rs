@@ -7,7 +7,7 @@ use proffer_engine::profile::state::{Exposure, InteractionHistory, OutcomeRecord
 use proffer_engine::time::{DAY_MS, HOUR_MS};
 use proffer_engine::value::Value;
 
-use super::catalogue::START;
+use super::catalog::START;
 use super::scene::{Members, Scene, number, text};
 use super::*;
 

@@ -4,7 +4,7 @@ use proffer_engine::catalog::{Op, ReferenceRow, Touched};
 use proffer_engine::profile::decision::Decision;
 use proffer_engine::value::Value;
 
-use super::catalogue::{create_reference_schema, put_reference_rows};
+use super::catalog::{create_reference_schema, put_reference_rows};
 use super::scene::{Members, Scene, number, text};
 use super::*;
 

@@ -6,11 +6,11 @@ use proffer_engine::keys::CustomerId;
 use proffer_engine::profile::view::Instant;
 use proffer_engine::value::Value;
 
-use super::catalogue::{Made, Plan, START};
+use super::catalog::{Made, Plan, START};
 use super::inputs::{Escrow, Inputs};
 use super::*;
 
-/// The ground of every random catalogue and nothing on it.
+/// The ground of every random catalog and nothing on it.
 fn ground() -> Made {
     Made::build(&Plan {
         offer_ids: 1,

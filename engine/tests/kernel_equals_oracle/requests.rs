@@ -12,7 +12,7 @@ use proffer_engine::profile::command::DecisionId;
 use proffer_engine::time::Timestamp;
 use proffer_engine::value::Value;
 
-use super::catalogue::SEGMENTS;
+use super::catalog::SEGMENTS;
 use super::dice::Dice;
 use super::inputs::{keys, number_value, offers, word_value};
 

@@ -1,4 +1,4 @@
-//! Small catalogues with answers worked out by hand from the documents, so that both evaluations are not wrong alike.
+//! Small catalogs with answers worked out by hand from the documents, so that both evaluations are not wrong alike.
 
 use proffer_engine::catalog::{EntityKind, Op};
 use proffer_engine::decide::request::{SlotRequest, SlotTarget};
@@ -14,7 +14,7 @@ use proffer_engine::profile::evidence::Tally;
 use proffer_engine::time::{DAY_MS, HOUR_MS};
 use proffer_engine::value::Value;
 
-use super::catalogue::START;
+use super::catalog::START;
 use super::scene::{Members, Scene, close, number, text};
 use super::*;
 

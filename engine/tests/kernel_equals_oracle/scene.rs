@@ -1,4 +1,4 @@
-//! A small catalogue to work an answer out for by hand.
+//! A small catalog to work an answer out for by hand.
 
 use proffer_engine::calendar::Calendar;
 use proffer_engine::catalog::{EntityKind, Op};
@@ -11,13 +11,13 @@ use proffer_engine::profile::view::Instant;
 use proffer_engine::time::{HOUR_MS, Timestamp};
 use proffer_engine::value::Value;
 
-use super::catalogue::{Made, START};
+use super::catalog::{Made, START};
 use super::inputs::{Escrow, Inputs};
 use super::*;
 
 pub type Members<'m> = &'m [(&'m str, Value)];
 
-/// A catalogue under construction and one customer.
+/// A catalog under construction and one customer.
 pub struct Scene {
     pub made: Made,
     pub profile: Profile,

@@ -93,7 +93,7 @@ impl Offload for Threads {
             Pool::Background => {
                 self.background().spawn_blocking(|| job.run());
             }
-            Pool::Bulk | Pool::Catalogue => {
+            Pool::Bulk | Pool::Catalog => {
                 self.bulk.spawn_blocking(|| job.run());
             }
         }

@@ -196,8 +196,8 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         make(directory.path(), &["a".to_owned(), "b.internal,10.0.0.7".to_owned()], 9).unwrap();
         let ((address, a), (_, b)) = (node(directory.path(), "a").await, node(directory.path(), "b.internal").await);
-        let (dialled, accepted) = tokio::join!(b.dial(&address), a.accept());
-        dialled.unwrap();
+        let (dialed, accepted) = tokio::join!(b.dial(&address), a.accept());
+        dialed.unwrap();
         let proof = accepted.unwrap().proof.unwrap();
         for (claimed, is_proven) in [
             ("b.internal:7170", true),

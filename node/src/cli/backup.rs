@@ -72,7 +72,7 @@ pub async fn run(args: BackupArgs) -> anyhow::Result<()> {
             let contents = verified(&file).with_context(|| file.display().to_string())?;
             let mut said = summary(&contents);
             for group in &contents.groups {
-                let name = group.shard.map_or("catalogue".to_owned(), |shard| format!("shard {}", shard.0));
+                let name = group.shard.map_or("catalog".to_owned(), |shard| format!("shard {}", shard.0));
                 write!(said, "\n{name:<10} entry {:>12}  {:032x}", group.entry, group.hash)?;
             }
             said

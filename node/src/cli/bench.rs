@@ -3,7 +3,7 @@
 //! Full load: every client asks again as soon as it is answered; latencies are corrected for the requests that a stalled client
 //! would have sent meanwhile. Half load: requests start on a fixed schedule, whether or not earlier ones are back, and latency
 //! counts from the scheduled start. In both a stall shows in every request it delayed (no coordinated omission). The ceiling
-//! is an axum handler in a process of its own that parses the same request and serialises an answer of the same size; both
+//! is an axum handler in a process of its own that parses the same request and serializes an answer of the same size; both
 //! are asked by the same bare HTTP/1.1 connections, one per client and node.
 
 use std::fmt;
@@ -47,7 +47,7 @@ pub struct BenchArgs {
     /// Start an in-memory node with this many offers, and benchmark it instead of the node at --url.
     #[arg(long, value_name = "NUMBER", value_parser = RangedU64ValueParser::<usize>::new().range(1..=BENCH_OFFERS_MAX))]
     offers: Option<usize>,
-    /// Benchmark a new three-node cluster on loopback instead: writes, decisions that take units, and catalogue changes.
+    /// Benchmark a new three-node cluster on loopback instead: writes, decisions that take units, and catalog changes.
     #[arg(long, conflicts_with_all = ["rate", "body", "customers", "path"])]
     cluster: bool,
     /// Load an in-memory node with two and ten times its capacity, and report how much it still serves.
@@ -228,7 +228,7 @@ impl fmt::Display for Runs {
     }
 }
 
-/// A node in a process of its own, with a generated catalogue.
+/// A node in a process of its own, with a generated catalog.
 pub(super) struct OwnNode {
     process: Process,
     pub(super) target: Target,
@@ -284,9 +284,9 @@ pub async fn serve_ceiling(args: CeilingArgs) -> anyhow::Result<()> {
     let handler = move |axum::Json(request): axum::Json<Value>| {
         let answer = Arc::clone(&answer);
         async move {
-            // The parsed request must not be optimised away.
+            // The parsed request must not be optimized away.
             std::hint::black_box(&request);
-            let bytes = serde_json::to_vec(&*answer).expect("a JSON value serialises");
+            let bytes = serde_json::to_vec(&*answer).expect("a JSON value serializes");
             ([("content-type", "application/json")], bytes)
         }
     };

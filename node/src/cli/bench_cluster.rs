@@ -33,7 +33,7 @@ const NODES: u16 = 3;
 const CUSTOMERS: u64 = 20_000;
 /// Number of those customers that are read. They have been written beforehand, however slow the machine is.
 const READ: u64 = 500;
-const CATALOGUE_WRITES: usize = 100;
+const CATALOG_WRITES: usize = 100;
 /// Units of the pool whose last ones are raced for.
 const POOL: u64 = 100;
 /// Leaders killed, one after the other.
@@ -127,7 +127,7 @@ pub(super) async fn run(offers: usize, shards: u16, clients: usize, seconds: u64
         }
     }
     let id = taken["id"].as_str().context("an offer has an id")?;
-    writeln!(out, "{}", catalogue_writes(&client, id).await?)?;
+    writeln!(out, "{}", catalog_writes(&client, id).await?)?;
     client.put(&format!("/offers/{id}"), &json!({"name": "taken", "status": "archived"})).await?;
     writeln!(out, "{}", last_units(&client, &load).await?)?;
     writeln!(out, "{}", failovers(&mut nodes, &addresses, directory.path()).await?)?;
@@ -227,17 +227,17 @@ fn is_of(answer: &Value, offer: &str) -> bool {
 }
 
 /// One offer is changed again and again; each answer says that every node decides by it.
-async fn catalogue_writes(client: &Client, offer: &str) -> anyhow::Result<Row> {
+async fn catalog_writes(client: &Client, offer: &str) -> anyhow::Result<Row> {
     let (mut latency_us, begun) = (histogram(), Instant::now());
-    for number in 0..CATALOGUE_WRITES {
+    for number in 0..CATALOG_WRITES {
         let body = json!({"shortDesc": format!("changed {number} times")});
         let begun = Instant::now();
-        client.put(&format!("/offers/{offer}?wait=all"), &body).await.context("a catalogue write")?;
+        client.put(&format!("/offers/{offer}?wait=all"), &body).await.context("a catalog write")?;
         latency_us.saturating_record(begun.elapsed().as_micros() as u64);
     }
-    let per_second = CATALOGUE_WRITES as f64 / begun.elapsed().as_secs_f64();
+    let per_second = CATALOG_WRITES as f64 / begun.elapsed().as_secs_f64();
     Ok(Row {
-        what: "catalogue write in force on all nodes (one by one)".to_owned(),
+        what: "catalog write in force on all nodes (one by one)".to_owned(),
         per_second,
         latency_us,
         errors: 0,

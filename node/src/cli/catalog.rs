@@ -24,7 +24,7 @@ pub struct CatalogArgs {
 
 #[derive(Debug, Subcommand)]
 enum CatalogCommand {
-    /// Print the whole catalogue.
+    /// Print the whole catalog.
     Export,
     /// Show what `apply` would change, without writing anything.
     Diff {
@@ -48,12 +48,12 @@ enum CatalogCommand {
 }
 
 /// Entities by kind, as a file has them.
-type Catalogue = BTreeMap<String, Vec<Map<String, Value>>>;
+type Catalog = BTreeMap<String, Vec<Map<String, Value>>>;
 
 /// Runs the command.
 ///
 /// # Errors
-/// When the file is no catalogue, or the node refuses it.
+/// When the file is no catalog, or the node refuses it.
 pub async fn run(args: CatalogArgs) -> anyhow::Result<()> {
     let client = Client::new(args.target)?;
     match args.command {
@@ -66,14 +66,14 @@ pub async fn run(args: CatalogArgs) -> anyhow::Result<()> {
             Ok(())
         }
         CatalogCommand::Apply { file, publish, prune } => {
-            let mut catalogue = read(&file)?;
-            let Diff { changes, gone, .. } = diff(&client, &file, &catalogue, (prune, publish)).await?;
+            let mut catalog = read(&file)?;
+            let Diff { changes, gone, .. } = diff(&client, &file, &catalog, (prune, publish)).await?;
             // Rules must be deleted before the offers that they name, so those offers are paused first.
             for (kind, line) in gone.iter().filter_map(|missing| missing.pause.clone()) {
-                catalogue.entry(kind.as_str().to_owned()).or_default().push(line);
+                catalog.entry(kind.as_str().to_owned()).or_default().push(line);
             }
             let written = client
-                .post(&format!("/import?replace=true&wait=all&publish={publish}"), &serde_json::to_value(&catalogue)?)
+                .post(&format!("/import?replace=true&wait=all&publish={publish}"), &serde_json::to_value(&catalog)?)
                 .await
                 .map_err(|error| with_line_faults(&file, error))?;
             warn(&written);
@@ -92,21 +92,21 @@ pub async fn run(args: CatalogArgs) -> anyhow::Result<()> {
     }
 }
 
-fn read(file: &Path) -> anyhow::Result<Catalogue> {
+fn read(file: &Path) -> anyhow::Result<Catalog> {
     let text = std::fs::read(file).with_context(|| format!("cannot read {}", file.display()))?;
-    let catalogue: Catalogue = serde_json::from_slice(&text)
+    let catalog: Catalog = serde_json::from_slice(&text)
         .with_context(|| format!("{} is no object of lists by kind, as `export` prints it", file.display()))?;
-    match catalogue.keys().find(|kind| EntityKind::parse(kind).is_none()) {
+    match catalog.keys().find(|kind| EntityKind::parse(kind).is_none()) {
         Some(kind) => {
             bail!("{}: {kind:?} is nothing that is authored; `proffer import` takes profiles and rows", file.display())
         }
-        None => Ok(catalogue),
+        None => Ok(catalog),
     }
 }
 
-/// Fetches the current authored catalogue, without the fields that the system adds.
-async fn authored(client: &Client) -> anyhow::Result<Catalogue> {
-    let mut all = Catalogue::new();
+/// Fetches the current authored catalog, without the fields that the system adds.
+async fn authored(client: &Client) -> anyhow::Result<Catalog> {
+    let mut all = Catalog::new();
     let mut keep = |kind: EntityKind, entity: &Value| {
         let members = entity.as_object().into_iter().flatten();
         let authored = kind.authored_members();
@@ -150,14 +150,9 @@ struct Diff {
 }
 
 /// Lets the node try the file, and prints the differences.
-async fn diff(
-    client: &Client,
-    file: &Path,
-    catalogue: &Catalogue,
-    (prune, publish): (bool, bool),
-) -> anyhow::Result<Diff> {
+async fn diff(client: &Client, file: &Path, catalog: &Catalog, (prune, publish): (bool, bool)) -> anyhow::Result<Diff> {
     let path = format!("/import?replace=true&dryRun=true&publish={publish}");
-    let tried = client.post(&path, &serde_json::to_value(catalogue)?).await;
+    let tried = client.post(&path, &serde_json::to_value(catalog)?).await;
     let tried = tried.map_err(|error| with_line_faults(file, error))?;
     let mut changes = Vec::new();
     for of in tried["kinds"].as_array().into_iter().flatten() {
@@ -170,7 +165,7 @@ async fn diff(
         }));
     }
     let here = authored(client).await?;
-    let gone = if prune { missing(&here, catalogue) } else { Vec::new() };
+    let gone = if prune { missing(&here, catalog) } else { Vec::new() };
     check_deletions(client, &gone).await?;
     say(&here, &changes, &gone)?;
     Ok(Diff { changes, gone, tried })
@@ -231,14 +226,14 @@ struct Missing {
 }
 
 /// Returns the authored entities that are not in the file. Each comes before the entities it refers to.
-fn missing(here: &Catalogue, catalogue: &Catalogue) -> Vec<Missing> {
+fn missing(here: &Catalog, catalog: &Catalog) -> Vec<Missing> {
     let offers = here.get(EntityKind::Offer.as_str()).into_iter().flatten();
     let competing: BTreeSet<_> =
         offers.filter(|offer| offer["kind"] == "general").map(|offer| offer["id"].as_str()).collect();
     let mut missing = Vec::new();
     for kind in EntityKind::REFERRED_FIRST.into_iter().rev() {
         let (word, name) = (kind.as_str(), if kind == EntityKind::Flow { "key" } else { "name" });
-        let of_file = catalogue.get(word).into_iter().flatten();
+        let of_file = catalog.get(word).into_iter().flatten();
         let words = |entity: &'_ Map<String, Value>| -> Vec<String> {
             ["id", name].iter().filter_map(|member| entity.get(*member)?.as_str().map(str::to_owned)).collect()
         };
@@ -280,7 +275,7 @@ fn with_names(member: &str, value: &Value, names: &BTreeMap<&str, Option<&Value>
     }
 }
 
-fn say(here: &Catalogue, changes: &[Change], gone: &[Missing]) -> anyhow::Result<()> {
+fn say(here: &Catalog, changes: &[Change], gone: &[Missing]) -> anyhow::Result<()> {
     let stored = here.values().flatten().filter_map(|entity| Some((entity.get("id")?.as_str()?, entity.get("name")?)));
     let created = changes.iter().filter(|change| change.before.is_null());
     let created = created.filter_map(|change| Some((change.id.as_str(), change.after.get("name")?)));

@@ -89,7 +89,7 @@ enum ClusterCommand {
     },
     /// Transfer the leadership of a shard to another node.
     Transfer {
-        /// Shard number, or `meta` for the catalogue's group.
+        /// Shard number, or `meta` for the catalog's group.
         #[arg(value_parser = shard_id)]
         shard: String,
         /// Node name, such as n3. The node must be a voter of the shard.
@@ -281,7 +281,7 @@ pub fn status(answer: &Value) -> String {
     // Writing to a String cannot fail.
     let _ = writeln!(
         out,
-        "cluster {} · {} shards · redundancy: {}\ncatalogue: revision {}, led by {}",
+        "cluster {} · {} shards · redundancy: {}\ncatalog: revision {}, led by {}",
         table::text(&answer["cluster"]),
         table::text(&answer["shards"]),
         table::text(&answer["redundancy"]),

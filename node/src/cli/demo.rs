@@ -32,7 +32,7 @@ pub struct DemoArgs {
 /// Sample data sets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Data {
-    /// A coffee house's rewards programme: ten offers, a thousand members.
+    /// A coffee house's rewards program: ten offers, a thousand members.
     Rewards,
     /// Open Bandit: 34 real items, ten thousand logged visits replayed.
     OpenBandit,

@@ -75,7 +75,7 @@ pub enum Command {
     Import(import::ImportArgs),
     /// Export customer data in the form that `import` reads.
     Export(export::ExportArgs),
-    /// Export the catalogue, compare it with a file, or apply a file.
+    /// Export the catalog, compare it with a file, or apply a file.
     Catalog(catalog::CatalogArgs),
     /// Ask a running node for a decision.
     Decide(decide::DecideArgs),

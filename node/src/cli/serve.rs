@@ -84,7 +84,7 @@ pub struct ServeArgs {
     /// Directory for this node's log and snapshots. It is created if missing. Only one node can use it at a time.
     #[arg(long, default_value = "proffer-data", conflicts_with = "ephemeral")]
     pub data: PathBuf,
-    /// Guarantee of an acknowledgement: a majority of the shard's nodes has synced the write to disk, or only holds it in memory. In the second case,
+    /// Guarantee of an acknowledgment: a majority of the shard's nodes has synced the write to disk, or only holds it in memory. In the second case,
     /// a cluster node begins with the other nodes' data at every start.
     #[arg(long, value_enum, default_value = "fsync")]
     pub durability: DurabilityArg,
@@ -362,7 +362,7 @@ impl ServeArgs {
     }
 }
 
-/// An address with a port that can be dialled.
+/// An address with a port that can be dialed.
 fn host_and_port(text: &str) -> Result<String, String> {
     let (host, port) = text.rsplit_once(':').ok_or("must be HOST:PORT")?;
     let is_bare_ipv6 = host.contains(':') && !host.starts_with('[');

@@ -1,5 +1,5 @@
-//! A coffee-house rewards programme: ten offers on four channels, rules over income, age and membership, and members made by
-//! a seeded generator shaped like the teaching data sets of such programmes (a share of unknown ages, income in thousands).
+//! A coffee-house rewards program: ten offers on four channels, rules over income, age and membership, and members made by
+//! a seeded generator shaped like the teaching data sets of such programs (a share of unknown ages, income in thousands).
 
 use anyhow::Context;
 use serde_json::{Value, json};
@@ -10,7 +10,7 @@ use crate::client::Client;
 
 /// Members that `proffer demo` loads.
 pub const DEMO_MEMBERS: usize = 1_000;
-/// Age that programmes of this kind record for "not told".
+/// Age that programs of this kind record for "not told".
 const AGE_UNKNOWN: u64 = 118;
 
 struct Sample {
@@ -66,7 +66,7 @@ pub fn member(seed: u64, number: usize) -> Value {
     })
 }
 
-/// A member as the teaching data set of such programmes records one: a line with id, age, gender, income, became_member_on.
+/// A member as the teaching data set of such programs records one: a line with id, age, gender, income, became_member_on.
 ///
 /// # Errors
 /// When the line is not such an object.
@@ -83,7 +83,7 @@ pub fn recorded_member(line: &str) -> anyhow::Result<Value> {
     }))
 }
 
-/// Loads catalogue and members.
+/// Loads catalog and members.
 ///
 /// # Errors
 /// When the node refuses anything.

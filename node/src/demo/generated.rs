@@ -1,5 +1,5 @@
-//! A generated catalogue of any size for measuring: offers in categories, each with a creative, rules that tell customers apart,
-//! profile caps on every tenth. The same number gives the same catalogue.
+//! A generated catalog of any size for measuring: offers in categories, each with a creative, rules that tell customers apart,
+//! profile caps on every tenth. The same number gives the same catalog.
 
 use hyper::Method;
 use serde_json::{Value, json};
@@ -62,7 +62,7 @@ fn member(number: usize) -> Value {
     })
 }
 
-/// Loads a catalogue of `offers` offers, with customers to ask for.
+/// Loads a catalog of `offers` offers, with customers to ask for.
 ///
 /// # Errors
 /// When the node refuses anything.

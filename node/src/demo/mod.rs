@@ -1,4 +1,4 @@
-//! Sample catalogues and what is shown with them. Each loads through the public HTTP interface, as any operator would.
+//! Sample catalogs and what is shown with them. Each loads through the public HTTP interface, as any operator would.
 
 use anyhow::Context;
 use hyper::Method;

@@ -1,4 +1,4 @@
-//! Open Bandit, men's campaign: 34 real items as offers, 10,000 logged visits replayed over HTTP (data and licence:
+//! Open Bandit, men's campaign: 34 real items as offers, 10,000 logged visits replayed over HTTP (data and license:
 //! `node/data/open-bandit-men`).
 //!
 //! The log says which item *another* policy showed; we decide for ourselves and record an impression of what we proposed at
@@ -68,7 +68,7 @@ fn visits() -> anyhow::Result<Vec<Visit>> {
     Ok(visits)
 }
 
-/// Loads catalogue and profiles.
+/// Loads catalog and profiles.
 ///
 /// # Errors
 /// When the node refuses anything.

@@ -1,4 +1,4 @@
-//! The catalogue behind the demo's shop. The page is in `clients/typescript/example`.
+//! The catalog behind the demo's shop. The page is in `clients/typescript/example`.
 //!
 //! The shop has a channel of its own, so its creatives change no other decision of the demo.
 //! Its flow ranks by priority, so what the demo learns does not change it.
@@ -12,13 +12,13 @@ use serde_json::{Value, json};
 use super::{create, retrying};
 use crate::client::Client;
 
-/// Adds the shop to the catalogue of [`super::coffee::load`]. The page may call from the node's own origin, under each of its local names.
+/// Adds the shop to the catalog of [`super::coffee::load`]. The page may call from the node's own origin, under each of its local names.
 ///
 /// # Errors
 /// When the node refuses anything.
 pub async fn load(client: &Client) -> anyhow::Result<()> {
-    let catalogue: Value = serde_json::from_str(include_str!("shop.json"))?;
-    retrying(async || client.post("/import", &catalogue).await).await?;
+    let catalog: Value = serde_json::from_str(include_str!("shop.json"))?;
+    retrying(async || client.post("/import", &catalog).await).await?;
     retrying(async || client.post("/decision-flows/publish", &json!({"id": "shop"})).await).await?;
     let url = &client.target().url;
     let (_, port) = url.rsplit_once(':').context("the node's address has a port")?;

@@ -15,7 +15,7 @@ use crate::limits::{DEMO_FIRST_VISITS, DEMO_VISIT_PAUSE, DEMO_VISITORS};
 /// Seed of the visitors. They are other people than the members, whose caps stay unused.
 const SEED: u64 = 11;
 /// The offer that visitors like best.
-const FAVOURITE: &str = "Weekend brunch for two";
+const FAVORITE: &str = "Weekend brunch for two";
 
 /// Adds to [`coffee::load`] what the console shows: traces, a holdout, a draft, and a budget with an end date.
 ///
@@ -25,7 +25,7 @@ pub async fn prepare(client: &Client) -> anyhow::Result<()> {
     let put = async |path: &str, body: Value| retrying(async || client.put(path, &body).await).await;
     put("/settings", json!({"tracePercent": 20, "defaultFlowKey": "rewards"})).await?;
     let in_a_week = iso(SystemClock.wall().plus_ms(7 * DAY_MS));
-    put(&format!("/offers/{}", FAVOURITE.replace(' ', "%20")), json!({"schedule": {"endDate": in_a_week}})).await?;
+    put(&format!("/offers/{}", FAVORITE.replace(' ', "%20")), json!({"schedule": {"endDate": in_a_week}})).await?;
     create(
         client,
         "algorithm-models",
@@ -56,7 +56,7 @@ fn node_setting<'a>(flow: &'a mut Value, node: &str, member: &str) -> anyhow::Re
 /// Sends visitors to the nodes in turn: the first ones at once, then a few each second. It runs until it is dropped.
 pub async fn run(clients: Vec<Client>) {
     for (number, client) in (0..).zip(clients.iter().cycle()) {
-        // The user may have killed this node, or changed the catalogue.
+        // The user may have killed this node, or changed the catalog.
         let visited = visit(client, number).await.inspect_err(|error| tracing::debug!(%error, "a visit failed"));
         if number >= DEMO_FIRST_VISITS || visited.is_err() {
             sleep(DEMO_VISIT_PAUSE).await;
@@ -64,7 +64,7 @@ pub async fn run(clients: Vec<Client>) {
     }
 }
 
-/// One visitor sees the best offer. One in three buys the favourite, and one in ten another. One in twenty buys without an offer.
+/// One visitor sees the best offer. One in three buys the favorite, and one in ten another. One in twenty buys without an offer.
 async fn visit(client: &Client, number: usize) -> anyhow::Result<()> {
     let visitor = number % DEMO_VISITORS;
     let (channel, flow) = [("web", "rewards"), ("mobile", "app"), ("email", "rewards"), ("mobile", "app")][number % 4];
@@ -77,14 +77,14 @@ async fn visit(client: &Client, number: usize) -> anyhow::Result<()> {
     let buys = |one_in| coffee::draw(SEED, number, "buys").is_multiple_of(one_in);
     let mut purchase = json!({"customerId": customer, "outcome": "conversion", "conversionValue": 9, "idempotencyKey": format!("bought-{number}")});
     let has_bought = if shown.is_null() {
-        purchase["offerId"] = json!(FAVOURITE);
+        purchase["offerId"] = json!(FAVORITE);
         buys(20)
     } else {
         let decision = &answer["recommendationId"];
         respond(client, &answer, &shown["rank"], "impression", &format!("shown-{number}")).await?;
         client.post("/release", &json!({"customerId": customer, "recommendationId": decision})).await?;
         (purchase["recommendationId"], purchase["rank"]) = (decision.clone(), shown["rank"].clone());
-        buys(if shown["offerName"] == FAVOURITE { 3 } else { 10 })
+        buys(if shown["offerName"] == FAVORITE { 3 } else { 10 })
     };
     if has_bought {
         client.post("/respond", &purchase).await?;

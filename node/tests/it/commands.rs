@@ -290,16 +290,16 @@ async fn demo_shows_decisions_and_keeps_serving() {
         if answer.is_ok_and(|answer| answer["count"] == 3) {
             break;
         }
-        assert!(tokio::time::Instant::now() < patience, "the demo's catalogue did not come up");
+        assert!(tokio::time::Instant::now() < patience, "the demo's catalog did not come up");
         tokio::time::sleep(std::time::Duration::from_millis(100)).await;
     }
 }
 
 #[tokio::test]
-async fn a_catalogue_is_exported_compared_and_brought_to_another_node() {
+async fn a_catalog_is_exported_compared_and_brought_to_another_node() {
     let (first, second) = (Node::start(None), Node::start(None));
     let files = tempfile::tempdir().expect("a temporary directory");
-    let file = files.path().join("catalogue.json").display().to_string();
+    let file = files.path().join("catalog.json").display().to_string();
     let ok = |node: &Node, arguments: &[&str]| {
         let output = run(node, &[&["catalog"], arguments].concat());
         assert!(output.status.success(), "{arguments:?}: {}", text(&output.stderr));
@@ -371,9 +371,9 @@ fn an_exported_trail_is_verified_and_one_that_somebody_else_signed_is_not() {
 }
 
 #[tokio::test]
-async fn an_older_catalogue_file_undoes_no_revocation() {
+async fn an_older_catalog_file_undoes_no_revocation() {
     let (node, files) = (Node::start(None), tempfile::tempdir().expect("a temporary directory"));
-    let (client, file) = (node.client(), files.path().join("catalogue.json").display().to_string());
+    let (client, file) = (node.client(), files.path().join("catalog.json").display().to_string());
     let catalog = |arguments: &[&str]| {
         let output = run(&node, &[&["catalog"], arguments].concat());
         (output.status.success(), text(&output.stdout), text(&output.stderr))

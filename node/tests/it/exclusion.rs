@@ -1,5 +1,5 @@
 //! From the moment an emergency exclusion is acknowledged, no request that is sent is answered with the offer, by any node: whichever is
-//! stopped and continued meanwhile, and whether or not the leader of the catalogue is lost over it.
+//! stopped and continued meanwhile, and whether or not the leader of the catalog is lost over it.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
@@ -22,9 +22,9 @@ const CUSTOMERS: usize = 40;
 /// 2.1 s for a node that has stopped, and an election. A debug build on a machine that runs other tests is slower than its timers.
 const ACKNOWLEDGED_MAX: Duration =
     if cfg!(debug_assertions) { Duration::from_secs(20) } else { Duration::from_secs(5) };
-/// The time for which the catalogue's leader stays stopped after the acknowledgement.
+/// The time for which the catalog's leader stays stopped after the acknowledgment.
 const LEADER_STOPPED: Duration = Duration::from_millis(1_000);
-/// The same for another node. If the acknowledgement came too early, the node has its lease and leads its shards when it goes on, and
+/// The same for another node. If the acknowledgment came too early, the node has its lease and leads its shards when it goes on, and
 /// has the requests at hand as soon as it has the exclusion.
 const FOLLOWER_STOPPED: Duration = Duration::from_millis(30);
 /// The time for which a killed node stays down.
@@ -37,9 +37,9 @@ const SENT_TO_STOPPED: usize = 40;
 /// A fault that is injected around an exclusion.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Fault {
-    /// A node that does not lead the catalogue is stopped before it.
+    /// A node that does not lead the catalog is stopped before it.
     FollowerStopped,
-    /// The node that leads the catalogue is stopped before it.
+    /// The node that leads the catalog is stopped before it.
     LeaderStopped,
     /// It is killed so many milliseconds after the exclusion was sent through another node.
     LeaderKilledAfter(u64),
@@ -202,7 +202,7 @@ async fn suffer(nodes: &mut Nodes, known: &Arc<Known>, fault: Fault, offer: Stri
     (took, answered)
 }
 
-/// Excludes an offer under each of these faults, under load: how long each acknowledgement took, and in words how it went.
+/// Excludes an offer under each of these faults, under load: how long each acknowledgment took, and in words how it went.
 async fn exclude_under(faults: &[Fault]) -> (Vec<Duration>, String) {
     let (mut times, mut output) = (Vec::new(), String::new());
     let mut nodes = Nodes::start(NODES, SHARDS).await;

@@ -23,12 +23,12 @@ impl Shop {
     pub async fn offering_if(attribute: &str, operator: &str, value: Value) -> Shop {
         let shop = Shop::start();
         let config = json!({"attribute": attribute, "operator": operator, "value": value});
-        let catalogue = json!({
+        let catalog = json!({
             "channels": [{"name": "web"}],
             "offers": [{"name": "A", "status": "active"}],
             "qualification-rules": [{"name": "rule", "ruleType": "attribute_condition", "config": config}],
         });
-        shop.node.client().post("/import?wait=all", &catalogue).await.expect("the catalogue is valid");
+        shop.node.client().post("/import?wait=all", &catalog).await.expect("the catalog is valid");
         shop
     }
 

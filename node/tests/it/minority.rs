@@ -43,9 +43,9 @@ async fn a_node_alone_of_three_says_what_it_misses_and_decides_nothing_until_it_
     let ask = json!({"customerId": "ann"});
     nodes.kill(0);
     nodes.kill(1);
-    says(&client, "no leader for the catalogue").await;
+    says(&client, "no leader for the catalog").await;
     // Until its leases end, it may still answer decisions that record nothing.
-    says(&client, "no catalogue lease").await;
+    says(&client, "no catalog lease").await;
     for _ in 0..3 {
         let (status, problem) = refused(&client, Method::POST, "/api/v1/recommend", &ask).await;
         assert_eq!((status, &problem["retryable"]), (503, &json!(true)), "{problem}");

@@ -197,7 +197,7 @@ impl Nodes {
         self.found(&path, |there| self.at(&there["httpAddress"])).await
     }
 
-    /// Returns the node that leads the catalogue, as one that runs sees it.
+    /// Returns the node that leads the catalog, as one that runs sees it.
     pub async fn meta_leader(&self) -> usize {
         self.found("/cluster/status", |status| self.named(status, &status["metaLeader"])).await
     }

@@ -9,7 +9,7 @@ use crate::process::Node;
 async fn ten_thousand_visits_replay_without_error_repetition_or_cap_overrun() {
     let node = Node::start(None);
     let client = node.client();
-    open_bandit::load(&client).await.expect("the catalogue loads");
+    open_bandit::load(&client).await.expect("the catalog loads");
     let replayed = open_bandit::replay(&client, 10_000, |_| {}).await.expect("every row is answered within its caps");
     assert_eq!(replayed.rows, 10_000);
     assert_eq!(replayed.propositions, 30_000, "34 offers always fill 3 slots");

@@ -125,7 +125,7 @@ async fn acknowledged_impressions_survive_kill_nine_and_no_cap_is_exceeded() {
 }
 
 #[tokio::test]
-async fn a_terminated_node_ends_well_and_comes_back_with_its_catalogue_and_profiles() {
+async fn a_terminated_node_ends_well_and_comes_back_with_its_catalog_and_profiles() {
     let data = tempfile::tempdir().expect("a temporary directory");
     let node = Node::start(Some(data.path()));
     let client = node.client();

@@ -1,4 +1,4 @@
-//! The rewards programme with as many members as the teaching data set it is shaped like.
+//! The rewards program with as many members as the teaching data set it is shaped like.
 
 use proffer_node::demo::coffee;
 use serde_json::Value;
@@ -14,7 +14,7 @@ async fn rules_over_income_age_and_membership_hold_for_every_member_asked() {
     let node = Node::start(None);
     let client = node.client();
     let members: Vec<Value> = (0..MEMBERS).map(|number| coffee::member(7, number)).collect();
-    coffee::load(&client, &members).await.expect("catalogue and members load");
+    coffee::load(&client, &members).await.expect("catalog and members load");
     let mut proposed = 0;
     for member in members.iter().step_by(MEMBERS / ASKED) {
         let attribute = |name: &str| member["attributes"][name].as_f64();

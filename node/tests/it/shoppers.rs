@@ -1,4 +1,4 @@
-//! Clients that call through all nodes in turn while these come and go, and know afterwards what was acknowledged to them.
+//! Clients that call through all nodes in turn while these come and go, and know afterward what was acknowledged to them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

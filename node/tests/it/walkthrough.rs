@@ -13,7 +13,7 @@ const AFTER: &str = r#"
 test "$(proffer cluster status --output json | grep -o '"isUp": *true' | wc -l)" = 3
 curl -sSf --cacert certs/ca.pem -H "Authorization: Bearer $(cat prometheus.key)" https://localhost:7070/metrics > metrics
 grep -q proffer_ready metrics
-until PROFFER_URL=https://localhost:7072 proffer catalog export > catalogue.json; do sleep 1; done
+until PROFFER_URL=https://localhost:7072 proffer catalog export > catalog.json; do sleep 1; done
 "#;
 
 /// The first block of commands under a heading.

@@ -7,7 +7,7 @@ use crate::{escrow, merges, moves};
 /// The depth of the search.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Depth {
-    /// Seconds, without optimisation: what `cargo test` does.
+    /// Seconds, without optimization: what `cargo test` does.
     Short,
     /// Minutes, in a release build.
     Further,

@@ -1,4 +1,4 @@
-//! The naive evaluation: walks every offer through every stage, for every slot, straight over the authored catalogue.
+//! The naive evaluation: walks every offer through every stage, for every slot, straight over the authored catalog.
 //!
 //! This is the executable form of the documented semantics. It has no index, no cache and no early stop, and
 //! it shares nothing with the kernel but the leaf functions beside it, the expression language, and what learns of customers who are alike

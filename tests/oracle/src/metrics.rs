@@ -1,4 +1,4 @@
-//! The value of a behavioural metric: everything it counted for the group at hand, looked at one by one.
+//! The value of a behavioral metric: everything it counted for the group at hand, looked at one by one.
 
 use proffer_engine::catalog::TenantCatalog;
 use proffer_engine::decide::request::Request;

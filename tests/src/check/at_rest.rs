@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use proffer_cluster::catalogue::state::MetaState;
+use proffer_cluster::catalog::state::MetaState;
 use proffer_cluster::types::group::Group;
 use proffer_engine::budget::ledger::AccountState;
 use proffer_engine::keys::ShardId;

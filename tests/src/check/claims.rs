@@ -18,7 +18,7 @@ struct Claim {
     host: usize,
     /// Groups of which it answers reads without asking, with its term.
     reads: Vec<(Group, u64)>,
-    /// The catalogue under which it decides, if it may.
+    /// The catalog under which it decides, if it may.
     decides_under: Option<u64>,
     /// The violated invariants that it has found itself.
     violations: Vec<String>,

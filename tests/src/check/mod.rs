@@ -7,7 +7,7 @@ pub mod invariants;
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 
-use proffer_cluster::catalogue::state::MetaState;
+use proffer_cluster::catalog::state::MetaState;
 use proffer_cluster::requests::Examined;
 use proffer_cluster::types::group::Group;
 use proffer_engine::profile::command::Position;

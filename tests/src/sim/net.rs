@@ -271,12 +271,12 @@ pub struct SimHost {
 }
 
 /// Forgets the dial when its caller does.
-struct Dialling<'a> {
+struct Dialing<'a> {
     id: u64,
     fabric: &'a Fabric,
 }
 
-impl Drop for Dialling<'_> {
+impl Drop for Dialing<'_> {
     fn drop(&mut self) {
         let dial = self.fabric.lock().dials.remove(&self.id);
         // A stream in it says goodbye, and locks the network for that.
@@ -296,9 +296,9 @@ impl Network for SimHost {
                 state.dials.insert(id, dial);
                 id
             };
-            let dialling = Dialling { id, fabric: &self.fabric };
+            let dialing = Dialing { id, fabric: &self.fabric };
             poll_fn(|context| {
-                let mut state = dialling.fabric.lock();
+                let mut state = dialing.fabric.lock();
                 match state.dials.get_mut(&id) {
                     // The host has crashed, and this with it.
                     None => Poll::Pending,

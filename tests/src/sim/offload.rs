@@ -61,7 +61,7 @@ impl Shared {
     fn delay_ms(&self, lane: Pool) -> u64 {
         let slow = match lane {
             Pool::Log => &self.pace.log_ms,
-            Pool::Bulk | Pool::Catalogue | Pool::Background => &self.pace.bulk_ms,
+            Pool::Bulk | Pool::Catalog | Pool::Background => &self.pace.bulk_ms,
         };
         let slow = slow.load(Ordering::SeqCst);
         let slow = if slow == 0 { 0 } else { self.draws.heavy(slow, slow * 8) };
@@ -92,7 +92,7 @@ impl Offload for SimOffload {
                 self.0.log.lock().expect("no holder panics").push_back(job);
                 self.0.more.notify_one();
             }
-            Pool::Bulk | Pool::Catalogue | Pool::Background => {
+            Pool::Bulk | Pool::Catalog | Pool::Background => {
                 let shared = Arc::clone(&self.0);
                 let run: std::pin::Pin<Box<dyn Future<Output = ()> + Send>> =
                     Box::pin(async move { shared.run(Pool::Bulk, job).await });

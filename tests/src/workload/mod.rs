@@ -49,7 +49,7 @@ const FEED: &str = "feed";
 /// The field of a decision that tells what was read of the customer.
 const NUMBER: &str = "number";
 
-/// An offer of the catalogue.
+/// An offer of the catalog.
 #[derive(Clone, Debug)]
 pub struct Offer {
     /// Its id.
@@ -177,7 +177,7 @@ pub struct Workload {
     clients: Vec<Client>,
     /// Everything so far.
     pub history: Vec<Operation>,
-    /// The catalogue.
+    /// The catalog.
     pub offers: Vec<Offer>,
     /// The orders of the shop.
     pub orders: Vec<orders::Order>,
@@ -190,7 +190,7 @@ pub struct Workload {
     pub violations: Vec<String>,
     /// Nothing new is begun.
     pub is_over: bool,
-    /// A catalogue revision that somebody was told of.
+    /// A catalog revision that somebody was told of.
     known_revision: u64,
     numbers: u64,
     /// The newest revision with an exclusion that was acknowledged.
@@ -240,7 +240,7 @@ impl Workload {
         }
     }
 
-    /// Returns the entities that the catalogue must contain, as `POST` bodies with a role each.
+    /// Returns the entities that the catalog must contain, as `POST` bodies with a role each.
     pub fn wanted(&self) -> Vec<(&'static str, Value, Option<Role>)> {
         let (scarce, few) = (self.draws.between(30, 150), self.draws.between(1, 3));
         let lapse = self.draws.between(1, LAPSE_S_MAX);

@@ -52,7 +52,7 @@ fn profile_id(number: u64) -> String {
 }
 
 impl Workload {
-    /// Returns the profile id of a new visitor. Some opt out soon afterwards.
+    /// Returns the profile id of a new visitor. Some opt out soon afterward.
     pub(super) fn new_visitor(&mut self, unique: u64) -> String {
         self.page.next = unique.is_multiple_of(3).then_some(unique).or(self.page.next);
         profile_id(unique)

@@ -27,7 +27,7 @@ fn main() {
         100.0 * log.rate()
     );
     println!(
-        "| Policy | IPS | self-normalised | gain over uniform | effective rows | clicks with weight | replay: clicks of matched rows |"
+        "| Policy | IPS | self-normalized | gain over uniform | effective rows | clicks with weight | replay: clicks of matched rows |"
     );
     println!("|---|---|---|---|---|---|---|");
     for (name, learner) in learners {
@@ -36,7 +36,7 @@ fn main() {
         println!(
             "| {name} | {} | {} | {} | {:.0} | {} | {} |",
             of(judged.weighted),
-            of(judged.normalised),
+            of(judged.normalized),
             of(judged.gain),
             judged.effective_rows,
             judged.clicks,

@@ -158,7 +158,7 @@ pub async fn revoke(ctx: Arc<RequestContext>) -> HandlerResult {
     Ok(at_revision(no_content(), changed.revision))
 }
 
-/// Returns the tenant's latest authored catalogue, which holds its keys. Keys take effect at once, regardless of which catalogue is used for
+/// Returns the tenant's latest authored catalog, which holds its keys. Keys take effect at once, regardless of which catalog is used for
 /// decisions.
 pub(super) fn authored(ctx: &RequestContext, tenant: &TenantId) -> Result<Arc<TenantCatalog>, Problem> {
     ctx.handle().authored(tenant).ok_or_else(|| Problem::not_found(format!("tenant {tenant}")))

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use axum::http::StatusCode;
-use proffer_cluster::catalogue::keyring::Identity;
-use proffer_cluster::catalogue::roster::NodeStanding;
+use proffer_cluster::catalog::keyring::Identity;
+use proffer_cluster::catalog::roster::NodeStanding;
 use proffer_cluster::requests::{ClusterReport, GroupReport, NodeReport, Operation, Progress, RecoveryReport};
 use proffer_cluster::types::group::Group;
 use proffer_engine::calendar::iso;
@@ -108,7 +108,7 @@ pub(super) enum ShardName {
     Meta(&'static str),
 }
 
-/// The catalogue's group, as clients write it.
+/// The catalog's group, as clients write it.
 pub const META: &str = "meta";
 
 #[derive(schemars::JsonSchema, serde::Serialize)]

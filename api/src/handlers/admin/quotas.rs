@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use axum::http::StatusCode;
-use proffer_cluster::catalogue::view::TenantView;
+use proffer_cluster::catalog::view::TenantView;
 use proffer_engine::catalog::Op;
 use proffer_engine::fields::record::Field;
 use proffer_engine::keys::TenantId;

@@ -282,7 +282,7 @@ pub(super) struct Profile<'a> {
     metrics: Metrics<'a>,
 }
 
-/// Current values of the behavioural metrics, by name. Each is a single value or a list of groups with their values.
+/// Current values of the behavioral metrics, by name. Each is a single value or a list of groups with their values.
 pub(super) struct Metrics<'a> {
     pub(super) catalog: &'a TenantCatalog,
     pub(super) counted: Option<&'a metrics::Metrics>,

@@ -268,7 +268,7 @@ fn proposed(token: &Token, rank: Option<u16>, named: Named, faults: &mut Faults)
     None
 }
 
-/// An outcome that names no decision: what it is about comes from the catalogue.
+/// An outcome that names no decision: what it is about comes from the catalog.
 fn unproposed(catalog: &TenantCatalog, body: &Respond, named: Named, faults: &mut Faults) -> Option<Shown> {
     if body.rank.is_some() {
         faults.add_at("rank", "needs a recommendationId");

@@ -52,7 +52,7 @@ struct Difference {
     replayed: String,
 }
 
-/// `POST /api/v1/replay`: decides again what a trace holds, under the catalogue of then.
+/// `POST /api/v1/replay`: decides again what a trace holds, under the catalog of then.
 pub async fn replay(ctx: Arc<RequestContext>) -> HandlerResult {
     let body: Replay = typed(&ctx.json()?)?;
     let foreign = || Problem::invalid("/trace", "is no trace that this cluster made");
@@ -62,14 +62,14 @@ pub async fn replay(ctx: Arc<RequestContext>) -> HandlerResult {
     }
     let revision = trace.recorded.revision;
     let gone = || Problem::Conflict {
-        message: format!("the catalogue of revision {revision} is no longer kept: too much has changed since"),
+        message: format!("the catalog of revision {revision} is no longer kept: too much has changed since"),
         faults: Vec::new(),
     };
-    let then = match ctx.handle().catalogue_at(ctx.tenant(), revision) {
+    let then = match ctx.handle().catalog_at(ctx.tenant(), revision) {
         Some(then) => then,
         None => {
             ctx.handle().wait_for_revision(ctx.tenant(), revision, ctx.deadline).await?;
-            ctx.handle().catalogue_at(ctx.tenant(), revision).ok_or_else(gone)?
+            ctx.handle().catalog_at(ctx.tenant(), revision).ok_or_else(gone)?
         }
     };
     let offload = Arc::clone(&ctx.app.config.offload);
@@ -113,7 +113,7 @@ pub(super) struct Entry<'a> {
     trace: String,
 }
 
-/// A traced decision in brief. Names are those of the current catalogue, and null for what was deleted since.
+/// A traced decision in brief. Names are those of the current catalog, and null for what was deleted since.
 #[derive(schemars::JsonSchema, serde::Serialize)]
 #[serde(rename_all = "camelCase")]
 struct ListedTrace<'a> {

@@ -115,7 +115,7 @@ fn describe<'a>(cap: &'a CapDefinition, account: &AccountReport, now: Timestamp)
         ordinal: account.ordinal,
         from: (from != Span::ALWAYS.from).then(|| iso(from)),
         until: (until != Span::ALWAYS.until).then(|| iso(until)),
-        // As of the same moment as what follows: the catalogue of this request may be older.
+        // As of the same moment as what follows: the catalog of this request may be older.
         limit: amount(account.limit as f64),
         pool: amount(account.pool as f64),
         in_flight: amount(account.in_flight as f64),

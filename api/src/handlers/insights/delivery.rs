@@ -157,7 +157,7 @@ pub(super) fn is_running(fate: Fate) -> bool {
     !matches!(fate, Fate::Removed(RemovalReason::Status | RemovalReason::Schedule | RemovalReason::EmergencyExcluded))
 }
 
-/// Returns true if the offer counted towards the funnel's `totalCandidates`.
+/// Returns true if the offer counted toward the funnel's `totalCandidates`.
 fn is_candidate(fate: Fate) -> bool {
     is_running(fate) && !matches!(fate, Fate::Removed(RemovalReason::Inventory | RemovalReason::Creative))
 }

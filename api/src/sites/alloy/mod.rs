@@ -1,4 +1,4 @@
-//! The routes that Adobe's Web SDK calls, below `/ee/` (docs/reference/sites.md, docs/reference/sdk-behaviours.md).
+//! The routes that Adobe's Web SDK calls, below `/ee/` (docs/reference/sites.md, docs/reference/sdk-behaviors.md).
 
 mod consent;
 mod identity;

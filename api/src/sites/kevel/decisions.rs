@@ -28,7 +28,7 @@ use crate::wire::value::Json;
 /// Kevel's limit of `count`.
 const COUNT_MAX: u32 = 20;
 
-/// Neighboring placements that one decision fills, because the catalogue reads the same context in all of them.
+/// Neighboring placements that one decision fills, because the catalog reads the same context in all of them.
 struct Group {
     context: Vec<(Arc<str>, Value)>,
     slots: Vec<(ActivityKey, u32)>,

@@ -1,4 +1,4 @@
-//! The routes that Kevel's decision SDK calls (docs/reference/sites.md, docs/reference/sdk-behaviours.md).
+//! The routes that Kevel's decision SDK calls (docs/reference/sites.md, docs/reference/sdk-behaviors.md).
 
 mod decisions;
 mod pixels;

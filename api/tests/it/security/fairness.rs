@@ -37,7 +37,7 @@ fn stall<'a>(
 #[tokio::test]
 async fn slow_uploads_take_the_places_of_neither_another_tenant_nor_the_doctor() {
     let shop = Shop::open().await;
-    let (other, line) = (shop.neighbour().await, json!({"customerId": "ann"}));
+    let (other, line) = (shop.neighbor().await, json!({"customerId": "ann"}));
     let _slow = stall(&shop, "import/profiles", 4, 100);
     assert_eq!(shop.attempt(ADMIN, "POST", "import/profiles", line.clone()).await.status, 429);
     assert_eq!(shop.attempt(&other, "POST", "import/profiles", line).await.status, 200);
@@ -47,7 +47,7 @@ async fn slow_uploads_take_the_places_of_neither_another_tenant_nor_the_doctor()
 #[tokio::test]
 async fn large_bodies_fill_only_their_tenants_share_and_their_key_can_be_revoked() {
     let shop = Shop::open().await;
-    let (other, ann) = (shop.neighbour().await, json!({"customerId": "ann"}));
+    let (other, ann) = (shop.neighbor().await, json!({"customerId": "ann"}));
     let slow = stall(&shop, "recommend", 64, 1024 * 1024 - 1);
     assert_refused(&shop.attempt(ADMIN, "POST", "recommend", ann.clone()).await, 429, "of this tenant");
     assert_eq!(shop.attempt(&other, "POST", "recommend", ann.clone()).await.status, 200);
@@ -100,7 +100,7 @@ async fn time_beside(shop: &Shop, key: &str, work: impl Future) -> Duration {
 #[tokio::test(start_paused = true)]
 async fn small_calls_that_take_much_processor_time_pause_unless_the_tenant_is_trusted() {
     let shop = Shop::open().await;
-    let other = shop.neighbour().await;
+    let other = shop.neighbor().await;
     // Only this tenant's calls are slow.
     let calls = async || {
         for _ in 0..16 {
@@ -119,7 +119,7 @@ async fn small_calls_that_take_much_processor_time_pause_unless_the_tenant_is_tr
 #[tokio::test(start_paused = true)]
 async fn the_rate_of_a_tenant_holds_over_all_its_keys_and_for_no_other_tenant() {
     let shop = Shop::open().await;
-    let (other, ann) = (shop.neighbour().await, json!({"customerId": "ann"}));
+    let (other, ann) = (shop.neighbor().await, json!({"customerId": "ann"}));
     shop.set_quotas(json!({"callsPerSecond": 2})).await;
     for key in [ADMIN, "channel-key"] {
         assert_eq!(shop.attempt(key, "POST", "recommend", ann.clone()).await.status, 200);
@@ -159,7 +159,7 @@ fn many_offers(priority: u8) -> Value {
 async fn a_throttled_import_lifts_no_later_exclusion_and_ends_with_its_key() {
     let shop = Shop::open().await;
     shop.import(many_offers(1)).await;
-    let other = shop.neighbour().await;
+    let other = shop.neighbor().await;
     for (priority, method, path, status) in [(2, "PUT", "offers/o59", 200), (3, "DELETE", "api-keys/key_editor", 503)] {
         let before = shop.node.handle.revision();
         let import = shop.attempt("editor-key", "POST", "import", many_offers(priority));

@@ -38,7 +38,7 @@ async fn two_keys_are_refused() {
 #[tokio::test]
 async fn the_scheme_bearer_has_no_case() {
     let shop = Shop::open().await;
-    let bearer = format!("bearer {}", shop.neighbour().await);
+    let bearer = format!("bearer {}", shop.neighbor().await);
     assert_eq!(get(&shop, "/api/v1/offers", &[("Authorization", &bearer)]).await.status, 200);
 }
 

@@ -28,7 +28,7 @@ impl Shop {
     }
 
     /// Makes a second tenant with the offer `A`, and returns its admin's key.
-    async fn neighbour(&self) -> String {
+    async fn neighbor(&self) -> String {
         self.operate("POST", "tenants", json!({"tenant": "other"})).await;
         let made = self.operate("POST", "tenants/other/api-keys", json!({"name": "k", "roles": ["admin"]})).await;
         let key = made["key"].as_str().unwrap().to_owned();

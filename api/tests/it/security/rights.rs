@@ -14,7 +14,7 @@ const EDITOR: &str = "editor-key";
 #[tokio::test]
 async fn an_operator_hides_no_key_of_the_cluster_in_another_tenant() {
     let shop = Shop::open().await;
-    shop.neighbour().await;
+    shop.neighbor().await;
     for role in ["operator", "monitor"] {
         let body = json!({"name": "hidden", "roles": [role]});
         let path = "/cluster/tenants/other/api-keys";
@@ -25,7 +25,7 @@ async fn an_operator_hides_no_key_of_the_cluster_in_another_tenant() {
 #[tokio::test]
 async fn an_operator_takes_a_tenant_back_from_a_thief_and_the_audit_trail_shows_it() {
     let shop = Shop::open().await;
-    let stolen = shop.neighbour().await;
+    let stolen = shop.neighbor().await;
     let make = async |role: &str| {
         let made = shop.attempt(&stolen, "POST", "api-keys", json!({"name": role, "roles": [role]})).await.json();
         ["id", "key"].map(|member| made[member].as_str().unwrap().to_owned())

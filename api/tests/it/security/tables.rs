@@ -41,7 +41,7 @@ async fn an_error_repeats_little_of_a_long_name() {
 #[tokio::test]
 async fn full_decision_keys_stop_neither_outcomes_nor_another_tenant() {
     let shop = Shop::open().await;
-    let other = shop.neighbour().await;
+    let other = shop.neighbor().await;
     shop.set_quotas(json!({"decisionKeyBytes": 2})).await;
     assert_eq!(shop.keyed_decision(ADMIN, 1).await.status, 200);
     assert_refused(&shop.keyed_decision(ADMIN, 2).await, 429, "decisionKeyBytes");
@@ -70,7 +70,7 @@ async fn full_outcome_keys_pass_retries_and_opt_outs_and_make_room_as_they_expir
 }
 
 #[tokio::test]
-async fn retries_are_recognised_from_before_and_after_a_merge() {
+async fn retries_are_recognized_from_before_and_after_a_merge() {
     let shop = Shop::open().await;
     shop.outcome(ADMIN, "impression", 1).await;
     shop.post("profiles/member/merge", json!({"from": "ann"})).await;
@@ -152,7 +152,7 @@ async fn full_profile_bytes_refuse_more_data_and_leave_room_for_traffic() {
 }
 
 #[tokio::test]
-async fn a_full_catalogue_still_takes_an_emergency_exclusion() {
+async fn a_full_catalog_still_takes_an_emergency_exclusion() {
     let shop = Shop::open().await;
     shop.set_quotas(json!({"tags": 1})).await;
     assert_refused(&shop.attempt(ADMIN, "PUT", "offers/a", json!({"tags": ["x", "y"]})).await, 409, "quota tags");

@@ -133,7 +133,7 @@ async fn only_an_admin_deletes_what_a_customer_a_visitor_or_an_alias_has_opted_o
 async fn opt_out_during(outage: u64, stored: u64, lost: u64) {
     let (network, hosts) = (MemoryNetwork::new(), ["first:1", "second:1"]);
     let [first, second] = Node::cluster(&network, hosts).await;
-    first.ok("POST", "/api/v1/import?wait=all", &catalogue(&json!([]), &json!({})).to_string()).await;
+    first.ok("POST", "/api/v1/import?wait=all", &catalog(&json!([]), &json!({})).to_string()).await;
     sleep(Duration::from_secs(3)).await;
     let visitors = ["visitor:stream:42", "visitor:23:kim"];
     let place = |id| second.handle.place(&TenantId::new("default"), &CustomerId::new(id));

@@ -1,4 +1,4 @@
-//! Sites in the catalogue.
+//! Sites in the catalog.
 
 use super::*;
 
@@ -88,7 +88,7 @@ async fn another_tenants_site_neither_redirects_nor_reads_cookies_under_a_listed
         .await
         .json();
     let key = key["key"].as_str().unwrap();
-    let mut theirs = catalogue(&json!([]), &json!({}));
+    let mut theirs = catalog(&json!([]), &json!({}));
     (0..3).for_each(|index| theirs["sites"][index]["siteKey"] = json!(format!("9{index}")));
     assert!(node.call_with(key, "POST", "/api/v1/import?wait=all", &theirs.to_string()).await.status.is_success());
     let placement = json!({"networkId": 92, "adTypes": [5], "clickUrl": format!("{ORIGIN}/sale")});

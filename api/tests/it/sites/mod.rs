@@ -41,7 +41,7 @@ fn with(mut base: Value, more: &Value) -> Value {
     base
 }
 
-fn catalogue(bike_caps: &Value, site: &Value) -> Value {
+fn catalog(bike_caps: &Value, site: &Value) -> Value {
     let creative = |offer: &str, content_type: &str, content: Value| json!({"name": offer, "offerId": offer, "channelId": "web", "status": "active", "contentType": content_type, "content": content});
     let site = |own: Value| with(with(json!({"allowedOrigins": [ORIGIN]}), &own), site);
     json!({
@@ -89,7 +89,7 @@ impl Shop {
     /// Starts a shop. Each of its sites gets the members of `site`.
     async fn open(bike_caps: Value, site: Value) -> Shop {
         let node = Node::start().await;
-        node.ok("POST", "/api/v1/import?wait=all", &catalogue(&bike_caps, &site).to_string()).await;
+        node.ok("POST", "/api/v1/import?wait=all", &catalog(&bike_caps, &site).to_string()).await;
         node.ok("PUT", "/api/v1/profiles/ann", r#"{"attributes": {"name": "Ann"}}"#).await;
         Shop { node }
     }

@@ -104,7 +104,7 @@ async fn kevel_placements_get_their_own_ads_or_null() {
 async fn without_its_shard_a_page_is_answered_and_its_impression_waits() {
     let (network, hosts) = (MemoryNetwork::new(), ["first:1", "second:1"]);
     let [first, second] = Node::cluster(&network, hosts).await;
-    first.ok("POST", "/api/v1/import?wait=all", &catalogue(&json!([]), &json!({})).to_string()).await;
+    first.ok("POST", "/api/v1/import?wait=all", &catalog(&json!([]), &json!({})).to_string()).await;
     sleep(Duration::from_secs(3)).await;
     let is_here =
         first.handle.place(&TenantId::new("default"), &CustomerId::new("visitor:web:v")) == LeaderLocation::Here;
@@ -165,7 +165,7 @@ async fn an_image_arrives_as_an_image() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn kevel_honours_blocked_creatives_and_a_refused_consent() {
+async fn kevel_honors_blocked_creatives_and_a_refused_consent() {
     let shop = Shop::open(json!([{"scope": "profile", "limit": 9}]), json!({})).await;
     let ask = async |more: Value| {
         let body = with(json!({"placements": [{"networkId": 23, "adTypes": [5]}]}), &more);

@@ -6,7 +6,7 @@
 //! footer = 0 u32, xxh3-128 of everything before it
 //! ```
 //!
-//! The first block is the format number and the [`Manifest`]; then come the groups, the catalogue's first: a [`GroupHead`], and as many pieces of state as
+//! The first block is the format number and the [`Manifest`]; then come the groups, the catalog's first: a [`GroupHead`], and as many pieces of state as
 //! it says. All numbers are little endian. Written and read in one pass, so that it can come from a network and go into a pipe.
 
 use std::io::Read;

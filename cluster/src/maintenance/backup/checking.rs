@@ -14,7 +14,7 @@ use proffer_engine::time::Timestamp;
 use xxhash_rust::xxh3::Xxh3;
 
 use super::archive::{ArchiveError, Manifest, Part, Reader};
-use crate::catalogue::state::MetaState;
+use crate::catalog::state::MetaState;
 use crate::types::group::Group;
 use crate::types::limits::BACKUP_MERGES_MS;
 
@@ -27,14 +27,14 @@ pub struct Contents {
     pub taken_at: Timestamp,
     /// Profiles in all shards.
     pub profiles: u64,
-    /// The groups, the catalogue's first.
+    /// The groups, the catalog's first.
     pub groups: Vec<GroupContents>,
 }
 
 /// One group's state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GroupContents {
-    /// The shard; `None` for the catalogue with the ledger.
+    /// The shard; `None` for the catalog with the ledger.
     pub shard: Option<ShardId>,
     /// Index of the last entry that is in it.
     pub entry: u64,
@@ -42,7 +42,7 @@ pub struct GroupContents {
     pub hash: u128,
 }
 
-/// Reads a backup and says what it holds. Memory: the catalogue, and one shard. O(its bytes).
+/// Reads a backup and says what it holds. Memory: the catalog, and one shard. O(its bytes).
 ///
 /// # Errors
 /// It is not what was written, or its parts do not fit together: then it is no backup.
@@ -57,14 +57,14 @@ pub fn check(from: impl Read) -> Result<Contents, ArchiveError> {
 
 /// A group's state, as it was cut.
 pub(super) enum State {
-    Catalogue(Box<MetaState>),
+    Catalog(Box<MetaState>),
     Shard(Box<ShardState>),
 }
 
 /// The state collected from the parts read so far.
 pub(super) struct Checker {
     manifest: Manifest,
-    catalogue: Option<Box<MetaState>>,
+    catalog: Option<Box<MetaState>>,
     contents: Contents,
     /// Merges whose source has left lately, and those whose target has taken it in lately.
     left: BTreeSet<MergeId>,
@@ -83,7 +83,7 @@ impl Checker {
         let Manifest::V1 { founding, taken_at } = manifest;
         let contents = Contents { cluster: founding.cluster_id(), taken_at, profiles: 0, groups: Vec::new() };
         let (left, arrived, sources, targets) = Default::default();
-        Checker { manifest, catalogue: None, contents, left, arrived, sources, targets }
+        Checker { manifest, catalog: None, contents, left, arrived, sources, targets }
     }
 
     /// Decodes the next part, and compares it with those before.
@@ -104,10 +104,10 @@ impl Checker {
             let state = Box::new(MetaState::decode_chunks(pieces.into_iter())?);
             let Manifest::V1 { founding, .. } = self.manifest;
             if state.founding() != Some(founding) {
-                return Err(torn("the catalogue is another cluster's".to_owned()));
+                return Err(torn("the catalog is another cluster's".to_owned()));
             }
-            self.catalogue = Some(state.clone());
-            return Ok(State::Catalogue(state));
+            self.catalog = Some(state.clone());
+            return Ok(State::Catalog(state));
         };
         let state = ShardState::decode_chunks(pieces).map_err(|error| ArchiveError::Corrupt(error.to_string()))?;
         let state = Box::new(state);
@@ -120,15 +120,15 @@ impl Checker {
     /// Checks that the ledger and a shard can have been like this at one time. What is granted and not received is told again; what was given back
     /// and is booked must be gone from the shard.
     fn compare(&self, shard: ShardId, state: &ShardState) -> Result<(), ArchiveError> {
-        let catalogue = self.catalogue.as_ref().expect("it comes first");
-        if state.generation() != catalogue.roster().generation(Group::Shard(shard)) {
+        let catalog = self.catalog.as_ref().expect("it comes first");
+        if state.generation() != catalog.roster().generation(Group::Shard(shard)) {
             return Err(torn(format!("shard {} was begun anew meanwhile", shard.0)));
         }
-        if state.fence() > catalogue.revision() {
-            return Err(torn(format!("shard {} knows of a newer catalogue", shard.0)));
+        if state.fence() > catalog.revision() {
+            return Err(torn(format!("shard {} knows of a newer catalog", shard.0)));
         }
         // A shard forgets what is closed.
-        let open = catalogue.ledger().accounts().filter(|(_, account)| account.state() != AccountState::Closed);
+        let open = catalog.ledger().accounts().filter(|(_, account)| account.state() != AccountState::Closed);
         for (id, account) in open {
             let Some((_, given)) = account.totals().find(|(of, _)| *of == shard) else { continue };
             let held = state.account(id);

@@ -123,7 +123,7 @@ pub async fn restore(
             return checker.finish().map(|contents| (contents, replayed)).map_err(unsound);
         };
         let (index, pieces): (u64, Pieces) = match state {
-            State::Catalogue(state) => {
+            State::Catalog(state) => {
                 catalog = state.catalog().clone();
                 let state = state.in_another_cluster(founding);
                 (position.index + REVISIONS_LOST_MAX, Box::new(move || state.encode_chunks().collect()))

@@ -8,7 +8,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::Instant;
 
 use super::step::{CaughtUp, Doing, next_step};
-use crate::catalogue::roster::{Configured, Roster};
+use crate::catalog::roster::{Configured, Roster};
 use crate::raft::{HandOver, Replica, Step, StepError};
 use crate::types::group::Group;
 use crate::types::limits::{

@@ -15,7 +15,7 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use crate::actors::root::Supervisor;
-use crate::catalogue::roster::{Configured, Roster};
+use crate::catalog::roster::{Configured, Roster};
 use crate::inbox::meta_request::MetaRequest;
 use crate::raft::groups::RaftGroups;
 use crate::routing::LeaderClient;

@@ -1,8 +1,8 @@
-//! The next step of a group towards what it should be: a pure function of what its leader sees and of the roster.
+//! The next step of a group toward what it should be: a pure function of what its leader sees and of the roster.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::catalogue::roster::{self, Configured, GroupRecord, Roster};
+use crate::catalog::roster::{self, Configured, GroupRecord, Roster};
 use crate::raft::{Members, ReplicaNode, Step};
 use crate::types::group::Group;
 use crate::types::limits::CAUGHT_UP_ENTRIES;
@@ -65,7 +65,7 @@ pub fn next_step(
         return seen.finish();
     }
     match &record.target {
-        Some(target) => seen.towards(target).unwrap_or_else(|| seen.report(group)),
+        Some(target) => seen.toward(target).unwrap_or_else(|| seen.report(group)),
         // Without a target nothing is changed: this node's roster may be older than the configuration. What is, is told.
         None if members.at > record.at || record.heard < record.targets => seen.report(group),
         None => seen.lead_as_wanted(group),
@@ -91,8 +91,8 @@ impl Seen<'_> {
         }
     }
 
-    /// The next step towards a target; `None`: it is reached.
-    fn towards(&self, target: &roster::Members) -> Option<Doing> {
+    /// The next step toward a target; `None`: it is reached.
+    fn toward(&self, target: &roster::Members) -> Option<Doing> {
         let members = self.members;
         let missing = target.all().filter(|replica| !members.nodes.contains_key(replica));
         let missing: BTreeMap<u64, ReplicaNode> = missing
@@ -171,7 +171,7 @@ mod tests {
     use proffer_engine::profile::command::{Leader, Position};
 
     use super::*;
-    use crate::catalogue::roster::NodeInfo;
+    use crate::catalog::roster::NodeInfo;
 
     const GROUP: Group = Group::Meta;
 

@@ -12,8 +12,8 @@ use proffer_engine::time::Timestamp;
 use tokio::time::Instant;
 
 use super::MetaLeader;
-use crate::catalogue::command::{Command, MetaCommand, MetaCommandV1, MetaOp, MetaOutcome};
-use crate::catalogue::period_opening::to_open;
+use crate::catalog::command::{Command, MetaCommand, MetaCommandV1, MetaOp, MetaOutcome};
+use crate::catalog::period_opening::to_open;
 use crate::meta::job::{Part, Space};
 use crate::meta::membership_coordinator::PendingMembershipChange;
 use crate::ports::propose::{Proposed, Reason};
@@ -71,7 +71,7 @@ impl MetaLeader {
             // Nothing else can be applied before it but who founds.
             let mut space = Space::new(ENTRY_BYTES_MAX, ENTRY_COMMANDS_MAX);
             self.enqueue(MetaOp::Found(self.context.founding), Part::Own, now, leader, &mut space);
-            if let Some(op) = self.coordinator.own_enrolment(self.state.roster()) {
+            if let Some(op) = self.coordinator.own_enrollment(self.state.roster()) {
                 self.enqueue(op, Part::OwnStart, now, leader, &mut space);
             }
             return;
@@ -128,7 +128,7 @@ impl MetaLeader {
                 }
             }
             Proposed::NotApplied(reason) => {
-                tracing::warn!(%reason, "an entry of the catalogue was not applied");
+                tracing::warn!(%reason, "an entry of the catalog was not applied");
                 self.back_off();
                 let retry_after_ms = RETRY_AFTER_START_MS;
                 self.fail_all(parts, &Error::Unavailable { reason, retry_after_ms });
@@ -189,7 +189,7 @@ impl MetaLeader {
     pub(super) fn enqueue_roster(&mut self, now: Timestamp, leader: Leader, space: &mut Space) {
         let roster = Arc::clone(self.state.roster());
         let is_quiet = Instant::now() < self.quiet_until;
-        if let Some(op) = self.coordinator.own_enrolment(&roster).filter(|_| !is_quiet) {
+        if let Some(op) = self.coordinator.own_enrollment(&roster).filter(|_| !is_quiet) {
             self.enqueue(op, Part::OwnStart, now, leader, space);
         }
         while space.is_left()

@@ -15,12 +15,12 @@ use proffer_engine::time::{DAY_MS, Timestamp};
 use tokio::time::Instant;
 
 use super::MetaLeader;
-use crate::catalogue::command::{Command, MetaCommand, MetaCommandV1, MetaOp, MetaOutcome, Opened, is_exclusion};
-use crate::catalogue::period_opening::to_open;
-use crate::catalogue::state::touched_offers;
+use crate::catalog::command::{Command, MetaCommand, MetaCommandV1, MetaOp, MetaOutcome, Opened, is_exclusion};
+use crate::catalog::period_opening::to_open;
+use crate::catalog::state::touched_offers;
 use crate::inbox::meta::Admitted;
 use crate::inbox::meta_request::{LedgerRow, MetaAnswer, MetaRequest};
-use crate::meta::job::{Acknowledgement, Duties, Job, Part, Space};
+use crate::meta::job::{Acknowledgment, Duties, Job, Part, Space};
 use crate::meta::membership_coordinator::Queued;
 use crate::requests::{Changed, Spending};
 use crate::types::error::Error;
@@ -33,7 +33,7 @@ impl MetaLeader {
     /// Answers what waits to be proposed: another leads, and what was asked of this one must not be done once it leads again. What was
     /// begun and is acknowledged by the log is answered as if nothing had happened.
     pub(super) fn hand_back(&mut self) {
-        let error = Error::NotLed { reason: "the catalogue".to_owned() };
+        let error = Error::NotLed { reason: "the catalog".to_owned() };
         for job in self.jobs.values_mut() {
             for (index, _) in std::mem::take(&mut job.todo) {
                 job.answers[index] = Some(Err(error.clone()));
@@ -45,7 +45,7 @@ impl MetaLeader {
     }
 
     /// Calls whose changes are in force.
-    pub(crate) fn acknowledgements(&mut self) -> Vec<Acknowledgement> {
+    pub(crate) fn acknowledgments(&mut self) -> Vec<Acknowledgment> {
         let in_force = self.context.views.load();
         let done = |job: &Job| {
             let is_compiled = |tenant| job.duties.revision <= in_force.revision_of(tenant);
@@ -60,7 +60,7 @@ impl MetaLeader {
             .filter_map(|id| self.jobs.remove(&id))
             .map(|job| {
                 let Job { answers, reply, duties, .. } = job;
-                // Stored, but what decides is an older catalogue: nobody is told that the change is in force.
+                // Stored, but what decides is an older catalog: nobody is told that the change is in force.
                 let stuck = duties.tenants.iter().any(|tenant| broken.contains_key(tenant));
                 let known =
                     |answer: Result<Changed, Error>| if stuck { answer.and(Err(Error::Unknown)) } else { answer };
@@ -71,7 +71,7 @@ impl MetaLeader {
                 let shards = duties.notices.iter().map(|(shard, _)| *shard);
                 let generations = shards.map(|shard| (shard, self.state.roster().generation(Group::Shard(shard))));
                 let generations = generations.collect();
-                Acknowledgement { answers, reply, duties, generations, fence, fenced }
+                Acknowledgment { answers, reply, duties, generations, fence, fenced }
             })
             .collect()
     }
@@ -98,7 +98,7 @@ impl MetaLeader {
             let job = self.jobs.get_mut(&id).expect("it was found above");
             match result {
                 Err(_) => {
-                    tracing::error!(?command, "changing the catalogue panicked; the change is refused");
+                    tracing::error!(?command, "changing the catalog panicked; the change is refused");
                     job.answers[index] = Some(Err(Error::Poisonous));
                     self.try_again_from_committed(revision);
                     space.take(0);
@@ -146,7 +146,7 @@ impl MetaLeader {
         offers.into_iter().flat_map(|offer| to_open(catalog, &calendar, number, offer, ledger, now)).collect()
     }
 
-    /// A panic may have left the tried catalogue half changed.
+    /// A panic may have left the tried catalog half changed.
     pub(super) fn try_again_from_committed(&mut self, revision: Revision) {
         self.tried = self.state.catalog().clone();
         for (command, _) in &self.in_flight {
@@ -314,7 +314,7 @@ impl MetaLeader {
         let (command, id, index) = match (op, part) {
             (MetaOp::Change(command), Part::Change { job, index }) => (command, job, index),
             (_, Part::Roster(change)) => {
-                change.fail(&Error::NotLed { reason: "the catalogue".to_owned() });
+                change.fail(&Error::NotLed { reason: "the catalog".to_owned() });
                 return;
             }
             // Shards report again, periods fall due again, and so does this node's own start.
@@ -323,7 +323,7 @@ impl MetaLeader {
         let Some(job) = self.jobs.get_mut(&id) else { return };
         job.tries = job.tries.saturating_add(1);
         if usize::from(job.tries) > usize::from(PROPOSE_TRIES) * job.answers.len() {
-            let reason = "the catalogue's leader keeps changing".to_owned();
+            let reason = "the catalog's leader keeps changing".to_owned();
             job.answers[index] = Some(Err(Error::Unavailable { reason, retry_after_ms: RETRY_AFTER_START_MS }));
             return;
         }

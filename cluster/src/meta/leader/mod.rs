@@ -1,4 +1,4 @@
-//! The meta leader's loop: changes are tried on a copy of the catalogue, what is accepted is proposed, and a change is
+//! The meta leader's loop: changes are tried on a copy of the catalog, what is accepted is proposed, and a change is
 //! acknowledged when the snapshot that holds it decides on this node and the shards know what they must.
 //!
 //! Knows neither actors nor logs, as the shard's.
@@ -20,12 +20,12 @@ use proffer_engine::profile::command::{Leader, Position};
 use proffer_engine::time::Timestamp;
 use tokio::time::Instant;
 
-use crate::catalogue::command::{Command, MetaCommand, MetaCommandV1, MetaOp, MetaOutcome, exclusion_patch};
-use crate::catalogue::compile::{Compile, Compiled, Compiler};
-use crate::catalogue::period_opening::PeriodOpenings;
-use crate::catalogue::roster::Roster;
-use crate::catalogue::state::{MetaState, touched_offers};
-use crate::catalogue::view::Views;
+use crate::catalog::command::{Command, MetaCommand, MetaCommandV1, MetaOp, MetaOutcome, exclusion_patch};
+use crate::catalog::compile::{Compile, Compiled, Compiler};
+use crate::catalog::period_opening::PeriodOpenings;
+use crate::catalog::roster::Roster;
+use crate::catalog::state::{MetaState, touched_offers};
+use crate::catalog::view::Views;
 use crate::inbox::background::Background;
 use crate::inbox::meta::{Admitted, MetaInbox};
 use crate::inbox::shard::ShardInbox;
@@ -67,7 +67,7 @@ pub(crate) struct MetaLeader {
     context: Context,
     state: MetaState,
     applied: Position,
-    /// The committed catalogue with the entry under way tried on it: what validates.
+    /// The committed catalog with the entry under way tried on it: what validates.
     tried: Catalog,
     /// The index that the entry under way was expected to get; 0: what was tried does not hold.
     tried_for: u64,
@@ -156,7 +156,7 @@ impl MetaLeader {
         let ours = self.in_flight.len() == commands.len()
             && self.in_flight.iter().zip(commands).all(|((tried, _), command)| Arc::ptr_eq(tried, command));
         if !ours {
-            // Somebody else's entry: what was tried, was tried on another catalogue.
+            // Somebody else's entry: what was tried, was tried on another catalog.
             self.tried_for = 0;
         }
         if self.leader.is_some() && self.tried_for != position.index {
@@ -214,7 +214,7 @@ impl MetaLeader {
     /// Fails the calls that were admitted before the inbox closed.
     pub(crate) fn turn_away(&self) {
         while let Some(Admitted { reply, .. }) = self.context.inbox.next_call() {
-            reply.send(Err(Error::NotLed { reason: "the catalogue".to_owned() }));
+            reply.send(Err(Error::NotLed { reason: "the catalog".to_owned() }));
         }
     }
 
@@ -230,7 +230,7 @@ impl MetaLeader {
 
     /// Puts the applied revision and the finished compiles in force. Returns the compiles to start.
     pub(crate) fn next_compiles(&mut self) -> Vec<Compile> {
-        // While old entries are fed, every one would make a catalogue that nobody asks.
+        // While old entries are fed, every one would make a catalog that nobody asks.
         self.caught_up |= self.context.views.wants(self.state.revision());
         if !self.caught_up {
             return Vec::new();

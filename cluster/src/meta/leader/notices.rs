@@ -9,7 +9,7 @@ use proffer_engine::keys::ShardId;
 use proffer_engine::profile::command::{Leader, Position};
 
 use super::MetaLeader;
-use crate::catalogue::command::MetaOutcome;
+use crate::catalog::command::MetaOutcome;
 use crate::inbox::shard_request::{Notice, ShardRequest};
 use crate::types::fault_injection::{InjectedFault, is};
 use crate::types::group::Group;

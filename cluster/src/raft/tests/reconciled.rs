@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::sync::{Semaphore, mpsc, watch};
 
 use super::fixture::{Group as Fixture, Host};
-use crate::catalogue::roster::{Configured, NodeInfo, Roster};
+use crate::catalog::roster::{Configured, NodeInfo, Roster};
 use crate::membership::reconcile::{Context, OwnStart, run};
 use crate::ports::propose::Proposed;
 use crate::types::group::Group;

@@ -13,7 +13,7 @@ use proffer_engine::profile::trust::{Caller, Trust};
 use proffer_engine::profile::usage::Allowance;
 
 use super::{Effect, ShardLeader, op_of};
-use crate::catalogue::view::TenantView;
+use crate::catalog::view::TenantView;
 use crate::inbox::pending::{CallStage, Pending, Served};
 use crate::inbox::shard_request::{ShardAnswer, ShardRequest, TrafficClass};
 use crate::ports::propose::{Proposed, Reason};
@@ -292,7 +292,7 @@ impl ShardLeader {
         } else if let Refusal::Fenced { need } = refusal
             && need > self.context.views.revision()
         {
-            self.wait(pending, CallStage::AwaitsCatalogue(need));
+            self.wait(pending, CallStage::AwaitsCatalog(need));
         } else if matches!(refusal, Refusal::Fenced { .. } | Refusal::WrongLeader | Refusal::DecisionRepeated) {
             self.retry(pending);
         } else if self.overlay.is_empty() {

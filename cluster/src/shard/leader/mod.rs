@@ -27,7 +27,7 @@ use tokio::time::{Duration, Instant};
 
 use self::entry::Proposal;
 pub(super) use self::entry::refused;
-use crate::catalogue::view::Views;
+use crate::catalog::view::Views;
 use crate::inbox::dry_run::Draft;
 use crate::inbox::pending::{CallStage, Pending, Served};
 use crate::inbox::shard::not_led;
@@ -88,7 +88,7 @@ pub(super) enum Step {
     Answer(Served),
     Wait(CallStage),
     Offload(Box<PlanJob>),
-    /// Propose the operation that records an event under this revision of the catalogue.
+    /// Propose the operation that records an event under this revision of the catalog.
     Record(ShardOp, Revision),
     /// Propose the operation that takes the units of a decision.
     Take {
@@ -115,7 +115,7 @@ pub(crate) struct ShardLeader {
     lost_at: Option<Instant>,
     /// The calls to begin before any from the inbox.
     ready: VecDeque<Box<Pending>>,
-    /// The calls that wait for units, for a newer catalogue or for the commit of what they have read.
+    /// The calls that wait for units, for a newer catalog or for the commit of what they have read.
     #[expect(clippy::vec_box, reason = "a call keeps its box from queue to queue")]
     waiting: Vec<Box<Pending>>,
     /// The commands of the next entries.

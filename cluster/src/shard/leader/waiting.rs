@@ -1,4 +1,4 @@
-//! The calls that wait: for units, for a newer catalogue, for a commit or for a leader.
+//! The calls that wait: for units, for a newer catalog, for a commit or for a leader.
 
 use proffer_engine::profile::overlay::Sequence;
 use tokio::time::{Duration, Instant};
@@ -56,7 +56,7 @@ impl ShardLeader {
         let [soon, later] = [BEHIND_MS, WAITERS_SWEEP_MS].map(|ms| self.now.instant + Duration::from_millis(ms));
         let review_at = |stage: &CallStage| match stage {
             CallStage::AwaitsUnits(until) => *until,
-            CallStage::AwaitsCatalogue(_) => soon,
+            CallStage::AwaitsCatalog(_) => soon,
             CallStage::Ready | CallStage::Planned(_) | CallStage::AwaitsCommit(..) | CallStage::Proposed(_) => later,
         };
         self.waiting.iter().map(|pending| review_at(&pending.stage)).min()
@@ -67,7 +67,7 @@ impl ShardLeader {
         let (now, revision) = (self.now.instant, self.context.views.revision());
         self.waiting.retain(|pending| !pending.is_abandoned());
         self.resume(|stage| matches!(stage, CallStage::AwaitsUnits(until) if *until <= now));
-        self.resume(|stage| matches!(stage, CallStage::AwaitsCatalogue(need) if *need <= revision));
+        self.resume(|stage| matches!(stage, CallStage::AwaitsCatalog(need) if *need <= revision));
     }
 
     /// Answers the calls that have read no command after `through`, which has committed.

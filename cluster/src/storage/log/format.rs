@@ -89,7 +89,7 @@ impl SegmentId {
 pub(super) struct Header {
     pub(super) version: u32,
     pub(super) segment_id: SegmentId,
-    /// Length of the previous segment, which never changes afterwards.
+    /// Length of the previous segment, which never changes afterward.
     pub(super) previous_len: u64,
     /// Length of the head, in bytes.
     pub(super) head_bytes: u64,

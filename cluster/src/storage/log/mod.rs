@@ -78,7 +78,7 @@ pub enum OnCorruption {
 /// Options for opening a log.
 #[derive(Clone, Copy, Debug)]
 pub struct LogOptions {
-    /// The durability that an acknowledgement guarantees.
+    /// The durability that an acknowledgment guarantees.
     pub durability: Durability,
     /// The policy for corruption.
     pub on_corruption: OnCorruption,
@@ -336,7 +336,7 @@ impl Log {
         self.log_id
     }
 
-    /// Returns the durability that an acknowledgement guarantees.
+    /// Returns the durability that an acknowledgment guarantees.
     pub fn durability(&self) -> Durability {
         self.options.durability
     }

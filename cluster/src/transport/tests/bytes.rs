@@ -124,7 +124,7 @@ proptest! {
             sleep(ms(5)).await;
             let second = start(&network, { let mut second = config(2); second.boots = 2; second }, 22);
             let mut standing = node.peers.watch(2);
-            timeout(ms(2_500), standing.wait_for(|standing| standing.is_up)).await.expect("dialled again").unwrap();
+            timeout(ms(2_500), standing.wait_for(|standing| standing.is_up)).await.expect("dialed again").unwrap();
             node.ask(2, Class::Call, "hello", 100).await.expect("the link works again");
             drop(second);
         });

@@ -61,7 +61,7 @@ async fn a_cut_is_told_at_once_and_healed_within_the_back_off() {
         .unwrap();
     assert_eq!(standing.borrow().times, 2);
     nodes[0].ask(2, Class::Call, "hello", 100).await.unwrap();
-    // Who is dialled by the other knows that it is there.
+    // Who is dialed by the other knows that it is there.
     sleep(ms(20)).await;
     assert!(nodes[1].peers.is_up(1));
 }
@@ -97,7 +97,7 @@ async fn calls_ride_over_a_reconnect() {
     sleep(ms(2_000)).await;
     network.sever("n1", "n2");
     sleep(ms(1)).await;
-    nodes[0].ask(2, Class::Call, "hello", 100).await.expect("dialled again in time");
+    nodes[0].ask(2, Class::Call, "hello", 100).await.expect("dialed again in time");
     assert_eq!(nodes[0].peers.watch(2).borrow().times, 2);
 }
 

@@ -1,7 +1,7 @@
 //! Counters, histograms and stage timers for operators. `inbox::meter` counts a shard's calls with them, `client::gauges` reads the
 //! node's state on demand, and `api` names and formats both.
 //!
-//! Invariant: nothing here is read by whatever decides. (What tenants count of their customers are *behavioural* metrics:
+//! Invariant: nothing here is read by whatever decides. (What tenants count of their customers are *behavioral* metrics:
 //! `engine/src/profile/metrics.rs`.)
 
 mod histogram;

@@ -15,7 +15,7 @@ const EVIDENT: f64 = 0.02;
 /// A budget ends early if it ends before the last this-many-th of its time: 2 hours of a day.
 const EARLY_PARTS: i64 = 12;
 
-/// The judgement of a paced account. The worst comes first.
+/// The judgment of a paced account. The worst comes first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Verdict {
     /// It has ended, or will end, hours before its time.
@@ -39,7 +39,7 @@ pub struct Outlook {
     pub lasts_until: Option<Timestamp>,
     /// The amount that will be left over at the recent pace.
     pub left_over: u64,
-    /// The judgement.
+    /// The judgment.
     pub verdict: Verdict,
 }
 

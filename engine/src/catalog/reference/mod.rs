@@ -1,4 +1,4 @@
-//! Rows that all customers share: written into the catalogue, and so on every node.
+//! Rows that all customers share: written into the catalog, and so on every node.
 
 mod table;
 

@@ -1,4 +1,4 @@
-//! Tests of API keys in the catalogue.
+//! Tests of API keys in the catalog.
 
 use super::{Fixture, summary};
 use crate::catalog::{ApiKey, Catalog, NewApiKey, Op, Refusal, Role};

@@ -22,7 +22,7 @@ fn every_fault_of_a_guardrail_is_told_with_its_pointer() {
 }
 
 #[test]
-fn a_catalogue_with_guardrails_reads_back_and_one_without_is_stored_as_ever() {
+fn a_catalog_with_guardrails_reads_back_and_one_without_is_stored_as_ever() {
     let mut fixture = Fixture::furnished();
     let without = fixture.catalog.records().count();
     fixture.create(EntityKind::Guardrail, "g", json(r#"{"name":"g","expression":"true","mode":"soft"}"#)).unwrap();

@@ -1,4 +1,4 @@
-//! The way back to what a catalogue was.
+//! The way back to what a catalog was.
 
 use super::{Fixture, json};
 use crate::catalog::{Actor, Catalog, Command, CommandV1, EntityKind, Op, Refusal, TenantCatalog};
@@ -9,7 +9,7 @@ use crate::limits::{
 use crate::time::Timestamp;
 use crate::value::Value;
 
-/// The records of a whole catalogue with this tenant.
+/// The records of a whole catalog with this tenant.
 pub(super) fn records(tenant: &TenantCatalog) -> Vec<Vec<u8>> {
     Catalog::of_tenant(TenantId::new("t"), tenant.clone()).records().collect()
 }

@@ -265,7 +265,7 @@ proptest! {
     }
 
     #[test]
-    fn the_way_back_leads_to_every_catalogue_that_was_also_from_records(
+    fn the_way_back_leads_to_every_catalog_that_was_also_from_records(
         ops in prop::collection::vec(plausible_op(), 1..16),
     ) {
         let mut fixture = Fixture::furnished();

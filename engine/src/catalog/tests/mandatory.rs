@@ -6,7 +6,7 @@ use crate::catalog::EntityKind::{
 };
 use crate::catalog::{Changed, EntityKind, Op, Refusal};
 
-/// The furnished catalogue after `prepare`, in which `offer` then became mandatory.
+/// The furnished catalog after `prepare`, in which `offer` then became mandatory.
 fn protecting(offer: &str, prepare: &[(EntityKind, &str, &str)]) -> Fixture {
     let mut fixture = Fixture::furnished();
     for (kind, id, body) in prepare {
@@ -107,7 +107,7 @@ fn a_limit_is_forbidden_in_every_scope_that_binds_the_offer() {
 }
 
 #[test]
-fn a_metric_is_protected_if_the_offer_is_personalised_or_obeys_one() {
+fn a_metric_is_protected_if_the_offer_is_personalized_or_obeys_one() {
     let metric = (Metric, "m", r#"{"name":"m","outcomes":["click"]}"#);
     let obeyed = r#"{"name":"n","ruleType":"metric_condition","bypassable":false,"scope":"offer","scopeId":"o3",
         "config":{"metric":"m","operator":"lt","value":3}}"#;

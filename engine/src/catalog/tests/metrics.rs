@@ -1,4 +1,4 @@
-//! Behavioural metrics as they are written, read by others, and stored.
+//! Behavioral metrics as they are written, read by others, and stored.
 
 use super::{Fixture, json, summary};
 use crate::catalog::{Catalog, EntityKind};
@@ -137,7 +137,7 @@ fn a_flow_in_force_keeps_its_metrics_and_branches_take_none_that_differ_by_offer
 }
 
 #[test]
-fn a_catalogue_with_metrics_reads_back_and_one_without_is_stored_as_ever() {
+fn a_catalog_with_metrics_reads_back_and_one_without_is_stored_as_ever() {
     let mut fixture = Fixture::furnished();
     let without = fixture.catalog.records().count();
     create(&mut fixture, EntityKind::Metric, "m", r#"{"name":"m","events":["a"]}"#);
@@ -159,7 +159,7 @@ fn a_catalogue_with_metrics_reads_back_and_one_without_is_stored_as_ever() {
 }
 
 #[test]
-fn a_metric_that_a_catalogue_has_not_heard_of_yet_was_not_deleted() {
+fn a_metric_that_a_catalog_has_not_heard_of_yet_was_not_deleted() {
     let mut fixture = Fixture::furnished();
     let counted = |metric: u32| {
         let feed = Feed {

@@ -1,4 +1,4 @@
-//! A small catalogue to write to, and what must hold of every write.
+//! A small catalog to write to, and what must hold of every write.
 
 mod api_keys;
 mod compile_cost;
@@ -42,7 +42,7 @@ pub(super) fn convert(value: serde_json::Value) -> Value {
     }
 }
 
-/// A catalogue with the tenant `t`, and the commands that made it.
+/// A catalog with the tenant `t`, and the commands that made it.
 pub(crate) struct Fixture {
     pub(super) catalog: Catalog,
     pub(super) history: Vec<(Revision, Command)>,

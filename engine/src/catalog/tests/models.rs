@@ -8,7 +8,7 @@ use crate::snapshot::Snapshot;
 const REGRESSION: &str = r#"{"name":"Churn model","modelType":"logistic_regression",
     "config":{"features":[{"expression":"customer.age","coefficient":0.1}]}}"#;
 
-/// A model as a record of a stored catalogue.
+/// A model as a record of a stored catalog.
 const GOLDEN: &str = "001400016dfd2ad0ca9f17030000fd2ad0ca9f17030000150b436875726e206d6f64656c0001010b636875726e2d6d6f64656c010503\
     0963616c6962726174650100\
     086665617475726573040105050b636f656666696369656e74029a9999999999b93f0a65787072657373696f6e030c637573746f6d65\
@@ -301,7 +301,7 @@ fn what_names_a_model_from_when_none_had_to_exist_goes_on_without_one() {
 }
 
 #[test]
-fn a_catalogue_with_models_reads_back_and_one_without_is_stored_as_ever() {
+fn a_catalog_with_models_reads_back_and_one_without_is_stored_as_ever() {
     let mut fixture = Fixture::furnished();
     let without: Vec<Vec<u8>> = fixture.catalog.records().collect();
     fixture.create(EntityKind::Model, "m", json(REGRESSION)).unwrap();

@@ -98,7 +98,7 @@ fn category_ids_are_suffixed_and_never_reused() {
 }
 
 #[test]
-fn caps_are_normalised_from_all_three_places() {
+fn caps_are_normalized_from_all_three_places() {
     let mut fixture = Fixture::furnished();
     fixture
         .update(

@@ -80,7 +80,7 @@ fn a_flow_means_the_offers_that_it_named_when_it_was_published_whatever_they_are
 }
 
 #[test]
-fn node_configs_are_checked_against_the_catalogue() {
+fn node_configs_are_checked_against_the_catalog() {
     let mut fixture = Fixture::furnished();
     let cases = [
         (r#""type":"enrich","phase":1,"config":{"sources":[{"schemaId":"customer","lookupKey":"customer_id"}]}"#, None),

@@ -1,4 +1,4 @@
-//! Sets that the checks of one command ask many times. Each is built from the catalogue when it is first asked, in O(n log n).
+//! Sets that the checks of one command ask many times. Each is built from the catalog when it is first asked, in O(n log n).
 
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,7 +10,7 @@ use crate::keys::SchemaKey;
 use crate::model::category::CustomFieldType;
 use crate::model::flow::Node;
 
-/// A catalogue, and what was gathered from it so far. After the first, each question costs O(log n).
+/// A catalog, and what was gathered from it so far. After the first, each question costs O(log n).
 pub(crate) struct Lookups<'a> {
     pub(crate) tenant: &'a TenantCatalog,
     computed_fields: OnceCell<BTreeSet<&'a str>>,

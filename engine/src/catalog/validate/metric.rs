@@ -1,4 +1,4 @@
-//! Behavioural metrics, and the names by which everything else reads them.
+//! Behavioral metrics, and the names by which everything else reads them.
 
 use crate::catalog::command::EntityKind;
 use crate::catalog::entity::{Authored, Context, Findings, shown, stored_in};
@@ -171,7 +171,7 @@ pub(crate) fn named<'p>(tenant: &TenantCatalog, path: &'p str) -> Option<(Metric
 /// Returns the problem with reading `path`, if there is one.
 pub(crate) fn misread(tenant: &TenantCatalog, path: &str) -> Option<String> {
     let Some((key, group)) = named(tenant, path) else {
-        return Some(format!("no behavioural metric is named {:?}", shown(path)));
+        return Some(format!("no behavioral metric is named {:?}", shown(path)));
     };
     let property = tenant.metrics.get(key)?.body.property();
     match (property, group) {
@@ -196,7 +196,7 @@ pub(crate) fn check_read(tenant: &TenantCatalog, ast: &Ast, faults: &mut Faults)
 pub(crate) fn check_named(tenant: &TenantCatalog, metric: &str, group: Option<&str>, faults: &mut Faults) {
     let path = path_of(metric, group);
     if metric.contains('.') {
-        faults.add_at("metric", format!("no behavioural metric is named {:?}", shown(metric)));
+        faults.add_at("metric", format!("no behavioral metric is named {:?}", shown(metric)));
     } else if let Some(why) = misread(tenant, &path) {
         let is_known = tenant.metrics.by_name(metric).is_some();
         faults.add_at(if is_known { "group" } else { "metric" }, why);

@@ -1,4 +1,4 @@
-//! Nodes of flows: what each config must be, against the catalogue.
+//! Nodes of flows: what each config must be, against the catalog.
 
 use crate::catalog::entity::{Authored, resolve, resolve_all, shown};
 use crate::catalog::tenant::TenantCatalog;

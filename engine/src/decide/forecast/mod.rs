@@ -1,6 +1,6 @@
 //! Forecasts: recorded decisions are made again, day after day, and what each takes is missing for the next (docs/reference/forecast.md).
 //!
-//! A forecast reads only traces, catalogues and balances, so it counts nothing. The same inputs give the same result.
+//! A forecast reads only traces, catalogs and balances, so it counts nothing. The same inputs give the same result.
 
 mod pools;
 mod run;
@@ -99,7 +99,7 @@ pub struct Outcome {
     pub lost: BTreeMap<RemovalReason, u64>,
 }
 
-/// A forecast under way, of the catalogue in force and perhaps of a changed one.
+/// A forecast under way, of the catalog in force and perhaps of a changed one.
 pub struct Forecast {
     demand: Demand,
     span: Span,
@@ -122,8 +122,8 @@ pub struct Forecast {
 }
 
 impl Forecast {
-    /// Begins at the start of `span`. `catalogues` holds the one in force, and then the changed one if there is any. O(offers + visitors).
-    pub fn new(catalogues: &[Under<'_>], balances: &BTreeMap<CapKey, Balance>, demand: Demand, span: Span) -> Self {
+    /// Begins at the start of `span`. `catalogs` holds the one in force, and then the changed one if there is any. O(offers + visitors).
+    pub fn new(catalogs: &[Under<'_>], balances: &BTreeMap<CapKey, Balance>, demand: Demand, span: Span) -> Self {
         let length_ms = span.until.since_ms(span.from).unsigned_abs();
         let days = length_ms.div_ceil(DAY_MS.unsigned_abs()).max(1);
         let bytes: usize = demand.visitors.iter().map(|visitor| codec::decoded_size(&visitor.profile)).sum();
@@ -137,11 +137,11 @@ impl Forecast {
         let most = (FORECAST_VISITS / days).min(FORECAST_DAY_VISITS) / size.max(1);
         let weight = demand.per_day.div_ceil(most.min(fitting).max(1)).max(1);
         let visits_per_day = (demand.per_day + weight / 2) / weight;
-        let calendar = catalogues.last().expect("there is a catalogue").snapshot.calendar();
+        let calendar = catalogs.last().expect("there is a catalog").snapshot.calendar();
         Forecast {
             explained_one_in: (visits_per_day * length_ms / DAY_MS.unsigned_abs() / FORECAST_EXPLAINED).max(1),
             days: vec![calendar.frame(span.from).day],
-            runs: catalogues.iter().map(|under| Run::new(*under, balances, weight, span.from)).collect(),
+            runs: catalogs.iter().map(|under| Run::new(*under, balances, weight, span.from)).collect(),
             is_done: demand.visitors.is_empty(),
             demand,
             span,
@@ -154,14 +154,14 @@ impl Forecast {
         }
     }
 
-    /// Makes the next visit or begins the next day. Returns false once the forecast is complete. `catalogues` must begin with those of [`Forecast::new`].
-    pub fn advance(&mut self, catalogues: &[Under<'_>]) -> bool {
+    /// Makes the next visit or begins the next day. Returns false once the forecast is complete. `catalogs` must begin with those of [`Forecast::new`].
+    pub fn advance(&mut self, catalogs: &[Under<'_>]) -> bool {
         let (day, number) = (self.days.len() - 1, self.next);
         if self.is_done {
             return false;
         }
         if number == self.visits_per_day {
-            self.begin_day(catalogues);
+            self.begin_day(catalogs);
             return !self.is_done;
         }
         self.next += 1;
@@ -173,7 +173,7 @@ impl Forecast {
         let (visitor, id) = visitor(&visitors, number);
         let visit = Visit { visitor, id, now, day, seed: xxh3_64_with_seed(&number.to_le_bytes(), day as u64) };
         let (last, mut answers) = (self.runs.len() - 1, Vec::new());
-        for (index, (run, under)) in self.runs.iter_mut().zip(catalogues).enumerate() {
+        for (index, (run, under)) in self.runs.iter_mut().zip(catalogs).enumerate() {
             if number.is_multiple_of(VISITS_PER_STEP) {
                 run.pools.step(now);
             }
@@ -212,13 +212,13 @@ impl Forecast {
         (explained * self.visits).checked_div(self.explained).unwrap_or(0) * self.weight
     }
 
-    fn begin_day(&mut self, catalogues: &[Under<'_>]) {
+    fn begin_day(&mut self, catalogs: &[Under<'_>]) {
         let from = self.days[self.days.len() - 1].until;
         self.is_done = from >= self.span.until;
-        let Some(last) = catalogues.get(self.runs.len() - 1).filter(|_| !self.is_done) else { return };
+        let Some(last) = catalogs.get(self.runs.len() - 1).filter(|_| !self.is_done) else { return };
         self.days.push(last.snapshot.calendar().frame(from).day);
         self.next = 0;
-        for (run, under) in self.runs.iter_mut().zip(catalogues) {
+        for (run, under) in self.runs.iter_mut().zip(catalogs) {
             run.pools.begin_day(*under, from);
         }
         for number in 0..self.visits_per_day {
@@ -245,12 +245,12 @@ impl Forecast {
         self.weight
     }
 
-    /// Returns the offers' results under the catalogue in force.
+    /// Returns the offers' results under the catalog in force.
     pub fn in_force(&self) -> &BTreeMap<OfferKey, Outcome> {
         &self.runs[0].offers
     }
 
-    /// Returns the offers' results under the last catalogue.
+    /// Returns the offers' results under the last catalog.
     pub fn changed(&self) -> &BTreeMap<OfferKey, Outcome> {
         &self.runs[self.runs.len() - 1].offers
     }

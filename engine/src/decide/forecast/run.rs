@@ -1,4 +1,4 @@
-//! One catalogue's part of a forecast: its pools, its customers' histories and its results.
+//! One catalog's part of a forecast: its pools, its customers' histories and its results.
 
 use std::collections::BTreeMap;
 
@@ -115,14 +115,14 @@ impl Run {
             let pays = |chosen: &Proposition| chosen.kind == PropositionKind::Regular && !is_control;
             let rooms = decision.propositions.iter().map(|chosen| self.pools.room(under, chosen, pays(chosen), now));
             let served = rooms.filter(|_| parts_left > 0).fold(waiting, u64::min).max(1);
-            // The simulated customer gets the history of the last part. `enrols` makes a take of every answer, so that impressions find it.
+            // The simulated customer gets the history of the last part. `enrolls` makes a take of every answer, so that impressions find it.
             let id = DecisionId(visit.seed);
             let taking = Taking {
                 decision: id,
                 idempotency: None,
                 supersedes: None,
                 contended: false,
-                enrols: true,
+                enrolls: true,
                 page: None,
                 provenance: Default::default(),
             };

@@ -71,7 +71,7 @@ pub enum ModelKind {
     Uplift(Strata),
 }
 
-/// All models of a catalogue, by key.
+/// All models of a catalog, by key.
 pub(crate) fn compile(catalog: &TenantCatalog, names: &mut Names) -> Box<[Model]> {
     let rows = || catalog.models().iter();
     let place = |key: &str| rows().position(|row| row.body.key.as_deref() == Some(key));

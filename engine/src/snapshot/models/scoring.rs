@@ -104,7 +104,7 @@ impl OfferFacts<'_, '_> {
         let place = self.facts.models.place(model)?;
         let (Model { key, calibrated, .. }, value) = (&self.facts.models.all[place], self.value(place)?);
         let shift = calibrated.and_then(|version| self.facts.learned.calibrations().shift(*key, version, self.who().0));
-        Some(shift.map_or(value, |shift| modelled(shift_log_odds(value, shift)).value))
+        Some(shift.map_or(value, |shift| modeled(shift_log_odds(value, shift)).value))
     }
 
     /// Returns the group in which calibration counts a proposition of the offer; `None` unless a calibrated model scores it.
@@ -148,13 +148,13 @@ impl OfferFacts<'_, '_> {
                 self.expected_by(Some(model.key))
             }
             ModelKind::Thompson { prior_weight } => {
-                modelled(self.facts.learned.draw(prior_weight, offer, category, models.seed))
+                modeled(self.facts.learned.draw(prior_weight, offer, category, models.seed))
             }
             ModelKind::EpsilonGreedy { epsilon } => {
                 let explores =
                     models.explores.get_or_init(|| Draws::of_decision(models.seed, Purpose::Explores).uniform());
                 match *explores < epsilon {
-                    true => modelled(Draws::of_offer(models.seed, Purpose::Explored, offer).uniform()),
+                    true => modeled(Draws::of_offer(models.seed, Purpose::Explored, offer).uniform()),
                     false => self.expected_by(None),
                 }
             }
@@ -167,8 +167,8 @@ impl OfferFacts<'_, '_> {
         let learned = self.facts.learned;
         let place = model.and_then(|model| self.facts.models.place(model));
         let effects = place.and_then(|place| self.facts.feature_effects(place));
-        if let Some(offset) = effects.and_then(|effects| effects.towards(offer)) {
-            return modelled(shift_log_odds(learned.propensity(offer, category).value, offset));
+        if let Some(offset) = effects.and_then(|effects| effects.toward(offer)) {
+            return modeled(shift_log_odds(learned.propensity(offer, category).value, offset));
         }
         match model.and_then(|model| self.estimate(model)) {
             Some(value) => Propensity { value, source: PropensitySource::Model },
@@ -233,7 +233,7 @@ impl OfferFacts<'_, '_> {
 }
 
 /// P that a model says or draws.
-fn modelled(value: f64) -> Propensity {
+fn modeled(value: f64) -> Propensity {
     Propensity { value: value.clamp(LEAST, 1.0 - LEAST), source: PropensitySource::Model }
 }
 

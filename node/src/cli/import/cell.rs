@@ -59,7 +59,7 @@ impl Type {
             Some(b'0'..=b'9') if WrittenDate::parse(cell).is_some() => Type::Date,
             Some(b'[') if is_json(cell) => Type::List,
             Some(b'{') if is_json(cell) => Type::Object,
-            // Danish for true, and a colour in English.
+            // Danish for true, and a color in English.
             _ if cell == "sand" || cell == "Sand" => Type::Text,
             _ if boolean(cell, &BOOLEANS).is_some() => Type::Boolean,
             _ => Type::Text,

@@ -3,7 +3,7 @@
 use std::io::{BufRead, Read, Write};
 
 use anyhow::{anyhow, bail, ensure};
-use proffer_api::limits::{BULK_BODY_BYTES_MAX, CATALOGUE_DEPTH_MAX};
+use proffer_api::limits::{BULK_BODY_BYTES_MAX, CATALOG_DEPTH_MAX};
 use proffer_api::wire::value;
 use proffer_engine::catalog::EntityKind;
 use serde_json::{Value, json};
@@ -212,7 +212,7 @@ fn read_json<'a>(source: &'a Source, options: &Options) -> anyhow::Result<Vec<Pa
     let mut text = Vec::new();
     source.open("reading")?.read_to_end(&mut text)?;
     // The node's parser refuses a member that appears twice; `serde_json` would drop one.
-    value::read_nested(&text, CATALOGUE_DEPTH_MAX).map_err(|problem| anyhow!(problem.detail()))?;
+    value::read_nested(&text, CATALOG_DEPTH_MAX).map_err(|problem| anyhow!(problem.detail()))?;
     let part = |kind, items| Part {
         source,
         kind,

@@ -16,7 +16,7 @@ use super::{quoted, quoted_few};
 
 #[derive(Clone, Debug, Args)]
 pub(super) struct Options {
-    /// Kind of the lines: profiles, opt-outs, rows:SCHEMA, offers, creatives, channels or another kind of the catalogue.
+    /// Kind of the lines: profiles, opt-outs, rows:SCHEMA, offers, creatives, channels or another kind of the catalog.
     /// Default: the file's name up to its first dot.
     #[arg(long)]
     pub kind: Option<String>,

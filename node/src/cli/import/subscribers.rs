@@ -56,7 +56,7 @@ pub(super) struct Consents<'a> {
 impl<'a> Consents<'a> {
     pub fn of(name: &'a str, survey: &'a Survey) -> Self {
         let has = |parts: &[&str]| parts.iter().any(|part| plain(name).contains(part));
-        // "Double opt-in" tells how somebody once subscribed, and stays yes afterwards.
+        // "Double opt-in" tells how somebody once subscribed, and stays yes afterward.
         let is_of_in = has(&NAMES_OF_IN) && !has(&["doubleopt"]);
         let yes_is_in = if has(&NAMES_OF_OUT) { Some(false) } else { is_of_in.then_some(true) };
         // A column of counts, such as "Unsubscribes", holds 0 and 1 too.

@@ -1,4 +1,4 @@
-//! The mix of the run: the catalogue, the customers' requests, and the kinds of answer.
+//! The mix of the run: the catalog, the customers' requests, and the kinds of answer.
 
 use std::collections::BTreeSet;
 
@@ -60,8 +60,8 @@ fn flow(key: &str, config: &Value, nodes: &[Value]) -> Value {
     json!({"key": key, "name": key, "draftConfig": {"version": 2, "flowConfig": config, "nodes": all}})
 }
 
-/// The catalogue as one import; some units for each of `decisions`, too few for all.
-pub fn catalogue(decisions: u64) -> Value {
+/// The catalog as one import; some units for each of `decisions`, too few for all.
+pub fn catalog(decisions: u64) -> Value {
     let unit_caps = json!([{"scope": "global", "limit": decisions / 5, "per": "lifetime", "countOn": "decision"}]);
     let shown_caps = json!([{"scope": "global", "limit": decisions / 5, "per": "lifetime"},
         {"scope": "profile", "limit": 3, "per": "day"}]);
@@ -133,7 +133,7 @@ pub fn catalogue(decisions: u64) -> Value {
                 {"expression": "offer.priority", "coefficient": -0.02}]}},
             {"name": "both", "modelType": "champion_challenger", "config": {"champion": "fitted", "challenger": "drawn", "percent": 40}}],
         "decision-flows": [
-            flow("modelled", &json!({}), &[
+            flow("modeled", &json!({}), &[
                 json!({"id": "qualify", "type": "qualify", "phase": 1, "position": 1}),
                 json!({"id": "score", "type": "score", "phase": 2, "position": 2, "config": {"method": "propensity", "modelKey": "both"}})]),
             flow("spring", &json!({"experiment": {"enabled": true, "holdoutPercent": 20, "windowDays": 7}}), &[
@@ -190,7 +190,7 @@ pub fn wish(number: u64, decisions: u64) -> (&'static str, Value) {
         }
         4 => json!({"channel": "web", "decisionFlowKey": "likely", "attributes": {"age": 20 + number % 40}}),
         5 => json!({"channel": "web", "excludeOffers": all_but_one()}),
-        6 => json!({"channel": "web", "decisionFlowKey": "modelled", "explain": true}),
+        6 => json!({"channel": "web", "decisionFlowKey": "modeled", "explain": true}),
         7 => json!({"channel": "web", "decisionFlowKey": "taught", "explain": true}),
         8 => json!({"channel": "web", "decisionFlowKey": "weighed", "explain": true}),
         _ => json!({"channel": "web", "decisionFlowKey": "spring"}),

@@ -1,5 +1,5 @@
 //! Every traced decision of a mixed run over three processes comes to the same bytes again, whichever node is asked: after it was made, and after
-//! the catalogue was edited and all processes were stopped and started again, in either order. `PROFFER_REPLAY_DECISIONS` says how many.
+//! the catalog was edited and all processes were stopped and started again, in either order. `PROFFER_REPLAY_DECISIONS` says how many.
 
 mod mix;
 
@@ -19,7 +19,7 @@ use tokio::task::{LocalSet, spawn_local};
 use tokio::time::{Instant, sleep};
 
 use crate::nodes::{Nodes, PATIENCE, insist};
-use mix::{KINDS, catalogue, customer, draw, kinds_of, profile, wish};
+use mix::{KINDS, catalog, customer, draw, kinds_of, profile, wish};
 
 const NODES: usize = 3;
 const SHARDS: u16 = 4;
@@ -281,7 +281,7 @@ async fn every_traced_decision_replays_to_the_same_bytes_on_every_node_and_after
     let begun = Instant::now();
     let clients: Vec<_> = (0..NODES).map(|number| nodes.client(number)).collect();
     let first = &clients[0];
-    insist(async || first.post("/import?wait=all", &catalogue(decisions)).await).await;
+    insist(async || first.post("/import?wait=all", &catalog(decisions)).await).await;
     let flows = ids(first, "/decision-flows", "key").await;
     let offers = ids(first, "/offers", "name").await;
     let directory = tempfile::tempdir().expect("a temporary directory");
@@ -298,7 +298,7 @@ async fn every_traced_decision_replays_to_the_same_bytes_on_every_node_and_after
         LocalSet::new().run_until(decide(&run, decisions * round / rounds)).await;
         println!("round {round} of {rounds}: decided after {:?}", begun.elapsed());
         let at_once = LocalSet::new().run_until(replay_all(&run, 0)).await;
-        // Each trace is now asked of the next node, and then of the third. Every other round the catalogue is edited before the restart: then
+        // Each trace is now asked of the next node, and then of the third. Every other round the catalog is edited before the restart: then
         // both have the one of before from their disks.
         let is_edited_first = round % 2 == 1;
         if is_edited_first {

@@ -5,9 +5,9 @@ use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
-use proffer_cluster::catalogue::command::{MetaCommand, MetaCommandV1, MetaOp, MetaOutcome};
-use proffer_cluster::catalogue::roster::NodeInfo;
-use proffer_cluster::catalogue::state::MetaState;
+use proffer_cluster::catalog::command::{MetaCommand, MetaCommandV1, MetaOp, MetaOutcome};
+use proffer_cluster::catalog::roster::NodeInfo;
+use proffer_cluster::catalog::state::MetaState;
 use proffer_cluster::types::founding::Founding;
 use proffer_cluster::types::group::Group;
 use proffer_engine::budget::escrow::{EscrowAccount, EscrowReport};

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use proffer_cluster::catalogue::command::MetaOp;
-use proffer_cluster::catalogue::roster::Recover;
+use proffer_cluster::catalog::command::MetaOp;
+use proffer_cluster::catalog::roster::Recover;
 use proffer_cluster::storage::identity::FOUNDER;
 use proffer_cluster::types::group::Group;
 use proffer_engine::budget::escrow::EscrowReport;

@@ -1,7 +1,7 @@
 //! A group whose replicas move between nodes (docs/adr/0012): what was committed stays, and who votes is there.
 //!
-//! The roster is the real one, changed by a real [`MetaState`](proffer_cluster::catalogue::state::MetaState); a leader does what the real
-//! [`next_step`](proffer_cluster::membership::reconcile::next_step) says, by a roster that may be old; reports are lost, doubled and late. Raft is modelled
+//! The roster is the real one, changed by a real [`MetaState`](proffer_cluster::catalog::state::MetaState); a leader does what the real
+//! [`next_step`](proffer_cluster::membership::reconcile::next_step) says, by a roster that may be old; reports are lost, doubled and late. Raft is modeled
 //! as its paper has it: a vote is one step, configurations are in force from when they are appended, an entry counts once a majority of each set
 //! of voters has it in the leader's term.
 //!

@@ -5,9 +5,9 @@ use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
-use proffer_cluster::catalogue::command::{MetaCommand, MetaCommandV1, MetaOp};
-use proffer_cluster::catalogue::roster::{Configured, NodeInfo, Roster};
-use proffer_cluster::catalogue::state::MetaState;
+use proffer_cluster::catalog::command::{MetaCommand, MetaCommandV1, MetaOp};
+use proffer_cluster::catalog::roster::{Configured, NodeInfo, Roster};
+use proffer_cluster::catalog::state::MetaState;
 use proffer_cluster::types::founding::Founding;
 use proffer_cluster::types::group::Group;
 use proffer_engine::codec::encode;

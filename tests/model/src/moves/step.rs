@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use proffer_cluster::catalogue::command::MetaOp;
-use proffer_cluster::catalogue::roster::Configured;
+use proffer_cluster::catalog::command::MetaOp;
+use proffer_cluster::catalog::roster::Configured;
 use proffer_cluster::membership::reconcile::{CaughtUp, Doing, next_step};
 use proffer_cluster::raft::{Members, ReplicaNode};
 use proffer_engine::profile::command::{Leader, Position};

@@ -1,4 +1,4 @@
-//! From one start of a replica to the next it never goes back: neither its place in the log, nor its time, nor the catalogue's revision (promise 7).
+//! From one start of a replica to the next it never goes back: neither its place in the log, nor its time, nor the catalog's revision (promise 7).
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use crate::check::{Invariant, Seen, State};
 
 type Mark = (u64, Option<Timestamp>, Revision);
 
-/// The invariant that a replica's log position, time and catalogue revision never decrease between restarts.
+/// The invariant that a replica's log position, time and catalog revision never decrease between restarts.
 #[derive(Default)]
 pub struct NeverBack {
     marks: BTreeMap<(usize, u64, Group, u64), (Instant, Mark)>,

@@ -7,7 +7,7 @@ pub enum Kind {
     Isolate,
     /// Two sets of nodes do not hear each other.
     Split,
-    /// Each node hears its two neighbours in a ring, and nobody else.
+    /// Each node hears its two neighbors in a ring, and nobody else.
     Ring,
     /// One link works one way only.
     OneWay,

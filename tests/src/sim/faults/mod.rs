@@ -253,11 +253,11 @@ impl Faults {
                 let Some((meta, shard)) = leaders(sim, &self.draws) else { return false };
                 tell!(
                     sim,
-                    "the link between h{meta}, which leads the catalogue, and h{shard}, which leads a shard, is cut"
+                    "the link between h{meta}, which leads the catalog, and h{shard}, which leads a shard, is cut"
                 );
                 let mut until = until;
                 if self.draws.below(3) > 0 {
-                    // When both know that there is no link, the shard hears of an exclusion through others, and its node's catalogue does not.
+                    // When both know that there is no link, the shard hears of an exclusion through others, and its node's catalog does not.
                     let at_ms = sim.now_ms + self.draws.between(1_000, 2_500);
                     self.excludes_at_ms = Some(at_ms);
                     until = until.max(at_ms + 1_000);

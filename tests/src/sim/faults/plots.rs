@@ -228,7 +228,7 @@ impl Faults {
         true
     }
 
-    /// Everything that comes to a host, or from it, is late; soon nothing does. Not the catalogue's leader, if there is another: it is who the others
+    /// Everything that comes to a host, or from it, is late; soon nothing does. Not the catalog's leader, if there is another: it is who the others
     /// are late to hear.
     pub(super) fn begin_fading(&mut self, sim: &mut Simulation, running: &[usize]) -> bool {
         let leads = leaders(sim, &self.draws).map(|(meta, _)| meta);

@@ -1,11 +1,11 @@
-//! The bank of the cross-sell tutorial on the engine itself: its catalogue, one shard, and the calls of channels without HTTP.
+//! The bank of the cross-sell tutorial on the engine itself: its catalog, one shard, and the calls of channels without HTTP.
 
 use std::sync::Arc;
 
 use proffer_engine::calendar::Calendar;
 use proffer_engine::catalog::{Actor, Catalog, Command, CommandV1, EntityKind, Op, TenantCatalog};
 use proffer_engine::decide::request::Request;
-use proffer_engine::decide::{Scratch, Taking, decide, enrolments_of, take_of};
+use proffer_engine::decide::{Scratch, Taking, decide, enrollments_of, take_of};
 use proffer_engine::keys::{
     CapKey, ChannelKey, CreativeKey, CustomerId, Micros, OfferKey, OutcomeKey, PlacementKey, Revision, TenantId,
 };
@@ -342,13 +342,13 @@ impl Bank {
         let at = self.at(now);
         let decision = self.decide(&request, &at, learned);
         let profile = ProfileId { tenant: self.tenant.clone(), customer: id.clone() };
-        let enrolments = enrolments_of(&self.snapshot, self.shard.profile(&profile), &request, &decision, &at);
+        let enrollments = enrollments_of(&self.snapshot, self.shard.profile(&profile), &request, &decision, &at);
         let taking = Taking {
             decision: DecisionId(self.calls),
             idempotency: None,
             supersedes: None,
             contended: false,
-            enrols: !enrolments.is_empty(),
+            enrolls: !enrollments.is_empty(),
             page: None,
             provenance: Default::default(),
         };
@@ -357,7 +357,7 @@ impl Bank {
         let take = take_of(&self.snapshot, subject, &mut self.binding, &NoEscrow, &request, &decision, &at, taking);
         if let Some(take) = take {
             let take = ShardOp::Take(Box::new(take));
-            self.apply(now, enrolments.into_iter().fold(take, ShardOp::enrolling));
+            self.apply(now, enrollments.into_iter().fold(take, ShardOp::enrolling));
         }
         (decision, taking.decision)
     }

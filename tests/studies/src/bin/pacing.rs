@@ -189,7 +189,7 @@ fn picture() {
         println!(r#"<polyline fill="none" {style} points="{}"/>"#, (0..=96).map(point).collect::<Vec<_>>().join(" "));
     };
     let label =
-        |x: i64, y: i64, colour: &str, text: &str| println!(r#"<text x="{x}" y="{y}" fill="{colour}">{text}</text>"#);
+        |x: i64, y: i64, color: &str, text: &str| println!(r#"<text x="{x}" y="{y}" fill="{color}">{text}</text>"#);
     let by = |served: &Served, ms: i64| served.times[offer].partition_point(|time| *time < ms) as u64;
     let (bound, start): (f64, Timestamp) = (dual_bound(&day.market, &last) / 100.0, pacer.timetable().period.from);
     println!(

@@ -1,7 +1,7 @@
 //! Estimates of a policy's value from the log of another one.
 //!
 //! *Inverse propensity scoring* weighs each row by how much likelier the policy shows its item than the log did, π(a | position) / p, and divides
-//! by the number of rows; *self-normalised*, by the sum of weights (Swaminathan and Joachims, *The Self-Normalized Estimator for
+//! by the number of rows; *self-normalized*, by the sum of weights (Swaminathan and Joachims, *The Self-Normalized Estimator for
 //! Counterfactual Learning*, NIPS 2015). A policy that learns is judged on each row by what the rows before it taught: the terms' errors are then
 //! those of a martingale, and their variance is estimated as if the rows were independent. *Replay* (Li and others, *Unbiased Offline Evaluation
 //! of Contextual-bandit-based News Article Recommendation Algorithms*, WSDM 2011) keeps the rows where the policy would have shown what the log did.
@@ -22,11 +22,11 @@ pub struct Estimate {
 
 /// The result of judging a policy by its weights.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Judgement {
+pub struct Judgment {
     /// Inverse propensity scoring.
     pub weighted: Estimate,
-    /// The same, self-normalised.
-    pub normalised: Estimate,
+    /// The same, self-normalized.
+    pub normalized: Estimate,
     /// The effective sample size: (Σw)² / Σw² (Kish, *Survey Sampling*, 1965).
     pub effective_rows: f64,
     /// Clicked rows of any weight.
@@ -48,7 +48,7 @@ fn estimate(rate: f64, squares: f64, weights: f64) -> Estimate {
 
 /// Judges a policy that learns from all earlier rows; what decisions read is renewed after every `renewed` rows. With the `truth`, the rate of
 /// each item at each position, it also says what the policy is really worth. O(rows · chances).
-pub fn judge(log: &Log, learner: Learner, renewed: usize, seed: u64, truth: Option<&Chances>) -> Judgement {
+pub fn judge(log: &Log, learner: Learner, renewed: usize, seed: u64, truth: Option<&Chances>) -> Judgment {
     let mut memory = Memory::default();
     let mut chances = learner.chances(&memory.learned(), seed);
     let (mut weights, mut worth) = (Vec::with_capacity(log.0.len()), 0.0);
@@ -67,11 +67,11 @@ pub fn judge(log: &Log, learner: Learner, renewed: usize, seed: u64, truth: Opti
         weights.iter().zip(&log.0).map(|(weight, row)| term(*weight, f64::from(u8::from(row.clicked)))).sum()
     };
     let (total, earned) = (sum(&|weight, _| weight), sum(&|weight, click| weight * click));
-    let (weighted, normalised) = (earned / count, if total > 0.0 { earned / total } else { 0.0 });
+    let (weighted, normalized) = (earned / count, if total > 0.0 { earned / total } else { 0.0 });
     let gained = sum(&|weight, click| (weight - 1.0) * click) / count;
-    Judgement {
+    Judgment {
         weighted: estimate(weighted, sum(&|weight, click| (weight * click - weighted).powi(2)), count),
-        normalised: estimate(normalised, sum(&|weight, click| (weight * (click - normalised)).powi(2)), total),
+        normalized: estimate(normalized, sum(&|weight, click| (weight * (click - normalized)).powi(2)), total),
         effective_rows: total * total / sum(&|weight, _| weight * weight),
         clicks: weights.iter().zip(&log.0).filter(|(weight, row)| row.clicked && **weight > 0.0).count(),
         gain: estimate(gained, sum(&|weight, click| ((weight - 1.0) * click - gained).powi(2)), count),
@@ -107,7 +107,7 @@ mod tests {
     fn the_uniform_policy_earns_the_logged_rate_exactly() {
         let log = Log::open_bandit();
         let judged = judge(&log, Learner::Uniform, 1_000, 1, None);
-        assert_eq!((judged.weighted.rate, judged.normalised.rate), (log.rate(), log.rate()));
+        assert_eq!((judged.weighted.rate, judged.normalized.rate), (log.rate(), log.rate()));
         assert_eq!((judged.effective_rows, judged.clicks, judged.gain.rate), (10_000.0, 46, 0.0));
     }
 
@@ -115,7 +115,7 @@ mod tests {
     fn the_campaigns_thompson_sampling_judged_by_the_uniform_log_covers_what_it_earned() {
         let judged = judge(&Log::open_bandit(), Learner::Frozen, 10_000, 1, None);
         let (_, earned) = bernoulli_thompson();
-        for estimate in [judged.weighted, judged.normalised] {
+        for estimate in [judged.weighted, judged.normalized] {
             let Interval { lower, upper } = estimate.interval;
             assert!(lower < earned && earned < upper, "{earned} is not in {lower} to {upper}");
         }

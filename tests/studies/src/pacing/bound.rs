@@ -52,7 +52,7 @@ pub fn dual_bound(market: &Market, visits: &Visits) -> f64 {
     lowest
 }
 
-/// Solves the linear programme of a small period, with its caps per customer. No whole-numbered plan earns more.
+/// Solves the linear program of a small period, with its caps per customer. No whole-numbered plan earns more.
 ///
 /// # Panics
 /// If the solver fails.

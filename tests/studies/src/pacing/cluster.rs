@@ -5,9 +5,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use proffer_cluster::catalogue::command::{MetaCommand, MetaCommandV1, MetaOp, MetaOutcome};
-use proffer_cluster::catalogue::period_opening::to_open;
-use proffer_cluster::catalogue::state::MetaState;
+use proffer_cluster::catalog::command::{MetaCommand, MetaCommandV1, MetaOp, MetaOutcome};
+use proffer_cluster::catalog::period_opening::to_open;
+use proffer_cluster::catalog::state::MetaState;
 use proffer_cluster::types::founding::Founding;
 use proffer_cluster::types::limits::LEDGER_ROUND_MS;
 use proffer_cluster::{EscrowClient, Notice};

@@ -1,8 +1,8 @@
-//! A market as a catalogue, and its visits as decisions.
+//! A market as a catalog, and its visits as decisions.
 
 use std::sync::Arc;
 
-use proffer_cluster::catalogue::command::MetaOp;
+use proffer_cluster::catalog::command::MetaOp;
 use proffer_cluster::types::limits::ESCROW_WAIT_MS;
 use proffer_engine::budget::pacing::Pacer;
 use proffer_engine::catalog::{Actor, Command, CommandV1, EntityKind, Op};
@@ -65,7 +65,7 @@ fn text(text: &str) -> Value {
 }
 
 impl Shop {
-    /// Writes the catalogue. Each offer scores exactly its value, which the request carries.
+    /// Writes the catalog. Each offer scores exactly its value, which the request carries.
     ///
     /// # Panics
     /// If the product refuses it.
@@ -204,7 +204,7 @@ impl Shop {
             idempotency: None,
             supersedes: None,
             contended: false,
-            enrols: false,
+            enrolls: false,
             page: None,
             provenance: Default::default(),
         };

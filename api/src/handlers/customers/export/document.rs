@@ -32,7 +32,7 @@ pub(in crate::handlers::customers) struct Export<'a> {
     pub(super) withheld: Vec<At<'a>>,
     pub(super) decisions: Vec<Decision<'a>>,
     pub(super) idempotency_keys: Vec<Key<'a>>,
-    /// Current values of the behavioural metrics.
+    /// Current values of the behavioral metrics.
     pub(super) metrics: Metrics<'a>,
     /// The series from which the metrics are computed.
     pub(super) metric_series: Vec<SeriesEntry<'a>>,

@@ -1,6 +1,6 @@
 //! `GET /profiles/{customerId}/export`: everything that is stored of one person, in one document.
 //!
-//! Where the catalogue no longer has something, null stands for its id: a shard stores numbers, and nothing else knows what they meant.
+//! Where the catalog no longer has something, null stands for its id: a shard stores numbers, and nothing else knows what they meant.
 
 mod document;
 

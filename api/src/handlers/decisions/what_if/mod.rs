@@ -1,4 +1,4 @@
-//! `POST /what-if`: what decisions would be under a changed catalogue, or by another flow. Nothing is written and nothing counted.
+//! `POST /what-if`: what decisions would be under a changed catalog, or by another flow. Nothing is written and nothing counted.
 
 pub(super) mod forecast;
 mod report;

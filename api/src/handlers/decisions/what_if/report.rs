@@ -75,7 +75,7 @@ struct CapMoved {
 }
 
 impl Report {
-    /// Builds the report for `found`, with names from both catalogues. O(offers that are proposed).
+    /// Builds the report for `found`, with names from both catalogs. O(offers that are proposed).
     pub(super) fn new(found: &Comparison, before: &TenantCatalog, after: &TenantCatalog) -> Self {
         let mut keys: Vec<OfferKey> = found.before.offers.keys().chain(found.after.offers.keys()).copied().collect();
         keys.sort_unstable();

@@ -1,8 +1,8 @@
-//! A changed catalogue beside the one in force. Nothing of it is written.
+//! A changed catalog beside the one in force. Nothing of it is written.
 
 use std::sync::Arc;
 
-use proffer_cluster::catalogue::view::TenantView;
+use proffer_cluster::catalog::view::TenantView;
 use proffer_engine::catalog::{Catalog, Op, TenantCatalog};
 use proffer_engine::decide::trace::Trace;
 use proffer_engine::decide::what_if::{Comparison, Under};
@@ -14,9 +14,9 @@ use crate::context::request::RequestContext;
 use crate::problem::Problem;
 
 pub(super) struct Variant {
-    /// The catalogue in force.
+    /// The catalog in force.
     view: Arc<TenantView>,
-    /// The catalogue with the changes applied.
+    /// The catalog with the changes applied.
     changed: TenantCatalog,
     snapshot: Snapshot,
     /// The flow that would decide, whatever a request names.
@@ -24,7 +24,7 @@ pub(super) struct Variant {
 }
 
 impl Variant {
-    /// Makes the changes to a copy. O(catalogue).
+    /// Makes the changes to a copy. O(catalog).
     ///
     /// # Errors
     /// As the writes would be refused; or there is no such flow then, or it decides nothing.
@@ -41,7 +41,7 @@ impl Variant {
         Ok(Variant { view, changed, snapshot, flow })
     }
 
-    /// Returns the catalogue in force, and the changed one.
+    /// Returns the catalog in force, and the changed one.
     pub(super) fn both(&self) -> [Under<'_>; 2] {
         [
             Under { catalog: &self.view.catalog, snapshot: &self.view.snapshot, flow: None },

@@ -179,8 +179,8 @@ impl Setting {
         let returning = visitors.iter().filter(|visitor| visitor.is_returning()).count() as f64 / visitors.len() as f64;
         let returning = self.returning.unwrap_or(returning);
         let demand = Demand { visitors, per_day: self.per_day, by_hour: self.yesterday.by_hour, returning };
-        let catalogues = &self.variant.both()[..1 + usize::from(self.has_changes)];
-        Forecast::new(catalogues, &self.balances(self.span.from, &[]), demand, self.span)
+        let catalogs = &self.variant.both()[..1 + usize::from(self.has_changes)];
+        Forecast::new(catalogs, &self.balances(self.span.from, &[]), demand, self.span)
     }
 
     /// Begins a forecast of yesterday, from the traffic of the day before if that is known.
@@ -255,11 +255,11 @@ impl Forecasting {
 
 /// Does one slice of the work. Returns the next stage and a line.
 fn compute(app: &App, pause: &dyn Fn(), setting: &Setting, stage: Stage) -> Result<(Stage, Bytes), Problem> {
-    let (clock, catalogues) = (&app.config.clock, setting.variant.both());
+    let (clock, catalogs) = (&app.config.clock, setting.variant.both());
     let goes_on = |forecast: &mut Forecast| {
         let until = clock.thread_time() + FORECAST_SLICE;
         let mut visits = (0..FORECAST_SLICE_VISITS).take_while(|_| clock.thread_time() < until).inspect(|_| pause());
-        visits.all(|_| forecast.advance(&catalogues))
+        visits.all(|_| forecast.advance(&catalogs))
     };
     let report = |forecast, check| (Stage::Over, line(&ForecastReport::new(setting, forecast, check)));
     Ok(match stage {

@@ -1,0 +1,286 @@
+//! Create, read, update, delete and list: the same for every kind of entity.
+
+use std::sync::Arc;
+
+use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
+use axum::response::Response;
+use proffer_cluster::requests::Changed;
+use proffer_engine::catalog::probes::CustomerReads;
+use proffer_engine::catalog::{Catalog, EntityKind, Filter, Op, TenantCatalog};
+use proffer_engine::keys::Revision;
+use proffer_engine::model::Status;
+use proffer_engine::profile::command::OptOut;
+use proffer_engine::value::Value;
+
+use crate::auth::access::{self, Content, READ, Route, Takes, WRITE, route, write};
+use crate::context::request::{HandlerResult, RequestContext};
+use crate::gate::Routes;
+use crate::handlers::pages::limit;
+use crate::handlers::warnings;
+use crate::ids::entity_id;
+use crate::problem::Problem;
+use crate::response::{at_revision, json, no_content};
+use crate::wire::resolve::id_of;
+use crate::wire::value::Json;
+
+/// The seven routes of a kind.
+pub fn serve(routes: Routes, kind: EntityKind, all: &'static str, one: &'static str) -> Routes {
+    let writers = if kind == EntityKind::Site { access::ADMIN } else { WRITE };
+    let updating = |path| updated(Route { access: writers, ..access::update(path) }, kind);
+    routes
+        .on(listed(route("GET", all, READ), kind).query(&LISTED), move |ctx| list(ctx, kind))
+        .on(created(write("POST", all, writers), kind), move |ctx| create(ctx, kind))
+        .on(updating(all), move |ctx| update(ctx, kind))
+        .on(deleted(write("DELETE", all, writers)).query(&["id", "force", "dryRun"]).needs(&["id"]), move |ctx| {
+            delete_named(ctx, kind)
+        })
+        .on(found(route("GET", one, READ), kind), move |ctx| get(ctx, kind))
+        .on(updating(one), move |ctx| update(ctx, kind))
+        .on(deleted(write("DELETE", one, writers)), move |ctx| delete(ctx, kind))
+}
+
+const LISTED: [&str; 5] = ["status", "categoryId", "tags", "limit", "cursor"];
+
+/// A page of a kind.
+pub const fn listed(route: Route, kind: EntityKind) -> Route {
+    route.says("Those there are, oldest first").answers(&[200], Content::Entities(kind))
+}
+
+/// One of a kind.
+pub const fn found(route: Route, kind: EntityKind) -> Route {
+    route.says("One of them").answers(&[200], Content::Entity(kind))
+}
+
+/// Makes one.
+pub const fn created(route: Route, kind: EntityKind) -> Route {
+    route.says("Makes one").takes(Takes::Entity(kind)).answers(&[201], Content::Entity(kind))
+}
+
+/// Changes one.
+pub const fn updated(route: Route, kind: EntityKind) -> Route {
+    let route = route.takes(Takes::Changes(kind));
+    if matches!(kind, EntityKind::Offer) {
+        let what =
+            "Changes the members given; null puts back a default; 202: a limit was lowered below what is used already";
+        return route.says(what).answers(&[200, 202], Content::Entity(kind));
+    }
+    route.says("Changes the members given; null puts back a default").answers(&[200], Content::Entity(kind))
+}
+
+/// Removes one.
+pub const fn deleted(route: Route) -> Route {
+    route.says("Removes one").query(&["force", "dryRun"])
+}
+
+async fn create(ctx: Arc<RequestContext>, kind: EntityKind) -> HandlerResult {
+    let body = ctx.json()?;
+    let id = entity_id(kind.id_prefix(), ctx.now(), &*ctx.app.config.entropy);
+    change(&ctx, kind, StatusCode::CREATED, Op::Create { kind, id, body }).await
+}
+
+async fn update(ctx: Arc<RequestContext>, kind: EntityKind) -> HandlerResult {
+    let patch = ctx.json()?;
+    let id = id_of(&ctx.view.catalog, kind, &id_of_write(ctx.param("id"), &patch)?)?;
+    let expected = if_match(&ctx.headers)?;
+    change(&ctx, kind, StatusCode::OK, Op::Update { kind, id, patch, expected }).await
+}
+
+async fn get(ctx: Arc<RequestContext>, kind: EntityKind) -> HandlerResult {
+    let id = ctx.param("id");
+    let entity = ctx.view.catalog.get(kind, id).ok_or_else(|| unknown(kind, id))?;
+    Ok(entity_response(StatusCode::OK, &entity))
+}
+
+async fn delete_named(ctx: Arc<RequestContext>, kind: EntityKind) -> HandlerResult {
+    let id = ctx.query.get("id").ok_or_else(|| Problem::invalid("/query/id", "is required"))?;
+    delete_one(&ctx, kind, id_of(&ctx.view.catalog, kind, id)?).await
+}
+
+async fn delete(ctx: Arc<RequestContext>, kind: EntityKind) -> HandlerResult {
+    let id = ctx.param("id").to_owned();
+    delete_one(&ctx, kind, id).await
+}
+
+/// Deletes an entity, or with `?dryRun=true` only tries it. Unless an admin forces it, the shards are first asked if customers have a history with it.
+pub async fn delete_one(ctx: &RequestContext, kind: EntityKind, id: String) -> HandlerResult {
+    let (force, dry_run, catalog) = (ctx.query.flag("force")?, ctx.query.flag("dryRun")?, &ctx.view.catalog);
+    let scope = [
+        (EntityKind::Offer, catalog.offers().key_of(&id).map(OptOut::Offer)),
+        (EntityKind::Category, catalog.categories().key_of(&id).map(OptOut::Category)),
+        (EntityKind::Channel, catalog.channels().key_of(&id).map(OptOut::Channel)),
+    ];
+    let is_forced_by_admin = force && ctx.actor().admin;
+    let has_history =
+        match scope.into_iter().find_map(|(of, scope)| scope.filter(|_| of == kind && !is_forced_by_admin)) {
+            // Anybody who may delete an offer may force that past its outcomes, but not past its opt-outs.
+            Some(scope) => ctx.handle().has_history(ctx.tenant(), scope, !force, ctx.deadline).await?,
+            None => false,
+        };
+    let op = Op::Delete { kind, id, force, has_history };
+    if dry_run {
+        let mut copy = Catalog::of_tenant(ctx.tenant().clone(), TenantCatalog::clone(catalog));
+        copy.apply(Revision(ctx.view.revision.0 + 1), &ctx.trial_command(op))?;
+        return Ok(at_revision(no_content(), ctx.view.revision));
+    }
+    let command = ctx.command(op);
+    let changed = ctx.handle().change(command, ctx.deadline).await?;
+    Ok(at_revision(no_content(), changed.revision))
+}
+
+async fn list(ctx: Arc<RequestContext>, kind: EntityKind) -> HandlerResult {
+    page(&ctx, kind, ctx.query.get("categoryId"))
+}
+
+/// A page of a list.
+pub fn page(ctx: &RequestContext, kind: EntityKind, category: Option<&str>) -> HandlerResult {
+    let status = match ctx.query.get("status") {
+        None => None,
+        Some(word) => Some(Status::parse(word).ok_or_else(|| {
+            let words = Status::ALL.iter().map(|status| status.as_str()).collect::<Vec<_>>().join(" ");
+            Problem::invalid("/query/status", format!("must be one of {words}"))
+        })?),
+    };
+    let tags = ctx.query.get("tags").into_iter().flat_map(|tags| tags.split(',')).map(str::trim);
+    let filter = Filter {
+        status,
+        category_id: category.map(str::to_owned),
+        tags: tags.filter(|tag| !tag.is_empty()).map(str::to_owned).collect(),
+        limit: Some(limit(ctx)?),
+        cursor: ctx.query.get("cursor").map(str::to_owned),
+    };
+    let page = ctx.view.catalog.list(kind, &filter);
+    let page = page.map_err(|bad| Problem::invalid("/query/cursor", bad.to_string()))?;
+    let answer = List { items: page.items.iter().map(Json).collect(), next_cursor: page.next_cursor };
+    Ok(json(StatusCode::OK, &answer))
+}
+
+#[derive(schemars::JsonSchema, serde::Serialize)]
+#[serde(rename_all = "camelCase")]
+struct List<'a> {
+    items: Vec<Json<'a>>,
+    next_cursor: Option<String>,
+}
+
+/// Makes a change and answers with the entity as it is then.
+pub async fn change(ctx: &RequestContext, kind: EntityKind, status: StatusCode, op: Op) -> HandlerResult {
+    let sent =
+        if let Op::Create { body, .. } | Op::Update { patch: body, .. } = &op { body.clone() } else { Value::Null };
+    let changed = ctx.handle().change(ctx.command(op), ctx.deadline).await?;
+    let in_force = ctx.handle().revision_of(ctx.tenant());
+    let view = ctx.handle().tenant(ctx.tenant());
+    let mut entity = None;
+    if let Some(view) = view {
+        let mut found = view.catalog.warnings(kind, &changed.id, &sent, ctx.now());
+        let mut reads = CustomerReads::default();
+        reads.add(&view.catalog, kind, &changed.id, &sent);
+        found.extend(warnings::of_reads(ctx, &reads).await);
+        found.extend(warnings::of_work(ctx, kind, std::slice::from_ref(&changed.id)).await);
+        entity = view.catalog.get(kind, &changed.id).map(|entity| warnings::attach(entity, found));
+    }
+    Ok(describe_changed(&changed, in_force, entity, status))
+}
+
+/// The answer to a change that was made, whatever has become of the entity since: it may be deleted again. Of a node that is cut off from the catalog's
+/// leader the entity is as it was *before*: that would be no answer.
+fn describe_changed(changed: &Changed, in_force: Revision, entity: Option<Value>, status: StatusCode) -> Response {
+    let entity = entity.filter(|_| in_force >= changed.revision).unwrap_or_else(|| {
+        let revision = Value::Number(changed.revision.0 as f64);
+        Value::map([("id", Value::text(&changed.id)), ("revision", revision)])
+    });
+    let over_by = (changed.over_by > 0).then(|| ("overBy".to_owned(), Value::Number(changed.over_by as f64)));
+    let new_caps = &changed.change.new_caps;
+    let new_caps =
+        (!new_caps.is_empty()).then(|| ("newCaps".to_owned(), Value::list(new_caps.iter().map(Value::text))));
+    let entity = with_news(entity, over_by.into_iter().chain(new_caps));
+    let status = if changed.over_by > 0 { StatusCode::ACCEPTED } else { status };
+    at_revision(entity_response(status, &entity), changed.revision)
+}
+
+/// The entity with what the write says beside it: `overBy`, of a lowered limit that shards still hold more of (accepted, in
+/// force when they have given back); `newCaps`, the keys of caps that do not count all earlier uses.
+fn with_news(entity: Value, news: impl Iterator<Item = (String, Value)>) -> Value {
+    let mut news = news.peekable();
+    if news.peek().is_none() {
+        return entity;
+    }
+    let members = entity.as_map().into_iter().flatten();
+    Value::map(members.map(|(name, value)| (name.to_string(), value.clone())).chain(news))
+}
+
+/// No such entity.
+pub fn unknown(kind: EntityKind, id: &str) -> Problem {
+    Problem::not_found(format!("{} {id:?}", kind.noun()))
+}
+
+/// An entity with the tag that guards its updates.
+pub fn entity_response(status: StatusCode, entity: &Value) -> Response {
+    let mut response = json(status, &Json(entity));
+    let revision = entity.as_map().and_then(|members| members.get("revision")?.as_number());
+    if let Some(revision) = revision {
+        let tag = HeaderValue::from_str(&format!("\"{revision}\"")).expect("a number in quotes is visible");
+        response.headers_mut().insert(header::ETAG, tag);
+    }
+    response
+}
+
+/// The id of a write: in the path, the body, or both if they agree.
+pub fn id_of_write(path: &str, body: &Value) -> Result<String, Problem> {
+    let member = body.as_map().and_then(|members| members.get("id"));
+    match (path, member) {
+        ("", None) => Err(Problem::invalid("/id", "is required, here or in the path")),
+        (path, None) => Ok(path.to_owned()),
+        (path, Some(Value::Text(id))) if path.is_empty() || path == &**id => Ok(id.to_string()),
+        (_, Some(Value::Text(_))) => Err(Problem::invalid("/id", "differs from the path's")),
+        (_, Some(other)) => Err(Problem::invalid("/id", format!("must be a string, not {}", other.kind()))),
+    }
+}
+
+/// The revision that `If-Match` asks for; `*` asks for none.
+pub fn if_match(headers: &HeaderMap) -> Result<Option<Revision>, Problem> {
+    let Some(given) = headers.get(header::IF_MATCH) else { return Ok(None) };
+    let text = given.to_str().unwrap_or("").trim();
+    if text == "*" {
+        return Ok(None);
+    }
+    let revision = text.trim_matches('"').parse().map(Revision);
+    revision.map(Some).map_err(|_| Problem::invalid("/headers/If-Match", "must be the revision that ETag gave"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn changed() -> Changed {
+        let change = proffer_engine::catalog::Changed {
+            id: "chn_1".to_owned(),
+            kind: Some(EntityKind::Channel),
+            also: Vec::new(),
+            new_caps: Vec::new(),
+            effect: Vec::new(),
+        };
+        Changed { revision: Revision(7), id: "chn_1".to_owned(), change, over_by: 0 }
+    }
+
+    #[test]
+    fn a_change_that_was_made_is_told_as_made_though_the_entity_is_gone_again() {
+        let answer = describe_changed(&changed(), Revision(9), None, StatusCode::CREATED);
+        assert_eq!(answer.status(), StatusCode::CREATED);
+        assert_eq!(
+            (&answer.headers()["etag"], &answer.headers()["x-catalog-revision"]),
+            (&"\"7\"".parse().unwrap(), &"7".parse().unwrap())
+        );
+    }
+
+    #[tokio::test]
+    async fn a_change_is_not_answered_with_what_was_before_it() {
+        let before =
+            Value::map([("id", Value::text("chn_1")), ("name", Value::text("old")), ("revision", Value::Number(5.0))]);
+        let told = async |in_force: u64| {
+            let answer = describe_changed(&changed(), Revision(in_force), Some(before.clone()), StatusCode::OK);
+            let body = axum::body::to_bytes(answer.into_body(), 1_000).await.unwrap();
+            String::from_utf8(body.to_vec()).unwrap()
+        };
+        assert!(told(7).await.contains("old"));
+        assert_eq!(told(6).await, r#"{"id":"chn_1","revision":7}"#);
+    }
+}

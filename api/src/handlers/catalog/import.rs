@@ -1,0 +1,566 @@
+//! `POST /import` and `POST /import/{kind}`: entities, profiles and rows in bulk. All of it is tried on a copy of the catalog
+//! before the first write, kind by kind in the order in which they refer to each other; a line whose id or name exists updates
+//! it, so that a rerun is harmless.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use axum::http::StatusCode;
+use futures_util::future::join_all;
+use proffer_engine::catalog::probes::CustomerReads;
+use proffer_engine::catalog::{Catalog, Command, EntityKind, Op, Role, TenantCatalog, TrailEntry};
+use proffer_engine::fields::fault::{Fault, Faults};
+use proffer_engine::keys::{CustomerId, Revision};
+use proffer_engine::model::algorithm::ModelType;
+use proffer_engine::profile::patch::ProfilePatch;
+use proffer_engine::value::Value;
+
+use crate::auth::access::{Access, allows, check_imports_customers};
+use crate::context::request::{Accepted, HandlerResult, RequestContext};
+use crate::handlers::catalog::activation::Activation;
+use crate::handlers::catalog::matching::{check_spelling, existing};
+use crate::handlers::catalog::patch::{as_copy, patch_of};
+use crate::handlers::catalog::rows;
+use crate::handlers::catalog::writing::{part_written, write_entities, write_opt_outs, write_rows};
+use crate::handlers::customers::preferences;
+use crate::handlers::customers::profiles::{self, Replaces};
+use crate::handlers::pausing::run_with_pauses;
+use crate::handlers::warnings;
+use crate::ids::entity_id;
+use crate::limits::{BULK_LINES_MAX, CATALOG_DEPTH_MAX, IMPORT_CHANGES_MAX};
+use crate::problem::Problem;
+use crate::response::{at_revision, json};
+use crate::wire::lines::{self, BadLines, Line};
+use crate::wire::value::{self, Json};
+
+const AUTHORS: Access = Access::Roles(&[Role::Editor, Role::Admin]);
+
+/// The kind of data that lines contain.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Kind {
+    Entity(EntityKind),
+    Profiles,
+    OptOuts,
+    /// Rows of the schema of this id or name.
+    Rows(String),
+}
+
+impl Kind {
+    /// `offers`, `profiles`, `rows:customer`.
+    fn parse(word: &str) -> Option<Kind> {
+        match word.strip_prefix("rows:") {
+            Some("") => None,
+            Some(schema) => Some(Kind::Rows(schema.to_owned())),
+            None if word == "profiles" => Some(Kind::Profiles),
+            None if word == "opt-outs" => Some(Kind::OptOuts),
+            None => EntityKind::parse(word).map(Kind::Entity),
+        }
+    }
+
+    /// Place in the order of writing.
+    fn place(&self) -> usize {
+        match self {
+            Kind::Entity(kind) => kind.place(),
+            Kind::Profiles | Kind::OptOuts => EntityKind::ALL.len(),
+            Kind::Rows(_) => EntityKind::ALL.len() + 1,
+        }
+    }
+}
+
+/// Lines of one kind.
+pub(crate) struct Batch {
+    pub(crate) name: String,
+    kind: Kind,
+    pub(crate) lines: Vec<Line>,
+}
+
+#[derive(Debug, Default, schemars::JsonSchema, serde::Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Imported {
+    kind: String,
+    dry_run: bool,
+    lines: usize,
+    created: usize,
+    /// Lines of what was there.
+    updated: usize,
+    /// Number of the updated lines that change nothing. They are not written.
+    unchanged: usize,
+    /// Dry runs only: the changes that the other lines would make. If there are very many, only the first are listed.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    changes: Vec<Change>,
+    /// Things that are valid, and likely not what was meant.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<String>,
+    /// The attributes and segments that the lines read.
+    #[serde(skip)]
+    reads: CustomerReads,
+    /// The entities that the lines change.
+    #[serde(skip)]
+    ids: Vec<String>,
+}
+
+/// The change that a line would make.
+#[derive(Debug, schemars::JsonSchema, serde::Serialize)]
+#[schemars(rename = "ImportedChange")]
+struct Change {
+    line: usize,
+    id: String,
+    /// The members that would be other ones, as they are; null of what does not exist.
+    before: serde_json::Value,
+    /// The same as they would be.
+    after: serde_json::Value,
+}
+
+/// The result of a dry run of a batch.
+#[derive(Default)]
+struct Tried {
+    created: usize,
+    unchanged: usize,
+    changes: Vec<Change>,
+    warnings: BTreeSet<String>,
+    ids: Vec<String>,
+    reads: CustomerReads,
+}
+
+#[derive(Debug, schemars::JsonSchema, serde::Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct ImportedCatalog {
+    dry_run: bool,
+    kinds: Vec<Imported>,
+}
+
+/// `POST /api/v1/import/{kind}?dryRun=`: NDJSON of one kind.
+pub async fn import(ctx: Arc<RequestContext>) -> HandlerResult {
+    let dry_run = ctx.query.flag("dryRun")?;
+    let name = ctx.param("kind").to_owned();
+    let kind = Kind::parse(&name).ok_or_else(|| Problem::not_found(format!("kind {name:?}")))?;
+    check_role(&ctx, std::slice::from_ref(&kind))?;
+    let plan = run_with_pauses(&ctx, move |ctx, pace| {
+        let mut bad = BadLines::default();
+        let lines = lines::read(ctx.bytes(Accepted::Lines)?, &mut bad, pace);
+        Plan::of(ctx, vec![Batch { name, kind, lines }], Naming::Lines, bad, dry_run, pace)
+    })
+    .await?;
+    let (mut imported, revision) = plan.carry_out(&ctx).await?;
+    let imported = imported.pop().expect("one batch has one result");
+    Ok(at_revision(json(StatusCode::OK, &imported), revision))
+}
+
+/// `POST /api/v1/import?dryRun=`: an object of lists by kind, which may refer to each other.
+pub async fn import_catalog(ctx: Arc<RequestContext>) -> HandlerResult {
+    let dry_run = ctx.query.flag("dryRun")?;
+    let plan = run_with_pauses(&ctx, move |ctx, pace| {
+        let mut bad = BadLines::default();
+        let batches = read_catalog(ctx.bytes(Accepted::Json)?, &mut bad)?;
+        check_role(ctx, batches.iter().map(|batch| &batch.kind))?;
+        Plan::of(ctx, batches, Naming::KindsAndLines, bad, dry_run, pace)
+    })
+    .await?;
+    let (kinds, revision) = plan.carry_out(&ctx).await?;
+    Ok(at_revision(json(StatusCode::OK, &ImportedCatalog { dry_run, kinds }), revision))
+}
+
+fn check_role<'a>(ctx: &RequestContext, kinds: impl IntoIterator<Item = &'a Kind>) -> Result<(), Problem> {
+    for kind in kinds {
+        if matches!(kind, Kind::Entity(_)) && !allows(AUTHORS, &ctx.identity.roles) {
+            return Err(Problem::Forbidden("importing what is authored needs the role editor or admin".to_owned()));
+        }
+        if *kind == Kind::Profiles {
+            check_imports_customers(&ctx.identity.roles)?;
+        }
+    }
+    Ok(())
+}
+
+/// The batches of a body, in the order of writing.
+pub(crate) fn read_catalog(body: &[u8], bad: &mut BadLines) -> Result<Vec<Batch>, Problem> {
+    let body = value::read_nested(body, CATALOG_DEPTH_MAX)?;
+    let Value::Map(members) = &body else {
+        return Err(Problem::invalid("", format!("must be an object of lists by kind, not {}", body.kind())));
+    };
+    let mut faults = Faults::new();
+    let mut batches = Vec::with_capacity(members.len());
+    for (name, items) in members.iter() {
+        match (Kind::parse(name), items) {
+            (Some(kind), Value::List(items)) => {
+                bad.of_kind(name);
+                batches.push(Batch { name: name.to_string(), kind, lines: read_items(items, bad) });
+            }
+            (Some(_), other) => faults.add_at(name, format!("must be a list, not {}", other.kind())),
+            (None, _) => {
+                let kinds: Vec<_> = EntityKind::ALL.iter().map(|kind| kind.as_str()).collect();
+                faults.add_at(
+                    name,
+                    format!("unknown kind; the kinds are profiles, opt-outs, rows:SCHEMA, {}", kinds.join(", ")),
+                );
+            }
+        }
+    }
+    if batches.iter().map(|batch| batch.lines.len()).sum::<usize>() > BULK_LINES_MAX {
+        faults.add(format!("must have at most {BULK_LINES_MAX} lines"));
+    }
+    batches.sort_by_key(|batch| batch.kind.place());
+    if faults.is_empty() { Ok(batches) } else { Err(Problem::Invalid(faults.into_vec())) }
+}
+
+fn read_items(items: &[Value], bad: &mut BadLines) -> Vec<Line> {
+    let mut lines = Vec::with_capacity(items.len());
+    for (item, number) in items.iter().zip(1..) {
+        if item.as_map().is_some() {
+            lines.push(Line { number, value: item.clone() });
+        } else {
+            bad.add(number, vec![whole(&format!("must be an object, not {}", item.kind()))]);
+        }
+    }
+    lines
+}
+
+/// The writes that a batch will make.
+enum Writes {
+    Entities(Vec<Command>),
+    Profiles(Vec<(CustomerId, ProfilePatch)>),
+    /// Resolved again when they are written, because what they name may just have been made.
+    OptOuts,
+    /// Rows of this schema. They are checked again on write, because the schema may just have been created.
+    Rows(String),
+}
+
+/// The way locations in the body are named.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Naming {
+    Lines,
+    KindsAndLines,
+}
+
+/// The batches that passed the dry run.
+struct Plan {
+    batches: Vec<(Batch, Writes)>,
+    imported: Vec<Imported>,
+    naming: Naming,
+    /// Nothing of it is to be written: what it would change is told instead.
+    dry_run: bool,
+}
+
+impl Plan {
+    /// Tries all of it.
+    fn of(
+        ctx: &RequestContext,
+        batches: Vec<Batch>,
+        naming: Naming,
+        mut bad: BadLines,
+        dry_run: bool,
+        pace: &dyn Fn(),
+    ) -> Result<Plan, Problem> {
+        let mut scratch =
+            DryRun::of(ctx, if dry_run { IMPORT_CHANGES_MAX } else { 0 }, ctx.query.flag("replace")?, pace);
+        scratch.publish = ctx.query.flag("publish")?;
+        let mut plan = Plan { batches: Vec::with_capacity(batches.len()), imported: Vec::new(), naming, dry_run };
+        for mut batch in batches {
+            if naming == Naming::KindsAndLines {
+                bad.of_kind(&batch.name);
+            }
+            if batch.kind == Kind::Entity(EntityKind::Model) {
+                batch.lines.sort_by_key(|line| scratch.leaves_scoring(line));
+            }
+            let lines = batch.lines.len();
+            let (writes, Tried { created, unchanged, changes, warnings, reads, ids }) =
+                scratch.plan(&mut batch, &mut bad)?;
+            let updated = lines.saturating_sub(created);
+            let kind = batch.name.clone();
+            plan.imported.push(Imported {
+                kind,
+                dry_run,
+                lines,
+                created,
+                updated,
+                unchanged,
+                changes,
+                warnings: warnings::first_of(warnings),
+                reads,
+                ids,
+            });
+            plan.batches.push((batch, writes));
+        }
+        bad.into_result()?;
+        plan.activate_last(ctx, scratch.tenant());
+        Ok(plan)
+    }
+
+    /// Moves the writes that make offers live behind those that may restrict them. `after` is the catalog with all writes.
+    fn activate_last(&mut self, ctx: &RequestContext, after: &TenantCatalog) {
+        use EntityKind::{Flow, Guardrail, Policy, Rule};
+        let restricts = |batch: &Batch| match batch.kind {
+            Kind::Entity(kind) => matches!(kind, Rule | Policy | Guardrail | Flow),
+            Kind::Profiles | Kind::OptOuts | Kind::Rows(_) => true,
+        };
+        if !self.batches.iter().any(|(batch, _)| restricts(batch) && !batch.lines.is_empty()) {
+            return;
+        }
+        let (activation, mut last) = (Activation::new(ctx, after), Vec::new());
+        for (batch, writes) in &mut self.batches {
+            let Writes::Entities(commands) = writes else { continue };
+            let held = commands.iter_mut().zip(&batch.lines);
+            let held = held.filter_map(|(command, line)| Some((activation.hold(command)?, line.clone())));
+            let (commands, lines) = held.unzip();
+            last.push((
+                Batch { name: batch.name.clone(), kind: batch.kind.clone(), lines },
+                Writes::Entities(commands),
+            ));
+        }
+        self.batches.append(&mut last);
+    }
+
+    /// Writes it, unless it was only to be tried.
+    async fn carry_out(self, ctx: &RequestContext) -> Result<(Vec<Imported>, Revision), Problem> {
+        let (mut imported, revision) = self.write(ctx).await?;
+        let found = join_all(imported.iter().map(|kind| warnings::of_reads(ctx, &kind.reads))).await;
+        for (kind, found) in imported.iter_mut().zip(found) {
+            if let Some(written) = EntityKind::parse(&kind.kind).filter(|_| !kind.dry_run) {
+                kind.warnings.extend(warnings::of_work(ctx, written, &kind.ids).await);
+            }
+            kind.warnings.extend(found);
+        }
+        Ok((imported, revision))
+    }
+
+    async fn write(self, ctx: &RequestContext) -> Result<(Vec<Imported>, Revision), Problem> {
+        let Plan { batches, imported, naming, dry_run } = self;
+        let mut revision = ctx.handle().revision_of(ctx.tenant());
+        if dry_run {
+            return Ok((imported, revision));
+        }
+        let asked_for = batches.iter().map(|(batch, _)| batch.lines.len()).sum();
+        let mut applied = 0;
+        for (Batch { name, lines, .. }, writes) in batches {
+            let kind = (naming == Naming::KindsAndLines).then_some(name.as_str());
+            let written = match writes {
+                Writes::Entities(commands) => write_entities(ctx, commands, kind, &lines, &mut revision).await,
+                Writes::Profiles(writes) => {
+                    let written = ctx.handle().patch_profiles(ctx.tenant(), writes, ctx.deadline).await;
+                    written.map_err(|error| part_written(error, kind, &lines))
+                }
+                Writes::OptOuts => write_opt_outs(ctx, kind, &lines).await,
+                Writes::Rows(schema) => write_rows(ctx, &schema, kind, &lines).await,
+            };
+            match written {
+                Ok(count) => applied += count,
+                Err(Problem::Partial { cause, applied: part, lines, .. }) => {
+                    return Err(Problem::Partial { cause, applied: applied + part, asked: asked_for, lines });
+                }
+                Err(cause) if applied > 0 => {
+                    let lines = Vec::new();
+                    return Err(Problem::Partial { cause: Box::new(cause), applied, asked: asked_for, lines });
+                }
+                Err(problem) => return Err(problem),
+            }
+        }
+        Ok((imported, revision))
+    }
+}
+
+/// A fault of a whole line.
+pub fn whole(message: &str) -> Fault {
+    Fault { pointer: String::new(), message: message.to_owned() }
+}
+
+/// A copy of the tenant's catalog that takes every line first: what refers to an earlier line finds it there.
+struct DryRun<'a> {
+    ctx: &'a RequestContext,
+    catalog: Catalog,
+    revision: Revision,
+    /// Maximum number of changes reported per kind.
+    changes_listed: usize,
+    /// Parts that a line gives are replaced, not merged.
+    replace: bool,
+    /// True if the import also publishes the flows that it changes.
+    publish: bool,
+    pace: &'a dyn Fn(),
+}
+
+impl<'a> DryRun<'a> {
+    fn of(ctx: &'a RequestContext, changes_listed: usize, replace: bool, pace: &'a dyn Fn()) -> Self {
+        let view = &ctx.view;
+        let catalog = Catalog::of_tenant(view.tenant.clone(), TenantCatalog::clone(&view.catalog));
+        DryRun { ctx, catalog, revision: Revision(view.revision.0 + 1), changes_listed, replace, publish: false, pace }
+    }
+
+    fn tenant(&self) -> &TenantCatalog {
+        self.catalog.tenant(self.ctx.tenant()).expect("the copy is of this tenant")
+    }
+
+    /// Returns true if a line is of a model that names others: it comes after them.
+    fn leaves_scoring(&self, line: &Line) -> bool {
+        let text = |member: &str| line.members().get(member).and_then(|value| value.as_text());
+        if let Some(word) = text("modelType") {
+            return word == ModelType::ChampionChallenger.as_str();
+        }
+        let known = existing(self.tenant(), EntityKind::Model, text("id"), text("name"));
+        let known = known.ok().flatten().and_then(|id| self.tenant().models().by_id(&id));
+        known.is_some_and(|row| row.body.model_type == ModelType::ChampionChallenger)
+    }
+
+    /// Plans the writes of a batch. Removes lines that change nothing from the batch.
+    fn plan(&mut self, batch: &mut Batch, bad: &mut BadLines) -> Result<(Writes, Tried), Problem> {
+        Ok(match &batch.kind {
+            Kind::Entity(kind) => {
+                let (mut commands, mut tried) = self.plan_entities(*kind, &mut batch.lines, bad);
+                if *kind == EntityKind::Flow && self.publish {
+                    commands.extend(self.plan_publishing(&mut batch.lines, &mut tried, bad));
+                }
+                (Writes::Entities(commands), tried)
+            }
+            Kind::Profiles => (
+                Writes::Profiles(plan_profiles(self.ctx, &batch.lines, self.replace, bad, self.pace)),
+                Tried::default(),
+            ),
+            Kind::OptOuts if self.replace => {
+                return Err(Problem::invalid("/query/replace", "is not for opt-outs: an import never lifts one"));
+            }
+            Kind::OptOuts => {
+                plan_opt_outs(self.tenant(), &batch.lines, bad, self.pace);
+                (Writes::OptOuts, Tried { warnings: preferences::warnings_of(&batch.lines), ..Tried::default() })
+            }
+            Kind::Rows(schema) => {
+                let found = rows::schema(self.ctx, self.tenant(), schema)?;
+                rows::check(self.tenant(), &found, &batch.lines, self.replace, bad, self.pace)?;
+                (Writes::Rows(schema.clone()), Tried::default())
+            }
+        })
+    }
+
+    /// Publishes the changed flows. Repeats their lines, so that each command has one.
+    fn plan_publishing(&mut self, lines: &mut Vec<Line>, tried: &mut Tried, bad: &mut BadLines) -> Vec<Command> {
+        let mut commands = Vec::new();
+        for (id, line) in tried.ids.iter().zip(&*lines) {
+            let warnings = |plan: &Self| plan.tenant().warnings(EntityKind::Flow, id, &Value::Null, plan.ctx.now());
+            for unpublished in warnings(self) {
+                tried.warnings.remove(&unpublished);
+            }
+            let op = Op::PublishFlow { id: id.clone() };
+            commands.push(self.ctx.command(op.clone()));
+            if let Err(refusal) = self.catalog.apply(self.revision, &self.ctx.trial_command(op)) {
+                bad.add(line.number, Problem::from(refusal).into_faults());
+            }
+            tried.warnings.extend(warnings(self));
+        }
+        lines.extend_from_within(..);
+        commands
+    }
+
+    /// One command a line: an update of what has the line's id or name, else a create.
+    fn plan_entities(&mut self, kind: EntityKind, lines: &mut Vec<Line>, bad: &mut BadLines) -> (Vec<Command>, Tried) {
+        let mut commands = Vec::with_capacity(lines.len());
+        let mut tried = Tried::default();
+        let mut seen = BTreeSet::new();
+        for line in std::mem::take(lines) {
+            (self.pace)();
+            let text = |member: &str| line.members().get(member).and_then(|value| value.as_text());
+            let (id, name) = (text("id"), text(if kind == EntityKind::Flow { "key" } else { "name" }));
+            if let Some(identity) = id.or(name)
+                && !seen.insert((id.is_some(), identity.to_owned()))
+            {
+                bad.add(line.number, vec![whole(&format!("{identity:?} appears twice"))]);
+                continue;
+            }
+            let existing = match existing(self.tenant(), kind, id, name) {
+                Ok(existing) => existing,
+                Err(message) => {
+                    bad.add(line.number, vec![whole(&message)]);
+                    continue;
+                }
+            };
+            let new_name = text("name").filter(|_| id.is_none() && existing.is_none() && kind != EntityKind::Flow);
+            let twin = new_name.and_then(|name| check_spelling(self.tenant(), kind, "name", name));
+            let category = || check_spelling(self.tenant(), EntityKind::Category, "category", text("category")?);
+            if let Some(fault) = twin.or_else(category) {
+                bad.add(line.number, vec![fault]);
+                continue;
+            }
+            tried.warnings.extend(text("category").and_then(|name| warnings::of_category(self.tenant(), name)));
+            let op = match existing {
+                Some(id) => Op::Update {
+                    kind,
+                    patch: patch_of(self.tenant(), kind, &id, &line, self.replace),
+                    id,
+                    expected: None,
+                },
+                None => {
+                    tried.created += 1;
+                    let fresh = || entity_id(kind.id_prefix(), self.ctx.now(), &*self.ctx.app.config.entropy);
+                    Op::Create { kind, id: id.map_or_else(fresh, str::to_owned), body: line.value.clone() }
+                }
+            };
+            let command = self.ctx.command(op.clone());
+            match self.catalog.apply(self.revision, &self.ctx.trial_command(op)) {
+                Ok(changed) => {
+                    tried.warnings.extend(self.tenant().warnings(
+                        kind,
+                        &changed.id,
+                        &as_copy(&line.value),
+                        self.ctx.now(),
+                    ));
+                    tried.reads.add(self.tenant(), kind, &changed.id, &line.value);
+                    let change = self.tenant().trail().last().expect("every change leaves an entry");
+                    if !tells_news(&change.before) && !tells_news(&change.after) {
+                        tried.unchanged += 1;
+                        continue;
+                    }
+                    tried.warnings.extend(
+                        name.filter(|_| id.is_none()).and_then(|name| warnings::of_move(kind, name, &change.before)),
+                    );
+                    if tried.changes.len() < self.changes_listed {
+                        tried.changes.push(Change::of(line.number, change));
+                    }
+                    tried.ids.push(changed.id);
+                    commands.push(command);
+                    lines.push(line);
+                }
+                Err(refusal) => bad.add(line.number, Problem::from(refusal).into_faults()),
+            }
+        }
+        (commands, tried)
+    }
+}
+
+impl Change {
+    fn of(line: usize, entry: &TrailEntry) -> Self {
+        let json = |value| serde_json::to_value(Json(value)).expect("a value is JSON");
+        Change { line, id: entry.id.clone(), before: json(&entry.before), after: json(&entry.after) }
+    }
+}
+
+/// Returns true if it holds more than the members that each write changes.
+fn tells_news(members: &Value) -> bool {
+    members.as_map().is_some_and(|members| members.keys().any(|name| !["revision", "updatedAt"].contains(&&**name)))
+}
+
+fn plan_profiles(
+    ctx: &RequestContext,
+    lines: &[Line],
+    replace: bool,
+    bad: &mut BadLines,
+    pace: &dyn Fn(),
+) -> Vec<(CustomerId, ProfilePatch)> {
+    let replaces = if replace { Replaces::Both } else { Replaces::Nothing };
+    let read = |line: &Line, faults: &mut Faults| {
+        if line.members().get("customerId").is_none_or(Value::is_null) {
+            faults.add_at("customerId", "is required");
+        }
+        let (customer, patch) = profiles::read_patch(ctx, &line.value, replaces, faults)?;
+        Some((customer?, patch))
+    };
+    lines.iter().inspect(|_| pace()).filter_map(|line| bad.check(line.number, |faults| read(line, faults))).collect()
+}
+
+pub(super) fn plan_opt_outs(
+    catalog: &TenantCatalog,
+    lines: &[Line],
+    bad: &mut BadLines,
+    pace: &dyn Fn(),
+) -> Vec<(CustomerId, ProfilePatch)> {
+    lines
+        .iter()
+        .inspect(|_| pace())
+        .filter_map(|line| bad.check(line.number, |faults| preferences::read_line(catalog, &line.value, faults)))
+        .collect()
+}

@@ -1,0 +1,215 @@
+//! Rows of schemas: `POST /schemas/{id}/rows`, NDJSON, one row a line, all of them validated before the first is stored. Those of a
+//! customer schema go to their customers' profiles, those of a reference schema to every node.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use axum::http::StatusCode;
+use proffer_cluster::requests::CustomerRow;
+use proffer_engine::catalog::{EntityKind, Op, ReferenceRow, Role, TenantCatalog};
+use proffer_engine::fields::fault::Faults;
+use proffer_engine::keys::{CustomerId, SchemaKey};
+use proffer_engine::model::Entity;
+use proffer_engine::model::schema::{Schema, SchemaEntity};
+use proffer_engine::profile::apply::are_values_storable;
+use proffer_engine::value::{Members, Value};
+
+use crate::auth::access::{Access, allows, check_imports_customers};
+use crate::context::request::{Accepted, HandlerResult, RequestContext};
+use crate::gate::wait_everywhere;
+use crate::handlers::catalog::entities;
+use crate::handlers::catalog::import::whole;
+use crate::handlers::catalog::writing::part_written;
+use crate::handlers::customers::profiles::TOO_LARGE;
+use crate::handlers::pausing::run_with_pauses;
+use crate::problem::Problem;
+use crate::response::{at_revision, json, no_content};
+use crate::wire::field::{PLACEHOLDER_ID, is_placeholder};
+use crate::wire::lines::{self, BadLines, Line};
+use crate::wire::value::Json;
+
+/// Reference rows decide for all customers: who writes them authors.
+const AUTHORS: Access = Access::Roles(&[Role::Editor, Role::Admin]);
+
+#[derive(schemars::JsonSchema, serde::Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Stored {
+    rows: usize,
+    dry_run: bool,
+}
+
+/// Rows that were found good.
+pub enum Rows {
+    /// One of each customer.
+    OfCustomers(SchemaKey, Vec<CustomerRow>),
+    /// Shared by all.
+    Shared(SharedRows),
+}
+
+/// Rows of a reference schema.
+pub struct SharedRows {
+    /// The schema's id.
+    schema: String,
+    /// Its fields.
+    columns: Vec<String>,
+    rows: Vec<ReferenceRow>,
+}
+
+/// `POST /api/v1/schemas/{id}/rows?dryRun&replace`. A line changes the columns that it gives; visible to the next decision on any node once answered.
+pub async fn put(ctx: Arc<RequestContext>) -> HandlerResult {
+    let dry_run = ctx.query.flag("dryRun")?;
+    let schema = schema(&ctx, &ctx.view.catalog, ctx.param("id"))?;
+    let (lines, rows) = run_with_pauses(&ctx, move |ctx, pace| {
+        let mut bad = BadLines::default();
+        let lines = lines::read(ctx.bytes(Accepted::Lines)?, &mut bad, pace);
+        let rows = check(&ctx.view.catalog, &schema, &lines, ctx.query.flag("replace")?, &mut bad, pace)?;
+        bad.into_result().map(|()| (lines, rows))
+    })
+    .await?;
+    if !dry_run {
+        write(&ctx, rows, None, &lines).await?;
+    }
+    Ok(json(StatusCode::OK, &Stored { rows: lines.len(), dry_run }))
+}
+
+/// `GET /api/v1/schemas/{id}/rows/{name}`: a reference row by the value of its unique field.
+pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
+    let (id, name) = (ctx.param("id"), ctx.param("name"));
+    let catalog = &ctx.view.catalog;
+    let schema = find(catalog, id)?;
+    let row = catalog.reference_rows(schema.key).and_then(|rows| rows.get(name));
+    let row = row.ok_or_else(|| Problem::not_found(format!("row {name:?} of a reference schema {id:?}")))?;
+    let columns = schema.body.fields.iter().map(|field| &field.name).zip(row.iter().cloned());
+    Ok(json(StatusCode::OK, &Json(&Value::map(columns))))
+}
+
+/// `DELETE /api/v1/schemas/{id}/rows/{name}`: no decision reads the row once answered.
+pub async fn delete(ctx: Arc<RequestContext>) -> HandlerResult {
+    let name = ctx.param("name").to_owned();
+    delete_rows(&ctx, Some(name)).await
+}
+
+/// `DELETE /api/v1/schemas/{id}/rows`: all rows of a reference schema.
+pub async fn delete_all(ctx: Arc<RequestContext>) -> HandlerResult {
+    delete_rows(&ctx, None).await
+}
+
+async fn delete_rows(ctx: &RequestContext, name: Option<String>) -> HandlerResult {
+    let schema = find(&ctx.view.catalog, ctx.param("id"))?.id.clone();
+    let command = ctx.command(Op::DeleteRows { schema, name });
+    let changed = ctx.handle().change(command, ctx.deadline).await?;
+    wait_everywhere(&ctx.app, Some(ctx.tenant()), changed.revision, ctx.deadline).await?;
+    Ok(at_revision(no_content(), changed.revision))
+}
+
+fn find(catalog: &TenantCatalog, id: &str) -> Result<Arc<Entity<SchemaKey, Schema>>, Problem> {
+    let schema = catalog.find(EntityKind::Schema, id).and_then(|id| catalog.schemas().by_id(&id));
+    schema.cloned().ok_or_else(|| entities::unknown(EntityKind::Schema, id))
+}
+
+/// The schema of this id or name, if the caller may write its rows.
+pub fn schema(
+    ctx: &RequestContext,
+    catalog: &TenantCatalog,
+    id: &str,
+) -> Result<Arc<Entity<SchemaKey, Schema>>, Problem> {
+    let schema = find(catalog, id)?;
+    if schema.body.entity_type == SchemaEntity::Reference && !allows(AUTHORS, &ctx.identity.roles) {
+        return Err(Problem::Forbidden("rows that all customers share need the role editor or admin".to_owned()));
+    }
+    if schema.body.entity_type != SchemaEntity::Reference {
+        check_imports_customers(&ctx.identity.roles)?;
+    }
+    Ok(schema)
+}
+
+/// The rows on `lines`; what is wrong with any of them goes to `bad`.
+///
+/// # Errors
+/// If a reference schema cannot take so many.
+pub fn check(
+    catalog: &TenantCatalog,
+    schema: &Entity<SchemaKey, Schema>,
+    lines: &[Line],
+    replace: bool,
+    bad: &mut BadLines,
+    pace: &dyn Fn(),
+) -> Result<Rows, Problem> {
+    let mut rows = Vec::with_capacity(lines.len());
+    let (is_shared, mut earlier) = (schema.body.entity_type == SchemaEntity::Reference, BTreeMap::new());
+    for line in lines {
+        pace();
+        let value =
+            if is_shared && !replace { completed(catalog, schema, line, &mut earlier) } else { line.value.clone() };
+        match catalog.check_row(schema.key, &value) {
+            Ok(row) if !is_shared && is_placeholder(&row.key) => {
+                let (mut faults, keys) = (Faults::new(), schema.body.fields.iter().filter(|field| field.is_unique));
+                keys.for_each(|key| faults.add_at(&key.name, PLACEHOLDER_ID));
+                bad.add(line.number, faults.into_vec());
+            }
+            Ok(mut row) if are_values_storable(&row.columns) => {
+                // A customer's shard merges the rest.
+                row.columns.retain(|(name, _)| replace || is_shared || line.members().contains_key(name.as_str()));
+                rows.push(row);
+            }
+            Ok(_) => bad.add(line.number, vec![whole(TOO_LARGE)]),
+            Err(faults) => bad.add(line.number, faults),
+        }
+    }
+    Ok(match schema.body.entity_type {
+        SchemaEntity::Customer => {
+            let own = rows.into_iter().map(|row| CustomerRow {
+                customer: CustomerId::new(row.key),
+                columns: row.columns,
+                merge: !replace,
+            });
+            Rows::OfCustomers(schema.key, own.collect())
+        }
+        SchemaEntity::Reference => {
+            let values = |row: proffer_engine::catalog::Row| row.columns.into_iter().map(|(_, value)| value).collect();
+            let rows: Vec<ReferenceRow> = rows.into_iter().map(values).collect();
+            catalog.check_reference_rows(schema.key, &rows)?;
+            let columns = schema.body.fields.iter().map(|field| field.name.clone()).collect();
+            Rows::Shared(SharedRows { schema: schema.id.clone(), columns, rows })
+        }
+    })
+}
+
+/// Returns a reference row with the columns that its line leaves out: those of `earlier` lines, else the stored ones.
+fn completed<'l>(
+    catalog: &TenantCatalog,
+    schema: &Entity<SchemaKey, Schema>,
+    line: &'l Line,
+    earlier: &mut BTreeMap<&'l str, Arc<Members>>,
+) -> Value {
+    let fields = &schema.body.fields;
+    let name = fields
+        .iter()
+        .find(|field| field.is_unique)
+        .and_then(|field| line.members().get(field.name.as_str())?.as_text());
+    let Some(name) = name else { return line.value.clone() };
+    let row = earlier.entry(name).or_insert_with(|| {
+        let stored = catalog.reference_rows(schema.key).and_then(|rows| rows.get(name)).map_or(&[][..], |row| row);
+        Arc::new(fields.iter().map(|field| field.name.as_str().into()).zip(stored.iter().cloned()).collect())
+    });
+    Arc::make_mut(row).extend(line.members().clone());
+    Value::Map(Arc::clone(row))
+}
+
+/// Writes what was found good on `lines`, and waits until the next decision on any node reads it. How many.
+pub async fn write(ctx: &RequestContext, rows: Rows, kind: Option<&str>, lines: &[Line]) -> Result<usize, Problem> {
+    match rows {
+        Rows::OfCustomers(schema, rows) => {
+            let written = ctx.handle().put_rows(ctx.tenant(), schema, rows, ctx.deadline).await;
+            written.map_err(|error| part_written(error, kind, lines))
+        }
+        Rows::Shared(SharedRows { schema, columns, rows }) => {
+            let count = rows.len();
+            let command = |op| ctx.command(op);
+            let written = ctx.handle().put_reference_rows(command, &schema, &columns, rows, ctx.deadline).await;
+            let revision = written.map_err(|error| part_written(error, kind, lines))?;
+            wait_everywhere(&ctx.app, Some(ctx.tenant()), revision, ctx.deadline).await?;
+            Ok(count)
+        }
+    }
+}

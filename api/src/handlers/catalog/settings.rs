@@ -1,0 +1,55 @@
+//! `GET` and `PUT /settings`, `GET /tags`.
+
+use std::sync::Arc;
+
+use axum::http::StatusCode;
+use proffer_engine::catalog::Op;
+
+use crate::context::request::{HandlerResult, RequestContext};
+use crate::handlers::catalog::entities::{entity_response, if_match};
+use crate::handlers::pages::limit;
+use crate::handlers::warnings;
+use crate::response::{at_revision, json};
+
+/// `GET /settings`.
+pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
+    Ok(entity_response(StatusCode::OK, &ctx.view.catalog.settings_value()))
+}
+
+/// `PUT /settings`: members given are replaced whole, null resets to the default.
+pub async fn put(ctx: Arc<RequestContext>) -> HandlerResult {
+    let patch = ctx.json()?;
+    let op = match if_match(&ctx.headers)? {
+        None => Op::UpdateSettings { patch },
+        Some(expected) => Op::UpdateSettingsOf { expected, patch },
+    };
+    let changed = ctx.handle().change(ctx.command(op), ctx.deadline).await?;
+    // Tenants stay; were this one gone, the change would still have been made.
+    let view = ctx.handle().tenant(ctx.tenant()).unwrap_or_else(|| Arc::clone(&ctx.view));
+    let unknown = warnings::of_names(&ctx, view.catalog.settings().zone_attribute().into_iter().collect()).await;
+    let settings = warnings::attach(view.catalog.settings_value(), unknown);
+    Ok(at_revision(entity_response(StatusCode::OK, &settings), changed.revision))
+}
+
+#[derive(schemars::JsonSchema, serde::Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Tags<'a> {
+    items: Vec<Tag<'a>>,
+    /// The last of them, if more follow.
+    next_cursor: Option<&'a str>,
+}
+
+#[derive(schemars::JsonSchema, serde::Serialize)]
+struct Tag<'a> {
+    name: &'a str,
+    offers: usize,
+}
+
+/// `GET /tags?limit&cursor`: the tags that offers carry, by name.
+pub async fn tags(ctx: Arc<RequestContext>) -> HandlerResult {
+    let (limit, after) = (limit(&ctx)?, ctx.query.get("cursor"));
+    let mut tags = ctx.view.catalog.tags().skip_while(|(name, _)| after.is_some_and(|after| *name <= after));
+    let items: Vec<_> = tags.by_ref().take(limit).map(|(name, offers)| Tag { name, offers }).collect();
+    let next_cursor = tags.next().and(items.last()).map(|last| last.name);
+    Ok(json(StatusCode::OK, &Tags { items, next_cursor }))
+}

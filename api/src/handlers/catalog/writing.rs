@@ -1,0 +1,101 @@
+//! Writes the batches of an import that passed its dry run.
+
+use proffer_engine::catalog::Command;
+use proffer_engine::keys::Revision;
+
+use crate::context::request::RequestContext;
+use crate::handlers::catalog::import::plan_opt_outs;
+use crate::handlers::catalog::rows;
+use crate::problem::Problem;
+use crate::wire::lines::{BadLines, Line};
+use crate::wire::opt_outs::parse_time;
+
+/// Writes what was tried. Somebody else may have written in between: then a line may be refused, and those after it are not.
+pub(super) async fn write_entities(
+    ctx: &RequestContext,
+    commands: Vec<Command>,
+    kind: Option<&str>,
+    lines: &[Line],
+    revision: &mut Revision,
+) -> Result<usize, Problem> {
+    let asked_for = commands.len();
+    let mut applied = 0;
+    let (mut refused, mut cause) = (Vec::new(), None);
+    for (index, change) in ctx.handle().change_many(commands, ctx.deadline).await?.into_iter().enumerate() {
+        match change {
+            Ok(changed) => {
+                applied += 1;
+                *revision = (*revision).max(changed.revision);
+            }
+            Err(error) => {
+                let is_better = |known: &proffer_cluster::Error| !known.retryable() && error.retryable();
+                if cause.as_ref().is_none_or(is_better) {
+                    cause = Some(error.clone());
+                }
+                refused.push((index, error));
+            }
+        }
+    }
+    match cause {
+        None => Ok(applied),
+        Some(cause) => {
+            let error = proffer_cluster::Error::Partial { applied, asked: asked_for, refused, cause: Box::new(cause) };
+            Err(part_written(error, kind, lines))
+        }
+    }
+}
+
+pub(super) async fn write_opt_outs(ctx: &RequestContext, kind: Option<&str>, lines: &[Line]) -> Result<usize, Problem> {
+    let mut bad = BadLines::default();
+    let mut patches = plan_opt_outs(&ctx.renewed()?.view.catalog, lines, &mut bad, &|| ());
+    bad.into_result()?;
+    let exported_at = |line: &Line| parse_time(line.members().get("exportedAt")?.as_text()?);
+    if let Some(oldest) = lines.iter().filter_map(exported_at).min() {
+        let erasures = ctx.handle().erasures_after(oldest, ctx.deadline).await?;
+        for (line, (customer, patch)) in lines.iter().zip(&mut patches) {
+            if exported_at(line).is_some_and(|at| erasures.after(at, ctx.tenant(), customer).is_some()) {
+                patch.opt_outs.add.clear();
+            }
+        }
+    }
+    let write = |patches| ctx.handle().patch_profiles(ctx.tenant(), patches, ctx.deadline);
+    let mut written = write(patches.clone()).await;
+    // An opt-out under a merged id is the person's. All lines are written again, to keep their order.
+    if let Err(proffer_cluster::Error::Partial { refused, .. }) = &written {
+        for (index, error) in refused {
+            if let proffer_cluster::Error::Moved { into } = error {
+                patches[*index].0 = into.clone();
+            }
+        }
+        written = write(patches).await;
+    }
+    written.map_err(|error| part_written(error, kind, lines))
+}
+
+pub(super) async fn write_rows(
+    ctx: &RequestContext,
+    schema: &str,
+    kind: Option<&str>,
+    lines: &[Line],
+) -> Result<usize, Problem> {
+    let view = ctx.handle().tenant(ctx.tenant());
+    let catalog = &view.as_ref().unwrap_or(&ctx.view).catalog;
+    let schema = rows::schema(ctx, catalog, schema)?;
+    let mut bad = BadLines::default();
+    let rows = rows::check(catalog, &schema, lines, ctx.query.flag("replace")?, &mut bad, &|| ())?;
+    bad.into_result()?;
+    rows::write(ctx, rows, kind, lines).await
+}
+
+/// Builds the problem for a failed bulk write, including the rejected lines.
+pub fn part_written(error: proffer_cluster::Error, kind: Option<&str>, lines: &[Line]) -> Problem {
+    let proffer_cluster::Error::Partial { applied, asked, refused, cause } = error else { return error.into() };
+    let mut bad = BadLines::default();
+    if let Some(kind) = kind {
+        bad.of_kind(kind);
+    }
+    for (index, error) in refused {
+        bad.add(lines.get(index).map_or(index + 1, |line| line.number), Problem::from(error).into_faults());
+    }
+    Problem::Partial { cause: Box::new((*cause).into()), applied, asked, lines: bad.into_listed() }
+}

@@ -1,0 +1,281 @@
+//! The log entries of the meta group.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bincode::{Decode, Encode};
+use proffer_engine::budget::escrow::EscrowReport;
+use proffer_engine::budget::ledger::Terms;
+use proffer_engine::budget::message::{AccountId, EscrowMessage};
+use proffer_engine::budget::pacing::Timetable;
+use proffer_engine::catalog::{self, CommandV1, EntityKind, Op};
+use proffer_engine::keys::ShardId;
+use proffer_engine::level::Level;
+use proffer_engine::profile::command::Leader;
+use proffer_engine::time::Timestamp;
+use proffer_engine::value::Value;
+
+use crate::catalog::roster::{Configured, NodeInfo, NodeStanding, Recover};
+use crate::types::founding::Founding;
+use crate::types::group::Group;
+
+/// A stored command of the meta group, by format version.
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
+pub enum MetaCommand {
+    /// The first format.
+    V1(MetaCommandV1),
+}
+
+impl MetaCommand {
+    /// Returns true if the command changes a tenant's catalog.
+    pub(crate) fn is_change(&self) -> bool {
+        matches!(self, MetaCommand::V1(MetaCommandV1 { op: MetaOp::Change(_), .. }))
+    }
+}
+
+/// An operation, with its time and the leader under which it was proposed.
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
+pub struct MetaCommandV1 {
+    /// Cluster time at the proposer.
+    pub now: Timestamp,
+    /// Leader that proposed it; `apply` refuses another's.
+    pub leader: Leader,
+    /// The operation to apply.
+    pub op: MetaOp,
+}
+
+/// The commands.
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
+pub enum MetaOp {
+    /// The first entry of a cluster: what is fixed for its whole life.
+    Found(Founding),
+    /// Change a tenant's catalog. The entry's index is the revision.
+    Change(catalog::Command),
+    /// Open accounts of global caps; each shard is granted its first share. An account that is open already only takes the timetable.
+    Open(Vec<Opened>),
+    /// Book what a shard reports, and grant what it wishes.
+    Settle {
+        /// The reporting shard.
+        shard: ShardId,
+        /// Its totals.
+        reports: Vec<EscrowReport>,
+    },
+    /// End the periods that are over.
+    EndPeriods,
+    /// Admit a node, or learn of another start of one.
+    Enroll(NodeInfo),
+    /// Set what a group's members should be.
+    Retarget {
+        /// The group to change.
+        group: Group,
+        /// Nodes whose replicas vote.
+        voters: BTreeSet<u64>,
+        /// Nodes whose replicas are sent everything and do not vote.
+        learners: BTreeSet<u64>,
+        /// The node that should lead.
+        leader: Option<u64>,
+        /// An operator chose that node.
+        pinned: bool,
+    },
+    /// Book what a group's members are.
+    Configured(Configured),
+    /// Set what is meant to become of a node.
+    SetStanding {
+        /// The node's id.
+        node: u64,
+        /// The new standing.
+        standing: NodeStanding,
+    },
+    /// Forget a node that was removed and holds nothing any more.
+    Forget {
+        /// The node's id.
+        node: u64,
+    },
+    /// Give a node new replicas in place of those that it has given up.
+    Replace {
+        /// The node's disk.
+        disk: u128,
+        /// The affected groups, each with the id up to which the node has given up its replicas.
+        given_up: BTreeMap<Group, u64>,
+    },
+    /// Start a new generation of a group from its surviving replica. This is a fence.
+    Recover(Recover),
+    /// As [`MetaOp::Settle`], of one generation of the shard: what another says is not booked. `Settle` is of the first.
+    SettleOf {
+        /// The generation of the shard.
+        generation: u64,
+        /// The reporting shard.
+        shard: ShardId,
+        /// Its totals.
+        reports: Vec<EscrowReport>,
+    },
+    /// Book the highest feature level that a node can.
+    Able {
+        /// The node's disk.
+        disk: u128,
+        /// The highest feature level that the node supports.
+        level: Level,
+    },
+    /// Raise the feature level: entries after this one are applied at it.
+    Level(Level),
+    /// Move the worth of a unit in each paced account.
+    Pace,
+}
+
+/// An account to open, with its timetable if it is paced.
+pub type Opened = (AccountId, Terms, Option<Timetable>);
+
+impl MetaOp {
+    /// Books what one generation of a shard reports.
+    pub fn book_reports(generation: u64, shard: ShardId, reports: Vec<EscrowReport>) -> Self {
+        match generation {
+            0 => MetaOp::Settle { shard, reports },
+            _ => MetaOp::SettleOf { generation, shard, reports },
+        }
+    }
+}
+
+/// The result of applying a command.
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
+pub enum MetaOutcome {
+    /// The result of a catalog change.
+    Changed(Box<Change>),
+    /// The catalog refused the change. Nothing changed.
+    Refused(catalog::Refusal),
+    /// The result of any other command: totals to send to shards.
+    Notices(Vec<(ShardId, EscrowMessage)>),
+    /// Another leader's entry: nothing happened.
+    WrongLeader,
+    /// The result of an enrollment.
+    Enrolled {
+        /// The node's id.
+        node: u64,
+        /// The id of its replica of the meta group.
+        replica: u64,
+    },
+    /// The roster change is not allowed. Nothing changed.
+    Barred(String),
+}
+
+/// See [`MetaOutcome::Changed`].
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
+pub struct Change {
+    /// The result that the catalog returned.
+    pub changed: catalog::Changed,
+    /// Totals that shards are to be told: limits were lowered, caps are gone.
+    pub notices: Vec<(ShardId, EscrowMessage)>,
+    /// Accounts whose limit is exceeded by what shards hold.
+    pub over: Vec<AccountId>,
+}
+
+/// Returns true if a change may exclude an offer or change a key. Once it is acknowledged, no node decides or authenticates under
+/// an older catalog, and no shard reserves under one.
+pub(crate) fn is_exclusion(command: &catalog::Command) -> bool {
+    let catalog::Command::V1(CommandV1 { op, .. }) = command;
+    match op {
+        Op::Update { kind: EntityKind::Offer, patch, .. } => {
+            patch.as_map().and_then(|members| members.get("emergencyExcluded")) == Some(&Value::Bool(true))
+        }
+        // A new one is to work at every node when it is told of.
+        Op::CreateApiKey(_) | Op::RotateApiKey { .. } | Op::RevokeApiKey { .. } | Op::RevokeAdminKeys => true,
+        Op::CreateTenant
+        | Op::Create { .. }
+        | Op::Update { .. }
+        | Op::Delete { .. }
+        | Op::PublishFlow { .. }
+        | Op::RollbackFlow { .. }
+        | Op::PutRows { .. }
+        | Op::DeleteRows { .. }
+        | Op::UpdateSettings { .. }
+        | Op::UpdateQuotas { .. }
+        | Op::UpdateSettingsOf { .. } => false,
+    }
+}
+
+/// Returns the patch of a change that excludes an offer.
+pub(crate) fn exclusion_patch(command: &catalog::Command) -> Option<&Value> {
+    let catalog::Command::V1(CommandV1 { op: Op::Update { patch, .. }, .. }) = command else { return None };
+    is_exclusion(command).then_some(patch)
+}
+
+/// A command as it travels.
+pub(crate) type Command = Arc<MetaCommand>;
+
+#[cfg(test)]
+mod tests {
+    use proffer_engine::codec;
+    use proffer_engine::keys::CapKey;
+    use proffer_engine::profile::command::Position;
+    use proffer_engine::time::Span;
+
+    use super::*;
+    use crate::catalog::roster::Members;
+
+    #[test]
+    fn commands_keep_their_bytes() {
+        let account = AccountId { tenant: 1, cap: CapKey(2), ordinal: 3 };
+        let span = Span { from: Timestamp(0), until: Timestamp(1) };
+        let report = EscrowReport {
+            account,
+            granted_seen: 10,
+            returned: 1,
+            free: 2,
+            reserved: 3,
+            spent: 4,
+            wish: 0,
+            minted: 5,
+            version: 6,
+            soft: Some(7),
+            as_of: Timestamp(8),
+            pacing: None,
+        };
+        let members = Members { voters: [2].into(), learners: [3].into() };
+        let at = Position { leader: Leader { term: 4, replica: 5 }, index: 6 };
+        let group = Group::Shard(ShardId(1));
+        let info = NodeInfo {
+            disk: 1,
+            boots: 2,
+            peer_address: "a:1".to_owned(),
+            http_address: "b:2".to_owned(),
+            zone: "z".to_owned(),
+        };
+        let last = Position { leader: Leader { term: 2, replica: 3 }, index: 4 };
+        let recover = Recover { group, generation: 1, survivor: 5, last, by: "me".to_owned() };
+        let golden: [(MetaOp, &[u8]); 15] = [
+            (MetaOp::Found(Founding::new([9; 16], 16)), &[0, 9, 9, 9, 9, 9, 9, 9, 9, 9, 9, 9, 9, 9, 9, 9, 9, 16, 0]),
+            (
+                MetaOp::Open(vec![(account, Terms { limit: 100, span, unit: 1, cooling_ms: 0, soft: true }, None)]),
+                &[2, 1, 1, 2, 3, 100, 0, 2, 1, 0, 1, 0],
+            ),
+            (
+                MetaOp::Settle { shard: ShardId(5), reports: vec![report] },
+                &[3, 5, 1, 1, 2, 3, 10, 1, 2, 3, 8, 0, 5, 6, 1, 7, 16, 0],
+            ),
+            (MetaOp::EndPeriods, &[4]),
+            (MetaOp::Enroll(info), &[5, 1, 2, 3, b'a', b':', b'1', 3, b'b', b':', b'2', 1, b'z']),
+            (
+                MetaOp::Retarget { group, voters: [1, 2].into(), learners: [3].into(), leader: Some(2), pinned: true },
+                &[6, 1, 1, 2, 1, 2, 1, 3, 1, 2, 1],
+            ),
+            (MetaOp::Configured(Configured { group, members, at, targets: 7 }), &[7, 1, 1, 1, 2, 1, 3, 4, 5, 6, 7]),
+            (MetaOp::SetStanding { node: 3, standing: NodeStanding::Draining }, &[8, 3, 1]),
+            (MetaOp::Forget { node: 3 }, &[9, 3]),
+            (MetaOp::Replace { disk: 3, given_up: [(group, 9)].into() }, &[10, 3, 1, 1, 1, 9]),
+            (MetaOp::Recover(recover), &[11, 1, 1, 1, 5, 2, 3, 4, 2, b'm', b'e']),
+            (
+                MetaOp::book_reports(8, ShardId(5), vec![report]),
+                &[12, 8, 5, 1, 1, 2, 3, 10, 1, 2, 3, 8, 0, 5, 6, 1, 7, 16, 0],
+            ),
+            (MetaOp::Able { disk: 3, level: Level(2) }, &[13, 3, 2]),
+            (MetaOp::Level(Level(2)), &[14, 2]),
+            (MetaOp::Pace, &[15]),
+        ];
+        for (op, bytes) in golden {
+            let leader = Leader { term: 7, replica: 3 };
+            let command = MetaCommand::V1(MetaCommandV1 { now: Timestamp(1), leader, op });
+            let expected = [&[0, 2, 7, 3][..], bytes].concat();
+            assert_eq!(codec::encode(&command), expected, "{command:?}");
+            assert_eq!(codec::decode::<MetaCommand>("command", &expected).unwrap(), command);
+        }
+    }
+}

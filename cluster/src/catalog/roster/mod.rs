@@ -1,0 +1,325 @@
+//! The roster (docs/adr/0012): the nodes of the cluster, the replicas on them, and the current and target members of each group. It is a pure part of
+//! the meta group's state; only that group's entries change it.
+//!
+//! `change` and `recover` are what they do to it, `stored` its bytes.
+
+pub(crate) mod change;
+mod recover;
+mod stored;
+#[cfg(test)]
+pub(crate) mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bincode::{Decode, Encode};
+use proffer_engine::keys::Revision;
+use proffer_engine::level::Level;
+use proffer_engine::profile::command::Position;
+use proffer_engine::time::Timestamp;
+
+use crate::types::group::Group;
+use crate::types::limits::TERMS_PER_GENERATION;
+
+/// The description that a node gives of itself when it joins and at each start.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+pub struct NodeInfo {
+    /// Its disk: no two disks have the same id.
+    pub disk: u128,
+    /// Starts of the disk so far.
+    pub boots: u64,
+    /// The address for other nodes, as `host:port`. Empty while the node is alone and needs none.
+    pub peer_address: String,
+    /// The address for channels, as `host:port`. Empty in the same case as above.
+    pub http_address: String,
+    /// Nodes of one zone fail together. May be empty.
+    pub zone: String,
+}
+
+/// The intended state of a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub enum NodeStanding {
+    /// It holds replicas and leads.
+    Up,
+    /// The node's replicas move to other nodes, if there are any to take them.
+    Draining,
+    /// It goes for good.
+    Removing,
+}
+
+/// A node of the cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct NodeRecord {
+    /// The description that the node gave at its last start.
+    pub info: NodeInfo,
+    /// The intended state of the node.
+    pub standing: NodeStanding,
+}
+
+/// One placing of a group on a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct ReplicaRecord {
+    /// The replica's group.
+    pub group: Group,
+    /// On which node.
+    pub node: u64,
+}
+
+/// Replicas of one group.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+pub struct Members {
+    /// The replicas that vote.
+    pub voters: BTreeSet<u64>,
+    /// The replicas that receive all entries and do not vote.
+    pub learners: BTreeSet<u64>,
+}
+
+impl Members {
+    /// Returns true if a replica is one of them.
+    pub fn contains(&self, replica: u64) -> bool {
+        self.voters.contains(&replica) || self.learners.contains(&replica)
+    }
+
+    /// All of them, voters first.
+    pub fn all(&self) -> impl Iterator<Item = u64> + '_ {
+        self.voters.iter().chain(&self.learners).copied()
+    }
+}
+
+/// A group's members.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+pub struct GroupRecord {
+    /// As its leader last reported them.
+    pub now: Members,
+    /// The position of that configuration in the group's log; `None` while none was reported.
+    pub at: Option<Position>,
+    /// As they should be, where that differs.
+    pub target: Option<Members>,
+    /// Number of times the target was changed.
+    pub targets: u64,
+    /// The value of `targets` that the last reporting leader knew.
+    pub heard: u64,
+    /// The node that should lead.
+    pub leader: Option<u64>,
+    /// An operator chose that node: it is not leveled away.
+    pub pinned: bool,
+}
+
+impl GroupRecord {
+    /// Returns the intended members.
+    pub fn meant(&self) -> &Members {
+        self.target.as_ref().unwrap_or(&self.now)
+    }
+}
+
+/// The report of a group's leader: a committed configuration with one set of voters.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct Configured {
+    /// The reporting group.
+    pub group: Group,
+    /// Its members.
+    pub members: Members,
+    /// The position of the configuration in the group's log.
+    pub at: Position,
+    /// The target that the leader knew before it read the configuration: [`GroupRecord::targets`].
+    pub targets: u64,
+}
+
+/// The surviving state of a group that permanently lost its majority, as it was found. The new generation starts from it.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct Recover {
+    /// The group to recover.
+    pub group: Group,
+    /// The new generation: the previous one plus one. The cluster is founded with generation 0.
+    pub generation: u64,
+    /// The replica whose log goes furthest of those that were found.
+    pub survivor: u64,
+    /// The last position in the survivor's log.
+    pub last: Position,
+    /// The requester: an API key's id, and its tenant.
+    pub by: String,
+}
+
+/// One node with what lies on its disk: all that is left of a cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct SurvivingReplica {
+    /// The node's id.
+    pub(crate) node: u64,
+    /// For each group, the replica on that node and the last position in its log.
+    pub(crate) found: BTreeMap<Group, (u64, Position)>,
+    /// The requester.
+    pub(crate) by: String,
+}
+
+/// The recovery that started a group's current generation.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct Recovery {
+    /// The surviving state that was found, and the requester.
+    pub of: Recover,
+    /// The replica that began it, beside the survivor. All replicas of this generation have ids from this one up, all earlier ones lower ids.
+    pub founder: u64,
+    /// Time of the recovery, in cluster time.
+    pub at: Timestamp,
+    /// The revision of the entry. It is a fence: who decides has applied it.
+    pub revision: Revision,
+}
+
+impl Recovery {
+    /// Terms of this generation are higher than this: no earlier one's come so far.
+    pub fn term_floor(&self) -> u64 {
+        self.of.generation.saturating_mul(TERMS_PER_GENERATION)
+    }
+}
+
+/// Nodes, replicas and groups. Equal rosters have equal bytes.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Roster {
+    nodes: BTreeMap<u64, NodeRecord>,
+    replicas: BTreeMap<u64, ReplicaRecord>,
+    groups: BTreeMap<Group, GroupRecord>,
+    /// Nodes that were removed, with their disks: these never come back.
+    removed: BTreeMap<u64, u128>,
+    /// Groups that are not of the generation that the cluster was founded with.
+    recovered: BTreeMap<Group, Recovery>,
+    /// The feature level that the cluster is at.
+    level: Level,
+    /// The highest feature level of each node that supports more than the first.
+    able: BTreeMap<u64, Level>,
+    /// For each member that has not started since a new node joined at its peer address, that new node.
+    successors: BTreeMap<u64, u64>,
+    last_id: u64,
+}
+
+impl Roster {
+    /// Creates a roster with no nodes, for a cluster at this feature level.
+    pub(super) fn at_level(level: Level) -> Self {
+        Roster { level, ..Roster::default() }
+    }
+
+    /// All nodes, by id.
+    pub fn nodes(&self) -> impl Iterator<Item = (u64, &NodeRecord)> {
+        self.nodes.iter().map(|(node, record)| (*node, record))
+    }
+
+    /// A node.
+    pub fn node(&self, node: u64) -> Option<&NodeRecord> {
+        self.nodes.get(&node)
+    }
+
+    /// The node that a disk is. O(nodes).
+    pub fn node_of_disk(&self, disk: u128) -> Option<u64> {
+        self.nodes.iter().find(|(_, record)| record.info.disk == disk).map(|(node, _)| *node)
+    }
+
+    /// Returns each member whose peer address a new node has joined at and still has, with that new node.
+    pub fn successions(&self) -> impl Iterator<Item = (u64, u64)> {
+        let address = |node| self.node(node).map(|record| &record.info.peer_address);
+        let all = self.successors.iter().map(|(old, new)| (*old, *new));
+        all.filter(move |(old, new)| address(*old).is_some() && address(*old) == address(*new))
+    }
+
+    /// Returns true if this start of a disk is known: a roster that does not know of it may be older than what the node has acted on before
+    /// it was started. O(nodes).
+    pub fn knows_start(&self, disk: u128, boots: u64) -> bool {
+        self.nodes.values().any(|record| (record.info.disk, record.info.boots) == (disk, boots))
+    }
+
+    /// All replicas, by id.
+    pub fn replicas(&self) -> impl Iterator<Item = (u64, ReplicaRecord)> {
+        self.replicas.iter().map(|(replica, record)| (*replica, *record))
+    }
+
+    /// A replica.
+    pub fn replica(&self, replica: u64) -> Option<ReplicaRecord> {
+        self.replicas.get(&replica).copied()
+    }
+
+    /// The replicas that a node holds, or should. O(replicas).
+    pub fn replicas_of(&self, node: u64) -> impl Iterator<Item = (u64, Group)> {
+        let on_node = move |(_, record): &(&u64, &ReplicaRecord)| record.node == node;
+        self.replicas.iter().filter(on_node).map(|(replica, record)| (*replica, record.group))
+    }
+
+    /// A group's replica on a node: the newest, while one that was given up has not left yet. O(replicas).
+    pub fn replica_on(&self, group: Group, node: u64) -> Option<u64> {
+        self.replicas_of(node).filter(|(_, of)| *of == group).last().map(|(replica, _)| replica)
+    }
+
+    /// The replicas that are meant to be on a node and that it has given up: `given_up` says of each group through which one. O(replicas).
+    pub fn given_up(&self, node: u64, given_up: &BTreeMap<Group, u64>) -> impl Iterator<Item = (u64, Group)> {
+        self.replicas_of(node).filter(|(replica, group)| {
+            let is_meant = self.groups.get(group).is_some_and(|record| record.meant().contains(*replica));
+            is_meant && given_up.get(group).is_some_and(|newest| replica <= newest)
+        })
+    }
+
+    /// Returns the node that hosts a replica.
+    pub fn node_of(&self, replica: u64) -> Option<u64> {
+        self.replicas.get(&replica).map(|record| record.node)
+    }
+
+    /// Returns the nodes that host these replicas. Replicas that have left are skipped.
+    pub fn nodes_of(&self, replicas: &BTreeSet<u64>) -> BTreeSet<u64> {
+        replicas.iter().filter_map(|replica| self.node_of(*replica)).collect()
+    }
+
+    /// Returns true if a replica is in no group any more, and never will be: its node destroys what it holds of it. `false` for one that was
+    /// placed by an entry later than this roster.
+    pub fn has_left(&self, replica: u64) -> bool {
+        replica <= self.last_id && !self.replicas.contains_key(&replica)
+    }
+
+    /// All groups.
+    pub fn groups(&self) -> impl Iterator<Item = (Group, &GroupRecord)> {
+        self.groups.iter().map(|(group, record)| (*group, record))
+    }
+
+    /// A group.
+    pub fn group(&self, group: Group) -> Option<&GroupRecord> {
+        self.groups.get(&group)
+    }
+
+    /// Returns the recovered groups, each with the recovery that started its current generation.
+    pub fn recoveries(&self) -> impl Iterator<Item = (Group, &Recovery)> {
+        self.recovered.iter().map(|(group, recovery)| (*group, recovery))
+    }
+
+    /// Returns the recovery that started a group's current generation; `None` while the group is in its first generation.
+    pub fn recovery(&self, group: Group) -> Option<&Recovery> {
+        self.recovered.get(&group)
+    }
+
+    /// Returns a group's current generation.
+    pub fn generation(&self, group: Group) -> u64 {
+        self.recovery(group).map_or(0, |recovery| recovery.of.generation)
+    }
+
+    /// Returns true if a group was recovered and has had no leader since.
+    pub fn is_unborn(&self, group: Group) -> bool {
+        self.recovered.contains_key(&group) && self.group(group).is_some_and(|record| record.at.is_none())
+    }
+
+    /// Nodes that were removed, with their disks; the oldest are forgotten.
+    pub fn removed(&self) -> impl Iterator<Item = (u64, u128)> {
+        self.removed.iter().map(|(node, disk)| (*node, *disk))
+    }
+
+    /// The feature level that the cluster is at: every node can it, and none is let in that cannot.
+    pub fn level(&self) -> Level {
+        self.level
+    }
+
+    /// The highest feature level that a node can, as far as it has said.
+    pub fn able(&self, node: u64) -> Level {
+        self.able.get(&node).copied().unwrap_or_default()
+    }
+
+    /// The highest feature level that all nodes can. O(nodes).
+    pub fn able_all(&self) -> Level {
+        self.nodes.keys().map(|node| self.able(*node)).min().unwrap_or_default()
+    }
+
+    /// The highest id of a replica that was ever given.
+    pub fn last_id(&self) -> u64 {
+        self.last_id
+    }
+}

@@ -1,0 +1,137 @@
+//! Opens accounts, keeps them in line with the catalog, and tells the shards.
+
+use proffer_engine::budget::ledger::{Account, AccountState, Terms};
+use proffer_engine::budget::message::{AccountId, EscrowMessage};
+use proffer_engine::catalog::CapDefinition;
+use proffer_engine::catalog::periods::terms_of;
+use proffer_engine::keys::{CapKey, OfferKey, ShardId, TenantId};
+use proffer_engine::model::offer::Pacing;
+use proffer_engine::time::{DAY_MS, Span};
+
+use super::{MetaState, global_caps};
+use crate::catalog::command::Opened;
+use crate::types::group::Group;
+
+impl MetaState {
+    /// Gives an offer's accounts the limits and prices in force, and closes those whose cap is gone.
+    pub(super) fn follow_caps(
+        &mut self,
+        tenant: &TenantId,
+        number: u32,
+        offer: OfferKey,
+        notices: &mut Vec<(ShardId, EscrowMessage)>,
+        over: &mut Vec<AccountId>,
+    ) {
+        let now = self.log_time;
+        let describe = |cap: &CapDefinition| (cap.cap, terms_of(cap, Span::ALWAYS), cap.pacing);
+        let all = |catalog| global_caps(catalog, offer).map(describe).collect();
+        let caps: Vec<(CapKey, Terms, Pacing)> = self.catalog.tenant(tenant).map_or(Vec::new(), all);
+        let before = self.global.remove(&(number, offer)).unwrap_or_default();
+        for gone in before.iter().filter(|cap| !caps.iter().any(|(kept, ..)| kept == *cap)) {
+            for id in self.open_accounts(number, *gone) {
+                self.ledger.close(id, now).expect("listed above");
+                self.tell_holders(id, notices);
+            }
+        }
+        let shards = self.shards();
+        for (cap, terms, pacing) in &caps {
+            for id in self.open_accounts(number, *cap) {
+                if *pacing == Pacing::Asap && self.ledger.stop_pacing(id) {
+                    self.tell_holders(id, notices);
+                }
+                let in_force = |held: &Account| (held.limit(), held.unit(), held.is_soft());
+                let Some(old) = self.ledger.account(id).map(in_force) else { continue };
+                if old == (terms.limit, terms.unit, terms.soft) {
+                    continue;
+                }
+                let (_, old_unit, was_soft) = old;
+                self.ledger.set_terms(id, *terms, shards).expect("listed above");
+                let is_over = self.ledger.account(id).is_some_and(|account| account.over_by() > 0);
+                if is_over {
+                    over.push(id);
+                } else {
+                    self.feed(id, notices);
+                }
+                // After a new price, each holder's rest may no longer pay for one action; a soft cap's limit is seen to by each.
+                if is_over || old_unit != terms.unit || was_soft || terms.soft {
+                    self.tell_holders(id, notices);
+                }
+            }
+        }
+        if !caps.is_empty() {
+            self.global.insert((number, offer), caps.iter().map(|(cap, ..)| *cap).collect());
+        }
+    }
+
+    fn open_accounts(&self, tenant: u32, cap: CapKey) -> Vec<AccountId> {
+        let accounts = self.ledger.accounts_of(tenant, cap);
+        accounts.filter(|(_, account)| account.state() == AccountState::Open).map(|(id, _)| id).collect()
+    }
+
+    /// Opens accounts. A pool large enough for all gives each shard its first share; a small one is given to who asks.
+    pub(super) fn open(&mut self, accounts: &[Opened]) -> Vec<(ShardId, EscrowMessage)> {
+        let shards = self.shards();
+        let mut notices = Vec::new();
+        for (id, terms, timetable) in accounts {
+            // Opened twice, the first terms hold.
+            let is_new = self.ledger.open(*id, *terms, shards).is_ok();
+            let is_news = timetable.as_ref().is_some_and(|timetable| self.ledger.pace(*id, timetable, self.log_time));
+            if !is_new {
+                if is_news {
+                    self.tell_holders(*id, &mut notices);
+                }
+                continue;
+            }
+            let for_all = !terms.soft && terms.limit / terms.unit.max(1) >= 4 * u64::from(shards);
+            for shard in (0..shards).map(ShardId) {
+                let message = if for_all && !self.roster.is_unborn(Group::Shard(shard)) {
+                    self.ledger.grant(*id, shard, 0, self.active_shards(), self.log_time.max(terms.span.from)).ok()
+                } else {
+                    self.message(*id, shard)
+                };
+                notices.extend(message.map(|message| (shard, message)));
+            }
+            self.forget_closed_before(*id);
+        }
+        notices
+    }
+
+    /// Grants to those who starve what the pool has.
+    pub(super) fn feed(&mut self, id: AccountId, notices: &mut Vec<(ShardId, EscrowMessage)>) {
+        let (now, active) = (self.log_time, self.active_shards());
+        let starving: Vec<ShardId> = self.ledger.starving(id, now).collect();
+        for hungry in starving {
+            let Some(account) = self.ledger.account(id) else { return };
+            if account.grant_size(active, now) == 0 {
+                return;
+            }
+            let seen =
+                account.reports().find(|(shard, _)| *shard == hungry).map_or(0, |(_, report)| report.granted_seen);
+            let before = self.message(id, hungry).map(|message| message.granted);
+            if let Ok(message) = self.ledger.grant(id, hungry, seen, active, now)
+                && Some(message.granted) != before
+            {
+                notices.push((hungry, message));
+            }
+        }
+    }
+
+    pub(super) fn tell_holders(&self, id: AccountId, notices: &mut Vec<(ShardId, EscrowMessage)>) {
+        notices.extend((0..self.shards()).map(ShardId).filter_map(|shard| Some((shard, self.message(id, shard)?))));
+    }
+
+    /// Closed periods are forgotten when a later one of the cap is open, so that its number stays in use. The certificate reads a paced one for a day more.
+    fn forget_closed_before(&mut self, id: AccountId) {
+        let is_read =
+            |account: &Account| account.pacer().is_some() && self.log_time.since_ms(account.span().until) < DAY_MS;
+        let closed: Vec<AccountId> = self
+            .ledger
+            .accounts_of(id.tenant, id.cap)
+            .filter(|(old, account)| *old < id && account.state() == AccountState::Closed && !is_read(account))
+            .map(|(old, _)| old)
+            .collect();
+        for old in closed {
+            self.ledger.forget_closed(old);
+        }
+    }
+}

@@ -1,0 +1,264 @@
+//! The catalog as deciding threads see it: one immutable view per tenant, replaced as a whole.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+use bincode::{Decode, Encode};
+use proffer_engine::catalog::TenantCatalog;
+use proffer_engine::expr::Spender;
+use proffer_engine::keys::{Revision, TenantId};
+use proffer_engine::snapshot::Snapshot;
+use tokio::sync::watch;
+
+use crate::catalog::keyring::{Identity, Keyring};
+use crate::types::error::Error;
+use crate::types::group::Group;
+use crate::types::invariants::{Invariant, Violation};
+
+/// One tenant's catalog and its compiled snapshot, both of the same revision.
+#[derive(Debug)]
+pub struct TenantView {
+    /// The tenant that owns this view.
+    pub tenant: TenantId,
+    /// The tenant's number, never reused: accounts and ids carry it.
+    pub number: u32,
+    /// Revision of both.
+    pub revision: Revision,
+    /// The authored catalog.
+    pub catalog: Arc<TenantCatalog>,
+    /// The same, compiled for deciding.
+    pub snapshot: Arc<Snapshot>,
+}
+
+impl TenantView {
+    pub(crate) fn over_budget(&self, spender: Spender) -> Error {
+        Error::over_budget(&self.catalog, spender, self.catalog.quotas().decision_steps)
+    }
+}
+
+/// One tenant's catalog as it is, or was at an earlier revision.
+#[derive(Clone, Debug)]
+pub struct CatalogAt {
+    view: Arc<TenantView>,
+    revision: Revision,
+}
+
+impl CatalogAt {
+    /// Returns the authored catalog and its compiled form for deciding. O(catalog) for a past revision; `None` if that cannot be rebuilt.
+    pub fn open(&self) -> Option<(Arc<TenantCatalog>, Arc<Snapshot>)> {
+        let TenantView { tenant, revision, catalog, snapshot, .. } = &*self.view;
+        if *revision == self.revision {
+            return Some((Arc::clone(catalog), Arc::clone(snapshot)));
+        }
+        let past = catalog.at(self.revision)?;
+        let snapshot = Snapshot::compile(tenant, &past, self.revision);
+        Some((Arc::new(past), Arc::new(snapshot)))
+    }
+}
+
+/// Everything in force, of all tenants.
+#[derive(Debug, Default)]
+pub(crate) struct InForce {
+    /// The meta group's last applied revision. No call is answered against an exclusion or a change of keys up to it.
+    pub(crate) revision: Revision,
+    /// The newest revision that the views of all tenants have.
+    pub(crate) compiled: Revision,
+    pub(crate) tenants: BTreeMap<TenantId, Arc<TenantView>>,
+    /// Tenants whose newest changes are still being compiled, each with the revision that its view has reached.
+    pub(crate) lagging: BTreeMap<TenantId, Revision>,
+    /// The same tenants, as other nodes hear of them.
+    pub(crate) lagging_set: TenantSet,
+    /// Tenants whose calls wait: their view lacks an emergency exclusion, or their first compile has not ended.
+    pub(crate) held: BTreeSet<TenantId>,
+    pub(crate) keys: Arc<Keyring>,
+    /// The tenant of each `siteKey` and of each host in the views, by [`SiteName`].
+    pub(crate) sites: Arc<[BTreeMap<String, TenantId>; 2]>,
+    /// Tenants whose catalog of this revision cannot be compiled: an older one, or none, decides.
+    pub(crate) broken: BTreeMap<TenantId, Arc<TenantCatalog>>,
+}
+
+/// A kind of name that the sites of only one tenant may have.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SiteName {
+    /// A `siteKey`.
+    Key,
+    /// One of a site's `hosts`.
+    Host,
+}
+
+/// A set of tenants in one word. It does not tell apart tenants whose numbers differ by a multiple of 64.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
+pub(crate) struct TenantSet(u64);
+
+impl TenantSet {
+    pub(crate) const NONE: TenantSet = TenantSet(0);
+    pub(crate) const ALL: TenantSet = TenantSet(u64::MAX);
+
+    /// Returns the set of the tenants with these numbers.
+    pub(crate) fn of(numbers: impl IntoIterator<Item = u32>) -> Self {
+        TenantSet(numbers.into_iter().fold(0, |set, number| set | 1 << (number % u64::BITS)))
+    }
+
+    pub(crate) fn intersection(self, other: TenantSet) -> Self {
+        TenantSet(self.0 & other.0)
+    }
+}
+
+impl InForce {
+    /// Returns the revision up to which a tenant's view has all its changes.
+    pub(crate) fn revision_of(&self, tenant: &TenantId) -> Revision {
+        self.lagging.get(tenant).copied().unwrap_or(self.revision)
+    }
+
+    /// Returns true if a tenant's calls have to wait for its compile.
+    pub(crate) fn is_held(&self, tenant: &TenantId) -> bool {
+        self.held.contains(tenant)
+    }
+
+    /// Returns the latest authored catalog of each tenant, even if decisions use an older one.
+    pub(crate) fn newest(&self) -> impl Iterator<Item = (&TenantId, &Arc<TenantCatalog>)> {
+        let sound = self.tenants.iter().filter(|(tenant, _)| !self.broken.contains_key(tenant));
+        sound.map(|(tenant, view)| (tenant, &view.catalog)).chain(&self.broken)
+    }
+}
+
+/// The views of a node: loaded by every request, swapped by the meta group's compiler.
+#[derive(Debug)]
+pub(crate) struct Views {
+    in_force: ArcSwap<InForce>,
+    /// The revision that was committed when this node was first granted a lease.
+    expected: watch::Sender<Option<Revision>>,
+    // Waiters for a revision need a wake-up, which an atomic pointer does not give.
+    revision: watch::Sender<Revision>,
+}
+
+impl Views {
+    pub(crate) fn new() -> Self {
+        Views {
+            in_force: ArcSwap::from_pointee(InForce::default()),
+            expected: watch::Sender::new(None),
+            revision: watch::Sender::new(Revision(0)),
+        }
+    }
+
+    /// The tenant's view, if there is such a tenant.
+    pub(crate) fn tenant(&self, tenant: &TenantId) -> Option<Arc<TenantView>> {
+        self.in_force.load().tenants.get(tenant).cloned()
+    }
+
+    /// Returns a tenant's latest authored catalog, whether or not decisions can use it.
+    pub(crate) fn newest(&self, tenant: &TenantId) -> Option<Arc<TenantCatalog>> {
+        let in_force = self.in_force.load();
+        in_force.newest().find(|(known, _)| *known == tenant).map(|(_, catalog)| Arc::clone(catalog))
+    }
+
+    /// The tenants in force.
+    pub(crate) fn tenants(&self) -> Vec<TenantId> {
+        self.in_force.load().tenants.keys().cloned().collect()
+    }
+
+    /// Returns the holder of the key whose secret has this MAC.
+    pub(crate) fn identity(&self, mac: &[u8; 32]) -> Option<Arc<Identity>> {
+        self.in_force.load().keys.holder(mac).cloned()
+    }
+
+    /// Returns the view that has a site with this name.
+    pub(crate) fn of_site(&self, kind: SiteName, name: &str) -> Option<Arc<TenantView>> {
+        let in_force = self.in_force.load();
+        in_force.tenants.get(in_force.sites[kind as usize].get(name)?).cloned()
+    }
+
+    /// Returns [`InForce::revision`].
+    pub(crate) fn revision(&self) -> Revision {
+        *self.revision.borrow()
+    }
+
+    /// The same, for who looks often.
+    pub(crate) fn load_revision(&self) -> Revision {
+        self.in_force.load().revision
+    }
+
+    /// The catalog goes at least up to this revision. Only what is said first counts: from then on it is kept up with.
+    pub(crate) fn expect(&self, revision: Revision) {
+        self.expected.send_if_modified(|expected| {
+            let is_first = expected.is_none();
+            expected.get_or_insert(revision);
+            is_first
+        });
+    }
+
+    /// Returns once it is known how far the catalog goes.
+    pub(crate) async fn known(&self) -> Revision {
+        let mut expected = self.expected.subscribe();
+        // The sender lives as long as `self`.
+        expected.wait_for(Option::is_some).await.map_or(Revision(0), |known| known.unwrap_or_default())
+    }
+
+    /// Returns once everything that was committed when it became known is in force.
+    pub(crate) async fn wait_until_in_force(&self) {
+        let revision = self.known().await;
+        self.wait_until(|in_force| in_force.compiled >= revision).await;
+    }
+
+    /// Returns once the views in force meet a condition.
+    pub(crate) async fn wait_until(&self, condition: impl Fn(&InForce) -> bool) {
+        // The sender lives as long as `self`.
+        let _ = self.watch().wait_for(|_| condition(&self.in_force.load())).await;
+    }
+
+    /// Reads the views in force, without the reference count of [`Views::load`].
+    pub(crate) fn read<T>(&self, read: impl FnOnce(&InForce) -> T) -> T {
+        read(&self.in_force.load())
+    }
+
+    /// Returns true if a state of this revision is worth compiling: it is not one of the old ones that a start is fed, and not older than what
+    /// is in force.
+    pub(crate) fn wants(&self, revision: Revision) -> bool {
+        self.expected.borrow().is_some_and(|expected| revision >= expected) && revision >= self.revision()
+    }
+
+    /// Returns a receiver that wakes at each swap.
+    pub(crate) fn watch(&self) -> watch::Receiver<Revision> {
+        self.revision.subscribe()
+    }
+
+    /// Puts `next` in force. Only one task calls it.
+    ///
+    /// # Errors
+    /// If `next` is older than the views in force. Those stay, because an older catalog could undo an exclusion or the revocation of a key.
+    pub(crate) fn swap(&self, next: InForce) -> Result<(), Violation> {
+        let (revision, before) = (next.revision, self.load_revision());
+        if revision < before {
+            let details = format!("revision {revision} was compiled after revision {before}");
+            return Err(Violation { invariant: Invariant::Revision, group: Group::Meta, details });
+        }
+        self.in_force.store(Arc::new(next));
+        self.revision.send_replace(revision);
+        Ok(())
+    }
+
+    /// A tenant's catalog of this revision, if it is in force or can be gone back to.
+    pub(crate) fn at(&self, tenant: &TenantId, revision: Revision) -> Option<CatalogAt> {
+        let view = self.tenant(tenant).filter(|view| view.catalog.knows(revision))?;
+        Some(CatalogAt { view, revision })
+    }
+
+    pub(crate) fn load(&self) -> Arc<InForce> {
+        self.in_force.load_full()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn older_revision_is_a_violation_and_does_not_come_into_force() {
+        let views = Views::new();
+        let swap = |revision| views.swap(InForce { revision: Revision(revision), ..InForce::default() });
+        assert_eq!((swap(7), swap(7)), (Ok(()), Ok(())));
+        assert_eq!(swap(6).unwrap_err().invariant, Invariant::Revision);
+        assert_eq!((views.revision(), views.load_revision()), (Revision(7), Revision(7)));
+    }
+}
