@@ -7,7 +7,7 @@ use proffer_engine::fields::fault::Faults;
 use proffer_engine::fields::record::Field;
 use proffer_engine::keys::{ChannelKey, CreativeKey, CustomerId, FlowKey, OfferKey, PlacementKey, Revision, TenantId};
 use proffer_engine::profile::command::DecisionId;
-use proffer_engine::profile::decision::PropositionKind;
+use proffer_engine::profile::command::decision::PropositionKind;
 use proffer_engine::time::Timestamp;
 use proffer_engine::value::Value;
 use proffer_fuzz::Choices;

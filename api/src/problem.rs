@@ -8,7 +8,7 @@ use axum::response::{IntoResponse, Response};
 use proffer_cluster::{Error, Outcome};
 use proffer_engine::catalog::Refusal;
 use proffer_engine::fields::fault::Fault;
-use proffer_engine::profile::refunds::OrderError;
+use proffer_engine::profile::apply::refunds::OrderError;
 use serde::Serialize;
 
 /// The reason why a request was not answered as asked.

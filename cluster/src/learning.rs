@@ -13,9 +13,9 @@ use arc_swap::ArcSwap;
 use bincode::{Decode, Encode};
 use proffer_engine::keys::{ShardId, TenantId};
 use proffer_engine::learn::{Learned, Tallies};
-use proffer_engine::profile::access::StateReader;
-use proffer_engine::profile::counts::Counts;
-use proffer_engine::profile::shard::ShardState;
+use proffer_engine::profile::store::access::StateReader;
+use proffer_engine::profile::store::shard::ShardState;
+use proffer_engine::profile::tallies::counts::Counts;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -273,9 +273,9 @@ impl Posting {
 mod tests {
     use proffer_engine::keys::{ModelKey, OfferKey};
     use proffer_engine::limits::STRATA_PER_TENANT;
-    use proffer_engine::profile::evidence::Tally;
-    use proffer_engine::profile::receptions::{Groups, Reception};
-    use proffer_engine::profile::strata::{Cohort, Cohorts, StratumKey};
+    use proffer_engine::profile::tallies::evidence::Tally;
+    use proffer_engine::profile::tallies::receptions::{Groups, Reception};
+    use proffer_engine::profile::tallies::strata::{Cohort, Cohorts, StratumKey};
 
     use super::*;
 

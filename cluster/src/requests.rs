@@ -8,23 +8,23 @@ use bincode::enc::Encoder;
 use bincode::error::{DecodeError, EncodeError};
 use bincode::{Decode, Encode};
 use proffer_engine::budget::pacing::Pacer;
-use proffer_engine::decide::comparisons::Comparison;
+use proffer_engine::decide::explain::comparisons::Comparison;
 use proffer_engine::keys::{
     CapKey, ChannelKey, CreativeKey, CustomerId, OfferKey, OutcomeKey, PlacementKey, Revision, SchemaKey, ShardId,
     TenantId,
 };
-use proffer_engine::model::currency::Amount;
+use proffer_engine::model::settings::currency::Amount;
+use proffer_engine::profile::command::decision::{Decision, RemovalReason};
+use proffer_engine::profile::command::trust::Trust;
 use proffer_engine::profile::command::{DecisionId, OptOut, Position};
-use proffer_engine::profile::decision::{Decision, RemovalReason};
-use proffer_engine::profile::evidence_rules::Provenance;
-use proffer_engine::profile::experiment_tally::PhasedTally;
-use proffer_engine::profile::orders::OrderReport;
-use proffer_engine::profile::pages::PageKey;
-use proffer_engine::profile::receptions::FeatureBins;
-use proffer_engine::profile::shard::CHUNKS;
 use proffer_engine::profile::state::Exposure;
-use proffer_engine::profile::trust::Trust;
-use proffer_engine::profile::whole::WholeHistory;
+use proffer_engine::profile::state::orders::OrderReport;
+use proffer_engine::profile::state::pages::PageKey;
+use proffer_engine::profile::store::shard::CHUNKS;
+use proffer_engine::profile::store::whole::WholeHistory;
+use proffer_engine::profile::tallies::evidence_rules::Provenance;
+use proffer_engine::profile::tallies::experiment_tally::PhasedTally;
+use proffer_engine::profile::tallies::receptions::FeatureBins;
 use proffer_engine::time::{Span, Timestamp};
 use proffer_engine::value::Value;
 use tokio::time::Instant;

@@ -7,8 +7,8 @@ use bincode::{Decode, Encode};
 use proffer_engine::decide::request::SlotTarget;
 use proffer_engine::decide::trace::{Contention, Recorded, Trace};
 use proffer_engine::keys::{ChannelKey, CustomerId, FlowKey, OfferKey, Revision, TenantId};
-use proffer_engine::model::quotas::TableUse;
-use proffer_engine::profile::decision::EmptyReason;
+use proffer_engine::model::settings::quotas::TableUse;
+use proffer_engine::profile::command::decision::EmptyReason;
 use proffer_engine::time::Timestamp;
 
 use crate::types::limits::{EXPORTED_TRACE_BYTES_MAX, EXPORTED_TRACES_MAX, TRACE_BYTES_KEPT, TRACES_KEPT};

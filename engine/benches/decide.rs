@@ -9,7 +9,7 @@ use criterion::{BenchmarkId, Criterion, criterion_group, criterion_main};
 use proffer_engine::decide::request::{Explain, Request};
 use proffer_engine::decide::{Scratch, decide};
 use proffer_engine::learn::NOTHING;
-use proffer_engine::profile::view::Subject;
+use proffer_engine::profile::state::view::Subject;
 use proffer_engine::snapshot::{Binding, Snapshot};
 
 use workload::{Extra, NoEscrow, Workload};

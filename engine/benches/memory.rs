@@ -8,7 +8,7 @@ use proffer_engine::profile::apply::{Outcome, apply};
 use proffer_engine::profile::command::{
     DecisionId, Leader, Position, PutProfile, ShardCommand, ShardCommandV1, ShardOp, Take, TakenProposition,
 };
-use proffer_engine::profile::shard::ShardState;
+use proffer_engine::profile::store::shard::ShardState;
 use proffer_engine::time::{HOUR_MS, Timestamp};
 use proffer_engine::value::Value;
 use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};

@@ -16,12 +16,12 @@ use proffer_engine::decide::{Scratch, decide};
 use proffer_engine::keys::{CustomerId, OfferKey};
 use proffer_engine::learn::{Learned, NOTHING, Tallies};
 use proffer_engine::model::offer::Pacing;
-use proffer_engine::profile::access::StateReader;
-use proffer_engine::profile::evidence::Tally;
-use proffer_engine::profile::overlay::Overlay;
-use proffer_engine::profile::shard::ShardState;
 use proffer_engine::profile::state::Profile;
-use proffer_engine::profile::view::Subject;
+use proffer_engine::profile::state::view::Subject;
+use proffer_engine::profile::store::access::StateReader;
+use proffer_engine::profile::store::overlay::Overlay;
+use proffer_engine::profile::store::shard::ShardState;
+use proffer_engine::profile::tallies::evidence::Tally;
 use proffer_engine::snapshot::{Binding, Snapshot};
 
 use workload::{Extra, Workload};

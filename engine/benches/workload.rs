@@ -12,9 +12,9 @@ use proffer_engine::decide::request::{Request, SlotRequest, SlotTarget};
 use proffer_engine::keys::{CapKey, CustomerId, Revision, TenantId};
 use proffer_engine::model::offer::Pacing;
 use proffer_engine::primitives::counting::Window;
+use proffer_engine::profile::state::view::{EscrowView, Free, Instant};
 use proffer_engine::profile::state::{CapUse, Exposure, InteractionHistory, Profile, Used};
-use proffer_engine::profile::symbols::Symbols;
-use proffer_engine::profile::view::{EscrowView, Free, Instant};
+use proffer_engine::profile::store::symbols::Symbols;
 use proffer_engine::time::{DAY_MS, HOUR_MS, Timestamp};
 use proffer_engine::value::Value;
 

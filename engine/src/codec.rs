@@ -112,8 +112,8 @@ impl Drop for Nesting {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::branch::{CallFlow, Conditional};
     use crate::model::filter::{Combinator, FilterGroup, FilterTerm};
+    use crate::model::flow::branch::{CallFlow, Conditional};
     use crate::model::flow::{FlowNode, Node};
     use crate::value::Value;
 

@@ -9,7 +9,7 @@ pub const RETENTION_MS: i64 = 400 * DAY_MS;
 /// Impressions in a profile's history. Of more within [`RETENTION_MS`], older ones of the same thing are counted together.
 pub const EXPOSURES_PER_PROFILE: usize = 4_096;
 /// Entries in each other list of a profile's interactions: outcomes, reservations, holds, decisions, opt-outs, ghosts, cap uses,
-/// answered keys. What happens at the limit: see profile/room.rs.
+/// answered keys. What happens at the limit: see profile/state/room.rs.
 pub const INTERACTIONS_PER_PROFILE: usize = 4_096;
 /// Outcomes of a profile's decisions that are remembered so that each counts once; and as many lapsed units.
 pub const ANSWERS_PER_PROFILE: usize = 16_384;

@@ -13,7 +13,7 @@ use proffer_engine::model::offer::CapScope;
 use proffer_engine::primitives::counting::{Window, cap_window};
 use proffer_engine::primitives::schedule::OpenHours;
 use proffer_engine::profile::command::CountEvent;
-use proffer_engine::profile::decision::{Proposition, PropositionKind};
+use proffer_engine::profile::command::decision::{Proposition, PropositionKind};
 use proffer_engine::snapshot::CapPlan;
 use proffer_engine::time::{SECOND_MS, Timestamp};
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use proffer_cluster::Handle;
 use proffer_cluster::types::metrics::Counter;
 use proffer_engine::keys::TenantId;
-use proffer_engine::model::quotas::TableUse;
+use proffer_engine::model::settings::quotas::TableUse;
 
 use crate::admission::evidence::EvidenceQuota;
 use crate::admission::load::Load;

@@ -19,7 +19,7 @@ use proffer_cluster::types::metrics::Counter;
 use proffer_cluster::types::throttle::{Caller, Permit, Throttle, Work};
 use proffer_engine::catalog::Role;
 use proffer_engine::keys::TenantId;
-use proffer_engine::model::quotas::TableUse;
+use proffer_engine::model::settings::quotas::TableUse;
 use tokio::runtime::Handle;
 use tokio::sync::{Mutex as Queue, OwnedMutexGuard, OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;

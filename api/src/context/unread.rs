@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use axum::body::Bytes;
-use proffer_engine::model::quotas::TableUse;
+use proffer_engine::model::settings::quotas::TableUse;
 
 use crate::limits::UNREAD_BYTES_PER_TENANT;
 

@@ -1,7 +1,7 @@
 //! `?limit&cursor`: some at a time; with `offerId` of what a model has learned of offers.
 
 use proffer_engine::catalog::TenantCatalog;
-use proffer_engine::catalog::table::Resolved;
+use proffer_engine::catalog::tables::table::Resolved;
 use proffer_engine::keys::OfferKey;
 use proffer_engine::model::Ref;
 

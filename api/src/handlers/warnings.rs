@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use proffer_cluster::ports::offload::{self, Pool};
 use proffer_cluster::requests::Decided;
-use proffer_engine::catalog::probes::{CustomerReads, Probe};
+use proffer_engine::catalog::write::probes::{CustomerReads, Probe};
 use proffer_engine::catalog::{EntityKind, TenantCatalog};
 use proffer_engine::expr::{Condition, Namespace};
 use proffer_engine::model::Status;
 use proffer_engine::model::schema::SchemaEntity;
-use proffer_engine::profile::attributes::AttributeType;
-use proffer_engine::profile::survey::{StoredType, Survey};
+use proffer_engine::profile::store::attributes::AttributeType;
+use proffer_engine::profile::store::survey::{StoredType, Survey};
 use proffer_engine::value::Value;
 use tokio::time::{Instant, timeout, timeout_at};
 

@@ -11,7 +11,7 @@ use proffer_cluster::types::group::Group;
 use proffer_cluster::types::invariants::Invariant;
 use proffer_cluster::types::metrics::{Counter, Spread, Stage};
 use proffer_engine::budget::holdings::Holdings;
-use proffer_engine::model::quotas::TableUse;
+use proffer_engine::model::settings::quotas::TableUse;
 
 use super::MetricsEncoder;
 use crate::admission::sites::{Degraded, Fault, SiteMeters};

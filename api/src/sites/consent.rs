@@ -6,8 +6,8 @@ use proffer_cluster::Error;
 use proffer_cluster::requests::{Call, Found};
 use proffer_engine::keys::TenantId;
 use proffer_engine::profile::command::OptOut;
-use proffer_engine::profile::patch::{ProfilePatch, SetPatch};
-use proffer_engine::profile::trust::Trust;
+use proffer_engine::profile::command::patch::{ProfilePatch, SetPatch};
+use proffer_engine::profile::command::trust::Trust;
 use proffer_engine::time::DAY_MS;
 use tokio::time::{Instant, sleep};
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use proffer_engine::snapshot::Snapshot;
-use proffer_engine::snapshot::facts::NULL;
+use proffer_engine::snapshot::logic::facts::NULL;
 use proffer_engine::value::Value;
 
 use crate::limits::NAME_BYTES_MAX;

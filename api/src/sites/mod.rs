@@ -27,7 +27,7 @@ use axum::response::{IntoResponse, Response};
 use proffer_cluster::catalog::keyring::Identity;
 use proffer_cluster::catalog::view::{SiteName, TenantView};
 use proffer_engine::model::site::SiteKind;
-use proffer_engine::snapshot::facts::NULL;
+use proffer_engine::snapshot::logic::facts::NULL;
 use proffer_engine::value::Value;
 use tokio::time::{Instant, timeout_at};
 

@@ -9,11 +9,11 @@ use proffer_engine::decide::request::{EarlierChoice, Explain, Readable, Request,
 use proffer_engine::keys::{ActivityKey, CreativeKey, OfferKey};
 use proffer_engine::model::activity::Activity;
 use proffer_engine::model::creative::Creative;
+use proffer_engine::model::creative::template::Escape;
 use proffer_engine::model::offer::Offer;
 use proffer_engine::model::site::SiteSlot;
-use proffer_engine::model::template::Escape;
 use proffer_engine::model::{Entity, Status};
-use proffer_engine::profile::decision::{Proposition, PropositionKind};
+use proffer_engine::profile::command::decision::{Proposition, PropositionKind};
 use proffer_engine::value::Value;
 use tokio::time::Instant;
 use xxhash_rust::xxh3::Xxh3;

@@ -7,8 +7,8 @@ use proffer_cluster::Error;
 use proffer_cluster::requests::{Call, CallKey, RespondRequest};
 use proffer_engine::catalog::outcomes::{CLICK, IMPRESSION};
 use proffer_engine::keys::{Micros, OutcomeKey, Revision};
-use proffer_engine::profile::decision::PropositionKind;
-use proffer_engine::profile::trust::Trust;
+use proffer_engine::profile::command::decision::PropositionKind;
+use proffer_engine::profile::command::trust::Trust;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::admission::sites::{Pending, Rate};

@@ -6,7 +6,7 @@ use proffer_engine::decide::request::Request;
 use proffer_engine::keys::CustomerId;
 use proffer_engine::model::offer::CapScope;
 use proffer_engine::profile::command::CountEvent;
-use proffer_engine::profile::trust::Trust;
+use proffer_engine::profile::command::trust::Trust;
 
 use crate::admission::rates::network;
 use crate::admission::shares::Share;

@@ -10,8 +10,8 @@ use proffer_engine::keys::{CustomerId, SiteRowKey};
 use proffer_engine::limits::SITE_KEY_BYTES_MAX;
 use proffer_engine::model::Entity;
 use proffer_engine::model::site::Site;
-use proffer_engine::profile::trust::Trust;
-use proffer_engine::profile::visitors::VISITOR_PREFIX as VISITOR;
+use proffer_engine::profile::apply::visitors::VISITOR_PREFIX as VISITOR;
+use proffer_engine::profile::command::trust::Trust;
 use proffer_engine::time::Day;
 use xxhash_rust::xxh3::xxh3_128;
 

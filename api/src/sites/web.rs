@@ -7,7 +7,7 @@ use proffer_engine::catalog::outcomes::{CLICK, DISMISS, IMPRESSION};
 use proffer_engine::fields::fault::Faults;
 use proffer_engine::fields::record::Field;
 use proffer_engine::fields::shape::Shape;
-use proffer_engine::profile::decision::PropositionKind;
+use proffer_engine::profile::command::decision::PropositionKind;
 use proffer_engine::value::Value;
 use proffer_engine::{choice, record};
 use serde::Serialize;

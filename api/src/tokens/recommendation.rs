@@ -16,8 +16,8 @@ use hmac::{Hmac, KeyInit, Mac};
 use proffer_engine::codec;
 use proffer_engine::keys::{ChannelKey, CreativeKey, CustomerId, FlowKey, OfferKey, PlacementKey, Revision, TenantId};
 use proffer_engine::profile::command::DecisionId;
-use proffer_engine::profile::decision::{Ghost, Proposition, PropositionKind};
-use proffer_engine::profile::receptions::FeatureBins;
+use proffer_engine::profile::command::decision::{Ghost, Proposition, PropositionKind};
+use proffer_engine::profile::tallies::receptions::FeatureBins;
 use proffer_engine::time::Timestamp;
 use sha2::Sha256;
 
@@ -241,7 +241,7 @@ pub fn customer_hash(customer: &CustomerId) -> u128 {
 mod tests {
     use proffer_engine::keys::ModelKey;
     use proffer_engine::limits::LEARNERS_PER_FLOW;
-    use proffer_engine::profile::receptions::{Groups, Level};
+    use proffer_engine::profile::tallies::receptions::{Groups, Level};
     use proptest::prelude::*;
 
     use super::*;

@@ -11,8 +11,8 @@ use proffer_cluster::ports::entropy::Entropy;
 use proffer_engine::codec;
 use proffer_engine::keys::{CustomerId, Revision, TenantId};
 use proffer_engine::profile::command::DecisionId;
-use proffer_engine::profile::receptions::FeatureBins;
-use proffer_engine::profile::trust::Trust;
+use proffer_engine::profile::command::trust::Trust;
+use proffer_engine::profile::tallies::receptions::FeatureBins;
 use proffer_engine::time::Timestamp;
 
 use crate::ids::random_bits;

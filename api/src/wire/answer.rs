@@ -9,9 +9,9 @@ use proffer_engine::catalog::TenantCatalog;
 use proffer_engine::decide::request::{SlotRequest, SlotTarget};
 use proffer_engine::keys::{ChannelKey, OfferKey};
 use proffer_engine::model::creative::Creative;
+use proffer_engine::model::creative::template::{self, Escape};
 use proffer_engine::model::offer::Offer;
-use proffer_engine::model::template::{self, Escape};
-use proffer_engine::profile::decision::{
+use proffer_engine::profile::command::decision::{
     Arm, EmptyReason, Factors, Funnel, PLACEHOLDERS, PROPERTIES, PropensitySource, Proposition, PropositionKind,
     RemovalReason, Removed, SlotOutcome,
 };

@@ -3,7 +3,7 @@
 use ed25519_dalek::{Signature, Signer, SigningKey, VerifyingKey};
 use hmac::{Hmac, KeyInit, Mac};
 use proffer_engine::calendar::iso;
-use proffer_engine::catalog::trail::Action;
+use proffer_engine::catalog::tables::trail::Action;
 use proffer_engine::catalog::{EntityKind, TrailEntry};
 use proffer_engine::fields::fault::Faults;
 use proffer_engine::fields::record::Field;

@@ -1,9 +1,9 @@
 //! Compared values in explanations.
 
 use proffer_engine::codec::decoded_size;
-use proffer_engine::decide::comparisons::{Comparison, Test};
+use proffer_engine::decide::explain::comparisons::{Comparison, Test};
 use proffer_engine::expr::Name;
-use proffer_engine::profile::attributes::AttributeType;
+use proffer_engine::profile::store::attributes::AttributeType;
 use proffer_engine::value::Value;
 
 use crate::limits::COMPARED_BYTES_MAX;

@@ -2,7 +2,7 @@
 
 use proffer_cluster::client::erasure::ErasureList;
 use proffer_engine::calendar::iso;
-use proffer_engine::profile::erasures::Erasure;
+use proffer_engine::profile::apply::erasures::Erasure;
 use proffer_engine::time::Timestamp;
 
 /// The erasures of all tenants.

@@ -1,6 +1,6 @@
 //! The body of `events`.
 
-use proffer_engine::model::currency::Currency;
+use proffer_engine::model::settings::currency::Currency;
 use proffer_engine::record;
 
 use crate::wire::field::{Customer, Facts, Name};

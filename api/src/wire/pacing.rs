@@ -3,7 +3,7 @@
 use proffer_engine::budget::worth::Worth;
 use proffer_engine::catalog::TenantCatalog;
 use proffer_engine::keys::OfferKey;
-use proffer_engine::profile::decision::PacedScore;
+use proffer_engine::profile::command::decision::PacedScore;
 
 use crate::wire::value::{Number, about, round_score};
 

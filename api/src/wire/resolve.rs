@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use proffer_cluster::catalog::view::TenantView;
-use proffer_engine::catalog::table::{Resolved, Table, TableKey};
+use proffer_engine::catalog::tables::table::{Resolved, Table, TableKey};
 use proffer_engine::catalog::{EntityKind, TenantCatalog};
 use proffer_engine::decide::request::{Duplicates, Explain, Request, SlotRequest, SlotTarget};
 use proffer_engine::fields::fault::Faults;

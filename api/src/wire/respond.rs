@@ -1,6 +1,6 @@
 //! Bodies of `respond` and `release`.
 
-use proffer_engine::model::currency::Currency;
+use proffer_engine::model::settings::currency::Currency;
 use proffer_engine::record;
 use proffer_engine::value::Value;
 

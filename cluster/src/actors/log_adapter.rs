@@ -2,7 +2,7 @@
 
 use proffer_engine::profile::apply::Outcome;
 use proffer_engine::profile::command::{Leader, Position};
-use proffer_engine::profile::shard::ShardState;
+use proffer_engine::profile::store::shard::ShardState;
 use ractor::{ActorRef, Message};
 use tokio::sync::{oneshot, watch};
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use proffer_engine::profile::command::Position;
-use proffer_engine::profile::shard::ShardState;
+use proffer_engine::profile::store::shard::ShardState;
 use ractor::{Actor, ActorCell, ActorId, ActorProcessingErr, ActorRef, SupervisionEvent};
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;

@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use proffer_engine::level::Level;
-use proffer_engine::profile::access::StateReader;
 use proffer_engine::profile::apply::Outcome;
 use proffer_engine::profile::command::{Leader, Position};
-use proffer_engine::profile::shard::ShardState;
+use proffer_engine::profile::store::access::StateReader;
+use proffer_engine::profile::store::shard::ShardState;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;

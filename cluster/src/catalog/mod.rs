@@ -2,10 +2,6 @@
 
 pub mod command;
 pub(crate) mod compile;
-#[cfg(test)]
-mod fuzz;
-#[cfg(test)]
-mod generations;
 pub mod keyring;
 pub mod period_opening;
 pub mod placement;
@@ -13,4 +9,6 @@ pub mod planner;
 pub mod roster;
 pub mod state;
 mod stored;
+#[cfg(test)]
+mod tests;
 pub mod view;

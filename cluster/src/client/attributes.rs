@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use futures_util::future::{join_all, try_join_all};
-use proffer_engine::catalog::probes::Probe;
+use proffer_engine::catalog::write::probes::Probe;
 use proffer_engine::keys::TenantId;
-use proffer_engine::profile::attributes::AttributeCounts;
-use proffer_engine::profile::survey::Survey;
+use proffer_engine::profile::store::attributes::AttributeCounts;
+use proffer_engine::profile::store::survey::Survey;
 use tokio::time::{Instant, timeout_at};
 
 use crate::client::handle::Handle;

@@ -8,8 +8,8 @@ use bincode::Encode;
 use proffer_engine::catalog::{Command, Op, ReferenceRow};
 use proffer_engine::codec;
 use proffer_engine::keys::{CustomerId, Revision, SchemaKey, ShardId, TenantId};
+use proffer_engine::profile::command::patch::ProfilePatch;
 use proffer_engine::profile::command::{PutRow, ShardOp};
-use proffer_engine::profile::patch::ProfilePatch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 

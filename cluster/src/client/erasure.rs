@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use proffer_engine::keys::{CustomerId, TenantId};
+use proffer_engine::profile::apply::erasures::Erasure;
 use proffer_engine::profile::command::ShardOp;
-use proffer_engine::profile::erasures::Erasure;
 use proffer_engine::time::Timestamp;
 use tokio::time::{Instant, sleep};
 

@@ -2,8 +2,8 @@
 
 use futures_util::future::join_all;
 use proffer_engine::keys::TenantId;
-use proffer_engine::profile::experiments::{ExperimentId, Slice};
-use proffer_engine::profile::phases::Contest;
+use proffer_engine::profile::tallies::experiments::{ExperimentId, Slice};
+use proffer_engine::profile::tallies::phases::Contest;
 use tokio::time::Instant;
 
 use crate::client::handle::Handle;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use proffer_engine::budget::holdings::Holdings;
 use proffer_engine::keys::TenantId;
-use proffer_engine::model::quotas::TableUse;
+use proffer_engine::model::settings::quotas::TableUse;
 use tokio::time::Instant;
 
 use crate::client::handle::Handle;

@@ -2,8 +2,8 @@
 
 use futures_util::future::join_all;
 use proffer_engine::keys::{OfferKey, TenantId};
-use proffer_engine::profile::counts::Counter;
-use proffer_engine::profile::evidence::PeriodTally;
+use proffer_engine::profile::tallies::counts::Counter;
+use proffer_engine::profile::tallies::evidence::PeriodTally;
 use tokio::time::{Instant, timeout_at};
 
 use crate::client::handle::Handle;

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use proffer_engine::catalog::{EntityKind, TenantCatalog};
 use proffer_engine::keys::{CustomerId, ShardId, TenantId};
+use proffer_engine::profile::apply::erasures::Erasure;
 use proffer_engine::profile::command::OptOut;
-use proffer_engine::profile::erasures::Erasure;
 use proffer_engine::time::Timestamp;
 use tokio::time::Instant;
 

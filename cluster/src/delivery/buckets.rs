@@ -5,7 +5,7 @@ use std::ops::AddAssign;
 
 use bincode::{Decode, Encode};
 use proffer_engine::keys::OfferKey;
-use proffer_engine::profile::decision::RemovalReason;
+use proffer_engine::profile::command::decision::RemovalReason;
 use proffer_engine::time::{DAY_MS, HOUR_MS, Timestamp};
 
 use crate::types::limits::{DELIVERY_COUNTS_PER_OFFER, DELIVERY_COUNTS_SPARE};

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use bincode::{Decode, Encode};
 use proffer_engine::calendar::Calendar;
-use proffer_engine::decide::certificate::Earnings;
+use proffer_engine::decide::analysis::certificate::Earnings;
 use proffer_engine::keys::{FlowKey, OfferKey};
-use proffer_engine::profile::decision::Decision;
+use proffer_engine::profile::command::decision::Decision;
 use proffer_engine::time::{Period, Span, Timestamp};
 
 use super::buckets::Window;

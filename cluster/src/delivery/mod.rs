@@ -11,9 +11,9 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bincode::{Decode, Encode};
-use proffer_engine::decide::certificate::Missed;
+use proffer_engine::decide::analysis::certificate::Missed;
 use proffer_engine::keys::{OfferKey, TenantId};
-use proffer_engine::profile::decision::{Decision, Explanation};
+use proffer_engine::profile::command::decision::{Decision, Explanation};
 use proffer_engine::time::Timestamp;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 

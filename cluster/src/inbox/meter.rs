@@ -1,6 +1,6 @@
 //! Metrics of a shard's calls.
 
-use proffer_engine::profile::decision::{EmptyReason, PropositionKind};
+use proffer_engine::profile::command::decision::{EmptyReason, PropositionKind};
 
 use crate::requests::{Decided, Responded};
 use crate::types::metrics::{Counter, Histogram, Stage, Times};

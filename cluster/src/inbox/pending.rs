@@ -3,8 +3,8 @@
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use proffer_engine::keys::{OfferKey, Revision};
-use proffer_engine::profile::overlay::Sequence;
-use proffer_engine::profile::shard::ShardState;
+use proffer_engine::profile::store::overlay::Sequence;
+use proffer_engine::profile::store::shard::ShardState;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::time::Instant;
 

@@ -4,11 +4,11 @@ use std::cell::RefCell;
 
 use proffer_engine::budget::message::AccountId;
 use proffer_engine::keys::{CapKey, OfferKey, Revision};
-use proffer_engine::profile::access::{ProfileId, StateReader};
 use proffer_engine::profile::command::Take;
-use proffer_engine::profile::experiments::Enrollment;
 use proffer_engine::profile::state::Profile;
-use proffer_engine::profile::view::{EscrowView, Free};
+use proffer_engine::profile::state::view::{EscrowView, Free};
+use proffer_engine::profile::store::access::{ProfileId, StateReader};
+use proffer_engine::profile::tallies::experiments::Enrollment;
 use proffer_engine::time::{SECOND_MS, Timestamp};
 
 use crate::inbox::dry_run::Draft;

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use proffer_engine::keys::{ShardId, TenantId};
-use proffer_engine::profile::shard::ShardState;
+use proffer_engine::profile::store::shard::ShardState;
 use tokio::sync::{Mutex as Turnstile, OwnedMutexGuard, Semaphore, oneshot};
 use tokio::time::Instant;
 

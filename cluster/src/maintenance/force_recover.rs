@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use proffer_engine::keys::ShardId;
-use proffer_engine::profile::shard::ShardState;
+use proffer_engine::profile::store::shard::ShardState;
 
 use crate::catalog::roster::SurvivingReplica;
 use crate::maintenance::offline::{replicas_of, unread};

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use proffer_engine::level::Level;
-use proffer_engine::profile::shard::ShardState;
+use proffer_engine::profile::store::shard::ShardState;
 use tokio::sync::watch;
 use tokio::time::Instant;
 

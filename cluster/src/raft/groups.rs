@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use proffer_engine::keys::ShardId;
 use proffer_engine::profile::apply::{Outcome, apply};
 use proffer_engine::profile::command::Position;
-use proffer_engine::profile::shard::ShardState;
+use proffer_engine::profile::store::shard::ShardState;
 use tokio::time::Instant;
 use xxhash_rust::xxh3::Xxh3;
 

@@ -11,8 +11,6 @@
 
 mod appender;
 mod force_recover;
-#[cfg(test)]
-mod fuzz;
 pub mod gauges;
 pub(crate) mod groups;
 mod hand_over;

@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use bincode::{Decode, Encode};
 use proffer_engine::catalog::TenantCatalog;
-use proffer_engine::decide::certificate::SAMPLED_SHARE;
+use proffer_engine::decide::analysis::certificate::SAMPLED_SHARE;
 use proffer_engine::decide::request::Explain;
 use proffer_engine::decide::trace::Trace;
 use proffer_engine::keys::{CreativeKey, PlacementKey, Revision, ShardId};
 use proffer_engine::limits::PROPOSITIONS_PER_TAKE;
-use proffer_engine::profile::decision::{Decision, Proposition};
+use proffer_engine::profile::command::decision::{Decision, Proposition};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout, timeout_at};
 use tracing::{Instrument, Span};

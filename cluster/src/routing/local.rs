@@ -4,8 +4,8 @@ use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwapOption;
 use proffer_engine::keys::ShardId;
-use proffer_engine::profile::merging::OpenMerge;
-use proffer_engine::profile::shard::ShardState;
+use proffer_engine::profile::apply::merging::OpenMerge;
+use proffer_engine::profile::store::shard::ShardState;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 

@@ -14,10 +14,6 @@ mod carrier;
 pub(crate) mod consistent_snapshot;
 mod customer_call;
 pub(crate) mod directory;
-#[cfg(test)]
-mod fuzz;
-#[cfg(test)]
-mod golden;
 mod grantor;
 mod large_answers;
 mod leadership_gossip;
@@ -25,6 +21,8 @@ pub(crate) mod learning;
 mod local;
 pub mod message;
 mod node_request;
+#[cfg(test)]
+mod tests;
 mod undelivered;
 
 use std::sync::Arc;

@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use proffer_engine::keys::Revision;
-use proffer_engine::profile::access::{ProfileId, StateReader};
+use proffer_engine::profile::command::decision::PropositionKind;
+use proffer_engine::profile::command::measuring;
+use proffer_engine::profile::command::trust::Trust;
 use proffer_engine::profile::command::{Leader, Release, ShardOp, Take};
-use proffer_engine::profile::decision::PropositionKind;
-use proffer_engine::profile::measuring;
-use proffer_engine::profile::overlay::Sequence;
-use proffer_engine::profile::trust::Trust;
-use proffer_engine::profile::view::Instant as Moment;
+use proffer_engine::profile::state::view::Instant as Moment;
+use proffer_engine::profile::store::access::{ProfileId, StateReader};
+use proffer_engine::profile::store::overlay::Sequence;
 use proffer_engine::time::Timestamp;
 
 use crate::catalog::view::TenantView;

@@ -9,12 +9,12 @@ use std::time::Duration;
 use proffer_engine::budget::escrow::{EscrowAccount, EscrowReport};
 use proffer_engine::budget::message::{AccountId, EscrowMessage, Recall};
 use proffer_engine::keys::{CustomerId, TenantId};
-use proffer_engine::profile::access::{ProfileId, StateReader};
+use proffer_engine::profile::apply::merging::MergeStep;
+use proffer_engine::profile::command::measured::{Measured, MeasuredOp};
 use proffer_engine::profile::command::{CountEvent, Respond, ShardCommand, ShardCommandV1, ShardOp, Take, TakeAccount};
-use proffer_engine::profile::measured::{Measured, MeasuredOp};
-use proffer_engine::profile::merging::MergeStep;
-use proffer_engine::profile::orders::{Counter, Order, OrderRecord};
-use proffer_engine::profile::shard::ShardState;
+use proffer_engine::profile::state::orders::{Counter, Order, OrderRecord};
+use proffer_engine::profile::store::access::{ProfileId, StateReader};
+use proffer_engine::profile::store::shard::ShardState;
 use proffer_engine::time::Timestamp;
 use tokio::time::Instant;
 

@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use proffer_engine::decide::request::Request;
 use proffer_engine::keys::{CustomerId, OfferKey, Symbol, TenantId};
-use proffer_engine::profile::access::{ProfileId, StateReader};
+use proffer_engine::profile::apply::merging::Merges;
 use proffer_engine::profile::command::{Counted, OptOut};
-use proffer_engine::profile::merging::Merges;
-use proffer_engine::profile::overlay::Overlay;
-use proffer_engine::profile::shard::ShardState;
 use proffer_engine::profile::state::Profile;
-use proffer_engine::profile::view::Instant as Moment;
-use proffer_engine::profile::whole::WholeHistory;
+use proffer_engine::profile::state::view::Instant as Moment;
+use proffer_engine::profile::store::access::{ProfileId, StateReader};
+use proffer_engine::profile::store::overlay::Overlay;
+use proffer_engine::profile::store::shard::ShardState;
+use proffer_engine::profile::store::whole::WholeHistory;
 use proffer_engine::time::Timestamp;
 use proffer_engine::value::Value;
 

@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use proffer_engine::budget::message::AccountId;
-use proffer_engine::profile::access::{ProfileId, StateReader};
+use proffer_engine::profile::apply::erasures::{ERASURE_TICK_MS, was_erased_since};
+use proffer_engine::profile::command::measuring::{measure_event, measure_respond};
+use proffer_engine::profile::command::planning::{self, plan_respond};
+use proffer_engine::profile::command::trust::Trust;
 use proffer_engine::profile::command::{CountEvent, Leader, ShardOp, TakeAccount};
-use proffer_engine::profile::erasures::{ERASURE_TICK_MS, was_erased_since};
-use proffer_engine::profile::evidence_rules::Provenance;
-use proffer_engine::profile::measuring::{measure_event, measure_respond};
-use proffer_engine::profile::planning::{self, plan_respond};
-use proffer_engine::profile::trust::Trust;
-use proffer_engine::profile::view::Instant as Moment;
+use proffer_engine::profile::state::view::Instant as Moment;
+use proffer_engine::profile::store::access::{ProfileId, StateReader};
+use proffer_engine::profile::tallies::evidence_rules::Provenance;
 
 use crate::catalog::view::TenantView;
 use crate::inbox::pending::{Attempts, CallStage};

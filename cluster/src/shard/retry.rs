@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use proffer_engine::decide::Situation;
-use proffer_engine::profile::access::{ProfileId, StateReader};
+use proffer_engine::profile::command::decision::{Decision, EmptyReason, RemovalReason};
 use proffer_engine::profile::command::{Idempotency, Leader};
-use proffer_engine::profile::decision::{Decision, EmptyReason, RemovalReason};
-use proffer_engine::profile::keyed::Keyed;
+use proffer_engine::profile::state::keyed::Keyed;
+use proffer_engine::profile::store::access::{ProfileId, StateReader};
 use proffer_engine::time::Timestamp;
 use xxhash_rust::xxh3::xxh3_64;
 

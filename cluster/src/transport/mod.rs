@@ -13,8 +13,6 @@
 
 mod connection;
 mod framing;
-#[cfg(test)]
-mod fuzz;
 mod greet;
 mod link;
 mod load;

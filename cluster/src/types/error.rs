@@ -6,8 +6,8 @@ use bincode::{Decode, Encode};
 use proffer_engine::catalog::{Refusal, TenantCatalog};
 use proffer_engine::expr::Spender;
 use proffer_engine::keys::CustomerId;
-use proffer_engine::model::quotas::ShardTable;
-use proffer_engine::profile::refunds::OrderError;
+use proffer_engine::model::settings::quotas::ShardTable;
+use proffer_engine::profile::apply::refunds::OrderError;
 
 use crate::types::limits::RETRY_AFTER_START_MS;
 

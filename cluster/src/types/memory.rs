@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use proffer_engine::profile::usage::Pressure;
+use proffer_engine::profile::apply::usage::Pressure;
 
 use crate::types::limits::{MEMORY_LOW_PERCENT, MEMORY_SCARCE_PERCENT, MEMORY_TIGHT_PERCENT};
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use proffer_engine::catalog::{EntityKind, Op};
-use proffer_engine::profile::decision::RemovalReason;
+use proffer_engine::profile::command::decision::RemovalReason;
 use proffer_engine::value::Value;
 use tokio::time::sleep;
 

@@ -7,7 +7,7 @@ use proffer_engine::catalog::Op;
 use proffer_engine::keys::{Revision, ShardId};
 use proffer_engine::profile::apply::{Outcome, apply};
 use proffer_engine::profile::command::{Leader, Position, PutProfile, ShardCommand, ShardCommandV1, ShardOp};
-use proffer_engine::profile::shard::ShardState;
+use proffer_engine::profile::store::shard::ShardState;
 use proffer_engine::time::Timestamp;
 use proffer_engine::value::Value;
 

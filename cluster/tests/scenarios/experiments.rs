@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use proffer_engine::catalog::{EntityKind, Op};
 use proffer_engine::keys::{ChannelKey, CreativeKey, Micros, OfferKey, PlacementKey, ShardId};
-use proffer_engine::profile::experiment_tally::{ArmTally, ExperimentTally};
-use proffer_engine::profile::experiments::{ExperimentId, Slice};
-use proffer_engine::profile::strata::Cohorts;
+use proffer_engine::profile::tallies::experiment_tally::{ArmTally, ExperimentTally};
+use proffer_engine::profile::tallies::experiments::{ExperimentId, Slice};
+use proffer_engine::profile::tallies::strata::Cohorts;
 use proffer_engine::value::Value;
 use tokio::time::{Duration, Instant, sleep};
 

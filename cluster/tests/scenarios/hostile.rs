@@ -9,7 +9,7 @@ use proffer_engine::catalog::Op;
 use proffer_engine::keys::{OfferKey, ShardId};
 use proffer_engine::profile::apply::Outcome;
 use proffer_engine::profile::command::Position;
-use proffer_engine::profile::shard::ShardState;
+use proffer_engine::profile::store::shard::ShardState;
 use proffer_engine::time::Timestamp;
 use tokio::time::Instant;
 

@@ -9,9 +9,9 @@ use futures_util::future::join_all;
 use proffer_engine::catalog::{EntityKind, Op};
 use proffer_engine::decide::request::Explain;
 use proffer_engine::keys::ShardId;
-use proffer_engine::profile::decision::RemovalReason;
-use proffer_engine::profile::patch::ProfilePatch;
-use proffer_engine::profile::shard::ShardState;
+use proffer_engine::profile::command::decision::RemovalReason;
+use proffer_engine::profile::command::patch::ProfilePatch;
+use proffer_engine::profile::store::shard::ShardState;
 use proffer_engine::value::Value;
 use tokio::time::Instant;
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use proffer_engine::budget::ledger::Ledger;
 use proffer_engine::catalog::Op;
 use proffer_engine::keys::{Revision, ShardId};
-use proffer_engine::profile::shard::ShardState;
+use proffer_engine::profile::store::shard::ShardState;
 use proffer_engine::time::Timestamp;
 use proffer_engine::value::Value;
 use tokio::time::{Instant, sleep, timeout};

@@ -8,7 +8,7 @@ use proffer_engine::catalog::{self, Op};
 use proffer_engine::keys::{ChannelKey, CreativeKey, OfferKey, PlacementKey, ShardId};
 use proffer_engine::profile::apply::Outcome;
 use proffer_engine::profile::command::{Leader, Position, PutProfile, ShardCommand, ShardCommandV1, ShardOp};
-use proffer_engine::profile::shard::ShardState;
+use proffer_engine::profile::store::shard::ShardState;
 use proffer_engine::time::{Span, Timestamp};
 use proffer_engine::value::Value;
 use tokio::sync::oneshot;

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use proffer_engine::keys::Revision;
-use proffer_engine::profile::access::StateReader;
 use proffer_engine::profile::command::{Position, ShardOp};
-use proffer_engine::profile::shard::ShardState;
+use proffer_engine::profile::store::access::StateReader;
+use proffer_engine::profile::store::shard::ShardState;
 use proffer_engine::value::Value;
 use tokio::time::Instant;
 

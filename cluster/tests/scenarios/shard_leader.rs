@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use proffer_engine::catalog::{EntityKind, Op};
 use proffer_engine::profile::apply::{Outcome, Refusal};
+use proffer_engine::profile::command::decision::EmptyReason;
 use proffer_engine::profile::command::{DecisionId, Leader, Position, ShardOp};
-use proffer_engine::profile::decision::EmptyReason;
 use proffer_engine::time::Timestamp;
 use proffer_engine::value::Value;
 use tokio::time::{Instant, advance};

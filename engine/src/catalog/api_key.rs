@@ -6,8 +6,8 @@ use bincode::{Decode, Encode};
 
 use crate::catalog::command::{NewApiKey, Role};
 use crate::catalog::refusal::{Changed, Refusal};
-use crate::catalog::tenancy::plain;
-use crate::catalog::validate::text;
+use crate::catalog::validate::common::text;
+use crate::catalog::write::tenancy::plain;
 use crate::fields::fault::Faults;
 use crate::limits::{API_KEYS_MAX, API_SECRETS_MAX};
 use crate::time::Timestamp;

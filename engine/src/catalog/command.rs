@@ -2,7 +2,7 @@
 
 use bincode::{Decode, Encode};
 
-use crate::catalog::reference::ReferenceRow;
+use crate::catalog::tables::reference::ReferenceRow;
 use crate::fields::record::choice;
 use crate::keys::{Revision, TenantId};
 use crate::time::Timestamp;

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use crate::catalog::command::{Actor, EntityKind};
-use crate::catalog::index::EntityRef;
 use crate::catalog::refusal::Touched;
-use crate::catalog::table::{Resolved, Table, TableKey};
+use crate::catalog::tables::index::EntityRef;
+use crate::catalog::tables::table::{Resolved, Table, TableKey};
 use crate::catalog::tenant::TenantCatalog;
 use crate::fields::fault::Faults;
 use crate::fields::record::Record;
@@ -95,13 +95,15 @@ macro_rules! stored_in {
         const KIND: $crate::catalog::command::EntityKind = $kind;
         const ROWS_MAX: usize = $max;
 
-        fn table(tenant: &$crate::catalog::tenant::TenantCatalog) -> &$crate::catalog::table::Table<Self::Key, Self> {
+        fn table(
+            tenant: &$crate::catalog::tenant::TenantCatalog,
+        ) -> &$crate::catalog::tables::table::Table<Self::Key, Self> {
             &tenant.$table
         }
 
         fn table_mut(
             tenant: &mut $crate::catalog::tenant::TenantCatalog,
-        ) -> &mut $crate::catalog::table::Table<Self::Key, Self> {
+        ) -> &mut $crate::catalog::tables::table::Table<Self::Key, Self> {
             &mut tenant.$table
         }
 

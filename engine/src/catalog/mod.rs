@@ -14,36 +14,21 @@
 //! `revocations` the members that never go back; `warnings` and `probes` the likely mistakes of a write.
 
 mod api_key;
-mod apply;
-mod by_key;
 pub mod caps;
 pub mod command;
-mod compile_cost;
-mod delete;
 mod entity;
-mod history;
-mod index;
 pub mod list;
-mod mandatory;
 pub mod outcomes;
 pub mod periods;
-pub mod probes;
-mod publish;
-mod quotas;
-pub mod reference;
 pub mod refusal;
-mod revocations;
 pub mod rows;
 mod slug;
-mod spenders;
 mod stored;
-pub mod table;
-mod tenancy;
+pub mod tables;
 pub mod tenant;
-pub mod trail;
 pub(crate) mod unroll;
 mod validate;
-mod warnings;
+pub mod write;
 
 #[cfg(test)]
 pub(crate) mod tests;
@@ -55,13 +40,13 @@ pub use caps::{CapDefinition, CapOrigin};
 pub use command::{Actor, Command, CommandV1, EntityKind, NewApiKey, Op, Role};
 pub use list::{Filter, Page};
 pub use outcomes::{OutcomeType, Outcomes};
-pub use reference::{ReferenceRow, ReferenceTable};
 pub use refusal::{Changed, Refusal, Touched};
 pub use rows::Row;
-pub use table::Table;
+pub use tables::reference::{ReferenceRow, ReferenceTable};
+pub use tables::table::Table;
+pub use tables::trail::{Trail, TrailEntry};
 pub use tenant::TenantCatalog;
-pub use trail::{Trail, TrailEntry};
-pub(crate) use validate::formula::is_of_offer;
+pub(crate) use validate::common::formula::is_of_offer;
 
 use crate::keys::TenantId;
 

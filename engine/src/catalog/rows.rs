@@ -112,7 +112,7 @@ fn check_column(field: &SchemaField, value: &Value, faults: &mut Faults) {
         DataType::Boolean => drop(bool::read(value, faults)),
         DataType::Date | DataType::Timestamp => drop(Moment::read(value, faults)),
         DataType::Json => {
-            if let Err(refusal) = crate::catalog::validate::text::check_body(value) {
+            if let Err(refusal) = crate::catalog::validate::common::text::check_body(value) {
                 faults.add(refusal.to_string());
             }
         }

@@ -9,12 +9,12 @@ use crate::catalog::Catalog;
 use crate::catalog::caps::CapDefinition;
 use crate::catalog::command::EntityKind;
 use crate::catalog::entity::Authored;
-use crate::catalog::history::{Before, PastSettings};
-use crate::catalog::index::{EntityRef, Index};
-use crate::catalog::reference::{ReferenceRow, ReferenceTable};
-use crate::catalog::table::Table;
+use crate::catalog::tables::history::{Before, PastSettings};
+use crate::catalog::tables::index::{EntityRef, Index};
+use crate::catalog::tables::reference::{ReferenceRow, ReferenceTable};
+use crate::catalog::tables::table::Table;
+use crate::catalog::tables::trail::{Trail, TrailEntry};
 use crate::catalog::tenant::{TenantCatalog, TenantState};
-use crate::catalog::trail::{Trail, TrailEntry};
 use crate::catalog::validate::algorithm;
 use crate::codec::{self, DecodeError};
 use crate::keys::{

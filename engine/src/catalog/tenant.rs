@@ -6,15 +6,15 @@ use std::sync::Arc;
 use bincode::{Decode, Encode};
 
 use crate::catalog::api_key::{ApiKey, ApiKeys};
-use crate::catalog::by_key::ByKey;
 use crate::catalog::caps::CapDefinition;
 use crate::catalog::command::EntityKind;
-use crate::catalog::history::History;
-use crate::catalog::index::Index;
 use crate::catalog::outcomes::Outcomes;
-use crate::catalog::reference::ReferenceTable;
-use crate::catalog::table::Table;
-use crate::catalog::trail::Trail;
+use crate::catalog::tables::by_key::ByKey;
+use crate::catalog::tables::history::History;
+use crate::catalog::tables::index::Index;
+use crate::catalog::tables::reference::ReferenceTable;
+use crate::catalog::tables::table::Table;
+use crate::catalog::tables::trail::Trail;
 use crate::keys::{
     ActivityKey, CategoryKey, ChannelKey, CollectionKey, CreativeKey, FlowKey, GuardrailKey, MetricKey, ModelKey,
     OfferKey, PlacementKey, PolicyKey, Revision, RuleKey, SchemaKey, SiteRowKey, SubCategoryKey,
@@ -32,10 +32,10 @@ use crate::model::metric::BehavioralMetric;
 use crate::model::offer::Offer;
 use crate::model::placement::Placement;
 use crate::model::policy::{ContactPolicy, PolicyConfig};
-use crate::model::quotas::Quotas;
 use crate::model::rule::{QualificationRule, RuleConfig};
 use crate::model::schema::Schema;
 use crate::model::settings::Settings;
+use crate::model::settings::quotas::Quotas;
 use crate::model::site::Site;
 use crate::primitives::score::LargestValues;
 use crate::time::Timestamp;

@@ -6,7 +6,7 @@
 use crate::catalog::TenantCatalog;
 use crate::keys::FlowKey;
 use crate::limits;
-use crate::model::branch::Conditional;
+use crate::model::flow::branch::Conditional;
 use crate::model::flow::{FlowConfig, FlowNode, Node};
 
 /// The flows in force, one of which may be about to change.

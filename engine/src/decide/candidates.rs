@@ -6,8 +6,8 @@ use crate::decide::variant;
 use crate::keys::{ChannelKey, CreativeKey, PlacementKey};
 use crate::model::flow::PlacementMatchMode;
 use crate::snapshot::bitset;
-use crate::snapshot::rules::{Effect, Question, Rule};
-use crate::snapshot::segment::Content;
+use crate::snapshot::logic::rules::{Effect, Question, Rule};
+use crate::snapshot::offers::segment::Content;
 
 /// A slot's channel and placement, and the rules for content there.
 pub(crate) struct SlotContext<'a, 'b> {

@@ -7,11 +7,11 @@ use crate::decide::case::{Case, History, measured};
 use crate::decide::qualify::{FlowEvaluation, gather_facts};
 use crate::expr::Spender;
 use crate::keys::{CreativeKey, SchemaKey};
-use crate::profile::decision::{PLACEHOLDERS, PROPERTIES, Proposition};
-use crate::profile::view::Subject;
+use crate::profile::command::decision::{PLACEHOLDERS, PROPERTIES, Proposition};
+use crate::profile::state::view::Subject;
 use crate::snapshot::Binding;
-use crate::snapshot::facts::{OfferFacts, RequestFacts};
 use crate::snapshot::flows::Flow;
+use crate::snapshot::logic::facts::{OfferFacts, RequestFacts};
 use crate::value::Value;
 
 /// The computed fields of the offer at `global` that the flow asks for, by their index in the category's schema, the

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use crate::budget::message::AccountId;
 use crate::decide::case::{Case, History, SlotScope, measured};
 use crate::decide::contact::{self, Candidate};
-use crate::decide::pacing::score_before;
 use crate::decide::qualify::{self, FlowEvaluation};
+use crate::decide::rank::pacing::score_before;
 use crate::decide::request::Request;
 use crate::decide::retry::impression_metrics;
 use crate::decide::slots;
@@ -16,18 +16,18 @@ use crate::keys::ChannelKey;
 use crate::learn::NOTHING;
 use crate::model::offer::CapScope;
 use crate::primitives::counting::cap_window;
+use crate::profile::command::decision::{Decision, Proposition, PropositionKind};
 use crate::profile::command::{
     CapTake, CountEvent, Counted, DecisionId, FirstAnswer, Idempotency, PolicyTake, Take, TakeAccount, TakenProposition,
 };
-use crate::profile::decision::{Decision, Proposition, PropositionKind};
-use crate::profile::evidence_rules::Provenance;
-use crate::profile::experiments::{Enrollment, ExperimentId, Experiments};
-use crate::profile::pages::PageKey;
-use crate::profile::phases::Phase;
 use crate::profile::state::Profile;
-use crate::profile::view::{EscrowView, Free, Instant, Subject};
+use crate::profile::state::pages::PageKey;
+use crate::profile::state::view::{EscrowView, Free, Instant, Subject};
+use crate::profile::tallies::evidence_rules::Provenance;
+use crate::profile::tallies::experiments::{Enrollment, ExperimentId, Experiments};
+use crate::profile::tallies::phases::Phase;
 use crate::snapshot::flows::Flow;
-use crate::snapshot::policies::{Policy, Restraint, Tally};
+use crate::snapshot::logic::policies::{Policy, Restraint, Tally};
 use crate::snapshot::{Binding, CapPlan, Snapshot};
 use crate::time::{SECOND_MS, Timestamp};
 

@@ -7,7 +7,7 @@ use smallvec::SmallVec;
 
 use crate::decide::case::{Case, Scratch, StrataRead, TauRead, measured, recent_history};
 use crate::decide::compute::{compute, compute_without_profile};
-use crate::decide::degraded::is_degraded;
+use crate::decide::explain::degraded::is_degraded;
 use crate::decide::filling::{Filled, Filling, Pick};
 use crate::decide::holdout::is_held_out;
 use crate::decide::pools::Pools;
@@ -19,15 +19,15 @@ use crate::keys::OfferKey;
 use crate::learn::Learned;
 use crate::model::flow::{Arbitration, ControlGroupAction};
 use crate::model::settings::GLOBAL_HOLDOUT;
-use crate::profile::decision::{
+use crate::profile::command::decision::{
     Arm, Decision, EmptyReason, Explanation, FlowChoice, Ghost, Proposition, PropositionKind, Remarks, RemovalReason,
 };
-use crate::profile::experiments::ExperimentId;
-use crate::profile::receptions::FeatureBins;
 use crate::profile::state::Profile;
-use crate::profile::view::{EscrowView, Instant, Subject};
-use crate::snapshot::facts::OfferFacts;
+use crate::profile::state::view::{EscrowView, Instant, Subject};
+use crate::profile::tallies::experiments::ExperimentId;
+use crate::profile::tallies::receptions::FeatureBins;
 use crate::snapshot::flows::{CompiledExperiment, Flow, Plan};
+use crate::snapshot::logic::facts::OfferFacts;
 use crate::snapshot::{Binding, Part, Snapshot};
 
 /// Decides `request` for `subject` at `at`. Deterministic: the same arguments give the same bytes. `binding` belongs to the

@@ -6,15 +6,15 @@ use smallvec::SmallVec;
 use crate::budget::worth::Worth;
 use crate::decide::candidates::{CandidateSet, Show, SlotContext};
 use crate::decide::case::{Case, Scratch, SlotScope};
-use crate::decide::funnel::Counters;
-use crate::decide::pacing::{ShortList, ShortLists};
+use crate::decide::explain::funnel::Counters;
 use crate::decide::qualify::FlowEvaluation;
+use crate::decide::rank::pacing::{ShortList, ShortLists};
 use crate::decide::slots::OpenSlot;
 use crate::decide::suppress::{self, Suppression};
 use crate::decide::{contact, screen};
 use crate::primitives::score::uplift_base;
 use crate::snapshot::flows::Plan;
-use crate::snapshot::stock::Stock;
+use crate::snapshot::offers::stock::Stock;
 use crate::snapshot::{Binding, bitset};
 
 /// Survivors of one slot scope, for all slots there.

@@ -1,20 +1,21 @@
 //! A retry repeats the first answer, less what may not be shown now (docs/adr/0042).
 
 use crate::catalog::outcomes::IMPRESSION;
+use crate::decide::analysis::situation::Situation;
 use crate::decide::candidates::{Show, SlotContext};
 use crate::decide::case::{Case, Scratch};
+use crate::decide::filling::mandatory;
 use crate::decide::pools::Pools;
-use crate::decide::situation::Situation;
 use crate::decide::slots::{self, OpenSlot};
-use crate::decide::{contact, explain, mandatory, qualify, suppress};
+use crate::decide::{contact, explain, qualify, suppress};
 use crate::expr::Spender;
 use crate::keys::{CapKey, CreativeKey};
 use crate::model::offer::CapScope;
+use crate::profile::command::decision::{Decision, Proposition, PropositionKind, RemovalReason};
 use crate::profile::command::{DecisionId, FirstAnswer};
-use crate::profile::decision::{Decision, Proposition, PropositionKind, RemovalReason};
-use crate::profile::metrics::Series;
 use crate::profile::state::Profile;
-use crate::profile::view::{EscrowView, Free, Subject};
+use crate::profile::state::metrics::Series;
+use crate::profile::state::view::{EscrowView, Free, Subject};
 use crate::snapshot::Binding;
 use crate::time::Timestamp;
 

@@ -2,11 +2,11 @@
 
 use crate::decide::case::Case;
 use crate::decide::qualify::FlowEvaluation;
-use crate::profile::decision::RemovalReason;
+use crate::profile::command::decision::RemovalReason;
 use crate::snapshot::bitset;
-use crate::snapshot::facts::OfferFacts;
 use crate::snapshot::flows::Flow;
-use crate::snapshot::screens::Screen;
+use crate::snapshot::logic::facts::OfferFacts;
+use crate::snapshot::logic::screens::Screen;
 
 /// Adds to what fails what request and stored fields alone make fail, and finds the tests that must be evaluated per offer.
 pub(crate) fn screen<'a>(case: &Case<'a>, evaluation: &mut FlowEvaluation<'a>) {

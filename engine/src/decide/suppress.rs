@@ -10,12 +10,12 @@ use crate::keys::{CapKey, ChannelKey, OfferKey, PlacementKey};
 use crate::limits::OPEN_AHEAD_MS;
 use crate::model::offer::CapScope;
 use crate::primitives::counting::{Window, cap_window};
-use crate::profile::backfill::Backfill;
+use crate::profile::command::decision::RemovalReason;
 use crate::profile::command::{CountEvent, OptOut};
-use crate::profile::decision::RemovalReason;
 use crate::profile::state::Profile;
-use crate::profile::view::Free;
-use crate::snapshot::stock::Stocked;
+use crate::profile::state::backfill::Backfill;
+use crate::profile::state::view::Free;
+use crate::snapshot::offers::stock::Stocked;
 use crate::snapshot::{CapPlan, bitset};
 use crate::time::Span;
 

@@ -14,11 +14,11 @@ use crate::decide::kernel::decide;
 use crate::decide::request::{Explain, Request};
 use crate::keys::{CapKey, FlowKey, OfferKey, Revision, SchemaKey, Symbol};
 use crate::learn::{Learned, Tallies};
-use crate::profile::decision::{Decision, EmptyReason, Proposition, PropositionKind};
-use crate::profile::metrics::{Metrics, Series};
+use crate::profile::command::decision::{Decision, EmptyReason, Proposition, PropositionKind};
+use crate::profile::state::metrics::{Metrics, Series};
+use crate::profile::state::view::{EscrowView, Free, Instant, Subject};
 use crate::profile::state::{Named, Profile};
-use crate::profile::symbols::Symbols;
-use crate::profile::view::{EscrowView, Free, Instant, Subject};
+use crate::profile::store::symbols::Symbols;
 use crate::snapshot::{Binding, Snapshot};
 use crate::time::{CalendarFrame, Timestamp};
 
@@ -359,9 +359,9 @@ mod tests {
     use super::*;
     use crate::keys::{CategoryKey, ChannelKey, CreativeKey, CustomerId, ModelKey, PlacementKey, TenantId};
     use crate::model::algorithm::Learner;
-    use crate::profile::decision::{FlowChoice, Funnel, Remarks, SlotOutcome};
-    use crate::profile::evidence::Tally;
-    use crate::profile::strata::{Cohort, Cohorts, StratumKey};
+    use crate::profile::command::decision::{FlowChoice, Funnel, Remarks, SlotOutcome};
+    use crate::profile::tallies::evidence::Tally;
+    use crate::profile::tallies::strata::{Cohort, Cohorts, StratumKey};
     use crate::time::Span;
     use crate::value::Value;
 

@@ -14,8 +14,6 @@ mod condition;
 mod eval;
 mod formatting;
 mod functions;
-#[cfg(test)]
-mod fuzz;
 mod lexer;
 pub mod limits;
 pub(crate) mod meter;
@@ -25,7 +23,7 @@ pub mod operator;
 mod parser;
 mod pattern;
 #[cfg(test)]
-mod properties;
+mod tests;
 
 pub use ast::{Ast, BinaryOperator, Node, NodeId, NodeKind, Position, UnaryOperator};
 pub use check::{Type, TypeError, check};

@@ -9,8 +9,8 @@ use super::index::Index;
 use super::online_regression::log_odds;
 use super::{Draws, Purpose};
 use crate::keys::{ModelKey, OfferKey};
-use crate::profile::evidence::Tally;
-use crate::profile::receptions::{Level, OTHER_OFFERS, Reception};
+use crate::profile::tallies::evidence::Tally;
+use crate::profile::tallies::receptions::{Level, OTHER_OFFERS, Reception};
 
 /// Propositions are counted by the model's log-odds, in steps of this size.
 const STEP: f64 = 0.25;

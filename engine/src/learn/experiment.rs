@@ -7,7 +7,7 @@ use super::statistics::{
     AlwaysValid, Interval, MeanDifference, Sample, Share, Test, always_valid, stratum_weight, two_proportions, welch,
     wilson,
 };
-use crate::profile::experiment_tally::{ArmTally, ExperimentTally};
+use crate::profile::tallies::experiment_tally::{ArmTally, ExperimentTally};
 
 impl ArmTally {
     fn share(&self) -> Share {
@@ -131,8 +131,8 @@ mod tests {
     use super::*;
     use crate::keys::{Micros, OfferKey, OutcomeKey};
     use crate::limits::EXPERIMENT_REVENUE_MAX;
-    use crate::profile::experiments::{ExperimentId, Opened, Participation, Reaction, Slice};
-    use crate::profile::phases::Phase;
+    use crate::profile::tallies::experiments::{ExperimentId, Opened, Participation, Reaction, Slice};
+    use crate::profile::tallies::phases::Phase;
     use crate::time::Timestamp;
 
     const ALL: Slice = Slice { offer: None, outcome: None, source: None };

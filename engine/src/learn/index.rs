@@ -1,7 +1,7 @@
 //! A lookup table by offer. It is read once for each offer of a decision.
 
 use crate::keys::OfferKey;
-use crate::profile::evidence::Tally;
+use crate::profile::tallies::evidence::Tally;
 
 /// An entry of a table. One value is reserved to mark a free position.
 pub(super) trait Entry: Copy {

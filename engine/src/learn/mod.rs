@@ -7,11 +7,11 @@ mod draws;
 mod experiment;
 mod index;
 mod online_regression;
-#[cfg(test)]
-mod peeking;
 mod propensity;
 pub mod statistics;
 mod tallies;
+#[cfg(test)]
+mod tests;
 mod uplift;
 
 pub use calibration::{Calibrations, calibration_step};

@@ -7,8 +7,8 @@ use smallvec::SmallVec;
 
 use super::index::{Entry, Index};
 use crate::keys::{ModelKey, OfferKey};
-use crate::profile::evidence::Tally;
-use crate::profile::receptions::{Groups, Reception};
+use crate::profile::tallies::evidence::Tally;
+use crate::profile::tallies::receptions::{Groups, Reception};
 
 /// Strength of the regularization toward 0. It corresponds to a normal prior with a standard deviation of ½ on a group's contribution to the
 /// log-odds.
@@ -279,8 +279,8 @@ mod tests {
 
     use super::*;
     use crate::learn::{Learned, Tallies};
-    use crate::profile::evidence::{Evidence, Observation};
-    use crate::profile::receptions::FeatureBins;
+    use crate::profile::tallies::evidence::{Evidence, Observation};
+    use crate::profile::tallies::receptions::FeatureBins;
     use crate::time::Day;
 
     const OFFER: OfferKey = OfferKey(7);

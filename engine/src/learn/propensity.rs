@@ -10,8 +10,8 @@ use super::uplift::Uplifts;
 use super::{Draws, Purpose, Tallies};
 use crate::keys::{CategoryKey, OfferKey};
 use crate::primitives::score::NEUTRAL_PROPENSITY;
-use crate::profile::decision::PropensitySource;
-use crate::profile::evidence::Tally;
+use crate::profile::command::decision::PropensitySource;
+use crate::profile::tallies::evidence::Tally;
 
 /// Weight of a prior, as an equivalent number of propositions.
 const SMOOTHING: f64 = 10.0;

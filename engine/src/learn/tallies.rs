@@ -8,11 +8,11 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::codec::encode;
 use crate::keys::{CategoryKey, ModelKey, OfferKey};
 use crate::primitives::stable_hash::{GAMMA, mix};
-use crate::profile::counts::{Counter, Counts};
-use crate::profile::evidence::{Evidence, Tally};
-use crate::profile::evidence_rules::FULL_WEIGHT;
-use crate::profile::receptions::Reception;
-use crate::profile::strata::{Cohorts, StratumKey};
+use crate::profile::tallies::counts::{Counter, Counts};
+use crate::profile::tallies::evidence::{Evidence, Tally};
+use crate::profile::tallies::evidence_rules::FULL_WEIGHT;
+use crate::profile::tallies::receptions::Reception;
+use crate::profile::tallies::strata::{Cohorts, StratumKey};
 
 /// Tallies by offer and category, of all offers, and of customers who are alike.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
@@ -125,9 +125,9 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::profile::evidence::Observation;
-    use crate::profile::evidence_rules::Source;
-    use crate::profile::receptions::{FeatureBins, Groups};
+    use crate::profile::tallies::evidence::Observation;
+    use crate::profile::tallies::evidence_rules::Source;
+    use crate::profile::tallies::receptions::{FeatureBins, Groups};
     use crate::time::Day;
 
     fn observations() -> impl Strategy<Value = Vec<(u8, u32, Option<u32>, bool)>> {

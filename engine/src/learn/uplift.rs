@@ -11,7 +11,7 @@ use super::index::Index;
 use super::statistics::{Interval, NORMAL_975};
 use crate::keys::{ModelKey, OfferKey};
 use crate::model::algorithm::Learner;
-use crate::profile::strata::{Cohort, Cohorts, StratumKey};
+use crate::profile::tallies::strata::{Cohort, Cohorts, StratumKey};
 
 /// Customers that each arm needs before there is an estimate, of an offer and then of a stratum: fewer would remove offers by chance, and from
 /// where they are removed nothing more is learned of them.
@@ -326,9 +326,9 @@ mod tests {
 
     use super::*;
     use crate::learn::{Learned, Tallies};
-    use crate::profile::evidence::Evidence;
-    use crate::profile::phases::Phase;
-    use crate::profile::strata::Contribution;
+    use crate::profile::tallies::evidence::Evidence;
+    use crate::profile::tallies::phases::Phase;
+    use crate::profile::tallies::strata::Contribution;
 
     fn cohorts(treated: (u64, u64), control: (u64, u64)) -> Cohorts {
         let cohort = |(converted, customers)| Cohort::new(customers, converted, 1);

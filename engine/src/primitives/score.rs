@@ -4,8 +4,8 @@
 //! left out. Ranking compares the log-sum; only the answer takes its exp. All transcendental functions are `libm`'s:
 //! the same on every machine.
 
-use crate::model::objective::Objectives;
-use crate::model::scoring::{FormulaWeights, ImpactBlend, Relevance};
+use crate::model::flow::objective::Objectives;
+use crate::model::flow::scoring::{FormulaWeights, ImpactBlend, Relevance};
 use crate::time::{DAY_MS, Timestamp};
 
 /// P of every offer until there is evidence or a model.

@@ -3,11 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::checks::Check;
-use super::facts::RequestFacts;
 use super::references::ReferenceSource;
-use super::rules::{Selector, program};
-use super::screens::{Patterns, Screen, Test};
 use super::shared::Interner;
 use super::slots::{CUSTOMER, FACTORS_FROM, Names};
 use crate::catalog::TenantCatalog;
@@ -18,18 +14,22 @@ use crate::keys::{
 };
 use crate::limits::LEARNERS_PER_FLOW;
 use crate::model::algorithm::{ModelConfig, ModelType};
-use crate::model::branch::Conditional;
+use crate::model::flow::branch::Conditional;
+use crate::model::flow::objective::Objectives;
+use crate::model::flow::scoring::{
+    ExpressionScore, FACTOR_NAMES, FormulaWeights, ImpactBlend, Relevance, Score, ScoreMethod,
+};
 use crate::model::flow::{
     Arbitration, ControlGroupAction, DecisionFlow, EnrichSource, Inventory, InventoryScope, Node, PlacementMatchMode,
     ResponseFormat, Selection, SelectionMode,
 };
-use crate::model::objective::Objectives;
 use crate::model::schema::SchemaEntity;
-use crate::model::scoring::{
-    ExpressionScore, FACTOR_NAMES, FormulaWeights, ImpactBlend, Relevance, Score, ScoreMethod,
-};
 use crate::model::{Entity, Ref, Status};
-use crate::profile::decision::RemovalReason;
+use crate::profile::command::decision::RemovalReason;
+use crate::snapshot::logic::checks::Check;
+use crate::snapshot::logic::facts::RequestFacts;
+use crate::snapshot::logic::rules::{Selector, program};
+use crate::snapshot::logic::screens::{Patterns, Screen, Test};
 
 /// A compiled flow.
 #[derive(Clone, Debug)]

@@ -17,42 +17,28 @@ use crate::model::Entity;
 use crate::model::category::Category;
 use crate::model::creative::Creative;
 use crate::model::offer::{CapScope, Offer};
-use crate::profile::view::{Instant, Subject};
+use crate::profile::state::view::{Instant, Subject};
 use crate::time::Timestamp;
 
 pub mod bitset;
-pub mod checks;
-pub mod columns;
-mod compile;
-mod derive;
-pub mod facts;
 pub mod flows;
-pub mod guardrails;
-pub mod metrics;
+pub mod logic;
 pub mod models;
-pub mod policies;
-pub mod predicates;
+pub mod offers;
 pub mod references;
-pub mod rule_columns;
-pub mod rules;
-pub mod schedule;
-pub mod screens;
-pub mod segment;
 pub mod shared;
 pub mod slots;
-pub(crate) mod stock;
-mod stress;
 #[cfg(test)]
 mod tests;
 mod update;
 
-pub use segment::CapPlan;
+pub use offers::segment::CapPlan;
 pub use slots::Binding;
 
 use flows::Plan;
-use policies::PolicyTable;
+use logic::policies::PolicyTable;
+use offers::segment::Segment;
 use references::References;
-use segment::Segment;
 use shared::Shared;
 use slots::Names;
 
@@ -136,7 +122,7 @@ impl Snapshot {
         let shared = Shared::new(catalog, &mut names);
         let policies = PolicyTable::new(catalog, &mut names);
         let rows: Vec<_> = catalog.offers().iter().cloned().collect();
-        let base = compile::compile(catalog, &shared, &mut names, &rows);
+        let base = offers::compile::compile(catalog, &shared, &mut names, &rows);
         let order = shared.default_plan().clone();
         let compiled =
             Compiled { names: names.count(), facts: names.fact_count(), fields: names.fields().len(), order };

@@ -4,10 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::flows::{CompiledExperiment, Flow, Parts, Plan};
-use super::guardrails::Guardrails;
-use super::metrics::{self, Metric};
 use super::models::{self, Model};
-use super::rules::{Rule, Scopes, program};
 use super::slots::Names;
 use crate::calendar::Calendar;
 use crate::catalog::TenantCatalog;
@@ -25,6 +22,9 @@ use crate::model::rule::QualificationRule;
 use crate::model::settings::GLOBAL_HOLDOUT;
 use crate::model::{Entity, Status};
 use crate::primitives::score::LargestValues;
+use crate::snapshot::logic::guardrails::Guardrails;
+use crate::snapshot::logic::metrics::{self, Metric};
+use crate::snapshot::logic::rules::{Rule, Scopes, program};
 use crate::value::Value;
 
 /// Different values, numbered.

@@ -6,14 +6,14 @@ use std::sync::Arc;
 
 use hashbrown::HashMap;
 
-use super::metrics::Reading;
-use super::schedule::OpenCache;
-use super::stock::Stock;
 use crate::catalog::TenantCatalog;
 use crate::expr::compare::fold_case;
 use crate::expr::{Name, Namespace, Source};
 use crate::keys::{MetricKey, Slot};
-use crate::profile::symbols::Symbols;
+use crate::profile::store::symbols::Symbols;
+use crate::snapshot::logic::metrics::Reading;
+use crate::snapshot::offers::schedule::OpenCache;
+use crate::snapshot::offers::stock::Stock;
 
 /// Slots for facts: more than [`NAMES_READ_MAX`](crate::limits::NAMES_READ_MAX), which writes keep to, and past updates of
 /// one snapshot need; names past it read as null.

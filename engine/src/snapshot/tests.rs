@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use super::Snapshot;
 use super::bitset::Bits;
-use super::columns::PlanColumns;
-use super::segment::Segment;
 use crate::catalog::tests::{Fixture, json};
 use crate::catalog::{EntityKind, Op};
 use crate::keys::TenantId;
+use crate::snapshot::offers::columns::PlanColumns;
+use crate::snapshot::offers::segment::Segment;
 
 /// A base of three offers and a fallback one, a wide rule that looks at offers, and a flow whose scores blend the margin.
 fn scene() -> (Fixture, Snapshot) {

@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::bitset::{clear, count, has, ones, put};
-use super::compile::{self, is_live};
-use super::policies::PolicyTable;
 use super::references::References;
 use super::shared::{Shared, cell_steps};
 use super::slots::{FACTS_MAX, Names};
 use super::{Compiled, Part, Snapshot};
 use crate::catalog::{TenantCatalog, Touched};
 use crate::keys::{OfferKey, Revision};
+use crate::snapshot::logic::policies::PolicyTable;
+use crate::snapshot::offers::compile::{self, is_live};
 
 /// A delta of more than one in so many of all offers asks for a rebuild.
 const REBUILD_SHARE: usize = 50;

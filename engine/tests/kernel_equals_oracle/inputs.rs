@@ -17,24 +17,24 @@ use proffer_engine::model::Entity;
 use proffer_engine::model::algorithm::{AlgorithmModel, ModelConfig, ModelType};
 use proffer_engine::model::offer::{CapPer, CapScope, CapWindow, Enforcement};
 use proffer_engine::primitives::counting::Window;
-use proffer_engine::profile::access::{ProfileId, StateReader, StateWriter};
 use proffer_engine::profile::apply::{Outcome, Refusal, apply};
-use proffer_engine::profile::bucketing::BucketingId;
+use proffer_engine::profile::command::measuring::{EventRequest, measure_event};
 use proffer_engine::profile::command::{
     CountEvent, Counted, DecisionId, Idempotency, Leader, OptOut, Position, ShardCommand, ShardCommandV1, ShardOp,
     Take, TakeAccount,
 };
-use proffer_engine::profile::evidence::Tally;
-use proffer_engine::profile::measuring::{EventRequest, measure_event};
-use proffer_engine::profile::metrics::Metrics;
-use proffer_engine::profile::receptions::{Groups, Level, OTHER_OFFERS, Reception};
-use proffer_engine::profile::shard::ShardState;
+use proffer_engine::profile::state::bucketing::BucketingId;
+use proffer_engine::profile::state::metrics::Metrics;
+use proffer_engine::profile::state::view::{EscrowView, Free, Instant};
 use proffer_engine::profile::state::{
     CapUse, Exposure, Exposures, InteractionHistory, Named, OutcomeRecord, PolicyHold, Profile, Reservation, Used,
 };
-use proffer_engine::profile::strata::{Cohort, Cohorts, StratumKey};
-use proffer_engine::profile::symbols::Symbols;
-use proffer_engine::profile::view::{EscrowView, Free, Instant};
+use proffer_engine::profile::store::access::{ProfileId, StateReader, StateWriter};
+use proffer_engine::profile::store::shard::ShardState;
+use proffer_engine::profile::store::symbols::Symbols;
+use proffer_engine::profile::tallies::evidence::Tally;
+use proffer_engine::profile::tallies::receptions::{Groups, Level, OTHER_OFFERS, Reception};
+use proffer_engine::profile::tallies::strata::{Cohort, Cohorts, StratumKey};
 use proffer_engine::time::{DAY_MS, HOUR_MS, Period, Span, Timestamp};
 use proffer_engine::value::Value;
 
@@ -357,7 +357,7 @@ fn measured(catalog: &TenantCatalog, at: &Instant, dice: &mut Dice) -> Metrics {
             event_type: dice.pick(&["click", "buy", "view", "view"]).to_owned(),
             value: dice
                 .pick(&[None, Some(1.5), Some(20.0), Some(-3.25)])
-                .and_then(proffer_engine::profile::measuring::micros)
+                .and_then(proffer_engine::profile::command::measuring::micros)
                 .map(Into::into),
             offer: dice.chance(85).then_some(offer),
             channel: dice.pick(&[Some(ChannelKey(0)), Some(ChannelKey(1)), None]),

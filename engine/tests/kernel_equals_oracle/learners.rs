@@ -4,9 +4,9 @@
 use proffer_engine::catalog::{EntityKind, Op};
 use proffer_engine::keys::ModelKey;
 use proffer_engine::limits::LEARNERS_PER_FLOW;
-use proffer_engine::profile::decision::{PropensitySource, RemovalReason};
-use proffer_engine::profile::evidence::Tally;
-use proffer_engine::profile::receptions::{FeatureBins, Groups, Reception};
+use proffer_engine::profile::command::decision::{PropensitySource, RemovalReason};
+use proffer_engine::profile::tallies::evidence::Tally;
+use proffer_engine::profile::tallies::receptions::{FeatureBins, Groups, Reception};
 use proffer_engine::value::Value;
 
 use super::scene::{Members, Scene, number, text};

@@ -3,11 +3,11 @@
 use proffer_engine::calendar::Calendar;
 use proffer_engine::catalog::{EntityKind, Op};
 use proffer_engine::keys::{ChannelKey, CustomerId, Revision};
-use proffer_engine::profile::access::{ProfileId, StateReader, StateWriter};
 use proffer_engine::profile::apply::apply;
+use proffer_engine::profile::command::measuring::{EventRequest, measure_event};
 use proffer_engine::profile::command::{Idempotency, Leader, Position, ShardCommand, ShardCommandV1};
-use proffer_engine::profile::measuring::{EventRequest, measure_event};
-use proffer_engine::profile::shard::ShardState;
+use proffer_engine::profile::store::access::{ProfileId, StateReader, StateWriter};
+use proffer_engine::profile::store::shard::ShardState;
 use proffer_engine::time::{DAY_MS, HOUR_MS, Timestamp};
 use proffer_engine::value::Value;
 
@@ -33,14 +33,16 @@ fn did(scene: &mut Scene, actions: &[Action<'_>]) {
             tenant: id.tenant.clone(),
             customer: id.customer.clone(),
             event_type: (*event_type).to_owned(),
-            value: proffer_engine::profile::measuring::micros(*value).map(Into::into),
+            value: proffer_engine::profile::command::measuring::micros(*value).map(Into::into),
             offer: offer.map(|offer| scene.key(offer)),
             channel: Some(ChannelKey(0)),
             properties: [("brand".into(), text(brand))].into(),
             order: None,
         };
-        let at =
-            proffer_engine::profile::view::Instant { now, frame: Calendar::of(scene.catalog().settings()).frame(now) };
+        let at = proffer_engine::profile::state::view::Instant {
+            now,
+            frame: Calendar::of(scene.catalog().settings()).frame(now),
+        };
         let idempotency = Idempotency { key, body: 1, until: now.plus_ms(DAY_MS) };
         let op = measure_event(scene.catalog(), state.profile(&id), &request, idempotency, &at);
         let leader = Leader::default();

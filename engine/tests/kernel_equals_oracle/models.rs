@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use proffer_engine::catalog::{EntityKind, Op};
 use proffer_engine::keys::CategoryKey;
 use proffer_engine::learn::Tallies;
-use proffer_engine::profile::decision::{Factors, PropensitySource, RemovalReason};
-use proffer_engine::profile::evidence::Tally;
-use proffer_engine::profile::receptions::{Groups, Level, Reception};
+use proffer_engine::profile::command::decision::{Factors, PropensitySource, RemovalReason};
+use proffer_engine::profile::tallies::evidence::Tally;
+use proffer_engine::profile::tallies::receptions::{Groups, Level, Reception};
 use proffer_engine::time::HOUR_MS;
 use proffer_engine::value::Value;
 

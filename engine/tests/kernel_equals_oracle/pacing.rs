@@ -2,8 +2,8 @@
 
 use proffer_engine::budget::worth::Worth;
 use proffer_engine::catalog::EntityKind;
-use proffer_engine::profile::evidence::Tally;
-use proffer_engine::profile::view::Free;
+use proffer_engine::profile::state::view::Free;
+use proffer_engine::profile::tallies::evidence::Tally;
 use proffer_engine::value::Value;
 
 use super::dice::Dice;

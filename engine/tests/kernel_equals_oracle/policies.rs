@@ -2,7 +2,7 @@
 
 use proffer_engine::catalog::{EntityKind, Op};
 use proffer_engine::keys::{CategoryKey, ChannelKey, CreativeKey, OutcomeKey, PlacementKey};
-use proffer_engine::profile::decision::RemovalReason;
+use proffer_engine::profile::command::decision::RemovalReason;
 use proffer_engine::profile::state::{Exposure, InteractionHistory, OutcomeRecord};
 use proffer_engine::time::{DAY_MS, HOUR_MS};
 use proffer_engine::value::Value;

@@ -1,7 +1,7 @@
 //! Rows that all customers share: which one a decision reads, and that it reads it again from its trace.
 
 use proffer_engine::catalog::{Op, ReferenceRow, Touched};
-use proffer_engine::profile::decision::Decision;
+use proffer_engine::profile::command::decision::Decision;
 use proffer_engine::value::Value;
 
 use super::catalog::{create_reference_schema, put_reference_rows};

@@ -3,7 +3,7 @@
 use proffer_engine::calendar::Calendar;
 use proffer_engine::catalog::{EntityKind, Op};
 use proffer_engine::keys::CustomerId;
-use proffer_engine::profile::view::Instant;
+use proffer_engine::profile::state::view::Instant;
 use proffer_engine::value::Value;
 
 use super::catalog::{Made, Plan, START};

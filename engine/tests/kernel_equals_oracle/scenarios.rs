@@ -6,11 +6,11 @@ use proffer_engine::expr::limits::TEXT_BYTES_MAX;
 use proffer_engine::keys::CreativeKey;
 use proffer_engine::learn::Tallies;
 use proffer_engine::limits::COMPUTED_DEPTH_MAX;
-use proffer_engine::model::template::{self, Escape};
+use proffer_engine::model::creative::template::{self, Escape};
 use proffer_engine::primitives::counting::Window;
 use proffer_engine::profile::command::Counted;
-use proffer_engine::profile::decision::{EmptyReason, PLACEHOLDERS, PropensitySource, RemovalReason};
-use proffer_engine::profile::evidence::Tally;
+use proffer_engine::profile::command::decision::{EmptyReason, PLACEHOLDERS, PropensitySource, RemovalReason};
+use proffer_engine::profile::tallies::evidence::Tally;
 use proffer_engine::time::{DAY_MS, HOUR_MS};
 use proffer_engine::value::Value;
 

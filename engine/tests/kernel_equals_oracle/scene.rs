@@ -5,9 +5,9 @@ use proffer_engine::catalog::{EntityKind, Op};
 use proffer_engine::decide::request::{SlotRequest, SlotTarget};
 use proffer_engine::keys::{ChannelKey, CreativeKey, CustomerId, OfferKey, PlacementKey};
 use proffer_engine::learn::{Learned, Tallies};
-use proffer_engine::profile::decision::RemovalReason;
+use proffer_engine::profile::command::decision::RemovalReason;
+use proffer_engine::profile::state::view::Instant;
 use proffer_engine::profile::state::{Exposure, Profile};
-use proffer_engine::profile::view::Instant;
 use proffer_engine::time::{HOUR_MS, Timestamp};
 use proffer_engine::value::Value;
 

@@ -3,7 +3,7 @@
 use proffer_engine::catalog::EntityKind;
 use proffer_engine::expr::Spender;
 use proffer_engine::model::flow::Arbitration;
-use proffer_engine::profile::decision::RemovalReason;
+use proffer_engine::profile::command::decision::RemovalReason;
 use proffer_engine::value::Value;
 
 use super::scene::{Scene, number, text};

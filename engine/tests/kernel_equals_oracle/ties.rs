@@ -3,7 +3,7 @@
 use proffer_engine::catalog::{EntityKind, Op};
 use proffer_engine::keys::{CustomerId, OfferKey};
 use proffer_engine::model::flow::Arbitration;
-use proffer_engine::profile::decision::RemovalReason;
+use proffer_engine::profile::command::decision::RemovalReason;
 use proffer_engine::value::Value;
 
 use super::dice::Dice;

@@ -3,8 +3,8 @@
 
 use proffer_engine::catalog::{EntityKind, Op};
 use proffer_engine::keys::{ModelKey, OutcomeKey};
-use proffer_engine::profile::decision::{Arm, RemovalReason};
-use proffer_engine::profile::strata::{Cohort, Cohorts, Stratum, StratumKey};
+use proffer_engine::profile::command::decision::{Arm, RemovalReason};
+use proffer_engine::profile::tallies::strata::{Cohort, Cohorts, Stratum, StratumKey};
 use proffer_engine::value::Value;
 
 use super::scene::{Members, Scene, number, text};

@@ -8,20 +8,20 @@ use super::creatives::CreativeRow;
 use super::scoring::Scored;
 use super::slots::Slot;
 use super::stages::{Standing, depth};
-use proffer_engine::decide::assignment::{CHOSEN_MAX, Candidate, RankedSlot, assign};
+use proffer_engine::decide::filling::assignment::{CHOSEN_MAX, Candidate, RankedSlot, assign};
 use proffer_engine::decide::holdout::is_held_out;
 use proffer_engine::decide::request::{Duplicates, Explain};
 use proffer_engine::keys::{CreativeKey, OfferKey};
+use proffer_engine::model::creative::template;
 use proffer_engine::model::flow::{Arbitration, ControlGroupAction};
 use proffer_engine::model::offer::OfferKind;
 use proffer_engine::model::settings::GLOBAL_HOLDOUT;
-use proffer_engine::model::template;
 use proffer_engine::primitives::score;
-use proffer_engine::profile::decision::{
+use proffer_engine::profile::command::decision::{
     Arm, Decision, EmptyReason, Explanation, Factors, Funnel, Ghost, PLACEHOLDERS, PROPERTIES, PacedScore, Proposition,
     PropositionKind, Remarks, RemovalReason, Removed, SlotOutcome,
 };
-use proffer_engine::profile::experiments::ExperimentId;
+use proffer_engine::profile::tallies::experiments::ExperimentId;
 use proffer_engine::value::Value;
 
 /// One offer picked for one slot.

@@ -5,7 +5,7 @@ use super::models::ModelRow;
 use super::slots::Slot;
 use proffer_engine::keys::OfferKey;
 use proffer_engine::learn::{Draws, Purpose};
-use proffer_engine::profile::receptions::{FeatureBins, Groups, Level, OTHER_OFFERS};
+use proffer_engine::profile::tallies::receptions::{FeatureBins, Groups, Level, OTHER_OFFERS};
 
 fn logistic(log_odds: f64) -> f64 {
     1.0 / (1.0 + libm::exp(-log_odds))

@@ -14,13 +14,13 @@ use proffer_engine::fields::record::{Field, Record};
 use proffer_engine::keys::{CategoryKey, CustomerId, OfferKey, Slot as FactSlot, SubCategoryKey};
 use proffer_engine::learn::Tallies;
 use proffer_engine::model::category::{CustomField, CustomFieldType, OutputType};
+use proffer_engine::model::flow::scoring::FACTOR_NAMES;
 use proffer_engine::model::offer::Offer;
 use proffer_engine::model::schema::SchemaEntity;
-use proffer_engine::model::scoring::FACTOR_NAMES;
 use proffer_engine::model::{Entity, Status};
 use proffer_engine::profile::state::Profile;
-use proffer_engine::profile::symbols::Symbols;
-use proffer_engine::profile::view::{EscrowView, Instant};
+use proffer_engine::profile::state::view::{EscrowView, Instant};
+use proffer_engine::profile::store::symbols::Symbols;
 use proffer_engine::time::{CalendarFrame, Timestamp};
 use proffer_engine::value::Value;
 

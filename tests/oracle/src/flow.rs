@@ -8,14 +8,14 @@ use proffer_engine::fields::record::Field;
 use proffer_engine::keys::{ChannelKey, FlowKey, PlacementKey};
 use proffer_engine::model::Status;
 use proffer_engine::model::filter::FilterGroup;
+use proffer_engine::model::flow::objective::Objectives;
+use proffer_engine::model::flow::scoring::{ExpressionScore, Score};
 use proffer_engine::model::flow::{
     Arbitration, EnrichSource, Experiment, FlowNode, Inventory, MatchCreatives, Node, PlacementMatchMode,
     ResponseFormat, Selection, SelectionMode,
 };
-use proffer_engine::model::objective::Objectives;
 use proffer_engine::model::schema::SchemaEntity;
-use proffer_engine::model::scoring::{ExpressionScore, Score};
-use proffer_engine::profile::decision::{FlowChoice, RemovalReason};
+use proffer_engine::profile::command::decision::{FlowChoice, RemovalReason};
 use proffer_engine::value::Value;
 
 /// The settings of the chosen flow, by subject.

@@ -6,8 +6,8 @@ use proffer_engine::learn::{Propensity, Regression, shift_log_odds};
 use proffer_engine::limits::LEARNERS_PER_FLOW;
 use proffer_engine::model::Status;
 use proffer_engine::model::algorithm::{ModelConfig, StratumFeature};
-use proffer_engine::profile::decision::PropensitySource;
-use proffer_engine::profile::receptions::{FeatureBins, Groups};
+use proffer_engine::profile::command::decision::PropensitySource;
+use proffer_engine::profile::tallies::receptions::{FeatureBins, Groups};
 
 impl Case<'_> {
     /// P of an offer by what came of it among customers like this one; `None` if `model` is no learner, is not in force, or knows nothing of the offer.

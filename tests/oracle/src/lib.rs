@@ -27,9 +27,9 @@ mod uplift;
 use proffer_engine::catalog::TenantCatalog;
 use proffer_engine::decide::request::Request;
 use proffer_engine::learn::Tallies;
-use proffer_engine::profile::decision::Decision;
+use proffer_engine::profile::command::decision::Decision;
 use proffer_engine::profile::state::Profile;
-use proffer_engine::profile::view::{EscrowView, Instant, Subject};
+use proffer_engine::profile::state::view::{EscrowView, Instant, Subject};
 
 /// Decides `request`; draws derive from `seed`. O(slots · offers · (rules + policies) · history).
 pub fn decide(

@@ -10,10 +10,10 @@ use proffer_engine::keys::{CapKey, OfferKey, PlacementKey};
 use proffer_engine::model::channel::ImpressionMode;
 use proffer_engine::model::offer::{CapScope, CountOn, Enforcement, Pacing};
 use proffer_engine::primitives::counting::cap_window;
-use proffer_engine::profile::backfill::Backfill;
+use proffer_engine::profile::command::decision::RemovalReason;
+use proffer_engine::profile::command::planning::counted_event;
 use proffer_engine::profile::command::{CapTake, TakeAccount};
-use proffer_engine::profile::decision::RemovalReason;
-use proffer_engine::profile::planning::counted_event;
+use proffer_engine::profile::state::backfill::Backfill;
 use proffer_engine::time::{SECOND_MS, Timestamp};
 
 impl Case<'_> {

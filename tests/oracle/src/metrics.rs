@@ -5,8 +5,8 @@ use proffer_engine::decide::request::Request;
 use proffer_engine::keys::{CategoryKey, OfferKey};
 use proffer_engine::model::Status;
 use proffer_engine::model::metric::Dimension;
-use proffer_engine::profile::metrics::{Kept, Tally, aggregate};
 use proffer_engine::profile::state::Profile;
+use proffer_engine::profile::state::metrics::{Kept, Tally, aggregate};
 use proffer_engine::time::Timestamp;
 use proffer_engine::value::Value;
 

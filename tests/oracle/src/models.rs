@@ -16,7 +16,7 @@ use proffer_engine::model::metric::Dimension;
 use proffer_engine::model::rule::{RuleConfig, RuleStage};
 use proffer_engine::model::{Entity, Status};
 use proffer_engine::primitives::stable_hash::draw;
-use proffer_engine::profile::decision::{PropensitySource, RemovalReason};
+use proffer_engine::profile::command::decision::{PropensitySource, RemovalReason};
 use proffer_engine::value::Value;
 
 pub(super) type ModelRow = Arc<Entity<ModelKey, AlgorithmModel>>;

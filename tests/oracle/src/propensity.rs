@@ -3,8 +3,8 @@
 use super::case::{Case, OfferRow};
 use proffer_engine::keys::OfferKey;
 use proffer_engine::learn::Propensity;
-use proffer_engine::profile::decision::PropensitySource;
-use proffer_engine::profile::evidence::Tally;
+use proffer_engine::profile::command::decision::PropensitySource;
+use proffer_engine::profile::tallies::evidence::Tally;
 
 impl Case<'_> {
     /// P of an offer, and what it rests on.

@@ -6,12 +6,12 @@ use super::slots::Slot;
 use proffer_engine::expr::compare::fold_case;
 use proffer_engine::keys::ModelKey;
 use proffer_engine::model::Status;
+use proffer_engine::model::flow::scoring::{FormulaWeights, ScoreMethod};
 use proffer_engine::model::guardrail::GuardrailMode;
 use proffer_engine::model::offer::OfferKind;
 use proffer_engine::model::rule::RuleStage;
-use proffer_engine::model::scoring::{FormulaWeights, ScoreMethod};
 use proffer_engine::primitives::score::{self, Aims, LargestValues, Modifiers, Prieu, RelevanceSignals, exponents};
-use proffer_engine::profile::decision::{Factors, PropensitySource};
+use proffer_engine::profile::command::decision::{Factors, PropensitySource};
 use proffer_engine::time::HOUR_MS;
 use proffer_engine::value::Value;
 

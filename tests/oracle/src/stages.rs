@@ -14,7 +14,7 @@ use proffer_engine::model::offer::OfferKind;
 use proffer_engine::primitives::schedule::{LocalHours, OpenHours};
 use proffer_engine::primitives::score;
 use proffer_engine::profile::command::OptOut;
-use proffer_engine::profile::decision::{PacedScore, RemovalReason};
+use proffer_engine::profile::command::decision::{PacedScore, RemovalReason};
 
 /// The standing of an offer in a slot, before anything is chosen.
 #[expect(clippy::large_enum_variant, reason = "the oracle is plain, not fast")]

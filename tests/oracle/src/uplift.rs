@@ -7,7 +7,7 @@ use proffer_engine::keys::OfferKey;
 use proffer_engine::learn::Surfaces;
 use proffer_engine::model::Status;
 use proffer_engine::model::algorithm::{Learner, ModelConfig};
-use proffer_engine::profile::strata::Stratum;
+use proffer_engine::profile::tallies::strata::Stratum;
 
 impl Case<'_> {
     /// Returns the customer's stratum for uplift, and its learner.

@@ -8,8 +8,8 @@ use proffer_cluster::catalog::state::MetaState;
 use proffer_cluster::types::group::Group;
 use proffer_engine::budget::ledger::AccountState;
 use proffer_engine::keys::ShardId;
-use proffer_engine::profile::access::StateReader;
-use proffer_engine::profile::shard::ShardState;
+use proffer_engine::profile::store::access::StateReader;
+use proffer_engine::profile::store::shard::ShardState;
 
 use super::{Seen, State};
 

@@ -11,7 +11,7 @@ use proffer_cluster::catalog::state::MetaState;
 use proffer_cluster::requests::Examined;
 use proffer_cluster::types::group::Group;
 use proffer_engine::profile::command::Position;
-use proffer_engine::profile::shard::ShardState;
+use proffer_engine::profile::store::shard::ShardState;
 use proffer_engine::time::Timestamp;
 use tokio::time::Instant;
 use xxhash_rust::xxh3::Xxh3;

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant as Clock};
 use proffer_engine::decide::{Scratch, decide};
 use proffer_engine::learn::{NOTHING, Tallies};
 use proffer_engine::profile::state::Profile;
-use proffer_engine::profile::view::Subject;
+use proffer_engine::profile::state::view::Subject;
 use proffer_engine::snapshot::{Binding, Snapshot};
 use zen_expression::expression::Standard;
 use zen_expression::scope::Scope;

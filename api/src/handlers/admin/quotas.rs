@@ -7,7 +7,7 @@ use proffer_cluster::catalog::view::TenantView;
 use proffer_engine::catalog::Op;
 use proffer_engine::fields::record::Field;
 use proffer_engine::keys::TenantId;
-use proffer_engine::model::quotas::{Quotas, TableUse};
+use proffer_engine::model::settings::quotas::{Quotas, TableUse};
 
 use crate::auth::access::{Content, MONITOR, OPERATE, TENANT, Takes, route, write};
 use crate::context::request::{HandlerResult, RequestContext};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::Response;
 use proffer_cluster::requests::Changed;
-use proffer_engine::catalog::probes::CustomerReads;
+use proffer_engine::catalog::write::probes::CustomerReads;
 use proffer_engine::catalog::{Catalog, EntityKind, Filter, Op, TenantCatalog};
 use proffer_engine::keys::Revision;
 use proffer_engine::model::Status;

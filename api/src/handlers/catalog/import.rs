@@ -7,12 +7,12 @@ use std::sync::Arc;
 
 use axum::http::StatusCode;
 use futures_util::future::join_all;
-use proffer_engine::catalog::probes::CustomerReads;
+use proffer_engine::catalog::write::probes::CustomerReads;
 use proffer_engine::catalog::{Catalog, Command, EntityKind, Op, Role, TenantCatalog, TrailEntry};
 use proffer_engine::fields::fault::{Fault, Faults};
 use proffer_engine::keys::{CustomerId, Revision};
 use proffer_engine::model::algorithm::ModelType;
-use proffer_engine::profile::patch::ProfilePatch;
+use proffer_engine::profile::command::patch::ProfilePatch;
 use proffer_engine::value::Value;
 
 use crate::auth::access::{Access, allows, check_imports_customers};

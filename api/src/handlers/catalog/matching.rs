@@ -1,6 +1,6 @@
 //! Matches the lines of an import to entities.
 
-use proffer_engine::catalog::table::{Resolved, Table, TableKey};
+use proffer_engine::catalog::tables::table::{Resolved, Table, TableKey};
 use proffer_engine::catalog::{EntityKind, TenantCatalog};
 use proffer_engine::fields::fault::Fault;
 use proffer_engine::model::Ref;

@@ -12,7 +12,7 @@ use proffer_engine::fields::fault::Faults;
 use proffer_engine::fields::record::Field;
 use proffer_engine::keys::CustomerId;
 use proffer_engine::profile::command::OptOut;
-use proffer_engine::profile::patch::{ProfilePatch, SetPatch};
+use proffer_engine::profile::command::patch::{ProfilePatch, SetPatch};
 use proffer_engine::value::Value;
 
 use crate::auth::access::{self, CHANNEL, Route};

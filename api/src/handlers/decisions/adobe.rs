@@ -11,7 +11,7 @@ use proffer_engine::fields::fault::Faults;
 use proffer_engine::fields::record::Field;
 use proffer_engine::keys::CustomerId;
 use proffer_engine::model::Entity;
-use proffer_engine::profile::decision::{Proposition, PropositionKind};
+use proffer_engine::profile::command::decision::{Proposition, PropositionKind};
 
 use crate::context::request::{HandlerResult, RequestContext};
 use crate::handlers::decisions::recommend::{REPLAYED, seal};

@@ -6,7 +6,7 @@ use axum::http::StatusCode;
 use proffer_cluster::requests::{Call, Responded};
 use proffer_engine::fields::fault::Faults;
 use proffer_engine::keys::CustomerId;
-use proffer_engine::profile::measuring::{EventRequest, NUMBER_MAX};
+use proffer_engine::profile::command::measuring::{EventRequest, NUMBER_MAX};
 
 use crate::context::request::{HandlerResult, RequestContext, typed};
 use crate::handlers::decisions::orders::{Reported, refuse_null_refund};

@@ -3,10 +3,10 @@
 use proffer_engine::expr::readable;
 use proffer_engine::fields::fault::Faults;
 use proffer_engine::fields::record::Field;
-use proffer_engine::model::currency::{Amount, Currency};
 use proffer_engine::model::settings::Settings;
-use proffer_engine::profile::measuring::micros;
-use proffer_engine::profile::orders::{OrderReport, RefundId};
+use proffer_engine::model::settings::currency::{Amount, Currency};
+use proffer_engine::profile::command::measuring::micros;
+use proffer_engine::profile::state::orders::{OrderReport, RefundId};
 use proffer_engine::value::{Members, Value};
 
 use crate::problem::Problem;

@@ -10,8 +10,8 @@ use proffer_engine::decide::request::Request;
 use proffer_engine::fields::record::Field;
 use proffer_engine::keys::CustomerId;
 use proffer_engine::model::rest::Rest;
-use proffer_engine::profile::decision::Funnel;
-use proffer_engine::profile::pages::PageKey;
+use proffer_engine::profile::command::decision::Funnel;
+use proffer_engine::profile::state::pages::PageKey;
 use proffer_engine::value::{Members, Value};
 
 use crate::auth::access::{CHANNEL, READ, Route, Takes, check_reads_customers, customer};

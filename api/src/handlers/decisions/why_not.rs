@@ -5,15 +5,15 @@ use std::sync::Arc;
 
 use axum::http::StatusCode;
 use proffer_cluster::requests::{Call, Decided};
-use proffer_engine::catalog::table::Resolved;
+use proffer_engine::catalog::tables::table::Resolved;
 use proffer_engine::catalog::{CapDefinition, TenantCatalog};
 use proffer_engine::decide::request::{Explain, Request};
 use proffer_engine::fields::fault::Fault;
 use proffer_engine::keys::OfferKey;
 use proffer_engine::model::offer::{CapPer, Offer, OfferKind, Schedule};
 use proffer_engine::model::{Ref, Status};
-use proffer_engine::profile::decision::{Decision, EmptyReason, RemovalReason};
-use proffer_engine::profile::pages::PageKey;
+use proffer_engine::profile::command::decision::{Decision, EmptyReason, RemovalReason};
+use proffer_engine::profile::state::pages::PageKey;
 use proffer_engine::value::Value;
 
 use crate::context::request::{HandlerResult, RequestContext, typed};

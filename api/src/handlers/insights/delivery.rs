@@ -10,7 +10,7 @@ use proffer_engine::budget::escrow::units;
 use proffer_engine::calendar::iso;
 use proffer_engine::catalog::TenantCatalog;
 use proffer_engine::keys::OfferKey;
-use proffer_engine::profile::decision::{RemovalReason, Removed};
+use proffer_engine::profile::command::decision::{RemovalReason, Removed};
 use proffer_engine::time::Timestamp;
 
 use super::forecast::{Forecast, forecasts};

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 
 use axum::http::StatusCode;
-use proffer_engine::profile::evidence_rules::{FULL_WEIGHT, Source};
+use proffer_engine::profile::tallies::evidence_rules::{FULL_WEIGHT, Source};
 
 use crate::context::request::{HandlerResult, RequestContext};
 use crate::handlers::insights::experiments::offer_of;

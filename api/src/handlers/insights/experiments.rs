@@ -9,7 +9,7 @@ use proffer_cluster::requests::ExperimentReport;
 use proffer_engine::calendar::iso;
 use proffer_engine::catalog::TenantCatalog;
 use proffer_engine::catalog::outcomes::IMPRESSION;
-use proffer_engine::catalog::table::Resolved;
+use proffer_engine::catalog::tables::table::Resolved;
 use proffer_engine::keys::{OfferKey, OutcomeKey};
 use proffer_engine::learn::statistics::Interval;
 use proffer_engine::learn::{ArmResult, ExperimentResult};
@@ -18,9 +18,9 @@ use proffer_engine::model::flow::{ControlGroupAction, Experiment, FlowVersion};
 use proffer_engine::model::offer::Offer;
 use proffer_engine::model::settings::GLOBAL_HOLDOUT;
 use proffer_engine::model::{Entity, Ref};
-use proffer_engine::profile::evidence_rules::Source;
-use proffer_engine::profile::experiments::{ExperimentId, Slice};
-use proffer_engine::profile::phases::{Contest, Phase};
+use proffer_engine::profile::tallies::evidence_rules::Source;
+use proffer_engine::profile::tallies::experiments::{ExperimentId, Slice};
+use proffer_engine::profile::tallies::phases::{Contest, Phase};
 
 use crate::context::request::{HandlerResult, RequestContext};
 use crate::limits::LOST_RETRY_AFTER_MS;
@@ -484,7 +484,7 @@ fn number(number: f64) -> Number {
 #[cfg(test)]
 mod tests {
     use proffer_engine::keys::ShardId;
-    use proffer_engine::profile::experiment_tally::{ArmTally, ExperimentTally, PhaseTally, PhasedTally};
+    use proffer_engine::profile::tallies::experiment_tally::{ArmTally, ExperimentTally, PhaseTally, PhasedTally};
     use proffer_engine::time::Timestamp;
     use serde_json::{Value, json};
 

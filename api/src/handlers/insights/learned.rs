@@ -8,8 +8,8 @@ use proffer_engine::limits::RECEPTIONS_PER_TENANT;
 use proffer_engine::model::Ref;
 use proffer_engine::model::algorithm::{ModelConfig, OnlineLearner};
 use proffer_engine::model::offer::Offer;
-use proffer_engine::profile::evidence::Tally;
-use proffer_engine::profile::receptions::Reception;
+use proffer_engine::profile::tallies::evidence::Tally;
+use proffer_engine::profile::tallies::receptions::Reception;
 
 use crate::context::request::{HandlerResult, RequestContext};
 use crate::handlers::pages::Page;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use axum::http::StatusCode;
 use proffer_engine::learn::Tallies;
-use proffer_engine::profile::evidence::Tally;
+use proffer_engine::profile::tallies::evidence::Tally;
 
 use crate::context::request::{HandlerResult, RequestContext};
 use crate::problem::Problem;

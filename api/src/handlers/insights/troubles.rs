@@ -10,7 +10,7 @@ use proffer_cluster::requests::{Gathered, Spending};
 use proffer_engine::keys::OfferKey;
 use proffer_engine::model::offer::{Offer, OfferKind};
 use proffer_engine::model::{Entity, Status};
-use proffer_engine::profile::decision::RemovalReason::{Contended, Coupled, LostTie, Outscored, Paced};
+use proffer_engine::profile::command::decision::RemovalReason::{Contended, Coupled, LostTie, Outscored, Paced};
 use proffer_engine::time::Timestamp;
 
 use super::delivery::{DeliveryReason, is_running, reasons, sum};

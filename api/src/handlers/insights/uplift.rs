@@ -6,7 +6,7 @@ use axum::http::StatusCode;
 use proffer_engine::learn::{Bucket, Effect, LEAST, Surfaces};
 use proffer_engine::limits::STRATA_PER_TENANT;
 use proffer_engine::model::algorithm::{Learner, ModelConfig, UpliftModel};
-use proffer_engine::profile::strata::{Cohort, Cohorts, StratumKey};
+use proffer_engine::profile::tallies::strata::{Cohort, Cohorts, StratumKey};
 
 use crate::context::request::{HandlerResult, RequestContext};
 use crate::handlers::pages::Page;

@@ -1,7 +1,7 @@
 //! Matches scopes and surfaces with a site's slots, and writes offers in the shapes that pages read.
 
 use proffer_engine::keys::ActivityKey;
-use proffer_engine::model::template::Escape;
+use proffer_engine::model::creative::template::Escape;
 use proffer_engine::value::Value;
 use serde::Serialize;
 

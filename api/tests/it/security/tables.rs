@@ -5,7 +5,7 @@ use axum::http::Request;
 use proffer_cluster::types::group::Group;
 use proffer_engine::catalog::Role;
 use proffer_engine::keys::ShardId;
-use proffer_engine::profile::shard::ShardState;
+use proffer_engine::profile::store::shard::ShardState;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 

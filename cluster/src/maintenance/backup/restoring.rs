@@ -5,8 +5,8 @@ use std::io::Read;
 use std::sync::Arc;
 
 use proffer_engine::catalog::Catalog;
-use proffer_engine::profile::access::ProfileId;
-use proffer_engine::profile::shard::ShardState;
+use proffer_engine::profile::store::access::ProfileId;
+use proffer_engine::profile::store::shard::ShardState;
 use proffer_engine::time::{Span, Timestamp};
 
 use super::archive::{ArchiveError, Manifest, Reader};

@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use proffer_engine::codec;
 use proffer_engine::keys::Revision;
-use proffer_engine::profile::access::{ProfileId, StateReader};
+use proffer_engine::profile::apply::usage::Allowance;
 use proffer_engine::profile::apply::{Outcome, Refusal, Took};
+use proffer_engine::profile::command::trust::{Caller, Trust};
 use proffer_engine::profile::command::{Leader, Position, ShardCommand, ShardCommandV1, ShardOp};
-use proffer_engine::profile::overlay::Sequence;
-use proffer_engine::profile::trust::{Caller, Trust};
-use proffer_engine::profile::usage::Allowance;
+use proffer_engine::profile::store::access::{ProfileId, StateReader};
+use proffer_engine::profile::store::overlay::Sequence;
 
 use super::{Effect, ShardLeader, op_of};
 use crate::catalog::view::TenantView;

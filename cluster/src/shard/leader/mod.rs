@@ -17,11 +17,11 @@ use std::sync::Arc;
 
 use proffer_engine::budget::escrow::EscrowReport;
 use proffer_engine::keys::{Revision, ShardId};
-use proffer_engine::profile::access::{ProfileId, StateReader};
 use proffer_engine::profile::apply::{Outcome, apply};
 use proffer_engine::profile::command::{Leader, Position, ShardCommand, ShardCommandV1, ShardOp};
-use proffer_engine::profile::overlay::Overlay;
-use proffer_engine::profile::shard::ShardState;
+use proffer_engine::profile::store::access::{ProfileId, StateReader};
+use proffer_engine::profile::store::overlay::Overlay;
+use proffer_engine::profile::store::shard::ShardState;
 use proffer_engine::time::{Day, Timestamp};
 use tokio::time::{Duration, Instant};
 

@@ -1,6 +1,6 @@
 //! The calls that wait: for units, for a newer catalog, for a commit or for a leader.
 
-use proffer_engine::profile::overlay::Sequence;
+use proffer_engine::profile::store::overlay::Sequence;
 use tokio::time::{Duration, Instant};
 
 use super::{Effect, ShardLeader};

@@ -3,6 +3,7 @@
 mod bytes;
 mod closing;
 mod fixture;
+mod fuzz;
 mod lanes;
 mod strangers;
 mod talking;

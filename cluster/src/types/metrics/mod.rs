@@ -2,7 +2,7 @@
 //! node's state on demand, and `api` names and formats both.
 //!
 //! Invariant: nothing here is read by whatever decides. (What tenants count of their customers are *behavioral* metrics:
-//! `engine/src/profile/metrics.rs`.)
+//! `engine/src/profile/state/metrics.rs`.)
 
 mod histogram;
 mod stage_timer;

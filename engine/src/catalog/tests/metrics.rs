@@ -4,9 +4,9 @@ use super::{Fixture, json, summary};
 use crate::catalog::{Catalog, EntityKind};
 use crate::keys::{MetricKey, Micros, TenantId};
 use crate::primitives::counting::Window;
-use crate::profile::measuring::gone;
-use crate::profile::metrics::{Feed, Group, Trigger};
+use crate::profile::command::measuring::gone;
 use crate::profile::state::Profile;
+use crate::profile::state::metrics::{Feed, Group, Trigger};
 use crate::time::Timestamp;
 
 fn create(fixture: &mut Fixture, kind: EntityKind, id: &str, body: &str) -> Vec<String> {

@@ -2,11 +2,13 @@
 
 use crate::catalog::command::EntityKind;
 use crate::catalog::entity::{Authored, Context, Findings, resolve, shown, stored_in, thing_of};
-use crate::catalog::index::EntityRef;
 use crate::catalog::refusal::Touched;
 use crate::catalog::slug::slug;
+use crate::catalog::tables::index::EntityRef;
 use crate::catalog::tenant::TenantCatalog;
-use crate::catalog::validate::{fallback, site, text};
+use crate::catalog::validate::common::text;
+use crate::catalog::validate::offer::fallback;
+use crate::catalog::validate::site;
 use crate::keys::ActivityKey;
 use crate::model::Status;
 use crate::model::activity::Activity;

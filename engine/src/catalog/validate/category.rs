@@ -4,11 +4,12 @@ use std::collections::BTreeSet;
 
 use crate::catalog::command::EntityKind;
 use crate::catalog::entity::{Authored, Context, Findings, resolve, shown, stored_in, thing_of};
-use crate::catalog::index::EntityRef;
 use crate::catalog::refusal::Touched;
+use crate::catalog::tables::index::EntityRef;
 use crate::catalog::tenant::TenantCatalog;
-use crate::catalog::validate::condition::Kind;
-use crate::catalog::validate::{custom_fields, formula, text};
+use crate::catalog::validate::common::condition::Kind;
+use crate::catalog::validate::common::{formula, text};
+use crate::catalog::validate::offer::custom_fields;
 use crate::keys::{CategoryKey, SubCategoryKey};
 use crate::model::category::{Category, CustomFieldType, SubCategory};
 use crate::value::Value;

@@ -2,10 +2,10 @@
 
 use crate::catalog::command::EntityKind;
 use crate::catalog::entity::{Authored, Context, Findings, stored_in};
-use crate::catalog::index::EntityRef;
 use crate::catalog::refusal::Touched;
+use crate::catalog::tables::index::EntityRef;
 use crate::catalog::tenant::TenantCatalog;
-use crate::catalog::validate::text;
+use crate::catalog::validate::common::text;
 use crate::keys::ChannelKey;
 use crate::model::channel::Channel;
 use crate::value::Value;

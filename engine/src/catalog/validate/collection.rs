@@ -2,10 +2,10 @@
 
 use crate::catalog::command::EntityKind;
 use crate::catalog::entity::{Authored, Context, Findings, resolve_all, stored_in, thing_of};
-use crate::catalog::index::EntityRef;
 use crate::catalog::refusal::Touched;
+use crate::catalog::tables::index::EntityRef;
 use crate::catalog::tenant::TenantCatalog;
-use crate::catalog::validate::text;
+use crate::catalog::validate::common::text;
 use crate::keys::CollectionKey;
 use crate::limits;
 use crate::model::collection::Collection;

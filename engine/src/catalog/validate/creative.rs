@@ -4,19 +4,20 @@ use std::collections::BTreeSet;
 
 use crate::catalog::command::EntityKind;
 use crate::catalog::entity::{Authored, Context, Findings, resolve, shown, stored_in, thing_of};
-use crate::catalog::index::EntityRef;
 use crate::catalog::refusal::Touched;
+use crate::catalog::tables::index::EntityRef;
 use crate::catalog::tenant::TenantCatalog;
-use crate::catalog::validate::lookups::Lookups;
-use crate::catalog::validate::{fallback, formula, text};
+use crate::catalog::validate::common::lookups::Lookups;
+use crate::catalog::validate::common::{formula, text};
+use crate::catalog::validate::offer::fallback;
 use crate::fields::fault::Faults;
 use crate::keys::{CreativeKey, OfferKey};
 use crate::limits;
 use crate::model::channel::Channel;
 use crate::model::creative::Creative;
+use crate::model::creative::template::{self, Piece};
 use crate::model::offer::Offer;
 use crate::model::placement::Placement;
-use crate::model::template::{self, Piece};
 use crate::value::Value;
 
 impl Authored for Creative {

@@ -2,11 +2,11 @@
 
 use crate::catalog::command::EntityKind;
 use crate::catalog::entity::{Authored, Context, Findings, shown, stored_in};
-use crate::catalog::index::EntityRef;
-use crate::catalog::publish;
 use crate::catalog::refusal::Touched;
+use crate::catalog::tables::index::EntityRef;
 use crate::catalog::tenant::TenantCatalog;
-use crate::catalog::validate::{condition, text};
+use crate::catalog::validate::common::{condition, text};
+use crate::catalog::write::publish;
 use crate::expr::{Ast, Namespace};
 use crate::fields::fault::Faults;
 use crate::keys::MetricKey;

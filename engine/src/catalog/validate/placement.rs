@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 
 use crate::catalog::command::EntityKind;
 use crate::catalog::entity::{Authored, Context, Findings, resolve, shown, stored_in, thing_of};
-use crate::catalog::index::EntityRef;
 use crate::catalog::refusal::Touched;
 use crate::catalog::slug::slug;
+use crate::catalog::tables::index::EntityRef;
 use crate::catalog::tenant::TenantCatalog;
-use crate::catalog::validate::fallback::Supply;
-use crate::catalog::validate::{site, text};
+use crate::catalog::validate::common::text;
+use crate::catalog::validate::offer::fallback::Supply;
+use crate::catalog::validate::site;
 use crate::fields::fault::MAX_FAULTS;
 use crate::keys::PlacementKey;
 use crate::limits;

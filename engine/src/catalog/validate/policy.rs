@@ -4,11 +4,12 @@ use std::sync::Arc;
 
 use crate::catalog::command::EntityKind;
 use crate::catalog::entity::{Authored, Context, Findings, resolve_all, stored_in, thing_of};
-use crate::catalog::index::EntityRef;
 use crate::catalog::outcomes::IMPRESSION;
 use crate::catalog::refusal::Touched;
+use crate::catalog::tables::index::EntityRef;
 use crate::catalog::tenant::TenantCatalog;
-use crate::catalog::validate::{condition, metric, scope, text};
+use crate::catalog::validate::common::{condition, scope, text};
+use crate::catalog::validate::metric;
 use crate::fields::fault::Faults;
 use crate::keys::PolicyKey;
 use crate::limits;

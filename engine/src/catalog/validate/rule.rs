@@ -4,13 +4,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::catalog::command::EntityKind;
-use crate::catalog::compile_cost::is_offer_name;
 use crate::catalog::entity::{Authored, Context, Findings, shown, stored_in};
-use crate::catalog::index::EntityRef;
 use crate::catalog::refusal::Touched;
+use crate::catalog::tables::index::EntityRef;
 use crate::catalog::tenant::TenantCatalog;
-use crate::catalog::validate::lookups::Lookups;
-use crate::catalog::validate::{condition, formula, metric, scope, text};
+use crate::catalog::validate::common::lookups::Lookups;
+use crate::catalog::validate::common::{condition, formula, scope, text};
+use crate::catalog::validate::metric;
+use crate::catalog::write::compile_cost::is_offer_name;
 use crate::expr::Name;
 use crate::fields::fault::Faults;
 use crate::keys::RuleKey;

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use crate::catalog::command::EntityKind;
 use crate::catalog::entity::{Authored, Context, Findings, stored_in};
-use crate::catalog::index::EntityRef;
 use crate::catalog::refusal::Touched;
+use crate::catalog::tables::index::EntityRef;
 use crate::catalog::tenant::TenantCatalog;
-use crate::catalog::validate::text;
+use crate::catalog::validate::common::text;
 use crate::keys::SchemaKey;
 use crate::limits;
 use crate::model::schema::{DataType, Schema, SchemaEntity, SchemaField};

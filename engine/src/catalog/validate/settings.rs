@@ -6,15 +6,16 @@ use crate::calendar::Calendar;
 use crate::catalog::entity::{resolve, shown};
 use crate::catalog::outcomes;
 use crate::catalog::tenant::TenantCatalog;
-use crate::catalog::validate::{rule, text};
+use crate::catalog::validate::common::text;
+use crate::catalog::validate::rule;
 use crate::expr::{Name, Namespace};
 use crate::fields::fault::Faults;
 use crate::limits;
 use crate::model::channel::Channel;
-use crate::model::currency::Currency;
 use crate::model::offer::CountOn;
 use crate::model::placement::Placement;
 use crate::model::policy::PolicyConfig;
+use crate::model::settings::currency::Currency;
 use crate::model::settings::{DayRange, Settings};
 
 /// Checks settings and turns their references into ids.

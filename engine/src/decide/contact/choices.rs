@@ -4,7 +4,7 @@ use super::{Candidate, blocks, is_lifted, is_reached_after};
 use crate::decide::case::{Case, Chosen};
 use crate::decide::qualify::FlowEvaluation;
 use crate::profile::command::Counted;
-use crate::snapshot::policies::{Policy, Restraint, Tally};
+use crate::snapshot::logic::policies::{Policy, Restraint, Tally};
 
 /// Returns true if earlier choices of the same answer bar a candidate that history does not.
 pub(crate) fn is_barred_by_choices(

@@ -11,9 +11,9 @@ use crate::keys::{CategoryKey, CreativeKey, OfferKey};
 use crate::model::policy::OutcomeAction;
 use crate::profile::command::Counted;
 use crate::snapshot::bitset;
-use crate::snapshot::policies::{Counting, Limit, Policy, Restraint, Tally};
-use crate::snapshot::rules::{Question, Scopes};
-use crate::snapshot::segment::Segment;
+use crate::snapshot::logic::policies::{Counting, Limit, Policy, Restraint, Tally};
+use crate::snapshot::logic::rules::{Question, Scopes};
+use crate::snapshot::offers::segment::Segment;
 
 /// Returns true if no policy bars anything in a slot.
 pub(crate) fn is_idle(evaluation: &FlowEvaluation<'_>, slot_scope: SlotScope) -> bool {

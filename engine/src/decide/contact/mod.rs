@@ -13,8 +13,8 @@ use crate::keys::{CreativeKey, OfferKey, OutcomeKey, PolicyKey};
 use crate::model::policy::OutcomeAction;
 use crate::profile::command::Counted;
 use crate::profile::state::OutcomeRecord;
-use crate::snapshot::policies::{Counting, Limit, Policy, Restraint, Tally};
-use crate::snapshot::rules::Scopes;
+use crate::snapshot::logic::policies::{Counting, Limit, Policy, Restraint, Tally};
+use crate::snapshot::logic::rules::Scopes;
 use crate::time::Timestamp;
 
 pub(crate) use choices::{is_barred_by_choices, is_exhausted};

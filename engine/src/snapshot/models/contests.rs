@@ -3,8 +3,8 @@
 use super::{Model, ModelKind};
 use crate::keys::{CustomerId, ModelKey, TenantId};
 use crate::primitives::challenge::is_challenged;
-use crate::profile::experiments::Participation;
-use crate::profile::phases::{Contest, Phase, Side};
+use crate::profile::tallies::experiments::Participation;
+use crate::profile::tallies::phases::{Contest, Phase, Side};
 use crate::snapshot::flows::{BranchTarget, Flow, Fork};
 use crate::snapshot::shared::Shared;
 

@@ -7,8 +7,8 @@ use crate::calendar::{Calendar, UTC};
 use crate::catalog::{TenantCatalog, is_of_offer};
 use crate::expr::{Program, compare};
 use crate::model::algorithm::{Bayesian, Gaussian, LogisticRegression, Normal, Scorecard};
-use crate::snapshot::facts::{OfferFacts, RequestFacts};
-use crate::snapshot::rules::program;
+use crate::snapshot::logic::facts::{OfferFacts, RequestFacts};
+use crate::snapshot::logic::rules::program;
 use crate::snapshot::slots::Names;
 use crate::value::Value;
 

@@ -4,8 +4,8 @@ use super::scoring::Models;
 use super::{Model, ModelKind};
 use crate::keys::ModelKey;
 use crate::learn::FeatureEffects;
-use crate::profile::receptions::{FeatureBins, Groups};
-use crate::snapshot::facts::RequestFacts;
+use crate::profile::tallies::receptions::{FeatureBins, Groups};
+use crate::snapshot::logic::facts::RequestFacts;
 
 /// A learner's state for the customer of a decision.
 #[derive(Clone, Debug)]

@@ -2,7 +2,7 @@
 
 use super::estimator::{Bin, Measure, Term};
 use crate::model::algorithm::StratumFeature;
-use crate::snapshot::facts::RequestFacts;
+use crate::snapshot::logic::facts::RequestFacts;
 use crate::snapshot::slots::Names;
 
 /// The features in order, each with its number of groups: its bins, plus one for customers in no bin. A term's contribution is the number of the

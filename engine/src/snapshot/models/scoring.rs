@@ -9,9 +9,9 @@ use crate::expr::Spender;
 use crate::keys::{CustomerId, ModelKey, TenantId};
 use crate::learn::{Draws, Propensity, Purpose, calibration_step, shift_log_odds};
 use crate::primitives::challenge::is_challenged;
-use crate::profile::decision::PropensitySource;
-use crate::profile::receptions::{FeatureBins, Groups, Level};
-use crate::snapshot::facts::OfferFacts;
+use crate::profile::command::decision::PropensitySource;
+use crate::profile::tallies::receptions::{FeatureBins, Groups, Level};
+use crate::snapshot::logic::facts::OfferFacts;
 use crate::snapshot::shared::Shared;
 
 /// The models of a tenant as one decision asks them. One that asks none pays nothing for them.

@@ -7,8 +7,8 @@ use crate::catalog::outcomes::CONVERSION;
 use crate::keys::OutcomeKey;
 use crate::learn::Uplift;
 use crate::model::algorithm::{Learner, UpliftModel};
-use crate::profile::strata::Stratum;
-use crate::snapshot::facts::RequestFacts;
+use crate::profile::tallies::strata::Stratum;
+use crate::snapshot::logic::facts::RequestFacts;
 use crate::snapshot::slots::Names;
 
 /// The division of customers into strata, and the definition of what is learned for each stratum.

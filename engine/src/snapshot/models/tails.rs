@@ -5,9 +5,9 @@ use std::sync::Arc;
 use super::{Estimator, Model, ModelKind, members};
 use crate::limits::CELL_STEPS_MAX;
 use crate::snapshot::bitset::{Bits, put};
-use crate::snapshot::facts::{OfferFacts, RequestFacts};
 use crate::snapshot::flows::Plan;
-use crate::snapshot::segment::Segment;
+use crate::snapshot::logic::facts::{OfferFacts, RequestFacts};
+use crate::snapshot::offers::segment::Segment;
 use crate::snapshot::shared::Shared;
 
 /// The contributions of a segment's offers to a model's sum.

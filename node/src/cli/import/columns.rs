@@ -2,14 +2,14 @@
 
 use super::advice::{Question, flag};
 use super::cell::{Conversion, NULL, Type, answer, is_formula_error};
-use super::date::DateOrder;
 use super::declared::Declared;
 use super::guard;
 use super::list::{Suspicion, names_list};
-use super::number::{self, Decimal};
 use super::options::{Options, setting};
 use super::plan::Mapped;
 use super::survey::{Survey, shorten};
+use crate::cli::import::cell::date::DateOrder;
+use crate::cli::import::cell::number::{self, Decimal};
 use crate::cli::table::new_table;
 
 /// A named column with its type.

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::io::IsTerminal;
 
-use super::input::Part;
+use crate::cli::import::source::input::Part;
 
 /// Most faults printed for a file that is refused whole.
 const PRINTED_MAX: usize = 50;

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use super::cell::Type;
-use super::number::is_digits;
+use crate::cli::import::cell::number::is_digits;
 
 /// Tab, zero-width space, zero-width non-joiner, direction marks and the byte order mark.
 const INVISIBLE: [char; 8] = ['\t', '\u{200b}', '\u{200c}', '\u{200e}', '\u{202a}', '\u{202c}', '\u{202d}', '\u{feff}'];

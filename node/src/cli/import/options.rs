@@ -9,10 +9,10 @@ use encoding_rs::Encoding;
 
 use super::advice::Flag;
 use super::cell::{Type, answer};
-use super::date::DateOrder;
 use super::declared::plain;
-use super::number::Decimal;
 use super::{quoted, quoted_few};
+use crate::cli::import::cell::date::DateOrder;
+use crate::cli::import::cell::number::Decimal;
 
 #[derive(Clone, Debug, Args)]
 pub(super) struct Options {

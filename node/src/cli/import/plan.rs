@@ -8,9 +8,9 @@ use super::declared::{Declared, Tenant, plain};
 use super::kind::Kind;
 use super::options::Options;
 use super::quoted_few;
-use super::records::Header;
 use super::subscribers::{self, Consents};
 use super::survey::Survey;
+use crate::cli::import::source::records::Header;
 
 /// Other tools' names for the column of customer ids, the likeliest first.
 const ID_NAMES: [&str; 8] = ["userid", "externalid", "contactid", "customer", "id", "emailaddress", "email", "mail"];

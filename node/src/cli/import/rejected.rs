@@ -10,8 +10,8 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 
 use super::faults::Faults;
-use super::input::{Content, Part};
 use super::source::{Format, Source};
+use crate::cli::import::source::input::{Content, Part};
 
 const ACTIVITY: &str = "copying the bad lines of";
 

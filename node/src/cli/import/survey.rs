@@ -5,14 +5,14 @@ use std::fmt;
 use std::hash::{BuildHasher, RandomState};
 
 use super::cell::{NULL, Type, answer, is_formula_error};
-use super::date::{DateOrder, WrittenDate};
 use super::declared::plain;
 use super::guard;
 use super::list::{self, Signs};
-use super::number::{self, Decimal};
 use super::options::Options;
-use super::records::Header;
 use super::source::Reader;
+use crate::cli::import::cell::date::{DateOrder, WrittenDate};
+use crate::cli::import::cell::number::{self, Decimal};
+use crate::cli::import::source::records::Header;
 
 /// Repeats are looked for among so many ids. That bounds the memory.
 const IDS_MAX: usize = 1_000_000;

@@ -5,10 +5,10 @@ use std::io::Write;
 use clap::Parser;
 use serde_json::{Value, json};
 
-use super::input::Content;
 use super::plan::Table;
 use super::survey::Survey;
 use super::*;
+use crate::cli::import::source::input::Content;
 
 #[derive(Parser)]
 struct Flags {

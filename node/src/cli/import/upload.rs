@@ -10,8 +10,8 @@ use serde_json::Value;
 use super::call::post;
 use super::cell::{close, write_text};
 use super::faults::Faults;
-use super::input::{Line, Lines, Part};
 use super::kind::Kind;
+use crate::cli::import::source::input::{Line, Lines, Part};
 use crate::client::{Client, LineFault, Problem};
 
 /// A call takes lines until it has so many bytes or lines. Small calls keep the node's memory low.

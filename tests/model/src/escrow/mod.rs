@@ -1,7 +1,7 @@
 //! Units of a global cap between the ledger and the shards (architecture of the protocol: docs/adr/0002, 0012).
 //!
 //! The ledger is a real [`MetaState`](proffer_cluster::catalog::state::MetaState) and each shard a real
-//! [`ShardState`](proffer_engine::profile::shard::ShardState): what is committed is applied by them and by nothing else. An entry that was
+//! [`ShardState`](proffer_engine::profile::store::shard::ShardState): what is committed is applied by them and by nothing else. An entry that was
 //! proposed and lost with its leader does nothing that anybody sees, so entries are applied as they are committed. A message that was sent
 //! is delivered any number of times, in any order, until it is lost; and what a leader says that was deposed without knowing it is what it
 //! could have said before. What the ledger answers it can say again at any time, so it is one message more that may be sent.

@@ -16,10 +16,10 @@ use proffer_engine::budget::message::{AccountId, EscrowMessage};
 use proffer_engine::catalog::{Actor, Command, CommandV1, EntityKind, Op};
 use proffer_engine::codec::encode;
 use proffer_engine::keys::{CapKey, Revision, ShardId, TenantId};
-use proffer_engine::profile::access::StateReader;
 use proffer_engine::profile::apply::{Outcome, apply};
 use proffer_engine::profile::command::{CountEvent, Leader, Position, ShardCommand, ShardCommandV1, ShardOp};
-use proffer_engine::profile::shard::ShardState;
+use proffer_engine::profile::store::access::StateReader;
+use proffer_engine::profile::store::shard::ShardState;
 use proffer_engine::time::{Span, Timestamp};
 use proffer_engine::value::Value;
 

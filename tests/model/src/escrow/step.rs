@@ -10,12 +10,12 @@ use proffer_engine::budget::escrow::EscrowReport;
 use proffer_engine::budget::message::EscrowMessage;
 use proffer_engine::codec::encode;
 use proffer_engine::keys::{ChannelKey, CreativeKey, CustomerId, OfferKey, PlacementKey, Revision, ShardId, TenantId};
-use proffer_engine::profile::access::StateReader;
 use proffer_engine::profile::apply::Outcome;
 use proffer_engine::profile::command::{
     CapTake, CountEvent, DecisionId, Leader, Position, Release, ShardOp, Take, TakeAccount, TakenProposition,
 };
-use proffer_engine::profile::shard::ShardState;
+use proffer_engine::profile::store::access::StateReader;
+use proffer_engine::profile::store::shard::ShardState;
 use proffer_engine::time::Timestamp;
 
 use super::state::{ACCOUNT, Mail, Shard, State};

@@ -1,6 +1,6 @@
 //! Two profiles of one person become one (docs/adr/0023).
 //!
-//! Each profile lies in a real [`ShardState`](proffer_engine::profile::shard::ShardState) of its own, and what is committed is applied by it and by
+//! Each profile lies in a real [`ShardState`](proffer_engine::profile::store::shard::ShardState) of its own, and what is committed is applied by it and by
 //! nothing else. A message that was sent is delivered any number of times, in any order, until it is lost; who drives a merge may stop
 //! anywhere, and what is driven next follows from what the shards say, as in `cluster/src/client/merging.rs`.
 //!

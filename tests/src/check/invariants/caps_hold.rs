@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use proffer_cluster::types::group::Group;
 use proffer_engine::budget::message::AccountId;
 use proffer_engine::model::offer::CountOn;
-use proffer_engine::profile::access::StateReader;
+use proffer_engine::profile::store::access::StateReader;
 
 use crate::check::{Invariant, Seen, State};
 

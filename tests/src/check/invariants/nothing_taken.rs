@@ -6,7 +6,7 @@ use std::collections::btree_map::Entry;
 
 use proffer_cluster::types::group::Group;
 use proffer_engine::budget::message::AccountId;
-use proffer_engine::profile::access::StateReader;
+use proffer_engine::profile::store::access::StateReader;
 
 use crate::check::{Invariant, Seen, State};
 

@@ -1,7 +1,7 @@
 //! Log time is not ahead of the time, whichever clock on whichever wall was put wrong, as long as most are right (docs/adr/0013): periods
 //! would begin and reservations lapse too early.
 
-use proffer_engine::profile::access::StateReader;
+use proffer_engine::profile::store::access::StateReader;
 
 use crate::check::{Invariant, Seen, State};
 

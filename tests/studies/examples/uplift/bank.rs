@@ -11,16 +11,16 @@ use proffer_engine::keys::{
 };
 use proffer_engine::learn::Learned;
 use proffer_engine::model::settings::Sentiment;
-use proffer_engine::profile::access::{ProfileId, StateReader};
 use proffer_engine::profile::apply::{Outcome, apply};
+use proffer_engine::profile::command::decision::Decision;
+use proffer_engine::profile::command::planning::{Proposed, RespondRequest, plan_respond};
 use proffer_engine::profile::command::{
     DecisionId, Idempotency, Leader, Position, PutRow, ShardCommand, ShardCommandV1, ShardOp,
 };
-use proffer_engine::profile::decision::Decision;
-use proffer_engine::profile::planning::{Proposed, RespondRequest, plan_respond};
-use proffer_engine::profile::shard::ShardState;
-use proffer_engine::profile::symbols::Symbols;
-use proffer_engine::profile::view::{EscrowView, Free, Instant, Subject};
+use proffer_engine::profile::state::view::{EscrowView, Free, Instant, Subject};
+use proffer_engine::profile::store::access::{ProfileId, StateReader};
+use proffer_engine::profile::store::shard::ShardState;
+use proffer_engine::profile::store::symbols::Symbols;
 use proffer_engine::snapshot::{Binding, Snapshot};
 use proffer_engine::time::{DAY_MS, Timestamp};
 use proffer_engine::value::Value;

@@ -10,7 +10,7 @@ use proffer_engine::keys::CustomerId;
 use proffer_engine::learn::statistics::student_t_quantile;
 use proffer_engine::learn::{Effect, Learned, NOTHING, Surfaces, Tallies};
 use proffer_engine::model::algorithm::Learner;
-use proffer_engine::profile::strata::{Cohorts, StratumKey};
+use proffer_engine::profile::tallies::strata::{Cohorts, StratumKey};
 use proffer_engine::time::DAY_MS;
 
 use bank::{Bank, Ranking, START};

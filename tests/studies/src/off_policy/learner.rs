@@ -2,8 +2,8 @@
 
 use proffer_engine::keys::{CategoryKey, OfferKey};
 use proffer_engine::learn::{Draws, Learned, Purpose, Tallies};
-use proffer_engine::profile::evidence::{Evidence, Observation};
-use proffer_engine::profile::evidence_rules::Source;
+use proffer_engine::profile::tallies::evidence::{Evidence, Observation};
+use proffer_engine::profile::tallies::evidence_rules::Source;
 use proffer_engine::time::Day;
 
 use super::log::{ITEMS, POSITIONS, Row, bernoulli_thompson};

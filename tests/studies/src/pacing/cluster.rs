@@ -18,7 +18,7 @@ use proffer_engine::keys::{Revision, ShardId, TenantId};
 use proffer_engine::limits::OPEN_AHEAD_MS;
 use proffer_engine::profile::apply::{Outcome, apply};
 use proffer_engine::profile::command::{Position, ShardCommand, ShardCommandV1, ShardOp};
-use proffer_engine::profile::shard::ShardState;
+use proffer_engine::profile::store::shard::ShardState;
 use proffer_engine::time::Timestamp;
 use tokio::time::Instant;
 

@@ -14,15 +14,15 @@ use proffer_cluster::requests::{Found, ProfileView};
 use proffer_engine::calendar::iso;
 use proffer_engine::catalog::{CapDefinition, CapOrigin, TenantCatalog};
 use proffer_engine::keys::{CapKey, CategoryKey, ChannelKey, CreativeKey, Micros, OfferKey, OutcomeKey, PlacementKey};
-use proffer_engine::model::currency::Amount;
 use proffer_engine::model::settings::GLOBAL_HOLDOUT;
+use proffer_engine::model::settings::currency::Amount;
 use proffer_engine::primitives::counting::Window;
 use proffer_engine::profile::command::{CountEvent, Counted, DecisionId, TakeAccount};
-use proffer_engine::profile::experiments::{ExperimentId, Participation};
-use proffer_engine::profile::keyed::Keyed;
-use proffer_engine::profile::metrics::{Kept, Series, Tally};
-use proffer_engine::profile::orders::{OrderRecord, RefundRecord};
+use proffer_engine::profile::state::keyed::Keyed;
+use proffer_engine::profile::state::metrics::{Kept, Series, Tally};
+use proffer_engine::profile::state::orders::{OrderRecord, RefundRecord};
 use proffer_engine::profile::state::{CapUse, Exposure, InteractionHistory, Profile, Reservation, Used};
+use proffer_engine::profile::tallies::experiments::{ExperimentId, Participation};
 use proffer_engine::time::{Span, Timestamp};
 
 use self::document::{
@@ -212,19 +212,19 @@ impl<'a> Names<'a> {
     }
 
     fn experiment(&self, part: &Participation) -> Experiment<'a> {
-        let opened = |window: &proffer_engine::profile::experiments::Opened| Opened {
+        let opened = |window: &proffer_engine::profile::tallies::experiments::Opened| Opened {
             offer_id: self.offer(window.offer),
             at: iso(window.at),
             window_days: window.days,
         };
-        let reaction = |heard: &proffer_engine::profile::experiments::Reaction| Reaction {
+        let reaction = |heard: &proffer_engine::profile::tallies::experiments::Reaction| Reaction {
             offer_id: heard.offer.and_then(|offer| self.offer(offer)),
             outcome: self.outcome(heard.outcome),
             times: heard.times,
             conversion_value: money(heard.value),
         };
         let model = |key| self.catalog.models().get(key).map(|row| row.id.as_str());
-        let side = |side: &proffer_engine::profile::phases::Side| document::Side {
+        let side = |side: &proffer_engine::profile::tallies::phases::Side| document::Side {
             model_id: model(side.contest.model),
             champion_id: model(side.contest.champion),
             challenger_id: model(side.contest.challenger),

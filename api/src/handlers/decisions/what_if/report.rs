@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use proffer_engine::catalog::{CapOrigin, TenantCatalog};
-use proffer_engine::decide::what_if::{Comparison, Totals};
+use proffer_engine::decide::analysis::what_if::{Comparison, Totals};
 use proffer_engine::keys::OfferKey;
 
 use crate::limits::WHAT_IF_OFFERS_MAX;

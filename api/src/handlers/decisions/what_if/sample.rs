@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use axum::body::Bytes;
 use axum::response::{IntoResponse, Response};
+use proffer_engine::decide::analysis::what_if::Comparison;
 use proffer_engine::decide::trace::Trace;
-use proffer_engine::decide::what_if::Comparison;
 use proffer_engine::record;
 use proffer_engine::value::Value;
 use schemars::{Schema, SchemaGenerator};

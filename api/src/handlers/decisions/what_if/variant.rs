@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use proffer_cluster::catalog::view::TenantView;
 use proffer_engine::catalog::{Catalog, Op, TenantCatalog};
+use proffer_engine::decide::analysis::what_if::{Comparison, Under};
 use proffer_engine::decide::trace::Trace;
-use proffer_engine::decide::what_if::{Comparison, Under};
 use proffer_engine::keys::{FlowKey, Revision};
 use proffer_engine::snapshot::Snapshot;
 

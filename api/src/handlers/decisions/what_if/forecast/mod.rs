@@ -10,7 +10,7 @@ use axum::response::IntoResponse;
 use proffer_cluster::TenantView;
 use proffer_cluster::delivery::Day;
 use proffer_cluster::requests::Spending;
-use proffer_engine::decide::forecast::{Balance, Demand, Forecast, Visitor};
+use proffer_engine::decide::analysis::forecast::{Balance, Demand, Forecast, Visitor};
 use proffer_engine::decide::trace::Trace;
 use proffer_engine::keys::CapKey;
 use proffer_engine::model::Percent;

@@ -4,9 +4,9 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use proffer_engine::calendar::iso;
-use proffer_engine::decide::forecast::{Forecast, Outcome};
+use proffer_engine::decide::analysis::forecast::{Forecast, Outcome};
 use proffer_engine::keys::OfferKey;
-use proffer_engine::profile::decision::Removed;
+use proffer_engine::profile::command::decision::Removed;
 
 use super::Setting;
 use crate::limits::{FORECAST_REASONS_MAX, WHAT_IF_OFFERS_MAX};

@@ -1,7 +1,0 @@
-//! Groups of replicas in one process, over carriers and disks in memory, on a paused clock.
-
-mod conformance;
-mod fixture;
-mod groups;
-mod reconciled;
-mod refusals;

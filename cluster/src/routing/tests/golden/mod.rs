@@ -1,0 +1,586 @@
+//! Bytes of all that nodes say to each other. A change here needs a higher `format::FORMAT`.
+
+mod bytes;
+mod insights;
+mod learning;
+
+use std::sync::Arc;
+
+use proffer_engine::budget::escrow::EscrowReport;
+use proffer_engine::budget::holdings::{Grants, Holdings, Unseen};
+use proffer_engine::budget::ledger::Totals;
+use proffer_engine::budget::message::{AccountId, EscrowMessage, Recall};
+use proffer_engine::catalog::write::probes::Probe;
+use proffer_engine::catalog::{Actor, Changed as Effect, Command, CommandV1, Op, Refusal};
+use proffer_engine::codec::{decode, encode};
+use proffer_engine::decide::explain::comparisons::{Comparison, Test};
+use proffer_engine::decide::request::Request;
+use proffer_engine::expr::{Name, Namespace};
+use proffer_engine::keys::{
+    CapKey, ChannelKey, CreativeKey, CustomerId, ModelKey, OfferKey, OutcomeKey, PlacementKey, Revision, ShardId,
+    TenantId,
+};
+use proffer_engine::level::Level;
+use proffer_engine::model::settings::quotas::ShardTable;
+use proffer_engine::profile::apply::erasures::Erasure;
+use proffer_engine::profile::apply::merging::{Arriving, MergeId};
+use proffer_engine::profile::command::OptOut;
+use proffer_engine::profile::command::decision::{Decision, FlowChoice, RemovalReason};
+use proffer_engine::profile::command::measuring::EventRequest;
+use proffer_engine::profile::command::{DecisionId, Leader, Position, ShardOp};
+use proffer_engine::profile::store::attributes::AttributeType;
+use proffer_engine::profile::store::survey::Survey;
+use proffer_engine::profile::tallies::experiment_tally::{ArmTally, ExperimentTally, PhaseTally, PhasedTally};
+use proffer_engine::profile::tallies::experiments::{ExperimentId, Slice};
+use proffer_engine::profile::tallies::phases::{Contest, Phase};
+use proffer_engine::time::{Span, Timestamp};
+use proffer_engine::value::Value;
+use tokio::time::Instant;
+
+use self::bytes::{ANSWERS, MESSAGES};
+use crate::catalog::roster::{Configured, Members, NodeInfo, Recover};
+use crate::catalog::view::TenantSet;
+use crate::inbox::meta_request::{LedgerRow, MetaAnswer, MetaRequest};
+use crate::inbox::shard_request::{
+    CustomerEvent, DecideRequest, Held, Lookup, Notice, RecordRequest, Scan, ShardAnswer, ShardRequest, TrafficClass,
+};
+use crate::learning::Mark;
+use crate::lease::{Grant, Renew, Report};
+use crate::raft::ReplicaSurvey;
+use crate::requests::{Call, CallKey, Changed, Decided, Degraded, Operation, ProfileView, RespondRequest, Responded};
+use crate::routing::directory::LeadershipGossip;
+use crate::routing::message::Condition;
+use crate::routing::message::{Answer, Message, Recipient, ToRecover};
+use crate::routing::{ExportTraces, PeerCall, ToLeader, ToNode};
+use crate::storage::identity::Reach;
+use crate::traces::KeptTrace;
+use crate::types::error::Error;
+use crate::types::group::Group;
+
+const ACCOUNT: AccountId = AccountId { tenant: 1, cap: CapKey(2), ordinal: 3 };
+const SPAN: Span = Span { from: Timestamp(0), until: Timestamp(1_000) };
+const AT: Position = Position { leader: Leader { term: 2, replica: 3 }, index: 4 };
+const GROUP: Group = Group::Shard(ShardId(5));
+
+const MARK: Mark = Mark { generation: 1, changes: 9 };
+
+fn phases() -> PhasedTally {
+    let arms = ExperimentTally { treatment: arm(9), control: arm(1) };
+    PhasedTally([(Phase(50), PhaseTally { arms, first: Timestamp(1), last: Timestamp(2) })].into())
+}
+
+fn arm(customers: u64) -> ArmTally {
+    ArmTally { customers, moved: 1, converted: 3, revenue: -2, squares: 4 }
+}
+
+fn customer(id: &str) -> CustomerId {
+    CustomerId::new(id)
+}
+
+fn tenant() -> TenantId {
+    TenantId::new("t")
+}
+
+fn report() -> EscrowReport {
+    EscrowReport {
+        account: ACCOUNT,
+        granted_seen: 10,
+        returned: 1,
+        free: 2,
+        reserved: 3,
+        spent: 4,
+        wish: 0,
+        minted: 5,
+        version: 6,
+        soft: Some(7),
+        as_of: Timestamp(8),
+        pacing: None,
+    }
+}
+
+fn info() -> NodeInfo {
+    let text = |text: &str| text.to_owned();
+    NodeInfo { disk: 1, boots: 2, peer_address: text("p"), http_address: text("h"), zone: text("z") }
+}
+
+fn shard(request: ShardRequest) -> Message {
+    Message::Shard(ShardId(5), request)
+}
+
+/// Returns the name of a message's kind. The match forces anyone who adds a kind to add its golden bytes, one sample for each kind.
+fn name(message: &Message) -> &'static str {
+    match message {
+        Message::Leading(_) => "leading",
+        Message::Shard(_, request) => match request {
+            ShardRequest::Decide(_) => "decide",
+            ShardRequest::Record(record) => match record.event {
+                CustomerEvent::Outcome(_) => "outcome",
+                CustomerEvent::Event(_) => "event",
+            },
+            ShardRequest::Profile { .. } => "profile",
+            ShardRequest::Write { class: TrafficClass::Internal, .. } => "internal write",
+            ShardRequest::Write { class: TrafficClass::Interactive(..), .. } => "write",
+            ShardRequest::Write { class: TrafficClass::Bulk(_), .. } => "bulk write",
+            ShardRequest::Notice(_) => "notice",
+            ShardRequest::Lookup(_, Lookup::Held(_)) => "held",
+            ShardRequest::Lookup(_, Lookup::Transfer { .. }) => "profile transfer",
+            ShardRequest::Lookup(_, Lookup::Arrival { .. }) => "arrival",
+            ShardRequest::Lookup(_, Lookup::KnownNames(_)) => "known names",
+            ShardRequest::Lookup(_, Lookup::Usage) => "usage",
+            ShardRequest::Lookup(_, Lookup::Evidence(_)) => "evidence",
+            ShardRequest::Scan(Scan::History { .. }) => "history",
+            ShardRequest::Scan(Scan::Customers { .. }) => "customers",
+            ShardRequest::Scan(Scan::Experiment { .. }) => "experiment",
+            ShardRequest::Scan(Scan::Attributes { .. }) => "attributes",
+            ShardRequest::Scan(Scan::Erasures { .. }) => "erasures",
+            ShardRequest::Scan(Scan::Survey { .. }) => "survey",
+            ShardRequest::Scan(Scan::OptOuts { .. }) => "opt-outs",
+            ShardRequest::State => "state",
+        },
+        Message::Meta(request) => match request {
+            MetaRequest::Report { .. } => "report",
+            MetaRequest::Change(_) => "change",
+            MetaRequest::Budget { .. } => "budget",
+            MetaRequest::Enroll(_) => "enroll",
+            MetaRequest::Replace { .. } => "replace",
+            MetaRequest::Able { .. } => "able",
+            MetaRequest::Configured(_) => "configured",
+            MetaRequest::Operate(operation) => match operation {
+                Operation::Drain { .. } => "drain",
+                Operation::Undrain { .. } => "undrain",
+                Operation::Remove { .. } => "remove",
+                Operation::Transfer { .. } => "transfer",
+                Operation::Rebalance => "rebalance",
+            },
+            MetaRequest::Renew(_) => "renew",
+            MetaRequest::InForce(_) => "in force",
+            MetaRequest::Everywhere(..) => "everywhere",
+            MetaRequest::Grants => "granted",
+            MetaRequest::Holdings => "holdings",
+            MetaRequest::Spending(_) => "spending",
+            MetaRequest::Over(_) => "over",
+            MetaRequest::Recover(_) => "new generation",
+        },
+        Message::Relay { to: Recipient::Node(_), .. } => "relay to node",
+        Message::Relay { to: Recipient::Leader(_), .. } => "relay to leader",
+        Message::Recover(_) => "recover",
+        Message::Reached(_) => "reached",
+        Message::Learn(_) => "learn",
+        Message::Leader(_, request) => match request {
+            ToLeader::Hold { .. } => "hold",
+            ToLeader::Cut { .. } => "cut",
+            ToLeader::Mark => "mark",
+            ToLeader::Progress => "progress",
+        },
+        Message::Node(request) => match request {
+            ToNode::Condition => "condition",
+            ToNode::Hash { .. } => "hash",
+            ToNode::Fetch { .. } => "fetch",
+            ToNode::Survey(_) => "survey",
+            ToNode::ExportTraces(_) => "export traces",
+            ToNode::ForgetTraces { .. } => "forget traces",
+            ToNode::ListTraces(_) => "list traces",
+            ToNode::FindTrace { .. } => "find trace",
+            ToNode::Delivery(_) => "delivery",
+            ToNode::Days(_) => "days",
+            ToNode::Console => "console",
+        },
+        Message::Call(..) => "call",
+        Message::Fetch(_) => "fetch answer",
+    }
+}
+
+pub(crate) fn messages() -> Vec<Message> {
+    let claim = LeadershipGossip {
+        node: 1,
+        word: (2, 3),
+        leads: vec![(Group::Meta, 4), (GROUP, 5)],
+        takes_leads: true,
+        can_write: false,
+        in_force: Revision(6),
+        age_ms: 7,
+    };
+    let escrow = EscrowMessage {
+        account: ACCOUNT,
+        granted: 4,
+        span: SPAN,
+        unit: 1,
+        cooling_ms: 0,
+        recall: Recall::Nothing,
+        closed: false,
+        version: 5,
+        soft: None,
+        quote: None,
+    };
+    let call = Call { idempotency: Some(CallKey { key: 1, body: 2 }), trace: true, ..Call::until(Instant::now()) };
+    let request = Request { limit: Some(1), ..Request::new(tenant(), customer("c")) };
+    let outcome = RespondRequest {
+        tenant: tenant(),
+        customer: customer("c"),
+        proposition: Some((DecisionId(1), 2)),
+        decided_at: Some(Timestamp(3)),
+        offer: OfferKey(6),
+        creative: CreativeKey(7),
+        channel: ChannelKey(8),
+        placement: PlacementKey(9),
+        outcome: OutcomeKey(2),
+        value: None,
+        order: None,
+        client_time: None,
+        evidence: true,
+        feature_bins: Vec::new(),
+        opt_out: None,
+        withheld: false,
+    };
+    let event = EventRequest {
+        tenant: tenant(),
+        customer: customer("c"),
+        event_type: "e".to_owned(),
+        value: Some(proffer_engine::keys::Micros(2).into()),
+        offer: Some(OfferKey(6)),
+        channel: None,
+        properties: Default::default(),
+        order: None,
+    };
+    let record = |event| shard(ShardRequest::Record(Arc::new(RecordRequest { event, call, erasure_digest: 7 })));
+    let write = |class| shard(ShardRequest::Write { class, ops: vec![ShardOp::Fence(Revision(9))] });
+    let lookup = |lookup| shard(ShardRequest::Lookup(tenant(), lookup));
+    let scan = |scan| shard(ShardRequest::Scan(scan));
+    let actor = Actor::system("a");
+    let command = Command::V1(CommandV1 { tenant: tenant(), actor, at: Timestamp(8), op: Op::CreateTenant });
+    let in_force =
+        Report { node: 3, boots: 2, in_force: Revision(7), compiled: Revision(6), lagging: TenantSet::of([2]) };
+    let members = Members { voters: [1, 2].into(), learners: [3].into() };
+    let slice = Slice { offer: Some(OfferKey(6)), outcome: Some(OutcomeKey(2)), source: None };
+    let contest = Some(Contest { model: ModelKey(6), champion: ModelKey(1), challenger: ModelKey(2) });
+    let operate = |operation| Message::Meta(MetaRequest::Operate(operation));
+    [
+        Message::Leading(vec![claim]),
+        shard(ShardRequest::Decide(Arc::new(DecideRequest { request, call, assumed: Vec::new() }))),
+        record(CustomerEvent::Outcome(outcome)),
+        record(CustomerEvent::Event(event)),
+        shard(ShardRequest::Profile { tenant: tenant(), customer: customer("c") }),
+        write(TrafficClass::Internal),
+        write(TrafficClass::Interactive(tenant(), Default::default())),
+        write(TrafficClass::Bulk(tenant())),
+        shard(ShardRequest::Notice(Notice { generation: 1, messages: vec![escrow], booked: vec![report()] })),
+        lookup(Lookup::Held(vec![ACCOUNT])),
+        lookup(Lookup::Transfer { customer: customer("c"), merge: MergeId(9) }),
+        lookup(Lookup::Arrival { customer: customer("c"), merge: MergeId(9) }),
+        lookup(Lookup::KnownNames(vec!["age".to_owned()])),
+        lookup(Lookup::Usage),
+        lookup(Lookup::Evidence(Some(OfferKey(6)))),
+        scan(Scan::History { tenant: tenant(), scope: OptOut::Offer(OfferKey(6)), counts_outcomes: true }),
+        scan(Scan::Customers { tenant: tenant(), segment: Some("s".to_owned()), include_visitors: true, part: 7 }),
+        scan(Scan::Experiment { tenant: tenant(), experiment: ExperimentId(9), slice, contest }),
+        scan(Scan::Attributes { tenant: tenant(), after: "age".to_owned() }),
+        scan(Scan::Erasures { part: 2, since: Timestamp(1) }),
+        scan(Scan::OptOuts { tenant: tenant(), part: 7 }),
+        scan(Scan::Survey { tenant: tenant(), probes: vec![Probe::Segment("s".to_owned())], steps: 9 }),
+        shard(ShardRequest::State),
+        Message::Meta(MetaRequest::Report { shard: ShardId(5), generation: 1, reports: vec![report()] }),
+        Message::Meta(MetaRequest::Change(vec![command])),
+        Message::Meta(MetaRequest::Budget { tenant: tenant(), offer: OfferKey(6) }),
+        Message::Meta(MetaRequest::Enroll(info())),
+        Message::Meta(MetaRequest::Replace { disk: 1, given_up: [(GROUP, 9)].into() }),
+        Message::Meta(MetaRequest::Able { disk: 1, level: Level(2) }),
+        Message::Meta(MetaRequest::Configured(Configured { group: GROUP, members, at: AT, targets: 7 })),
+        operate(Operation::Drain { node: 3 }),
+        operate(Operation::Undrain { node: 3 }),
+        operate(Operation::Remove { node: 3, reduce_redundancy: true }),
+        operate(Operation::Transfer { group: GROUP, node: 3 }),
+        operate(Operation::Rebalance),
+        Message::Meta(MetaRequest::Renew(Renew { report: in_force, wall: Timestamp(5), known: None })),
+        Message::Meta(MetaRequest::InForce(in_force)),
+        Message::Meta(MetaRequest::Everywhere(Revision(7), TenantSet::of([2]))),
+        Message::Meta(MetaRequest::Grants),
+        Message::Meta(MetaRequest::Holdings),
+        Message::Meta(MetaRequest::Over(vec![ACCOUNT])),
+        Message::Meta(MetaRequest::Recover(Recover {
+            group: GROUP,
+            generation: 1,
+            survivor: 6,
+            last: AT,
+            by: "me".to_owned(),
+        })),
+        Message::Relay { to: Recipient::Node(3), message: vec![1, 2] },
+        Message::Relay { to: Recipient::Leader(Group::Meta), message: vec![1, 2] },
+        Message::Recover(ToRecover { shard: ShardId(5), accept_loss: true, by: "me".to_owned() }),
+        Message::Reached(vec![(11, Reach { term: 2, last: Some(AT) })]),
+        Message::Learn(vec![(ShardId(5), MARK)]),
+        Message::Leader(Group::Meta, ToLeader::Hold { backup: 7 }),
+        Message::Leader(GROUP, ToLeader::Cut { backup: 7 }),
+        Message::Leader(GROUP, ToLeader::Mark),
+        Message::Node(ToNode::Condition),
+        Message::Node(ToNode::Hash { group: GROUP, mark: AT }),
+        Message::Node(ToNode::Fetch { backup: 7, group: GROUP, from: 2 }),
+        Message::Node(ToNode::Survey(GROUP)),
+        Message::Node(ToNode::ExportTraces(ExportTraces {
+            tenant: tenant(),
+            customers: vec![(customer("c"), Timestamp(1))],
+        })),
+        Message::Node(ToNode::ForgetTraces { tenant: tenant(), customers: vec![customer("c")] }),
+        Message::Call(
+            ShardId(5),
+            PeerCall {
+                revision: Revision(7),
+                span: vec![("a".to_owned(), "b".to_owned())],
+                request: ShardRequest::Profile { tenant: tenant(), customer: customer("c") },
+            },
+        ),
+        Message::Fetch(7),
+    ]
+    .into_iter()
+    .chain(insights::messages())
+    .collect()
+}
+
+/// As [`name`].
+fn name_of(answer: &Result<Answer, Error>) -> &'static str {
+    match answer {
+        Ok(answer) => match answer {
+            Answer::Heard => "heard",
+            Answer::Meta(answer) => match answer {
+                MetaAnswer::Noted => "noted by meta",
+                MetaAnswer::Changed(_) => "changed",
+                MetaAnswer::Rows(_) => "rows",
+                MetaAnswer::Enrolled { .. } => "enrolled",
+                MetaAnswer::Barred(_) => "barred",
+                MetaAnswer::Operated(_) => "operated",
+                MetaAnswer::Granted(_) => "granted",
+                MetaAnswer::Grants(_) => "grants",
+                MetaAnswer::Holdings(_) => "holdings",
+                MetaAnswer::Over(_) => "over",
+                MetaAnswer::Spending(_) => "spending",
+            },
+            Answer::ReplicaSurvey(_) => "remains",
+            Answer::Learned(..) => "learned",
+            Answer::Cut { .. } => "cut",
+            Answer::Pieces(..) => "pieces",
+            Answer::Condition(_) => "condition",
+            Answer::Marked(_) => "marked",
+            Answer::Hash(_) => "hash",
+            Answer::Decided(_) => "decided",
+            Answer::Called(..) => "called",
+            Answer::Traces(_) => "traces",
+            Answer::Kept(_) => "kept",
+            Answer::TraceSummaries(_) => "trace summaries",
+            Answer::Delivery(_) => "delivery",
+            Answer::Days(_) => "days",
+            Answer::Console(_) => "console",
+            Answer::Progress(_) => "progress",
+            Answer::Shard(answer) => match answer {
+                ShardAnswer::Recorded(_) => "recorded",
+                ShardAnswer::Profile(_) => "profile",
+                ShardAnswer::Noted => "noted",
+                ShardAnswer::Applied(_) => "applied",
+                ShardAnswer::Held(_) => "held",
+                ShardAnswer::Seen(_) => "seen",
+                ShardAnswer::Customers(..) => "customers",
+                ShardAnswer::Experiment(_) => "experiment",
+                ShardAnswer::Attributes(_) => "attributes",
+                ShardAnswer::Names(_) => "names",
+                ShardAnswer::Survey(_) => "survey",
+                ShardAnswer::Usage(_) => "usage",
+                ShardAnswer::Evidence(_) => "evidence",
+                ShardAnswer::Erasures(..) => "erasures",
+                ShardAnswer::OptOuts(..) => "opt-outs",
+                ShardAnswer::Transfer(_) => "profile transfer",
+                ShardAnswer::Arriving(_) => "arriving",
+            },
+        },
+        Err(error) => match error {
+            Error::Partial { .. } => "partial",
+            Error::Refused(_) => "refused",
+            Error::UnknownTenant(_) => "unknown tenant",
+            Error::NotFound(_) => "not found",
+            Error::Invalid(_) => "invalid",
+            Error::KeyReused => "key reused",
+            Error::KeysFull => "keys full",
+            Error::Overloaded { .. } => "overloaded",
+            Error::Unavailable { .. } => "unavailable",
+            Error::NotLed { .. } => "not led",
+            Error::Expired => "expired",
+            Error::Unknown => "unknown",
+            Error::Poisonous => "poisonous",
+            Error::Moved { .. } => "moved",
+            Error::Unmergeable(_) => "unmergeable",
+            Error::QuotaExceeded(_) => "quota exceeded",
+            Error::OverBudget { .. } => "over budget",
+            Error::AnswerTooLarge => "answer too large",
+            Error::Order(_) => "refund",
+        },
+    }
+}
+
+pub(crate) fn answers() -> Vec<Result<Answer, Error>> {
+    let held = Held {
+        account: ACCOUNT,
+        granted_seen: 10,
+        returned: 1,
+        minted: 5,
+        free: 2,
+        reserved: 3,
+        spent: 4,
+        as_of: Timestamp(8),
+    };
+    let effect = Effect { id: "i".to_owned(), kind: None, also: Vec::new(), new_caps: Vec::new(), effect: Vec::new() };
+    let changed = Changed { revision: Revision(7), id: "i".to_owned(), change: effect, over_by: 1 };
+    let row = LedgerRow {
+        account: ACCOUNT,
+        span: SPAN,
+        limit: 100,
+        pool: -1,
+        pacer: None,
+        totals: [(ShardId(5), Totals { granted: 10, returned: 1, minted: 5 })].into(),
+        reports: [(ShardId(5), report())].into(),
+    };
+    let remains = ReplicaSurvey { replica: 11, last: Some(AT), term: 2, voters: vec![[11, 12].into()], leads: true };
+    let grant = Grant { fence: Revision(1), revision: Revision(2), wall: Timestamp(-1), lease_ms: 250 };
+    let why = || "no".to_owned();
+    let of_shard = |answer| Ok(Answer::Shard(answer));
+    let meta = |answer| Ok(Answer::Meta(answer));
+    vec![
+        Ok(Answer::Heard),
+        meta(MetaAnswer::Noted),
+        meta(MetaAnswer::Holdings(Holdings { accounts: 1, pool: 2, ..Holdings::default() })),
+        meta(MetaAnswer::Over(3)),
+        meta(MetaAnswer::Changed(vec![Ok(changed), Err(Error::Expired)])),
+        meta(MetaAnswer::Rows(vec![row])),
+        meta(MetaAnswer::Enrolled { node: 3, replica: 11 }),
+        meta(MetaAnswer::Barred(why())),
+        meta(MetaAnswer::Operated(why())),
+        meta(MetaAnswer::Granted(grant)),
+        Ok(Answer::ReplicaSurvey(Some(remains))),
+        Ok(Answer::Learned(vec![learning::counted()], true)),
+        Ok(Answer::Cut { node: 3, position: AT }),
+        Ok(Answer::Pieces(vec![vec![1, 2]], 3)),
+        Ok(Answer::Condition(Condition { clock_ahead_ms: Some(-1), free_bytes: Some(9), trouble: vec![why()] })),
+        Ok(Answer::Marked(AT)),
+        Ok(Answer::Hash(5)),
+        meta(MetaAnswer::Grants(Grants {
+            with: [(ShardId(5), 7)].into(),
+            unseen: vec![Unseen { account: ACCOUNT, shard: ShardId(5), granted: 9, actions: 2 }],
+        })),
+        of_shard(ShardAnswer::Recorded(Responded {
+            recorded: true,
+            duplicate: false,
+            late: true,
+            repeat: false,
+            over_cap: true,
+            exceeds_order: false,
+        })),
+        of_shard(ShardAnswer::Profile(Some(Box::default()))),
+        of_shard(ShardAnswer::Noted),
+        of_shard(ShardAnswer::Applied(3)),
+        of_shard(ShardAnswer::Held(vec![held])),
+        of_shard(ShardAnswer::Seen(true)),
+        of_shard(ShardAnswer::Customers(vec![CustomerId::new("c")], Some(8))),
+        of_shard(ShardAnswer::Experiment(phases())),
+        of_shard(ShardAnswer::Attributes([("age".to_owned(), [(AttributeType::Number, 2)].into())].into())),
+        of_shard(ShardAnswer::Names(vec!["age".to_owned()])),
+        of_shard(ShardAnswer::Survey(Survey::unanswered(1))),
+        of_shard(ShardAnswer::Usage(Default::default())),
+        of_shard(ShardAnswer::Evidence(Vec::new())),
+        of_shard(ShardAnswer::Erasures(vec![Erasure { digest: 9, at: Timestamp(1) }], None)),
+        of_shard(ShardAnswer::OptOuts(vec![(CustomerId::new("c"), OptOut::All)], Some(7))),
+        of_shard(ShardAnswer::Transfer(Box::default())),
+        of_shard(ShardAnswer::Arriving(Some(Arriving::Received))),
+        Err(Error::Partial {
+            applied: 3,
+            asked: 5,
+            refused: vec![(4, Error::KeyReused)],
+            cause: Box::new(Error::Expired),
+        }),
+        Err(Error::Refused(Refusal::NotFound(why()))),
+        Err(Error::UnknownTenant(why())),
+        Err(Error::NotFound(why())),
+        Err(Error::Invalid(why())),
+        Err(Error::KeyReused),
+        Err(Error::KeysFull),
+        Err(Error::Overloaded { retry_after_ms: 7 }),
+        Err(Error::Unavailable { reason: why(), retry_after_ms: 7 }),
+        Err(Error::NotLed { reason: why() }),
+        Err(Error::Expired),
+        Err(Error::Unknown),
+        Err(Error::Poisonous),
+        Err(Error::Moved { into: customer("d") }),
+        Err(Error::Unmergeable(why())),
+        Err(Error::QuotaExceeded(ShardTable::Names)),
+        Err(Error::OverBudget { rule: "r".to_owned(), message: why() }),
+        Err(Error::AnswerTooLarge),
+        Err(Error::Order(proffer_engine::profile::apply::refunds::OrderError::UnknownOrder)),
+        Ok(Answer::Decided(Box::new(decided()))),
+        Ok(Answer::Called(
+            ShardAnswer::Profile(Some(Box::new(ProfileView {
+                interactions: Some(Default::default()),
+                ..ProfileView::default()
+            }))),
+            Revision(7),
+        )),
+        Ok(Answer::Traces(vec![KeptTrace {
+            id: "i".to_owned(),
+            tenant: tenant(),
+            customer: customer("c"),
+            at: Timestamp(1),
+            revision: Revision(7),
+            record: [1, 2].into(),
+        }])),
+        Ok(Answer::Kept(7)),
+    ]
+    .into_iter()
+    .chain(insights::answers().map(Ok))
+    .collect()
+}
+
+/// Returns a result with all its parts. The bytes of a `Decision` are stored too, and have golden bytes of their own.
+fn decided() -> Decided<Revision> {
+    let decision = Decision {
+        revision: Revision(7),
+        flow: FlowChoice { key: None, version: 0, compact: false },
+        propositions: Vec::new(),
+        slots: Vec::new(),
+        empty: None,
+        funnel: Default::default(),
+        arm: None,
+        ghosts: Vec::new(),
+        feature_bins: Vec::new(),
+        remarks: Default::default(),
+        explanation: None,
+    };
+    let comparison = Comparison {
+        test: Test::Condition("gt".to_owned(), Value::Bool(true)),
+        inputs: vec![(Name { namespace: Namespace::Customer, path: "a".to_owned() }, Value::Null)],
+        result: None,
+        mismatch: Some((AttributeType::Text, AttributeType::Number)),
+    };
+    Decided {
+        decision,
+        id: DecisionId(1),
+        at: Timestamp(2),
+        seed: 3,
+        duplicate: true,
+        excluded: [(1, RemovalReason::OptOut)].into(),
+        comparisons: [(OfferKey(6), vec![comparison])].into(),
+        degraded: Some(Degraded::Contention),
+        view: Revision(8),
+        expires: vec![Some(Timestamp(4))],
+        trace: Some(vec![1, 2]),
+    }
+}
+
+/// A line each: name and bytes. What was read is written as the same bytes again.
+fn table<T: bincode::Encode + bincode::Decode<()>>(said: &[T], name: impl Fn(&T) -> &'static str) -> String {
+    let lines = said.iter().map(|said| {
+        let bytes = encode(said);
+        let read: T = decode("what a node says", &bytes).expect("it was just written");
+        assert_eq!(encode(&read), bytes);
+        format!("{} {}\n", name(said), bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>())
+    });
+    lines.collect()
+}
+
+#[test]
+fn bytes_of_protocol_1() {
+    assert_eq!([table(&messages(), name), table(&answers(), name_of)], [MESSAGES, ANSWERS]);
+}

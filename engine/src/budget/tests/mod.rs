@@ -1,0 +1,3 @@
+//! Tests of the ledger and the escrow together.
+
+mod conservation;

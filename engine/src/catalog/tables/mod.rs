@@ -1,0 +1,8 @@
+//! The data structures that hold a tenant's entities, their references and their history.
+
+pub(super) mod by_key;
+pub(super) mod history;
+pub(super) mod index;
+pub mod reference;
+pub mod table;
+pub mod trail;

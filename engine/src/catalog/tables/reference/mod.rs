@@ -1,0 +1,134 @@
+//! Rows that all customers share: written into the catalog, and so on every node.
+
+mod table;
+
+pub use table::{ReferenceRow, ReferenceTable};
+
+use crate::catalog::command::EntityKind;
+use crate::catalog::entity::shown;
+use crate::catalog::refusal::{Changed, Refusal, Touched};
+use crate::catalog::rows::check_value;
+use crate::catalog::tenant::TenantCatalog;
+use crate::catalog::write::apply::not_found;
+use crate::fields::fault::Faults;
+use crate::keys::SchemaKey;
+use crate::model::Entity;
+use crate::model::schema::{Schema, SchemaEntity};
+use crate::{codec, limits};
+
+impl TenantCatalog {
+    /// The rows of a reference schema; `None`: it has none, or is of customers.
+    pub fn reference_rows(&self, schema: SchemaKey) -> Option<&ReferenceTable> {
+        self.reference.get(&schema)
+    }
+
+    /// Checks whether a reference schema can take these rows, each whole in the place of the one of its name. O(rows · log n).
+    ///
+    /// # Errors
+    /// What is wrong with the rows, or that there would be too many.
+    pub fn check_reference_rows(&self, schema: SchemaKey, rows: &[ReferenceRow]) -> Result<(), Refusal> {
+        self.with_rows(schema, rows).map(drop)
+    }
+
+    /// The table as it is with `rows`. O(rows · log n): what does not change is shared.
+    fn with_rows(&self, schema: SchemaKey, rows: &[ReferenceRow]) -> Result<ReferenceTable, Refusal> {
+        let schema = self.schemas.get(schema).ok_or_else(|| Refusal::NotFound("the schema".to_owned()))?;
+        check_shared(schema)?;
+        let key = schema.body.fields.iter().position(|field| field.is_unique).expect("every schema has a unique field");
+        let mut faults = Faults::new();
+        for (index, row) in rows.iter().enumerate() {
+            faults.within(&index.to_string(), |faults| check(&schema.body, row, faults));
+        }
+        Refusal::from_findings(faults, Faults::new())?;
+        let mut table = self.reference.get(&schema.key).cloned().unwrap_or_else(|| ReferenceTable::new(key));
+        let others: usize = self.reference.values().map(ReferenceTable::bytes).sum::<usize>() - table.bytes();
+        rows.iter().for_each(|row| table.put(row.clone()));
+        let most = limits::REFERENCE_ROWS_MAX;
+        if table.len() > most {
+            return Err(Refusal::conflict(format!("a reference schema has at most {most} rows")));
+        }
+        let most = limits::REFERENCE_BYTES_MAX;
+        if others + table.bytes() > most {
+            let most = most / 1_024 / 1_024;
+            return Err(Refusal::conflict(format!("the reference rows of a tenant take at most {most} MiB")));
+        }
+        Ok(table)
+    }
+}
+
+fn check(schema: &Schema, row: &ReferenceRow, faults: &mut Faults) {
+    if row.len() > schema.fields.len() {
+        faults.add("has more values than the schema has fields");
+    }
+    for (field, value) in schema.fields.iter().zip(row.iter()) {
+        faults.within(&field.name, |faults| check_value(schema, field, value, faults));
+    }
+    if schema.fields[row.len().min(schema.fields.len())..].iter().any(|field| field.is_unique) {
+        faults.add("lacks the unique field");
+    }
+    if codec::encode(row).len() > limits::ATTRIBUTE_BYTES {
+        faults.add(format!("must have at most {} bytes", limits::ATTRIBUTE_BYTES));
+    }
+}
+
+fn check_shared(schema: &Entity<SchemaKey, Schema>) -> Result<(), Refusal> {
+    match schema.body.entity_type {
+        SchemaEntity::Reference => Ok(()),
+        SchemaEntity::Customer => Err(Refusal::conflict("rows of customers lie with their profiles")),
+    }
+}
+
+fn schema_of<'t>(tenant: &'t TenantCatalog, id: &str) -> Result<&'t Entity<SchemaKey, Schema>, Refusal> {
+    let schema = tenant.schemas.by_id(id).ok_or_else(|| not_found::<Schema>(id))?;
+    check_shared(schema)?;
+    Ok(schema)
+}
+
+fn changed(id: &str) -> Changed {
+    Changed {
+        id: id.to_owned(),
+        kind: Some(EntityKind::Schema),
+        also: Vec::new(),
+        new_caps: Vec::new(),
+        effect: vec![Touched::Rows],
+    }
+}
+
+/// Upserts rows whose values stand in the order of `columns`: all of them, or none.
+pub(crate) fn put_rows(
+    tenant: &mut TenantCatalog,
+    id: &str,
+    columns: &[String],
+    rows: &[ReferenceRow],
+) -> Result<Changed, Refusal> {
+    let schema = schema_of(tenant, id)?;
+    let fields = schema.body.fields.iter().map(|field| &field.name);
+    if columns.len() > schema.body.fields.len() || !columns.iter().eq(fields.take(columns.len())) {
+        return Err(Refusal::conflict("the fields of the schema have changed since the rows were checked; try again"));
+    }
+    let key = schema.key;
+    let table = tenant.with_rows(key, rows)?;
+    if !table.is_empty() {
+        tenant.reference.insert(key, table);
+    }
+    Ok(changed(id))
+}
+
+/// Deletes the row of this name, or all rows.
+pub(crate) fn delete_rows(tenant: &mut TenantCatalog, id: &str, name: Option<&str>) -> Result<Changed, Refusal> {
+    let key = schema_of(tenant, id)?.key;
+    let missing = || Refusal::NotFound(format!("row {:?}", shown(name.unwrap_or_default())));
+    match (name, tenant.reference.get_mut(&key)) {
+        (Some(name), Some(table)) => {
+            if !table.remove(name) {
+                return Err(missing());
+            }
+            if table.is_empty() {
+                tenant.reference.remove(&key);
+            }
+        }
+        (Some(_), None) => return Err(missing()),
+        (None, _) => drop(tenant.reference.remove(&key)),
+    }
+    Ok(changed(id))
+}

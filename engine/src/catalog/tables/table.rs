@@ -1,0 +1,293 @@
+//! One kind of entity: rows by key, found by id and by name.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use immutable_chunkmap::map::Map;
+use immutable_chunkmap::set::Set;
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::catalog::tables::by_key::ByKey;
+use crate::expr::compare::fold_case;
+use crate::keys::{
+    ActivityKey, CategoryKey, ChannelKey, CollectionKey, CreativeKey, FlowKey, GuardrailKey, MetricKey, ModelKey,
+    OfferKey, PlacementKey, PolicyKey, RuleKey, SchemaKey, SiteRowKey, SubCategoryKey,
+};
+use crate::model::{Entity, Ref};
+
+/// A key that a table can give: a number counted up from 0, never reused.
+pub trait TableKey: Copy + Ord + std::fmt::Debug {
+    /// Smallest key.
+    const FIRST: Self;
+    /// Largest key.
+    const LAST: Self;
+
+    /// The `index`-th key, unless the kind has run out of keys.
+    fn from_index(index: u32) -> Option<Self>;
+
+    /// The key's number.
+    fn index(self) -> u32;
+}
+
+macro_rules! table_key {
+    ($($name:ident($inner:ty)),+) => {$(
+        impl TableKey for $name {
+            const FIRST: Self = $name(0);
+            const LAST: Self = $name(<$inner>::MAX);
+
+            fn from_index(index: u32) -> Option<Self> {
+                // The largest number is kept free: it stands for "none" in several kinds.
+                <$inner>::try_from(index).ok().filter(|index| *index != <$inner>::MAX).map($name)
+            }
+
+            fn index(self) -> u32 {
+                u32::from(self.0)
+            }
+        }
+    )+};
+}
+table_key!(
+    OfferKey(u32),
+    CreativeKey(u32),
+    CategoryKey(u32),
+    SubCategoryKey(u32),
+    ChannelKey(u16),
+    PlacementKey(u32),
+    CollectionKey(u32),
+    ActivityKey(u32),
+    RuleKey(u32),
+    PolicyKey(u32),
+    SchemaKey(u32),
+    FlowKey(u32),
+    GuardrailKey(u32),
+    SiteRowKey(u32),
+    MetricKey(u32),
+    ModelKey(u32)
+);
+
+/// The result of resolving a reference.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Resolved<K> {
+    /// Exactly this.
+    Found(K),
+    /// Neither id nor name of anything.
+    Unknown,
+    /// The name of several things.
+    Ambiguous,
+}
+
+/// An ordered map whose clone takes O(1). A write copies one chunk of 64 entries, if a clone shares it.
+pub(crate) type SharedMap<K, V> = Map<K, V, 64>;
+/// The same as a set.
+pub(crate) type SharedSet<K> = Set<K, 64>;
+
+/// All entities of one kind. A clone shares nearly everything: each change of a catalog makes one.
+#[derive(Clone, Debug)]
+pub struct Table<K: TableKey, T> {
+    rows: ByKey<K, Arc<Entity<K, T>>>,
+    /// Number of the next key.
+    next: u32,
+    /// Ids of deleted rows: ids are never reused.
+    retired: SharedSet<String>,
+    ids: SharedMap<String, K>,
+    names: SharedSet<(String, K)>,
+    /// Rows by the [`spelling`] of their name.
+    spellings: SharedSet<(u64, K)>,
+}
+
+/// Rows of one spelling that [`Table::other_spelling`] reads. Any number of rules may share a name.
+const SPELLINGS_READ_MAX: usize = 64;
+
+/// Returns a hash that is equal for names that differ only in case, or in the kind and amount of white space around words.
+fn spelling(name: &str) -> u64 {
+    xxh3_64(fold_case(name).split_whitespace().collect::<Vec<_>>().join(" ").as_bytes())
+}
+
+impl<K: TableKey, T> Default for Table<K, T> {
+    fn default() -> Self {
+        Table {
+            rows: ByKey::default(),
+            next: 0,
+            retired: Set::new(),
+            ids: Map::new(),
+            names: Set::new(),
+            spellings: Set::new(),
+        }
+    }
+}
+
+impl<K: TableKey, T> Table<K, T> {
+    /// Rows, O(1).
+    pub fn len(&self) -> usize {
+        self.rows.len()
+    }
+
+    /// Returns true if there is no row.
+    pub fn is_empty(&self) -> bool {
+        self.rows.len() == 0
+    }
+
+    /// All rows by key, which is the order they were made in.
+    pub fn iter(&self) -> impl DoubleEndedIterator<Item = &Arc<Entity<K, T>>> {
+        self.rows.values()
+    }
+
+    /// Rows with keys after `after`.
+    pub fn iter_after(&self, after: Option<K>) -> impl Iterator<Item = &Arc<Entity<K, T>>> {
+        self.rows.values_after(after)
+    }
+
+    /// The row with this key, O(1).
+    pub fn get(&self, key: K) -> Option<&Arc<Entity<K, T>>> {
+        self.rows.get(key)
+    }
+
+    /// The row with this id, O(log n).
+    pub fn by_id(&self, id: &str) -> Option<&Arc<Entity<K, T>>> {
+        self.rows.get(*self.ids.get(id)?)
+    }
+
+    /// The key of the row with this id: what a stored [`Ref`] stands for. O(log n).
+    pub fn key_of(&self, id: &str) -> Option<K> {
+        self.ids.get(id).copied()
+    }
+
+    /// The row with exactly this name, if there is exactly one.
+    pub fn by_name(&self, name: &str) -> Option<&Arc<Entity<K, T>>> {
+        match self.resolve_name(name) {
+            Resolved::Found(key) => self.rows.get(key),
+            Resolved::Unknown | Resolved::Ambiguous => None,
+        }
+    }
+
+    /// Resolves an incoming reference as an id, or else as an exact name.
+    pub fn resolve(&self, reference: &Ref) -> Resolved<K> {
+        match self.ids.get(reference.0.as_str()) {
+            Some(key) => Resolved::Found(*key),
+            None => self.resolve_name(&reference.0),
+        }
+    }
+
+    fn resolve_name(&self, name: &str) -> Resolved<K> {
+        let mut named = self.names.range((name.to_owned(), K::FIRST)..=(name.to_owned(), K::LAST));
+        match (named.next(), named.next()) {
+            (Some((_, key)), None) => Resolved::Found(*key),
+            (None, _) => Resolved::Unknown,
+            (Some(_), Some(_)) => Resolved::Ambiguous,
+        }
+    }
+
+    /// Returns true if another row than `except` has this name.
+    pub(crate) fn is_name_taken(&self, name: &str, except: Option<K>) -> bool {
+        self.names.range((name.to_owned(), K::FIRST)..=(name.to_owned(), K::LAST)).any(|(_, key)| Some(*key) != except)
+    }
+
+    /// Returns the name of a row that differs from `name` only in case or white space.
+    pub(crate) fn other_spelling(&self, name: &str, name_of: impl Fn(&T) -> &str) -> Option<&str> {
+        let hash = spelling(name);
+        let alike = self.spellings.range((hash, K::FIRST)..=(hash, K::LAST)).take(SPELLINGS_READ_MAX);
+        alike.filter_map(|(_, key)| self.rows.get(*key)).map(|row| name_of(&row.body)).find(|other| *other != name)
+    }
+
+    fn add_name(&mut self, name: &str, key: K) {
+        self.names.insert_cow((name.to_owned(), key));
+        self.spellings.insert_cow((spelling(name), key));
+    }
+
+    fn remove_name(&mut self, name: &str, key: K) {
+        self.names.remove_cow(&(name.to_owned(), key));
+        self.spellings.remove_cow(&(spelling(name), key));
+    }
+
+    /// Returns true if a row has or ever had this id.
+    pub(crate) fn is_id_used(&self, id: &str) -> bool {
+        self.ids.get(id).is_some() || self.retired.contains(id)
+    }
+
+    /// Returns true if a row had this key. A key of a later revision is unknown here, but not deleted.
+    pub(crate) fn was_deleted(&self, key: K) -> bool {
+        self.get(key).is_none() && self.next_key().is_none_or(|next| key < next)
+    }
+
+    /// The key the next new row gets; `None` when all were given.
+    pub(crate) fn next_key(&self) -> Option<K> {
+        K::from_index(self.next)
+    }
+
+    /// Adds or replaces a row; `name` is what it can be referenced by. Returns the row it replaced.
+    pub(crate) fn put(&mut self, row: Entity<K, T>, name: &str, old_name: Option<&str>) -> Option<Arc<Entity<K, T>>> {
+        let key = row.key;
+        self.next = self.next.max(key.index() + 1);
+        if old_name != Some(name) {
+            if let Some(old) = old_name {
+                self.remove_name(old, key);
+            }
+            self.add_name(name, key);
+        }
+        if self.rows.get(key).is_none() {
+            self.ids.insert_cow(row.id.clone(), key);
+        }
+        self.rows.insert(key, Arc::new(row))
+    }
+
+    /// Puts a row back that was replaced or removed.
+    pub(crate) fn put_back(&mut self, row: Arc<Entity<K, T>>, name: impl Fn(&T) -> &str) {
+        if let Some(gone) = self.rows.get(row.key).cloned() {
+            self.remove_name(name(&gone.body), gone.key);
+        }
+        self.retired.remove_cow(&row.id);
+        self.ids.insert_cow(row.id.clone(), row.key);
+        self.add_name(name(&row.body), row.key);
+        self.rows.insert(row.key, row);
+    }
+
+    /// Forgets the rows from the key of number `next` on, which were added last, as if there had never been any. O(their number).
+    pub(crate) fn cut_off(&mut self, next: u32, name: impl Fn(&T) -> &str) {
+        for key in (next..self.next).filter_map(K::from_index) {
+            let Some(row) = self.rows.remove(key) else { continue };
+            self.ids.remove_cow(&row.id);
+            self.remove_name(name(&row.body), row.key);
+        }
+        self.next = self.next.min(next);
+    }
+
+    /// Removes a row for good.
+    pub(crate) fn remove(&mut self, key: K, name: &str) -> Option<Arc<Entity<K, T>>> {
+        let row = self.rows.remove(key)?;
+        self.ids.remove_cow(&row.id);
+        self.remove_name(name, key);
+        self.retired.insert_cow(row.id.clone());
+        Some(row)
+    }
+
+    /// Returns the state that cannot be derived from the rows: the next key and the retired ids.
+    pub(crate) fn memory(&self) -> (u32, &SharedSet<String>) {
+        (self.next, &self.retired)
+    }
+
+    /// The table of these rows, for decoding.
+    ///
+    /// # Errors
+    /// Says which row contradicts another one.
+    pub(crate) fn rebuild(
+        rows: Vec<Entity<K, T>>,
+        next: u32,
+        retired: BTreeSet<String>,
+        name: impl Fn(&T) -> &str,
+    ) -> Result<Self, String> {
+        // Each key ever given is a row's or was a retired id's.
+        if next as usize != rows.len() + retired.len() {
+            return Err(format!("{next} keys were given to {} rows and {} that are gone", rows.len(), retired.len()));
+        }
+        let mut table = Table { next, retired: retired.into_iter().collect(), ..Table::default() };
+        for row in rows {
+            if row.key.index() >= next || table.rows.get(row.key).is_some() || table.is_id_used(&row.id) {
+                return Err(format!("row {:?} has a key or id that cannot be", row.id));
+            }
+            table.ids.insert_cow(row.id.clone(), row.key);
+            table.add_name(name(&row.body), row.key);
+            table.rows.insert(row.key, Arc::new(row));
+        }
+        Ok(table)
+    }
+}

@@ -1,0 +1,165 @@
+//! The cost of compiling a catalog, counted before a write is accepted (docs/adr/0045).
+//!
+//! A small catalog can compile to a huge snapshot in two ways, and each has a quota:
+//!
+//! * `flowBytes`: every way through a flow is compiled, with all the flows that it calls.
+//! * `compiledCells`: every test of offers, and every field that a test reads, is a column with one cell for each offer.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::catalog::tenant::TenantCatalog;
+use crate::catalog::unroll::{InForce, UnrollError, Unrolled};
+use crate::catalog::write::publish::names_read;
+use crate::codec::{decoded_size, encode};
+use crate::expr::{Name, Namespace};
+use crate::keys::FlowKey;
+use crate::model::filter::FilterOperator;
+use crate::model::flow::{FlowConfig, Node};
+
+/// Bytes that a way, and each call on it, counts for.
+const WAY_BYTES: u64 = 256;
+/// Bytes that a node, and each condition of a filter, counts for beyond its stored size.
+const NODE_BYTES: u64 = 64;
+/// Bytes that a regular expression counts for. It is compiled once, on however many ways it lies.
+const PATTERN_BYTES: u64 = 32 * 1_024;
+/// A collection takes one bit for each offer, so this many count as one column.
+const COLLECTIONS_PER_COLUMN: u64 = 16;
+
+/// The cost of all flows in force.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct FlowCost {
+    /// The use of `flowBytes`.
+    pub(crate) bytes: u64,
+    /// Columns: fields that flows read, conditions on offers, and different inventories and ways to score.
+    columns: u64,
+    /// Different selections of rules. Each is a column over offers and creatives, and has a predicate index.
+    selections: u64,
+}
+
+/// The reason why flows have no cost.
+#[derive(Debug)]
+pub(crate) enum CostError {
+    /// This flow cannot be unrolled.
+    Unroll(FlowKey, UnrollError),
+    /// The flows exceed the limit. Counting stopped there.
+    TooLarge,
+}
+
+/// Returns true if a name can differ from offer to offer.
+pub(crate) fn is_offer_name(name: &str) -> bool {
+    matches!(Name::from(name).namespace, Namespace::Bare | Namespace::Offer | Namespace::Metric)
+}
+
+/// Sums up a [`FlowCost`].
+#[derive(Default)]
+struct Counter {
+    cost: FlowCost,
+    /// A number for each different node, by its encoding.
+    numbers: BTreeMap<Vec<u8>, usize>,
+    /// The number and the bytes of each node, by its address.
+    nodes: BTreeMap<*const Node, (usize, u64)>,
+    fields: BTreeSet<String>,
+    patterns: BTreeSet<String>,
+    /// The different sequences of nodes that make an inventory or a way to score.
+    variants: BTreeSet<Vec<usize>>,
+    selections: BTreeSet<Vec<usize>>,
+}
+
+impl FlowCost {
+    /// Counts the cost of `flows`, and stops soon after it passes `bytes_max`. O(that many bytes + one flow).
+    pub(crate) fn of(tenant: &TenantCatalog, flows: InForce<'_>, bytes_max: u64) -> Result<Self, CostError> {
+        let mut counter = Counter::default();
+        for (flow, config) in tenant.flows.iter().filter_map(|row| Some((row.key, flows.config(row.key)?))) {
+            counter.add_flow(config);
+            let unrolled = flows.visit_unrollings(flow, |unrolled| counter.add_unrolling(unrolled));
+            unrolled.map_err(|error| CostError::Unroll(flow, error))?;
+            if counter.cost.bytes > bytes_max {
+                return Err(CostError::TooLarge);
+            }
+        }
+        let Counter { cost, fields, variants, selections, .. } = counter;
+        let columns = cost.columns + (fields.len() + variants.len()) as u64;
+        Ok(FlowCost { columns, selections: selections.len() as u64, ..cost })
+    }
+}
+
+impl Counter {
+    fn add_flow(&mut self, config: &FlowConfig) {
+        self.cost.bytes += decoded_size(config) as u64;
+        self.fields.extend(names_read(config).into_iter().filter(|name| is_offer_name(name)));
+    }
+
+    fn add_unrolling(&mut self, unrolled: &Unrolled<'_>) {
+        self.cost.bytes += WAY_BYTES * (1 + unrolled.called.len() as u64);
+        if let Some(conditional) = unrolled.open {
+            self.cost.bytes += conditional.branches.iter().map(|branch| branch.when.len() as u64).sum::<u64>();
+            return;
+        }
+        let (mut inventory, mut scoring, mut selection) = (Vec::new(), Vec::new(), Vec::new());
+        for step in &unrolled.steps {
+            let (number, bytes) = self.measure(step.node);
+            self.cost.bytes += bytes;
+            if let Node::Inventory(_) = step.node {
+                inventory.push(number);
+            } else if let Node::Score(_) | Node::ScoreByExpression(_) | Node::Optimize(_) = step.node {
+                scoring.push(number);
+            } else if let Node::Qualify(_) = step.node {
+                selection.push(number);
+            }
+        }
+        self.variants.extend([inventory, scoring].into_iter().filter(|nodes| !nodes.is_empty()));
+        self.selections.extend(Some(selection).filter(|nodes| !nodes.is_empty()));
+    }
+
+    /// Returns a node's number and bytes. The first node of each number also adds its columns and patterns.
+    fn measure(&mut self, node: &Node) -> (usize, u64) {
+        if let Some(known) = self.nodes.get(&std::ptr::from_ref(node)) {
+            return *known;
+        }
+        let next = self.numbers.len();
+        let number = *self.numbers.entry(encode(node)).or_insert(next);
+        let conditions = if let Node::Filter(filter) = node { filter.conditions() } else { Vec::new() };
+        for condition in conditions.iter().filter(|_| number == next) {
+            self.cost.columns += u64::from(is_offer_name(&condition.field));
+            if condition.operator == FilterOperator::Regex && self.patterns.insert(condition.pattern_text()) {
+                self.cost.bytes += PATTERN_BYTES;
+            }
+        }
+        if let Node::Score(score) = node
+            && number == next
+        {
+            let channels: BTreeSet<_> =
+                score.overrides.iter().filter_map(|one| Some(&one.channel.as_ref()?.0)).collect();
+            self.cost.columns += channels.len() as u64;
+        }
+        let bytes = decoded_size(node) as u64 + NODE_BYTES * (1 + conditions.len() as u64);
+        self.nodes.insert(node, (number, bytes));
+        (number, bytes)
+    }
+}
+
+impl TenantCatalog {
+    /// Returns the use of `compiledCells`. O(1).
+    pub(crate) fn compiled_cells(&self) -> u64 {
+        self.cells_with(&self.index.flows, 0)
+    }
+
+    /// Returns the use of `compiledCells` with other flows, and with more columns.
+    pub(crate) fn cells_with(&self, flows: &FlowCost, more_columns: usize) -> u64 {
+        let columns = self.index.field_count()
+            + self.index.offer_rules.len()
+            + self.guardrails.len()
+            + self.models.len()
+            + more_columns;
+        let columns = columns as u64 + flows.columns + self.collections.len() as u64 / COLLECTIONS_PER_COLUMN;
+        let ruled = (self.offers.len() + self.creatives.len() + self.index.bindings) as u64;
+        // The base flow selects all rules.
+        self.offers.len() as u64 * columns + ruled * flows.selections + self.index.bindings as u64
+    }
+
+    /// Counts the cost of the flows in force again, after one of them changed.
+    pub(crate) fn recount_flows(&mut self) {
+        // All flows in force can be unrolled: that was checked when they were published.
+        self.index.flows = FlowCost::of(self, InForce::now(self), u64::MAX).unwrap_or_default();
+    }
+}

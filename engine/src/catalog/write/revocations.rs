@@ -1,0 +1,51 @@
+//! Members that take access away. An older copy of an entity does not bring their older value back (docs/reference/catalog.md).
+
+use crate::catalog::command::EntityKind;
+use crate::catalog::tenant::TenantCatalog;
+use crate::value::{Members, Value};
+
+/// A member that an update leaves as it is.
+pub(crate) struct Kept {
+    pub(crate) member: &'static str,
+    /// The stored state and the way to change it, as the end of a sentence about the entity.
+    pub(crate) reason: String,
+}
+
+impl TenantCatalog {
+    /// Returns the members of an update that would undo a revocation.
+    ///
+    /// A counter never goes down. A switch is turned back only by an update that has no other member than `id`.
+    pub(crate) fn kept(&self, kind: EntityKind, id: &str, patch: &Members) -> Vec<Kept> {
+        let offer = self.offers().by_id(id).filter(|_| kind == EntityKind::Offer);
+        let site = self.sites().by_id(id).filter(|_| kind == EntityKind::Site);
+        let mut kept = Vec::new();
+        let mut keep_switch = |member: &'static str, wanted: bool, state: &str| {
+            let is_turned = patch.get(member).is_some_and(|sent| *or(sent, &Value::Bool(false)) == Value::Bool(wanted));
+            if is_turned && patch.keys().any(|name| ![member, "id"].contains(&&**name)) {
+                let reason = format!("{state}: to change that, PUT {{\"{member}\": {wanted}}} with no other member");
+                kept.push(Kept { member, reason });
+            }
+        };
+        if offer.is_some_and(|offer| offer.body.emergency_excluded) {
+            keep_switch("emergencyExcluded", false, "stays excluded");
+        }
+        if site.is_some_and(|site| !site.body.trust_claimed_ids) {
+            keep_switch("trustClaimedIds", true, "still does not trust claimed ids");
+        }
+        if let Some(stored) = site.map(|site| site.body.token_version)
+            && let Some(sent) = patch.get("tokenVersion").and_then(|sent| or(sent, &Value::Number(0.0)).as_number())
+            // Any other number is left to be refused.
+            && (0.0..f64::from(stored)).contains(&sent)
+            && sent.fract() == 0.0
+        {
+            let reason = format!("stays at version {stored}: a lower version would make revoked tokens valid again");
+            kept.push(Kept { member: "tokenVersion", reason });
+        }
+        kept
+    }
+}
+
+/// Null resets a member to its default.
+fn or<'a>(sent: &'a Value, default: &'a Value) -> &'a Value {
+    if sent.is_null() { default } else { sent }
+}

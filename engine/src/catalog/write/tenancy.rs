@@ -1,0 +1,99 @@
+//! Tenants and their settings.
+
+use crate::catalog::Catalog;
+use crate::catalog::refusal::{Changed, Refusal, Touched};
+use crate::catalog::tenant::{TenantCatalog, TenantState};
+use crate::catalog::validate::common::text;
+use crate::catalog::validate::settings;
+use crate::catalog::write::apply::Stamp;
+use crate::fields::fault::Faults;
+use crate::fields::record::Field;
+use crate::keys::{Revision, TenantId};
+use crate::limits;
+use crate::model::rest::Rest;
+use crate::model::settings::Settings;
+use crate::value::{Members, Value};
+
+impl Catalog {
+    pub(crate) fn tenant_mut(&mut self, id: &TenantId) -> Result<&mut TenantCatalog, Refusal> {
+        self.tenants.get_mut(id).ok_or_else(|| Refusal::NotFound(format!("tenant {:?}", shown_tenant(id))))
+    }
+
+    pub(crate) fn create_tenant(&mut self, id: &TenantId, stamp: &Stamp<'_>) -> Result<Changed, Refusal> {
+        let fits = (1..=limits::TENANT_ID_BYTES_MAX).contains(&id.0.len())
+            && id.0.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"-_".contains(&byte));
+        if !fits {
+            let most = limits::TENANT_ID_BYTES_MAX;
+            let message = format!("must be 1 to {most} lower-case letters, digits, dashes or underscores");
+            return Err(Refusal::invalid("/tenant", message));
+        }
+        if self.tenants.contains_key(id) {
+            return Err(Refusal::conflict(format!("tenant {id} exists")));
+        }
+        if self.tenants.len() >= limits::TENANTS_MAX {
+            return Err(Refusal::conflict(format!("there are at most {} tenants", limits::TENANTS_MAX)));
+        }
+        let state = TenantState {
+            created_at: stamp.at,
+            revision: stamp.revision,
+            settings_revision: stamp.revision,
+            settings_updated_at: stamp.at,
+            ..TenantState::default()
+        };
+        self.tenants.insert(id.clone(), TenantCatalog { state, ..TenantCatalog::default() });
+        Ok(plain(&id.0, vec![Touched::Everything]))
+    }
+}
+
+/// Replaces the members of the settings that `patch` gives.
+pub(crate) fn update_settings(
+    tenant: &mut TenantCatalog,
+    patch: &Value,
+    expected: Option<Revision>,
+    stamp: &Stamp<'_>,
+) -> Result<Changed, Refusal> {
+    let actual = tenant.state.settings_revision;
+    if let Some(expected) = expected.filter(|expected| *expected != actual) {
+        return Err(Refusal::RevisionMismatch { expected, actual });
+    }
+    text::check_body(patch)?;
+    let Value::Map(patch) = patch else {
+        return Err(Refusal::invalid("", format!("must be an object, not {}", patch.kind())));
+    };
+    let Value::Map(stored) = tenant.settings().write() else { unreachable!("records write maps") };
+    let mut members = Members::clone(&stored);
+    members.extend(patch.iter().map(|(name, value)| (name.clone(), value.clone())));
+    members.retain(|name, _| !["revision", "updatedAt", "warnings"].contains(&&**name));
+    let (mut faults, mut conflicts) = (Faults::new(), Faults::new());
+    let read = Settings::read(&Value::Map(std::sync::Arc::new(members.clone())), &mut faults);
+    let Some(mut after) = read else {
+        let mut faults = faults.into_vec();
+        let rest = Rest::of(&members, &faults, |_| false);
+        if let Some(mut readable) = rest.read::<Settings>(&Members::new()) {
+            let mut found = Faults::new();
+            settings::check(&mut readable, tenant, &mut found);
+            faults.extend(rest.relevant(found.into_vec()));
+        }
+        return Err(Refusal::Invalid(faults));
+    };
+    settings::check(&mut after, tenant, &mut faults);
+    settings::check_removed_outcomes(&after, tenant, &mut conflicts);
+    Refusal::from_findings(faults, conflicts)?;
+    let before = tenant.settings();
+    let effect = if *before == after { Vec::new() } else { vec![Touched::Shared] };
+    tenant.remember_settings();
+    tenant.state.outcomes.set(&after.outcomes);
+    tenant.state.settings = after;
+    tenant.state.settings_revision = stamp.revision;
+    tenant.state.settings_updated_at = stamp.at;
+    Ok(plain("settings", effect))
+}
+
+fn shown_tenant(id: &TenantId) -> &str {
+    crate::catalog::entity::shown(&id.0)
+}
+
+/// Returns the result of a write to something that is not an entity.
+pub(crate) fn plain(id: &str, effect: Vec<Touched>) -> Changed {
+    Changed { id: id.to_owned(), kind: None, also: Vec::new(), new_caps: Vec::new(), effect }
+}

@@ -1,0 +1,80 @@
+//! Things that are valid, and likely not what their author meant.
+
+use crate::calendar::Calendar;
+use crate::catalog::command::EntityKind;
+use crate::catalog::entity::{Authored, for_kind};
+use crate::catalog::tenant::TenantCatalog;
+use crate::catalog::write::revocations::Kept;
+use crate::model::Status;
+use crate::model::site::SiteSlot;
+use crate::time::Timestamp;
+use crate::value::Value;
+
+impl TenantCatalog {
+    /// Returns a sentence for each way in which an entity will not act as its author may think. `sent` is the body that was just written.
+    pub fn warnings(&self, kind: EntityKind, id: &str, sent: &Value, now: Timestamp) -> Vec<String> {
+        let found =
+            for_kind!(kind, Body => Body::table(self).by_id(id).map(|row| (row.body.name(), row.body.status())));
+        let Some((name, status)) = found else { return Vec::new() };
+        let noun = kind.noun();
+        let mut warnings = Vec::new();
+        if status == Status::Draft {
+            let remedy = if kind == EntityKind::Flow { "publish it" } else { "set its status to active" };
+            warnings.push(format!("a draft {noun} is NOT LIVE: {remedy} to put it in force"));
+        } else if kind == EntityKind::Collection
+            && self.collections().by_id(id).is_some_and(|row| row.body.is_everything())
+        {
+            warnings.push("a collection without tags and offers holds every offer".to_owned());
+        }
+        if let Some(offer) = self.offers().by_id(id).filter(|_| kind == EntityKind::Offer && status == Status::Active)
+            && let Some(end) = &offer.body.schedule.end_date
+            && Calendar::of(self.settings()).resolve_end(end) <= now
+        {
+            warnings.push(format!("the offer {name:?} is active but NOT LIVE: its endDate {} has passed", end.0));
+        }
+        if let Some(creative) = self.creatives().by_id(id).filter(|_| kind == EntityKind::Creative)
+            && let Some(active) = creative.body.inspect_markup().active
+            && let Some(site) = self.site_refusing_active_html(&creative.body.channel_id.0)
+        {
+            warnings.push(format!(
+                "the creative {name:?} is NOT SHOWN on the site {site:?}, which lacks allowActiveHtml: it has {active}"
+            ));
+        }
+        let Some(sent) = sent.as_map() else { return warnings };
+        for Kept { member, reason } in self.kept(kind, id, sent) {
+            warnings.push(format!("{member} was not changed: the {noun} {name:?} {reason}"));
+        }
+        for (member, kind) in [("name", kind), ("category", EntityKind::Category)] {
+            if let Some(name) = sent.get(member).and_then(Value::as_text)
+                && let Some(twin) = self.other_spelling(kind, name)
+            {
+                let noun = kind.noun();
+                warnings
+                    .push(format!("the {noun} {name:?} differs from the {noun} {twin:?} only in case or white space"));
+            }
+        }
+        warnings
+    }
+
+    /// Returns the name of a site that has a slot on the channel with this id, and serves no active HTML. O(slots of all sites).
+    fn site_refusing_active_html(&self, channel: &str) -> Option<&str> {
+        let is_on_channel = |slot: &SiteSlot| {
+            let activity = self.activities().by_id(&slot.activity_id.0);
+            let placement = activity.and_then(|activity| self.placements().by_id(&activity.body.placement_id.0));
+            placement.is_some_and(|placement| placement.body.channel_id.0 == channel)
+        };
+        let mut sites = self.sites().iter().map(|site| &site.body);
+        sites
+            .find(|site| !site.allow_active_html && site.slots.iter().any(is_on_channel))
+            .map(|site| site.name.as_str())
+    }
+
+    /// Returns the name of an entity that differs from `name` only in case or white space. O(log entities).
+    pub fn other_spelling(&self, kind: EntityKind, name: &str) -> Option<&str> {
+        for_kind!(kind, Body => Body::table(self).other_spelling(name, Body::name))
+    }
+
+    pub(crate) fn status(&self, kind: EntityKind, id: &str) -> Option<Status> {
+        for_kind!(kind, Body => Some(Body::table(self).by_id(id)?.body.status()))
+    }
+}

@@ -1,0 +1,184 @@
+//! The certificate: a day's earnings as a share of the most that anybody could have earned with the paced budgets.
+//!
+//! For any worths of at least 0, `earned + missed + left over × worth` is at least the optimum. docs/reference/pacing.md has the proof.
+
+use bincode::{Decode, Encode};
+
+use crate::budget::worth::Worth;
+use crate::decide::analysis::situation::Situation;
+use crate::decide::case::Scratch;
+use crate::decide::kernel::decide;
+use crate::decide::rank::pacing::{score_before, worth_of};
+use crate::decide::request::{Explain, Request};
+use crate::keys::CapKey;
+use crate::limits::EXPLANATION_BUDGETS;
+use crate::model::flow::Arbitration;
+use crate::profile::command::decision::{Decision, Proposition, PropositionKind};
+use crate::profile::state::Profile;
+use crate::profile::state::view::{EscrowView, Free, Subject};
+use crate::snapshot::{Binding, Snapshot};
+use crate::time::Timestamp;
+
+/// The share of decisions that are ranked again.
+pub const SAMPLED_SHARE: f64 = 0.01;
+
+/// The gap between one decision and the best answer at the morning's worths.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct Missed {
+    /// The gap, in score. It is at least 0.
+    pub score: f64,
+    /// True if a limit without a worth has widened it: the customer's history, an unpaced cap, or an atomic channel.
+    pub is_loose: bool,
+}
+
+/// An escrow with the morning's worths, in which no paced cap is short. With `is_unlimited`, no other is either.
+struct Morning<'a> {
+    escrow: &'a dyn EscrowView,
+    is_unlimited: bool,
+}
+
+impl EscrowView for Morning<'_> {
+    fn free(&self, cap: CapKey, now: Timestamp) -> Option<Free> {
+        let free = self.escrow.free(cap, now);
+        let morning = free.map_or(Worth::ZERO, |free| free.morning);
+        let is_paced = free.is_some_and(|free| free.worth.max(morning) > Worth::ZERO);
+        if self.is_unlimited || is_paced { Some(Free { worth: morning, ..Free::unlimited(cap) }) } else { free }
+    }
+}
+
+fn regular(decision: &Decision) -> impl Iterator<Item = &Proposition> {
+    decision.propositions.iter().filter(|proposition| proposition.kind == PropositionKind::Regular)
+}
+
+/// Returns the sum of a decision's scores before pacing. `None` for a control group, which the certificate leaves out.
+/// `escrow` is the one that it was decided on. O(propositions).
+pub fn earned(snapshot: &Snapshot, escrow: &dyn EscrowView, decision: &Decision, now: Timestamp) -> Option<f64> {
+    let is_control = decision.arm.as_ref().is_some_and(|arm| arm.control);
+    (!is_control).then(|| regular(decision).map(|chosen| score_before(snapshot, escrow, chosen, now)).sum())
+}
+
+impl Situation<'_> {
+    /// Ranks again with the morning's worths and without limits. `decision` is the answer that was given here with `seed`.
+    /// Returns `None` for a control group, or if the work budget is exceeded. O(two decisions).
+    pub fn missed(&self, decision: &Decision, seed: u64) -> Option<Missed> {
+        let Situation { snapshot, subject, escrow, learned, request, at } = *self;
+        let cost: f64 = regular(decision)
+            .map(|chosen| worth_of(snapshot, escrow, chosen, at.now, |free| free.morning).score())
+            .sum();
+        let had = earned(snapshot, escrow, decision, at.now)? - cost;
+        let mut request = Request { explain: Explain::Off, arbitration: Some(Arbitration::Optimal), ..request.clone() };
+        // Without limits, a mandatory offer that the answer did not have would take a place and earn nothing.
+        let mandatory = snapshot.parts.iter().flat_map(|part| {
+            let running = part
+                .segment
+                .mandatory
+                .iter()
+                .filter(|(position, until)| at.now < *until && part.present.has(*position));
+            running.map(|(position, _)| part.segment.keys[*position as usize])
+        });
+        request
+            .exclude_offers
+            .extend(mandatory.filter(|offer| decision.propositions.iter().all(|chosen| chosen.offer != *offer)));
+        let mut scratch = Scratch::new();
+        scratch.steps = Some(snapshot.shared.decision_steps.saturating_mul(EXPLANATION_BUDGETS));
+        let (binding, scratch) = (&mut Binding::new(), &mut scratch);
+        let mut best = |subject, is_unlimited| {
+            scratch.ignores_coupling = is_unlimited;
+            let escrow = Morning { escrow, is_unlimited };
+            let best = decide(snapshot, subject, binding, &escrow, learned, &request, at, seed, scratch);
+            best.remarks.over_budget.is_none().then(|| regular(&best).map(|chosen| chosen.score).sum::<f64>())
+        };
+        let fresh = subject.profile.map(Profile::without_contacts);
+        let (free, limited) = (best(Subject { profile: fresh.as_ref(), ..subject }, true)?, best(subject, false)?);
+        Some(Missed { score: (free.max(limited) - had).max(0.0), is_loose: free > limited })
+    }
+}
+
+/// The sums of one day's decisions. Those of several nodes add up.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Encode, Decode)]
+pub struct Earnings {
+    decisions: u64,
+    /// The sum of their scores before pacing.
+    earned: f64,
+    /// The decisions that were ranked again, and those of them that were loose.
+    samples: u64,
+    loose: u64,
+    /// The sum, the sum of squares and the largest of the samples' missed scores.
+    missed: f64,
+    squares: f64,
+    largest: f64,
+}
+
+/// An upper bound of what a day could have earned. Amounts are sums of scores.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Certificate {
+    /// The number of decisions that it covers.
+    pub decisions: u64,
+    /// The number of those that were ranked again.
+    pub samples: u64,
+    /// Their earnings.
+    pub earned: f64,
+    /// The estimate of the bound.
+    pub at_most: f64,
+    /// Half the width of a 95 % interval around `at_most`. It is 0 if every decision was a sample.
+    pub plus_minus: f64,
+    /// True if limits without a worth have widened the bound in more than 1 % of the samples.
+    pub is_loose: bool,
+}
+
+impl Earnings {
+    /// Counts a decision with the result of [`earned`].
+    pub fn count(&mut self, earned: f64) {
+        self.decisions += 1;
+        self.earned += earned;
+    }
+
+    /// Counts a decision that was ranked again. It must be counted with [`Earnings::count`] too.
+    pub fn sample(&mut self, Missed { score, is_loose }: Missed) {
+        let loose = is_loose.into();
+        self.add(&Earnings {
+            samples: 1,
+            loose,
+            missed: score,
+            squares: score * score,
+            largest: score,
+            ..Self::default()
+        });
+    }
+
+    /// Adds the sums of other decisions.
+    pub fn add(&mut self, other: &Earnings) {
+        *self = Earnings {
+            decisions: self.decisions.saturating_add(other.decisions),
+            earned: self.earned + other.earned,
+            samples: self.samples.saturating_add(other.samples),
+            loose: self.loose.saturating_add(other.loose),
+            missed: self.missed + other.missed,
+            squares: self.squares + other.squares,
+            largest: self.largest.max(other.largest),
+        };
+    }
+
+    /// Returns the certificate; `None` without a sample or without earnings. `left_over` is the sum of unused units × their morning's worth.
+    ///
+    /// Most decisions miss nothing, so a normal interval is too narrow. The rule of three adds the rare gaps that no sample has met
+    /// (Hanley and Lippman-Hand, 1983). Each counts as the largest gap seen, or as a decision's mean earnings.
+    pub fn certificate(&self, left_over: f64) -> Option<Certificate> {
+        let Earnings { decisions, earned, samples, .. } = *self;
+        if samples == 0 || earned <= 0.0 {
+            return None;
+        }
+        let (all, sampled) = (decisions.max(samples) as f64, samples as f64);
+        let mean = self.missed / sampled;
+        let variance = (self.squares - self.missed * mean).max(0.0) / (sampled - 1.0).max(1.0);
+        let error = 1.96 * libm::sqrt(variance / sampled) + 3.0 * self.largest.max(earned / all) / sampled;
+        Some(Certificate {
+            decisions,
+            samples,
+            earned,
+            at_most: earned + mean * all + left_over,
+            plus_minus: error * all * libm::sqrt(1.0 - sampled / all),
+            is_loose: self.loose.saturating_mul(100) > samples,
+        })
+    }
+}

@@ -1,0 +1,274 @@
+//! Forecasts: recorded decisions are made again, day after day, and what each takes is missing for the next (docs/reference/forecast.md).
+//!
+//! A forecast reads only traces, catalogs and balances, so it counts nothing. The same inputs give the same result.
+
+mod pools;
+mod run;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+pub use self::pools::Balance;
+use self::run::{Run, Visit};
+use crate::codec;
+use crate::decide::analysis::what_if::Under;
+use crate::decide::request::Request;
+use crate::decide::trace::Trace;
+use crate::keys::{CapKey, CustomerId, OfferKey};
+use crate::limits::{FORECAST_BYTES, FORECAST_DAY_VISITS, FORECAST_EXPLAINED, FORECAST_VISITS};
+use crate::profile::command::decision::RemovalReason;
+use crate::profile::state::Profile;
+use crate::profile::store::access::ProfileId;
+use crate::profile::store::symbols::Symbols;
+use crate::time::{DAY_MS, Span, Timestamp};
+
+/// The worths move after this many visits.
+const VISITS_PER_STEP: u64 = 4;
+/// The limits on visits are for answers of this many propositions. Larger answers leave fewer visits.
+const USUAL_PROPOSITIONS: u64 = 5;
+
+/// One recorded decision, ready to be made again.
+#[derive(Debug)]
+pub struct Visitor {
+    trace: Trace,
+    request: Request,
+    profile: Profile,
+    symbols: Symbols,
+}
+
+impl Visitor {
+    /// Prepares a trace. O(profile).
+    pub fn new(trace: Trace) -> Self {
+        let (profile, symbols) = trace.customer();
+        let mut request = Request { counters: false, ..trace.recorded.request.clone() };
+        request.exclude_offers.retain(|offer| !trace.recorded.refused.contains(offer));
+        Visitor { request, profile: profile.unwrap_or_default(), symbols, trace }
+    }
+
+    /// Returns the most propositions that its request allows.
+    fn most_propositions(&self) -> u64 {
+        let in_slots = self.request.slots.iter().map(|slot| u64::from(slot.limit)).reduce(|sum, limit| sum + limit);
+        in_slots.into_iter().chain(self.request.limit.map(u64::from)).min().unwrap_or(USUAL_PROPOSITIONS)
+    }
+
+    /// Returns true if the customer had seen an offer on an earlier day.
+    pub fn is_returning(&self) -> bool {
+        self.profile.exposures.first().is_some_and(|first| first.at() < self.trace.recorded.frame.day.from)
+    }
+}
+
+/// The decisions that each day of a forecast has.
+#[derive(Clone, Debug)]
+pub struct Demand {
+    /// The recorded decisions that stand for all. There must be at least one.
+    pub visitors: Arc<[Visitor]>,
+    /// The number of decisions a day.
+    pub per_day: u64,
+    /// Their proportions over the 24 equal parts of a day. All 0 means an even spread.
+    pub by_hour: [u64; 24],
+    /// The share of a day's customers who came on an earlier day, 0–1.
+    pub returning: f64,
+}
+
+impl Demand {
+    /// Returns the instant of a day by which `share` of its decisions are made.
+    fn instant(&self, day: Span, share: f64) -> Timestamp {
+        let by_hour = if self.by_hour == [0; 24] { [1; 24] } else { self.by_hour }.map(|count| count as f64);
+        let (mut left, mut hours) = (share * by_hour.iter().sum::<f64>(), 0.0);
+        for count in by_hour {
+            if left < count {
+                hours += left / count;
+                break;
+            }
+            (left, hours) = (left - count, hours + 1.0);
+        }
+        day.from.plus_ms((hours / 24.0 * day.until.since_ms(day.from) as f64) as i64).min(day.until.plus_ms(-1))
+    }
+}
+
+/// The forecast of one offer. Counts are real propositions.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Outcome {
+    /// Its propositions on each day. Days at the end without any are missing.
+    pub by_day: Vec<u64>,
+    /// The first time that one of its global caps has no unit left.
+    pub exhausted_at: Option<Timestamp>,
+    /// The explained visits that do not propose it, by reason.
+    pub lost: BTreeMap<RemovalReason, u64>,
+}
+
+/// A forecast under way, of the catalog in force and perhaps of a changed one.
+pub struct Forecast {
+    demand: Demand,
+    span: Span,
+    /// The simulated decisions of a whole day, and the number of real ones that each stands for.
+    visits_per_day: u64,
+    weight: u64,
+    /// One visit in this many is explained.
+    explained_one_in: u64,
+    /// The visits so far, and those of them that were explained.
+    visits: u64,
+    explained: u64,
+    /// The days so far. The last one is under way.
+    days: Vec<Span>,
+    /// The number of the next visit within that day.
+    next: u64,
+    is_done: bool,
+    runs: Vec<Run>,
+    /// The propositions that the first offer has in the last run, in the place of the second offer in the first run.
+    displaced: BTreeMap<(OfferKey, OfferKey), u64>,
+}
+
+impl Forecast {
+    /// Begins at the start of `span`. `catalogs` holds the one in force, and then the changed one if there is any. O(offers + visitors).
+    pub fn new(catalogs: &[Under<'_>], balances: &BTreeMap<CapKey, Balance>, demand: Demand, span: Span) -> Self {
+        let length_ms = span.until.since_ms(span.from).unsigned_abs();
+        let days = length_ms.div_ceil(DAY_MS.unsigned_abs()).max(1);
+        let bytes: usize = demand.visitors.iter().map(|visitor| codec::decoded_size(&visitor.profile)).sum();
+        let fitting = (FORECAST_BYTES * demand.visitors.len() / bytes.max(1)).max(1) as u64;
+        let size = demand
+            .visitors
+            .iter()
+            .map(Visitor::most_propositions)
+            .sum::<u64>()
+            .div_ceil(USUAL_PROPOSITIONS * demand.visitors.len().max(1) as u64);
+        let most = (FORECAST_VISITS / days).min(FORECAST_DAY_VISITS) / size.max(1);
+        let weight = demand.per_day.div_ceil(most.min(fitting).max(1)).max(1);
+        let visits_per_day = (demand.per_day + weight / 2) / weight;
+        let calendar = catalogs.last().expect("there is a catalog").snapshot.calendar();
+        Forecast {
+            explained_one_in: (visits_per_day * length_ms / DAY_MS.unsigned_abs() / FORECAST_EXPLAINED).max(1),
+            days: vec![calendar.frame(span.from).day],
+            runs: catalogs.iter().map(|under| Run::new(*under, balances, weight, span.from)).collect(),
+            is_done: demand.visitors.is_empty(),
+            demand,
+            span,
+            visits_per_day,
+            weight,
+            visits: 0,
+            explained: 0,
+            next: 0,
+            displaced: BTreeMap::new(),
+        }
+    }
+
+    /// Makes the next visit or begins the next day. Returns false once the forecast is complete. `catalogs` must begin with those of [`Forecast::new`].
+    pub fn advance(&mut self, catalogs: &[Under<'_>]) -> bool {
+        let (day, number) = (self.days.len() - 1, self.next);
+        if self.is_done {
+            return false;
+        }
+        if number == self.visits_per_day {
+            self.begin_day(catalogs);
+            return !self.is_done;
+        }
+        self.next += 1;
+        let now = self.demand.instant(self.days[day], (number as f64 + 0.5) / self.visits_per_day as f64);
+        if !self.span.contains(now) {
+            return true;
+        }
+        let visitors = Arc::clone(&self.demand.visitors);
+        let (visitor, id) = visitor(&visitors, number);
+        let visit = Visit { visitor, id, now, day, seed: xxh3_64_with_seed(&number.to_le_bytes(), day as u64) };
+        let (last, mut answers) = (self.runs.len() - 1, Vec::new());
+        for (index, (run, under)) in self.runs.iter_mut().zip(catalogs).enumerate() {
+            if number.is_multiple_of(VISITS_PER_STEP) {
+                run.pools.step(now);
+            }
+            if index == last && visit.seed.is_multiple_of(self.explained_one_in) {
+                run.explain(*under, &visit);
+                self.explained += 1;
+            }
+            answers.push(run.visit(*under, &visit, self.weight));
+        }
+        self.visits += 1;
+        self.note_displaced(&answers[0], &answers[last]);
+        true
+    }
+
+    /// Pairs the propositions that a visit has only after the changes with those that it had only before.
+    fn note_displaced(&mut self, before: &BTreeMap<OfferKey, u64>, after: &BTreeMap<OfferKey, u64>) {
+        let more = |own: &BTreeMap<OfferKey, u64>, other: &BTreeMap<OfferKey, u64>| -> Vec<(OfferKey, u64)> {
+            own.iter()
+                .map(|(offer, count)| (*offer, count.saturating_sub(other.get(offer).copied().unwrap_or(0))))
+                .collect()
+        };
+        let mut losses = more(before, after);
+        for (gainer, mut gained) in more(after, before) {
+            for (loser, lost) in &mut losses {
+                let moved = gained.min(*lost);
+                if moved > 0 {
+                    *self.displaced.entry((gainer, *loser)).or_default() += moved;
+                    (gained, *lost) = (gained - moved, *lost - moved);
+                }
+            }
+        }
+    }
+
+    /// Returns the real decisions that a number of explained visits stand for, as in [`Outcome::lost`].
+    pub fn decisions_behind(&self, explained: u64) -> u64 {
+        (explained * self.visits).checked_div(self.explained).unwrap_or(0) * self.weight
+    }
+
+    fn begin_day(&mut self, catalogs: &[Under<'_>]) {
+        let from = self.days[self.days.len() - 1].until;
+        self.is_done = from >= self.span.until;
+        let Some(last) = catalogs.get(self.runs.len() - 1).filter(|_| !self.is_done) else { return };
+        self.days.push(last.snapshot.calendar().frame(from).day);
+        self.next = 0;
+        for (run, under) in self.runs.iter_mut().zip(catalogs) {
+            run.pools.begin_day(*under, from);
+        }
+        for number in 0..self.visits_per_day {
+            let (_, id) = visitor(&self.demand.visitors, number);
+            let draw = xxh3_64_with_seed(id.customer.0.as_bytes(), self.days.len() as u64) as f64 / u64::MAX as f64;
+            if draw >= self.demand.returning {
+                self.runs.iter_mut().for_each(|run| run.forget(&id));
+            }
+        }
+    }
+
+    /// Returns the decisions that each day has.
+    pub fn demand(&self) -> &Demand {
+        &self.demand
+    }
+
+    /// Returns the days so far.
+    pub fn days(&self) -> &[Span] {
+        &self.days
+    }
+
+    /// Returns the number of real decisions that a simulated one stands for. Counts are multiples of it, except at the end of a budget.
+    pub fn weight(&self) -> u64 {
+        self.weight
+    }
+
+    /// Returns the offers' results under the catalog in force.
+    pub fn in_force(&self) -> &BTreeMap<OfferKey, Outcome> {
+        &self.runs[0].offers
+    }
+
+    /// Returns the offers' results under the last catalog.
+    pub fn changed(&self) -> &BTreeMap<OfferKey, Outcome> {
+        &self.runs[self.runs.len() - 1].offers
+    }
+
+    /// Returns the offers whose places an offer takes through the changes, with the net number of propositions.
+    pub fn taken_by(&self, offer: OfferKey) -> impl Iterator<Item = (OfferKey, u64)> {
+        let own = self.displaced.range((offer, OfferKey(0))..=(offer, OfferKey(u32::MAX)));
+        own.filter_map(move |((_, other), count)| {
+            let given_back = self.displaced.get(&(*other, offer)).copied().unwrap_or(0);
+            (*count > given_back).then(|| (*other, count - given_back))
+        })
+    }
+}
+
+/// Returns the visitor of a day's `number`th visit, and the simulated customer. Each pass over the visitors has customers of its own.
+fn visitor(visitors: &[Visitor], number: u64) -> (&Visitor, ProfileId) {
+    let count = visitors.len() as u64;
+    let (visitor, pass) = (&visitors[(number % count) as usize], number / count);
+    let customer = CustomerId::new(format!("{pass} {}", visitor.request.customer.0));
+    (visitor, ProfileId { tenant: visitor.request.tenant.clone(), customer })
+}

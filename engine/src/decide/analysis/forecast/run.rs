@@ -1,0 +1,204 @@
+//! One catalog's part of a forecast: its pools, its customers' histories and its results.
+
+use std::collections::BTreeMap;
+
+use super::pools::{Balance, Pools};
+use super::{Outcome, Visitor};
+use crate::catalog::outcomes::IMPRESSION;
+use crate::decide::analysis::what_if::Under;
+use crate::decide::request::{Explain, Request};
+use crate::decide::{Scratch, Taking, decide, take_of};
+use crate::keys::{CapKey, OfferKey};
+use crate::limits::EXPLANATION_BUDGETS;
+use crate::model::settings::Sentiment;
+use crate::profile::apply::apply;
+use crate::profile::command::decision::{Proposition, PropositionKind};
+use crate::profile::command::planning::{Proposed, RespondRequest, plan_respond};
+use crate::profile::command::{
+    DecisionId, Idempotency, Position, ShardCommand, ShardCommandV1, ShardOp, Take, TakeAccount,
+};
+use crate::profile::state::Profile;
+use crate::profile::state::view::{Instant, Subject};
+use crate::profile::store::access::{ProfileId, StateReader, StateWriter};
+use crate::profile::store::shard::ShardState;
+use crate::snapshot::Binding;
+use crate::time::Timestamp;
+
+/// A visit is decided at most this often. The last answer goes to all its customers that are left.
+const PARTS_MAX: usize = 16;
+
+/// One simulated decision.
+pub(super) struct Visit<'a> {
+    pub(super) visitor: &'a Visitor,
+    /// The simulated customer. One recorded customer can stand behind many.
+    pub(super) id: ProfileId,
+    pub(super) now: Timestamp,
+    /// The day of the forecast, from 0.
+    pub(super) day: usize,
+    /// Differs from visit to visit.
+    pub(super) seed: u64,
+}
+
+impl Visit<'_> {
+    /// Returns the recorded request under the simulated customer's id, so that those behind one visitor draw ties and holdouts independently.
+    fn request(&self) -> Request {
+        Request { customer: self.id.customer.clone(), ..self.visitor.request.clone() }
+    }
+}
+
+pub(super) struct Run {
+    pub(super) pools: Pools,
+    /// The histories of the simulated customers. Their attributes stay with the visitors.
+    histories: ShardState,
+    scratch: Scratch,
+    pub(super) offers: BTreeMap<OfferKey, Outcome>,
+}
+
+impl Run {
+    pub(super) fn new(under: Under<'_>, balances: &BTreeMap<CapKey, Balance>, weight: u64, now: Timestamp) -> Self {
+        let pools = Pools::new(under, balances, weight, now);
+        let exhausted =
+            pools.exhausted(under).map(|offer| (offer, Outcome { exhausted_at: Some(now), ..Outcome::default() }));
+        Run { offers: exhausted.collect(), pools, histories: ShardState::new(), scratch: Scratch::new() }
+    }
+
+    /// Replaces a simulated customer with a new one, who is as recorded.
+    pub(super) fn forget(&mut self, id: &ProfileId) {
+        self.histories.put_profile(id, Profile::default());
+    }
+
+    fn profile(&self, visit: &Visit<'_>) -> Profile {
+        let mut profile = visit.visitor.profile.clone();
+        if let Some(history) = self.histories.profile(&visit.id) {
+            (profile.exposures, profile.interactions) = (history.exposures.clone(), history.interactions.clone());
+        }
+        profile
+    }
+
+    /// Counts the reason of each offer that a visit would not get. Takes nothing. O(offers).
+    pub(super) fn explain(&mut self, under: Under<'_>, visit: &Visit<'_>) {
+        let (Visitor { trace, symbols, .. }, profile) = (visit.visitor, self.profile(visit));
+        let request = Request { explain: Explain::Full { limit: u32::MAX }, ..visit.request() };
+        let at = Instant { now: visit.now, frame: under.snapshot.calendar().frame(visit.now) };
+        let (subject, mut scratch) = (Subject { profile: Some(&profile), symbols }, Scratch::new());
+        scratch.steps = Some(under.catalog.quotas().decision_steps.saturating_mul(EXPLANATION_BUDGETS));
+        let (binding, learned) = (&mut Binding::new(), trace.learned());
+        let decision =
+            decide(under.snapshot, subject, binding, &self.pools, learned, &request, &at, visit.seed, &mut scratch);
+        for removed in decision.explanation.iter().flat_map(|explanation| &explanation.removed) {
+            *self.offers.entry(removed.offer).or_default().lost.entry(removed.reason).or_default() += 1;
+        }
+    }
+
+    /// Decides for the `weight` real customers of a visit, and counts each proposition as seen. Returns the propositions of each offer.
+    ///
+    /// If an offer's units suffice only for some of those customers, it decides again for the others.
+    pub(super) fn visit(&mut self, under: Under<'_>, visit: &Visit<'_>, weight: u64) -> BTreeMap<OfferKey, u64> {
+        let (Visitor { trace, symbols, .. }, profile, now) = (visit.visitor, self.profile(visit), visit.now);
+        let request = &visit.request();
+        let (snapshot, subject) = (under.snapshot, Subject { profile: Some(&profile), symbols });
+        let (at, binding) = (Instant { now, frame: snapshot.calendar().frame(now) }, &mut Binding::new());
+        let (mut delivered, mut waiting, mut take) = (BTreeMap::new(), weight, None);
+        for parts_left in (0..PARTS_MAX).rev() {
+            let decision = decide(
+                snapshot,
+                subject,
+                binding,
+                &self.pools,
+                trace.learned(),
+                request,
+                &at,
+                visit.seed,
+                &mut self.scratch,
+            );
+            let is_control = decision.arm.as_ref().is_some_and(|arm| arm.control);
+            let pays = |chosen: &Proposition| chosen.kind == PropositionKind::Regular && !is_control;
+            let rooms = decision.propositions.iter().map(|chosen| self.pools.room(under, chosen, pays(chosen), now));
+            let served = rooms.filter(|_| parts_left > 0).fold(waiting, u64::min).max(1);
+            // The simulated customer gets the history of the last part. `enrolls` makes a take of every answer, so that impressions find it.
+            let id = DecisionId(visit.seed);
+            let taking = Taking {
+                decision: id,
+                idempotency: None,
+                supersedes: None,
+                contended: false,
+                enrolls: true,
+                page: None,
+                provenance: Default::default(),
+            };
+            take = take_of(snapshot, subject, binding, &self.pools, request, &decision, &at, taking);
+            for (chosen, taken) in decision.propositions.iter().zip(take.iter().flat_map(|take| &take.propositions)) {
+                let count = served.min(self.pools.room(under, chosen, false, now));
+                let were_last = self.pools.take(under, chosen, count, pays(chosen).then_some(taken.score), now);
+                let outcome = self.offers.entry(chosen.offer).or_default();
+                outcome.by_day.resize(visit.day + 1, 0);
+                outcome.by_day[visit.day] += count;
+                outcome.exhausted_at = outcome.exhausted_at.or(were_last.then_some(now));
+                *delivered.entry(chosen.offer).or_default() += count;
+            }
+            waiting -= served;
+            if waiting == 0 {
+                break;
+            }
+        }
+        let local = snapshot.customer_instant(subject, now).unwrap_or(at);
+        if let Some(take) = take {
+            self.record(under, visit, profile, take, &local);
+        }
+        delivered
+    }
+
+    /// Applies the customer's own part of a take, and the impressions that a channel would report.
+    fn record(&mut self, under: Under<'_>, visit: &Visit<'_>, profile: Profile, mut take: Take, at: &Instant) {
+        let (Profile { exposures, interactions, .. }, ProfileId { tenant, customer }) = (profile, &visit.id);
+        self.histories.put_profile(&visit.id, Profile { exposures, interactions, ..Profile::default() });
+        for units in take.propositions.iter_mut().map(|chosen| &mut chosen.takes).chain([&mut take.counts]) {
+            units.retain(|unit| matches!(unit.account, TakeAccount::Profile { .. }));
+        }
+        let (propositions, decision, answerable_until) =
+            (take.propositions.clone(), take.decision, take.answerable_until);
+        self.apply(ShardOp::Take(Box::new(take)), at.now);
+        for (chosen, rank) in propositions.iter().zip(1..).filter(|(chosen, _)| !chosen.implied_impression) {
+            let request = RespondRequest {
+                tenant: tenant.clone(),
+                customer: customer.clone(),
+                idempotency: Idempotency {
+                    key: u128::from(visit.seed) << 16 | u128::from(rank),
+                    body: 0,
+                    until: at.now,
+                },
+                proposition: Some(Proposed { decision, rank, decided_at: at.now, answerable_until, evidence: false }),
+                provenance: Default::default(),
+                feature_bins: Vec::new(),
+                offer: chosen.offer,
+                creative: chosen.creative,
+                channel: chosen.channel,
+                placement: chosen.placement,
+                outcome: IMPRESSION,
+                sentiment: Sentiment::Neutral,
+                value: None,
+                order: None,
+                client_time: None,
+                opt_out: None,
+                withheld: false,
+            };
+            let respond = plan_respond(under.catalog, self.histories.profile(&visit.id), &self.pools, request, at);
+            self.apply(ShardOp::Respond(Box::new(respond)), at.now);
+        }
+    }
+
+    fn apply(&mut self, op: ShardOp, now: Timestamp) {
+        let (position, revision) = (Position::default(), self.histories.fence());
+        apply(
+            &mut self.histories,
+            position,
+            &ShardCommand::V1(ShardCommandV1 {
+                now,
+                leader: position.leader,
+                revision,
+                op,
+                caller: Default::default(),
+            }),
+        );
+    }
+}

@@ -1,0 +1,6 @@
+//! Analyses that run the decision pipeline without serving a customer.
+
+pub mod certificate;
+pub mod forecast;
+pub(super) mod situation;
+pub mod what_if;

@@ -1,0 +1,59 @@
+//! The inputs of a decision, for questions about single offers.
+
+use crate::decide::case::{Case, measured, recent_history};
+use crate::decide::qualify::{self, FlowEvaluation};
+use crate::decide::request::Request;
+use crate::decide::slots;
+use crate::learn::Learned;
+use crate::profile::state::view::{EscrowView, Instant, Subject};
+use crate::snapshot::{Binding, Snapshot};
+
+/// One request of one customer at one instant.
+#[derive(Clone, Copy)]
+pub struct Situation<'a> {
+    /// The catalog.
+    pub snapshot: &'a Snapshot,
+    /// The customer.
+    pub subject: Subject<'a>,
+    /// The shard's units of global caps.
+    pub escrow: &'a dyn EscrowView,
+    /// The evidence that propensities come from.
+    pub learned: &'a Learned,
+    /// The request.
+    pub request: &'a Request,
+    /// The instant, on the tenant's calendar.
+    pub at: &'a Instant,
+}
+
+impl Situation<'_> {
+    /// Loads the facts of the request's flow, as a decision does, and hands them to `evaluate`.
+    pub(crate) fn examine<T>(
+        &self,
+        binding: &mut Binding,
+        steps: Option<u32>,
+        evaluate: impl for<'c> FnOnce(&Case<'c>, FlowEvaluation<'c>, &Binding) -> T,
+    ) -> T {
+        let Situation { snapshot, subject, escrow, learned, request, at } = *self;
+        binding.follow(&snapshot.names, subject.symbols);
+        binding.open.follow(snapshot.parts.iter().map(|part| &part.segment.schedules), at);
+        let (shared, profile) = (&*snapshot.shared, subject.profile);
+        let (measured, local) = (measured(snapshot, profile, request, at), snapshot.customer_instant(subject, at.now));
+        let case = Case {
+            snapshot,
+            shared,
+            profile,
+            escrow,
+            request,
+            at: local.as_ref().unwrap_or(at),
+            tenant_frame: &at.frame,
+            learned,
+            seed: 0,
+            steps: steps.unwrap_or(shared.decision_steps),
+            history: recent_history(snapshot, profile),
+            measured: &measured,
+        };
+        let flow = slots::choose_flow(shared, request).unwrap_or(&shared.flows[shared.base_flow]);
+        let (flow, facts) = qualify::lead(&case, flow, subject, binding, &mut Vec::new());
+        evaluate(&case, FlowEvaluation::bare(flow, facts), binding)
+    }
+}

@@ -1,0 +1,216 @@
+//! The values that a rule, filter, guardrail or policy compared when it removed an offer.
+
+use std::collections::BTreeSet;
+
+use bincode::{Decode, Encode};
+
+use crate::catalog::TenantCatalog;
+use crate::decide::analysis::situation::Situation;
+use crate::expr::meter::condition_steps;
+use crate::expr::operator::Operator;
+use crate::expr::{
+    self, Ast, BinaryOperator, Condition, Environment, Name, NodeId, NodeKind, Resolver, Source, compare,
+};
+use crate::limits::COMPARISONS_MAX;
+use crate::model::filter::FilterCondition;
+use crate::model::flow::Node;
+use crate::model::policy::PolicyConfig;
+use crate::model::rule::RuleConfig;
+use crate::profile::command::decision::{RemovalReason, Removed};
+use crate::profile::store::attributes::AttributeType;
+use crate::snapshot::Binding;
+use crate::snapshot::logic::facts::OfferFacts;
+use crate::snapshot::slots::Names;
+use crate::value::Value;
+
+/// One test, such as `customer.age gte 18`, for one customer.
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
+pub struct Comparison {
+    /// The test, as it was authored.
+    pub test: Test,
+    /// The names that it read, each with its value.
+    pub inputs: Vec<(Name, Value)>,
+    /// Its result. `None` is unknown.
+    pub result: Option<bool>,
+    /// The types of its two sides, if it is unknown because they differ.
+    pub mismatch: Option<(AttributeType, AttributeType)>,
+}
+
+/// The authored side of a [`Comparison`].
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
+pub enum Test {
+    /// An operator and its value.
+    Condition(String, Value),
+    /// One term of an expression, between its `&&` and `||`.
+    Expression(String),
+    /// Membership of a segment.
+    Segment(String),
+}
+
+impl Situation<'_> {
+    /// Returns the comparisons behind each of `removed`. Stages that compare no values have none. `catalog` is that of the snapshot.
+    pub fn comparisons(&self, catalog: &TenantCatalog, removed: &[Removed]) -> Vec<Vec<Comparison>> {
+        self.examine(&mut Binding::new(), None, |case, evaluation, _| {
+            let of_one = |removed: &Removed| {
+                let (part, position) = case.locate(case.snapshot.global(removed.offer)?);
+                let at = OfferFacts::new(&evaluation.facts, case.shared, &part.segment, position);
+                Probe { at: &at, names: &case.snapshot.names }.removal(catalog, removed)
+            };
+            removed
+                .iter()
+                .map(|removed| of_one(removed).filter(|_| !evaluation.facts.meter.is_exceeded()).unwrap_or_default())
+                .collect()
+        })
+    }
+}
+
+/// Evaluates authored tests for one offer.
+#[derive(Clone, Copy)]
+struct Probe<'p, 'a, 'b> {
+    at: &'p OfferFacts<'a, 'b>,
+    names: &'p Names,
+}
+
+impl Resolver for Probe<'_, '_, '_> {
+    fn resolve(&mut self, name: &Name) -> Source {
+        Source::Constant(self.value(name))
+    }
+}
+
+impl Probe<'_, '_, '_> {
+    fn removal(self, catalog: &TenantCatalog, removed: &Removed) -> Option<Vec<Comparison>> {
+        #[expect(clippy::wildcard_enum_match_arm, reason = "the other stages and policies compare no values")]
+        match removed.reason {
+            RemovalReason::Rule(rule) => match &**catalog.rule_config(rule)? {
+                RuleConfig::AttributeCondition(config) => Some(vec![self.condition(config.condition())]),
+                RuleConfig::OfferAttribute(config) => Some(vec![self.condition(config.condition())]),
+                RuleConfig::MetricCondition(config) => Some(vec![self.condition(config.condition())]),
+                RuleConfig::Expression(config) => self.expression(&config.expression),
+                RuleConfig::SegmentRequired(config) => Some(self.segments(&config.required_segments, false)),
+                RuleConfig::PropensityThreshold(_) | RuleConfig::RecencyCheck(_) => None,
+            },
+            RemovalReason::Eligibility => {
+                Some(self.segments(&catalog.offers().get(removed.offer)?.body.eligibility.required_segments, false))
+            }
+            RemovalReason::Guardrail(guardrail) => {
+                self.expression(&catalog.guardrails().get(guardrail)?.body.expression)
+            }
+            RemovalReason::Filter { flow, node } => {
+                let nodes = catalog.current_version(flow)?.config.all_nodes();
+                let Node::Filter(filter) = &nodes.get(usize::from(node))?.node else { return None };
+                Some(
+                    filter
+                        .conditions()
+                        .into_iter()
+                        .take(COMPARISONS_MAX)
+                        .map(|condition| self.filter(condition))
+                        .collect(),
+                )
+            }
+            RemovalReason::Policy(policy) => match &**catalog.policy_config(policy)? {
+                PolicyConfig::MetricCondition(config) => Some(vec![self.condition(config.condition())]),
+                PolicyConfig::SegmentExclusion(config) => Some(self.segments(&config.exclude_segments, true)),
+                _ => None,
+            },
+            _ => None,
+        }
+    }
+
+    fn value(self, name: &Name) -> Value {
+        match self.names.clone().resolve(name) {
+            Source::Fact(slot) if usize::from(slot.0) < self.at.facts.facts.len() => self.at.fact(slot).clone(),
+            Source::Offer(field) if usize::from(field) < self.at.segment.fields.len() => self.at.offer(field),
+            Source::Fact(_) | Source::Offer(_) | Source::Constant(_) => Value::Null,
+        }
+    }
+
+    /// Lists the segments that removed the offer: those that the customer is in, or is not in.
+    fn segments(self, segments: &[String], is_member: bool) -> Vec<Comparison> {
+        let is_in = |name: &str| self.names.find_segment(name).is_some_and(|segment| self.at.facts.is_in(segment));
+        let decisive = segments.iter().filter(|name| is_in(name) == is_member).take(COMPARISONS_MAX);
+        decisive
+            .map(|name| Comparison {
+                test: Test::Segment(name.clone()),
+                inputs: Vec::new(),
+                result: Some(is_member),
+                mismatch: None,
+            })
+            .collect()
+    }
+
+    fn condition(self, (name, condition): (Name, Condition)) -> Comparison {
+        let actual = self.value(&name);
+        let is_paid = self.at.facts.meter.spend(condition_steps(&actual, &condition.expected));
+        let result = is_paid.then(|| condition.test(&actual, self.at.calendar())).flatten();
+        let orders = matches!(
+            condition.operator,
+            Operator::Gt | Operator::Gte | Operator::Lt | Operator::Lte | Operator::Between
+        );
+        let left = if orders { std::slice::from_ref(&actual) } else { members(&actual) };
+        let mismatch = mismatch(left, members(&condition.expected)).filter(|_| result.is_none());
+        Comparison {
+            test: Test::Condition(condition.operator.as_str().to_owned(), condition.expected),
+            inputs: vec![(name, actual)],
+            result,
+            mismatch,
+        }
+    }
+
+    fn filter(self, authored: &FilterCondition) -> Comparison {
+        let (name, test) =
+            (authored.name(), Test::Condition(authored.operator.as_str().to_owned(), authored.value.clone()));
+        if let Some(condition) = authored.condition() {
+            return Comparison { test, ..self.condition((name, condition)) };
+        }
+        let actual = self.value(&name);
+        let pattern = self.at.shared.parts.patterns.get(&authored.pattern_text());
+        let result = pattern.map(|pattern| self.at.facts.meter.matches(pattern, &actual));
+        Comparison { test, inputs: vec![(name, actual)], result, mismatch: None }
+    }
+
+    fn expression(self, source: &str) -> Option<Vec<Comparison>> {
+        let ast = expr::parse(source).ok()?;
+        let (mut open, mut terms) = (vec![ast.root()], Vec::new());
+        while let Some(id) = open.pop().filter(|_| terms.len() < COMPARISONS_MAX) {
+            if let NodeKind::Binary(BinaryOperator::And | BinaryOperator::Or, left, right) = ast.node(id).kind {
+                open.extend([right, left]);
+            } else {
+                terms.extend(self.term(ast.source_of(id)));
+            }
+        }
+        Some(terms)
+    }
+
+    fn term(self, source: String) -> Option<Comparison> {
+        let ast = expr::parse(&source).ok()?;
+        let result = compare::equal(&self.evaluate(&ast, ast.root())?, &Value::Bool(true), self.at.calendar());
+        let mut operations = ast.nodes().iter().filter_map(|node| {
+            if let NodeKind::Binary(operator, left, right) = node.kind { Some((operator, left, right)) } else { None }
+        });
+        let mismatch = operations.next_back().filter(|_| result.is_none()).and_then(|(operator, left, right)| {
+            let (left, right) = (self.evaluate(&ast, left)?, self.evaluate(&ast, right)?);
+            if operator == BinaryOperator::In {
+                mismatch(members(&left), members(&right))
+            } else {
+                mismatch(&[left], &[right])
+            }
+        });
+        let names: BTreeSet<&Name> = ast.names().take(COMPARISONS_MAX).collect();
+        let inputs = names.into_iter().map(|name| (name.clone(), self.value(name))).collect();
+        Some(Comparison { test: Test::Expression(source), inputs, result, mismatch })
+    }
+
+    fn evaluate(mut self, ast: &Ast, id: NodeId) -> Option<Value> {
+        Some(expr::compile(&expr::parse(&ast.source_of(id)).ok()?, &mut self).eval(self.at))
+    }
+}
+
+fn members(value: &Value) -> &[Value] {
+    value.as_list().unwrap_or(std::slice::from_ref(value))
+}
+
+/// Finds a value on the left of another type than the first on the right.
+fn mismatch(left: &[Value], right: &[Value]) -> Option<(AttributeType, AttributeType)> {
+    let expected = right.iter().find_map(AttributeType::of)?;
+    left.iter().filter_map(AttributeType::of).find(|actual| *actual != expected).map(|actual| (actual, expected))
+}

@@ -1,0 +1,85 @@
+//! Filling all slots at once: offers go where the scores of all slots together are highest. What earlier choices of the answer
+//! then bar is given up, and what that leaves open is filled slot by slot.
+
+use crate::decide::case::Scratch;
+use crate::decide::explain;
+use crate::decide::filling::assignment::{self, CHOSEN_MAX, Candidate, RankedSlot};
+use crate::decide::filling::{Filled, Filling};
+use crate::decide::request::Duplicates;
+use crate::decide::slots::OpenSlot;
+use crate::expr::Spender;
+use crate::primitives::score;
+use crate::profile::command::decision::EmptyReason;
+use crate::snapshot::bitset;
+
+impl Filling<'_, '_> {
+    /// Fills all slots, then empty ones with their fallback offers.
+    pub(crate) fn share(&mut self, lanes: &[OpenSlot], outcomes: &mut [Filled], scratch: &mut Scratch) {
+        let case = self.case;
+        let mut lefts: Vec<Option<Vec<u64>>> = Vec::with_capacity(lanes.len());
+        for lane in lanes {
+            let mut left = self.pools.competing(lane, scratch);
+            if let Some(left) = &mut left {
+                if let Some(mut reasons) = self.reasons.take() {
+                    let context = self.context(lane);
+                    explain::explain_slot(&context, &self.pools.available, &self.mandatory, left, &mut reasons);
+                    self.reasons = Some(reasons);
+                }
+                self.clear_barred(lane, left);
+            }
+            lefts.push(left);
+        }
+        let competitors = if self.reasons.is_some() { lefts.clone() } else { Vec::new() };
+        let room = |filled: &Filled, lane: &OpenSlot| lane.limit.saturating_sub(filled.picks.len());
+        let open = lanes.iter().zip(&*outcomes).zip(&lefts).filter(|(_, left)| left.is_some());
+        let most: usize = open.map(|((lane, filled), _)| room(filled, lane)).sum();
+        let most = most.min(self.most.saturating_sub(self.filled)).min(CHOSEN_MAX);
+
+        let (mut ranked, mut places) = (Vec::with_capacity(lanes.len()), Vec::with_capacity(lanes.len()));
+        for ((lane, left), (filled, slot)) in lanes.iter().zip(&lefts).zip(outcomes.iter().zip(0u16..)) {
+            let best = left
+                .as_ref()
+                .map(|left| self.scorer(&self.context(lane)).best(left, most, scratch))
+                .unwrap_or_default();
+            let copy = if case.request.duplicates == Duplicates::Never { 0 } else { slot };
+            let candidates = best.iter().map(|ranked| Candidate {
+                thing: (case.offer(ranked.global), copy),
+                score: score::score(ranked.log_score),
+            });
+            places.push(RankedSlot { slot, room: room(filled, lane), candidates: candidates.collect() });
+            ranked.push(best);
+        }
+        let meter = &self.evaluation.facts.meter;
+        let assigned = meter.charge(Spender::Arbitration, || assignment::assign_within(&places, most, meter));
+
+        for (number, lane) in lanes.iter().enumerate() {
+            let Some(left) = &mut lefts[number] else { continue };
+            let context = self.context(lane);
+            for index in &assigned[number] {
+                let candidate = ranked[number][*index];
+                self.consider(lane, &context, candidate, &mut outcomes[number]);
+                bitset::clear(left, candidate.global);
+            }
+        }
+        for ((lane, left), filled) in lanes.iter().zip(&mut lefts).zip(outcomes.iter_mut()) {
+            if let Some(left) = left.as_mut().filter(|left| !bitset::is_empty(left)) {
+                self.pick(lane, &self.context(lane), left, filled, scratch);
+            }
+        }
+        for ((lane, competitors), filled) in lanes.iter().zip(&competitors).zip(&*outcomes) {
+            competitors.iter().for_each(|competitors| self.explain_paced(lane, competitors, filled));
+        }
+        for ((lane, left), filled) in lanes.iter().zip(lefts).zip(outcomes) {
+            match left {
+                None => filled.empty = Some(EmptyReason::Inactive),
+                Some(left) => {
+                    scratch.give(left);
+                    if filled.picks.is_empty() {
+                        let has_room = self.filled < self.most;
+                        self.fall_back(lane, &self.context(lane), filled, has_room);
+                    }
+                }
+            }
+        }
+    }
+}

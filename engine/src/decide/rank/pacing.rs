@@ -1,0 +1,201 @@
+//! Paced offers: the worth of a unit is subtracted from their score (docs/reference/pacing.md).
+//!
+//! They leave the block order for a short list. Their bounds in the blocks ignore the worth, and would delay the early stop.
+//! They are scored in the order of their bounds after pacing, whether the cache has sorted them or not.
+//! So the cache never changes which rules a decision evaluates, and a replay spends the same work.
+
+use std::cell::RefCell;
+use std::collections::BinaryHeap;
+
+use smallvec::SmallVec;
+
+use crate::budget::worth::Worth;
+use crate::decide::case::{Scratch, SlotScope};
+use crate::decide::explain::Reasons;
+use crate::decide::filling::Filled;
+use crate::decide::rank::{Ranked, Scorer};
+use crate::primitives::score;
+use crate::profile::command::decision::{PacedScore, Proposition, PropositionKind};
+use crate::profile::state::view::{EscrowView, Free};
+use crate::snapshot::offers::columns::BOUND_SLACK;
+use crate::snapshot::offers::stock::{Bounded, Stock, Stocked};
+use crate::snapshot::{Part, Snapshot, bitset};
+use crate::time::Timestamp;
+
+/// The surviving offers whose units are worth more than 0.
+pub(crate) struct ShortLists<'b> {
+    /// The caches of the base and the delta.
+    pub(crate) stock: &'b RefCell<[Option<Stock>; 2]>,
+    pub(crate) lists: Vec<ShortList>,
+}
+
+/// The short list of one part of the snapshot in one slot scope.
+pub(crate) struct ShortList {
+    pub(crate) slot_scope: SlotScope,
+    pub(crate) part: usize,
+    /// True if the survivors among the cache's paced offers belong to it.
+    pub(crate) has_cached: bool,
+    /// Its other offers, by position.
+    pub(crate) uncached: Vec<(u32, Stocked)>,
+}
+
+impl ShortList {
+    /// Returns the part's cache and its paced offers, if they belong to the list.
+    fn cached<'s>(&self, stocks: &'s [Option<Stock>; 2]) -> Option<(&'s Stock, &'s [u64])> {
+        let stock = stocks[self.part].as_ref().filter(|_| self.has_cached)?;
+        Some((stock, stock.paced()?))
+    }
+
+    /// Returns the dearest cap and the worth of a survivor, if it is paced.
+    fn find(&self, stocks: &[Option<Stock>; 2], part: &Part, position: u32) -> Option<Stocked> {
+        if let Some((stock, _)) = self.cached(stocks).filter(|(_, paced)| bitset::has(paced, position)) {
+            return Some(stock.get(&part.segment, position));
+        }
+        let index = self.uncached.binary_search_by_key(&position, |(position, _)| *position).ok()?;
+        Some(self.uncached[index].1)
+    }
+}
+
+impl Scorer<'_, '_, '_> {
+    /// Returns the short lists of this slot scope, each with its part.
+    fn short_lists(&self) -> impl Iterator<Item = (&Part, &ShortList)> {
+        let here = self.paced.lists.iter().filter(|list| list.slot_scope == self.context.slot_scope);
+        here.map(|list| (&self.context.case.snapshot.parts[list.part], list))
+    }
+
+    /// Calls `visit` for each paced offer of `left`, by position in the whole snapshot.
+    fn each_paced(&self, left: &[u64], mut visit: impl FnMut(u32, Stocked)) {
+        let stocks = self.paced.stock.borrow();
+        for (part, list) in self.short_lists() {
+            for position in bitset::ones(&left[part.range()]) {
+                if let Some(stocked) = list.find(&stocks, part, position) {
+                    visit(part.first() + position, stocked);
+                }
+            }
+        }
+    }
+
+    /// Returns the best `want` of `left` after pacing. Offers of whose score nothing is left are not among them.
+    #[inline(never)]
+    pub(crate) fn best_with_paced(&self, left: &[u64], want: usize, scratch: &mut Scratch) -> SmallVec<[Ranked; 8]> {
+        let mut unpaced = scratch.blank();
+        unpaced.extend_from_slice(left);
+        for (part, list) in self.short_lists() {
+            let words = &mut unpaced[part.range()];
+            if let Some((_, paced)) = list.cached(&self.paced.stock.borrow()) {
+                bitset::and_not(words, paced);
+            }
+            list.uncached.iter().for_each(|(position, _)| bitset::clear(words, *position));
+        }
+        let mut best = self.best_unpaced(&unpaced, want);
+        scratch.give(unpaced);
+        if want == usize::MAX {
+            self.each_paced(left, |global, (_, worth)| best.extend(self.after_pacing(global, worth)));
+            self.sort(&mut best);
+        } else {
+            for (part, list) in self.short_lists() {
+                self.add_best(part, list, &left[part.range()], &mut best, want);
+            }
+        }
+        best
+    }
+
+    /// Puts the offers of a short list among the `want` best, as far as they belong there. `left` has the words of its part.
+    fn add_best(&self, part: &Part, list: &ShortList, left: &[u64], best: &mut SmallVec<[Ranked; 8]>, want: usize) {
+        // A score below this cannot enter.
+        let floor = |best: &[Ranked]| best.get(want - 1).map_or(0.0, |last| score::score(last.log_score - BOUND_SLACK));
+        let (segment, mut least) = (&*part.segment, floor(best));
+        let columns = &segment.plans[self.plan_number];
+        let lift = libm::exp(self.lift(segment, columns) + BOUND_SLACK);
+        let bounded = |(position, (_, worth)): (u32, Stocked)| {
+            Bounded::new(&columns.linear, lift, position, worth).filter(|offer| offer.most() >= least)
+        };
+        let uncached = list.uncached.iter().copied().filter(|(position, _)| bitset::has(left, *position));
+        let mut unsorted: Vec<_> = uncached.filter_map(bounded).collect();
+        let mut stocks = self.paced.stock.borrow_mut();
+        let mut sorted = &[][..];
+        if let Some(stock) = stocks[list.part].as_mut().filter(|_| list.has_cached) {
+            match stock.sort(segment, &columns.linear, lift) {
+                Some(number) => sorted = stock.order(number),
+                None => unsorted.extend(stock.paced_among(segment, left).filter_map(bounded)),
+            }
+        }
+        let mut unsorted = BinaryHeap::from(unsorted);
+        while let Some(offer) = take_highest(&mut sorted, left, &mut unsorted, least) {
+            if let Some(ranked) = self.after_pacing(part.first() + offer.position, offer.worth) {
+                self.insert(best, want, ranked);
+                least = floor(best);
+            }
+        }
+    }
+
+    #[inline(never)]
+    fn before_pacing(&self, global: u32) -> f64 {
+        let (part, position) = self.context.case.locate(global);
+        self.log_score(&part.segment, &part.segment.plans[self.plan_number], global, position)
+    }
+
+    fn after_pacing(&self, global: u32, worth: Worth) -> Option<Ranked> {
+        let log_score = score::after_pacing(self.before_pacing(global), worth.score())?;
+        let (part, position) = self.context.case.locate(global);
+        Some(Ranked::new(log_score, global, part.segment.standings[position as usize]))
+    }
+
+    fn describe(&self, global: u32, (cap, unit_worth): Stocked) -> PacedScore {
+        PacedScore { cap, before: score::score(self.before_pacing(global)), unit_worth }
+    }
+
+    /// Returns the effect of pacing on a survivor's score here, if it has any.
+    pub(crate) fn paced_score(&self, global: u32) -> Option<PacedScore> {
+        let stocks = self.paced.stock.borrow();
+        let stocked = self.short_lists().find_map(|(part, list)| list.find(&stocks, part, part.position(global)?))?;
+        Some(self.describe(global, stocked))
+    }
+
+    /// Notes the competitors of a filled slot that pacing kept out: nothing was left of their score, or they would have beaten its last pick.
+    pub(crate) fn explain_paced(&self, competitors: &[u64], filled: &Filled, reasons: &mut Reasons) {
+        let regular = filled.picks.iter().filter(|pick| pick.kind == PropositionKind::Regular);
+        let last = regular.map(|pick| pick.score).reduce(f64::min);
+        self.each_paced(competitors, |global, stocked| {
+            let described = self.describe(global, stocked);
+            let after = self.after_pacing(global, described.unit_worth).map(|ranked| score::score(ranked.log_score));
+            if after.is_none_or(|after| last.is_some_and(|last| after <= last && last < described.before)) {
+                reasons.note_paced(global, described);
+            }
+        });
+    }
+}
+
+/// Takes the offer with the highest bound from an ascending list or a heap, unless that bound is below `least`.
+/// Offers of the list count only if they are in `left`.
+fn take_highest(sorted: &mut &[Bounded], left: &[u64], heap: &mut BinaryHeap<Bounded>, least: f64) -> Option<Bounded> {
+    let end = sorted.iter().rposition(|offer| offer.most() < least || bitset::has(left, offer.position));
+    *sorted = &sorted[..end.map_or(0, |last| last + 1)];
+    let highest = if sorted.last() > heap.peek() { sorted.split_off_last().copied() } else { heap.pop() };
+    highest.filter(|offer| offer.most() >= least)
+}
+
+/// Returns the sum of one worth over the paced caps that a proposition takes a unit of.
+pub(crate) fn worth_of(
+    snapshot: &Snapshot,
+    escrow: &dyn EscrowView,
+    proposition: &Proposition,
+    now: Timestamp,
+    read: fn(&Free) -> Worth,
+) -> Worth {
+    let paced = snapshot.caps(proposition.offer).iter().filter(|cap| cap.paced && cap.counts_in(proposition.placement));
+    paced.filter_map(|cap| escrow.free(cap.cap, now)).fold(Worth::ZERO, |sum, free| sum.plus(read(&free)))
+}
+
+/// Returns the score that a regular proposition had before pacing. `escrow` is the one that it was decided on.
+pub(crate) fn score_before(
+    snapshot: &Snapshot,
+    escrow: &dyn EscrowView,
+    proposition: &Proposition,
+    now: Timestamp,
+) -> f64 {
+    if !snapshot.has_paced_caps() {
+        return proposition.score;
+    }
+    proposition.score + worth_of(snapshot, escrow, proposition, now, |free| free.worth).score()
+}

@@ -1,0 +1,308 @@
+//! Ties: offers of equal score, priority and business value rank by their arrival time divided by their split (docs/adr/0054-ties-and-calibration.md).
+
+use std::cell::{OnceCell, RefCell};
+use std::cmp::Ordering;
+use std::ops::{ControlFlow, Range};
+
+use smallvec::SmallVec;
+
+use crate::decide::rank::{Ranked, Scorer, survivors};
+use crate::keys::OfferKey;
+use crate::primitives::arrivals::{Arrivals, Point, ROUNDS, Round};
+use crate::snapshot::offers::columns::{BOUND_SLACK, PlanColumns};
+use crate::snapshot::offers::segment::Positions;
+use crate::snapshot::{Part, bitset};
+
+/// A smaller split counts as this one, so that its turn is finite.
+const SPLIT_MIN: f64 = 1e-300;
+/// This many of the largest splits of a tie are checked directly. The next largest decides how long the search by time takes.
+const HEAVY_MAX: usize = 64;
+/// Visiting this many cells costs about as much as scoring one offer and finding its time.
+const CELLS_PER_OFFER: usize = 18;
+/// A round with more cells than this is listed in two steps, because the first is often enough.
+const CELLS_AT_ONCE: usize = 64;
+/// This many offers are handled one by one.
+const FEW: usize = 8;
+
+/// The survivors that the ranking passed by because they can at most tie with the last of the wanted offers.
+#[derive(Default)]
+pub(crate) struct PassedTies {
+    /// All of them, unless there are more than fit.
+    positions: [u32; FEW],
+    pub(crate) count: usize,
+}
+
+impl PassedTies {
+    #[inline(always)]
+    pub(crate) fn note(&mut self, position: u32) {
+        self.positions[self.count % self.positions.len()] = position;
+        self.count = self.count.wrapping_add(1);
+    }
+
+    /// Notes that whole blocks were passed by.
+    pub(crate) fn note_many(&mut self) {
+        self.count = usize::MAX;
+    }
+}
+
+/// The survivors of one part of the snapshot that can at most tie with an offer.
+pub(crate) struct Tie<'a> {
+    pub(crate) part: &'a Part,
+    pub(crate) columns: &'a PlanColumns,
+    /// All survivors of the part.
+    pub(crate) words: &'a [u64],
+    pub(crate) lift: f64,
+    /// The number of offers that the ranking wants.
+    pub(crate) want: usize,
+    pub(crate) with: Ranked,
+}
+
+impl Tie<'_> {
+    /// Orders the best offer that a block could hold against the tie. `number` is the block's place in the order of bounds.
+    fn compare_block(&self, number: usize) -> Ordering {
+        Ranked::new(self.columns.bounds[number] + self.lift, 0, self.columns.standings[number]).compare(&self.with)
+    }
+
+    /// Returns true if the bounds of a block and of the next one both equal the tie.
+    #[inline]
+    pub(crate) fn leads_two_blocks(&self, number: usize) -> bool {
+        number + 1 < self.columns.bounds.len()
+            && self.compare_block(number + 1).is_eq()
+            && self.compare_block(number).is_eq()
+    }
+
+    fn is_level(&self, position: u32) -> bool {
+        let most = self.columns.scores[position as usize] + self.lift;
+        most.to_bits() == self.with.log_score.to_bits()
+            && self.part.segment.standings[position as usize] == self.with.standing
+    }
+
+    fn has(&self, position: u32) -> bool {
+        bitset::has(self.words, position) && self.is_level(position)
+    }
+
+    fn members(&self) -> impl Iterator<Item = u32> {
+        let blocks = (0..self.columns.order.len()).take_while(|number| self.compare_block(*number).is_le());
+        let all = blocks.flat_map(|number| survivors(self.words, self.columns.order[number]));
+        all.filter(|position| self.is_level(*position))
+    }
+}
+
+/// The customer's arrivals that a decision has listed so far. All slots of the decision share them.
+#[derive(Default)]
+pub(crate) struct KnownArrivals {
+    customer: OnceCell<Arrivals>,
+    /// Of the base and the delta.
+    early: RefCell<[EarlyArrivals; 2]>,
+}
+
+/// The earliest arrivals among the offers of one part of the snapshot.
+#[derive(Default)]
+struct EarlyArrivals {
+    /// The number of rounds listed in full.
+    rounds: usize,
+    /// True if the next round is listed up to `Point::DOUBLED`.
+    is_begun: bool,
+    /// All arrivals before this time are listed.
+    end: f64,
+    /// Positions with rounds and points, earliest first.
+    arrivals: Vec<(u32, u8, Point)>,
+}
+
+impl EarlyArrivals {
+    /// Appends the arrivals of the next round, or of a part of it. It leaves out the offers in `failed`.
+    fn extend(&mut self, customer: Arrivals, part: &Part, failed: Option<&[u64]>) {
+        let (round, known) = (ROUNDS[self.rounds], self.arrivals.len());
+        let cells = cells(part, round);
+        let is_last_step = self.is_begun || cells.len() <= CELLS_AT_ONCE;
+        let from = if self.is_begun { Point::DOUBLED } else { Point::START };
+        let until = if is_last_step { Point::END } else { Point::DOUBLED };
+        match (&part.segment.positions, failed) {
+            // The usual case has a loop of its own. A key without an offer has a position beyond `failed`.
+            (Positions::Dense(positions), Some(failed)) => {
+                let positions = &positions[..];
+                self.list(customer, cells, from..until, move |key| {
+                    let position = *positions.get(key.0 as usize)?;
+                    (failed.get(position as usize / 64)? >> (position % 64) & 1 == 0).then_some(position)
+                });
+            }
+            (positions, _) => self.list(customer, cells, from..until, |key| {
+                positions.get(key).filter(|position| failed.is_none_or(|failed| !bitset::has(failed, *position)))
+            }),
+        }
+        self.arrivals[known..].sort_unstable_by_key(|(_, _, point)| point.order());
+        self.end = if is_last_step { round.end() } else { round.time(until) };
+        self.rounds += usize::from(is_last_step);
+        self.is_begun = !is_last_step;
+    }
+
+    // Not inlined, so that the loop keeps its values in registers.
+    #[inline(never)]
+    fn list(
+        &mut self,
+        customer: Arrivals,
+        cells: Range<u32>,
+        span: Range<Point>,
+        find: impl Fn(OfferKey) -> Option<u32>,
+    ) {
+        let round = ROUNDS[self.rounds];
+        for cell in cells {
+            _ = customer.in_cell((round, cell), span.end, |key, point| {
+                if !point.is_before(span.start)
+                    && let Some(position) = find(key)
+                {
+                    self.push(position, point);
+                }
+                ControlFlow::<()>::Continue(())
+            });
+        }
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn push(&mut self, position: u32, point: Point) {
+        self.arrivals.push((position, self.rounds as u8, point));
+    }
+}
+
+/// Returns the cells that hold the keys of a part.
+fn cells(part: &Part, round: Round) -> Range<u32> {
+    let cells = round.cells(&part.segment.key_range);
+    *cells.start()..*cells.end() + 1
+}
+
+fn split(part: &Part, position: u32) -> f64 {
+    part.segment.offers[position as usize].body.split.max(SPLIT_MIN)
+}
+
+/// Returns the latest arrival time with which an offer of this split can come before `turn`.
+fn latest(turn: f64, split: f64) -> f64 {
+    turn * split * (1.0 + BOUND_SLACK)
+}
+
+impl Scorer<'_, '_, '_> {
+    fn arrivals(&self) -> Arrivals {
+        let case = self.context.case;
+        *self.arrivals.customer.get_or_init(|| Arrivals::of(&case.request.tenant, case.bucketing_id()))
+    }
+
+    /// Returns an offer's turn, and keeps it. A turn after `before` may be returned as infinity.
+    #[inline(always)]
+    fn turn(&self, ranked: &mut Ranked, before: f64) -> f64 {
+        if ranked.turn.is_nan() {
+            let (part, position) = self.context.case.locate(ranked.global);
+            let split = split(part, position);
+            ranked.turn = self.arrivals().time(part.segment.keys[position as usize], latest(before, split)) / split;
+        }
+        ranked.turn
+    }
+
+    /// Orders two tied offers whose turns are known.
+    fn by_turn(&self, left: &Ranked, right: &Ranked) -> Ordering {
+        let key = |ranked: &Ranked| self.context.case.offer(ranked.global);
+        left.turn.total_cmp(&right.turn).then_with(|| key(left).cmp(&key(right)))
+    }
+
+    /// Sorts offers into ranking order.
+    pub(crate) fn sort(&self, all: &mut [Ranked]) {
+        all.sort_unstable_by(Ranked::compare);
+        for tie in all.chunk_by_mut(Ranked::ties_with).filter(|tie| tie.len() > 1) {
+            tie.iter_mut().for_each(|ranked| _ = self.turn(ranked, f64::INFINITY));
+            tie.sort_unstable_by(|left, right| self.by_turn(left, right));
+        }
+    }
+
+    /// Puts an offer among the `want` best, if it belongs there and is not there yet. It ties with those from `first` on, or with some of them.
+    #[inline(never)]
+    pub(crate) fn insert_tied(&self, best: &mut SmallVec<[Ranked; 8]>, want: usize, first: usize, mut ranked: Ranked) {
+        // The turns of a tie are known once it has two members.
+        self.turn(&mut best[first], f64::INFINITY);
+        let last = best.get(want - 1).filter(|last| last.ties_with(&ranked));
+        self.turn(&mut ranked, last.map_or(f64::INFINITY, |last| last.turn));
+        let is_before = |other: &Ranked| other.ties_with(&ranked) && self.by_turn(other, &ranked).is_lt();
+        let place = first + best[first..].partition_point(is_before);
+        if place < want && best.get(place).is_none_or(|other| other.global != ranked.global) {
+            best.truncate(want - 1);
+            best.insert(place, ranked);
+        }
+    }
+
+    /// Scores a member of a tie, and puts it among the best if it belongs there. `time` is its first arrival that was not considered, or NaN.
+    fn consider(&self, tie: &Tie, best: &mut SmallVec<[Ranked; 8]>, position: u32, time: f64) {
+        let global = tie.part.first() + position;
+        // A repeated arrival either finds its offer among the best, or loses as the first did. Searching a long list would cost more than it saves.
+        let is_short = best.len() <= FEW;
+        if is_short && best.iter().any(|other| other.global == global) {
+            return;
+        }
+        let log_score = self.log_score(&tie.part.segment, tie.columns, global, position);
+        let turn = if is_short { time / split(tie.part, position) } else { f64::NAN };
+        self.insert(best, tie.want, Ranked { log_score, global, standing: tie.with.standing, turn });
+    }
+
+    /// Considers the offers that the ranking passed by. They can at most tie with the last of `best`, which is full.
+    #[inline(never)]
+    pub(crate) fn settle_passed(&self, tie: &Tie, passed: &PassedTies, best: &mut SmallVec<[Ranked; 8]>) {
+        match passed.positions.get(..passed.count) {
+            Some(few) => few.iter().for_each(|position| self.consider(tie, best, *position, f64::NAN)),
+            None => self.settle_tie(tie, best),
+        }
+    }
+
+    /// Puts the members of a tie among the best, as far as they belong there. `best` has room for at least one of them, or ends with the tie.
+    ///
+    /// It goes through the arrivals of all keys, earliest first, until none can enter. Where few offers tie, it scores them all instead.
+    #[inline(never)]
+    pub(crate) fn settle_tie(&self, tie: &Tie, best: &mut SmallVec<[Ranked; 8]>) {
+        let (mut members, mut found) = (tie.members(), SmallVec::<[u32; 2 * FEW]>::new());
+        let mut has_members = |count: usize| {
+            while found.len() < count {
+                let Some(position) = members.next() else { return false };
+                found.push(position);
+            }
+            true
+        };
+        if !(has_members(FEW) && self.search_by_time(tie, best, has_members)) {
+            found.into_iter().chain(members).for_each(|position| self.consider(tie, best, position, f64::NAN));
+        }
+    }
+
+    /// Returns true if the search has settled the tie. It gives up before a round that costs more than scoring the members.
+    fn search_by_time(
+        &self,
+        tie: &Tie,
+        best: &mut SmallVec<[Ranked; 8]>,
+        mut has_members: impl FnMut(usize) -> bool,
+    ) -> bool {
+        let part = tie.part;
+        let alike = part.segment.by_split(tie.with.standing);
+        let usual = split(part, alike[HEAVY_MAX.min(alike.len() - 1)]);
+        let heavy = alike.iter().copied().take_while(|position| split(part, *position) > usual);
+        heavy.filter(|position| tie.has(*position)).for_each(|position| self.consider(tie, best, position, f64::NAN));
+        // No member that arrives later than this can enter.
+        let deadline = |best: &mut [Ranked]| match best.get_mut(tie.want - 1) {
+            Some(last) if last.ties_with(&tie.with) => latest(self.turn(last, f64::INFINITY), usual),
+            Some(_) | None => f64::INFINITY,
+        };
+        let early = &mut self.arrivals.early.borrow_mut()[usize::from(part.offset > 0)];
+        let (mut read, mut until) = (0, deadline(best));
+        loop {
+            for (position, round, point) in early.arrivals[read..].iter().filter(|(position, ..)| tie.has(*position)) {
+                let time = ROUNDS[usize::from(*round)].time(*point);
+                if time > until {
+                    return true;
+                }
+                self.consider(tie, best, *position, time);
+                until = deadline(best);
+            }
+            read = early.arrivals.len();
+            if early.end > until {
+                return true;
+            }
+            if !ROUNDS.get(early.rounds).is_some_and(|round| has_members(cells(part, *round).len() / CELLS_PER_OFFER)) {
+                return false;
+            }
+            early.extend(self.arrivals(), part, self.context.evaluation.fail.get(part.range()));
+        }
+    }
+}

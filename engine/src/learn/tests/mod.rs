@@ -1,0 +1,3 @@
+//! Statistical tests of experiment results.
+
+mod peeking;

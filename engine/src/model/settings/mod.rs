@@ -1,0 +1,209 @@
+//! Tenant settings, each with its default.
+
+pub mod currency;
+pub mod quotas;
+
+use std::collections::BTreeMap;
+
+use bincode::de::Decoder;
+use bincode::enc::Encoder;
+use bincode::error::{DecodeError, EncodeError};
+use bincode::{Decode, Encode};
+
+use crate::calendar::{Calendar, WeekStart};
+use crate::expr::{Name, Namespace};
+use crate::fields::fault::Faults;
+use crate::fields::record::{Field, choice, record};
+use crate::fields::shape::Shape;
+use crate::limits::EVIDENCE_DAYS_DEFAULT;
+use crate::model::settings::currency::Currency;
+use crate::time::Day;
+use crate::value::Value;
+
+record! {
+    /// A tenant's settings. A new time zone or week start applies from the next period.
+    pub struct Settings {
+        /// IANA time zone.
+        pub time_zone: String => "timeZone" = "UTC".to_owned(),
+        /// The attribute that holds a customer's own IANA time zone. It moves quiet hours, profile caps and contact policies.
+        pub customer_time_zone_attribute: Option<String> => "customerTimeZoneAttribute" = None,
+        /// Customers who are held out of every flow. Its results are those of the experiment `global-holdout`.
+        pub global_holdout: Option<GlobalHoldout> => "globalHoldout" = None,
+        /// First day of the week.
+        pub week_start: WeekStart => "weekStart" = WeekStart::Monday,
+        /// Distinct mandatory offers per profile and day.
+        pub mandatory_per_day: u32 => "mandatoryPerDay" = 5,
+        /// Seconds for which a proposition reserves its units, 1–86,400.
+        pub reservation_seconds: u32 => "reservationSeconds" = 900,
+        /// Days for which outcomes are accepted for a `recommendationId`, 1–365.
+        pub outcome_window_days: u32 => "outcomeWindowDays" = 90,
+        /// The currency in which the values of outcomes and events are added up, such as `EUR`.
+        pub reporting_currency: Option<Currency> => "reportingCurrency" = None,
+        /// The value of one unit of each other currency in the reporting currency, such as `{"JPY": 0.0062}`.
+        pub exchange_rates: BTreeMap<String, f64> => "exchangeRates" = BTreeMap::new(),
+        /// Most slots in one request, 1–100.
+        pub max_slots: u32 => "maxSlots" = 30,
+        /// Most removed offers in an explanation, ≤ 10,000.
+        pub explain_limit: u32 => "explainLimit" = 100,
+        /// Fatigue: hours in which an exposure's weight halves, > 0.
+        pub fatigue_half_life_hours: f64 => "fatigueHalfLifeHours" = 72.0,
+        /// Fatigue: its weight in the score, ≥ 0; 0 = off.
+        pub fatigue_strength: f64 => "fatigueStrength" = 0.3,
+        /// Flow for requests that name none and match no route.
+        pub default_flow_key: Option<String> => "defaultFlowKey" = None,
+        /// Flows by channel and placement.
+        pub routes: Vec<Route> => "routes" = Vec::new(),
+        /// Outcome types beside the ten built-in ones.
+        pub outcomes: Vec<CustomOutcome> => "outcomes" = Vec::new(),
+        /// Days for which evidence for learning is kept, today included, 1–800. Older evidence is deleted.
+        pub evidence_days: u32 => "evidenceDays" = EVIDENCE_DAYS_DEFAULT,
+        /// Days whose evidence counts neither for learning nor in experiments, whoever gave it. Remove a range to count it again.
+        pub dropped_evidence: Vec<DayRange> => "droppedEvidence" = Vec::new(),
+        /// Percentage of decisions that are traced without being requested, 0–100.
+        pub trace_percent: TracePercent => "tracePercent" = TracePercent(0.0),
+    }
+}
+
+record! {
+    /// A control group across all flows.
+    pub struct GlobalHoldout {
+        /// Share of customers who are held out, 0–100.
+        pub percent: f64 => "percent",
+        /// Days in which outcomes count after an offer was first proposed or withheld, 1–365.
+        pub window_days: u32 => "windowDays" = 30,
+    }
+}
+
+record! {
+    /// A range of days in UTC.
+    pub struct DayRange {
+        /// The first day, such as `2026-06-01`.
+        pub from: Day => "from",
+        /// The last day.
+        pub to: Day => "to",
+    }
+}
+
+impl Field for Day {
+    fn read(value: &Value, faults: &mut Faults) -> Option<Self> {
+        let day = value.as_text().and_then(Day::parse);
+        if day.is_none() {
+            faults.add("must be a date from 1970-01-01 to 2149-06-06, such as 2026-06-01");
+        }
+        day
+    }
+
+    fn write(&self) -> Value {
+        Value::text(self.date().to_string())
+    }
+
+    fn shape() -> Shape {
+        Shape::matching(r"^\d{4}-\d{2}-\d{2}$")
+    }
+}
+
+/// The experiment key of the global holdout.
+pub const GLOBAL_HOLDOUT: &str = "global-holdout";
+
+impl Settings {
+    /// Returns the value of one unit of `currency` in the reporting currency, or `None` if the tenant has set no such rate.
+    pub fn exchange_rate(&self, currency: Currency) -> Option<f64> {
+        let is_own = self.reporting_currency? == currency;
+        if is_own { Some(1.0) } else { self.exchange_rates.get(&currency.to_string()).copied() }
+    }
+
+    /// Returns the name of the time zone attribute, without `customer.` before it.
+    pub fn zone_attribute(&self) -> Option<String> {
+        let name = Name::from(self.customer_time_zone_attribute.as_deref()?);
+        Some(if name.namespace == Namespace::Customer { name.path } else { name.to_string() })
+    }
+}
+
+/// A share of decisions. It came later than the other settings and is stored beside them: see `catalog/stored.rs`.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct TracePercent(pub f64);
+
+impl Field for TracePercent {
+    fn read(value: &Value, faults: &mut Faults) -> Option<Self> {
+        match f64::read(value, faults) {
+            Some(percent) if (0.0..=100.0).contains(&percent) => Some(TracePercent(percent)),
+            Some(_) => {
+                faults.add("must be from 0 to 100");
+                None
+            }
+            None => None,
+        }
+    }
+
+    fn write(&self) -> Value {
+        Value::Number(self.0)
+    }
+
+    fn shape() -> Shape {
+        Shape::number(0.0, 100.0)
+    }
+}
+
+impl Encode for TracePercent {
+    fn encode<E: Encoder>(&self, _: &mut E) -> Result<(), EncodeError> {
+        Ok(())
+    }
+}
+
+impl<C> Decode<C> for TracePercent {
+    fn decode<D: Decoder<Context = C>>(_: &mut D) -> Result<Self, DecodeError> {
+        Ok(TracePercent::default())
+    }
+}
+bincode::impl_borrow_decode!(TracePercent);
+
+impl Default for Settings {
+    fn default() -> Self {
+        Field::read(&Value::map::<&str>([]), &mut crate::fields::fault::Faults::new())
+            .expect("every member has a default")
+    }
+}
+
+record! {
+    /// Sends requests on a channel (and placement) to a flow.
+    pub struct Route {
+        /// The channel.
+        pub channel_id: crate::model::Ref => "channelId",
+        /// The placement; null = any of the channel.
+        pub placement_id: Option<crate::model::Ref> => "placementId" = None,
+        /// The flow, by key.
+        pub decision_flow_key: String => "decisionFlowKey",
+    }
+}
+
+record! {
+    /// A tenant's own outcome type.
+    pub struct CustomOutcome {
+        /// The key that `respond` uses for this outcome.
+        pub key: String => "key",
+        /// The meaning of the outcome: positive, neutral or negative.
+        pub sentiment: Sentiment => "sentiment" = Sentiment::Neutral,
+    }
+}
+
+choice! {
+    /// The classification of an outcome as evidence and for fatigue.
+    pub enum Sentiment {
+        /// Good.
+        Positive => "positive",
+        /// Neither.
+        Neutral => "neutral",
+        /// Bad.
+        Negative => "negative",
+    }
+}
+
+impl Calendar {
+    /// The calendar of a tenant. Its zone was checked when the settings were written; one that a newer database has
+    /// dropped counts as UTC.
+    pub fn of(settings: &Settings) -> Self {
+        Self::new(&settings.time_zone, settings.week_start)
+            .or_else(|_| Self::new("UTC", settings.week_start))
+            .expect("UTC is in every database")
+    }
+}

@@ -1,0 +1,169 @@
+//! A command at work: copies of what it touches, stored together once nothing can be refused any more.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::budget::escrow::EscrowAccount;
+use crate::keys::{MetricKey, Revision, TenantId};
+use crate::level::Level;
+
+use crate::budget::message::AccountId;
+use crate::profile::apply::Refusal;
+use crate::profile::command::TakeAccount;
+use crate::profile::command::trust::Trust;
+use crate::profile::state::Profile;
+use crate::profile::state::metrics::Feed;
+use crate::profile::store::access::{ProfileId, StateReader, StateWriter};
+use crate::profile::store::key_table::{KeyEntry, KeyKind};
+use crate::profile::tallies::evidence::{Observation, Upkeep};
+use crate::profile::tallies::experiments::{Enrollment, Participation};
+use crate::profile::tallies::strata::Contribution;
+use crate::time::Timestamp;
+
+/// The changes that a command is about to make.
+#[derive(Debug)]
+pub(crate) struct Draft<'a, L> {
+    reader: &'a L,
+    now: Timestamp,
+    writes: Writes,
+    /// The trust level of the call that the command serves.
+    pub(crate) trust: Trust,
+    /// The command's inputs to metrics.
+    pub(crate) feeds: Vec<Feed>,
+    /// Metrics that are no more.
+    pub(crate) gone: Vec<MetricKey>,
+    /// The places in experiments that the command gives its customer.
+    pub(crate) enrollments: Vec<Enrollment>,
+}
+
+/// The changes themselves, free of the state they were read from.
+#[derive(Debug, Default)]
+pub(crate) struct Writes {
+    pub(crate) profiles: Vec<(ProfileId, Profile)>,
+    accounts: BTreeMap<AccountId, EscrowAccount>,
+    pub(crate) forgotten: Vec<AccountId>,
+    pub(crate) keys: Vec<(TenantId, KeyKind, KeyEntry)>,
+    pub(crate) names: Option<(TenantId, Vec<Arc<str>>)>,
+    pub(crate) observed: Vec<(TenantId, Observation)>,
+    pub(crate) contribution: Vec<(TenantId, Contribution)>,
+    pub(crate) departed: Vec<(TenantId, Participation)>,
+    pub(crate) upkeep: Option<(TenantId, Box<Upkeep>)>,
+    pub(crate) fence: Option<Revision>,
+    pub(crate) level: Option<Level>,
+}
+
+impl<'a, L: StateReader> Draft<'a, L> {
+    pub(crate) fn new(reader: &'a L, now: Timestamp) -> Self {
+        let (writes, trust, feeds, gone, enrollments) = Default::default();
+        Draft { reader, now, writes, trust, feeds, gone, enrollments }
+    }
+
+    pub(crate) fn reader(&self) -> &'a L {
+        self.reader
+    }
+
+    /// Log time of the command.
+    pub(crate) fn now(&self) -> Timestamp {
+        self.now
+    }
+
+    pub(crate) fn writes(&mut self) -> &mut Writes {
+        &mut self.writes
+    }
+
+    pub(crate) fn finish(self) -> Writes {
+        self.writes
+    }
+
+    /// A copy of the profile (a new one for a customer never seen) with everything that is past taken out of it.
+    pub(crate) fn open_profile(&mut self, id: &ProfileId) -> Profile {
+        let mut profile = self.reader.profile(id).cloned().unwrap_or_default();
+        profile.lapse(self);
+        profile
+    }
+
+    /// The same, for whatever is done on behalf of the customer.
+    ///
+    /// # Errors
+    /// The profile is another's now, or soon will be.
+    pub(crate) fn open_active(&mut self, id: &ProfileId) -> Result<Profile, Refusal> {
+        let profile = self.open_profile(id);
+        profile.check_active(self.now)?;
+        Ok(profile)
+    }
+
+    pub(crate) fn store_profile(&mut self, id: ProfileId, mut profile: Profile) {
+        profile.make_room(self.now);
+        profile.tidy();
+        self.writes.profiles.push((id, profile));
+    }
+
+    /// The account, settled up to now; `None` if this shard never heard of it.
+    pub(crate) fn account(&mut self, id: AccountId) -> Option<&mut EscrowAccount> {
+        if !self.writes.accounts.contains_key(&id) {
+            let mut account = self.reader.account(id)?.clone();
+            account.advance_time(self.now);
+            self.writes.accounts.insert(id, account);
+        }
+        self.writes.accounts.get_mut(&id)
+    }
+
+    pub(crate) fn open_account(&mut self, id: AccountId, account: EscrowAccount) {
+        self.writes.accounts.insert(id, account);
+    }
+
+    pub(crate) fn forget_account(&mut self, id: AccountId) {
+        self.writes.accounts.remove(&id);
+        self.writes.forgotten.push(id);
+    }
+
+    /// Returns a held unit to where it came from. A profile's own needs nothing: it is gone with its reservation.
+    pub(crate) fn give_back(&mut self, account: TakeAccount) {
+        if let TakeAccount::Global { account, amount } = account {
+            let now = self.now;
+            if let Some(held) = self.account(account) {
+                held.release(amount, now);
+            }
+        }
+    }
+}
+
+impl Writes {
+    /// Stores it all.
+    pub(crate) fn commit<C: StateWriter>(self, writer: &mut C, now: Timestamp) {
+        writer.advance(now);
+        if let Some(fence) = self.fence {
+            writer.raise_fence(fence);
+        }
+        if let Some(level) = self.level {
+            writer.raise_level(level);
+        }
+        if let Some((tenant, names)) = &self.names {
+            writer.intern(tenant, names);
+        }
+        for (tenant, kind, entry) in self.keys {
+            writer.put_key(&tenant, kind, entry);
+        }
+        for (id, profile) in self.profiles {
+            writer.put_profile(&id, profile);
+        }
+        for (tenant, part) in &self.departed {
+            writer.keep_result(tenant, part);
+        }
+        for (id, account) in self.accounts {
+            writer.put_account(id, account);
+        }
+        for id in self.forgotten {
+            writer.forget_account(id);
+        }
+        for (tenant, seen) in &self.observed {
+            writer.observe(tenant, seen);
+        }
+        if let Some((tenant, upkeep)) = &self.upkeep {
+            writer.keep_up_evidence(tenant, upkeep);
+        }
+        for (tenant, seen) in &self.contribution {
+            writer.try_out(tenant, seen);
+        }
+    }
+}

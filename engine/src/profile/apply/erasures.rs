@@ -1,0 +1,120 @@
+//! Erases customers, and lists them so that a restored backup can forget them too.
+
+use bincode::{Decode, Encode};
+
+use crate::keys::{CustomerId, TenantId};
+use crate::limits::ERASURE_LISTED_MS;
+use crate::profile::apply::draft::Draft;
+use crate::profile::apply::merging::{Merge, MergeStep, Merges};
+use crate::profile::state::Profile;
+use crate::profile::store::access::{ProfileId, StateReader};
+use crate::profile::store::key_table::{KeyEntry, KeyKind};
+use crate::profile::store::shard::ShardState;
+use crate::time::{DAY_MS, Timestamp};
+
+/// The list has a bucket for each day. The tag is the time of day in this unit, rounded up.
+pub const ERASURE_TICK_MS: i64 = 2_000;
+/// The lists of erased customers and of erased visitors.
+const LISTS: [KeyKind; 2] = [KeyKind::Erasure, KeyKind::VisitorErasure];
+
+/// One erased customer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct Erasure {
+    /// A hash of tenant and customer, keyed with the cluster's secret.
+    pub digest: u64,
+    /// The time of the erasure, up to two seconds late.
+    pub at: Timestamp,
+}
+
+/// Returns true if the list has an [`Erasure`] with this digest at or after `since`, or up to two seconds before.
+pub fn was_erased_since(reader: &impl StateReader, tenant: &TenantId, digest: u64, since: Timestamp) -> bool {
+    let time_of_day = since.0.rem_euclid(DAY_MS);
+    // The entries of that day expire at this time, and those of later days outlast it.
+    let expiry = since.plus_ms(ERASURE_LISTED_MS - time_of_day);
+    LISTS.into_iter().any(|kind| {
+        let listed_at = |time| reader.key(tenant, kind, digest, time);
+        listed_at(expiry.plus_ms(-1))
+            .is_some_and(|tag| i64::from(tag) * ERASURE_TICK_MS > time_of_day || listed_at(expiry).is_some())
+    })
+}
+
+impl<L: StateReader> Draft<'_, L> {
+    pub(crate) fn list_erasures(&mut self, tenant: &TenantId, digests: &[u64], is_visitor: bool) {
+        let kind = if is_visitor { KeyKind::VisitorErasure } else { KeyKind::Erasure };
+        let time_of_day = self.now().0.rem_euclid(DAY_MS);
+        let (tag, until) =
+            ((time_of_day / ERASURE_TICK_MS + 1) as u16, self.now().plus_ms(ERASURE_LISTED_MS - time_of_day));
+        self.writes()
+            .keys
+            .extend(digests.iter().map(|&digest| (tenant.clone(), kind, KeyEntry { digest, tag, until })));
+    }
+
+    /// Removes a profile and gives back the units that it holds.
+    pub(crate) fn erase(&mut self, id: ProfileId) {
+        if let Some(mut interactions) = self.open_profile(&id).interactions {
+            interactions.give_back(self, |_| true);
+        }
+        self.store_profile(id, Profile::default());
+    }
+}
+
+impl ShardState {
+    /// Returns about `enough` erasures of all tenants at or after `since`, from part `first` of 256 on, and the part to go on with.
+    pub fn erasures(&self, first: u8, since: Timestamp, enough: usize) -> (Vec<Erasure>, Option<u8>) {
+        let mut found = Vec::new();
+        for prefix in first..=u8::MAX {
+            if found.len() >= enough {
+                return (found, Some(prefix));
+            }
+            let lists = self.tenants.iter().flat_map(|tenant| LISTS.map(|kind| &tenant.keys[kind as usize]));
+            let entries = lists.flat_map(|list| list.with_prefix(prefix));
+            let erasures = entries.map(|KeyEntry { digest, tag, until }| Erasure {
+                digest,
+                at: until.plus_ms(i64::from(tag) * ERASURE_TICK_MS - ERASURE_LISTED_MS),
+            });
+            found.extend(erasures.filter(|erasure| erasure.at >= since));
+        }
+        (found, None)
+    }
+
+    /// Lists an erasure of another cluster with its own time. Only for a state that no replica runs yet.
+    pub fn relist_erasure(&mut self, id: &ProfileId, Erasure { digest, at }: Erasure) {
+        let now = self.log_time;
+        // Listing rounds the time up, and `at` is rounded already.
+        let mut draft = Draft::new(&*self, at.plus_ms(-1));
+        draft.list_erasures(&id.tenant, &[digest], id.customer.is_visitor());
+        draft.finish().commit(self, now);
+    }
+
+    /// Erases the customers for which `erased` returns a digest, lists the erasures and returns their number. Only for a state that no replica runs
+    /// yet. O(profiles).
+    pub fn erase_where(&mut self, erased: impl Fn(&ProfileId) -> Option<u64>) -> usize {
+        let ids = self.unsorted().map(|entry| ProfileId {
+            tenant: self.tenants[entry.tenant as usize].id.clone(),
+            customer: CustomerId::new(&entry.customer),
+        });
+        let (mut found, mut mentions) = (Vec::new(), Vec::new());
+        for (id, entry) in ids.zip(self.unsorted()) {
+            let is_erased = |from: &CustomerId| erased(&ProfileId { customer: from.clone(), ..id.clone() }).is_some();
+            let arrivals = entry.profile.merges().into_iter().flat_map(Merges::arrivals);
+            mentions
+                .extend(arrivals.filter(|arrival| is_erased(&arrival.from)).map(|arrival| (id.clone(), arrival.merge)));
+            found.extend(erased(&id).map(|digest| (digest, id)));
+        }
+        let (count, now) = (found.len(), self.log_time);
+        // A customer must not name an erased id, or an export of opt-outs would bring the id back.
+        for (ProfileId { tenant, customer }, merge) in mentions {
+            let mut draft = Draft::new(&*self, now);
+            if draft.merge(&Merge { tenant, customer, merge, step: MergeStep::Forget }).is_ok() {
+                draft.finish().commit(self, now);
+            }
+        }
+        let mut draft = Draft::new(&*self, now);
+        for (digest, id) in found {
+            draft.list_erasures(&id.tenant, &[digest], id.customer.is_visitor());
+            draft.erase(id);
+        }
+        draft.finish().commit(self, now);
+        count
+    }
+}

@@ -1,0 +1,586 @@
+//! Two profiles of one person become one (docs/adr/0023): what each knows of that, and the steps of it.
+//!
+//! Every step names the merge that it belongs to and looks at how far its profile is: said again, late or out of order it changes nothing.
+
+use bincode::{Decode, Encode};
+use xxhash_rust::xxh3::xxh3_128;
+
+use crate::codec::encode;
+use crate::keys::{CustomerId, SchemaKey, Symbol, TenantId};
+use crate::limits::{MERGED_MS, MERGES_PER_PROFILE, PROFILE_TRANSFER_BYTES};
+use crate::profile::apply::draft::Draft;
+use crate::profile::apply::{Names, Outcome, Refusal};
+use crate::profile::command::trust::Trust;
+use crate::profile::command::{OptOut, TakeAccount};
+use crate::profile::state::metrics::{Metrics, Series};
+use crate::profile::state::{Exposures, InteractionHistory, Lapsed, Profile, Reservation};
+use crate::profile::store::access::{ProfileId, StateReader};
+use crate::profile::store::shard::ShardState;
+use crate::profile::store::symbols::Symbols;
+use crate::profile::tallies::experiments::{Experiments, Participation};
+use crate::time::Timestamp;
+use crate::value::Value;
+
+/// Names one merge, for ever.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
+pub struct MergeId(pub u64);
+
+/// One step of a merge, at one of the two profiles.
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
+pub struct Merge {
+    /// The tenant.
+    pub tenant: TenantId,
+    /// The profile that the step is taken at.
+    pub customer: CustomerId,
+    /// The id of the merge.
+    pub merge: MergeId,
+    /// The step to take.
+    pub step: MergeStep,
+}
+
+/// See docs/adr/0023.
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
+pub enum MergeStep {
+    /// At the target: this profile will be added.
+    Expect {
+        /// The source.
+        from: CustomerId,
+    },
+    /// At the source: nothing is done to it any more.
+    Seal {
+        /// The target.
+        into: CustomerId,
+    },
+    /// At the target: here is what the source held.
+    Receive(Box<ProfileTransfer>),
+    /// At the source: the target has everything.
+    Leave,
+    /// At the target: the source has left.
+    Settle,
+    /// At the target: it cannot be.
+    Abandon,
+    /// At the source: the target does not know of it.
+    Reopen,
+    /// At either profile: the record of this merge goes, if the merge is complete. The source's id then no longer leads to the target.
+    Forget,
+    /// At the source: the alias ends. The id is an empty profile again, with the opt-outs that it had. The default id stands for any merge.
+    Unlink,
+}
+
+/// The contents of a profile, in a form that another shard can read.
+#[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
+pub struct ProfileTransfer {
+    /// By name.
+    pub attributes: Vec<(String, Value)>,
+    /// By name.
+    pub segments: Vec<String>,
+    /// By schema, columns by name.
+    pub rows: Vec<(SchemaKey, Vec<(String, Value)>)>,
+    /// Impressions, oldest first.
+    pub exposures: Exposures,
+    /// The rest, but for what follows.
+    pub interactions: Option<Box<InteractionHistory>>,
+    /// The series of the behavioral metrics.
+    pub metrics: Vec<Series>,
+    /// Experiments.
+    pub experiments: Vec<Participation>,
+    /// The reservations of global caps that the profile held before it was sealed.
+    pub held: Vec<Reservation>,
+}
+
+/// The reason why two profiles cannot be merged.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode, thiserror::Error)]
+pub enum Unmergeable {
+    /// Source and target are one.
+    #[error("a profile cannot be merged into itself")]
+    Itself,
+    /// Ids of others lead to the source.
+    #[error(
+        "other profiles were merged into this one within 30 days, or are being merged into it: their ids would lead nowhere"
+    )]
+    Chained,
+    /// The target has taken in as many as it may.
+    #[error("as many profiles were merged into this one within 30 days as may be")]
+    TooMany,
+    /// The target no longer waits for it.
+    #[error("the merge was given up")]
+    GivenUp,
+}
+
+/// The merge state of a profile; empty for most. Stored beside the rest of the profile: see `profile/store/stored.rs`.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Merges(Option<Box<Known>>);
+
+/// See [`Merges`].
+#[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
+pub(crate) struct Known {
+    away: Option<Away>,
+    arrivals: Vec<Arrival>,
+}
+
+/// A profile that is another one's now, or soon will be.
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
+pub struct Away {
+    /// The id of the merge.
+    pub merge: MergeId,
+    /// The customer that the profile is merged into.
+    pub into: CustomerId,
+    /// Since when it is sealed.
+    pub at: Timestamp,
+    /// The progress of the merge at the source.
+    pub leaving: Leaving,
+}
+
+/// The progress of a merge at its source.
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
+pub enum Leaving {
+    /// It is sealed, with what it held of global caps.
+    Sealed(Vec<Reservation>),
+    /// The id is an alias of the target until then. It keeps its own opt-outs for [`MergeStep::Unlink`].
+    Gone(Timestamp, Vec<OptOut>),
+    /// The alias has ended early, and the profile is active. This record lasts until then, so that a backup can match the target's.
+    Unlinked(Timestamp),
+}
+
+impl Leaving {
+    /// Returns the expiry time of the record; `None` while the source is sealed.
+    pub fn until(&self) -> Option<Timestamp> {
+        match self {
+            Leaving::Sealed(_) => None,
+            Leaving::Gone(until, _) | Leaving::Unlinked(until) => Some(*until),
+        }
+    }
+}
+
+/// A profile that was, or will be, added to this one.
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
+pub struct Arrival {
+    /// The id of the merge.
+    pub merge: MergeId,
+    /// The id it had.
+    pub from: CustomerId,
+    /// Time when `arriving` was last set.
+    pub at: Timestamp,
+    /// The progress of the merge at the target.
+    pub arriving: Arriving,
+    /// The trust level of the call that began the merge. It decides the room for the transfer, whoever completes the merge.
+    pub trust: Trust,
+}
+
+/// The progress of a merge at its target.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub enum Arriving {
+    /// Nothing has come.
+    Expected,
+    /// Everything has; the source may not know.
+    Received,
+    /// The source has left.
+    Settled,
+}
+
+/// A merge that is not over, as a shard's leader finds it.
+#[derive(Clone, Debug, PartialEq)]
+pub struct OpenMerge {
+    /// The profile that the shard has.
+    pub id: ProfileId,
+    /// The id of the merge.
+    pub merge: MergeId,
+    /// The other profile.
+    pub other: CustomerId,
+    /// The progress of the merge at this profile; `None`: this profile is the source, and is sealed.
+    pub arriving: Option<Arriving>,
+    /// Since when.
+    pub at: Timestamp,
+    /// The trust level of the call that began the merge. A source does not know it, and has [`Trust::Key`].
+    pub trust: Trust,
+}
+
+/// Returns the value that is mixed into the key of a call once the customer id it was made under has been merged into another.
+pub fn key_scope(customer: &CustomerId) -> u128 {
+    xxh3_128(customer.0.as_bytes())
+}
+
+impl Merges {
+    /// Restores the stored merge state; `None` if it is inconsistent.
+    pub(crate) fn restored(known: Known) -> Option<Self> {
+        let is_sound = known.away.is_none() != known.arrivals.is_empty() && known.arrivals.len() <= MERGES_PER_PROFILE;
+        is_sound.then(|| Merges(Some(Box::new(known))))
+    }
+
+    pub(crate) fn known(&self) -> Option<&Known> {
+        self.0.as_deref()
+    }
+
+    /// Returns the merge that moved this profile into another, or is about to.
+    pub fn away(&self) -> Option<&Away> {
+        self.0.as_ref()?.away.as_ref()
+    }
+
+    /// Profiles that were merged into this one in the last 30 days, and those that are being.
+    pub fn arrivals(&self) -> &[Arrival] {
+        self.0.as_ref().map_or(&[], |known| &known.arrivals)
+    }
+
+    /// Returns the profiles that are already part of this one. A profile that is only expected is still a separate customer with its own activity.
+    pub fn joined(&self) -> impl Iterator<Item = &Arrival> {
+        self.arrivals().iter().filter(|arrival| arrival.arriving != Arriving::Expected)
+    }
+
+    /// Adds an opt-out to those that an alias keeps. Returns false if the id is no alias.
+    pub(crate) fn keep_in_alias(&mut self, opt_out: OptOut) -> bool {
+        let away = self.0.as_mut().and_then(|known| known.away.as_mut());
+        let Some(Away { leaving: Leaving::Gone(_, kept), .. }) = away else { return false };
+        if let Err(index) = kept.binary_search(&opt_out) {
+            kept.insert(index, opt_out);
+        }
+        true
+    }
+
+    /// Returns true if something is left to do.
+    fn is_open(&self) -> bool {
+        self.away().is_some_and(|away| matches!(away.leaving, Leaving::Sealed(_)))
+            || self.arrivals().iter().any(|arrival| arrival.arriving != Arriving::Settled)
+    }
+
+    /// Forgets ids that lead nowhere any more.
+    pub(crate) fn lapse(&mut self, now: Timestamp) {
+        let Some(known) = &mut self.0 else { return };
+        known.away.take_if(|away| away.leaving.until().is_some_and(|until| until <= now));
+        let is_over = |arrival: &Arrival| arrival.arriving == Arriving::Settled && arrival.at.plus_ms(MERGED_MS) <= now;
+        known.arrivals.retain(|arrival| !is_over(arrival));
+        self.tidy();
+    }
+
+    /// Returns the time when [`Merges::lapse`] next has work to do.
+    pub(crate) fn due(&self) -> Option<Timestamp> {
+        let gone = self.away().and_then(|away| away.leaving.until());
+        let settled = self.arrivals().iter().filter(|arrival| arrival.arriving == Arriving::Settled);
+        gone.into_iter().chain(settled.map(|arrival| arrival.at.plus_ms(MERGED_MS))).min()
+    }
+
+    /// Bytes that reading them claims, no less.
+    pub(crate) fn weight(&self) -> usize {
+        let away = self.away().map_or(0, |away| {
+            away.into.0.len()
+                + match &away.leaving {
+                    Leaving::Sealed(held) => size_of_val(held.as_slice()),
+                    Leaving::Gone(_, opt_outs) => size_of_val(opt_outs.as_slice()),
+                    Leaving::Unlinked(_) => 0,
+                }
+        });
+        let arrivals = self.arrivals().iter().map(|arrival| size_of::<Arrival>() + arrival.from.0.len());
+        size_of::<Known>() + away + arrivals.sum::<usize>()
+    }
+
+    fn change(&mut self, change: impl FnOnce(&mut Known)) {
+        change(self.0.get_or_insert_default());
+        self.tidy();
+    }
+
+    fn tidy(&mut self) {
+        self.0.take_if(|known| **known == Known::default());
+    }
+}
+
+impl Profile {
+    /// Returns the profile's merge state.
+    pub fn merges(&self) -> Option<&Merges> {
+        self.interactions.as_ref().map(|interactions| &interactions.merges)
+    }
+
+    /// Checks that this profile answers the calls about its customer.
+    ///
+    /// # Errors
+    /// [`Refusal::Moving`] while it is being merged into another, [`Refusal::Moved`] once it was.
+    pub fn check_active(&self, now: Timestamp) -> Result<(), Refusal> {
+        match self.merges().and_then(Merges::away) {
+            Some(Away { leaving: Leaving::Sealed(_), .. }) => Err(Refusal::Moving),
+            Some(Away { leaving: Leaving::Gone(until, _), into, .. }) if now < *until => {
+                Err(Refusal::Moved { into: into.clone() })
+            }
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    /// Returns true if a merge that it takes part in is not over.
+    pub(crate) fn is_merging(&self) -> bool {
+        self.merges().is_some_and(Merges::is_open)
+    }
+}
+
+impl ProfileTransfer {
+    fn of(profile: &Profile, symbols: &Symbols) -> Self {
+        let name = |symbol: &Symbol| symbols.name(*symbol).to_string();
+        let named =
+            |values: &[(Symbol, Value)]| values.iter().map(|(symbol, value)| (name(symbol), value.clone())).collect();
+        let interactions = profile.interactions.as_deref();
+        let held = interactions.and_then(|interactions| match &interactions.merges.away()?.leaving {
+            Leaving::Sealed(held) => Some(held.clone()),
+            Leaving::Gone(..) | Leaving::Unlinked(_) => None,
+        });
+        ProfileTransfer {
+            attributes: named(&profile.attributes),
+            segments: profile.segments.iter().map(name).collect(),
+            rows: profile.rows.iter().map(|(schema, row)| (*schema, named(row))).collect(),
+            exposures: profile.exposures.clone(),
+            interactions: profile.interactions.clone(),
+            metrics: interactions.map_or(Vec::new(), |interactions| interactions.metrics.series().to_vec()),
+            experiments: interactions
+                .map_or(Vec::new(), |interactions| interactions.experiments.participations().to_vec()),
+            held: held.unwrap_or_default(),
+        }
+    }
+
+    /// The profile again, in the numbers of this shard. Rows that `target` has too are left out, and their names with them.
+    fn unpack(&self, target: &Profile, names: &mut Names<'_>) -> Result<Profile, Refusal> {
+        let mut segments = self.segments.iter().map(|name| names.symbol(name)).collect::<Result<Vec<_>, _>>()?;
+        segments.sort_unstable();
+        let rows = self
+            .rows
+            .iter()
+            .filter(|(schema, _)| target.row(*schema).is_none())
+            .map(|(schema, columns)| Ok((*schema, names.sort(columns)?)));
+        let rows = rows.collect::<Result<Vec<_>, Refusal>>()?;
+        let attributes = names.sort(&self.attributes)?;
+        let mut interactions = self.interactions.clone();
+        if let Some(interactions) = &mut interactions {
+            let unsound = || Refusal::Malformed("what a profile held contradicts itself".to_owned());
+            interactions.merges = Merges::default();
+            interactions.metrics = Metrics::restored(self.metrics.clone()).ok_or_else(unsound)?;
+            if !self.experiments.is_empty() {
+                interactions.experiments = Experiments::restored(self.experiments.clone()).ok_or_else(unsound)?;
+            }
+        }
+        let exposures = self.exposures.clone();
+        Ok(Profile { attributes, segments: segments.into(), rows, exposures, interactions, visitor: None })
+    }
+}
+
+impl ShardState {
+    /// Returns the contents of a profile that is sealed for this merge; `None` if it is not.
+    pub fn transfer(&self, id: &ProfileId, merge: MergeId) -> Option<ProfileTransfer> {
+        let profile = self.profile(id)?;
+        let away = profile.merges()?.away()?;
+        let is_sealed = away.merge == merge && matches!(away.leaving, Leaving::Sealed(_));
+        is_sealed.then(|| ProfileTransfer::of(profile, self.subject(id).symbols))
+    }
+
+    /// Returns the reservations of global caps that a sealed profile held.
+    pub fn sealed(&self, tenant: &TenantId, customer: &CustomerId) -> &[Reservation] {
+        let id = ProfileId { tenant: tenant.clone(), customer: customer.clone() };
+        match self.profile(&id).and_then(Profile::merges).and_then(Merges::away) {
+            Some(Away { leaving: Leaving::Sealed(held), .. }) => held,
+            Some(_) | None => &[],
+        }
+    }
+
+    /// Merges that are not over, by profile. O(their number).
+    pub fn open_merges(&self) -> Vec<OpenMerge> {
+        let mut open = Vec::new();
+        for id in self.merging() {
+            let Some(merges) = self.profile(&id).and_then(Profile::merges) else { continue };
+            if let Some(Away { merge, into, at, leaving: Leaving::Sealed(_) }) = merges.away() {
+                let (merge, other, at, trust) = (*merge, into.clone(), *at, Trust::Key);
+                open.push(OpenMerge { id: id.clone(), merge, other, arriving: None, at, trust });
+            }
+            let arrivals = merges.arrivals().iter().filter(|arrival| arrival.arriving != Arriving::Settled);
+            open.extend(arrivals.map(|Arrival { merge, from, at, arriving, trust }| OpenMerge {
+                id: id.clone(),
+                merge: *merge,
+                other: from.clone(),
+                arriving: Some(*arriving),
+                at: *at,
+                trust: *trust,
+            }));
+        }
+        open
+    }
+}
+
+impl<L: StateReader> Draft<'_, L> {
+    pub(crate) fn merge(&mut self, merge: &Merge) -> Result<Outcome, Refusal> {
+        let id = ProfileId { tenant: merge.tenant.clone(), customer: merge.customer.clone() };
+        let mut profile = self.open_profile(&id);
+        let left_by = profile.merges().and_then(Merges::away).map(|away| away.merge);
+        match &merge.step {
+            MergeStep::Expect { from } => self.expect(&mut profile, merge, from)?,
+            MergeStep::Seal { into } => self.seal(&mut profile, merge, into)?,
+            MergeStep::Receive(transfer) => self.receive(&mut profile, merge, transfer)?,
+            MergeStep::Leave if is_sealed(&profile, merge.merge) => {
+                let history = profile.interactions.take().unwrap_or_default();
+                if profile.visitor.is_some() {
+                    self.close_counted_days(&id, &history);
+                }
+                let InteractionHistory { merges, opt_outs, .. } = *history;
+                let left = InteractionHistory { merges, ..InteractionHistory::default() };
+                profile = Profile { visitor: profile.visitor, ..Profile::default() };
+                let until = self.now().plus_ms(MERGED_MS);
+                profile.interactions.insert(Box::new(left)).merges.change(|known| {
+                    if let Some(away) = &mut known.away {
+                        away.leaving = Leaving::Gone(until, opt_outs);
+                    }
+                });
+            }
+            MergeStep::Reopen if is_sealed(&profile, merge.merge) => self.reopen(&mut profile),
+            MergeStep::Settle => self.arrive(&mut profile, merge.merge, Arriving::Received, Some(Arriving::Settled)),
+            MergeStep::Abandon => self.arrive(&mut profile, merge.merge, Arriving::Expected, None),
+            MergeStep::Forget if left_by == Some(merge.merge) => {
+                if !profile.is_merging()
+                    && let Some(interactions) = &mut profile.interactions
+                {
+                    interactions.merges.change(|known| known.away = None);
+                }
+            }
+            MergeStep::Forget => self.arrive(&mut profile, merge.merge, Arriving::Settled, None),
+            MergeStep::Unlink if merge.merge != MergeId::default() && left_by != Some(merge.merge) => {}
+            MergeStep::Unlink if profile.is_merging() && left_by.is_some() => return Err(Refusal::Moving),
+            MergeStep::Unlink => unlink(&mut profile),
+            MergeStep::Leave | MergeStep::Reopen => {}
+        }
+        self.store_profile(id, profile);
+        Ok(Outcome::Done)
+    }
+
+    fn expect(&self, profile: &mut Profile, merge: &Merge, from: &CustomerId) -> Result<(), Refusal> {
+        if *from == merge.customer {
+            return Err(Refusal::Unmergeable(Unmergeable::Itself));
+        }
+        profile.check_active(self.now())?;
+        let merges = &mut profile.interactions.get_or_insert_default().merges;
+        let is_same = |arrival: &Arrival| {
+            arrival.merge == merge.merge || (arrival.from == *from && arrival.arriving != Arriving::Settled)
+        };
+        if merges.arrivals().iter().any(is_same) {
+            return Ok(());
+        }
+        if merges.arrivals().len() >= MERGES_PER_PROFILE {
+            return Err(Refusal::Unmergeable(Unmergeable::TooMany));
+        }
+        let (from, at, trust) = (from.clone(), self.now(), self.trust);
+        merges.change(|known| {
+            known.away = None;
+            known.arrivals.push(Arrival { merge: merge.merge, from, at, arriving: Arriving::Expected, trust })
+        });
+        Ok(())
+    }
+
+    fn seal(&mut self, profile: &mut Profile, merge: &Merge, into: &CustomerId) -> Result<(), Refusal> {
+        if *into == merge.customer {
+            return Err(Refusal::Unmergeable(Unmergeable::Itself));
+        }
+        if is_sealed(profile, merge.merge) {
+            return Ok(());
+        }
+        profile.check_active(self.now())?;
+        let interactions = profile.interactions.get_or_insert_default();
+        if !interactions.merges.arrivals().is_empty() {
+            return Err(Refusal::Unmergeable(Unmergeable::Chained));
+        }
+        // A unit stays where it was granted: there it is free for others now.
+        let is_global = |held: &Reservation| matches!(held.account, TakeAccount::Global { .. });
+        let held = interactions.reservations.take(is_global);
+        for unit in &held {
+            self.give_back(unit.account);
+        }
+        let away = Away { merge: merge.merge, into: into.clone(), at: self.now(), leaving: Leaving::Sealed(held) };
+        interactions.merges.change(|known| known.away = Some(away));
+        let no_names = Symbols::default();
+        let symbols = self.reader().symbols(&merge.tenant).map_or(&no_names, AsRef::as_ref);
+        if encode(&ProfileTransfer::of(profile, symbols)).len() > PROFILE_TRANSFER_BYTES {
+            return Err(Refusal::ProfileTooLarge);
+        }
+        Ok(())
+    }
+
+    fn receive(&mut self, profile: &mut Profile, merge: &Merge, transfer: &ProfileTransfer) -> Result<(), Refusal> {
+        let arrivals = profile.merges().map_or(&[][..], Merges::arrivals);
+        let Some(arrival) = arrivals.iter().find(|arrival| arrival.merge == merge.merge) else {
+            return Err(Refusal::Unmergeable(Unmergeable::GivenUp));
+        };
+        if arrival.arriving != Arriving::Expected {
+            return Ok(());
+        }
+        let from = arrival.from.clone();
+        self.trust = arrival.trust;
+        let mut names = Names::of(self.reader(), &merge.tenant);
+        let mut other = transfer.unpack(profile, &mut names)?;
+        let fresh = names.fresh();
+        other.lapse(self);
+        profile.inherit_buckets(&other, &from);
+        profile.take_in(other, key_scope(&from))?;
+        profile.prune_buckets(self.now());
+        if let Some(history) = &mut profile.interactions {
+            self.unite_orders(history);
+        }
+
+        self.take_anew(profile, &transfer.held);
+        // The same id may have come before, and have been used anew since.
+        profile.interactions.get_or_insert_default().merges.change(|known| {
+            known.arrivals.retain(|arrival| arrival.merge == merge.merge || arrival.from != from);
+        });
+        self.arrive(profile, merge.merge, Arriving::Expected, Some(Arriving::Received));
+        self.writes().names = fresh;
+        Ok(())
+    }
+
+    fn reopen(&mut self, profile: &mut Profile) {
+        let interactions = profile.interactions.get_or_insert_default();
+        let mut held = Vec::new();
+        interactions.merges.change(|known| {
+            if let Some(Away { leaving: Leaving::Sealed(of), .. }) = known.away.take() {
+                held = of;
+            }
+        });
+        self.take_anew(profile, &held);
+    }
+
+    /// Goes from one state of an arrival to the next; `None`: it is forgotten.
+    fn arrive(&self, profile: &mut Profile, merge: MergeId, from: Arriving, to: Option<Arriving>) {
+        let Some(interactions) =
+            profile.interactions.as_mut().filter(|interactions| !interactions.merges.arrivals().is_empty())
+        else {
+            return;
+        };
+        let is_meant = |arrival: &Arrival| arrival.merge == merge && arrival.arriving == from;
+        interactions.merges.change(|known| match to {
+            None => known.arrivals.retain(|arrival| !is_meant(arrival)),
+            Some(to) => {
+                if let Some(arrival) = known.arrivals.iter_mut().find(|arrival| is_meant(arrival)) {
+                    (arrival.arriving, arrival.at) = (to, self.now());
+                }
+            }
+        });
+    }
+
+    /// Holds units again that were given back elsewhere, as far as this shard has some free; the others have lapsed.
+    fn take_anew(&mut self, profile: &mut Profile, held: &[Reservation]) {
+        for unit in held {
+            let TakeAccount::Global { account, amount } = unit.account else { continue };
+            let now = self.now();
+            let can_hold = profile.interactions.as_ref().is_none_or(|interactions| interactions.can_hold());
+            let is_taken = now < unit.expires_at
+                && can_hold
+                && self.account(account).is_some_and(|account| account.reserve(amount, now));
+            let interactions = profile.interactions.get_or_insert_default();
+            if is_taken {
+                interactions.reservations.insert(*unit);
+            } else if interactions.decisions.iter().any(|record| record.decision == unit.decision) {
+                interactions.lapsed.push(Lapsed { decision: unit.decision, rank: unit.rank, cap: unit.cap });
+            }
+        }
+    }
+}
+
+/// Ends an alias, and restores the opt-outs that the id had before the merge.
+pub(crate) fn unlink(profile: &mut Profile) {
+    let Some(InteractionHistory { merges, opt_outs, .. }) = profile.interactions.as_deref_mut() else { return };
+    let Some(Away { leaving, .. }) = merges.0.as_mut().and_then(|known| known.away.as_mut()) else { return };
+    if let Leaving::Gone(until, kept) = leaving {
+        (*opt_outs, *leaving) = (std::mem::take(kept), Leaving::Unlinked(*until));
+    }
+}
+
+fn is_sealed(profile: &Profile, merge: MergeId) -> bool {
+    let away = profile.merges().and_then(Merges::away);
+    away.is_some_and(|away| away.merge == merge && matches!(away.leaving, Leaving::Sealed(_)))
+}

@@ -1,0 +1,449 @@
+//! One command, one outcome: the same on every replica and on the leader's pending view. A refused command changes nothing.
+
+pub(super) mod draft;
+pub mod erasures;
+pub(super) mod generation;
+pub mod merging;
+pub mod opt_outs;
+pub mod refunds;
+pub mod respond;
+pub(super) mod retries;
+pub(super) mod take;
+pub mod usage;
+pub mod visitors;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bincode::{Decode, Encode};
+
+use crate::budget::escrow::EscrowAccount;
+use crate::budget::message::EscrowMessage;
+use crate::codec::encode;
+use crate::expr::compare::fold_case;
+use crate::keys::{CapKey, CustomerId, OfferKey, Revision, Symbol, TenantId};
+use crate::limits::{
+    ATTRIBUTE_BYTES, ATTRIBUTES_PER_PROFILE, NAMES_PER_TENANT, ROWS_PER_PROFILE, SEGMENTS_PER_PROFILE,
+    VALUE_BYTES_PER_PROFILE,
+};
+use crate::model::settings::quotas::ShardTable;
+use crate::profile::apply::draft::Draft;
+use crate::profile::apply::merging::Unmergeable;
+use crate::profile::apply::refunds::OrderError;
+use crate::profile::command::{
+    DecisionId, FirstAnswer, Position, PutProfile, PutRow, ShardCommand, ShardCommandV1, ShardOp,
+};
+use crate::profile::state::combining::fill;
+use crate::profile::state::{Named, Profile};
+use crate::profile::store::access::{ProfileId, StateReader, StateWriter};
+use crate::profile::store::symbols::Symbols;
+use crate::time::Timestamp;
+use crate::value::Value;
+
+/// The result of a command.
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
+pub enum Outcome {
+    /// The result of a take.
+    Took(Took),
+    /// The result of a respond.
+    Responded(Responded),
+    /// The result of a release: the number of units returned.
+    Released {
+        /// Reservations that no longer are.
+        units: u32,
+    },
+    /// A profile, a row, a fence, escrow totals or the passing of time: done.
+    Done,
+    /// Nothing was changed.
+    Refused(Refusal),
+}
+
+/// See [`Outcome::Took`].
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
+pub struct Took {
+    /// The decision that holds the units: the first one if this is a retry.
+    pub decision: DecisionId,
+    /// Time of that decision.
+    pub at: Timestamp,
+    /// The first answer, if this is a retry. `None`: the command's own answer was taken.
+    pub first_answer: Option<Arc<FirstAnswer>>,
+}
+
+/// See [`Outcome::Responded`]; fields as on the wire. `recorded` is always true.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
+pub struct Responded {
+    /// The key was answered before: this is that answer, nothing was counted again.
+    pub duplicate: bool,
+    /// A unit it would have used had lapsed.
+    pub late: bool,
+    /// The proposition had this outcome already: stored, uncounted.
+    pub repeat: bool,
+    /// A limit had no unit left: stored, uncounted there.
+    pub over_cap: bool,
+    /// The refund asked for more than was left of its order, and counted only the rest.
+    pub exceeds_order: bool,
+}
+
+/// The reason why a command changed nothing.
+#[derive(Clone, Debug, PartialEq, Encode, Decode, thiserror::Error)]
+pub enum Refusal {
+    /// Another leader's entry.
+    #[error("decided by another leader than the one that wrote it")]
+    WrongLeader,
+    /// Decided under a catalog too old: decide again.
+    #[error("decided under a revision before {need}")]
+    Fenced {
+        /// Oldest revision that will do.
+        need: Revision,
+    },
+    /// Units are gone: decide again without these offers.
+    #[error("a cap or policy has no unit left for {} offers", offers.len())]
+    CapRefused {
+        /// Offers to mask.
+        offers: Vec<OfferKey>,
+        /// Caps without a unit (policies and the mandatory limit are not among them).
+        caps: Vec<CapKey>,
+    },
+    /// The key was used with another body.
+    #[error("idempotency key was used with another body")]
+    IdempotencyConflict,
+    /// The decision is in the log already.
+    #[error("decision is already applied")]
+    DecisionRepeated,
+    /// The profile holds as many answered keys as it may.
+    #[error("as many idempotency keys are held as may be")]
+    KeyTableFull,
+    /// The tenant's share of a table is full.
+    #[error("the quota {} is used up", .0.as_str())]
+    QuotaExceeded(ShardTable),
+    /// Too many or too large attributes, segments, columns or rows.
+    #[error("the profile is larger than it may be")]
+    ProfileTooLarge,
+    /// The command contradicts itself.
+    #[error("malformed command: {0}")]
+    Malformed(String),
+    /// The profile is being merged: soon it is known what holds of it.
+    #[error("the profile is being merged")]
+    Moving,
+    /// The profile is another one's now.
+    #[error("the profile was merged into {:?}", into.0)]
+    Moved {
+        /// The customer that the profile was merged into.
+        into: CustomerId,
+    },
+    /// Two profiles stay two.
+    #[error(transparent)]
+    Unmergeable(Unmergeable),
+    /// The leader is close to its memory limit.
+    #[error("the node is low on memory: it takes no new customers and no more data")]
+    MemoryLow,
+    /// An order or refund does not fit the customer's earlier orders.
+    #[error(transparent)]
+    Order(#[from] OrderError),
+}
+
+/// Applies the command that stands at `position`. A refusal changes nothing, not even log time. Cost: the profile's own
+/// history and what the command touches; a tick costs what has fallen due.
+pub fn apply<C: StateWriter>(writer: &mut C, position: Position, command: &ShardCommand) -> Outcome {
+    let ShardCommand::V1(command) = command;
+    match prepare(&*writer, position, command) {
+        Ok((draft, outcome)) => {
+            let now = draft.now();
+            draft.finish().commit(writer, now);
+            outcome
+        }
+        Err(refusal) => Outcome::Refused(refusal),
+    }
+}
+
+/// Runs a command, and returns its changes without storing them.
+pub(super) fn prepare<'a, L: StateReader>(
+    reader: &'a L,
+    position: Position,
+    command: &ShardCommandV1,
+) -> Result<(Draft<'a, L>, Outcome), Refusal> {
+    let mut draft = Draft::new(reader, command.now.max(reader.log_time()));
+    draft.trust = command.caller.trust;
+    let outcome = run(&mut draft, position, command)?;
+    draft.note_visit(&command.op, &command.caller, draft.now());
+    if let Some(evictions) = &command.caller.evictions
+        && let Some((tenant, _)) = command.op.growth()
+    {
+        draft.evict(tenant, evictions);
+    }
+    Ok((draft, outcome))
+}
+
+fn run<L: StateReader>(
+    draft: &mut Draft<'_, L>,
+    position: Position,
+    command: &ShardCommandV1,
+) -> Result<Outcome, Refusal> {
+    if command.leader != position.leader {
+        return Err(Refusal::WrongLeader);
+    }
+    let need = draft.reader().fence();
+    if was_decided(&command.op) && command.revision < need {
+        return Err(Refusal::Fenced { need });
+    }
+    match &command.op {
+        ShardOp::PutProfile(put) => put_profile(draft, put),
+        ShardOp::PutRow(put) => put_row(draft, put),
+        ShardOp::DeleteProfile { tenant, customer, unlinked } => {
+            let id = ProfileId { tenant: tenant.clone(), customer: customer.clone() };
+            let is_linked = |profile: &Profile| {
+                let mut arrivals = profile.interactions.iter().flat_map(|history| history.merges.arrivals());
+                profile.is_merging() || arrivals.any(|arrival| !unlinked.contains(&arrival.merge))
+            };
+            if draft.reader().profile(&id).is_some_and(is_linked) {
+                return Err(Refusal::Moving);
+            }
+            draft.erase(id);
+            Ok(Outcome::Done)
+        }
+        ShardOp::ListErasures { tenant, digests, is_visitor } => {
+            draft.list_erasures(tenant, digests, *is_visitor);
+            Ok(Outcome::Done)
+        }
+        ShardOp::TrimHistory { tenant, customer, age_ms } => {
+            let id = ProfileId { tenant: tenant.clone(), customer: customer.clone() };
+            let mut profile = draft.open_profile(&id);
+            profile.trim_history(draft.now(), *age_ms);
+            draft.store_profile(id, profile);
+            Ok(Outcome::Done)
+        }
+        ShardOp::KeepUpEvidence { tenant, upkeep } => {
+            draft.writes().upkeep = Some((tenant.clone(), upkeep.clone()));
+            Ok(Outcome::Done)
+        }
+        ShardOp::Take(take) => draft.take(take),
+        ShardOp::Respond(respond) => draft.respond(respond),
+        ShardOp::Release(release) => {
+            let id = ProfileId { tenant: release.tenant.clone(), customer: release.customer.clone() };
+            let mut profile = draft.open_active(&id)?;
+            let units = profile
+                .interactions
+                .as_mut()
+                .map_or(0, |interactions| interactions.release(draft, release.decision, &release.ranks));
+            draft.store_profile(id, profile);
+            Ok(Outcome::Released { units: u32::try_from(units).unwrap_or(u32::MAX) })
+        }
+        ShardOp::PatchProfile { tenant, customer, patch } => draft.patch(tenant, customer, patch),
+        ShardOp::Tick => Ok(lapse(draft, draft.now())),
+        ShardOp::Lapse(through) => Ok(lapse(draft, draft.now().min(*through))),
+        ShardOp::Fence(to) => {
+            draft.writes().fence = Some(*to);
+            Ok(Outcome::Done)
+        }
+        ShardOp::Level(to) => {
+            draft.writes().level = Some(*to);
+            Ok(Outcome::Done)
+        }
+        ShardOp::Escrow(messages) => Ok(receive_all(draft, 0, messages)),
+        ShardOp::EscrowOf { generation, messages } => Ok(receive_all(draft, *generation, messages)),
+        ShardOp::Measured(measured) => draft.measured(measured),
+        ShardOp::Enrolled(enrolled) => draft.enrolled(enrolled),
+        ShardOp::Merge(merge) => draft.merge(merge),
+    }
+}
+
+/// Returns true if a catalog was looked at to say so.
+fn was_decided(op: &ShardOp) -> bool {
+    match op {
+        ShardOp::Tick
+        | ShardOp::Lapse(_)
+        | ShardOp::Fence(_)
+        | ShardOp::Escrow(_)
+        | ShardOp::EscrowOf { .. }
+        | ShardOp::Level(_)
+        | ShardOp::ListErasures { .. }
+        | ShardOp::TrimHistory { .. }
+        | ShardOp::KeepUpEvidence { .. }
+        | ShardOp::Merge(_) => false,
+        ShardOp::PutProfile(_)
+        | ShardOp::PutRow(_)
+        | ShardOp::DeleteProfile { .. }
+        | ShardOp::Take(_)
+        | ShardOp::Respond(_)
+        | ShardOp::Release(_)
+        | ShardOp::PatchProfile { .. }
+        | ShardOp::Measured(_)
+        | ShardOp::Enrolled(_) => true,
+    }
+}
+
+/// Takes in the ledger's totals for a generation of the shard; they are nothing to any other.
+fn receive_all<L: StateReader>(draft: &mut Draft<'_, L>, generation: u64, messages: &[EscrowMessage]) -> Outcome {
+    if generation == draft.reader().generation() {
+        for message in messages {
+            receive(draft, message);
+        }
+    }
+    Outcome::Done
+}
+
+/// Takes out what has lapsed of all that fell due by `through`.
+fn lapse<L: StateReader>(draft: &mut Draft<'_, L>, through: Timestamp) -> Outcome {
+    let due = draft.reader().due(through);
+    for id in due.profiles {
+        if draft.reader().profile(&id).and_then(Profile::expiry).is_some_and(|expiry| expiry <= draft.now()) {
+            draft.drop_visitor(id, true);
+        } else {
+            let profile = draft.open_profile(&id);
+            draft.store_profile(id, profile);
+        }
+    }
+    for id in due.accounts {
+        draft.account(id);
+    }
+    Outcome::Done
+}
+
+/// Takes in the ledger's totals of one account.
+fn receive<L: StateReader>(draft: &mut Draft<'_, L>, message: &EscrowMessage) {
+    let id = message.account;
+    if id.ordinal < draft.reader().closed_below(id.tenant, id.cap) {
+        return;
+    }
+    let now = draft.now();
+    match draft.account(id) {
+        Some(account) => {
+            account.receive(message, now);
+            if message.closed && account.is_drained() {
+                draft.forget_account(id);
+            }
+        }
+        None if message.closed => {}
+        None => draft.open_account(id, EscrowAccount::open(message, now)),
+    }
+}
+
+/// Returns true if a profile can hold these attributes, or a row these columns. For callers that must know before they write.
+pub fn are_values_storable(values: &[(String, Value)]) -> bool {
+    values.len() <= ATTRIBUTES_PER_PROFILE && encode(&values).len() <= ATTRIBUTE_BYTES
+}
+
+/// Returns true if a profile can hold these segments.
+pub fn are_segments_storable(segments: &[String]) -> bool {
+    segments.len() <= SEGMENTS_PER_PROFILE && encode(&segments).len() <= ATTRIBUTE_BYTES
+}
+
+fn put_profile<L: StateReader>(draft: &mut Draft<'_, L>, put: &PutProfile) -> Result<Outcome, Refusal> {
+    let is_storable = put.attributes.as_deref().is_none_or(are_values_storable)
+        && put.segments.as_deref().is_none_or(are_segments_storable);
+    if !is_storable {
+        return Err(Refusal::ProfileTooLarge);
+    }
+    let mut names = Names::of(draft.reader(), &put.tenant);
+    let attributes = put.attributes.as_ref().map(|attributes| names.sort(attributes)).transpose()?;
+    let segments = put.segments.as_ref().map(|segments| names.add_segments(Vec::new(), segments));
+    let id = ProfileId { tenant: put.tenant.clone(), customer: put.customer.clone() };
+    let mut profile = draft.open_active(&id)?;
+    if let Some(attributes) = attributes {
+        profile.attributes = attributes;
+    }
+    if let Some(segments) = segments.transpose()? {
+        profile.segments = segments;
+    }
+    if profile.value_weight() > VALUE_BYTES_PER_PROFILE {
+        return Err(Refusal::ProfileTooLarge);
+    }
+    draft.writes().names = names.fresh();
+    draft.store_profile(id, profile);
+    Ok(Outcome::Done)
+}
+
+fn put_row<L: StateReader>(draft: &mut Draft<'_, L>, put: &PutRow) -> Result<Outcome, Refusal> {
+    if !are_values_storable(&put.columns) {
+        return Err(Refusal::ProfileTooLarge);
+    }
+    let mut names = Names::of(draft.reader(), &put.tenant);
+    let columns = names.sort(&put.columns)?;
+    let id = ProfileId { tenant: put.tenant.clone(), customer: put.customer.clone() };
+    let mut profile = draft.open_active(&id)?;
+    match profile.rows.binary_search_by_key(&put.schema, |(schema, _)| *schema) {
+        Ok(index) if put.merge => profile.rows[index].1 = fill(&columns, std::mem::take(&mut profile.rows[index].1)),
+        Ok(index) => profile.rows[index].1 = columns,
+        Err(_) if profile.rows.len() >= ROWS_PER_PROFILE => return Err(Refusal::ProfileTooLarge),
+        Err(index) => profile.rows.insert(index, (put.schema, columns)),
+    }
+    if profile.value_weight() > VALUE_BYTES_PER_PROFILE {
+        return Err(Refusal::ProfileTooLarge);
+    }
+    draft.writes().names = names.fresh();
+    draft.store_profile(id, profile);
+    Ok(Outcome::Done)
+}
+
+/// Looks names up and foresees the symbols that new ones will get.
+pub(crate) struct Names<'a> {
+    tenant: TenantId,
+    known: Option<&'a Symbols>,
+    fresh: BTreeMap<Arc<str>, Symbol>,
+    last_fresh: Option<Symbol>,
+}
+
+impl<'a> Names<'a> {
+    pub(crate) fn of<L: StateReader>(reader: &'a L, tenant: &TenantId) -> Self {
+        Names {
+            tenant: tenant.clone(),
+            known: reader.symbols(tenant).map(Arc::as_ref),
+            fresh: BTreeMap::new(),
+            last_fresh: None,
+        }
+    }
+
+    /// Returns the symbol of a name that is stored already.
+    pub(crate) fn find(&self, name: &str) -> Option<Symbol> {
+        self.known?.find(name)
+    }
+
+    /// Returns the name of a symbol that is stored already.
+    pub(crate) fn name(&self, symbol: Symbol) -> &'a str {
+        self.known.map_or("", |known| known.name(symbol))
+    }
+
+    /// Adds to a profile's `segments` those of `names` that it has in no spelling, and sorts them.
+    pub(crate) fn add_segments(
+        &mut self,
+        mut segments: Vec<Symbol>,
+        names: &[String],
+    ) -> Result<Box<[Symbol]>, Refusal> {
+        let mut seen: BTreeSet<_> = segments.iter().map(|symbol| fold_case(self.name(*symbol))).collect();
+        for name in names.iter().filter(|name| seen.insert(fold_case(name))) {
+            segments.push(self.symbol(name)?);
+        }
+        segments.sort_unstable();
+        Ok(segments.into())
+    }
+
+    pub(crate) fn symbol(&mut self, name: &str) -> Result<Symbol, Refusal> {
+        if let Some(symbol) = self.find(name).or_else(|| self.fresh.get(name).copied()) {
+            return Ok(symbol);
+        }
+        if name.is_empty() {
+            return Err(Refusal::Malformed("a name is empty".to_owned()));
+        }
+        let symbol = self.known.map_or(Symbol(self.fresh.len() as u32), |known| known.next_after(self.last_fresh));
+        if symbol.0 as usize >= NAMES_PER_TENANT {
+            return Err(Refusal::QuotaExceeded(ShardTable::Names));
+        }
+        self.fresh.insert(name.into(), symbol);
+        self.last_fresh = Some(symbol);
+        Ok(symbol)
+    }
+
+    /// Named values in symbol order; of a name given twice the last value holds.
+    pub(crate) fn sort(&mut self, named: &[(String, Value)]) -> Result<Named, Refusal> {
+        let mut sorted = BTreeMap::new();
+        for (name, value) in named {
+            sorted.insert(self.symbol(name)?, value.clone());
+        }
+        Ok(sorted.into_iter().collect())
+    }
+
+    pub(crate) fn fresh(self) -> Option<(TenantId, Vec<Arc<str>>)> {
+        let by_symbol: BTreeMap<_, _> = self.fresh.into_iter().map(|(name, symbol)| (symbol, name)).collect();
+        (!by_symbol.is_empty()).then(|| (self.tenant, by_symbol.into_values().collect()))
+    }
+}

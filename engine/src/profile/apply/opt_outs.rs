@@ -1,0 +1,80 @@
+//! Lists all opt-outs of a shard, and adds exported ones to a restored shard (docs/adr/0058).
+
+use crate::keys::{CustomerId, TenantId};
+use crate::model::settings::quotas::Quotas;
+use crate::profile::apply::draft::Draft;
+use crate::profile::apply::merging::{Away, Leaving, Merges, unlink};
+use crate::profile::command::trust::Caller;
+use crate::profile::command::{OptOut, ShardOp};
+use crate::profile::state::Profile;
+use crate::profile::store::access::ProfileId;
+use crate::profile::store::shard::{CHUNKS, ShardState};
+use crate::time::Timestamp;
+
+impl Profile {
+    /// Returns the profile's opt-outs, or those that an alias keeps for the time after it ends.
+    pub(crate) fn own_opt_outs(&self) -> &[OptOut] {
+        match self.merges().and_then(Merges::away) {
+            Some(Away { leaving: Leaving::Gone(_, kept), .. }) => kept,
+            Some(_) | None => self.opt_outs(),
+        }
+    }
+}
+
+impl ShardState {
+    /// Returns a tenant's opt-outs in one of the shard's [`CHUNKS`] parts. Every table that holds opt-outs must be listed here.
+    fn opt_outs_in(&self, tenant: &TenantId, part: usize) -> impl Iterator<Item = (&str, OptOut)> {
+        let number = self.numbers.get(tenant).copied();
+        let entries = self.sorted_chunk(part).into_iter().filter(move |entry| Some(entry.tenant) == number);
+        entries.flat_map(|entry| {
+            // A backup from before a merge still has the merged id as a customer, who must get the later opt-outs too.
+            let merged = entry.profile.merges().into_iter().flat_map(Merges::joined).map(|arrival| &arrival.from);
+            let ids = std::iter::once(&*entry.customer).chain(merged.filter(|id| !id.is_visitor()).map(|id| &*id.0));
+            ids.flat_map(|id| entry.profile.own_opt_outs().iter().map(move |opt_out| (id, *opt_out)))
+        })
+    }
+
+    /// Returns a tenant's opt-outs in whole parts from `first` on, until there are `enough`, and the part to go on with.
+    pub fn opt_outs_of(
+        &self,
+        tenant: &TenantId,
+        first: u16,
+        enough: usize,
+    ) -> (Vec<(CustomerId, OptOut)>, Option<u16>) {
+        let mut found = Vec::new();
+        for part in usize::from(first)..CHUNKS {
+            if found.len() >= enough {
+                return (found, u16::try_from(part).ok());
+            }
+            found
+                .extend(self.opt_outs_in(tenant, part).map(|(customer, opt_out)| (CustomerId::new(customer), opt_out)));
+        }
+        (found, None)
+    }
+
+    /// Returns true if any id of the tenant has this opt-out. O(profiles · log).
+    pub fn has_opt_out(&self, tenant: &TenantId, scope: OptOut) -> bool {
+        (0..CHUNKS).any(|part| self.opt_outs_in(tenant, part).any(|(_, opt_out)| opt_out == scope))
+    }
+
+    /// Adds an opt-out to exactly this id, whatever the quotas. Only for a state that no replica runs yet.
+    ///
+    /// The export counts as a visit, because the file does not have the time of the last one.
+    pub fn replay_opt_out(&mut self, id: ProfileId, opt_out: OptOut, exported_at: Timestamp, quotas: &Quotas) {
+        let now = self.log_time;
+        let mut draft = Draft::new(&*self, now);
+        let mut profile = draft.open_profile(&id);
+        // The first tick would drop an alias that has ended since the backup, together with its opt-outs.
+        if profile.check_active(exported_at).is_ok() {
+            unlink(&mut profile);
+        }
+        let history = profile.interactions.get_or_insert_default();
+        if !history.merges.keep_in_alias(opt_out) {
+            history.bar(opt_out);
+        }
+        draft.store_profile(id, profile);
+        let caller = Caller { idle_seconds: quotas.visitor_idle_seconds, ..Caller::default() };
+        draft.note_visit(&ShardOp::Tick, &caller, exported_at.max(now));
+        draft.finish().commit(self, now);
+    }
+}

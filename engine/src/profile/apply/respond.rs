@@ -1,0 +1,354 @@
+//! Recording what happened to a proposition (`respond`).
+
+use crate::budget::message::AccountId;
+use crate::catalog::outcomes::IMPRESSION;
+use crate::keys::{CapKey, Micros, OutcomeKey};
+use crate::model::settings::Sentiment;
+use crate::primitives::counting::Window;
+use crate::profile::apply::draft::Draft;
+use crate::profile::apply::refunds::OrderError;
+use crate::profile::apply::{Outcome, Refusal, Responded};
+use crate::profile::command::trust::Trust;
+use crate::profile::command::{CountEvent, OptOut, Respond, TakeAccount};
+use crate::profile::state::metrics::Trigger;
+use crate::profile::state::orders::{Counter, Entry, Order, Source};
+use crate::profile::state::{
+    Answer, DecisionRecord, Exposure, InteractionHistory, OutcomeRecord, Profile, Reservation,
+};
+use crate::profile::store::access::{ProfileId, StateReader};
+use crate::profile::store::key_table::KeyKind;
+use crate::profile::tallies::evidence::Observation;
+use crate::time::{Day, Timestamp};
+
+impl<L: StateReader> Draft<'_, L> {
+    pub(crate) fn respond(&mut self, respond: &Respond) -> Result<Outcome, Refusal> {
+        if respond.proposition.is_some_and(|(_, rank)| rank == 0) {
+            return Err(Refusal::Malformed("ranks count from 1".to_owned()));
+        }
+        let id = ProfileId { tenant: respond.tenant.clone(), customer: respond.customer.clone() };
+        if let Some(first) = self.first_answer(KeyKind::Outcome, &id, &respond.idempotency)? {
+            return Ok(Outcome::Responded(first));
+        }
+        let mut profile = self.open_active(&id)?;
+        if let Some(is_evidence) = respond.proposition.and_then(|shown| self.kept_impression(&id, shown))
+            && !was_shown(&profile, respond)
+        {
+            self.note_answer(&mut profile, respond, IMPRESSION, false, is_evidence);
+        }
+        let responded = match respond.order.as_deref() {
+            Some(order @ Order { refund: Some(refund), .. }) => {
+                let history = profile.interactions.get_or_insert_default();
+                let refunded = self.refund(history, order, refund)?;
+                if refunded.is_occurrence {
+                    history.note_outcome(OutcomeRecord { value: None, ..respond.record(self.now()) });
+                }
+                refunded.answer
+            }
+            Some(_) | None => self.record(&id, &mut profile, respond)?,
+        };
+        if let Some(opt_out) = respond.opt_out {
+            profile.interactions.get_or_insert_default().bar(opt_out);
+        }
+        self.keep_answer(KeyKind::Outcome, &id, &respond.idempotency, responded);
+        self.store_profile(id, profile);
+        Ok(Outcome::Responded(responded))
+    }
+
+    /// Counts an outcome that is no refund, and adds it to the history.
+    ///
+    /// # Errors
+    /// Another offer has reported the same order with another value.
+    fn record(&mut self, id: &ProfileId, profile: &mut Profile, respond: &Respond) -> Result<Responded, OrderError> {
+        let now = self.now();
+        let mut is_answered = is_repeat(profile, respond);
+        let mut is_known_order = false;
+        if let Some(order) = &respond.order {
+            let orders = &mut profile.interactions.get_or_insert_default().orders;
+            if orders.get(order.hash).is_some_and(|known| known.contradicts(order, respond.source())) {
+                return Err(OrderError::OtherValue);
+            }
+            // The refunds have returned the proposition's units, so its next order must take units again.
+            is_answered &= !orders.are_all_refunded(respond.source());
+            is_known_order = orders.open(order, now).count_once(respond.entry(Counter::Offer, now)).is_none();
+        }
+        let mut responded = Responded { repeat: is_known_order || is_answered, ..Responded::default() };
+        // A page can repeat an outcome at will, so experiments hear it once for each offer and day.
+        let is_heard = respond.provenance.trust == Trust::Key
+            || respond.is_first_of_day(profile, now, |answer| answer.outcome == respond.outcome);
+        if !is_answered && !respond.withheld {
+            self.count(id, profile, respond, &mut responded);
+        }
+        if !responded.repeat {
+            respond.note_unit(profile, Counter::History, now);
+        } else if respond.order.is_some() && !respond.withheld {
+            // One proposition may lead to several orders.
+            self.feed(profile, Trigger::Itself, respond.order.as_deref());
+        }
+        if is_heard {
+            self.hear(profile, respond);
+        }
+        if respond.outcome != IMPRESSION || responded.repeat || responded.over_cap {
+            let record =
+                OutcomeRecord { over_cap: responded.over_cap, repeat: responded.repeat, ..respond.record(now) };
+            profile.interactions.get_or_insert_default().note_outcome(record);
+        }
+        Ok(responded)
+    }
+
+    /// Counts an outcome in experiments. It counts once per key, and equally in both arms. An outcome that is a repeat, late, past a cap or withheld
+    /// counts like any other, because a ghost's outcome is never a repeat, late or past a cap. Only treated customers have impressions.
+    fn hear(&mut self, profile: &mut Profile, respond: &Respond) {
+        if let Some(interactions) = profile.interactions.as_mut().filter(|_| respond.outcome != IMPRESSION) {
+            let positive = respond.sentiment == Sentiment::Positive;
+            let now = self.now();
+            let value_in = |experiment| {
+                let value = respond.value?.value;
+                let Some(order) = &respond.order else { return Some(value) };
+                let entry = Entry { value, ..respond.entry(Counter::Experiment(experiment), now) };
+                interactions.orders.open(order, now).count_once(entry)
+            };
+            let converted = interactions.experiments.hear(
+                respond.offer,
+                (respond.outcome, positive),
+                respond.provenance,
+                value_in,
+                now,
+            );
+            self.writes().contribution.extend(converted.into_iter().map(|seen| (respond.tenant.clone(), seen)));
+        }
+    }
+
+    /// The impression, given or implied, then the outcome itself unless it repeats an order.
+    fn count(&mut self, id: &ProfileId, profile: &mut Profile, respond: &Respond, responded: &mut Responded) {
+        let is_impression = respond.outcome == IMPRESSION;
+        let observe = |draft: &mut Self, shown, positive| {
+            let (offer, category, feature_bins) = (respond.offer, respond.category, respond.feature_bins.clone());
+            let (source, day) = (respond.provenance.source(), respond.day(draft.now()));
+            let seen = Observation { offer, category, feature_bins, source, day, shown, positive };
+            draft.writes().observed.push((id.tenant.clone(), seen));
+        };
+        if is_impression || !was_shown(profile, respond) {
+            self.use_cap_units(profile, respond, CountEvent::Impression, responded);
+            let exposure =
+                Exposure::new(self.now(), respond.offer, respond.creative, respond.channel, respond.placement);
+            profile.expose(exposure.in_category(respond.category));
+            if let Some((decision, rank)) = respond.proposition {
+                let holds = &mut profile.interactions.get_or_insert_default().policy_holds;
+                holds.retain(|hold| (hold.decision, hold.rank) != (decision, rank));
+            }
+            let is_evidence = respond.evidence
+                && respond.proposition.is_some()
+                && self.may_count(id, respond.provenance, respond.day(self.now()))
+                && respond.is_first_of_day(profile, self.now(), |answer| answer.is_evidence);
+            self.note_answer(profile, respond, IMPRESSION, false, is_evidence);
+            self.feed(profile, Trigger::Impression(0), None);
+            if is_evidence {
+                observe(self, true, false);
+            }
+        }
+        if responded.repeat {
+            return;
+        }
+        if !is_impression {
+            let positive = respond.sentiment == Sentiment::Positive;
+            self.use_cap_units(profile, respond, CountEvent::Outcome(respond.outcome), responded);
+            // An outcome is evidence exactly if its impression was, so the limits on evidence do not bias the rate.
+            if positive
+                && !had_good_news(profile, respond)
+                && answers(profile, respond).any(|answer| answer.is_evidence)
+            {
+                observe(self, false, true);
+            }
+            self.note_answer(profile, respond, respond.outcome, positive, false);
+            self.feed(profile, Trigger::Itself, respond.order.as_deref());
+        }
+        if respond.sentiment == Sentiment::Positive {
+            let now = self.now();
+            let answered = &mut profile.interactions.get_or_insert_default().answered;
+            match answered.binary_search_by_key(&respond.offer, |(offer, _)| *offer) {
+                Ok(index) => answered[index].1 = now,
+                Err(index) => answered.insert(index, (respond.offer, now)),
+            }
+        }
+    }
+
+    /// Turns what the proposition holds for this event into use, and takes a fresh unit of each of the offer's caps that
+    /// it holds none of. A unit of a cap that is not the answered offer's is not this outcome's to use, whatever rank it is
+    /// held for: it lapses.
+    fn use_cap_units(
+        &mut self,
+        profile: &mut Profile,
+        respond: &Respond,
+        event: CountEvent,
+        responded: &mut Responded,
+    ) {
+        let now = self.now();
+        let mut confirmed: Vec<(CapKey, TakeAccount)> = Vec::new();
+        // A shop's back end seldom knows the decision. Its order uses a unit that the customer holds for this outcome of the offer.
+        let held = || {
+            let mut held = profile.interactions.iter().flat_map(|interactions| interactions.reservations.iter());
+            let held = held.find(|held| (held.offer, held.count_on) == (respond.offer, event))?;
+            (event != CountEvent::Impression).then_some((held.decision, held.rank))
+        };
+        if let Some((decision, rank)) = respond.proposition.or_else(held) {
+            let interactions = profile.interactions.get_or_insert_default();
+            let is_counted = |cap| respond.counts.iter().any(|unit| unit.cap == cap);
+            let mine = |held: &Reservation| {
+                (held.decision, held.rank, held.count_on) == (decision, rank, event) && is_counted(held.cap)
+            };
+            // A reservation across midnight holds a unit of each period. One is confirmed, the other goes back.
+            for unit in interactions.reservations.take(mine).into_iter().rev() {
+                match unit.account {
+                    TakeAccount::Profile { window, .. } => {
+                        interactions.count_use(unit.cap, window_now(respond, unit.cap).unwrap_or(window), now)
+                    }
+                    TakeAccount::Global { account, .. }
+                        if confirmed.iter().any(|(cap, _)| *cap == unit.cap) || self.is_of_another_period(account) =>
+                    {
+                        self.give_back(unit.account);
+                        continue;
+                    }
+                    TakeAccount::Global { account, amount } => {
+                        if let Some(account) = self.account(account) {
+                            account.confirm(amount, now);
+                        }
+                    }
+                }
+                confirmed.push((unit.cap, unit.account));
+            }
+        }
+        for unit in respond.counts.iter().filter(|unit| unit.count_on == event) {
+            if confirmed.iter().any(|(cap, _)| *cap == unit.cap) {
+                continue;
+            }
+            let lapsed = profile.interactions.iter().flat_map(|interactions| &interactions.lapsed);
+            responded.late |= lapsed
+                .filter(|lapsed| Some((lapsed.decision, lapsed.rank)) == respond.proposition)
+                .any(|lapsed| lapsed.cap == unit.cap);
+            match self.use_unit(profile, unit) {
+                true => confirmed.push((unit.cap, unit.account)),
+                false => responded.over_cap = true,
+            }
+        }
+        // A refund does not undo the impression.
+        for (cap, account) in confirmed.into_iter().filter(|_| event != CountEvent::Impression) {
+            let counter = match account {
+                TakeAccount::Profile { .. } => Counter::ProfileCap(cap),
+                TakeAccount::Global { account, amount } => Counter::GlobalCap(account, amount),
+            };
+            respond.note_unit(profile, counter, now);
+        }
+    }
+
+    fn is_of_another_period(&self, account: AccountId) -> bool {
+        self.reader().account(account).is_some_and(|account| !account.span().contains(self.now()))
+    }
+
+    /// Remembers that the proposition had this outcome.
+    fn note_answer(
+        &self,
+        profile: &mut Profile,
+        respond: &Respond,
+        outcome: OutcomeKey,
+        positive: bool,
+        is_evidence: bool,
+    ) {
+        let Some((decision, rank)) = respond.proposition else { return };
+        let now = self.now();
+        let interactions = profile.interactions.get_or_insert_default();
+        if !interactions.decisions.iter().any(|record| record.decision == decision) {
+            interactions.decisions.push(DecisionRecord {
+                decision,
+                at: respond.decided_at.unwrap_or(now),
+                until: respond.answerable_until.unwrap_or(now),
+            });
+        }
+        let (offer, day) = (respond.offer, respond.day(now));
+        interactions.answers.push(Answer { decision, rank, outcome, positive, offer, day, is_evidence });
+    }
+}
+
+impl Respond {
+    /// Returns the day of the decision.
+    fn day(&self, now: Timestamp) -> Day {
+        Day::of(self.decided_at.unwrap_or(now))
+    }
+
+    /// Returns true if no earlier answer to the offer's propositions of the same day matches.
+    fn is_first_of_day(&self, profile: &Profile, now: Timestamp, matches: impl Fn(&Answer) -> bool) -> bool {
+        profile.interactions.as_ref().is_none_or(|history| history.has_none_on(self.offer, self.day(now), matches))
+    }
+
+    fn source(&self) -> Source {
+        Source { offer: self.offer, outcome: self.outcome, proposition: self.proposition }
+    }
+
+    fn entry(&self, counter: Counter, at: Timestamp) -> Entry {
+        Entry { counter, source: Some(self.source()), at, value: Micros(0) }
+    }
+
+    /// Adds a unit to the record of the reported order, if there is one, so that a full refund can return the unit.
+    fn note_unit(&self, profile: &mut Profile, counter: Counter, now: Timestamp) {
+        if let Some(order) = &self.order {
+            profile.interactions.get_or_insert_default().orders.open(order, now).entries.push(self.entry(counter, now));
+        }
+    }
+
+    fn record(&self, now: Timestamp) -> OutcomeRecord {
+        OutcomeRecord {
+            category: self.category,
+            value: self.value,
+            client_lag_ms: self.client_time.map_or(0, |sent_at| now.since_ms(sent_at)),
+            ..OutcomeRecord::new(now, self.offer, self.outcome)
+        }
+    }
+}
+
+impl InteractionHistory {
+    pub(crate) fn bar(&mut self, opt_out: OptOut) {
+        if let Err(index) = self.opt_outs.binary_search(&opt_out) {
+            self.opt_outs.insert(index, opt_out);
+        }
+    }
+}
+
+/// Returns the window of a profile cap at the time of the outcome. It may be a later one than that of the decision.
+fn window_now(respond: &Respond, cap: CapKey) -> Option<Window> {
+    match respond.counts.iter().find(|unit| unit.cap == cap)?.account {
+        TakeAccount::Profile { window, .. } => Some(window),
+        TakeAccount::Global { .. } => None,
+    }
+}
+
+fn answers<'a>(profile: &'a Profile, respond: &Respond) -> impl Iterator<Item = &'a Answer> {
+    let proposition = respond.proposition;
+    let answers = profile.interactions.iter().flat_map(|interactions| &interactions.answers);
+    answers.filter(move |answer| Some((answer.decision, answer.rank)) == proposition)
+}
+
+/// Returns true if the proposition had this very outcome, or may have had it and that was forgotten. Without a proposition nothing
+/// repeats.
+fn is_repeat(profile: &Profile, respond: &Respond) -> bool {
+    answers(profile, respond).any(|answer| answer.outcome == respond.outcome) || is_forgotten(profile, respond)
+}
+
+fn is_forgotten(profile: &Profile, respond: &Respond) -> bool {
+    let (Some(interactions), Some((decision, _)), Some(at)) =
+        (&profile.interactions, respond.proposition, respond.decided_at)
+    else {
+        return false;
+    };
+    at <= interactions.forgotten_until && !interactions.decisions.iter().any(|record| record.decision == decision)
+}
+
+fn had_good_news(profile: &Profile, respond: &Respond) -> bool {
+    answers(profile, respond).any(|answer| answer.positive)
+}
+
+/// Returns true if an outcome implies no impression: the proposition has one, or, where none is named, the offer does.
+fn was_shown(profile: &Profile, respond: &Respond) -> bool {
+    match respond.proposition {
+        Some(_) => answers(profile, respond).any(|answer| answer.outcome == IMPRESSION),
+        None => profile.exposures.iter().any(|seen| seen.offer == respond.offer),
+    }
+}

@@ -1,0 +1,116 @@
+//! Recognizes retries of outcomes, events and patches.
+//!
+//! The tag of a key holds 12 bits of the body's hash and the 4 flags of the first answer.
+
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+
+use crate::profile::apply::draft::Draft;
+use crate::profile::apply::{Refusal, Responded};
+use crate::profile::command::trust::Trust;
+use crate::profile::command::{DecisionId, Idempotency};
+use crate::profile::store::access::{ProfileId, StateReader};
+use crate::profile::store::key_table::{KeyEntry, KeyKind};
+use crate::profile::tallies::evidence_rules::Provenance;
+use crate::time::{DAY_MS, Day, Timestamp};
+
+const FLAG_BITS: u32 = 4;
+/// A key is kept longer than asked by at most this fraction. A table has up to twice as many buckets.
+const BUCKETS_MIN: i64 = 16;
+
+fn digest(id: &ProfileId, call: &Idempotency) -> u64 {
+    xxh3_64_with_seed(&call.key.to_le_bytes(), xxh3_64(id.customer.0.as_bytes()))
+}
+
+fn impression_digest(id: &ProfileId, (decision, rank): (DecisionId, u16)) -> u64 {
+    let proposition = u128::from(decision.0) << 16 | u128::from(rank);
+    xxh3_64_with_seed(&proposition.to_le_bytes(), !xxh3_64(id.customer.0.as_bytes()))
+}
+
+/// No proposition has the rank 0, so this is never the digest of an impression.
+fn day_digest(id: &ProfileId, day: Day) -> u64 {
+    impression_digest(id, (DecisionId(day.0.into()), 0))
+}
+
+fn body_bits(call: &Idempotency) -> u16 {
+    (call.body as u16) << FLAG_BITS
+}
+
+/// Rounds an expiry up to the end of its bucket. For a day, buckets are 70 minutes long.
+fn bucket_end(until: Timestamp, now: Timestamp) -> Timestamp {
+    let length: i64 = 1 << (until.since_ms(now) / BUCKETS_MIN).max(1).ilog2();
+    Timestamp(until.0.saturating_add(length - 1) & !(length - 1))
+}
+
+impl<L: StateReader> Draft<'_, L> {
+    /// Returns the first answer to a call. It needs no profile, so it also works after a merge or an erasure.
+    ///
+    /// # Errors
+    /// The key came with another body.
+    pub(crate) fn first_answer(
+        &self,
+        kind: KeyKind,
+        id: &ProfileId,
+        call: &Idempotency,
+    ) -> Result<Option<Responded>, Refusal> {
+        let digest = digest(id, call);
+        let find = |kind| self.reader().key(&id.tenant, kind, digest, self.now());
+        // A page and a server may report the same outcome.
+        let of_site = || (kind == KeyKind::Outcome).then_some(KeyKind::SiteOutcome).and_then(find);
+        let Some(tag) = find(kind).or_else(of_site) else { return Ok(None) };
+        if tag >> FLAG_BITS != body_bits(call) >> FLAG_BITS {
+            return Err(Refusal::IdempotencyConflict);
+        }
+        Ok(Some(Responded {
+            duplicate: true,
+            late: tag & 1 != 0,
+            repeat: tag & 2 != 0,
+            over_cap: tag & 4 != 0,
+            exceeds_order: tag & 8 != 0,
+        }))
+    }
+
+    /// Keeps the answer to a call for its retries.
+    pub(crate) fn keep_answer(&mut self, kind: KeyKind, id: &ProfileId, call: &Idempotency, answer: Responded) {
+        let flags = u16::from(answer.late)
+            | u16::from(answer.repeat) << 1
+            | u16::from(answer.over_cap) << 2
+            | u16::from(answer.exceeds_order) << 3;
+        let entry = KeyEntry {
+            digest: digest(id, call),
+            tag: body_bits(call) | flags,
+            until: bucket_end(call.until, self.now()),
+        };
+        let kind = if kind == KeyKind::Outcome && self.trust != Trust::Key { KeyKind::SiteOutcome } else { kind };
+        self.writes().keys.push((id.tenant.clone(), kind, entry));
+    }
+
+    /// Remembers until the end of the following day that a dropped visitor was evidence, or was enrolled, on `day`.
+    /// Otherwise a caller could evict its own visitor with other ids, and count again.
+    pub(crate) fn close_day(&mut self, id: &ProfileId, day: Day) {
+        let until = bucket_end(Timestamp((i64::from(day.0) + 2) * DAY_MS), self.now());
+        let entry = KeyEntry { digest: day_digest(id, day), tag: 0, until };
+        self.writes().keys.push((id.tenant.clone(), KeyKind::SiteOutcome, entry));
+    }
+
+    /// Returns true if a decision of `day` may be evidence and enroll: its address was within its limit, and [`Draft::close_day`] was not called.
+    pub(crate) fn may_count(&self, id: &ProfileId, provenance: Provenance, day: Day) -> bool {
+        let is_closed =
+            || self.reader().key(&id.tenant, KeyKind::SiteOutcome, day_digest(id, day), self.now()).is_some();
+        !(provenance.is_excess || provenance.trust.is_anonymous() && is_closed())
+    }
+
+    /// Remembers for a day that a dropped visitor saw a proposition. Otherwise a later click would imply a second impression.
+    /// The click is evidence only if the impression was.
+    pub(crate) fn keep_impression(&mut self, id: &ProfileId, proposition: (DecisionId, u16), is_evidence: bool) {
+        let until = bucket_end(self.now().plus_ms(DAY_MS), self.now());
+        let entry = KeyEntry { digest: impression_digest(id, proposition), tag: is_evidence.into(), until };
+        self.writes().keys.push((id.tenant.clone(), KeyKind::SiteOutcome, entry));
+    }
+
+    /// Returns whether an impression that [`Draft::keep_impression`] has remembered was evidence; `None` for any other proposition.
+    pub(crate) fn kept_impression(&self, id: &ProfileId, proposition: (DecisionId, u16)) -> Option<bool> {
+        let tag =
+            self.reader().key(&id.tenant, KeyKind::SiteOutcome, impression_digest(id, proposition), self.now())?;
+        Some(tag == 1)
+    }
+}

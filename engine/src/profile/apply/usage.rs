@@ -1,0 +1,326 @@
+//! A tenant's use of a shard's tables, and the check against its quotas (docs/reference/limits.md).
+
+use std::ops::{Index, IndexMut};
+
+use bincode::{Decode, Encode};
+
+use crate::codec::encode;
+use crate::keys::TenantId;
+use crate::limits::{
+    ATTRIBUTE_BYTES, ATTRIBUTES_PER_PROFILE, EVICTIONS_PER_COMMAND, INTERACTIONS_PER_PROFILE, KEYED_BYTES_PER_PROFILE,
+    MERGES_PER_PROFILE, OPT_OUTS_PER_ENTRY, ROLLING_TIMES_PER_PROFILE, SEGMENTS_PER_PROFILE, VALUE_BYTES_PER_PROFILE,
+    VISITOR_BYTES_FLOOR, VISITOR_BYTES_STEP,
+};
+use crate::model::settings::quotas::{Quotas, ShardTable};
+use crate::profile::apply::Refusal;
+use crate::profile::apply::draft::Draft;
+use crate::profile::apply::merging::MergeStep;
+use crate::profile::apply::visitors::Evictions;
+use crate::profile::command::ShardOp;
+use crate::profile::command::measured::MeasuredOp;
+use crate::profile::command::trust::Trust;
+use crate::profile::state::Profile;
+use crate::profile::store::access::{ProfileId, StateReader};
+use crate::profile::store::overlay::View;
+
+/// The room that a decision without a key needs for its outcomes. A new profile with three impressions takes about half of it.
+const IMPRESSION_BYTES: u64 = 2_048;
+
+/// Entries or bytes in each [`ShardTable`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
+pub struct Usage([u64; ShardTable::ALL.len()]);
+
+impl Index<ShardTable> for Usage {
+    type Output = u64;
+
+    fn index(&self, table: ShardTable) -> &u64 {
+        &self.0[table as usize]
+    }
+}
+
+impl IndexMut<ShardTable> for Usage {
+    fn index_mut(&mut self, table: ShardTable) -> &mut u64 {
+        &mut self.0[table as usize]
+    }
+}
+
+impl Usage {
+    /// Counts the profile `new` in place of `old`. O(their values).
+    pub(crate) fn replace(&mut self, customer: &str, old: Option<&Profile>, new: &Profile) {
+        old.into_iter().flat_map(|old| sizes(customer, old)).for_each(|(table, size)| self[table] -= size);
+        sizes(customer, new).into_iter().for_each(|(table, size)| self[table] += size);
+    }
+}
+
+/// Returns the room that a profile takes in each table.
+fn sizes(customer: &str, profile: &Profile) -> [(ShardTable, u64); 3] {
+    let count = u64::from(profile.has_data());
+    let (bytes, keyed) = (count * (customer.len() + profile.bytes()) as u64, profile.keyed_bytes());
+    if profile.visitor.is_none() {
+        return [
+            (ShardTable::Profiles, count),
+            (ShardTable::ProfileBytes, bytes - keyed),
+            (ShardTable::DecisionKeyBytes, keyed),
+        ];
+    }
+    let opt_outs = profile.own_opt_outs().len().div_ceil(OPT_OUTS_PER_ENTRY) as u64;
+    [(ShardTable::Visitors, count), (ShardTable::VisitorBytes, bytes), (ShardTable::VisitorOptOuts, opt_outs)]
+}
+
+/// Returns the length and the limit of each part of a profile that refuses calls when it is full.
+fn lengths(profile: &Profile, priority: Priority) -> [(usize, usize); 10] {
+    let history = profile.interactions.as_deref();
+    let held = history.map_or(0, |of| of.reservations.len());
+    let has_values = matches!(priority, Priority::Data | Priority::Transfer);
+    [
+        (history.map_or(0, |of| of.keyed.len()), INTERACTIONS_PER_PROFILE),
+        (profile.keyed_bytes() as usize, KEYED_BYTES_PER_PROFILE as usize),
+        (held + history.map_or(0, |of| of.cap_uses.len()), INTERACTIONS_PER_PROFILE),
+        (held + history.map_or(0, |of| of.rolling_times()), ROLLING_TIMES_PER_PROFILE),
+        (history.map_or(0, |of| of.policy_holds.len()), INTERACTIONS_PER_PROFILE),
+        (history.map_or(0, |of| of.merges.arrivals().len()), MERGES_PER_PROFILE),
+        (profile.attributes.len(), ATTRIBUTES_PER_PROFILE),
+        (profile.segments.len(), SEGMENTS_PER_PROFILE),
+        (if has_values { encode(&profile.attributes).len() } else { 0 }, ATTRIBUTE_BYTES),
+        (if has_values { profile.value_weight() } else { 0 }, VALUE_BYTES_PER_PROFILE),
+    ]
+}
+
+/// The importance of a write when room is short, lowest first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Priority {
+    /// Attributes, segments, rows and merges.
+    Data,
+    /// Decisions, outcomes and events.
+    Traffic,
+    /// Opt-outs.
+    OptOut,
+    /// The step of a merge that moves the data. It is never refused if a call with a key began the merge.
+    Transfer,
+}
+
+impl Priority {
+    /// Returns the refusal of a write that found no room. That of a transfer is final, so that its source does not stay sealed.
+    pub(crate) fn refusal(self, cause: Refusal) -> Refusal {
+        if self == Priority::Transfer { Refusal::ProfileTooLarge } else { cause }
+    }
+}
+
+/// The shortage of memory on the leader's node, mildest first.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Pressure {
+    /// Only quotas apply.
+    #[default]
+    None,
+    /// Visitors take no more memory: each new one evicts another.
+    Tight,
+    /// Calls without a key store nothing new, except opt-outs.
+    Scarce,
+    /// Calls with a key store no new customers or data either, and calls without a key no opt-outs of new visitors.
+    Low,
+}
+
+impl ShardOp {
+    /// Returns the tenant whose tables this may fill.
+    pub fn growth(&self) -> Option<(&TenantId, Priority)> {
+        let or_opt_out = |other, is_opt_out| if is_opt_out { Priority::OptOut } else { other };
+        let measured = match self {
+            ShardOp::PutProfile(put) => return Some((&put.tenant, Priority::Data)),
+            ShardOp::PutRow(put) => return Some((&put.tenant, Priority::Data)),
+            ShardOp::PatchProfile { tenant, patch, .. } => {
+                return Some((tenant, or_opt_out(Priority::Data, !patch.opt_outs.add.is_empty())));
+            }
+            ShardOp::Merge(merge) => {
+                return match merge.step {
+                    MergeStep::Expect { .. } | MergeStep::Seal { .. } => Some((&merge.tenant, Priority::Data)),
+                    MergeStep::Receive(_) => Some((&merge.tenant, Priority::Transfer)),
+                    MergeStep::Leave
+                    | MergeStep::Settle
+                    | MergeStep::Abandon
+                    | MergeStep::Reopen
+                    | MergeStep::Forget
+                    | MergeStep::Unlink => None,
+                };
+            }
+            ShardOp::ListErasures { tenant, .. } => return Some((tenant, Priority::Traffic)),
+            ShardOp::Take(take) => return Some((&take.tenant, Priority::Traffic)),
+            ShardOp::Respond(respond) => {
+                return Some((&respond.tenant, or_opt_out(Priority::Traffic, respond.opt_out.is_some())));
+            }
+            ShardOp::Measured(measured) => &measured.op,
+            ShardOp::Enrolled(enrolled) => &enrolled.measured.op,
+            ShardOp::DeleteProfile { .. }
+            | ShardOp::TrimHistory { .. }
+            | ShardOp::KeepUpEvidence { .. }
+            | ShardOp::Release(_)
+            | ShardOp::Tick
+            | ShardOp::Fence(_)
+            | ShardOp::Escrow(_)
+            | ShardOp::Lapse(_)
+            | ShardOp::EscrowOf { .. }
+            | ShardOp::Level(_) => return None,
+        };
+        Some(match measured {
+            MeasuredOp::Take(take) => (&take.tenant, Priority::Traffic),
+            MeasuredOp::Respond(respond) => (&respond.tenant, or_opt_out(Priority::Traffic, respond.opt_out.is_some())),
+            MeasuredOp::Event(event) => (&event.tenant, Priority::Traffic),
+        })
+    }
+}
+
+/// The room that a shard's leader gives one command. This is the only place where a caller's trust level limits storage.
+#[derive(Clone, Copy, Debug)]
+pub struct Allowance<'a> {
+    /// The quotas of the command's tenant.
+    pub quotas: &'a Quotas,
+    /// The number of shards that share them.
+    pub shards: u16,
+    /// The shortage of memory on this node.
+    pub pressure: Pressure,
+}
+
+impl Allowance<'_> {
+    /// Refuses writes that add to a full table, and returns the visitors and keys to drop, if any. With a key, the write that fills a table
+    /// passes, except for names. O(1) for a call with a key about a customer, while there is room.
+    pub(crate) fn check(
+        &self,
+        tenant: &TenantId,
+        priority: Priority,
+        draft: &mut Draft<'_, View<'_>>,
+    ) -> Result<Option<Evictions>, Refusal> {
+        use ShardTable::{Names, ProfileBytes, Profiles, SiteOutcomeKeys, VisitorBytes, VisitorOptOuts, Visitors};
+        let (reader, now, has_key) = (*draft.reader(), draft.now(), draft.trust == Trust::Key);
+        if has_key && priority == Priority::Transfer {
+            return Ok(None);
+        }
+        let (writes, before) = (&*draft.writes(), reader.usage(tenant));
+        let limit = |table| self.limit(table, priority, has_key);
+        let names = writes.names.as_ref().map(|(_, fresh)| before[Names] + fresh.len() as u64);
+        if names.is_some_and(|names| names > self.limit(Names, Priority::Data, has_key)) {
+            return Err(Refusal::QuotaExceeded(Names));
+        }
+        let refusing = || ShardTable::ALL.iter().copied().filter(|table| !table.evicts());
+        let is_plain = has_key && writes.profiles.iter().all(|(_, profile)| profile.visitor.is_none());
+        if is_plain && self.pressure < Pressure::Low && refusing().all(|table| before[table] < limit(table)) {
+            return Ok(None);
+        }
+
+        let mut after = before;
+        writes.keys.iter().for_each(|(_, kind, _)| after[kind.table()] += 1);
+        // A page's outcome must count against caps even if its key has no room. The profile still recognizes a repeat.
+        let keeps_keys = self.has_room_for_site_keys(reader, tenant);
+        let drops_key = !keeps_keys && after[SiteOutcomeKeys] > before[SiteOutcomeKeys];
+        after[SiteOutcomeKeys] = before[SiteOutcomeKeys];
+        for (id, profile) in &writes.profiles {
+            after.replace(&id.customer.0, reader.profile(id), profile);
+            if !has_key {
+                check_half_of_profile(reader.profile(id), profile, priority)?;
+            }
+        }
+        let grows = |table| after[table] > before[table];
+        let is_full = |table| if has_key { before[table] >= limit(table) } else { after[table] > limit(table) };
+        if let Some(table) = refusing().find(|table| grows(*table) && is_full(*table)) {
+            return Err(Refusal::QuotaExceeded(table));
+        }
+        let needs_memory = match (priority, has_key) {
+            (Priority::OptOut, true) => false,
+            (Priority::OptOut, false) | (Priority::Traffic, true) => grows(Profiles),
+            (_, true) => grows(ProfileBytes),
+            (_, false) => refusing().any(grows),
+        };
+        let is_new = || writes.profiles.iter().any(|(id, _)| reader.profile(id).is_none());
+        if !has_key && self.pressure == Pressure::Low && grows(VisitorOptOuts) && is_new() {
+            return Err(Refusal::QuotaExceeded(VisitorOptOuts));
+        }
+        if needs_memory && self.pressure >= if has_key { Pressure::Low } else { Pressure::Scarce } {
+            return Err(if has_key { Refusal::MemoryLow } else { Refusal::QuotaExceeded(ProfileBytes) });
+        }
+
+        // A table that is over its quota stays level. So a lower quota costs no call more evictions than its own size.
+        let room = |table| match self.share(table).max(before[table]) {
+            room if table == VisitorBytes && self.pressure >= Pressure::Tight => {
+                let level = match grows(VisitorOptOuts) {
+                    true => before[table].saturating_sub(1),
+                    false => before[table].next_multiple_of(VISITOR_BYTES_STEP),
+                };
+                room.min(level.max(VISITOR_BYTES_FLOOR))
+            }
+            room => room,
+        };
+        let is_other = |id: &_| writes.profiles.iter().all(|(written, _)| written != id);
+        let idlest = std::iter::once_with(|| reader.idlest(tenant)).flatten();
+        let mut idlest = idlest.filter(|(id, of)| is_other(id) && of.is_evictable(now)).take(EVICTIONS_PER_COMMAND);
+        let (mut left, mut visitors) = (after, Vec::new());
+        while let Some(table) = [Visitors, VisitorBytes].into_iter().find(|table| left[*table] > room(*table)) {
+            match idlest.next() {
+                Some((id, profile)) => {
+                    left.replace(&id.customer.0, Some(profile), &Profile::default());
+                    visitors.push(id.customer);
+                }
+                // The visitors who cannot be evicted may all have come without a key.
+                None if has_key && before[table] < self.limit(table, Priority::OptOut, true) => {
+                    if self.pressure == Pressure::Low && priority != Priority::OptOut {
+                        return Err(Refusal::MemoryLow);
+                    }
+                    break;
+                }
+                None => return Err(Refusal::QuotaExceeded(table)),
+            }
+        }
+        Ok((drops_key || !visitors.is_empty()).then_some(Evictions { visitors, keeps_keys }))
+    }
+
+    /// Returns true if the keys of pages' outcomes are stored. Without them, an evicted visitor's replay looks like a new outcome.
+    pub fn has_room_for_site_keys(&self, reader: View<'_>, tenant: &TenantId) -> bool {
+        let table = ShardTable::SiteOutcomeKeys;
+        reader.usage(tenant)[table] < self.share(table) && self.pressure < Pressure::Scarce
+    }
+
+    /// Checks that the impression of a decision without a key could be stored. Otherwise its offers would be shown past their soft caps.
+    ///
+    /// # Errors
+    /// [`Refusal::QuotaExceeded`] if the profile is a customer's, and pages have used their room. A visitor evicts others instead.
+    pub fn check_room_for_impression(&self, reader: View<'_>, id: &ProfileId, trust: Trust) -> Result<(), Refusal> {
+        let profile = reader.profile(id);
+        if profile.map_or(id.customer.is_visitor() || trust.is_anonymous(), |profile| profile.visitor.is_some()) {
+            return Ok(());
+        }
+        let used = reader.usage(&id.tenant);
+        let is_full = |table, more| used[table] + more > self.limit(table, Priority::Traffic, false);
+        if self.pressure >= Pressure::Scarce || is_full(ShardTable::ProfileBytes, IMPRESSION_BYTES) {
+            return Err(Refusal::QuotaExceeded(ShardTable::ProfileBytes));
+        }
+        if profile.is_none() && is_full(ShardTable::Profiles, 1) {
+            return Err(Refusal::QuotaExceeded(ShardTable::Profiles));
+        }
+        Ok(())
+    }
+
+    /// Returns this shard's part of a quota.
+    fn share(&self, table: ShardTable) -> u64 {
+        self.quotas.of(table).div_ceil(table.parts(self.shards))
+    }
+
+    fn limit(&self, table: ShardTable, priority: Priority, has_key: bool) -> u64 {
+        let share = self.share(table);
+        match (priority, has_key) {
+            (_, false) if table.is_for_sites() => share,
+            (Priority::OptOut, false) => share - share.div_ceil(8),
+            (_, false) => share - share.div_ceil(4),
+            (Priority::OptOut, true) => share.saturating_add(share.div_ceil(2)),
+            (Priority::Traffic, true) if table == ShardTable::ProfileBytes => share.saturating_add(share.div_ceil(4)),
+            (_, true) => share,
+        }
+    }
+}
+
+/// Refuses a write without a key that grows a part of a profile beyond half of its limit.
+fn check_half_of_profile(old: Option<&Profile>, new: &Profile, priority: Priority) -> Result<(), Refusal> {
+    let before = |part: usize| old.map_or(0, |old| lengths(old, priority)[part].0);
+    let mut parts = lengths(new, priority).into_iter().enumerate();
+    match parts.any(|(part, (length, limit))| length > limit / 2 && length > before(part)) {
+        true if priority == Priority::Traffic => Err(Refusal::QuotaExceeded(ShardTable::ProfileBytes)),
+        true => Err(Refusal::ProfileTooLarge),
+        false => Ok(()),
+    }
+}

@@ -1,0 +1,207 @@
+//! Visitors: profiles that expire when idle, and are evicted when their table is full (docs/adr/0055).
+//!
+//! A profile becomes a visitor's when it is created under a `visitor:` id, or by an anonymous call. When a visitor is dropped, only
+//! the opt-outs remain. They stay in the same table, as a profile without an [`InteractionHistory`].
+
+use std::collections::BTreeSet;
+
+use bincode::{Decode, Encode};
+
+use crate::catalog::outcomes::IMPRESSION;
+use crate::keys::{CustomerId, TenantId};
+use crate::limits::{ALIAS_UNEVICTABLE_MS, VISIT_GRAIN_MS, VISITOR_OPT_OUT_MS};
+use crate::primitives::counting::Window;
+use crate::profile::apply::draft::Draft;
+use crate::profile::apply::merging::{Merges, unlink};
+use crate::profile::command::measured::MeasuredOp;
+use crate::profile::command::trust::Caller;
+use crate::profile::command::{OptOut, ShardOp, TakeAccount};
+use crate::profile::state::{InteractionHistory, Profile};
+use crate::profile::store::access::{ProfileId, StateReader};
+use crate::profile::store::key_table::KeyKind;
+use crate::time::{DAY_MS, Day, SECOND_MS, Timestamp};
+
+/// The beginning of the profile id of every visitor that a site names.
+pub const VISITOR_PREFIX: &str = "visitor:";
+
+impl CustomerId {
+    /// Returns true if the id begins with [`VISITOR_PREFIX`].
+    pub fn is_visitor(&self) -> bool {
+        self.0.starts_with(VISITOR_PREFIX)
+    }
+}
+
+/// The part of a profile that only a visitor has.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct Visitor {
+    /// Time of the last recorded visit.
+    pub last_visit: Timestamp,
+    /// Expiry time of everything but the opt-outs.
+    until: Timestamp,
+    /// The opt-outs, while the profile has no other interactions.
+    pub(crate) opt_outs: Box<[OptOut]>,
+}
+
+/// The visitors and keys that a command drops to make room. The leader chooses them, so replicas need no quotas.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+pub struct Evictions {
+    /// The visitors, of the command's tenant.
+    pub visitors: Vec<CustomerId>,
+    /// True if `siteOutcomeKeys` has room for the command's own key, and for the recent impressions of the visitors.
+    pub keeps_keys: bool,
+}
+
+impl Profile {
+    /// Returns true if a visit at `now` must be recorded, even if its decision writes nothing else.
+    pub fn is_visit_due(&self, now: Timestamp) -> bool {
+        let grain = if self.has_data() { VISIT_GRAIN_MS } else { DAY_MS };
+        self.visitor.as_ref().is_some_and(|visitor| now.since_ms(visitor.last_visit) >= grain)
+    }
+
+    /// Returns the last visit of a profile that counts in the table `visitors`.
+    pub(crate) fn idle_since(&self) -> Option<Timestamp> {
+        Some(self.visitor.as_ref().filter(|_| self.has_data())?.last_visit)
+    }
+
+    /// Returns the time when a visitor is dropped. `None` for a customer, and during a merge.
+    pub(crate) fn expiry(&self) -> Option<Timestamp> {
+        let visitor = self.visitor.as_ref().filter(|_| !self.is_merging())?;
+        if !self.has_data() {
+            return Some(visitor.opt_out_expiry());
+        }
+        let alias = self.merges().and_then(Merges::away).and_then(|away| away.leaving.until());
+        alias.max(Some(visitor.until))
+    }
+
+    /// Returns true if a visitor may be evicted. A backup needs both sides of a recent merge.
+    pub(crate) fn is_evictable(&self, now: Timestamp) -> bool {
+        let away = self.merges().and_then(Merges::away);
+        !self.is_merging() && away.is_none_or(|away| now.since_ms(away.at) >= ALIAS_UNEVICTABLE_MS)
+    }
+
+    /// Frees the interactions of a visitor if they hold only opt-outs.
+    pub(crate) fn pack_opt_outs(&mut self) {
+        let (Some(visitor), Some(history)) = (&mut self.visitor, &mut self.interactions) else { return };
+        let opt_outs = std::mem::take(&mut history.opt_outs);
+        if !opt_outs.is_empty() && **history == InteractionHistory::default() {
+            (visitor.opt_outs, self.interactions) = (opt_outs.into(), None);
+        } else {
+            history.opt_outs = opt_outs;
+        }
+    }
+
+    /// Moves a visitor's packed opt-outs into the interactions, where commands and readers of a whole history expect them.
+    pub fn unpack_opt_outs(&mut self) {
+        if let Some(visitor) = self.visitor.as_mut().filter(|visitor| !visitor.opt_outs.is_empty()) {
+            self.interactions.get_or_insert_default().opt_outs = std::mem::take(&mut visitor.opt_outs).into();
+        }
+    }
+}
+
+impl Visitor {
+    /// The extra day covers visits that were too close to the last one to be recorded.
+    fn opt_out_expiry(&self) -> Timestamp {
+        self.last_visit.plus_ms(VISITOR_OPT_OUT_MS + DAY_MS)
+    }
+}
+
+/// Returns the end of the longest window of a profile cap or strict contact policy that `op` counts in. Lifetime windows are ignored.
+fn windows_end(op: &ShardOp, now: Timestamp) -> Option<Timestamp> {
+    let wrapped = if let ShardOp::Enrolled(enrolled) = op { Some(&enrolled.measured.op) } else { None };
+    let measured = if let ShardOp::Measured(measured) = op { Some(&measured.op) } else { wrapped };
+    let (propositions, counts, policies) = match (op, measured) {
+        (ShardOp::Take(take), _) | (_, Some(MeasuredOp::Take(take))) => {
+            (&take.propositions[..], &take.counts, &take.policies[..])
+        }
+        (ShardOp::Respond(respond), _) | (_, Some(MeasuredOp::Respond(respond))) => (&[][..], &respond.counts, &[][..]),
+        _ => return None,
+    };
+    let units = propositions.iter().flat_map(|proposition| &proposition.takes).chain(counts);
+    let caps = units.filter_map(|unit| match unit.account {
+        TakeAccount::Profile { window, .. } => Some((window, now)),
+        TakeAccount::Global { .. } => None,
+    });
+    // An impression names no policy, and may arrive until the hold expires.
+    let windows = caps.chain(policies.iter().map(|policy| (policy.window, policy.expires_at)));
+    let ends = windows.filter_map(|(window, from)| match window {
+        Window::Lifetime => None,
+        Window::Calendar(span) => Some(span.until),
+        Window::Rolling { ms } => Some(from.plus_ms(ms)),
+    });
+    ends.max()
+}
+
+impl<L: StateReader> Draft<'_, L> {
+    /// Records a visit at `now` in the profile that `op` has written, or turns a visitor into a customer.
+    pub(crate) fn note_visit(&mut self, op: &ShardOp, caller: &Caller, now: Timestamp) {
+        let reader = self.reader();
+        let Some((id, profile)) = self.writes().profiles.first_mut().filter(|_| caller.idle_seconds > 0) else {
+            return;
+        };
+        let is_visit = id.customer.is_visitor() || caller.trust.is_anonymous();
+        if profile.visitor.is_none() && (!is_visit || reader.profile(id).is_some()) {
+            return;
+        }
+        profile.unpack_opt_outs();
+        // Other ids lead to the target of a merge, so the target must stay.
+        let is_target = profile.merges().is_some_and(|merges| !merges.arrivals().is_empty());
+        let earlier = profile.visitor.take().map(|visitor| visitor.until);
+        if is_visit && !is_target {
+            let idle = now.plus_ms(i64::from(caller.idle_seconds) * SECOND_MS);
+            let until = earlier.max(windows_end(op, now)).map_or(idle, |until| until.max(idle));
+            profile.visitor = Some(Box::new(Visitor { last_visit: now, until, opt_outs: Box::default() }));
+            profile.pack_opt_outs();
+        }
+    }
+
+    /// Drops the visitors and keys that the leader has chosen.
+    pub(crate) fn evict(&mut self, tenant: &TenantId, evictions: &Evictions) {
+        if !evictions.keeps_keys {
+            self.writes().keys.retain(|(_, kind, _)| *kind != KeyKind::SiteOutcome);
+        }
+        for customer in &evictions.visitors {
+            let id = ProfileId { tenant: tenant.clone(), customer: customer.clone() };
+            let is_written = self.writes().profiles.iter().any(|(written, _)| *written == id);
+            if !is_written && self.reader().profile(&id).and_then(Profile::expiry).is_some() {
+                self.drop_visitor(id, evictions.keeps_keys);
+            }
+        }
+    }
+
+    /// Removes all of a visitor but unexpired opt-outs. Reserved units go back, and experiments keep the visitor in their sums.
+    pub(crate) fn drop_visitor(&mut self, id: ProfileId, keeps_keys: bool) {
+        let (mut profile, now) = (self.open_profile(&id), self.now());
+        unlink(&mut profile);
+        let mut history = profile.interactions.unwrap_or_default();
+        history.give_back(self, |_| true);
+        let recent = history.decisions.iter().filter(|record| keeps_keys && now.since_ms(record.at) < DAY_MS);
+        let recent: BTreeSet<_> = recent.map(|record| record.decision).collect();
+        // Only the first positive outcome of a proposition is evidence.
+        let positive = history.answers.iter().filter(|answer| answer.positive);
+        let positive: BTreeSet<_> = positive.map(|answer| (answer.decision, answer.rank)).collect();
+        for shown in history.answers.iter().filter(|answer| answer.outcome == IMPRESSION) {
+            if recent.contains(&shown.decision) {
+                let proposition = (shown.decision, shown.rank);
+                self.keep_impression(&id, proposition, shown.is_evidence && !positive.contains(&proposition));
+            }
+        }
+        if keeps_keys {
+            self.close_counted_days(&id, &history);
+        }
+        let participations = history.experiments.participations().iter();
+        self.writes().departed.extend(participations.map(|part| (id.tenant.clone(), part.clone())));
+        let visitor = profile.visitor.filter(|visitor| now < visitor.opt_out_expiry());
+        let visitor = visitor.map(|visitor| Box::new(Visitor { opt_outs: history.opt_outs.into(), ..*visitor }));
+        self.writes().profiles.push((id, Profile { visitor, ..Profile::default() }));
+    }
+
+    /// Closes today and yesterday for a visitor whose history goes away, if the visitor was evidence or was enrolled then.
+    pub(crate) fn close_counted_days(&mut self, id: &ProfileId, history: &InteractionHistory) {
+        let enrolled = history.experiments.participations().iter().filter_map(|part| part.began()).map(Day::of);
+        let counted = history.answers.iter().filter(|answer| answer.is_evidence).map(|answer| answer.day);
+        let today = Day::of(self.now());
+        for day in enrolled.chain(counted).filter(|day| today.since(*day) < 2).collect::<BTreeSet<_>>() {
+            self.close_day(id, day);
+        }
+    }
+}

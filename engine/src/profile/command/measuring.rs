@@ -1,0 +1,294 @@
+//! Derives the inputs to metrics from events and the catalog. The leader plans them; `apply` counts them.
+
+use bincode::{Decode, Encode};
+
+use crate::calendar::Calendar;
+use crate::catalog::caps::effective_window;
+use crate::catalog::outcomes::IMPRESSION;
+use crate::catalog::tenant::TenantCatalog;
+use crate::expr::meter::condition_steps;
+use crate::expr::{Meter, Spender, readable};
+use crate::keys::{CategoryKey, ChannelKey, CustomerId, MetricKey, Micros, OfferKey, PlacementKey, TenantId};
+use crate::limits::{EVENT_STEPS_MAX, METRIC_GROUP_BYTES};
+use crate::model::Status;
+use crate::model::filter::{Combinator, FilterCondition, FilterGroup, FilterTerm};
+use crate::model::metric::{Aggregation, BehavioralMetric, Dimension, PROPERTIES, VALUE};
+use crate::model::settings::currency::Amount;
+use crate::primitives::counting::cap_window;
+use crate::profile::command::measured::{Event, Measured, MeasuredOp};
+use crate::profile::command::{Idempotency, Respond, ShardOp, Take};
+use crate::profile::state::Profile;
+use crate::profile::state::metrics::{Feed, Group, GroupRef, Metrics, Trigger, aggregate};
+use crate::profile::state::orders::{Order, OrderReport};
+use crate::profile::state::view::Instant;
+use crate::time::Timestamp;
+use crate::value::{Members, Value};
+
+/// Numbers beyond this, either side of 0, are counted by no metric but a count.
+pub const NUMBER_MAX: f64 = 1e12;
+
+/// An event as the channel reports it, names resolved to keys.
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
+pub struct EventRequest {
+    /// The tenant.
+    pub tenant: TenantId,
+    /// The customer.
+    pub customer: CustomerId,
+    /// The event type.
+    pub event_type: String,
+    /// Its number, at most [`NUMBER_MAX`] either side of 0.
+    pub value: Option<Amount>,
+    /// The offer it is about.
+    pub offer: Option<OfferKey>,
+    /// The channel it happened on.
+    pub channel: Option<ChannelKey>,
+    /// More about it, by name.
+    pub properties: Members,
+    /// The order or refund that it reports.
+    pub order: Option<OrderReport>,
+}
+
+/// An occurrence in the form that metrics read.
+struct MetricEvent<'a> {
+    what: EventKind<'a>,
+    value: Option<Micros>,
+    offer: Option<OfferKey>,
+    category: Option<CategoryKey>,
+    channel: Option<ChannelKey>,
+    placement: Option<PlacementKey>,
+    properties: Option<&'a Members>,
+}
+
+#[derive(Clone, Copy)]
+enum EventKind<'a> {
+    Outcome(&'a str),
+    Event(&'a str),
+}
+
+/// A number in micro-units, rounded; `None` beyond what metrics count.
+pub fn micros(number: f64) -> Option<Micros> {
+    (libm::fabs(number) <= NUMBER_MAX).then(|| Micros(libm::round(number * 1e6) as i64))
+}
+
+/// Returns the `value` that metrics read. A cancellation has none yet: `apply` takes it from the order.
+fn metric_value(amount: Option<Amount>, order: Option<&Order>) -> Option<Micros> {
+    let is_refund = order.is_some_and(|order| order.refund.is_some());
+    amount.map(|amount| amount.value).or(is_refund.then_some(Micros(0)))
+}
+
+/// The command that records an outcome, with what metrics count then. O(metrics).
+pub fn measure_respond(catalog: &TenantCatalog, profile: Option<&Profile>, respond: Respond, at: &Instant) -> ShardOp {
+    let value = metric_value(respond.value, respond.order.as_deref());
+    let happening = |what| MetricEvent {
+        what: EventKind::Outcome(what),
+        value,
+        offer: Some(respond.offer),
+        category: respond.category,
+        channel: Some(respond.channel).filter(|channel| *channel != ChannelKey::NONE),
+        placement: Some(respond.placement).filter(|placement| *placement != PlacementKey::NONE),
+        properties: None,
+    };
+    let mut feeds = Vec::new();
+    // An outcome may imply an impression: whether it does, `apply` knows.
+    let shown = MetricEvent { value: value.filter(|_| respond.outcome == IMPRESSION), ..happening("impression") };
+    feeds_of(catalog, &shown, Trigger::Impression(0), at, &mut feeds);
+    if let Some(word) = catalog.outcomes().word(respond.outcome).filter(|_| respond.outcome != IMPRESSION) {
+        feeds_of(catalog, &happening(word), Trigger::Itself, at, &mut feeds);
+    }
+    if feeds.is_empty() {
+        return ShardOp::Respond(Box::new(respond));
+    }
+    let gone = gone(catalog, profile);
+    ShardOp::Measured(Box::new(Measured { op: MeasuredOp::Respond(Box::new(respond)), feeds, gone }))
+}
+
+/// The command that takes what a decision proposed, with what metrics count of what is shown by that. O(metrics · propositions).
+pub fn measure_take(catalog: &TenantCatalog, profile: Option<&Profile>, take: Box<Take>, at: &Instant) -> ShardOp {
+    let mut feeds = Vec::new();
+    for (proposition, rank) in take.propositions.iter().zip(1..).filter(|(shown, _)| shown.implied_impression) {
+        let shown = MetricEvent {
+            what: EventKind::Outcome("impression"),
+            value: None,
+            offer: Some(proposition.offer),
+            category: proposition.category,
+            channel: Some(proposition.channel).filter(|channel| *channel != ChannelKey::NONE),
+            placement: Some(proposition.placement).filter(|placement| *placement != PlacementKey::NONE),
+            properties: None,
+        };
+        feeds_of(catalog, &shown, Trigger::Impression(rank), at, &mut feeds);
+    }
+    if feeds.is_empty() {
+        return ShardOp::Take(take);
+    }
+    ShardOp::Measured(Box::new(Measured { op: MeasuredOp::Take(take), feeds, gone: gone(catalog, profile) }))
+}
+
+/// Returns the costliest metric, if filters would take more than [`EVENT_STEPS_MAX`] for the properties of an event.
+pub fn metric_over_budget(catalog: &TenantCatalog, request: &EventRequest) -> Option<Spender> {
+    fn pay(meter: &Meter, filters: &FilterGroup, properties: &Members) -> bool {
+        filters.conditions.iter().all(|term| match term {
+            FilterTerm::Group(group) => pay(meter, group, properties),
+            FilterTerm::Condition(condition) => {
+                let actual = condition.field.strip_prefix(PROPERTIES).and_then(|name| properties.get(name));
+                actual.is_none_or(|actual| meter.spend(condition_steps(actual, &condition.value)))
+            }
+        })
+    }
+    let meter = Meter::new(EVENT_STEPS_MAX);
+    let mut listening = catalog.metrics().iter().filter(|row| {
+        row.body.status == Status::Active && row.body.events.iter().any(|word| **word == *request.event_type)
+    });
+    let is_paid = listening.all(|row| {
+        meter.charge(Spender::Metric(row.key), || {
+            row.body.filters.iter().all(|filters| pay(&meter, filters, &request.properties))
+        })
+    });
+    meter.top_spender().filter(|_| !is_paid)
+}
+
+/// The command that records an event, with what metrics count of it. O(metrics).
+pub fn measure_event(
+    catalog: &TenantCatalog,
+    profile: Option<&Profile>,
+    request: &EventRequest,
+    idempotency: Idempotency,
+    at: &Instant,
+) -> ShardOp {
+    let offer = request.offer.and_then(|offer| catalog.offers().get(offer));
+    let category = offer.and_then(|offer| catalog.categories().key_of(&offer.body.category_id.as_ref()?.0));
+    let reported = (&*request.event_type, None, request.value);
+    let order = request.order.as_ref().map(|report| Order::plan(catalog, profile, report, reported, at.now));
+    let happening = MetricEvent {
+        what: EventKind::Event(&request.event_type),
+        value: metric_value(request.value, order.as_deref()),
+        offer: request.offer,
+        category,
+        channel: request.channel,
+        placement: None,
+        properties: Some(&request.properties),
+    };
+    let mut feeds = Vec::new();
+    feeds_of(catalog, &happening, Trigger::Itself, at, &mut feeds);
+    let event = Event { tenant: request.tenant.clone(), customer: request.customer.clone(), idempotency, order };
+    ShardOp::Measured(Box::new(Measured { op: MeasuredOp::Event(event), feeds, gone: gone(catalog, profile) }))
+}
+
+/// A metric in force, and what it is worth at `now`: once, or for each of its groups that anything was counted of.
+pub fn values<'a>(
+    catalog: &'a TenantCatalog,
+    metrics: Option<&'a Metrics>,
+    now: Timestamp,
+) -> impl Iterator<Item = (&'a BehavioralMetric, Vec<(&'a Group, Value)>)> {
+    static WHOLE: Group = Group { offer: None, category: None, channel: None, property: None };
+    let active = catalog.metrics().iter().filter(|row| row.body.status == Status::Active);
+    active.map(move |row| {
+        let of = |group: &'a Group| {
+            let tally = metrics.and_then(|known| known.tally(row.key, row.body.generation, &GroupRef::of(group), now));
+            (group, tally)
+        };
+        let worth = |tally| aggregate(row.body.aggregation, tally);
+        if row.body.group_by.is_empty() {
+            return (&row.body, vec![(&WHOLE, worth(of(&WHOLE).1))]);
+        }
+        let series = metrics.map_or(&[][..], Metrics::series).iter().filter(|series| series.metric == row.key);
+        let counted = series.map(|series| of(&series.group)).filter(|(_, tally)| tally.is_some());
+        (&row.body, counted.map(|(group, tally)| (group, worth(tally))).collect())
+    })
+}
+
+/// Metrics that the profile holds something of, and that were deleted. One that this catalog has not heard of yet was not: the profile
+/// was fed by a newer one.
+pub(crate) fn gone(catalog: &TenantCatalog, profile: Option<&Profile>) -> Vec<MetricKey> {
+    let series = profile.and_then(Profile::metrics).map_or(&[][..], |metrics| metrics.series());
+    let is_known = |metric: &MetricKey| catalog.metrics().next_key().is_none_or(|next| *metric < next);
+    let is_gone = |metric: &MetricKey| is_known(metric) && catalog.metrics().get(*metric).is_none();
+    let mut gone: Vec<MetricKey> = series.iter().map(|series| series.metric).filter(is_gone).collect();
+    gone.dedup();
+    gone
+}
+
+fn feeds_of(
+    catalog: &TenantCatalog,
+    happening: &MetricEvent<'_>,
+    trigger: Trigger,
+    at: &Instant,
+    feeds: &mut Vec<Feed>,
+) {
+    for row in catalog.metrics().iter().filter(|row| row.body.status == Status::Active) {
+        let metric = &row.body;
+        let (listens, word) = match happening.what {
+            EventKind::Outcome(word) => (&metric.outcomes, word),
+            EventKind::Event(word) => (&metric.events, word),
+        };
+        if !listens.iter().any(|known| known == word) {
+            continue;
+        }
+        let passes = metric.filters.as_ref().is_none_or(|filters| passes(catalog, happening, filters));
+        let Some((number, group)) = number_of(happening, metric).zip(group_of(happening, metric)).filter(|_| passes)
+        else {
+            continue;
+        };
+        let window = cap_window(metric.per, effective_window(metric.per, metric.window), &at.frame);
+        let is_value = metric.aggregation != Aggregation::Count && metric.field == VALUE;
+        feeds.push(Feed { trigger, metric: row.key, generation: metric.generation, group, number, is_value, window });
+    }
+}
+
+/// Returns the number that the metric aggregates; `None` if there is no such number.
+fn number_of(happening: &MetricEvent<'_>, metric: &BehavioralMetric) -> Option<Micros> {
+    if metric.aggregation == Aggregation::Count {
+        return Some(Micros(0));
+    }
+    match metric.field.strip_prefix(PROPERTIES) {
+        Some(name) => happening.properties?.get(name)?.as_number().and_then(micros),
+        None => happening.value,
+    }
+}
+
+/// Returns the group that the occurrence counts in; `None` if it lacks a value that the metric groups by.
+fn group_of(happening: &MetricEvent<'_>, metric: &BehavioralMetric) -> Option<Group> {
+    let mut group = Group::default();
+    for by in &metric.group_by {
+        match by {
+            Dimension::Offer => group.offer = Some(happening.offer?),
+            Dimension::Category => group.category = Some(happening.category?),
+            Dimension::Channel => group.channel = Some(happening.channel?),
+            Dimension::Property(name) => {
+                let word = readable(happening.properties?.get(name.as_str())?)?;
+                group.property = Some(Some(word).filter(|word| (1..=METRIC_GROUP_BYTES).contains(&word.len()))?.into());
+            }
+        }
+    }
+    Some(group)
+}
+
+fn passes(catalog: &TenantCatalog, happening: &MetricEvent<'_>, filters: &FilterGroup) -> bool {
+    let mut terms = filters.conditions.iter().map(|term| match term {
+        FilterTerm::Group(group) => passes(catalog, happening, group),
+        FilterTerm::Condition(condition) => holds(catalog, happening, condition),
+    });
+    match filters.combinator {
+        Combinator::And => terms.all(|holds| holds),
+        Combinator::Or => terms.any(|holds| holds),
+    }
+}
+
+fn holds(catalog: &TenantCatalog, happening: &MetricEvent<'_>, condition: &FilterCondition) -> bool {
+    let id = |id: Option<&String>| id.map_or(Value::Null, Value::text);
+    let actual = match condition.field.as_str() {
+        "type" => match happening.what {
+            EventKind::Outcome(word) | EventKind::Event(word) => Value::text(word),
+        },
+        VALUE => happening.value.map_or(Value::Null, |value| Value::Number(value.0 as f64 / 1e6)),
+        "offerId" => id(happening.offer.and_then(|key| catalog.offers().get(key)).map(|row| &row.id)),
+        "categoryId" => id(happening.category.and_then(|key| catalog.categories().get(key)).map(|row| &row.id)),
+        "channel" => id(happening.channel.and_then(|key| catalog.channels().get(key)).map(|row| &row.body.name)),
+        "placementId" => id(happening.placement.and_then(|key| catalog.placements().get(key)).map(|row| &row.id)),
+        property => {
+            let name = property.strip_prefix(PROPERTIES).unwrap_or_default();
+            happening.properties.and_then(|properties| properties.get(name)).cloned().unwrap_or_default()
+        }
+    };
+    // The catalog holds no filter of a metric with a regular expression.
+    condition.condition().is_some_and(|condition| condition.holds(&actual, &Calendar::of(catalog.settings())))
+}

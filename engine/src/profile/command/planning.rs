@@ -1,0 +1,276 @@
+//! Determines which of the catalog's caps an outcome counts on. The leader plans this; `apply` checks it again.
+
+use crate::budget::message::AccountId;
+use crate::catalog::caps::CapDefinition;
+use crate::catalog::outcomes::IMPRESSION;
+use crate::catalog::tenant::TenantCatalog;
+use crate::keys::{CapKey, ChannelKey, CreativeKey, CustomerId, OfferKey, OutcomeKey, PlacementKey, TenantId};
+use crate::model::offer::{CapScope, CountOn};
+use crate::model::settings::Sentiment;
+use crate::model::settings::currency::Amount;
+use crate::primitives::counting::cap_window;
+use crate::profile::command::{CapTake, CountEvent, DecisionId, Idempotency, OptOut, Respond, TakeAccount};
+use crate::profile::state::Profile;
+use crate::profile::state::backfill::Backfill;
+use crate::profile::state::orders::{Order, OrderReport};
+use crate::profile::state::view::{EscrowView, Instant};
+use crate::profile::tallies::evidence_rules::Provenance;
+use crate::profile::tallies::receptions::FeatureBins;
+use crate::time::Timestamp;
+
+/// An outcome as the channel reports it, names resolved to keys.
+#[derive(Clone, Debug, PartialEq)]
+pub struct RespondRequest {
+    /// The tenant.
+    pub tenant: TenantId,
+    /// The customer.
+    pub customer: CustomerId,
+    /// Key of the call.
+    pub idempotency: Idempotency,
+    /// The proposition, if a `recommendationId` named one.
+    pub proposition: Option<Proposed>,
+    /// See [`Respond::provenance`].
+    pub provenance: Provenance,
+    /// The customer, as online learners saw them when that was made.
+    pub feature_bins: Vec<FeatureBins>,
+    /// The offer.
+    pub offer: OfferKey,
+    /// Content, or NONE.
+    pub creative: CreativeKey,
+    /// Channel, or NONE.
+    pub channel: ChannelKey,
+    /// Placement, or NONE.
+    pub placement: PlacementKey,
+    /// The outcome type.
+    pub outcome: OutcomeKey,
+    /// The outcome's sentiment.
+    pub sentiment: Sentiment,
+    /// Money or value of a conversion.
+    pub value: Option<Amount>,
+    /// The order or refund that it reports.
+    pub order: Option<OrderReport>,
+    /// See [`Respond::client_time`].
+    pub client_time: Option<Timestamp>,
+    /// For `opt_out`.
+    pub opt_out: Option<OptOut>,
+    /// See [`Respond::withheld`].
+    pub withheld: bool,
+}
+
+/// The facts about one proposition that a `recommendationId` carries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Proposed {
+    /// The decision.
+    pub decision: DecisionId,
+    /// From 1.
+    pub rank: u16,
+    /// Time of the decision.
+    pub decided_at: Timestamp,
+    /// Until when it may be answered.
+    pub answerable_until: Timestamp,
+    /// True if it is evidence: not fallback, mandatory or held out.
+    pub evidence: bool,
+}
+
+/// The command that records `request`: with the offer's caps in force that count on the outcome, or on the impression
+/// that it may imply. An offer that is gone has none. O(caps of the offer).
+pub fn plan_respond(
+    catalog: &TenantCatalog,
+    profile: Option<&Profile>,
+    escrow: &impl EscrowView,
+    request: RespondRequest,
+    at: &Instant,
+) -> Respond {
+    let offer = catalog.offers().get(request.offer);
+    let category = offer
+        .and_then(|offer| offer.body.category_id.as_ref())
+        .and_then(|category| catalog.categories().key_of(&category.0));
+    let counts = catalog
+        .caps(request.offer)
+        .iter()
+        .filter(|cap| cap.placement.is_none_or(|placement| placement == request.placement))
+        .filter_map(|cap| Some((cap, counted_event(catalog, cap)?)))
+        .filter(|(_, event)| match event {
+            CountEvent::Decision => false,
+            CountEvent::Impression => true,
+            CountEvent::Outcome(outcome) => *outcome == request.outcome,
+        })
+        .map(|(cap, count_on)| {
+            let mut account = take_account(escrow, cap, at);
+            if let (TakeAccount::Profile { limit, window }, Some(profile), true) =
+                (&mut account, profile, cap.is_backfilled)
+            {
+                let backfill = Backfill {
+                    cap: cap.cap,
+                    offer: request.offer,
+                    placement: cap.placement,
+                    count_on,
+                    return_on_refund: cap.return_on_refund,
+                };
+                *limit = limit.saturating_sub(backfill.uses(profile, *window, at.now));
+            }
+            CapTake { cap: cap.cap, account, count_on, expires_at: at.now }
+        })
+        .collect();
+    let reported = (catalog.outcomes().word(request.outcome).unwrap_or_default(), Some(request.offer), request.value);
+    Respond {
+        tenant: request.tenant,
+        customer: request.customer,
+        idempotency: request.idempotency,
+        proposition: request.proposition.map(|of| (of.decision, of.rank)),
+        decided_at: request.proposition.map(|of| of.decided_at),
+        answerable_until: request.proposition.map(|of| of.answerable_until),
+        offer: request.offer,
+        creative: request.creative,
+        channel: request.channel,
+        placement: request.placement,
+        category,
+        outcome: request.outcome,
+        sentiment: request.sentiment,
+        value: request.value,
+        // Each impression counts, also on the page of one order.
+        order: request
+            .order
+            .filter(|_| request.outcome != IMPRESSION)
+            .map(|report| Order::plan(catalog, profile, &report, reported, at.now)),
+        client_time: request.client_time,
+        evidence: request.proposition.is_some_and(|of| of.evidence),
+        provenance: request.provenance,
+        feature_bins: request.feature_bins,
+        counts,
+        opt_out: request.opt_out,
+        withheld: request.withheld,
+    }
+}
+
+/// Returns the event that a cap counts; `None` for an outcome that the tenant no longer has.
+pub fn counted_event(catalog: &TenantCatalog, cap: &CapDefinition) -> Option<CountEvent> {
+    Some(match &cap.count_on {
+        CountOn::Decision => CountEvent::Decision,
+        CountOn::Impression => CountEvent::Impression,
+        CountOn::Outcome(word) => CountEvent::Outcome(catalog.outcomes().get(word)?.key),
+    })
+}
+
+/// Returns the account that a unit of the cap comes from at this instant.
+pub fn take_account(escrow: &impl EscrowView, cap: &CapDefinition, at: &Instant) -> TakeAccount {
+    match cap.scope {
+        CapScope::Profile => {
+            TakeAccount::Profile { limit: cap.limit, window: cap_window(cap.per, cap.window, &at.frame) }
+        }
+        CapScope::Global => {
+            let account = escrow.free(cap.cap, at.now).map_or(AccountId::nowhere(cap.cap), |free| free.account);
+            TakeAccount::Global { account, amount: cap.cost }
+        }
+    }
+}
+
+impl AccountId {
+    /// Stands for the account of a cap of which a shard holds none: nothing can be taken from it.
+    pub fn nowhere(cap: CapKey) -> Self {
+        AccountId { tenant: u32::MAX, cap, ordinal: u32::MAX }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::calendar::Calendar;
+    use crate::catalog::Catalog;
+    use crate::catalog::command::{Actor, Command, CommandV1, EntityKind, Op};
+    use crate::catalog::periods::{period_of, terms_of};
+    use crate::keys::Revision;
+    use crate::primitives::counting::Window;
+    use crate::profile::state::view::Free;
+    use crate::time::{DAY_MS, Period, Span};
+    use crate::value::Value;
+
+    /// Holds units of the caps named, in their seventh period.
+    struct Held(Vec<CapKey>);
+
+    impl EscrowView for Held {
+        fn free(&self, cap: CapKey, _: Timestamp) -> Option<Free> {
+            let account = AccountId { tenant: 3, cap, ordinal: 7 };
+            self.0.contains(&cap).then_some(Free { account, amount: 1, ..Free::unlimited(cap) })
+        }
+    }
+
+    fn catalog() -> Catalog {
+        let cap = |scope: &str, per: &str, window: &str, count_on: &str| {
+            Value::map([
+                ("scope", Value::text(scope)),
+                ("limit", Value::Number(4.0)),
+                ("per", Value::text(per)),
+                ("window", Value::text(window)),
+                ("countOn", Value::text(count_on)),
+            ])
+        };
+        let caps = [
+            cap("profile", "day", "calendar", "impression"),
+            cap("global", "week", "rolling", "click"),
+            cap("global", "lifetime", "calendar", "decision"),
+        ];
+        let budget = Value::map([
+            ("maxDailyBudget", Value::Number(10.0)),
+            ("costPerAction", Value::Number(0.5)),
+            ("countOn", Value::text("click")),
+        ]);
+        let offer = Value::map([("name", Value::text("Card")), ("caps", Value::list(caps)), ("budget", budget)]);
+        let mut catalog = Catalog::new();
+        let create = Op::Create { kind: EntityKind::Offer, id: "offer_1".to_owned(), body: offer };
+        for (revision, op) in [(1, Op::CreateTenant), (2, create)] {
+            let actor = Actor::system("test");
+            let command = CommandV1 { tenant: TenantId::new("acme"), actor, at: Timestamp(0), op };
+            catalog.apply(Revision(revision), &Command::V1(command)).unwrap();
+        }
+        catalog
+    }
+
+    #[test]
+    fn an_outcome_counts_on_its_own_caps_and_on_those_of_the_impression_it_may_imply() {
+        let catalog = catalog();
+        let tenant = catalog.tenant(&TenantId::new("acme")).unwrap();
+        let offer = tenant.offers().key_of("offer_1").unwrap();
+        let [shown, click, decision, money] = tenant.caps(offer) else { panic!("{:?}", tenant.caps(offer)) };
+        let at = Instant { now: Timestamp(5), frame: Calendar::of(tenant.settings()).frame(Timestamp(5)) };
+        let plan = |outcome: &str| {
+            let outcome = tenant.outcomes().get(outcome).unwrap();
+            let request = RespondRequest {
+                tenant: TenantId::new("acme"),
+                customer: CustomerId::new("ann"),
+                idempotency: Idempotency { key: 1, body: 1, until: Timestamp(DAY_MS) },
+                proposition: None,
+                provenance: Provenance::default(),
+                feature_bins: Vec::new(),
+                offer,
+                creative: CreativeKey::NONE,
+                channel: ChannelKey::NONE,
+                placement: PlacementKey::NONE,
+                outcome: outcome.key,
+                sentiment: outcome.sentiment,
+                value: None,
+                client_time: None,
+                opt_out: None,
+                withheld: false,
+                order: None,
+            };
+            plan_respond(tenant, None, &Held(vec![click.cap]), request, &at).counts
+        };
+
+        let counts = plan("click");
+        let caps: Vec<CapKey> = counts.iter().map(|count| count.cap).collect();
+        assert_eq!(caps, [shown.cap, click.cap, money.cap]);
+        let today = Span { from: Timestamp(0), until: Timestamp(DAY_MS) };
+        assert_eq!(counts[0].account, TakeAccount::Profile { limit: 4, window: Window::Calendar(today) });
+        let account = AccountId { tenant: 3, cap: click.cap, ordinal: 7 };
+        assert_eq!(counts[1].account, TakeAccount::Global { account, amount: 1 });
+        let nowhere = AccountId::nowhere(money.cap);
+        assert_eq!(counts[2].account, TakeAccount::Global { account: nowhere, amount: 500_000 });
+        assert_eq!(plan("impression").iter().map(|count| count.cap).collect::<Vec<_>>(), [shown.cap]);
+
+        assert_eq!([click, decision, money].map(period_of), [None, None, Some(Period::Day)]);
+        let terms = terms_of(money, today);
+        assert_eq!((terms.limit, terms.unit, terms.cooling_ms), (10_000_000, 500_000, 0));
+        assert_eq!(terms_of(click, Span::ALWAYS).cooling_ms, 7 * DAY_MS);
+    }
+}

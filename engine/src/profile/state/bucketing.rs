@@ -1,0 +1,121 @@
+//! Bucketing ids: a visitor who signs in keeps the arms and variants that were drawn for the visitor's id.
+
+use bincode::{Decode, Encode};
+
+use crate::keys::CustomerId;
+use crate::limits::{EXPERIMENTS_PER_PROFILE, RETENTION_MS};
+use crate::profile::state::{Exposure, Profile};
+use crate::profile::tallies::experiments::ExperimentId;
+use crate::time::Timestamp;
+
+const UNASSIGNED: (Timestamp, Timestamp) = (Timestamp::FOREVER, Timestamp::FOREVER);
+
+/// The id that draws use for a customer: an earlier one after a merge, or that of a visitor who got an arm but was not enrolled.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct BucketingId {
+    /// The experiment that it holds for. `None`: creatives and challengers.
+    pub experiment: Option<ExperimentId>,
+    /// The id.
+    pub id: CustomerId,
+    /// The time when the id got its arm, if that was without an enrollment. Otherwise the enrollment has the time.
+    pub unenrolled_at: Option<Timestamp>,
+}
+
+impl Profile {
+    /// Returns the earlier id that creatives and challengers are drawn by, if a merge brought one.
+    pub fn bucketing_id(&self) -> Option<&CustomerId> {
+        self.find_bucketing_id(None).map(|known| &known.id)
+    }
+
+    /// Returns the earlier id that the arm of `experiment` is drawn by, if a merge brought one.
+    pub fn bucketing_id_in(&self, experiment: ExperimentId) -> Option<&CustomerId> {
+        self.find_bucketing_id(Some(experiment)).map(|known| &known.id)
+    }
+
+    fn bucketing_ids(&self) -> &[BucketingId] {
+        self.interactions.as_ref().map_or(&[], |interactions| &interactions.bucketing_ids)
+    }
+
+    fn find_bucketing_id(&self, experiment: Option<ExperimentId>) -> Option<&BucketingId> {
+        self.bucketing_ids().iter().find(|known| known.experiment == experiment)
+    }
+
+    /// Returns true if the customer has got an arm of `experiment`, with or without an enrollment.
+    pub fn has_arm_in(&self, experiment: ExperimentId) -> bool {
+        self.assigned_at(Some(experiment)) < UNASSIGNED
+    }
+
+    /// Notes that the visitor `id` got an arm without being enrolled, so that a sign-in keeps the arm.
+    pub(crate) fn note_arm(&mut self, experiment: ExperimentId, id: &CustomerId, now: Timestamp) {
+        if !self.has_arm_in(experiment) && self.bucketing_ids().len() < EXPERIMENTS_PER_PROFILE {
+            let ids = &mut self.interactions.get_or_insert_default().bucketing_ids;
+            ids.push(BucketingId { experiment: Some(experiment), id: id.clone(), unenrolled_at: Some(now) });
+        }
+    }
+
+    /// Takes over the id of `other`, which is called `id`, wherever that was assigned first. Call it before the two are combined.
+    pub(crate) fn inherit_buckets(&mut self, other: &Profile, id: &CustomerId) {
+        let parts = other.experiments().into_iter().flat_map(|experiments| experiments.participations());
+        let noted = other.bucketing_ids().iter().map(|known| known.experiment);
+        for experiment in parts.map(|part| Some(part.experiment)).chain(noted).chain([None]) {
+            if other.assigned_at(experiment) < self.assigned_at(experiment) {
+                let own = BucketingId { experiment, id: id.clone(), unenrolled_at: None };
+                let ids = &mut self.interactions.get_or_insert_default().bucketing_ids;
+                ids.retain(|known| known.experiment != experiment);
+                ids.push(other.find_bucketing_id(experiment).cloned().unwrap_or(own));
+            }
+        }
+    }
+
+    /// Forgets the ids of assignments that are forgotten.
+    pub(crate) fn prune_buckets(&mut self, now: Timestamp) {
+        let Some(interactions) =
+            self.interactions.as_mut().filter(|interactions| !interactions.bucketing_ids.is_empty())
+        else {
+            return;
+        };
+        let mut ids = std::mem::take(&mut interactions.bucketing_ids);
+        // A merge can bring more ids than a profile may hold. Those without an enrollment go then.
+        let has_room = ids.len() <= EXPERIMENTS_PER_PROFILE + 1;
+        let is_recent = |at| has_room && now.since_ms(at) < RETENTION_MS;
+        ids.retain(|known| {
+            known.unenrolled_at.is_some_and(is_recent) || self.assigned_at(known.experiment) < UNASSIGNED
+        });
+        self.interactions.get_or_insert_default().bucketing_ids = ids;
+    }
+
+    /// Returns the first enrollment in an experiment, or without one the first known proposition. Then follows the time of an arm that came without
+    /// an enrollment, so an enrolled id always comes first. A missing time is `FOREVER`.
+    fn assigned_at(&self, experiment: Option<ExperimentId>) -> (Timestamp, Timestamp) {
+        let parts = self.experiments().into_iter().flat_map(|experiments| experiments.participations());
+        let windows =
+            parts.filter(|part| experiment.is_none_or(|id| id == part.experiment)).flat_map(|part| &part.windows);
+        let decided =
+            self.interactions.as_ref().and_then(|interactions| interactions.decisions.first()).map(|record| record.at);
+        let proposed =
+            decided.into_iter().chain(self.exposures.first().map(Exposure::at)).filter(|_| experiment.is_none());
+        let first = windows.map(|window| window.at).chain(proposed).min();
+        let noted = self.find_bucketing_id(experiment).and_then(|known| known.unenrolled_at);
+        (first.unwrap_or(Timestamp::FOREVER), noted.filter(|_| first.is_none()).unwrap_or(Timestamp::FOREVER))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn arms_without_an_enrollment_stay_within_the_limit_of_a_profile() {
+        let (id, now) = (CustomerId::new("v"), Timestamp(0));
+        let noted = |prefix: &str| {
+            let mut profile = Profile::default();
+            (0..100).for_each(|number| profile.note_arm(ExperimentId::of(&format!("{prefix}{number}")), &id, now));
+            profile
+        };
+        let mut profile = noted("a");
+        assert_eq!(profile.bucketing_ids().len(), EXPERIMENTS_PER_PROFILE);
+        profile.inherit_buckets(&noted("b"), &id);
+        profile.prune_buckets(now);
+        assert!(profile.bucketing_ids().len() <= EXPERIMENTS_PER_PROFILE + 1);
+    }
+}

@@ -1,0 +1,169 @@
+//! Combines the contents of two profiles, as if everything had happened to one profile: both are the same person.
+//!
+//! What limits are counted by adds up and is never dropped: where there is no room for it nothing is combined. Where the two contradict each
+//! other the profile that takes the other in is right.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::keys::{CategoryKey, OfferKey};
+use crate::limits::{
+    INTERACTIONS_PER_PROFILE, KEYED_BYTES_PER_PROFILE, MANDATORY_PER_PROFILE, ROLLING_TIMES, ROLLING_TIMES_PER_PROFILE,
+};
+use crate::profile::apply::Refusal;
+use crate::profile::command::Counted;
+use crate::profile::state::keyed::Keyed;
+use crate::profile::state::{CapUse, Exposure, InteractionHistory, Named, Profile, Used};
+use crate::time::Timestamp;
+
+impl Profile {
+    /// Adds all that `other` holds, from which everything past has been taken out. Its keys are mixed with `scope`. O(both · log).
+    ///
+    /// # Errors
+    /// Together they are more than a profile can hold: `self` is of no use then.
+    pub(crate) fn take_in(&mut self, other: Profile, scope: u128) -> Result<(), Refusal> {
+        self.attributes = fill(&self.attributes, other.attributes);
+        let segments: BTreeSet<_> = self.segments.iter().chain(&other.segments).copied().collect();
+        self.segments = segments.into_iter().collect();
+        for (schema, row) in other.rows {
+            if let Err(place) = self.rows.binary_search_by_key(&schema, |(known, _)| *known) {
+                self.rows.insert(place, (schema, row));
+            }
+        }
+        if self.has_too_many_values() {
+            return Err(Refusal::ProfileTooLarge);
+        }
+        let exposures = self.exposures.iter().chain(other.exposures.iter()).copied();
+        self.exposures = in_order(exposures, Exposure::at).into_iter().collect();
+        if let Some(interactions) = other.interactions {
+            self.interactions.get_or_insert_default().take_in(*interactions, scope)?;
+        }
+        self.agree_on_categories();
+        Ok(())
+    }
+
+    /// An offer's last impression says in which category all earlier ones count.
+    fn agree_on_categories(&mut self) {
+        let mut last = BTreeMap::<OfferKey, (Timestamp, CategoryKey)>::new();
+        for seen in self.exposures.iter() {
+            if let Some(category) = seen.category() {
+                last.insert(seen.offer, (seen.at(), category));
+            }
+        }
+        let crowds =
+            self.interactions.iter_mut().flat_map(|interactions| &mut interactions.crowds).map(|(seen, _)| seen);
+        for seen in self.exposures.iter_mut().chain(crowds) {
+            if let Some((_, category)) = last.get(&seen.offer).filter(|(at, _)| seen.at() <= *at) {
+                *seen = seen.in_category(Some(*category));
+            }
+        }
+    }
+}
+
+impl InteractionHistory {
+    fn take_in(&mut self, mut other: InteractionHistory, scope: u128) -> Result<(), Refusal> {
+        self.crowds.append(&mut other.crowds);
+        self.add_older(&other);
+        self.outcomes = in_order(self.outcomes.drain(..).chain(other.outcomes), |outcome| outcome.at);
+        for used in other.cap_uses {
+            match self.cap_uses.of_mut(used.cap) {
+                [known, ..] => known.add(used),
+                [] => self.cap_uses.insert(used),
+            }
+        }
+        other.reservations.into_iter().for_each(|unit| self.reservations.insert(unit));
+        self.policy_holds.append(&mut other.policy_holds);
+        self.pages = in_order(self.pages.drain(..).chain(other.pages), |given| given.until);
+        self.orders.0 = in_order(self.orders.0.drain(..).chain(other.orders.0), |order| order.until);
+        for opt_out in other.opt_outs {
+            self.bar(opt_out);
+        }
+        self.mandatory = match (self.mandatory.take(), other.mandatory) {
+            (Some((day, mut offers)), Some((also, more))) if day.overlaps(&also) => {
+                let more: Vec<_> = more.into_iter().filter(|offer| !offers.contains(offer)).collect();
+                offers.extend(more);
+                offers.truncate(MANDATORY_PER_PROFILE as usize);
+                Some((day, offers))
+            }
+            (known, more) => known.into_iter().chain(more).max_by_key(|(day, _)| day.from),
+        };
+        let mut answered: BTreeMap<OfferKey, Timestamp> = self.answered.drain(..).collect();
+        for (offer, at) in other.answered {
+            let known = answered.entry(offer).or_insert(at);
+            *known = at.max(*known);
+        }
+        self.answered = answered.into_iter().collect();
+        let mut withheld = BTreeSet::new();
+        self.ghosts = in_order(self.ghosts.drain(..).chain(other.ghosts), |(_, at)| *at);
+        self.ghosts.retain(|(ghost, _)| withheld.insert(ghost.offer));
+        self.decisions = in_order(self.decisions.drain(..).chain(other.decisions), |record| record.at);
+        other.answers.append(&mut self.answers);
+        self.answers = other.answers;
+        other.lapsed.append(&mut self.lapsed);
+        self.lapsed = other.lapsed;
+        self.forgotten_until = self.forgotten_until.max(other.forgotten_until);
+        // An id that comes for the second time has some that came with it before.
+        let known: BTreeSet<u128> = self.keyed.iter().map(|keyed| keyed.key).collect();
+        for keyed in other.keyed.iter().filter(|keyed| !known.contains(&(keyed.key ^ scope))) {
+            self.keyed.push(Keyed { key: keyed.key ^ scope, ..keyed.clone() });
+        }
+        self.metrics.take_in(other.metrics);
+        self.experiments.take_in(other.experiments);
+        if self.is_within_limits() { Ok(()) } else { Err(Refusal::ProfileTooLarge) }
+    }
+
+    /// Returns true if there is room for everything that cannot be dropped.
+    fn is_within_limits(&self) -> bool {
+        let held = self.reservations.len();
+        self.cap_uses.len() + held <= INTERACTIONS_PER_PROFILE
+            && self.rolling_times() + held <= ROLLING_TIMES_PER_PROFILE
+            && self.policy_holds.len() <= INTERACTIONS_PER_PROFILE
+            && self.keyed.len() <= INTERACTIONS_PER_PROFILE
+            && self.keyed.bytes() <= KEYED_BYTES_PER_PROFILE
+    }
+
+    /// Impressions that are only counted: of both, at the time of the last.
+    fn add_older(&mut self, other: &InteractionHistory) {
+        let counted: BTreeSet<Counted> = self.older.iter().chain(&other.older).map(|(counted, _)| *counted).collect();
+        let sum = |counted| (counted, self.older(counted).saturating_add(other.older(counted)));
+        self.older = counted.into_iter().map(sum).collect();
+        self.older_rest = self.older_rest.saturating_add(other.older_rest);
+        self.older_until = self.older_until.max(other.older_until);
+    }
+}
+
+impl CapUse {
+    /// Counts what another profile used of the same cap.
+    fn add(&mut self, other: CapUse) {
+        match (&mut self.used, other.used) {
+            (Used::Lifetime(count), Used::Lifetime(more)) => *count = count.saturating_add(more),
+            (Used::Calendar(span, count), Used::Calendar(also, more)) if span.overlaps(&also) => {
+                *count = count.saturating_add(more);
+                span.until = span.until.max(also.until);
+            }
+            (Used::Calendar(span, count), Used::Calendar(also, more)) if also.from >= span.until => {
+                (*span, *count) = (also, more);
+            }
+            (Used::Rolling(times), Used::Rolling(more)) => {
+                *times = in_order(times.drain(..).chain(more), |at| *at);
+                let too_many = times.len().saturating_sub(ROLLING_TIMES as usize);
+                times.drain(..too_many);
+            }
+            // A cap keeps its kind of window for life, and of two periods the later one counts.
+            (Used::Lifetime(_) | Used::Calendar(..) | Used::Rolling(_), _) => {}
+        }
+    }
+}
+
+/// Values of both; where both have one, the first's.
+pub(crate) fn fill(known: &Named, more: Named) -> Named {
+    let mut all: BTreeMap<_, _> = more.into_iter().collect();
+    all.extend(known.iter().cloned());
+    all.into_iter().collect()
+}
+
+/// Oldest first; what came at one instant stays in its order.
+fn in_order<T>(items: impl Iterator<Item = T>, at: impl Fn(&T) -> Timestamp) -> Vec<T> {
+    let mut items: Vec<T> = items.collect();
+    items.sort_by_key(at);
+    items
+}

@@ -1,0 +1,270 @@
+//! Expiry in a profile: reservations lapse, answered keys and old history are dropped, vectors shrink.
+
+use bincode::de::Decoder;
+use bincode::enc::Encoder;
+use bincode::error::{DecodeError, EncodeError};
+use bincode::{Decode, Encode};
+
+use crate::limits::RETENTION_MS;
+use crate::profile::apply::draft::Draft;
+use crate::profile::apply::merging::unlink;
+use crate::profile::command::{Counted, DecisionId};
+use crate::profile::state::{DecisionRecord, Exposure, InteractionHistory, Lapsed, Profile, Reservation, Used};
+use crate::profile::store::access::StateReader;
+use crate::time::Timestamp;
+
+impl Profile {
+    /// Takes out what is past at the draft's time. Units of lapsed reservations go back to their accounts.
+    pub(crate) fn lapse<L: StateReader>(&mut self, draft: &mut Draft<'_, L>) {
+        let now = draft.now();
+        if self.visitor.is_some() {
+            self.unpack_opt_outs();
+            // A visitor's own opt-outs outlast the alias.
+            if self.check_active(now).is_ok() {
+                unlink(self);
+            }
+        }
+        self.trim_history(now, RETENTION_MS);
+        let Some(interactions) = self.interactions.as_mut() else { return };
+        interactions.give_back(draft, |held| held.expires_at <= now);
+        interactions.policy_holds.retain(|hold| now < hold.expires_at);
+        interactions.keyed.lapse(now);
+        interactions.pages.retain(|given| now < given.until);
+        interactions.orders.0.retain(|order| now < order.until);
+        interactions.forget_decisions(|record| record.until <= now);
+        interactions.cap_uses.retain(|use_of| match &use_of.used {
+            Used::Lifetime(_) => true,
+            Used::Calendar(span, _) => now < span.until,
+            Used::Rolling(times) => times.last().is_some_and(|last| now.since_ms(*last) < RETENTION_MS),
+        });
+
+        interactions.metrics.lapse(now);
+        interactions.experiments.lapse(now);
+        interactions.merges.lapse(now);
+        interactions.ghosts.retain(|(_, at)| now.since_ms(*at) < RETENTION_MS);
+        if interactions.mandatory.as_ref().is_some_and(|(day, _)| day.until <= now) {
+            interactions.mandatory = None;
+        }
+        self.prune_buckets(now);
+    }
+
+    /// Returns the time when [`Profile::lapse`] has work that others wait for: units to return, keys to drop, and expired experiments and ids. The
+    /// last two count because nothing else may touch a profile that was only enrolled or merged. The value dates from when the profile was last
+    /// [tidied](Profile::tidy). A visitor is also due at their expiry. O(1).
+    pub(crate) fn due(&self) -> Option<Timestamp> {
+        self.interactions.as_ref().and_then(|interactions| interactions.due.0).into_iter().chain(self.expiry()).min()
+    }
+
+    /// Appends an impression.
+    pub(crate) fn expose(&mut self, exposure: Exposure) {
+        if let Some(category) = exposure.category() {
+            let crowds =
+                self.interactions.iter_mut().flat_map(|interactions| &mut interactions.crowds).map(|(last, _)| last);
+            for earlier in self.exposures.iter_mut().chain(crowds).filter(|seen| seen.offer == exposure.offer) {
+                *earlier = earlier.in_category(Some(category));
+            }
+        }
+        self.exposures.push(exposure);
+    }
+
+    /// Frees what is empty (most profiles have no interactions most of the time) and notes when something falls due.
+    pub(crate) fn tidy(&mut self) {
+        self.rows.shrink_to_fit();
+        if let Some(interactions) = self.interactions.as_mut() {
+            if **interactions == InteractionHistory::default() {
+                self.interactions = None;
+            } else {
+                interactions.shrink();
+                interactions.due = interactions.find_due();
+            }
+        }
+        self.pack_opt_outs();
+    }
+
+    /// Returns true if nothing is known of this customer.
+    pub(crate) fn is_empty(&self) -> bool {
+        !self.has_data() && self.opt_outs().is_empty()
+    }
+
+    /// Returns true if the profile has more than a visitor's packed opt-outs.
+    pub(crate) fn has_data(&self) -> bool {
+        self.interactions.is_some()
+            || !(self.attributes.is_empty()
+                && self.segments.is_empty()
+                && self.rows.is_empty()
+                && self.exposures.is_empty())
+    }
+
+    /// Returns the time of the oldest impression or outcome that it keeps singly.
+    pub fn history_start(&self) -> Option<Timestamp> {
+        self.exposures
+            .first()
+            .map(Exposure::at)
+            .into_iter()
+            .chain(self.outcomes().first().map(|outcome| outcome.at))
+            .min()
+    }
+
+    /// Drops outcomes of this age or more, and folds such impressions into totals.
+    pub(crate) fn trim_history(&mut self, now: Timestamp, age_ms: i64) {
+        if let Some(interactions) = &mut self.interactions {
+            interactions.outcomes.retain(|outcome| now.since_ms(outcome.at) < age_ms);
+        }
+        let old = self.exposures.partition_point(|seen| now.since_ms(seen.at()) >= age_ms);
+        if old == 0 {
+            return;
+        }
+        let interactions = self.interactions.get_or_insert_default();
+        for seen in self.exposures.drain_first(old) {
+            interactions.fold(&seen, 1);
+        }
+        for (last, times) in
+            interactions.crowds.extract_if(.., |(last, _)| now.since_ms(last.at()) >= age_ms).collect::<Vec<_>>()
+        {
+            interactions.fold(&last, times);
+        }
+        self.prune_answered();
+    }
+
+    /// Forgets good news about offers that are no longer in the history: there is no fatigue for it to end.
+    pub(crate) fn prune_answered(&mut self) {
+        let Some(interactions) = self.interactions.as_mut() else { return };
+        let shown: std::collections::BTreeSet<_> = self.exposures.iter().map(|seen| seen.offer).collect();
+        interactions.answered.retain(|(offer, _)| shown.contains(offer));
+    }
+}
+
+/// Time when something falls due. It is derived: not stored, and ignored in comparisons.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Due(Option<Timestamp>);
+
+impl PartialEq for Due {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl Encode for Due {
+    fn encode<E: Encoder>(&self, _: &mut E) -> Result<(), EncodeError> {
+        Ok(())
+    }
+}
+
+impl<C> Decode<C> for Due {
+    fn decode<D: Decoder<Context = C>>(_: &mut D) -> Result<Self, DecodeError> {
+        Ok(Due::default())
+    }
+}
+bincode::impl_borrow_decode!(Due);
+
+impl InteractionHistory {
+    fn find_due(&self) -> Due {
+        let held = self.reservations.iter().map(|held| held.expires_at);
+        let holds = self.policy_holds.iter().map(|hold| hold.expires_at);
+        let keyed = self.keyed.iter().map(|keyed| keyed.until);
+        let decisions = self.decisions.iter().map(|record| record.until);
+        let marks = self.pages.iter().map(|given| given.until).chain(self.orders.0.iter().map(|order| order.until));
+        Due(held
+            .chain(holds)
+            .chain(marks)
+            .chain(keyed)
+            .chain(decisions)
+            .chain(self.experiments.due())
+            .chain(self.merges.due())
+            .min())
+    }
+
+    /// Takes impressions out of the history: from now on they count at the time of the last that was taken out.
+    pub(crate) fn fold(&mut self, seen: &Exposure, times: u32) {
+        self.older_until = self.older_until.max(seen.at());
+        let counted = [
+            Some(Counted::All),
+            Some(Counted::Offer(seen.offer)),
+            Some(Counted::Creative(seen.creative)),
+            seen.category().map(Counted::Category),
+            Some(Counted::Channel(seen.channel)),
+            Some(Counted::Placement(seen.placement())),
+        ];
+        for counted in counted.into_iter().flatten() {
+            match self.older.binary_search_by_key(&counted, |(what, _)| *what) {
+                Ok(index) => self.older[index].1 = self.older[index].1.saturating_add(times),
+                Err(index) => {
+                    let before = if counted == Counted::All { 0 } else { self.older_rest };
+                    self.older.insert(index, (counted, before.saturating_add(times)));
+                }
+            }
+        }
+    }
+
+    /// Forgets decisions with all that is known of them.
+    pub(crate) fn forget_decisions(&mut self, goes: impl Fn(&DecisionRecord) -> bool) {
+        let mut gone: Vec<DecisionId> =
+            self.decisions.extract_if(.., |record| goes(record)).map(|record| record.decision).collect();
+        if gone.is_empty() {
+            return;
+        }
+        gone.sort_unstable();
+        self.answers.retain(|answer| gone.binary_search(&answer.decision).is_err());
+        self.lapsed.retain(|lapsed| gone.binary_search(&lapsed.decision).is_err());
+    }
+
+    /// Takes out reservations and returns their units; an outcome that would have used one comes late from now on.
+    /// Returns how many there were.
+    pub(crate) fn give_back<L: StateReader>(
+        &mut self,
+        draft: &mut Draft<'_, L>,
+        goes: impl Fn(&Reservation) -> bool,
+    ) -> usize {
+        let before = self.reservations.len();
+        let (decisions, lapsed) = (&self.decisions, &mut self.lapsed);
+        self.reservations.retain(|held| {
+            let stays = !goes(held);
+            if !stays {
+                draft.give_back(held.account);
+                if decisions.iter().any(|record| record.decision == held.decision) {
+                    lapsed.push(Lapsed { decision: held.decision, rank: held.rank, cap: held.cap });
+                }
+            }
+            stays
+        });
+        before - self.reservations.len()
+    }
+
+    /// Gives back what a decision holds for propositions that were not shown, and lifts their policies' holds. `ranks`
+    /// empty: all.
+    pub(crate) fn release<L: StateReader>(
+        &mut self,
+        draft: &mut Draft<'_, L>,
+        decision: DecisionId,
+        ranks: &[u16],
+    ) -> usize {
+        let answers = self.answers.iter().filter(|answer| answer.decision == decision);
+        let shown: Vec<u16> = answers.map(|answer| answer.rank).collect();
+        let goes = |of: DecisionId, rank: u16| {
+            of == decision && (ranks.is_empty() || ranks.contains(&rank)) && !shown.contains(&rank)
+        };
+        self.policy_holds.retain(|hold| !goes(hold.decision, hold.rank));
+        self.pages.retain(|given| !goes(given.decision, given.rank));
+        self.give_back(draft, |held| goes(held.decision, held.rank))
+    }
+
+    fn shrink(&mut self) {
+        self.crowds.shrink_to_fit();
+        self.older.shrink_to_fit();
+        self.outcomes.shrink_to_fit();
+        self.cap_uses.shrink_to_fit();
+        self.reservations.shrink_to_fit();
+        self.policy_holds.shrink_to_fit();
+        self.opt_outs.shrink_to_fit();
+        self.answered.shrink_to_fit();
+        self.ghosts.shrink_to_fit();
+        self.decisions.shrink_to_fit();
+        self.answers.shrink_to_fit();
+        self.lapsed.shrink_to_fit();
+        self.keyed.shrink_to_fit();
+        self.pages.shrink_to_fit();
+        self.orders.shrink_to_fit();
+        self.metrics.shrink_to_fit();
+        self.experiments.shrink_to_fit();
+    }
+}

@@ -1,0 +1,533 @@
+//! One profile: attributes, history and interactions, and the questions a decision asks of them. Sparse: everything here is
+//! what *this* customer has seen or done, so a decision costs what the history costs, not what the catalog costs.
+//!
+//! Fatigue, recency and every contact policy read the one [`Profile::exposures`] history (docs/adr/0007): there is no second
+//! counter that could disagree with it.
+
+pub mod backfill;
+pub mod bucketing;
+pub mod by_cap;
+pub(super) mod caps;
+pub(super) mod combining;
+pub mod keyed;
+pub(super) mod lapse;
+pub mod metrics;
+pub mod orders;
+pub mod pages;
+pub(super) mod room;
+pub mod view;
+pub(super) mod weight;
+
+use bincode::{Decode, Encode};
+
+use crate::keys::{
+    CapKey, CategoryKey, ChannelKey, CreativeKey, OfferKey, OutcomeKey, PlacementKey, SchemaKey, Symbol,
+};
+use crate::model::settings::currency::Amount;
+use crate::primitives::counting::Window;
+use crate::profile::apply::merging::Merges;
+use crate::profile::apply::visitors::Visitor;
+use crate::profile::command::decision::Ghost;
+use crate::profile::command::{CountEvent, Counted, DecisionId, OptOut, TakeAccount};
+use crate::profile::state::bucketing::BucketingId;
+use crate::profile::state::by_cap::ByCap;
+use crate::profile::state::keyed::KeyedCalls;
+use crate::profile::state::lapse::Due;
+use crate::profile::state::metrics::Metrics;
+use crate::profile::state::orders::Orders;
+use crate::profile::state::pages::PageOffer;
+use crate::profile::tallies::experiments::Experiments;
+use crate::time::{Day, Span, Timestamp};
+use crate::value::Value;
+
+/// Named values, sorted by symbol.
+pub type Named = Box<[(Symbol, Value)]>;
+
+/// One person: what the shard owns of them.
+#[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
+pub struct Profile {
+    /// `customer.*`, sorted by symbol.
+    pub attributes: Named,
+    /// Sorted.
+    pub segments: Box<[Symbol]>,
+    /// Rows by schema, sorted by schema.
+    pub rows: Vec<(SchemaKey, Named)>,
+    /// Impressions, oldest first.
+    pub exposures: Exposures,
+    /// The rest; most profiles have none.
+    pub interactions: Option<Box<InteractionHistory>>,
+    /// The last visit and expiry of a visitor; `None` for a customer.
+    pub visitor: Option<Box<Visitor>>,
+}
+
+/// One confirmed impression, 20 bytes: a profile keeps thousands of them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct Exposure {
+    /// Offer.
+    pub offer: OfferKey,
+    /// Creative, or NONE.
+    pub creative: CreativeKey,
+    /// Channel, or NONE.
+    pub channel: ChannelKey,
+    /// 16 bits of category, 22 of placement, 42 of time, lowest first.
+    packed: [u16; 5],
+}
+
+/// A profile's impressions, oldest first: no byte more than they take, because most profiles rest most of the time.
+#[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
+pub struct Exposures(Box<[Exposure]>);
+
+impl Exposures {
+    /// Adds one at the end. O(number).
+    pub fn push(&mut self, exposure: Exposure) {
+        let mut list = std::mem::take(&mut self.0).into_vec();
+        list.reserve_exact(1);
+        list.push(exposure);
+        self.0 = list.into_boxed_slice();
+    }
+
+    /// Takes the first `count` out.
+    pub(crate) fn drain_first(&mut self, count: usize) -> Vec<Exposure> {
+        let mut first = std::mem::take(&mut self.0).into_vec();
+        self.0 = first.split_off(count).into_boxed_slice();
+        first
+    }
+}
+
+impl std::ops::Deref for Exposures {
+    type Target = [Exposure];
+
+    fn deref(&self) -> &[Exposure] {
+        &self.0
+    }
+}
+
+impl std::ops::DerefMut for Exposures {
+    fn deref_mut(&mut self) -> &mut [Exposure] {
+        &mut self.0
+    }
+}
+
+impl FromIterator<Exposure> for Exposures {
+    fn from_iter<I: IntoIterator<Item = Exposure>>(exposures: I) -> Self {
+        Exposures(exposures.into_iter().collect())
+    }
+}
+
+const PLACEMENT_BITS: u32 = 22;
+const PLACEMENT_NONE: u128 = (1 << PLACEMENT_BITS) - 1;
+const CATEGORY_NONE: u128 = u16::MAX as u128;
+const TIME_MAX: i64 = (1 << 42) - 1;
+
+impl Exposure {
+    /// An impression at `at` (1970 to 2109). Only the first 4,194,303 placements that a tenant ever made are told apart in
+    /// its history; later ones count as NONE.
+    pub fn new(
+        at: Timestamp,
+        offer: OfferKey,
+        creative: CreativeKey,
+        channel: ChannelKey,
+        placement: PlacementKey,
+    ) -> Self {
+        let at = at.0.clamp(0, TIME_MAX) as u128;
+        let placement = u128::from(placement.0).min(PLACEMENT_NONE);
+        Exposure { offer, creative, channel, packed: [0; 5] }
+            .pack(at << (16 + PLACEMENT_BITS) | placement << 16 | CATEGORY_NONE)
+    }
+
+    /// The same impression of an offer that was in `category` (one of the first 65,535 its tenant ever made).
+    #[must_use]
+    pub fn in_category(self, category: Option<CategoryKey>) -> Self {
+        let category = category.map_or(CATEGORY_NONE, |category| u128::from(category.0).min(CATEGORY_NONE));
+        self.pack(self.unpack() & !CATEGORY_NONE | category)
+    }
+
+    /// Returns the time of the exposure.
+    pub fn at(&self) -> Timestamp {
+        Timestamp((self.unpack() >> (16 + PLACEMENT_BITS)) as i64)
+    }
+
+    /// Placement, or NONE.
+    pub fn placement(&self) -> PlacementKey {
+        match self.unpack() >> 16 & PLACEMENT_NONE {
+            PLACEMENT_NONE => PlacementKey::NONE,
+            placement => PlacementKey(placement as u32),
+        }
+    }
+
+    /// The offer's category when this profile last saw it: a later impression under another one moves the earlier ones.
+    pub fn category(&self) -> Option<CategoryKey> {
+        match self.unpack() & CATEGORY_NONE {
+            CATEGORY_NONE => None,
+            category => Some(CategoryKey(category as u32)),
+        }
+    }
+
+    fn unpack(&self) -> u128 {
+        self.packed.iter().rev().fold(0, |bits, part| bits << 16 | u128::from(*part))
+    }
+
+    fn pack(mut self, bits: u128) -> Self {
+        for (index, part) in self.packed.iter_mut().enumerate() {
+            *part = (bits >> (16 * index)) as u16;
+        }
+        self
+    }
+}
+
+/// The state of a profile other than attributes and exposures.
+#[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
+pub struct InteractionHistory {
+    /// Impressions counted together with a later one of the same thing: that one, which is in the history, and how many.
+    /// They count at its time, so that no limit is ever exceeded by them.
+    pub crowds: Vec<(Exposure, u32)>,
+    /// Impressions that left the history, by what they count for, sorted.
+    pub older: Vec<(Counted, u32)>,
+    /// Time of the last of those impressions; they all count at this time.
+    pub older_until: Timestamp,
+    /// The count used for each item that `older` has no room for.
+    pub older_rest: u32,
+    /// Outcomes other than impressions, oldest first.
+    pub outcomes: Vec<OutcomeRecord>,
+    /// Confirmed use of profile caps, one a cap.
+    pub cap_uses: ByCap<CapUse>,
+    /// Units held for propositions not yet shown, those of one cap in the order in which they were taken.
+    pub reservations: ByCap<Reservation>,
+    /// Holds of strict contact policies.
+    pub policy_holds: Vec<PolicyHold>,
+    /// The customer's opt-outs, sorted.
+    pub opt_outs: Vec<OptOut>,
+    /// Distinct mandatory offers proposed on a day.
+    pub mandatory: Option<(Span, Vec<OfferKey>)>,
+    /// Last positive outcome per offer, sorted: earlier exposures no longer fatigue.
+    pub answered: Vec<(OfferKey, Timestamp)>,
+    /// First time each ghost was withheld.
+    pub ghosts: Vec<(Ghost, Timestamp)>,
+    /// Recent decisions with an open proposition, for outcomes and retries.
+    pub decisions: Vec<DecisionRecord>,
+    /// Outcomes of their propositions, oldest first: each key counts once.
+    pub answers: Vec<Answer>,
+    /// Units given back before they were used, oldest first: an outcome that needs one comes late.
+    pub lapsed: Vec<Lapsed>,
+    /// Answers to decisions up to here have been forgotten: what is no longer known of them counts as answered.
+    pub forgotten_until: Timestamp,
+    /// Answers for retries of decisions.
+    pub keyed: KeyedCalls,
+    /// Offers given under page keys, oldest first.
+    pub pages: Vec<PageOffer>,
+    /// The orders of the outcome window, with their refunds.
+    pub orders: Orders,
+    /// Earlier ids that arms and variants are drawn by.
+    pub bucketing_ids: Vec<BucketingId>,
+    /// The counts of the behavioral metrics.
+    pub metrics: Metrics,
+    /// The customer's enrollments and outcomes in experiments.
+    pub experiments: Experiments,
+    /// Other ids of the same person.
+    pub merges: Merges,
+    /// Time when something falls due, as of the last command.
+    pub(crate) due: Due,
+}
+
+/// An outcome that is not an impression.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct OutcomeRecord {
+    /// Time of the outcome.
+    pub at: Timestamp,
+    /// The offer.
+    pub offer: OfferKey,
+    /// Its category then.
+    pub category: Option<CategoryKey>,
+    /// The outcome type.
+    pub outcome: OutcomeKey,
+    /// Money or value.
+    pub value: Option<Amount>,
+    /// Milliseconds before `at` that the outcome happened by the client's clock; 0 if the client gave the same time or none.
+    pub client_lag_ms: i64,
+    /// Past a limit: stored, uncounted.
+    pub over_cap: bool,
+    /// The same outcome key again for the same proposition.
+    pub repeat: bool,
+    /// Number of outcomes that this record stands for: itself, and similar earlier ones that were not kept individually.
+    pub times: u32,
+    /// Number of those outcomes whose order was refunded in full.
+    pub refunded: u32,
+    /// True if this is the refund of an earlier outcome of this type. No cap or policy counts a refund.
+    pub is_refund: bool,
+}
+
+impl OutcomeRecord {
+    /// Returns the record of one outcome that counts, without a category or a value.
+    pub fn new(at: Timestamp, offer: OfferKey, outcome: OutcomeKey) -> Self {
+        OutcomeRecord {
+            at,
+            offer,
+            category: None,
+            outcome,
+            value: None,
+            client_lag_ms: 0,
+            over_cap: false,
+            repeat: false,
+            times: 1,
+            refunded: 0,
+            is_refund: false,
+        }
+    }
+}
+
+/// Confirmed use of one profile cap.
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
+pub struct CapUse {
+    /// The cap.
+    pub cap: CapKey,
+    /// The amount used, in the shape its window needs.
+    pub used: Used,
+}
+
+/// Confirmed use in the shape a window needs.
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
+pub enum Used {
+    /// Ever.
+    Lifetime(u64),
+    /// In one calendar period; another period starts at 0.
+    Calendar(Span, u64),
+    /// The last `limit` times, oldest first.
+    Rolling(Vec<Timestamp>),
+}
+
+/// A unit held for a proposition.
+#[derive(Clone, Copy, Debug, PartialEq, Encode, Decode)]
+pub struct Reservation {
+    /// For which decision.
+    pub decision: DecisionId,
+    /// And which of its propositions, from 1.
+    pub rank: u16,
+    /// The cap.
+    pub cap: CapKey,
+    /// The cap's offer.
+    pub offer: OfferKey,
+    /// The placement that the offer was proposed for.
+    pub placement: PlacementKey,
+    /// The account that the unit comes from.
+    pub account: TakeAccount,
+    /// The event that turns the reservation into use.
+    pub count_on: CountEvent,
+    /// Time when the reservation expires.
+    pub expires_at: Timestamp,
+}
+
+/// A strict contact policy's hold: counts as an impression of what it counts until shown or lapsed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct PolicyHold {
+    /// For which decision.
+    pub decision: DecisionId,
+    /// And which of its propositions, from 1.
+    pub rank: u16,
+    /// The impressions that the hold counts among.
+    pub counted: Counted,
+    /// Time when the hold expires.
+    pub expires_at: Timestamp,
+}
+
+/// The record of a decision, kept while its propositions may be answered.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct DecisionRecord {
+    /// The decision.
+    pub decision: DecisionId,
+    /// Time of the decision.
+    pub at: Timestamp,
+    /// Time when the record may be dropped, because its propositions can no longer be answered.
+    pub until: Timestamp,
+}
+
+/// An outcome recorded for one proposition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct Answer {
+    /// To which decision.
+    pub decision: DecisionId,
+    /// The rank of the proposition, from 1.
+    pub rank: u16,
+    /// The outcome type.
+    pub outcome: OutcomeKey,
+    /// True if it is good news: only the first of those is evidence.
+    pub positive: bool,
+    /// The proposition's offer.
+    pub offer: OfferKey,
+    /// The day of the decision.
+    pub day: Day,
+    /// True for an impression that was counted as evidence. A profile has at most one for each offer and day.
+    pub is_evidence: bool,
+}
+
+/// A unit that was held for a proposition and given back before it was used.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct Lapsed {
+    /// The decision.
+    pub decision: DecisionId,
+    /// And which of its propositions, from 1.
+    pub rank: u16,
+    /// The cap.
+    pub cap: CapKey,
+}
+
+impl InteractionHistory {
+    /// Returns true if no answer to the propositions of `offer` on `day` matches. False if answers of that day were forgotten for lack of room.
+    pub(crate) fn has_none_on(&self, offer: OfferKey, day: Day, matches: impl Fn(&Answer) -> bool) -> bool {
+        let is_whole = self.forgotten_until == Timestamp::default() || Day::of(self.forgotten_until) < day;
+        is_whole && !self.answers.iter().any(|answer| (answer.offer, answer.day) == (offer, day) && matches(answer))
+    }
+
+    /// Impressions of `counted` that have left the history.
+    pub(crate) fn older(&self, counted: Counted) -> u32 {
+        let known = self.older.iter().find(|(what, _)| *what == counted).map(|(_, count)| *count);
+        known.unwrap_or(if counted == Counted::All { 0 } else { self.older_rest })
+    }
+}
+
+impl Profile {
+    /// Returns the customer as if no offer had been shown or reserved: no cap or policy binds, and nothing fatigues.
+    #[must_use]
+    pub fn without_contacts(&self) -> Profile {
+        let interactions = self.interactions.as_deref().map(|all| InteractionHistory {
+            outcomes: all.outcomes.clone(),
+            opt_outs: all.opt_outs.clone(),
+            mandatory: all.mandatory.clone(),
+            bucketing_ids: all.bucketing_ids.clone(),
+            metrics: all.metrics.clone(),
+            ..InteractionHistory::default()
+        });
+        Profile { exposures: Exposures::default(), interactions: interactions.map(Box::new), ..self.clone() }
+    }
+
+    /// Impressions that `counted` counts in `window` at `now`, plus live holds of strict policies. O(history).
+    pub fn impressions(&self, counted: Counted, window: Window, now: Timestamp) -> u64 {
+        let inside = |at: Timestamp| window.contains(at, now);
+        let shown = self.exposures.iter().filter(|seen| self.counts(counted, seen) && inside(seen.at())).count() as u64;
+        let Some(interactions) = &self.interactions else { return shown };
+        let crowds = interactions.crowds.iter().filter(|(last, _)| inside(last.at()) && self.counts(counted, last));
+        let crowded = crowds.map(|(_, times)| u64::from(*times)).sum::<u64>();
+        let older = if inside(interactions.older_until) { u64::from(interactions.older(counted)) } else { 0 };
+        let held =
+            interactions.policy_holds.iter().filter(|hold| hold.counted == counted && now < hold.expires_at).count();
+        shown + crowded + older + held as u64
+    }
+
+    /// Returns true if `counted` counts this impression.
+    pub fn counts(&self, counted: Counted, seen: &Exposure) -> bool {
+        match counted {
+            Counted::All => true,
+            Counted::Offer(offer) => seen.offer == offer,
+            Counted::Creative(creative) => seen.creative == creative,
+            Counted::Channel(channel) => seen.channel == channel,
+            Counted::Placement(placement) => seen.placement() == placement,
+            Counted::Category(category) => seen.category() == Some(category),
+        }
+    }
+
+    /// The category an exposed offer had when it was last shown.
+    pub fn category_of(&self, offer: OfferKey) -> Option<CategoryKey> {
+        self.exposures.iter().rev().find(|seen| seen.offer == offer)?.category()
+    }
+
+    /// The last impression of `offer`.
+    pub fn last_shown(&self, offer: OfferKey) -> Option<Timestamp> {
+        self.exposures.iter().rev().find(|seen| seen.offer == offer).map(Exposure::at)
+    }
+
+    /// Unanswered exposures of `offer`, each weighing `2^(-age / half_life)`, summed oldest first.
+    pub fn fatigue(&self, offer: OfferKey, half_life_ms: f64, now: Timestamp) -> f64 {
+        let answered = self.answered_at(offer);
+        let weighs = |seen: &Exposure| seen.offer == offer && answered.is_none_or(|at| seen.at() > at);
+        let weight = |seen: &Exposure| libm::exp2(-(now.since_ms(seen.at()).max(0) as f64) / half_life_ms);
+        let single: f64 = self.exposures.iter().filter(|seen| weighs(seen)).map(weight).sum();
+        let crowds = self.interactions.iter().flat_map(|interactions| &interactions.crowds);
+        crowds
+            .filter(|(last, _)| weighs(last))
+            .fold(single, |sum, (last, times)| sum + f64::from(*times) * weight(last))
+    }
+
+    /// Returns true if [`Profile::exposures`] are all that count as impressions: none is counted otherwise, and no policy holds any.
+    pub fn is_history_whole(&self) -> bool {
+        self.interactions.as_ref().is_none_or(|interactions| {
+            interactions.policy_holds.is_empty() && interactions.older.is_empty() && interactions.crowds.is_empty()
+        })
+    }
+
+    fn answered_at(&self, offer: OfferKey) -> Option<Timestamp> {
+        let answered = &self.interactions.as_ref()?.answered;
+        let index = answered.binary_search_by_key(&offer, |(offer, _)| *offer).ok()?;
+        Some(answered[index].1)
+    }
+
+    /// Confirmed use of profile cap `cap` in `window` at `now` plus its live reservations. A reservation takes room in every
+    /// period in which it is open. O(log n), and what this cap alone has.
+    pub fn cap_used(&self, cap: CapKey, window: Window, now: Timestamp) -> u64 {
+        let Some(interactions) = &self.interactions else { return 0 };
+        let reserved = interactions
+            .reservations
+            .of(cap)
+            .iter()
+            .filter(|held| now < held.expires_at && matches!(held.account, TakeAccount::Profile { .. }));
+        self.cap_confirmed(cap, window, now) + reserved.count() as u64
+    }
+
+    /// The same without reservations.
+    #[inline]
+    pub(crate) fn cap_confirmed(&self, cap: CapKey, window: Window, now: Timestamp) -> u64 {
+        let Some(interactions) = &self.interactions else { return 0 };
+        interactions.cap_uses.of(cap).first().map_or(0, |use_of| match (&use_of.used, window) {
+            (Used::Lifetime(count), Window::Lifetime) => *count,
+            (Used::Calendar(span, count), Window::Calendar(asked)) if span.overlaps(&asked) && now < span.until => {
+                *count
+            }
+            (Used::Rolling(times), Window::Rolling { ms }) => {
+                times.iter().filter(|at| now.since_ms(**at) < ms).count() as u64
+            }
+            (Used::Lifetime(_) | Used::Calendar(..) | Used::Rolling(_), _) => 0,
+        })
+    }
+
+    /// Caps that this profile has used or holds units of (some twice): the only ones that can bar anything.
+    pub fn caps_touched(&self) -> impl Iterator<Item = CapKey> + '_ {
+        self.interactions.iter().flat_map(|interactions| {
+            let held = interactions.reservations.chunk_by(|one, next| one.cap == next.cap).map(|of_one| of_one[0].cap);
+            interactions.cap_uses.iter().map(|use_of| use_of.cap).chain(held)
+        })
+    }
+
+    /// Mandatory offers already proposed in the calendar day around `now`.
+    pub fn mandatory_today(&self, now: Timestamp) -> &[OfferKey] {
+        match self.interactions.as_ref().and_then(|interactions| interactions.mandatory.as_ref()) {
+            Some((day, offers)) if day.contains(now) => offers,
+            _ => &[],
+        }
+    }
+
+    /// Returns the counts of the behavioral metrics.
+    pub fn metrics(&self) -> Option<&Metrics> {
+        self.interactions.as_ref().map(|interactions| &interactions.metrics)
+    }
+
+    /// Returns the customer's enrollments and outcomes in experiments.
+    pub fn experiments(&self) -> Option<&Experiments> {
+        self.interactions.as_ref().map(|interactions| &interactions.experiments)
+    }
+
+    /// Returns the customer's opt-outs.
+    pub fn opt_outs(&self) -> &[OptOut] {
+        match &self.visitor {
+            Some(visitor) if !visitor.opt_outs.is_empty() => &visitor.opt_outs,
+            _ => self.interactions.as_ref().map_or(&[], |interactions| &interactions.opt_outs),
+        }
+    }
+
+    /// Outcomes other than impressions, oldest first.
+    pub fn outcomes(&self) -> &[OutcomeRecord] {
+        self.interactions.as_ref().map_or(&[], |interactions| &interactions.outcomes)
+    }
+
+    /// The customer's row of `schema`.
+    pub fn row(&self, schema: SchemaKey) -> Option<&Named> {
+        self.rows.iter().find(|(key, _)| *key == schema).map(|(_, row)| row)
+    }
+}

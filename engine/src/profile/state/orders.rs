@@ -1,0 +1,346 @@
+//! A customer's orders, and where each was counted (docs/adr/0052).
+//!
+//! The record makes an order count once, however often it is reported. It also tells a refund what to change.
+
+use std::collections::BTreeMap;
+
+use bincode::{Decode, Encode};
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::budget::message::AccountId;
+use crate::catalog::TenantCatalog;
+use crate::keys::{CapKey, MetricKey, Micros, OfferKey, OutcomeKey};
+use crate::limits::INTERACTIONS_PER_PROFILE;
+use crate::model::settings::Sentiment;
+use crate::model::settings::currency::Amount;
+use crate::profile::command::DecisionId;
+use crate::profile::state::Profile;
+use crate::profile::tallies::experiments::ExperimentId;
+use crate::time::Timestamp;
+
+/// The order that an outcome or event names, as the caller sent it.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct OrderReport {
+    /// The `orderId`.
+    pub id: String,
+    /// Present if the call is a refund.
+    pub refund: Option<RefundId>,
+}
+
+/// The identity under which a refund counts once.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub enum RefundId {
+    /// The call's `refundId`.
+    Given(String),
+    /// The idempotency key of a call without a `refundId`.
+    Key(String),
+}
+
+/// The way in which a shop reports an order: as an event, or as an outcome of one offer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
+pub struct Reporter {
+    /// XXH3-64 of the outcome's key or the event's type.
+    pub event_type: u64,
+    /// The offer of an outcome.
+    pub offer: Option<OfferKey>,
+}
+
+/// The part of a command that reports an order or a refund.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct Order {
+    /// XXH3-64 of the `orderId`.
+    pub hash: u64,
+    /// The end of the outcome window, if the order is new.
+    pub until: Timestamp,
+    /// The way in which the command was reported.
+    pub reporter: Reporter,
+    /// The order's amount, or the refund's negative amount. A refund without an amount cancels the rest of the order.
+    pub amount: Option<Amount>,
+    /// Present if the command is a refund.
+    pub refund: Option<Refund>,
+}
+
+/// The identity of a refund, and the catalog facts that applying it needs.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct Refund {
+    /// XXH3-64 of the [`RefundId`].
+    pub id: u64,
+    /// True if the call had no `refundId`.
+    pub is_keyed: bool,
+    /// True if the refund was sent under the name of a positive outcome, such as `conversion`.
+    pub has_positive_type: bool,
+    /// The caps of the order's offers that have `returnOnRefund: false`.
+    pub kept_caps: Vec<CapKey>,
+}
+
+impl Order {
+    /// Plans the report of an order or refund under an outcome's key or an event's type. O(the profile's orders).
+    pub(crate) fn plan(
+        catalog: &TenantCatalog,
+        profile: Option<&Profile>,
+        report: &OrderReport,
+        (event_type, offer, amount): (&str, Option<OfferKey>, Option<Amount>),
+        now: Timestamp,
+    ) -> Box<Self> {
+        let hash = xxh3_64(report.id.as_bytes());
+        let refund = report.refund.as_ref().map(|refund| {
+            let (RefundId::Given(id) | RefundId::Key(id)) = refund;
+            let record = profile.and_then(|profile| profile.interactions.as_ref()?.orders.get(hash));
+            let entries = record.iter().flat_map(|record| &record.entries);
+            let offers = entries.filter(|entry| entry.counter == Counter::Offer).filter_map(|entry| entry.source);
+            let caps = offers.flat_map(|source| catalog.caps(source.offer));
+            let outcome = catalog.outcomes().get(event_type);
+            Refund {
+                id: xxh3_64(id.as_bytes()),
+                is_keyed: matches!(refund, RefundId::Key(_)),
+                has_positive_type: outcome.is_some_and(|outcome| outcome.sentiment == Sentiment::Positive),
+                kept_caps: caps.filter(|cap| !cap.return_on_refund).map(|cap| cap.cap).collect(),
+            }
+        });
+        let until = now.plus_ms(catalog.outcome_window_ms());
+        let reporter = Reporter { event_type: xxh3_64(event_type.as_bytes()), offer };
+        Box::new(Order { hash, until, reporter, amount, refund })
+    }
+}
+
+/// One order of a customer.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct OrderRecord {
+    /// XXH3-64 of the `orderId`.
+    pub hash: u64,
+    /// Expiry time: the end of the outcome window after the first report.
+    pub until: Timestamp,
+    /// The largest amount above 0 that was reported before the first refund.
+    pub amount: Option<Amount>,
+    /// The refunds, oldest first.
+    pub refunds: Vec<RefundRecord>,
+    /// The places that counted the order.
+    pub entries: Vec<Entry>,
+}
+
+/// One refund of an order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct RefundRecord {
+    /// See [`Refund::id`].
+    pub id: u64,
+    /// Log time of the refund.
+    pub at: Timestamp,
+    /// The requested amount, 0 or more, in the order's own currency.
+    pub amount: Micros,
+    /// Present if the refund has no `refundId`, and was reported in the same way as the order.
+    pub reporter: Option<Reporter>,
+}
+
+/// One place that counted an order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct Entry {
+    /// The place.
+    pub counter: Counter,
+    /// The outcome that reported the order. Entries of reports and metrics have none.
+    pub source: Option<Source>,
+    /// Log time at which the order was counted.
+    pub at: Timestamp,
+    /// The value that still counts there, in the reporting currency. For a metric of a property, the property's number.
+    pub value: Micros,
+}
+
+/// The outcome that reported an order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct Source {
+    /// The offer.
+    pub offer: OfferKey,
+    /// The outcome type.
+    pub outcome: OutcomeKey,
+    /// The decision and the rank, if the outcome named a proposition.
+    pub proposition: Option<(DecisionId, u16)>,
+}
+
+/// The kinds of places that count an order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub enum Counter {
+    /// One way in which the order was reported.
+    Report(Reporter),
+    /// The source's offer, once for each outcome type.
+    Offer,
+    /// The profile's history of outcomes, from which a cap that is added later counts.
+    History,
+    /// A unit of a profile cap.
+    ProfileCap(CapKey),
+    /// Units, or micro-units of money, of a global cap.
+    GlobalCap(AccountId, u64),
+    /// The revenue of an experiment, once for each outcome type.
+    Experiment(ExperimentId),
+    /// One group of a metric.
+    Metric {
+        /// The metric.
+        metric: MetricKey,
+        /// The generation of the metric's meaning.
+        generation: u32,
+        /// See [`Group::digest`](crate::profile::state::metrics::Group::digest).
+        group: u64,
+        /// True if the metric aggregates `value`, and false if it counts or aggregates a property.
+        is_value: bool,
+    },
+}
+
+impl Counter {
+    /// Returns true if both are the same counter, or units of the same global cap in any period.
+    fn is_same_unit(self, other: Counter) -> bool {
+        match (self, other) {
+            (Counter::GlobalCap(left, _), Counter::GlobalCap(right, _)) => left.cap == right.cap,
+            (left, right) => left == right,
+        }
+    }
+}
+
+impl Entry {
+    /// Returns true if both entries are the same place, in which an order counts once.
+    pub(crate) fn is_same_place(&self, other: &Entry) -> bool {
+        let scope = |entry: &Entry| {
+            entry.source.map(|source| {
+                (source.outcome, (!matches!(entry.counter, Counter::Experiment(_))).then_some(source.offer))
+            })
+        };
+        self.counter == other.counter && scope(self) == scope(other)
+    }
+}
+
+/// Returns `value · part / whole`, rounded toward 0. Returns 0 if `whole` is 0.
+pub(crate) fn share(value: Micros, part: Micros, whole: Micros) -> Micros {
+    let exact = (i128::from(value.0) * i128::from(part.0)).checked_div(whole.0.into());
+    Micros(exact.and_then(|exact| exact.try_into().ok()).unwrap_or(0))
+}
+
+impl OrderRecord {
+    /// Returns the amount that was not refunded, in the order's own currency.
+    pub fn left(&self) -> Micros {
+        Micros(self.balance().max(0))
+    }
+
+    /// Returns the order's amount less its refunds. The result is negative if the refunds ask for more than the order.
+    ///
+    /// A shop that reports an order in several ways reports its refunds in the same ways. Of these copies, the largest sum counts.
+    pub(crate) fn balance(&self) -> i64 {
+        let mut sums = BTreeMap::<Option<Reporter>, i64>::new();
+        for refund in &self.refunds {
+            let sum = sums.entry(refund.reporter).or_default();
+            *sum = sum.saturating_add(refund.amount.0);
+        }
+        let refunded = sums.remove(&None).unwrap_or(0).saturating_add(sums.into_values().max().unwrap_or(0));
+        self.amount.unwrap_or_default().original.0.saturating_sub(refunded)
+    }
+
+    /// Returns true if the order was refunded in full.
+    pub fn is_refunded(&self) -> bool {
+        !self.refunds.is_empty() && self.left().0 == 0
+    }
+
+    /// Returns the part of `value` that was not refunded.
+    pub(crate) fn net(&self, value: Micros) -> Micros {
+        if self.refunds.is_empty() {
+            value
+        } else {
+            share(value, self.left(), self.amount.unwrap_or_default().original)
+        }
+    }
+
+    /// Adds an entry, and returns its value net of refunds. Returns `None` if the place has counted the order, or if the order was refunded in full.
+    pub(crate) fn count_once(&mut self, entry: Entry) -> Option<Micros> {
+        if self.is_refunded() || self.entries.iter().any(|known| known.is_same_place(&entry)) {
+            return None;
+        }
+        let value = self.net(entry.value);
+        self.entries.push(Entry { value, ..entry });
+        Some(value)
+    }
+
+    /// Returns true if this order stands, came after the order that took `unit`, and got no such unit for the same outcome of the same offer.
+    pub(crate) fn lacks(&self, unit: &Entry) -> bool {
+        let outcome = |entry: &Entry| entry.source.map(|source| (source.offer, source.outcome));
+        let own = || self.entries.iter().filter(|entry| outcome(entry) == outcome(unit));
+        !self.is_refunded()
+            && own().any(|entry| entry.counter == Counter::Offer && entry.at >= unit.at)
+            && own().all(|entry| !entry.counter.is_same_unit(unit.counter))
+    }
+
+    /// Returns true if `report` is the first from its offer, and has another value than the order has from other offers.
+    /// Such values are those of single items, and the order would count only one of them.
+    pub(crate) fn contradicts(&self, report: &Order, source: Source) -> bool {
+        let offers =
+            self.entries.iter().filter(|entry| entry.counter == Counter::Offer).filter_map(|entry| entry.source);
+        let mut offers = offers.filter(|known| known.outcome == source.outcome).peekable();
+        let has_events =
+            self.entries.iter().any(|entry| matches!(entry.counter, Counter::Report(Reporter { offer: None, .. })));
+        // An event may have set the order's amount, with tax or in another currency.
+        !has_events
+            && self.amount.zip(report.amount).is_some_and(|(known, sent)| known.original != sent.original)
+            && offers.peek().is_some()
+            && offers.all(|known| known.offer != source.offer)
+    }
+
+    fn items(&self) -> usize {
+        1 + self.refunds.len() + self.entries.len()
+    }
+}
+
+/// A profile's orders, oldest first.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+pub struct Orders(pub(crate) Vec<OrderRecord>);
+
+impl Orders {
+    /// Returns all orders, oldest first.
+    pub fn records(&self) -> &[OrderRecord] {
+        &self.0
+    }
+
+    /// Returns the order whose id has this hash. O(orders).
+    pub fn get(&self, hash: u64) -> Option<&OrderRecord> {
+        self.0.iter().find(|record| record.hash == hash)
+    }
+
+    /// Returns the record of a reported order. Creates the record at the first report.
+    pub(crate) fn open(&mut self, order: &Order, now: Timestamp) -> &mut OrderRecord {
+        let Order { hash, until, reporter, amount, .. } = *order;
+        let place = self.0.iter().position(|record| record.hash == hash).unwrap_or_else(|| {
+            self.0.push(OrderRecord { hash, until, amount: None, refunds: Vec::new(), entries: Vec::new() });
+            self.0.len() - 1
+        });
+        let record = &mut self.0[place];
+        if record.refunds.is_empty() && amount.unwrap_or_default().value > record.amount.unwrap_or_default().value {
+            record.amount = amount;
+        }
+        record.count_once(Entry { counter: Counter::Report(reporter), source: None, at: now, value: Micros(0) });
+        record
+    }
+
+    /// Returns true if a proposition led to orders, and all of them were refunded in full.
+    pub(crate) fn are_all_refunded(&self, source: Source) -> bool {
+        let came_from = |record: &&OrderRecord| record.entries.iter().any(|entry| entry.source == Some(source));
+        let mut orders = self.0.iter().filter(came_from).peekable();
+        source.proposition.is_some() && orders.peek().is_some() && orders.all(OrderRecord::is_refunded)
+    }
+
+    /// Drops the oldest orders until orders, entries and refunds together fit [`INTERACTIONS_PER_PROFILE`]. O(orders).
+    pub(crate) fn make_room(&mut self) {
+        let mut items: usize = self.0.iter().map(OrderRecord::items).sum();
+        self.0.retain(|record| {
+            let fits = items <= INTERACTIONS_PER_PROFILE;
+            items -= record.items();
+            fits
+        });
+    }
+
+    pub(crate) fn shrink_to_fit(&mut self) {
+        for record in &mut self.0 {
+            record.refunds.shrink_to_fit();
+            record.entries.shrink_to_fit();
+        }
+        self.0.shrink_to_fit();
+    }
+
+    /// Returns their bytes in memory.
+    pub(crate) fn weight(&self) -> usize {
+        let lists = |record: &OrderRecord| size_of_val(&*record.refunds) + size_of_val(&*record.entries);
+        size_of_val(&*self.0) + self.0.iter().map(lists).sum::<usize>()
+    }
+}

@@ -1,0 +1,229 @@
+//! A compact table of hashes that expire: idempotency keys of outcomes and events, and erased customers (docs/adr/0043).
+//!
+//! An entry is a 64-bit digest with a 16-bit tag. Entries with the same expiry form a bucket, which is dropped whole. The first byte of
+//! the digest picks a page of the bucket and is not stored, so an entry takes 9 bytes.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bincode::{Decode, Encode};
+
+use crate::limits::PIECE_BYTES;
+use crate::model::settings::quotas::ShardTable;
+use crate::time::Timestamp;
+
+/// The key tables that a shard has for each tenant.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
+pub enum KeyKind {
+    /// Idempotency keys of outcomes.
+    Outcome,
+    /// Idempotency keys of events and patches.
+    Event,
+    /// Erased customers.
+    Erasure,
+    /// Idempotency keys of outcomes that pages report without an API key, and recent impressions of dropped visitors.
+    SiteOutcome,
+    /// Erased visitors.
+    VisitorErasure,
+}
+
+impl KeyKind {
+    pub(crate) const ALL: [KeyKind; 5] =
+        [KeyKind::Outcome, KeyKind::Event, KeyKind::Erasure, KeyKind::SiteOutcome, KeyKind::VisitorErasure];
+
+    pub(crate) fn table(self) -> ShardTable {
+        match self {
+            KeyKind::Outcome => ShardTable::OutcomeKeys,
+            KeyKind::Event => ShardTable::EventKeys,
+            KeyKind::Erasure => ShardTable::Erasures,
+            KeyKind::SiteOutcome => ShardTable::SiteOutcomeKeys,
+            KeyKind::VisitorErasure => ShardTable::VisitorErasures,
+        }
+    }
+}
+
+/// One entry of a key table.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct KeyEntry {
+    /// A hash whose values are spread evenly.
+    pub digest: u64,
+    /// The value.
+    pub tag: u16,
+    /// The instant at which it is gone. Callers round it: each different one is a bucket.
+    pub until: Timestamp,
+}
+
+/// The last 7 bytes of the digest, then the tag. Both are big-endian.
+type Packed = [u8; 9];
+
+const SUFFIX_BITS: u32 = 56;
+
+fn suffix(&[a, b, c, d, e, f, g, _, _]: &Packed) -> u64 {
+    u64::from_be_bytes([0, a, b, c, d, e, f, g])
+}
+
+fn tag(&[.., high, low]: &Packed) -> u16 {
+    u16::from_be_bytes([high, low])
+}
+
+/// Sorted pages, by the first byte of the digest.
+type Bucket = BTreeMap<u8, Arc<Vec<Packed>>>;
+
+/// A table of hashed keys that expire in buckets of time. A clone shares all pages.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct KeyTable {
+    buckets: BTreeMap<Timestamp, Arc<Bucket>>,
+    len: u64,
+}
+
+/// A part of one page, as it is stored.
+#[derive(Debug, Encode, Decode)]
+pub(crate) struct StoredKeys {
+    until: Timestamp,
+    prefix: u8,
+    entries: Vec<Packed>,
+}
+
+/// Finds a digest, or the place for it. It walks from the interpolated position: O(√n) steps through adjacent memory.
+fn search(page: &[Packed], digest: u64) -> Result<usize, usize> {
+    let wanted = digest & ((1 << SUFFIX_BITS) - 1);
+    let mut index = ((u128::from(wanted) * page.len() as u128) >> SUFFIX_BITS) as usize;
+    index -= page[..index].iter().rev().take_while(|entry| suffix(entry) >= wanted).count();
+    index += page[index..].iter().take_while(|entry| suffix(entry) < wanted).count();
+    if page.get(index).is_some_and(|entry| suffix(entry) == wanted) { Ok(index) } else { Err(index) }
+}
+
+impl KeyTable {
+    pub(crate) fn len(&self) -> u64 {
+        self.len
+    }
+
+    /// Returns the tag of a digest that has not expired. It searches one page of each bucket.
+    pub(crate) fn get(&self, digest: u64, now: Timestamp) -> Option<u16> {
+        self.buckets.iter().rev().take_while(|(until, _)| now < **until).find_map(|(_, bucket)| {
+            let page = bucket.get(&digest.to_be_bytes()[0])?;
+            search(page, digest).ok().map(|index| tag(&page[index]))
+        })
+    }
+
+    /// Adds an entry, or replaces its tag. O(page).
+    pub(crate) fn insert(&mut self, entry: KeyEntry) {
+        let ([prefix, a, b, c, d, e, f, g], [high, low]) = (entry.digest.to_be_bytes(), entry.tag.to_be_bytes());
+        let packed = [a, b, c, d, e, f, g, high, low];
+        let page = self.page_mut(entry.until, prefix);
+        match search(page, entry.digest) {
+            Ok(index) => page[index] = packed,
+            Err(index) => {
+                if page.len() == page.capacity() {
+                    // Doubling would leave a third of all memory unused.
+                    page.reserve_exact(page.len() / 32 + 4);
+                }
+                page.insert(index, packed);
+                self.len += 1;
+            }
+        }
+    }
+
+    fn page_mut(&mut self, until: Timestamp, prefix: u8) -> &mut Vec<Packed> {
+        Arc::make_mut(Arc::make_mut(self.buckets.entry(until).or_default()).entry(prefix).or_default())
+    }
+
+    /// Returns the expiry of the oldest bucket.
+    pub(crate) fn due(&self) -> Option<Timestamp> {
+        self.buckets.keys().next().copied()
+    }
+
+    /// Drops the buckets that have expired.
+    pub(crate) fn expire(&mut self, now: Timestamp) {
+        while let Some(bucket) = self.buckets.first_entry().filter(|bucket| *bucket.key() <= now) {
+            self.len -= bucket.remove().values().map(|page| page.len() as u64).sum::<u64>();
+        }
+    }
+
+    /// Returns the entries whose digest begins with `prefix`.
+    pub(crate) fn with_prefix(&self, prefix: u8) -> impl Iterator<Item = KeyEntry> {
+        self.buckets.iter().flat_map(move |(&until, bucket)| {
+            let entries = bucket.get(&prefix).into_iter().flat_map(|page| page.iter());
+            entries.map(move |entry| KeyEntry {
+                digest: u64::from(prefix) << SUFFIX_BITS | suffix(entry),
+                tag: tag(entry),
+                until,
+            })
+        })
+    }
+
+    /// Returns the table in pieces of at most twice [`PIECE_BYTES`].
+    pub(crate) fn stored(&self) -> impl Iterator<Item = Vec<StoredKeys>> {
+        let pages = self
+            .buckets
+            .iter()
+            .flat_map(|(&until, bucket)| bucket.iter().map(move |(&prefix, page)| (until, prefix, page)));
+        let mut parts = pages.flat_map(|(until, prefix, page)| {
+            page.chunks(PIECE_BYTES / size_of::<Packed>()).map(move |part| StoredKeys {
+                until,
+                prefix,
+                entries: part.to_vec(),
+            })
+        });
+        std::iter::from_fn(move || {
+            let (mut piece, mut bytes) = (Vec::new(), 0);
+            while bytes < PIECE_BYTES
+                && let Some(part) = parts.next()
+            {
+                bytes += size_of::<StoredKeys>() + size_of_val(&*part.entries);
+                piece.push(part);
+            }
+            (!piece.is_empty()).then_some(piece)
+        })
+    }
+
+    /// Appends a stored part. Returns false if it is empty or out of order.
+    pub(crate) fn restore(&mut self, StoredKeys { until, prefix, entries }: StoredKeys) -> bool {
+        self.len += entries.len() as u64;
+        let page = self.page_mut(until, prefix);
+        page.reserve_exact(entries.len());
+        page.extend(&entries);
+        !entries.is_empty() && page.is_sorted_by(|left, right| suffix(left) < suffix(right))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use xxhash_rust::xxh3::xxh3_64;
+
+    use super::*;
+
+    #[test]
+    fn a_key_takes_less_than_ten_bytes() {
+        let mut table = KeyTable::default();
+        for number in 0..100_000_u64 {
+            table.insert(KeyEntry { digest: xxh3_64(&number.to_le_bytes()), tag: 0, until: Timestamp(1) });
+        }
+        let places: usize = table.buckets[&Timestamp(1)].values().map(|page| page.capacity()).sum();
+        assert_eq!(table.len(), 100_000);
+        assert!(places * size_of::<Packed>() < 940_000, "{places}");
+    }
+
+    proptest! {
+        #[test]
+        fn a_table_answers_like_a_map_also_after_expiry_and_storage(
+            entries in prop::collection::btree_map(prop_oneof![0..1_u64 << 57, 0..9_u64, u64::MAX - 9..], (any::<u16>(), 0..4_i64), 0..200),
+            now in 0..4_i64,
+        ) {
+            let (mut table, mut restored) = (KeyTable::default(), KeyTable::default());
+            let mut shuffled: Vec<_> = entries.iter().collect();
+            shuffled.sort_by_key(|(_, (tag, _))| *tag);
+            for (&digest, &(tag, until)) in shuffled {
+                table.insert(KeyEntry { digest, tag, until: Timestamp(until) });
+            }
+            prop_assert!(table.stored().flatten().all(|part| restored.restore(part)));
+            restored.expire(Timestamp(now));
+            prop_assert_eq!(restored.len(), entries.values().filter(|(_, until)| now < *until).count() as u64);
+            for digest in entries.keys().flat_map(|digest| [*digest, digest ^ 1]) {
+                let expected = entries.get(&digest).filter(|(_, until)| now < *until).map(|(tag, _)| *tag);
+                prop_assert_eq!([&table, &restored].map(|table| table.get(digest, Timestamp(now))), [expected; 2]);
+            }
+        }
+    }
+}

@@ -1,0 +1,443 @@
+//! The leader's view of its shard: what is committed, with the effects of commands that are proposed and not yet committed.
+//!
+//! `apply` is deterministic, so a cell that a pending command wrote has the value it will have once the last command that
+//! wrote it has committed: from then on the committed state speaks for it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use crate::budget::escrow::EscrowAccount;
+use crate::budget::message::AccountId;
+use crate::keys::{CapKey, Revision, TenantId};
+use crate::level::Level;
+use crate::model::settings::quotas::ShardTable;
+use crate::profile::apply::usage::{Allowance, Usage};
+use crate::profile::apply::{Outcome, apply, prepare};
+use crate::profile::command::{Position, ShardCommand};
+use crate::profile::state::Profile;
+use crate::profile::store::access::{Due, ProfileId, StateReader, StateWriter};
+use crate::profile::store::key_table::{KeyEntry, KeyKind};
+use crate::profile::store::shard::{Escrow, ShardState};
+use crate::profile::store::symbols::Symbols;
+use crate::profile::tallies::evidence::{Observation, Upkeep};
+use crate::profile::tallies::experiments::Participation;
+use crate::profile::tallies::strata::Contribution;
+use crate::time::Timestamp;
+
+/// Number of a pending command, in the order proposed. Rises; never reused by one [`Overlay`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Sequence(pub u64);
+
+/// Copies of what pending commands touched.
+#[derive(Clone, Debug, Default)]
+pub struct Overlay {
+    last: Sequence,
+    committed: Sequence,
+    log_time: Option<Touched<Timestamp>>,
+    fence: Option<Touched<Revision>>,
+    level: Option<Touched<Level>>,
+    /// Only the sums over profiles count here.
+    usage: BTreeMap<TenantId, Touched<Usage>>,
+    keys: BTreeMap<(TenantId, KeyKind), BTreeMap<u64, Touched<KeyEntry>>>,
+    /// `None`: removed.
+    profiles: BTreeMap<ProfileId, Touched<Option<Profile>>>,
+    /// `None`: closed and forgotten.
+    accounts: BTreeMap<AccountId, Touched<Option<EscrowAccount>>>,
+    /// The last command that changed an account's standing. While it is pending, the committed state's stamp does not hold.
+    restocked: Option<Sequence>,
+    closed_below: BTreeMap<(u32, CapKey), Touched<u32>>,
+    symbols: BTreeMap<TenantId, Touched<Arc<Symbols>>>,
+}
+
+/// A value, and the last pending command that wrote it.
+#[derive(Clone, Debug)]
+struct Touched<T> {
+    by: Sequence,
+    value: T,
+}
+
+impl Overlay {
+    /// Nothing pending.
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Runs `command` as it will be applied after everything pending. Unless it is refused its effects are pending now,
+    /// under the number returned. A refused one leaves no trace and is not to be proposed.
+    pub fn apply(&mut self, base: &ShardState, position: Position, command: &ShardCommand) -> (Sequence, Outcome) {
+        let sequence = Sequence(self.last.0 + 1);
+        let outcome = apply(&mut OverlayWriter { base, overlay: self, sequence }, position, command);
+        if !matches!(outcome, Outcome::Refused(_)) {
+            self.last = sequence;
+        }
+        (self.last, outcome)
+    }
+
+    /// As [`Overlay::apply`], but it also refuses a command that needs more room than `allowance` gives. It completes the command's
+    /// [`Caller`](crate::profile::command::trust::Caller), so that replicas record the same visit and evict the same visitors.
+    pub fn apply_within(
+        &mut self,
+        base: &ShardState,
+        position: Position,
+        ShardCommand::V1(command): &mut ShardCommand,
+        allowance: Allowance<'_>,
+    ) -> (Sequence, Outcome) {
+        command.caller.idle_seconds = allowance.quotas.visitor_idle_seconds;
+        let view = self.view(base);
+        let checked = prepare(&view, position, command).and_then(|(mut draft, outcome)| {
+            if let Some((tenant, priority)) = command.op.growth()
+                && let Some(evictions) =
+                    allowance.check(tenant, priority, &mut draft).map_err(|why| priority.refusal(why))?
+            {
+                draft.evict(tenant, &evictions);
+                command.caller.evictions = Some(Box::new(evictions));
+            }
+            Ok((draft.now(), draft.finish(), outcome))
+        });
+        match checked {
+            Ok((now, writes, outcome)) => {
+                let sequence = Sequence(self.last.0 + 1);
+                writes.commit(&mut OverlayWriter { base, overlay: self, sequence }, now);
+                self.last = sequence;
+                (sequence, outcome)
+            }
+            Err(refusal) => (self.last, Outcome::Refused(refusal)),
+        }
+    }
+
+    /// Returns the view that a decision reads: the committed state overlaid with all pending changes.
+    pub fn view<'a>(&'a self, base: &'a ShardState) -> View<'a> {
+        View { base, overlay: self }
+    }
+
+    /// Commands up to `through` are in the committed state now: what they alone touched is dropped here.
+    pub fn commit(&mut self, through: Sequence) {
+        self.committed = self.committed.max(through);
+        let stays = |by: Sequence| by > through;
+        self.log_time = self.log_time.take().filter(|touched| stays(touched.by));
+        self.fence = self.fence.take().filter(|touched| stays(touched.by));
+        self.level = self.level.take().filter(|touched| stays(touched.by));
+        self.usage.retain(|_, touched| stays(touched.by));
+        self.keys.retain(|_, keys| {
+            keys.retain(|_, touched| stays(touched.by));
+            !keys.is_empty()
+        });
+        self.profiles.retain(|_, touched| stays(touched.by));
+        self.accounts.retain(|_, touched| stays(touched.by));
+        self.restocked = self.restocked.filter(|by| stays(*by));
+        self.closed_below.retain(|_, touched| stays(touched.by));
+        self.symbols.retain(|_, touched| stays(touched.by));
+    }
+
+    /// Forgets everything pending: a refusal, another leader, a snapshot. Numbers go on.
+    pub fn clear(&mut self) {
+        *self = Overlay { last: self.last, committed: self.last, ..Overlay::default() };
+    }
+
+    /// Returns the number of the last command. A reader of the view waits until that command has committed.
+    pub fn last(&self) -> Sequence {
+        self.last
+    }
+
+    /// Returns true if something is pending.
+    pub fn is_empty(&self) -> bool {
+        self.committed >= self.last
+    }
+
+    /// The last pending command that touched this profile: an answer that reads only the profile waits for it.
+    pub fn touched_profile(&self, id: &ProfileId) -> Option<Sequence> {
+        self.profiles.get(id).map(|touched| touched.by)
+    }
+
+    /// The last pending command that touched any escrow account.
+    pub fn touched_escrow(&self) -> Option<Sequence> {
+        self.accounts.values().map(|touched| touched.by).max()
+    }
+}
+
+/// Committed state with everything pending over it, to read.
+#[derive(Clone, Copy, Debug)]
+pub struct View<'a> {
+    base: &'a ShardState,
+    overlay: &'a Overlay,
+}
+
+/// The same, to run a command on.
+struct OverlayWriter<'a> {
+    base: &'a ShardState,
+    overlay: &'a mut Overlay,
+    sequence: Sequence,
+}
+
+impl OverlayWriter<'_> {
+    fn view(&self) -> View<'_> {
+        View { base: self.base, overlay: self.overlay }
+    }
+
+    fn symbols_mut(&mut self, tenant: &TenantId) -> &mut Symbols {
+        let committed = || Touched { by: self.sequence, value: self.base.symbols(tenant).cloned().unwrap_or_default() };
+        let touched = self.overlay.symbols.entry(tenant.clone()).or_insert_with(committed);
+        touched.by = self.sequence;
+        Arc::make_mut(&mut touched.value)
+    }
+
+    fn touch<T>(&self, value: T) -> Touched<T> {
+        Touched { by: self.sequence, value }
+    }
+}
+
+impl<'a> View<'a> {
+    /// Returns a tenant's visitors, idlest first. Those that a pending command has touched come last.
+    pub(crate) fn idlest(self, tenant: &'a TenantId) -> impl Iterator<Item = (ProfileId, &'a Profile)> {
+        let known = self.base.numbers.get(tenant).map(|number| &self.base.tenants[*number as usize].visitors);
+        let ids = known.into_iter().flatten().map(|(_, id)| ProfileId { tenant: tenant.clone(), customer: id.clone() });
+        let committed = ids.filter(move |id| !self.overlay.profiles.contains_key(id));
+        let pending = std::iter::once_with(move || {
+            let own = self.overlay.profiles.iter().filter(|(id, _)| id.tenant == *tenant);
+            let visits = own.filter_map(|(id, touched)| Some((touched.value.as_ref()?.idle_since()?, id)));
+            visits.collect::<BTreeSet<_>>().into_iter().map(|(_, id)| id.clone())
+        });
+        committed.chain(pending.flatten()).filter_map(move |id| self.find_profile(&id).map(|profile| (id, profile)))
+    }
+
+    fn find_profile(self, id: &ProfileId) -> Option<&'a Profile> {
+        match self.overlay.profiles.get(id) {
+            Some(touched) => touched.value.as_ref(),
+            None => self.base.profile(id),
+        }
+    }
+
+    fn find_account(self, id: AccountId) -> Option<&'a EscrowAccount> {
+        match self.overlay.accounts.get(&id) {
+            Some(touched) => touched.value.as_ref(),
+            None => self.base.account(id),
+        }
+    }
+
+    fn find_current(self, tenant: u32, cap: CapKey, now: Timestamp) -> Option<(AccountId, &'a EscrowAccount)> {
+        let touched = self.overlay.accounts.range(Escrow::range_of(tenant, cap)).rev();
+        let pending = touched
+            .filter_map(|(id, touched)| Some((*id, touched.value.as_ref()?)))
+            .find(|(_, account)| account.span().contains(now));
+        let base = || {
+            let (id, account) = self.base.current_account(tenant, cap, now)?;
+            (!self.overlay.accounts.contains_key(&id)).then_some((id, account))
+        };
+        pending.or_else(base)
+    }
+
+    fn find_symbols(self, tenant: &TenantId) -> Option<&'a Arc<Symbols>> {
+        match self.overlay.symbols.get(tenant) {
+            Some(touched) => Some(&touched.value),
+            None => self.base.symbols(tenant),
+        }
+    }
+
+    fn find_due(self, now: Timestamp) -> Due {
+        let mut due = self.base.due(now);
+        due.profiles.retain(|id| !self.overlay.profiles.contains_key(id));
+        due.accounts.retain(|id| !self.overlay.accounts.contains_key(id));
+        let is_due = |at: Option<Timestamp>| at.is_some_and(|at| at <= now);
+        let profiles = self.overlay.profiles.iter();
+        due.profiles.extend(
+            profiles
+                .filter(|(_, touched)| is_due(touched.value.as_ref().and_then(Profile::due)))
+                .map(|(id, _)| id.clone()),
+        );
+        let accounts = self.overlay.accounts.iter();
+        due.accounts.extend(
+            accounts
+                .filter(|(_, touched)| is_due(touched.value.as_ref().and_then(EscrowAccount::due)))
+                .map(|(id, _)| *id),
+        );
+        due
+    }
+}
+
+impl StateReader for View<'_> {
+    fn log_time(&self) -> Timestamp {
+        self.overlay.log_time.as_ref().map_or(self.base.log_time(), |touched| touched.value)
+    }
+
+    fn fence(&self) -> Revision {
+        self.overlay.fence.as_ref().map_or(self.base.fence(), |touched| touched.value)
+    }
+
+    fn generation(&self) -> u64 {
+        self.base.generation()
+    }
+
+    fn level(&self) -> Level {
+        self.overlay.level.as_ref().map_or(self.base.level(), |touched| touched.value)
+    }
+
+    fn profile(&self, id: &ProfileId) -> Option<&Profile> {
+        self.find_profile(id)
+    }
+
+    fn account(&self, id: AccountId) -> Option<&EscrowAccount> {
+        self.find_account(id)
+    }
+
+    fn current_account(&self, tenant: u32, cap: CapKey, now: Timestamp) -> Option<(AccountId, &EscrowAccount)> {
+        self.find_current(tenant, cap, now)
+    }
+
+    fn escrow_stamp(&self) -> Option<u64> {
+        self.base.escrow_stamp().filter(|_| self.overlay.restocked.is_none())
+    }
+
+    fn closed_below(&self, tenant: u32, cap: CapKey) -> u32 {
+        let touched = self.overlay.closed_below.get(&(tenant, cap));
+        touched.map_or_else(|| self.base.closed_below(tenant, cap), |touched| touched.value)
+    }
+
+    fn symbols(&self, tenant: &TenantId) -> Option<&Arc<Symbols>> {
+        self.find_symbols(tenant)
+    }
+
+    fn usage(&self, tenant: &TenantId) -> Usage {
+        let committed = self.base.usage(tenant);
+        let mut usage = self.overlay.usage.get(tenant).map_or(committed, |touched| touched.value);
+        usage[ShardTable::Names] = self.symbols(tenant).map_or(0, |symbols| symbols.names_in_use());
+        for kind in KeyKind::ALL {
+            let pending = self.overlay.keys.get(&(tenant.clone(), kind)).map_or(0, BTreeMap::len);
+            usage[kind.table()] = committed[kind.table()] + pending as u64;
+        }
+        usage
+    }
+
+    fn key(&self, tenant: &TenantId, kind: KeyKind, digest: u64, now: Timestamp) -> Option<u16> {
+        let pending = self.overlay.keys.get(&(tenant.clone(), kind)).and_then(|keys| keys.get(&digest));
+        let tag = pending.filter(|touched| now < touched.value.until).map(|touched| touched.value.tag);
+        tag.or_else(|| self.base.key(tenant, kind, digest, now))
+    }
+
+    fn due(&self, now: Timestamp) -> Due {
+        self.find_due(now)
+    }
+}
+
+impl StateReader for OverlayWriter<'_> {
+    fn log_time(&self) -> Timestamp {
+        self.view().log_time()
+    }
+
+    fn fence(&self) -> Revision {
+        self.view().fence()
+    }
+
+    fn generation(&self) -> u64 {
+        self.base.generation()
+    }
+
+    fn level(&self) -> Level {
+        self.view().level()
+    }
+
+    fn profile(&self, id: &ProfileId) -> Option<&Profile> {
+        self.view().find_profile(id)
+    }
+
+    fn account(&self, id: AccountId) -> Option<&EscrowAccount> {
+        self.view().find_account(id)
+    }
+
+    fn current_account(&self, tenant: u32, cap: CapKey, now: Timestamp) -> Option<(AccountId, &EscrowAccount)> {
+        self.view().find_current(tenant, cap, now)
+    }
+
+    fn escrow_stamp(&self) -> Option<u64> {
+        self.view().escrow_stamp()
+    }
+
+    fn closed_below(&self, tenant: u32, cap: CapKey) -> u32 {
+        self.view().closed_below(tenant, cap)
+    }
+
+    fn symbols(&self, tenant: &TenantId) -> Option<&Arc<Symbols>> {
+        self.view().find_symbols(tenant)
+    }
+
+    fn usage(&self, tenant: &TenantId) -> Usage {
+        self.view().usage(tenant)
+    }
+
+    fn key(&self, tenant: &TenantId, kind: KeyKind, digest: u64, now: Timestamp) -> Option<u16> {
+        self.view().key(tenant, kind, digest, now)
+    }
+
+    fn due(&self, now: Timestamp) -> Due {
+        self.view().find_due(now)
+    }
+}
+
+impl StateWriter for OverlayWriter<'_> {
+    fn advance(&mut self, to: Timestamp) {
+        self.overlay.log_time = Some(self.touch(self.log_time().max(to)));
+    }
+
+    fn raise_fence(&mut self, to: Revision) {
+        self.overlay.fence = Some(self.touch(self.fence().max(to)));
+    }
+
+    fn raise_level(&mut self, to: Level) {
+        self.overlay.level = Some(self.touch(self.level().max(to)));
+    }
+
+    fn put_profile(&mut self, id: &ProfileId, profile: Profile) {
+        let replaced = self.overlay.profiles.remove(id);
+        let old = replaced.as_ref().map_or_else(|| self.base.profile(id), |touched| touched.value.as_ref());
+        let usage = self
+            .overlay
+            .usage
+            .entry(id.tenant.clone())
+            .or_insert_with(|| Touched { by: self.sequence, value: self.base.usage(&id.tenant) });
+        usage.by = self.sequence;
+        usage.value.replace(&id.customer.0, old, &profile);
+        if !profile.has_symbols_of(old) {
+            self.symbols_mut(&id.tenant).replace_uses(old, &profile);
+        }
+        let value = (!profile.is_empty()).then_some(profile);
+        let touched = self.touch(value);
+        self.overlay.profiles.insert(id.clone(), touched);
+    }
+
+    fn put_account(&mut self, id: AccountId, account: EscrowAccount) {
+        if self.account(id).map(EscrowAccount::standing) != Some(account.standing()) {
+            self.overlay.restocked = Some(self.sequence);
+        }
+        let touched = self.touch(Some(account));
+        self.overlay.accounts.insert(id, touched);
+    }
+
+    fn forget_account(&mut self, id: AccountId) {
+        self.overlay.restocked = Some(self.sequence);
+        let removed = self.touch(None);
+        self.overlay.accounts.insert(id, removed);
+        let below = self.closed_below(id.tenant, id.cap).max(id.ordinal.saturating_add(1));
+        let touched = self.touch(below);
+        self.overlay.closed_below.insert((id.tenant, id.cap), touched);
+    }
+
+    fn intern(&mut self, tenant: &TenantId, names: &[Arc<str>]) {
+        let symbols = self.symbols_mut(tenant);
+        for name in names {
+            symbols.intern(name);
+        }
+    }
+
+    fn put_key(&mut self, tenant: &TenantId, kind: KeyKind, entry: KeyEntry) {
+        let touched = self.touch(entry);
+        self.overlay.keys.entry((tenant.clone(), kind)).or_default().insert(entry.digest, touched);
+    }
+
+    /// Nothing: no command reads evidence, and what is published is committed.
+    fn observe(&mut self, _: &TenantId, _: &Observation) {}
+
+    fn try_out(&mut self, _: &TenantId, _: &Contribution) {}
+
+    fn keep_result(&mut self, _: &TenantId, _: &Participation) {}
+
+    fn keep_up_evidence(&mut self, _: &TenantId, _: &Upkeep) {}
+}

@@ -1,0 +1,598 @@
+//! The committed state of one shard.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
+use std::sync::Arc;
+
+use hashbrown::HashTable;
+use immutable_chunkmap::set::Set;
+use xxhash_rust::xxh3::Xxh3;
+
+use crate::budget::escrow::{EscrowAccount, EscrowReport};
+use crate::budget::message::AccountId;
+use crate::keys::{CapKey, CustomerId, Revision, TenantId};
+use crate::level::Level;
+use crate::model::settings::quotas::ShardTable;
+use crate::profile::apply::usage::Usage;
+use crate::profile::state::{InteractionHistory, Profile};
+use crate::profile::store::access::{Due, ProfileId, StateReader, StateWriter};
+use crate::profile::store::key_table::{KeyEntry, KeyKind, KeyTable};
+use crate::profile::store::symbols::Symbols;
+use crate::profile::tallies::departed::Departed;
+use crate::profile::tallies::evidence::{Evidence, Observation, Upkeep};
+use crate::profile::tallies::experiments::Participation;
+use crate::profile::tallies::strata::Contribution;
+use crate::time::{Day, Timestamp};
+
+/// Chunks of a shard: a snapshot shares them, and a write copies the one it touches.
+pub const CHUNKS: usize = 256;
+
+/// Everything one shard owns. Cloning shares: O(chunks). Two states that applied the same commands encode to the same bytes.
+#[derive(Clone, Debug)]
+pub struct ShardState {
+    pub(crate) log_time: Timestamp,
+    pub(crate) fence: Revision,
+    pub(crate) generation: u64,
+    pub(crate) level: Level,
+    /// By number; profiles name their tenant by it. Grows only.
+    pub(crate) tenants: Vec<Tenant>,
+    pub(crate) numbers: BTreeMap<TenantId, u32>,
+    pub(crate) escrow: Arc<Escrow>,
+    chunks: Box<[Arc<Chunk>]>,
+    /// The first due time of each chunk, or [`Timestamp::FOREVER`]. Every log entry scans these, so they lie side by side.
+    chunks_due: Box<[Timestamp]>,
+    /// The first expiry in any key table.
+    keys_due: Option<Timestamp>,
+    profiles: u64,
+    /// Profiles that take part in a merge which is not over, by tenant's number.
+    merging: BTreeSet<(u32, Box<str>)>,
+}
+
+/// A shard's data for one tenant, other than profiles.
+#[derive(Clone, Debug)]
+pub(crate) struct Tenant {
+    pub(crate) id: TenantId,
+    pub(crate) symbols: Arc<Symbols>,
+    pub(crate) evidence: Arc<Evidence>,
+    /// By [`KeyKind`].
+    pub(crate) keys: [Arc<KeyTable>; KeyKind::ALL.len()],
+    /// The sums over its profiles.
+    usage: Usage,
+    /// Its visitors by last visit, without those of whom only opt-outs are left.
+    pub(crate) visitors: Set<(Timestamp, CustomerId), 64>,
+    pub(crate) departed: Departed,
+}
+
+/// The shard's accounts.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Escrow {
+    pub(crate) accounts: BTreeMap<AccountId, EscrowAccount>,
+    /// By tenant number and cap: ordinals below are closed for good, so that a late message can not bring one back.
+    pub(crate) closed_below: BTreeMap<(u32, CapKey), u32>,
+    /// Accounts by the instant something happens to them.
+    due: BTreeMap<(Timestamp, AccountId), ()>,
+    /// The XOR of the hashes of all accounts' standings.
+    stamp: u64,
+}
+
+/// Profiles whose hash starts with the chunk's number.
+#[derive(Clone, Debug, Default)]
+struct Chunk {
+    /// Found by hash of (tenant, customer); never iterated but to sort, or for sums that need no order.
+    table: HashTable<Box<Entry>>,
+    /// Number of profiles that have something to lapse, by instant and hash.
+    due: BTreeMap<(Timestamp, u64), u32>,
+}
+
+/// One profile in its chunk.
+#[derive(Clone, Debug)]
+pub(crate) struct Entry {
+    pub(crate) tenant: u32,
+    pub(crate) customer: Box<str>,
+    pub(crate) profile: Profile,
+}
+
+impl Entry {
+    fn hash(&self, tenants: &[Tenant]) -> u64 {
+        hash_of(&tenants[self.tenant as usize].id, &self.customer)
+    }
+
+    fn is(&self, tenant: u32, customer: &str) -> bool {
+        self.tenant == tenant && &*self.customer == customer
+    }
+}
+
+impl Default for ShardState {
+    fn default() -> Self {
+        ShardState {
+            log_time: Timestamp(i64::MIN),
+            fence: Revision(0),
+            generation: 0,
+            level: Level::FIRST,
+            tenants: Vec::new(),
+            numbers: BTreeMap::new(),
+            escrow: Arc::default(),
+            chunks: (0..CHUNKS).map(|_| Arc::default()).collect(),
+            chunks_due: [Timestamp::FOREVER; CHUNKS].into(),
+            keys_due: None,
+            profiles: 0,
+            merging: BTreeSet::new(),
+        }
+    }
+}
+
+/// Returns the hash that places a profile within its shard. It must never change: it is not stored, but every replica must agree on tick order.
+fn hash_of(tenant: &TenantId, customer: &str) -> u64 {
+    let mut hasher = Xxh3::new();
+    hasher.update(tenant.0.as_bytes());
+    hasher.update(&[0]);
+    hasher.update(customer.as_bytes());
+    hasher.digest()
+}
+
+fn chunk_of(hash: u64) -> usize {
+    (hash >> 56) as usize
+}
+
+impl ShardState {
+    /// A shard that nothing has happened to.
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Returns a copy to decide on, with one profile only. Unlike a clone, it does not make the next write copy a whole chunk.
+    #[must_use]
+    pub fn excerpt(&self, id: &ProfileId) -> Self {
+        let mut copy = self.clone();
+        copy.chunks.fill(Arc::default());
+        copy.chunks_due.fill(Timestamp::FOREVER);
+        if let Some((&tenant, profile)) = self.numbers.get(&id.tenant).zip(self.profile(id)) {
+            let hash = hash_of(&id.tenant, &id.customer.0);
+            let entry = Entry { tenant, customer: (*id.customer.0).into(), profile: profile.clone() };
+            Arc::make_mut(&mut copy.chunks[chunk_of(hash)]).table.insert_unique(hash, Box::new(entry), |_| hash);
+        }
+        copy
+    }
+
+    /// Returns the number of profiles.
+    pub fn profile_count(&self) -> u64 {
+        self.profiles
+    }
+
+    /// Profiles that take part in a merge which is not over.
+    pub(crate) fn merging(&self) -> impl Iterator<Item = ProfileId> + '_ {
+        self.merging.iter().map(|(tenant, customer)| ProfileId {
+            tenant: self.tenants[*tenant as usize].id.clone(),
+            customer: CustomerId::new(customer),
+        })
+    }
+
+    /// Returns true if there are any.
+    pub fn is_merging(&self) -> bool {
+        !self.merging.is_empty()
+    }
+
+    /// Returns the time when a `Tick` next has work to do. O(chunks).
+    pub fn next_due(&self) -> Option<Timestamp> {
+        let profiles = self.chunks_due.iter().copied().min().filter(|at| *at < Timestamp::FOREVER).into_iter();
+        profiles.chain(self.escrow.due.first_key_value().map(|((at, _), ())| *at)).chain(self.keys_due).min()
+    }
+
+    /// Returns the chunks that have a profile due at `now`. O(chunks), without reading the others.
+    fn chunks_due_at(&self, now: Timestamp) -> impl Iterator<Item = &Chunk> {
+        self.chunks_due.iter().zip(&self.chunks).filter(move |(due, _)| **due <= now).map(|(_, chunk)| &**chunk)
+    }
+
+    /// The instant by which `most` profiles and accounts have fallen due (or a few more, at that same instant); `None` if no
+    /// more than so many are due at `now`. O(chunks + most · log chunks).
+    pub fn due_in_part(&self, most: usize, now: Timestamp) -> Option<Timestamp> {
+        let profiles = self.chunks_due_at(now).map(|chunk| {
+            let due = chunk.due.range(..=(now, u64::MAX)).map(|((at, _), _)| *at);
+            Box::new(due) as Box<dyn Iterator<Item = Timestamp>>
+        });
+        let accounts = self.escrow.due.keys().map(|(at, _)| *at).take_while(|at| *at <= now);
+        let mut sources: Vec<_> = profiles.chain(std::iter::once(Box::new(accounts) as Box<_>)).collect();
+        let firsts = sources.iter_mut().enumerate().filter_map(|(source, due)| Some(Reverse((due.next()?, source))));
+        let mut heap: BinaryHeap<_> = firsts.collect();
+        let mut through = None;
+        for _ in 0..most {
+            let Reverse((at, source)) = heap.pop()?;
+            through = Some(at);
+            heap.extend(sources[source].next().map(|next| Reverse((next, source))));
+        }
+        heap.pop().and(through)
+    }
+
+    /// All escrow accounts, by id.
+    pub fn accounts(&self) -> impl Iterator<Item = (AccountId, &EscrowAccount)> {
+        self.escrow.accounts.iter().map(|(id, account)| (*id, account))
+    }
+
+    /// Returns the report to the ledger for each account.
+    pub fn reports(&self) -> impl Iterator<Item = EscrowReport> + '_ {
+        self.accounts().map(|(id, account)| account.report(id, self.log_time))
+    }
+
+    /// A tenant's counters for learning.
+    pub fn evidence(&self, tenant: &TenantId) -> Option<&Evidence> {
+        Some(&self.tenants[*self.numbers.get(tenant)? as usize].evidence)
+    }
+
+    /// Every tenant's counters for learning, shared.
+    pub fn evidence_by_tenant(&self) -> impl Iterator<Item = (&TenantId, &Arc<Evidence>)> {
+        self.tenants.iter().map(|tenant| (&tenant.id, &tenant.evidence))
+    }
+
+    /// All tenants that this shard has heard of.
+    pub fn tenants(&self) -> impl ExactSizeIterator<Item = &TenantId> {
+        self.tenants.iter().map(|tenant| &tenant.id)
+    }
+
+    /// All profiles, in an order that may be another one elsewhere: for sums.
+    pub(crate) fn unsorted(&self) -> impl Iterator<Item = &Entry> {
+        self.chunks.iter().flat_map(|chunk| chunk.table.iter().map(Box::as_ref))
+    }
+
+    /// All profiles of one chunk, by tenant number and customer.
+    pub(crate) fn sorted_chunk(&self, chunk: usize) -> Vec<&Entry> {
+        let mut entries: Vec<&Entry> = self.chunks[chunk].table.iter().map(Box::as_ref).collect();
+        entries.sort_unstable_by(|left, right| (left.tenant, &left.customer).cmp(&(right.tenant, &right.customer)));
+        entries
+    }
+
+    /// All profiles of a tenant. Order is fixed by the ids, not by time.
+    pub fn profiles_of(&self, tenant: &TenantId) -> impl Iterator<Item = (CustomerId, &Profile)> {
+        let number = self.numbers.get(tenant).copied();
+        (0..CHUNKS)
+            .flat_map(|chunk| self.sorted_chunk(chunk))
+            .filter(move |entry| Some(entry.tenant) == number)
+            .map(|entry| (CustomerId::new(&entry.customer), &entry.profile))
+    }
+
+    /// Customers of a tenant, those in a segment if one is named: of the parts of the shard from `part` on (0 up to [`CHUNKS`]), whole
+    /// parts, until there are `enough`; and the part to go on with. O(profiles of those parts · log).
+    pub fn customers_of(
+        &self,
+        tenant: &TenantId,
+        segment: Option<&str>,
+        include_visitors: bool,
+        part: u16,
+        enough: usize,
+    ) -> (Vec<CustomerId>, Option<u16>) {
+        let Some(number) = self.numbers.get(tenant).copied() else { return (Vec::new(), None) };
+        let segment = segment.map(|name| self.tenants[number as usize].symbols.find_ignoring_case(name));
+        let is_meant = |entry: &&Entry| {
+            let is_in =
+                segment.as_ref().is_none_or(|spellings| spellings.iter().any(|of| entry.profile.segments.contains(of)));
+            let is_wanted = entry.profile.visitor.is_none() || include_visitors && entry.profile.has_data();
+            entry.tenant == number && is_in && is_wanted && entry.profile.check_active(self.log_time).is_ok()
+        };
+        let mut customers = Vec::new();
+        for chunk in usize::from(part)..CHUNKS {
+            if customers.len() >= enough {
+                return (customers, u16::try_from(chunk).ok());
+            }
+            let found = self.sorted_chunk(chunk).into_iter().filter(is_meant);
+            customers.extend(found.map(|entry| CustomerId::new(&*entry.customer)));
+        }
+        (customers, None)
+    }
+
+    /// Bytes a profile costs beside what the channel sends of it (id, attributes, segments and rows), its place in the
+    /// table included; lists within its interactions are not followed.
+    pub fn interaction_bytes(&self, id: &ProfileId) -> usize {
+        let Some(profile) = self.profile(id) else { return 0 };
+        let chunk = &self.chunks[chunk_of(hash_of(&id.tenant, &id.customer.0))];
+        let slot = chunk.table.allocation_size().div_ceil(chunk.table.len());
+        // The tenant's number takes a whole word, by alignment; it is part of the id.
+        let given = size_of_val(&profile.attributes) + size_of_val(&profile.segments) + size_of_val(&profile.rows);
+        let fixed = size_of::<Entry>() - given - size_of::<Box<str>>() - size_of::<u64>();
+        let interactions = profile.interactions.as_ref().map_or(0, |interactions| size_of_val(&**interactions));
+        fixed + slot + size_of_val(&*profile.exposures) + interactions
+    }
+
+    pub(crate) fn number_of(&mut self, tenant: &TenantId) -> u32 {
+        if let Some(number) = self.numbers.get(tenant) {
+            return *number;
+        }
+        let number = u32::try_from(self.tenants.len()).expect("tenants are limited");
+        self.tenants.push(Tenant {
+            id: tenant.clone(),
+            symbols: Arc::default(),
+            evidence: Arc::default(),
+            keys: Default::default(),
+            usage: Usage::default(),
+            visitors: Set::new(),
+            departed: Departed::default(),
+        });
+        self.numbers.insert(tenant.clone(), number);
+        number
+    }
+
+    /// Stores or removes one profile, and keeps due times and sizes in step.
+    pub(crate) fn put_entry(&mut self, tenant: u32, customer: &str, profile: Profile) {
+        let Tenant { id, symbols, usage, visitors, .. } = &mut self.tenants[tenant as usize];
+        let hash = hash_of(id, customer);
+        let old = self.chunks[chunk_of(hash)]
+            .table
+            .find(hash, |entry| entry.is(tenant, customer))
+            .map(|entry| &entry.profile);
+        usage.replace(customer, old, &profile);
+        let (before, after) = (old.and_then(Profile::idle_since), profile.idle_since());
+        if before != after {
+            let customer = CustomerId::new(customer);
+            before.into_iter().for_each(|at| _ = visitors.remove_cow(&(at, customer.clone())));
+            after.into_iter().for_each(|at| _ = visitors.insert_cow((at, customer.clone())));
+        }
+        if !profile.has_symbols_of(old) {
+            Arc::make_mut(symbols).replace_uses(old, &profile);
+        }
+        let tenants = &self.tenants;
+        let chunk = Arc::make_mut(&mut self.chunks[chunk_of(hash)]);
+        let slot = chunk.table.entry(hash, |entry| entry.is(tenant, customer), |entry| entry.hash(tenants));
+        let due = profile.due();
+        if profile.is_merging() {
+            self.merging.insert((tenant, Box::from(customer)));
+        } else if !self.merging.is_empty() {
+            self.merging.remove(&(tenant, Box::from(customer)));
+        }
+        let old = match slot {
+            hashbrown::hash_table::Entry::Occupied(mut slot) if !profile.is_empty() => {
+                Some(std::mem::replace(&mut slot.get_mut().profile, profile))
+            }
+            hashbrown::hash_table::Entry::Occupied(slot) => {
+                self.profiles -= 1;
+                Some(slot.remove().0.profile)
+            }
+            hashbrown::hash_table::Entry::Vacant(_) if profile.is_empty() => None,
+            hashbrown::hash_table::Entry::Vacant(slot) => {
+                self.profiles += 1;
+                slot.insert(Box::new(Entry { tenant, customer: Box::from(customer), profile }));
+                None
+            }
+        };
+        let old_due = old.as_ref().and_then(Profile::due);
+
+        if old_due == due {
+            return;
+        }
+        if let Some(at) = old_due
+            && let std::collections::btree_map::Entry::Occupied(mut count) = chunk.due.entry((at, hash))
+        {
+            *count.get_mut() -= 1;
+            if *count.get() == 0 {
+                count.remove();
+            }
+        }
+        if let Some(at) = due {
+            *chunk.due.entry((at, hash)).or_default() += 1;
+        }
+        self.chunks_due[chunk_of(hash)] = chunk.due.first_key_value().map_or(Timestamp::FOREVER, |((at, _), _)| *at);
+    }
+
+    /// Changes every profile that has reservations or orders. Nothing of these may fall due at another instant than before. O(profiles).
+    pub(crate) fn change_holders(&mut self, change: impl Fn(&mut InteractionHistory)) {
+        for chunk in &mut self.chunks {
+            let holds = |entry: &Entry| {
+                entry
+                    .profile
+                    .interactions
+                    .as_ref()
+                    .is_some_and(|of| !of.reservations.is_empty() || !of.orders.0.is_empty())
+            };
+            if !chunk.table.iter().any(|entry| holds(entry)) {
+                continue;
+            }
+            let entries = Arc::make_mut(chunk).table.iter_mut();
+            let interactions = entries.filter_map(|entry| entry.profile.interactions.as_mut());
+            interactions.for_each(|interactions| change(interactions));
+        }
+    }
+
+    pub(crate) fn find_keys_due(&mut self) {
+        self.keys_due = self.tenants.iter().flat_map(|tenant| &tenant.keys).filter_map(|table| table.due()).min();
+    }
+
+    /// Drops the free places of tables after a bulk load.
+    pub(crate) fn shrink(&mut self) {
+        let tenants = &self.tenants;
+        for chunk in &mut self.chunks {
+            Arc::make_mut(chunk).table.shrink_to_fit(|entry| entry.hash(tenants));
+        }
+    }
+}
+
+fn stamp_of(id: AccountId, account: Option<&EscrowAccount>) -> u64 {
+    account.map_or(0, |account| xxhash_rust::xxh3::xxh3_64(&crate::codec::encode(&(id, account.standing()))))
+}
+
+impl Escrow {
+    pub(crate) fn put(&mut self, id: AccountId, account: EscrowAccount) {
+        let (due, standing) = (account.due(), account.standing());
+        let old = self.accounts.insert(id, account);
+        if old.as_ref().map(EscrowAccount::standing) != Some(standing) {
+            self.stamp ^= stamp_of(id, old.as_ref()) ^ stamp_of(id, self.accounts.get(&id));
+        }
+        self.reindex(id, old.as_ref(), due);
+    }
+
+    /// Removes the accounts of a cap up to and including `id`'s, for good.
+    pub(crate) fn forget(&mut self, id: AccountId) {
+        self.remove(id);
+        let below = self.closed_below.entry((id.tenant, id.cap)).or_default();
+        *below = (*below).max(id.ordinal.saturating_add(1));
+    }
+
+    fn remove(&mut self, id: AccountId) {
+        let old = self.accounts.remove(&id);
+        self.stamp ^= stamp_of(id, old.as_ref());
+        self.reindex(id, old.as_ref(), None);
+    }
+
+    fn reindex(&mut self, id: AccountId, old: Option<&EscrowAccount>, due: Option<Timestamp>) {
+        if let Some(at) = old.and_then(EscrowAccount::due) {
+            self.due.remove(&(at, id));
+        }
+        if let Some(at) = due {
+            self.due.insert((at, id), ());
+        }
+    }
+
+    /// Ordinals of one cap.
+    pub(crate) fn range_of(tenant: u32, cap: CapKey) -> std::ops::RangeInclusive<AccountId> {
+        AccountId { tenant, cap, ordinal: 0 }..=AccountId { tenant, cap, ordinal: u32::MAX }
+    }
+}
+
+impl StateReader for ShardState {
+    fn log_time(&self) -> Timestamp {
+        self.log_time
+    }
+
+    fn fence(&self) -> Revision {
+        self.fence
+    }
+
+    fn generation(&self) -> u64 {
+        self.generation
+    }
+
+    fn level(&self) -> Level {
+        self.level
+    }
+
+    fn profile(&self, id: &ProfileId) -> Option<&Profile> {
+        let tenant = *self.numbers.get(&id.tenant)?;
+        let hash = hash_of(&id.tenant, &id.customer.0);
+        let entry = self.chunks[chunk_of(hash)].table.find(hash, |entry| entry.is(tenant, &id.customer.0))?;
+        Some(&entry.profile)
+    }
+
+    fn account(&self, id: AccountId) -> Option<&EscrowAccount> {
+        self.escrow.accounts.get(&id)
+    }
+
+    fn current_account(&self, tenant: u32, cap: CapKey, now: Timestamp) -> Option<(AccountId, &EscrowAccount)> {
+        // One bound costs one search of the tree.
+        let earlier = self.escrow.accounts.range(..=AccountId { tenant, cap, ordinal: u32::MAX }).rev();
+        let mut of_cap = earlier.take_while(|(id, _)| (id.tenant, id.cap) == (tenant, cap));
+        of_cap.find(|(_, account)| account.span().contains(now)).map(|(id, account)| (*id, account))
+    }
+
+    fn escrow_stamp(&self) -> Option<u64> {
+        Some(self.escrow.stamp)
+    }
+
+    fn closed_below(&self, tenant: u32, cap: CapKey) -> u32 {
+        self.escrow.closed_below.get(&(tenant, cap)).copied().unwrap_or(0)
+    }
+
+    fn symbols(&self, tenant: &TenantId) -> Option<&Arc<Symbols>> {
+        Some(&self.tenants[*self.numbers.get(tenant)? as usize].symbols)
+    }
+
+    fn usage(&self, tenant: &TenantId) -> Usage {
+        let Some(number) = self.numbers.get(tenant) else { return Usage::default() };
+        let tenant = &self.tenants[*number as usize];
+        let mut usage = tenant.usage;
+        usage[ShardTable::Names] = tenant.symbols.names_in_use();
+        KeyKind::ALL.into_iter().for_each(|kind| usage[kind.table()] = tenant.keys[kind as usize].len());
+        usage
+    }
+
+    fn key(&self, tenant: &TenantId, kind: KeyKind, digest: u64, now: Timestamp) -> Option<u16> {
+        self.tenants[*self.numbers.get(tenant)? as usize].keys[kind as usize].get(digest, now)
+    }
+
+    fn due(&self, now: Timestamp) -> Due {
+        let mut profiles = Vec::new();
+        for chunk in self.chunks_due_at(now) {
+            for ((at, hash), _) in chunk.due.range(..=(now, u64::MAX)) {
+                let lapsing = chunk
+                    .table
+                    .iter_hash(*hash)
+                    .filter(|entry| entry.profile.due() == Some(*at) && entry.hash(&self.tenants) == *hash);
+                let ids = lapsing.map(|entry| ProfileId {
+                    tenant: self.tenants[entry.tenant as usize].id.clone(),
+                    customer: CustomerId::new(&entry.customer),
+                });
+                profiles.extend(ids);
+            }
+        }
+        profiles.sort_unstable();
+        let last = AccountId { tenant: u32::MAX, cap: CapKey(u32::MAX), ordinal: u32::MAX };
+        let accounts = self.escrow.due.range(..=(now, last)).map(|((_, id), ())| *id).collect();
+        Due { profiles, accounts }
+    }
+}
+
+impl StateWriter for ShardState {
+    fn advance(&mut self, to: Timestamp) {
+        self.log_time = self.log_time.max(to);
+        if self.keys_due.is_some_and(|due| due <= to) {
+            let tables = self.tenants.iter_mut().flat_map(|tenant| &mut tenant.keys);
+            tables
+                .filter(|table| table.due().is_some_and(|due| due <= to))
+                .for_each(|table| Arc::make_mut(table).expire(to));
+            self.find_keys_due();
+        }
+    }
+
+    fn put_key(&mut self, tenant: &TenantId, kind: KeyKind, entry: KeyEntry) {
+        let number = self.number_of(tenant);
+        Arc::make_mut(&mut self.tenants[number as usize].keys[kind as usize]).insert(entry);
+        self.keys_due = Some(self.keys_due.map_or(entry.until, |due| due.min(entry.until)));
+    }
+
+    fn raise_fence(&mut self, to: Revision) {
+        self.fence = self.fence.max(to);
+    }
+
+    fn raise_level(&mut self, to: Level) {
+        self.level = self.level.max(to);
+    }
+
+    fn put_profile(&mut self, id: &ProfileId, profile: Profile) {
+        if profile.is_empty() && !self.numbers.contains_key(&id.tenant) {
+            return;
+        }
+        let tenant = self.number_of(&id.tenant);
+        self.put_entry(tenant, &id.customer.0, profile);
+    }
+
+    fn put_account(&mut self, id: AccountId, account: EscrowAccount) {
+        Arc::make_mut(&mut self.escrow).put(id, account);
+    }
+
+    fn forget_account(&mut self, id: AccountId) {
+        Arc::make_mut(&mut self.escrow).forget(id);
+    }
+
+    fn intern(&mut self, tenant: &TenantId, names: &[Arc<str>]) {
+        let number = self.number_of(tenant);
+        let symbols = Arc::make_mut(&mut self.tenants[number as usize].symbols);
+        for name in names {
+            symbols.intern(name);
+        }
+    }
+
+    fn observe(&mut self, tenant: &TenantId, seen: &Observation) {
+        let number = self.number_of(tenant);
+        Arc::make_mut(&mut self.tenants[number as usize].evidence).observe(seen);
+    }
+
+    fn try_out(&mut self, tenant: &TenantId, seen: &Contribution) {
+        let number = self.number_of(tenant);
+        Arc::make_mut(&mut self.tenants[number as usize].evidence).try_out(seen);
+    }
+
+    fn keep_result(&mut self, tenant: &TenantId, part: &Participation) {
+        let number = self.number_of(tenant);
+        self.tenants[number as usize].departed.add(part, self.log_time);
+    }
+
+    fn keep_up_evidence(&mut self, tenant: &TenantId, upkeep: &Upkeep) {
+        let number = self.number_of(tenant);
+        Arc::make_mut(&mut self.tenants[number as usize].evidence).keep_up(upkeep, Day::of(self.log_time));
+    }
+}

@@ -1,0 +1,125 @@
+//! Names interned per tenant and shard, so that a profile stores numbers and a decision never hashes a stored name.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use crate::expr::compare::fold_case;
+use crate::keys::Symbol;
+use crate::profile::state::Profile;
+
+/// Numbers for the names of attributes, columns and segments. A name is forgotten with its last use, and its number is given again.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Symbols {
+    /// Shared, because counts change far more often than names.
+    table: Arc<NameTable>,
+    /// Uses in profiles, by symbol.
+    uses: Vec<u32>,
+    reassignments: u64,
+}
+
+#[derive(Clone, Debug, Default, PartialEq)]
+struct NameTable {
+    /// By symbol. A free one has the empty name.
+    names: Vec<Arc<str>>,
+    numbers: BTreeMap<Arc<str>, Symbol>,
+    free: BTreeSet<Symbol>,
+}
+
+impl Symbols {
+    /// The symbol of `name`, given now if it is new.
+    pub fn intern(&mut self, name: &str) -> Symbol {
+        if let Some(symbol) = self.find(name) {
+            return symbol;
+        }
+        let table = Arc::make_mut(&mut self.table);
+        let Some(symbol) = table.free.pop_first() else { return self.push(name.into()) };
+        table.names[symbol.0 as usize] = name.into();
+        table.numbers.insert(Arc::clone(&table.names[symbol.0 as usize]), symbol);
+        self.reassignments += 1;
+        symbol
+    }
+
+    /// Adds a symbol at the end. With the empty name it is a free one.
+    pub(crate) fn push(&mut self, name: Arc<str>) -> Symbol {
+        let symbol = Symbol(u32::try_from(self.len()).expect("a shard's names are limited"));
+        let table = Arc::make_mut(&mut self.table);
+        if name.is_empty() {
+            table.free.insert(symbol);
+        } else {
+            table.numbers.insert(Arc::clone(&name), symbol);
+        }
+        table.names.push(name);
+        self.uses.push(0);
+        symbol
+    }
+
+    /// Returns the symbol that [`Symbols::intern`] gives after `last`, or first.
+    pub(crate) fn next_after(&self, last: Option<Symbol>) -> Symbol {
+        let from = last.map_or(0, |last| last.0 + 1);
+        self.table.free.range(Symbol(from)..).next().copied().unwrap_or(Symbol(from.max(self.len() as u32)))
+    }
+
+    /// Counts the names of the profile `new` in place of those of `old`.
+    pub(crate) fn replace_uses(&mut self, old: Option<&Profile>, new: &Profile) {
+        new.symbols().for_each(|symbol| self.uses[symbol.0 as usize] += 1);
+        for symbol in old.into_iter().flat_map(Profile::symbols) {
+            self.uses[symbol.0 as usize] -= 1;
+            if self.uses[symbol.0 as usize] == 0 {
+                let table = Arc::make_mut(&mut self.table);
+                table.numbers.remove(&std::mem::take(&mut table.names[symbol.0 as usize]));
+                table.free.insert(symbol);
+            }
+        }
+    }
+
+    /// Counts how often a symbol got another name. A cache by symbol holds while this stays the same.
+    pub(crate) fn reassignments(&self) -> u64 {
+        self.reassignments
+    }
+
+    /// The symbol of `name`, if it has one.
+    pub fn find(&self, name: &str) -> Option<Symbol> {
+        self.table.numbers.get(name).copied()
+    }
+
+    /// Returns the symbols of all spellings of `name`. O(names).
+    pub fn find_ignoring_case(&self, name: &str) -> Vec<Symbol> {
+        let wanted = fold_case(name);
+        self.table.numbers.iter().filter(|(known, _)| fold_case(known) == wanted).map(|(_, symbol)| *symbol).collect()
+    }
+
+    /// The name of `symbol`.
+    pub fn name(&self, symbol: Symbol) -> &Arc<str> {
+        &self.table.names[symbol.0 as usize]
+    }
+
+    /// Returns the number of symbols, free ones included.
+    pub fn len(&self) -> usize {
+        self.uses.len()
+    }
+
+    /// Returns true if there never was a name.
+    pub fn is_empty(&self) -> bool {
+        self.uses.is_empty()
+    }
+
+    pub(crate) fn names_in_use(&self) -> u64 {
+        self.table.numbers.len() as u64
+    }
+
+    /// All names in symbol order. Those of free symbols are empty.
+    pub fn names(&self) -> &[Arc<str>] {
+        &self.table.names
+    }
+}
+
+impl Profile {
+    pub(crate) fn symbols(&self) -> impl Iterator<Item = Symbol> {
+        let rows = self.rows.iter().flat_map(|(_, row)| row.iter());
+        self.attributes.iter().chain(rows).map(|(symbol, _)| *symbol).chain(self.segments.iter().copied())
+    }
+
+    pub(crate) fn has_symbols_of(&self, other: Option<&Profile>) -> bool {
+        self.symbols().eq(other.into_iter().flat_map(Profile::symbols))
+    }
+}

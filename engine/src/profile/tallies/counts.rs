@@ -1,0 +1,91 @@
+//! Counters for learning. Tables of them can be added and subtracted.
+
+use std::collections::BTreeMap;
+
+use bincode::{Decode, Encode};
+
+use crate::keys::{CategoryKey, OfferKey};
+use crate::profile::tallies::evidence::Tally;
+use crate::profile::tallies::receptions::Reception;
+use crate::profile::tallies::strata::{Cohorts, StratumKey};
+
+/// A set of sums.
+pub trait Counter: Copy + Default + PartialEq {
+    /// Combines each sum with the same sum of `other`.
+    #[must_use]
+    fn combine(self, other: Self, with: impl Fn(u64, u64) -> u64) -> Self;
+
+    /// Adds `other` so many `times`. A negative number subtracts. Saturates.
+    fn add_times(&mut self, other: Self, times: i64) {
+        *self = self.combine(other, |own, more| own.saturating_add_signed(more.cast_signed().saturating_mul(times)));
+    }
+}
+
+impl Counter for Tally {
+    fn combine(self, other: Self, with: impl Fn(u64, u64) -> u64) -> Self {
+        Tally { shown: with(self.shown, other.shown), positive: with(self.positive, other.positive) }
+    }
+}
+
+/// All counters of one period, or a weighted sum of periods. The maps hold no zeros.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+pub struct Counts {
+    /// The sum over all offers, deleted ones included.
+    pub all: Tally,
+    /// By offer.
+    pub offers: BTreeMap<OfferKey, Tally>,
+    /// By category.
+    pub categories: BTreeMap<CategoryKey, Tally>,
+    /// For uplift.
+    pub strata: BTreeMap<StratumKey, Cohorts>,
+    /// For online learners and calibration.
+    pub receptions: BTreeMap<Reception, Tally>,
+}
+
+/// Adds `counter` so many `times` to the entry of `key`.
+pub(crate) fn add_at<K: Ord + Copy, C: Counter>(map: &mut BTreeMap<K, C>, key: K, counter: C, times: i64) {
+    let own = map.entry(key).or_default();
+    own.add_times(counter, times);
+    if *own == C::default() {
+        map.remove(&key);
+    }
+}
+
+impl Counts {
+    /// Adds `other` so many `times`. A negative number subtracts. O(entries of `other` · log).
+    pub(crate) fn add_times(&mut self, other: &Counts, times: i64) {
+        fn add<K: Ord + Copy, C: Counter>(own: &mut BTreeMap<K, C>, more: &BTreeMap<K, C>, times: i64) {
+            more.iter().for_each(|(key, counter)| add_at(own, *key, *counter, times));
+        }
+        if times != 0 {
+            self.all.add_times(other.all, times);
+            add(&mut self.offers, &other.offers, times);
+            add(&mut self.categories, &other.categories, times);
+            add(&mut self.strata, &other.strata, times);
+            add(&mut self.receptions, &other.receptions, times);
+        }
+    }
+
+    /// Returns the number of entries in the maps.
+    pub(crate) fn entries(&self) -> usize {
+        self.offers.len() + self.categories.len() + self.strata.len() + self.receptions.len()
+    }
+
+    /// Returns at least one table, with at most `most` entries in each map. The tables add up to this one.
+    pub(crate) fn split(&self, most: usize) -> impl Iterator<Item = Counts> {
+        let (mut offers, mut categories) = (self.offers.iter(), self.categories.iter());
+        let (mut strata, mut receptions) = (self.strata.iter(), self.receptions.iter());
+        let mut all = Some(self.all);
+        std::iter::from_fn(move || {
+            let is_first = all.is_some();
+            let part = Counts {
+                all: all.take().unwrap_or_default(),
+                offers: offers.by_ref().take(most).map(|(key, tally)| (*key, *tally)).collect(),
+                categories: categories.by_ref().take(most).map(|(key, tally)| (*key, *tally)).collect(),
+                strata: strata.by_ref().take(most).map(|(key, cohorts)| (*key, *cohorts)).collect(),
+                receptions: receptions.by_ref().take(most).map(|(key, tally)| (*key, *tally)).collect(),
+            };
+            (is_first || part.entries() > 0).then_some(part)
+        })
+    }
+}

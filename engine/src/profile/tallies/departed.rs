@@ -1,0 +1,97 @@
+//! The experiment results of visitors who were dropped, as sums without ids (docs/adr/0055).
+
+use std::collections::BTreeSet;
+
+use bincode::{Decode, Encode};
+use immutable_chunkmap::map::Map;
+
+use crate::limits::RETENTION_MS;
+use crate::profile::tallies::evidence_rules::Source;
+use crate::profile::tallies::experiment_tally::{ArmTally, PhaseTally, PhasedTally};
+use crate::profile::tallies::experiments::{ExperimentId, Participation, Slice};
+use crate::profile::tallies::phases::{Contest, Phase};
+use crate::time::{Day, Timestamp};
+
+/// Identifies one sum: a query that the visitors count for, and their day, source and phase of enrollment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
+pub(crate) struct Cell {
+    /// The day sorts first, so that expired sums are at the front.
+    day: Day,
+    source: Source,
+    experiment: ExperimentId,
+    contest: Option<Contest>,
+    slice: Slice,
+    phase: Phase,
+}
+
+impl Cell {
+    fn is_expired(&self, now: Timestamp) -> bool {
+        self.day < Day::of(now.plus_ms(-RETENTION_MS))
+    }
+}
+
+/// One tenant's sums. Their number depends on the catalog and the days, and not on the number of visitors. A clone is O(1).
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Departed(pub(crate) Map<Cell, PhaseTally, 32>);
+
+impl Departed {
+    /// Adds a visitor to each query that counts them, and drops expired sums. O(sides · first offers · outcomes · reactions).
+    pub(crate) fn add(&mut self, part: &Participation, now: Timestamp) {
+        let expired: Vec<Cell> =
+            self.0.into_iter().map(|(cell, _)| *cell).take_while(|cell| cell.is_expired(now)).collect();
+        expired.iter().for_each(|cell| _ = self.0.remove_cow(cell));
+        let first = part.windows.iter().filter(|window| window.first).map(|window| Some(window.offer));
+        let mut slices: BTreeSet<_> = first.chain([None]).map(|offer| Slice { offer, ..Slice::default() }).collect();
+        for reaction in &part.reactions {
+            slices.extend([None, reaction.offer].map(|offer| Slice {
+                offer,
+                outcome: Some(reaction.outcome),
+                source: None,
+            }));
+        }
+        for contest in part.sides.iter().map(|side| Some(side.contest)).chain([None]) {
+            for &slice in &slices {
+                let mut counted = PhasedTally::default();
+                counted.count(part, slice, contest, now);
+                for (phase, mut tally) in counted.0 {
+                    let (day, source) = (Day::of(tally.first), part.source);
+                    let cell = Cell { day, source, experiment: part.experiment, contest, slice, phase };
+                    self.0.get(&cell).into_iter().for_each(|known| tally.add(known));
+                    self.0.insert_cow(cell, tally);
+                }
+            }
+        }
+    }
+
+    /// Returns the sums for one query, of the sources and days that count. O(sums).
+    pub(crate) fn tally(
+        &self,
+        experiment: ExperimentId,
+        slice: Slice,
+        contest: Option<Contest>,
+        is_counted: impl Fn(Source, Day) -> bool,
+        now: Timestamp,
+    ) -> PhasedTally {
+        let mut total = PhasedTally::default();
+        let query = (experiment, contest, slice.offer);
+        for (cell, tally) in &self.0 {
+            if (cell.experiment, cell.contest, cell.slice.offer) != query
+                || cell.is_expired(now)
+                || !is_counted(cell.source, cell.day)
+            {
+                continue;
+            }
+            // The sum of one outcome has only the visitors with that outcome. The sum of all outcomes has everybody.
+            let keep: fn(ArmTally) -> ArmTally = match (cell.slice.outcome, slice.outcome) {
+                (None, None) => |arm| arm,
+                (None, Some(_)) => |arm| ArmTally { converted: 0, revenue: 0, squares: 0, ..arm },
+                (stored, asked) if stored == asked => |arm| ArmTally { customers: 0, moved: 0, ..arm },
+                _ => continue,
+            };
+            let mut tally = *tally;
+            (tally.arms.treatment, tally.arms.control) = (keep(tally.arms.treatment), keep(tally.arms.control));
+            total.add_to(cell.phase, &tally);
+        }
+        total
+    }
+}

@@ -1,0 +1,151 @@
+//! Sums over the customers in each arm and phase of an experiment.
+
+use std::collections::BTreeMap;
+
+use bincode::{Decode, Encode};
+
+use crate::limits::EXPERIMENT_REVENUE_MAX;
+use crate::profile::tallies::experiments::{Participation, Reaction, Slice};
+use crate::profile::tallies::phases::{Contest, Phase};
+use crate::time::Timestamp;
+
+/// Sums over the customers of one arm. They add up in any order, over shards too.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
+pub struct ArmTally {
+    /// Enrolled.
+    pub customers: u64,
+    /// Number of enrolled customers later found in the other arm.
+    pub moved: u64,
+    /// Number of enrolled customers with the queried outcome.
+    pub converted: u64,
+    /// Total revenue of all customers, in micro-units.
+    pub revenue: i128,
+    /// Sum of the squares of what each brought.
+    pub squares: i128,
+}
+
+/// Both arms.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
+pub struct ExperimentTally {
+    /// The treated customers.
+    pub treatment: ArmTally,
+    /// The held-out customers.
+    pub control: ArmTally,
+}
+
+/// Sums over the customers who were enrolled under one share.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct PhaseTally {
+    /// Both arms.
+    pub arms: ExperimentTally,
+    /// Time of the first enrollment.
+    pub first: Timestamp,
+    /// Time of the last enrollment.
+    pub last: Timestamp,
+}
+
+/// The phases of an experiment that have customers: at most 10,001.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+pub struct PhasedTally(pub BTreeMap<Phase, PhaseTally>);
+
+impl PhasedTally {
+    /// Counts a customer in the phase of their enrollment. With a `contest`, the challenger's side is the treatment arm.
+    /// Held-out customers then do not count.
+    pub(crate) fn count(&mut self, part: &Participation, slice: Slice, contest: Option<Contest>, now: Timestamp) {
+        let mut arms = ExperimentTally::default();
+        let phase = match contest.map(|contest| part.side(contest)) {
+            None => {
+                arms.count(part, slice, now);
+                part.phase
+            }
+            Some(Some(side)) if !part.control => {
+                arms.count_in(!side.challenged, part.moved || side.moved, part, slice, now);
+                side.phase
+            }
+            Some(_) => return,
+        };
+        if let Some(at) = part.began().filter(|_| !arms.is_empty()) {
+            self.add_to(phase, &PhaseTally { arms, first: at, last: at });
+        }
+    }
+
+    pub(crate) fn add_to(&mut self, phase: Phase, more: &PhaseTally) {
+        self.0.entry(phase).and_modify(|known| known.add(more)).or_insert(*more);
+    }
+
+    /// Adds what another shard has counted.
+    pub fn add(&mut self, more: &PhasedTally) {
+        more.0.iter().for_each(|(phase, tally)| self.add_to(*phase, tally));
+    }
+
+    /// Returns the arms of each phase, by ascending share.
+    pub fn arms(&self) -> Vec<ExperimentTally> {
+        self.0.values().map(|phase| phase.arms).collect()
+    }
+}
+
+impl PhaseTally {
+    pub(crate) fn add(&mut self, more: &PhaseTally) {
+        self.arms.add(&more.arms);
+        (self.first, self.last) = (self.first.min(more.first), self.last.max(more.last));
+    }
+}
+
+impl ArmTally {
+    fn add(&mut self, more: &ArmTally) {
+        self.customers = self.customers.saturating_add(more.customers);
+        self.moved = self.moved.saturating_add(more.moved);
+        self.converted = self.converted.saturating_add(more.converted);
+        self.revenue = self.revenue.saturating_add(more.revenue);
+        self.squares = self.squares.saturating_add(more.squares);
+    }
+}
+
+impl ExperimentTally {
+    /// Counts a customer of the slice in their arm of the experiment, as of `now`: by any good news and all that was brought, or by one outcome and what that
+    /// brought.
+    pub(crate) fn count(&mut self, part: &Participation, slice: Slice, now: Timestamp) {
+        self.count_in(part.control, part.moved, part, slice, now);
+    }
+
+    /// The same in the arm that is given.
+    fn count_in(&mut self, control: bool, moved: bool, part: &Participation, slice: Slice, now: Timestamp) {
+        let Slice { offer, outcome, .. } = slice;
+        if offer.is_some_and(|offer| !part.began_with(offer, now)) {
+            return;
+        }
+        let is_asked = |reaction: &&Reaction| {
+            (offer.is_none() || reaction.offer == offer) && outcome.is_none_or(|asked| reaction.outcome == asked)
+        };
+        let asked = || part.reactions.iter().filter(is_asked);
+        let is_hit = |reaction: &Reaction| outcome.is_some() || reaction.positive;
+        let revenue = asked().fold(0_i64, |sum, reaction| sum.saturating_add(reaction.value.0));
+        let revenue = i128::from(revenue.clamp(-EXPERIMENT_REVENUE_MAX, EXPERIMENT_REVENUE_MAX));
+        let arm = if control { &mut self.control } else { &mut self.treatment };
+        arm.add(&ArmTally {
+            customers: 1,
+            moved: u64::from(moved),
+            converted: u64::from(asked().any(is_hit)),
+            revenue,
+            squares: revenue * revenue,
+        });
+    }
+
+    /// Adds what another shard has counted.
+    pub fn add(&mut self, more: &ExperimentTally) {
+        self.treatment.add(&more.treatment);
+        self.control.add(&more.control);
+    }
+
+    /// Returns the sums over several phases. Their rates are not comparable if the shares differ.
+    pub fn sum(phases: &[ExperimentTally]) -> Self {
+        let mut sum = ExperimentTally::default();
+        phases.iter().for_each(|phase| sum.add(phase));
+        sum
+    }
+
+    /// Returns true if nobody is enrolled.
+    pub fn is_empty(&self) -> bool {
+        self.treatment.customers == 0 && self.control.customers == 0
+    }
+}

@@ -1,0 +1,456 @@
+//! A customer's participation in experiments: the arm, the first proposition or ghost of each offer, and the outcomes within the window that it
+//! opened.
+//!
+//! Everything here is said by commands: an [`Enrollment`] opens windows, an outcome is heard in those that are open. Results are
+//! added up from it when somebody asks ([`ShardState::experiment`]); there is no second counter that could disagree.
+
+use bincode::de::Decoder;
+use bincode::enc::Encoder;
+use bincode::error::{DecodeError, EncodeError};
+use bincode::{Decode, Encode};
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::keys::{Micros, OfferKey, OutcomeKey, TenantId};
+use crate::limits::{
+    EXPERIMENTS_PER_PROFILE, INTERACTIONS_PER_PROFILE, MODELS_MAX, OUTCOMES_PER_EXPERIMENT, REACTIONS_PER_EXPERIMENT,
+    RETENTION_MS,
+};
+use crate::model::settings::GLOBAL_HOLDOUT;
+use crate::profile::store::access::StateReader;
+use crate::profile::store::shard::ShardState;
+use crate::profile::tallies::evidence_rules::{Provenance, Source};
+use crate::profile::tallies::experiment_tally::PhasedTally;
+use crate::profile::tallies::phases::{Contest, Phase, Side};
+use crate::profile::tallies::strata::{Contribution, Stratum, StratumKey};
+use crate::time::{DAY_MS, Day, Timestamp};
+
+/// Names an experiment within its tenant: XXH3-64 of its key, so that a profile holds 8 bytes of it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
+pub struct ExperimentId(pub u64);
+
+impl ExperimentId {
+    /// Returns the id for a key. Flows that share a key share the experiment.
+    pub fn of(key: &str) -> Self {
+        ExperimentId(xxh3_64(key.as_bytes()))
+    }
+}
+
+/// A customer's enrollment in an experiment, as reported by a decision.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct Enrollment {
+    /// The id of the experiment.
+    pub experiment: ExperimentId,
+    /// Held out.
+    pub control: bool,
+    /// The share that is held out.
+    pub phase: Phase,
+    /// The customer's sides of the `champion_challenger` models that the flow scores by. For an enrolled customer, only those whose share has changed.
+    pub sides: Vec<Side>,
+    /// Days in which outcomes of these offers count from now on.
+    pub window_days: u16,
+    /// The offers that were proposed or withheld, in ascending order. Excludes mandatory and fallback offers.
+    pub offers: Vec<OfferKey>,
+    /// The customer's uplift stratum; `None` if the customer is not counted for uplift.
+    pub stratum: Option<Stratum>,
+}
+
+/// A customer's part in one experiment.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct Participation {
+    /// The id of the experiment.
+    pub experiment: ExperimentId,
+    /// The arm of the first enrollment, which stays.
+    pub control: bool,
+    /// The share that was held out at the first enrollment.
+    pub phase: Phase,
+    /// The customer's sides of the `champion_challenger` models that scored them then.
+    pub sides: Box<[Side]>,
+    /// Was found in the other arm later: the share held out was changed, or flows that share the experiment differ in it.
+    pub moved: bool,
+    /// The customer's uplift stratum, also set by the first enrollment.
+    pub stratum: Option<Stratum>,
+    /// The source of the first enrollment.
+    pub source: Source,
+    /// First proposition or ghost of each offer, by offer.
+    pub windows: Vec<Opened>,
+    /// The outcomes received in the windows, by offer and outcome.
+    pub reactions: Vec<Reaction>,
+}
+
+/// The window of one offer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct Opened {
+    /// The key of the offer.
+    pub offer: OfferKey,
+    /// For so many days.
+    pub days: u16,
+    /// By the decision that enrolled the customer: that does not follow from anything that the experiment did.
+    pub first: bool,
+    /// Counted for uplift, where the outcome is still to come.
+    pub awaited: bool,
+    /// Time when the offer was first proposed or withheld.
+    pub at: Timestamp,
+}
+
+/// All outcomes of one kind for one offer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct Reaction {
+    /// The offer; `None` stands for any offer, and is used when there were too many.
+    pub offer: Option<OfferKey>,
+    /// The key of the outcome.
+    pub outcome: OutcomeKey,
+    /// It was good news when it came, at least once.
+    pub positive: bool,
+    /// Number of times the outcome occurred.
+    pub times: u32,
+    /// Total value of these outcomes.
+    pub value: Micros,
+}
+
+/// The part of an experiment that a query covers. An empty slice covers the whole experiment.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
+pub struct Slice {
+    /// Only who was proposed this offer, or had it withheld, when they were enrolled; and what came of it.
+    pub offer: Option<OfferKey>,
+    /// Only this outcome, good or not, in the place of any good one.
+    pub outcome: Option<OutcomeKey>,
+    /// Only the customers whom this source enrolled.
+    pub source: Option<Source>,
+}
+
+/// A profile's experiments, by id.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Experiments(Vec<Participation>);
+
+impl Opened {
+    /// Returns true if an outcome at `now` counts.
+    fn is_open(&self, now: Timestamp) -> bool {
+        now.since_ms(self.at) < i64::from(self.days) * DAY_MS
+    }
+
+    /// Returns true if it is still known that the offer was proposed.
+    fn is_kept(&self, now: Timestamp) -> bool {
+        now.since_ms(self.at) < RETENTION_MS
+    }
+}
+
+impl Participation {
+    fn is_sound(&self) -> bool {
+        !self.windows.is_empty()
+            && self.sides.len() <= MODELS_MAX
+            && self.windows.windows(2).all(|pair| pair[0].offer < pair[1].offer)
+            && self.reactions.len() <= REACTIONS_PER_EXPERIMENT + OUTCOMES_PER_EXPERIMENT
+            && self.reactions.windows(2).all(|pair| key(&pair[0]) < key(&pair[1]))
+    }
+
+    /// Returns the customer's side of a `champion_challenger` model; `None` if it did not score them at enrollment.
+    pub(crate) fn side(&self, contest: Contest) -> Option<&Side> {
+        self.sides.iter().find(|side| side.contest == contest)
+    }
+
+    /// Returns the time of enrollment: the start of the oldest window that is kept.
+    pub(crate) fn began(&self) -> Option<Timestamp> {
+        self.windows.iter().map(|window| window.at).min()
+    }
+
+    /// Notes where a later decision, or a merged profile, has the customer in the other arm or on the other side.
+    fn note_moves(&mut self, control: bool, sides: &[Side]) {
+        self.moved |= self.control != control;
+        self.sides.iter_mut().for_each(|side| side.moved |= side.is_left_in(sides));
+    }
+
+    /// The window of an offer, while it is kept.
+    fn window(&self, offer: OfferKey, now: Timestamp) -> Option<&Opened> {
+        let place = self.windows.binary_search_by_key(&offer, |window| window.offer).ok()?;
+        Some(&self.windows[place]).filter(|window| window.is_kept(now))
+    }
+
+    /// Returns true if it is still known that an offer was proposed or withheld when the customer was enrolled.
+    pub(crate) fn began_with(&self, offer: OfferKey, now: Timestamp) -> bool {
+        self.window(offer, now).is_some_and(|window| window.first)
+    }
+
+    /// Returns the customer's contribution to their uplift stratum.
+    fn contribution(&self, window: &Opened, converted: bool) -> Option<Contribution> {
+        let Stratum { model, number, .. } = self.stratum?;
+        let place = StratumKey { model, offer: window.offer, stratum: number };
+        let Participation { control, phase, source, .. } = *self;
+        Some(Contribution { place, control, phase, source, day: Day::of(window.at), converted })
+    }
+
+    fn hear(&mut self, heard: Reaction) {
+        let Reaction { offer, outcome, positive, times, value } = heard;
+        let find = |reactions: &[Reaction], offer| reactions.binary_search_by_key(&(offer, outcome), key);
+        let (offer, place) = match find(&self.reactions, offer) {
+            Err(_) if self.reactions.len() >= REACTIONS_PER_EXPERIMENT => (None, find(&self.reactions, None)),
+            place => (offer, place),
+        };
+        match place {
+            Ok(place) => {
+                let known = &mut self.reactions[place];
+                known.positive |= positive;
+                known.times = known.times.saturating_add(times);
+                known.value = Micros(known.value.0.saturating_add(value.0));
+            }
+            Err(place) if self.reactions.len() < REACTIONS_PER_EXPERIMENT + OUTCOMES_PER_EXPERIMENT => {
+                self.reactions.insert(place, Reaction { offer, outcome, positive, times, value });
+            }
+            // More kinds than a tenant can have.
+            Err(_) => {}
+        }
+    }
+}
+
+impl Participation {
+    /// One person's part, of two: they began when the first of them did, in its arm and phase, and with its offers.
+    fn take_in(&mut self, other: Participation) {
+        let mut later = other;
+        if later.began() < self.began() {
+            std::mem::swap(self, &mut later);
+        }
+        self.moved |= later.moved;
+        self.note_moves(later.control, &later.sides);
+        for window in later.windows {
+            if let Err(place) = self.windows.binary_search_by_key(&window.offer, |known| known.offer) {
+                self.windows.insert(place, Opened { first: false, awaited: false, ..window });
+            }
+        }
+        later.reactions.into_iter().for_each(|heard| self.hear(heard));
+    }
+}
+
+fn key(reaction: &Reaction) -> (Option<OfferKey>, OutcomeKey) {
+    (reaction.offer, reaction.outcome)
+}
+
+impl Experiments {
+    /// Restores stored participations; `None` if they are inconsistent.
+    pub(crate) fn restored(participations: Vec<Participation>) -> Option<Self> {
+        let windows: usize = participations.iter().map(|of| of.windows.len()).sum();
+        let is_sound = !participations.is_empty()
+            && participations.len() <= EXPERIMENTS_PER_PROFILE
+            && windows <= INTERACTIONS_PER_PROFILE
+            && participations.iter().all(Participation::is_sound)
+            && participations.windows(2).all(|pair| pair[0].experiment < pair[1].experiment);
+        is_sound.then_some(Experiments(participations))
+    }
+
+    /// By experiment.
+    pub fn participations(&self) -> &[Participation] {
+        &self.0
+    }
+
+    /// The customer's part in an experiment, while it is kept. O(log experiments + windows).
+    pub fn participation(&self, experiment: ExperimentId, now: Timestamp) -> Option<&Participation> {
+        let place = self.0.binary_search_by_key(&experiment, |of| of.experiment).ok()?;
+        Some(&self.0[place]).filter(|of| of.windows.iter().any(|window| window.is_kept(now)))
+    }
+
+    /// Returns the part of an enrollment that is new at `now`; `None` if nothing is new. Data that has expired by then counts as absent. Copies
+    /// nothing: O(offers · log windows + windows), plus O(windows of all experiments) if an offer is new.
+    pub fn news(&self, mut enrollment: Enrollment, now: Timestamp) -> Option<Enrollment> {
+        let part = self.participation(enrollment.experiment, now);
+        let is_known = |offer: OfferKey| part.is_some_and(|part| part.window(offer, now).is_some());
+        enrollment.offers.retain(|offer| !is_known(*offer));
+        if !enrollment.offers.is_empty() {
+            enrollment.offers.truncate(self.room(part.is_some(), now));
+        }
+        let moves = part.is_some_and(|part| {
+            (!part.moved && part.control != enrollment.control)
+                || (!enrollment.sides.is_empty() && part.sides.iter().any(|side| side.is_left_in(&enrollment.sides)))
+        });
+        (moves || !enrollment.offers.is_empty()).then_some(enrollment)
+    }
+
+    /// For how many windows there is room in an experiment that the customer takes part in, or does not yet.
+    fn room(&self, takes_part: bool, now: Timestamp) -> usize {
+        let kept = self.0.iter().map(|part| part.windows.iter().filter(|window| window.is_kept(now)).count());
+        let (experiments, windows) =
+            kept.filter(|count| *count > 0).fold((0, 0), |(parts, windows), count| (parts + 1, windows + count));
+        if !takes_part && experiments >= EXPERIMENTS_PER_PROFILE {
+            return 0;
+        }
+        INTERACTIONS_PER_PROFILE.saturating_sub(windows)
+    }
+
+    /// Returns the earliest time at which all windows of one experiment have expired. O(windows).
+    pub(crate) fn due(&self) -> Option<Timestamp> {
+        let last = |part: &Participation| part.windows.iter().map(|window| window.at).max();
+        self.0.iter().filter_map(last).min().map(|last| last.plus_ms(RETENTION_MS))
+    }
+
+    /// Opens a window for each offer that has none, as long as there is room. Returns the resulting contributions to the uplift counts. O(offers ·
+    /// (log windows + experiments)).
+    pub(crate) fn enroll(&mut self, enrollment: &Enrollment, source: Source, now: Timestamp) -> Vec<Contribution> {
+        let Enrollment { experiment, control, phase, ref sides, window_days: days, ref offers, stratum } = *enrollment;
+        let mut room = INTERACTIONS_PER_PROFILE.saturating_sub(self.0.iter().map(|of| of.windows.len()).sum());
+        let place = match self.0.binary_search_by_key(&experiment, |of| of.experiment) {
+            Ok(place) => {
+                self.0[place].note_moves(control, sides);
+                place
+            }
+            Err(_) if self.0.len() >= EXPERIMENTS_PER_PROFILE || room == 0 || offers.is_empty() => return Vec::new(),
+            Err(place) => {
+                let (windows, reactions) = (Vec::new(), Vec::new());
+                let sides = sides.iter().copied().take(MODELS_MAX).collect();
+                let new = Participation {
+                    experiment,
+                    control,
+                    phase,
+                    sides,
+                    moved: false,
+                    stratum,
+                    source,
+                    windows,
+                    reactions,
+                };
+                self.0.insert(place, new);
+                place
+            }
+        };
+        let part = &mut self.0[place];
+        let first = part.windows.is_empty();
+        let awaited = first && part.stratum.is_some();
+        let mut joined = Vec::new();
+        for offer in offers {
+            match part.windows.binary_search_by_key(offer, |window| window.offer) {
+                Err(place) if room > 0 => {
+                    part.windows.insert(place, Opened { offer: *offer, days, first, awaited, at: now });
+                    joined.extend(part.contribution(&part.windows[place], false).filter(|_| awaited));
+                    room -= 1;
+                }
+                Ok(_) | Err(_) => {}
+            }
+        }
+        joined
+    }
+
+    /// Counts an outcome of an offer in every experiment that has a window open for it, and says where it is one that uplift waited for.
+    /// O(experiments · log windows).
+    pub(crate) fn hear(
+        &mut self,
+        offer: OfferKey,
+        (outcome, positive): (OutcomeKey, bool),
+        provenance: Provenance,
+        mut value_in: impl FnMut(ExperimentId) -> Option<Micros>,
+        now: Timestamp,
+    ) -> Vec<Contribution> {
+        let mut converted = Vec::new();
+        // A visitor whom the site enrolled has passed the limit of an address, and may convert from any other.
+        for part in self.0.iter_mut().filter(|part| !provenance.is_excess || part.source == provenance.source()) {
+            let place = part
+                .windows
+                .binary_search_by_key(&offer, |window| window.offer)
+                .ok()
+                .filter(|place| part.windows[*place].is_open(now));
+            // A channel cannot know which offer was withheld, so the global holdout counts the outcomes of all.
+            let counts_any = || {
+                part.experiment == ExperimentId::of(GLOBAL_HOLDOUT)
+                    && part.windows.iter().any(|window| window.first && window.is_open(now))
+            };
+            if place.is_none() && !counts_any() {
+                continue;
+            }
+            if let Some(place) = place
+                && part.windows[place].awaited
+                && part.stratum.is_some_and(|stratum| stratum.outcome == outcome)
+            {
+                part.windows[place].awaited = false;
+                converted.extend(part.contribution(&part.windows[place], true));
+            }
+            let value = value_in(part.experiment).unwrap_or_default();
+            part.hear(Reaction { offer: Some(offer), outcome, positive, times: 1, value });
+        }
+        converted
+    }
+
+    /// Changes the value that outcomes of an offer have brought in an experiment, also after the offer's window. Counts stay.
+    pub(crate) fn correct(&mut self, experiment: ExperimentId, offer: OfferKey, outcome: OutcomeKey, change: Micros) {
+        let Some(part) = self.0.iter_mut().find(|part| part.experiment == experiment) else { return };
+        let find = |offer| part.reactions.binary_search_by_key(&(offer, outcome), key);
+        if let Ok(place) = find(Some(offer)).or_else(|_| find(None)) {
+            let value = &mut part.reactions[place].value;
+            *value = Micros(value.0.saturating_add(change.0));
+        }
+    }
+
+    /// Adds the part that another profile of the same person takes, as far as there is room.
+    pub(crate) fn take_in(&mut self, other: Experiments) {
+        for mut part in other.0 {
+            let windows = self.0.iter().map(|of| of.windows.len()).sum();
+            part.windows.truncate(INTERACTIONS_PER_PROFILE.saturating_sub(windows));
+            match self.0.binary_search_by_key(&part.experiment, |of| of.experiment) {
+                _ if part.windows.is_empty() => {}
+                Ok(place) => self.0[place].take_in(part),
+                Err(place) if self.0.len() < EXPERIMENTS_PER_PROFILE => self.0.insert(place, part),
+                Err(_) => {}
+            }
+        }
+    }
+
+    /// Forgets windows that opened too long ago, and experiments with the last of theirs.
+    pub(crate) fn lapse(&mut self, now: Timestamp) {
+        self.0.retain_mut(|part| {
+            part.windows.retain(|window| window.is_kept(now));
+            !part.windows.is_empty()
+        });
+    }
+
+    pub(crate) fn shrink_to_fit(&mut self) {
+        for part in &mut self.0 {
+            part.windows.shrink_to_fit();
+            part.reactions.shrink_to_fit();
+        }
+        self.0.shrink_to_fit();
+    }
+
+    /// Bytes that reading them claims, no less.
+    pub(crate) fn weight(&self) -> usize {
+        let lists = |part: &Participation| {
+            size_of_val(&*part.sides) + size_of_val(&*part.windows) + size_of_val(&*part.reactions)
+        };
+        size_of_val(&*self.0) + self.0.iter().map(lists).sum::<usize>()
+    }
+}
+
+impl ShardState {
+    /// Returns the results of an experiment, or of a slice of it, for the customers of this shard, by phase and as of log time.
+    /// With a `contest`, only treated customers count: those scored by its challenger form the treatment group, the others the control group.
+    /// It leaves out the customers whose enrollment is dropped evidence. The sums are exact, so order does not matter. O(profiles).
+    pub fn experiment(
+        &self,
+        tenant: &TenantId,
+        experiment: ExperimentId,
+        slice: Slice,
+        contest: Option<Contest>,
+    ) -> PhasedTally {
+        let Some(number) = self.numbers.get(tenant) else { return PhasedTally::default() };
+        let (now, own) = (self.log_time(), &self.tenants[*number as usize]);
+        let is_counted =
+            |source, day| slice.source.is_none_or(|asked| asked == source) && own.evidence.rules().counts(source, day);
+        let counts = |part: &&Participation| part.began().is_some_and(|at| is_counted(part.source, Day::of(at)));
+        let mut tally = own.departed.tally(experiment, slice, contest, is_counted, now);
+        for entry in self.unsorted().filter(|entry| entry.tenant == *number) {
+            let interactions = entry.profile.interactions.as_ref();
+            let part = interactions.and_then(|interactions| interactions.experiments.participation(experiment, now));
+            if let Some(part) = part.filter(counts) {
+                tally.count(part, slice, contest, now);
+            }
+        }
+        tally
+    }
+}
+
+// Kept out of the bytes of interactions, which are as they were before there were results.
+impl Encode for Experiments {
+    fn encode<E: Encoder>(&self, _: &mut E) -> Result<(), EncodeError> {
+        Ok(())
+    }
+}
+
+impl<C> Decode<C> for Experiments {
+    fn decode<D: Decoder<Context = C>>(_: &mut D) -> Result<Self, DecodeError> {
+        Ok(Experiments::default())
+    }
+}
+bincode::impl_borrow_decode!(Experiments);

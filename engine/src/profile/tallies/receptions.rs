@@ -1,0 +1,190 @@
+//! A shard's counters for online learners (docs/adr/0026): the response to an offer among customers that a model groups together.
+//! A calibrated model groups customers by its own value (docs/adr/0054).
+
+use std::collections::BTreeMap;
+
+use bincode::{Decode, Encode};
+
+use crate::keys::{ModelKey, OfferKey};
+use crate::limits::{RECEPTION_DAYS, RECEPTIONS_PER_TENANT, RECEPTIONS_SPARE};
+use crate::profile::tallies::evidence::Observation;
+use crate::time::Day;
+
+/// The key under which calibration counts all offers that have no room for a counter of their own.
+pub const OTHER_OFFERS: OfferKey = OfferKey(u32::MAX);
+
+/// The value of a calibrated model for one proposition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Level {
+    /// The model's [version](crate::model::algorithm::AlgorithmModel::calibrated_version).
+    pub version: u16,
+    /// The log-odds before calibration, in [steps](crate::learn::calibration_step).
+    pub step: i8,
+}
+
+/// In which group each feature of a model puts a customer: the place of a bin, or after the last one where the value is in none. A byte for each feature of
+/// at most eight, so that it says how many there are. A calibrated model has a [`Level`] instead, and no features.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
+pub struct Groups(u64);
+
+impl Groups {
+    /// By feature, in order. [`MODEL_STRATA_MAX`](crate::limits::MODEL_STRATA_MAX) allows no more features than fit, and no more groups of one.
+    pub fn of(groups: impl IntoIterator<Item = u8>) -> Self {
+        let bytes = groups.into_iter().zip((0..u64::BITS).step_by(8));
+        Groups(bytes.fold(0, |packed, (group, shift)| packed | u64::from(group.saturating_add(1)) << shift))
+    }
+
+    /// By feature, in order.
+    pub fn iter(self) -> impl Iterator<Item = u8> {
+        self.0.to_le_bytes().into_iter().take_while(|byte| *byte > 0).map(|byte| byte - 1)
+    }
+
+    /// Returns the group of the propositions with this level.
+    pub fn of_level(Level { version, step }: Level) -> Self {
+        // The first byte is 0 and the second is not, which no list of features gives.
+        let [low, high] = version.to_le_bytes();
+        Groups(u64::from(u32::from_le_bytes([0, step.abs_diff(i8::MIN).max(1), low, high])))
+    }
+
+    /// Returns the level, if this is a group of a calibrated model.
+    pub fn level(self) -> Option<Level> {
+        let [0, step @ 1..=u8::MAX, low, high, ..] = self.0.to_le_bytes() else { return None };
+        Some(Level { version: u16::from_le_bytes([low, high]), step: i8::MIN.wrapping_add_unsigned(step) })
+    }
+}
+
+/// The customer of a decision as an online learner or a calibrated model sees them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct FeatureBins {
+    /// The model.
+    pub model: ModelKey,
+    /// The only offer that the groups hold for. `None`: all offers of the decision.
+    pub offer: Option<OfferKey>,
+    /// The customer's group in each of the learner's features.
+    pub groups: Groups,
+}
+
+impl FeatureBins {
+    /// Returns true if the outcomes of `offer` count in these groups.
+    pub fn is_about(&self, offer: OfferKey) -> bool {
+        self.offer.is_none_or(|only| only == offer)
+    }
+}
+
+/// The key of a counter; sorts ascending by model, offer, groups.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
+pub struct Reception {
+    /// The model.
+    pub model: ModelKey,
+    /// The offer.
+    pub offer: OfferKey,
+    /// The customers' group in each feature.
+    pub groups: Groups,
+}
+
+/// The counters that a tenant has room for in one shard, each with the last day on which the offer was shown there.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+pub(crate) struct Receptions(BTreeMap<Reception, Day>);
+
+impl Receptions {
+    /// Returns the counters that one proposition adds to, one for each model that it teaches, and those that were evicted to make room.
+    /// O(log places); O(places) for a new one where there is no room.
+    pub(crate) fn admit(&mut self, seen: &Observation) -> (Vec<Reception>, Vec<Reception>) {
+        let (mut places, mut evicted) = (Vec::new(), Vec::new());
+        for FeatureBins { model, groups, .. } in seen.feature_bins.iter().filter(|bins| bins.is_about(seen.offer)) {
+            let mut place = Reception { model: *model, offer: seen.offer, groups: *groups };
+            if !(self.0.contains_key(&place) || seen.shown && self.has_room(place, seen.day, &mut evicted)) {
+                place.offer = OTHER_OFFERS;
+                let has_spare = groups.level().is_some() && self.0.len() < RECEPTIONS_PER_TENANT + RECEPTIONS_SPARE;
+                if !(self.0.contains_key(&place) || seen.shown && has_spare) {
+                    continue;
+                }
+            }
+            let last_shown = self.0.entry(place).or_default();
+            *last_shown = if seen.shown { seen.day.max(*last_shown) } else { *last_shown };
+            places.push(place);
+        }
+        (places, evicted)
+    }
+
+    /// Returns true if there is room for `new`. A full table first drops the places that nothing was shown in for long, and those of the model's
+    /// other versions that nothing was shown in today.
+    fn has_room(&mut self, new: Reception, day: Day, evicted: &mut Vec<Reception>) -> bool {
+        // If the shared counter was used today, the table has already been searched.
+        let was_searched = || self.0.get(&Reception { offer: OTHER_OFFERS, ..new }).is_some_and(|last| *last >= day);
+        if self.0.len() >= RECEPTIONS_PER_TENANT && !was_searched() {
+            let version = |place: &Reception| place.groups.level().map(|level| level.version);
+            let idle = self.0.extract_if(.., |place, last_shown| {
+                let is_replaced = place.model == new.model && version(place) != version(&new);
+                day.since(*last_shown) >= if is_replaced { 1 } else { RECEPTION_DAYS }
+            });
+            evicted.extend(idle.map(|(place, _)| place));
+        }
+        self.0.len() < RECEPTIONS_PER_TENANT
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::profile::tallies::evidence::Evidence;
+    use crate::profile::tallies::evidence_rules::Source;
+
+    #[test]
+    fn groups_say_how_many_features_there_are() {
+        for groups in [&[][..], &[0], &[63], &[0, 0], &[1, 0, 1, 1, 0, 1], &[0, 254, 0, 0, 7, 0, 0, 1]] {
+            assert_eq!(Groups::of(groups.iter().copied()).iter().collect::<Vec<_>>(), groups);
+        }
+        assert!(Groups::of([0]) != Groups::of([0, 0]) && Groups::of([]) != Groups::of([0]));
+    }
+
+    fn seen(offer: u32, day: u16, shown: bool) -> Observation {
+        let feature_bins = vec![FeatureBins { model: ModelKey(1), offer: None, groups: Groups::of([0, 2]) }];
+        let (offer, source, day) = (OfferKey(offer), Source::Known, Day(day));
+        Observation { offer, category: None, feature_bins, source, day, shown, positive: !shown }
+    }
+
+    fn tally(evidence: &Evidence, offer: u32) -> Option<(u64, u64)> {
+        let found = evidence.weighted().receptions.iter().find(|(place, _)| place.offer == OfferKey(offer));
+        found.map(|(_, tally)| (tally.shown / 100, tally.positive / 100))
+    }
+
+    #[test]
+    fn calibration_shares_a_counter_when_the_table_is_full_and_frees_those_of_replaced_versions() {
+        let level = |version| Level { version, step: -83 };
+        let scored = |offer, version, day, shown| {
+            let groups = Groups::of_level(level(version));
+            let bins = |offer| FeatureBins { model: ModelKey(1), offer: Some(OfferKey(offer)), groups };
+            Observation { feature_bins: vec![bins(offer), bins(offer + 1)], ..seen(offer, day, shown) }
+        };
+        let (most, mut evidence) = (RECEPTIONS_PER_TENANT as u32, Evidence::default());
+        (0..most + 3).for_each(|offer| evidence.observe(&scored(offer, 7, 100, true)));
+        evidence.observe(&scored(most, 7, 100, false));
+        assert_eq!([0, most, OTHER_OFFERS.0].map(|offer| tally(&evidence, offer)), [Some((1, 0)), None, Some((3, 1))]);
+        evidence.observe(&scored(5, 8, 101, true));
+        let left: Vec<_> =
+            evidence.weighted().receptions.keys().map(|place| (place.offer.0, place.groups.level())).collect();
+        assert_eq!(left, [(5, Some(level(8)))]);
+    }
+
+    #[test]
+    fn where_there_is_no_room_what_was_not_shown_for_thirty_days_goes_and_nothing_else() {
+        let most = RECEPTIONS_PER_TENANT as u32;
+        let mut evidence = Evidence::default();
+        (0..most).for_each(|offer| evidence.observe(&seen(offer, 100, true)));
+        evidence.observe(&seen(0, 100, false));
+        evidence.observe(&seen(1, 101, true));
+        evidence.observe(&seen(most, 129, true));
+        evidence.observe(&seen(most, 129, false));
+        assert_eq!((tally(&evidence, most), tally(&evidence, 0)), (None, Some((1, 1))), "29 days are not long");
+        // An outcome alone does not keep it: nobody is asked any more.
+        evidence.observe(&seen(0, 129, false));
+        let restored = evidence.restored();
+        assert_eq!(restored, evidence);
+        for mut evidence in [evidence, restored] {
+            evidence.observe(&seen(most, 130, true));
+            let left: Vec<u32> = evidence.weighted().receptions.keys().map(|place| place.offer.0).collect();
+            assert_eq!((left, tally(&evidence, 1)), (vec![1, most], Some((2, 0))));
+        }
+    }
+}

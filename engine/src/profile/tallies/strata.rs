@@ -1,0 +1,137 @@
+//! A shard's counters for uplift (docs/adr/0024): the customers of each stratum to whom an offer was proposed or from whom it was withheld, and their
+//! outcomes.
+
+use bincode::{Decode, Encode};
+
+use crate::keys::{ModelKey, OfferKey, OutcomeKey};
+use crate::profile::tallies::counts::Counter;
+use crate::profile::tallies::evidence_rules::Source;
+use crate::profile::tallies::phases::Phase;
+use crate::time::Day;
+
+/// Customers who are alike to a model, and what it looks out for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct Stratum {
+    /// The model that defines the strata; `None`: flows that name no model, where all customers are in the first stratum.
+    pub model: Option<ModelKey>,
+    /// Its number, from 0.
+    pub number: u8,
+    /// The outcome that counts.
+    pub outcome: OutcomeKey,
+}
+
+/// The key of a counter; sorts ascending by model, offer, stratum.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
+pub struct StratumKey {
+    /// The model that defines the strata.
+    pub model: Option<ModelKey>,
+    /// The offer.
+    pub offer: OfferKey,
+    /// In which stratum.
+    pub stratum: u8,
+}
+
+/// Customers, and how many of them came to the outcome.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
+pub struct Cohort {
+    /// Number of customers.
+    pub customers: u64,
+    /// Number of customers who reached the outcome.
+    pub converted: u64,
+    /// Sum of the customers' weights ([`Phase::weight`]).
+    pub weights: u64,
+    /// Sum of the weights of those who reached the outcome.
+    pub converted_weights: u64,
+    /// Sum of the squares of the customers' weights.
+    pub squared_weights: u64,
+}
+
+/// Both arms.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
+pub struct Cohorts {
+    /// The customers to whom the offer was proposed.
+    pub treated: Cohort,
+    /// The customers from whom the offer was withheld.
+    pub control: Cohort,
+}
+
+/// The contribution of one customer to the counters.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Contribution {
+    /// The key of the counter.
+    pub place: StratumKey,
+    /// In which arm.
+    pub control: bool,
+    /// The share that was held out when the customer was enrolled.
+    pub phase: Phase,
+    /// The source of the decision that enrolled the customer.
+    pub source: Source,
+    /// The day of that decision.
+    pub day: Day,
+    /// They came to the outcome; else: they joined.
+    pub converted: bool,
+}
+
+impl Cohort {
+    /// Returns a cohort whose customers all have the same weight.
+    pub fn new(customers: u64, converted: u64, weight: u16) -> Self {
+        let weight = u64::from(weight);
+        Cohort {
+            customers,
+            converted,
+            weights: customers.saturating_mul(weight),
+            converted_weights: converted.saturating_mul(weight),
+            squared_weights: customers.saturating_mul(weight * weight),
+        }
+    }
+
+    /// Returns the effective number of customers, (Σw)²/Σw² rounded down (L. Kish, *Survey Sampling*, 1965). With equal weights above 0, it is `customers`.
+    pub fn size(&self) -> u64 {
+        let size = u128::from(self.weights).pow(2).checked_div(self.squared_weights.into()).unwrap_or(0);
+        size.min(self.customers.into()) as u64
+    }
+
+    /// Returns the weighted share of customers who reached the outcome; `None` if no customer has a weight.
+    pub fn rate(&self) -> Option<f64> {
+        (self.weights > 0).then(|| self.converted_weights.min(self.weights) as f64 / self.weights as f64)
+    }
+
+    /// Adds another one's numbers.
+    pub fn add(&mut self, more: &Cohort) {
+        self.customers = self.customers.saturating_add(more.customers);
+        self.converted = self.converted.saturating_add(more.converted);
+        self.weights = self.weights.saturating_add(more.weights);
+        self.converted_weights = self.converted_weights.saturating_add(more.converted_weights);
+        self.squared_weights = self.squared_weights.saturating_add(more.squared_weights);
+    }
+}
+
+impl Cohorts {
+    /// Adds both arms of another one.
+    pub fn add(&mut self, more: &Cohorts) {
+        self.treated.add(&more.treated);
+        self.control.add(&more.control);
+    }
+}
+
+impl Counter for Cohorts {
+    fn combine(self, other: Self, with: impl Fn(u64, u64) -> u64) -> Self {
+        let arm = |own: Cohort, other: Cohort| Cohort {
+            customers: with(own.customers, other.customers),
+            converted: with(own.converted, other.converted),
+            weights: with(own.weights, other.weights),
+            converted_weights: with(own.converted_weights, other.converted_weights),
+            squared_weights: with(own.squared_weights, other.squared_weights),
+        };
+        Cohorts { treated: arm(self.treated, other.treated), control: arm(self.control, other.control) }
+    }
+}
+
+impl Contribution {
+    /// Returns the amounts that this adds to its counter.
+    pub(crate) fn cohorts(&self) -> Cohorts {
+        let own = Cohort::new((!self.converted).into(), self.converted.into(), self.phase.weight(self.control));
+        let (treated, control) = if self.control { (Cohort::default(), own) } else { (own, Cohort::default()) };
+        Cohorts { treated, control }
+    }
+}

@@ -1,0 +1,248 @@
+//! Tests how a merge treats attributes, keys, clocks and profiles that are too full.
+
+use super::*;
+
+/// Both in one shard; what becomes of each step.
+fn merge_within(state: &mut ShardState, now: Timestamp, merge: u64, from: &str, into: &str) -> Result<(), Refusal> {
+    let merge = MergeId(merge);
+    let mut say = |at: &str, said| match run(state, now, step(at, merge, said)) {
+        Outcome::Refused(refusal) => Err(refusal),
+        Outcome::Took(_) | Outcome::Responded(_) | Outcome::Released { .. } | Outcome::Done => {
+            Ok(state.transfer(&id(from), merge))
+        }
+    };
+    say(into, expect(from))?;
+    let brought = match say(from, seal(into)) {
+        Ok(transfer) => say(into, MergeStep::Receive(Box::new(transfer.unwrap()))),
+        refused => refused,
+    };
+    if let Err(refusal) = brought {
+        say(into, MergeStep::Abandon)?;
+        return Err(refusal);
+    }
+    say(from, MergeStep::Leave)?;
+    say(into, MergeStep::Settle).map(drop)
+}
+
+fn put(customer: &str, attributes: &[(&str, f64)], segments: &[&str]) -> ShardOp {
+    let ProfileId { tenant, customer } = id(customer);
+    let attributes = attributes.iter().map(|(name, value)| ((*name).to_owned(), Value::Number(*value))).collect();
+    let segments = segments.iter().map(|name| (*name).to_owned()).collect();
+    ShardOp::PutProfile(PutProfile { tenant, customer, attributes: Some(attributes), segments: Some(segments) })
+}
+
+#[test]
+fn the_known_profiles_attributes_win_the_others_fill_gaps_and_segments_unite() {
+    let mut state = ShardState::new();
+    run(&mut state, START, put("anonymous", &[("age", 1.0), ("device", 2.0)], &["new", "web"]));
+    run(&mut state, START, put("ann", &[("age", 41.0), ("income", 9.0)], &["vip", "web"]));
+    merge_within(&mut state, START, 1, "anonymous", "ann").unwrap();
+    let (profile, names) = (state.profile(&id("ann")).unwrap(), state.symbols(&id("ann").tenant).unwrap());
+    let attribute =
+        |name| profile.attributes.iter().find(|(symbol, _)| &**names.name(*symbol) == name).unwrap().1.clone();
+    assert_eq!(["age", "device", "income"].map(attribute), [41.0, 2.0, 9.0].map(Value::Number));
+    assert_eq!(profile.segments.len(), 3);
+}
+
+#[test]
+fn an_alias_that_ends_keeps_only_its_own_opt_outs() {
+    use crate::profile::command::OptOut;
+    use crate::profile::command::patch::{ProfilePatch, SetPatch};
+
+    let mut state = ShardState::new();
+    for (who, opt_out) in [("anonymous", OptOut::Offer(crate::keys::OfferKey(1))), ("ann", OptOut::All)] {
+        let ProfileId { tenant, customer } = id(who);
+        let patch = ProfilePatch {
+            opt_outs: SetPatch { add: vec![opt_out], ..SetPatch::default() },
+            ..ProfilePatch::default()
+        };
+        run(&mut state, START, ShardOp::PatchProfile { tenant, customer, patch: Box::new(patch) });
+        run(&mut state, START, put(who, &[("age", 1.0)], &[]));
+    }
+    let own = state.profile(&id("anonymous")).unwrap().opt_outs().to_vec();
+    merge_within(&mut state, START, 1, "anonymous", "ann").unwrap();
+    // The second step finds no alias, and so changes nothing.
+    for segments in [0, 1] {
+        assert_eq!(run(&mut state, START, step("anonymous", MergeId(0), MergeStep::Unlink)), Outcome::Done);
+        let left = state.profile(&id("anonymous")).unwrap();
+        assert_eq!((left.check_active(START), left.opt_outs()), (Ok(()), &own[..]));
+        assert_eq!((left.attributes.len(), left.segments.len()), (0, segments));
+        run(&mut state, START, put("anonymous", &[], &["new"]));
+    }
+    merge_within(&mut state, START, 2, "phone", "anonymous").unwrap();
+    assert_eq!(ShardState::decode_chunks(state.encode_chunks().collect::<Vec<_>>()).unwrap().hash(), state.hash());
+}
+
+#[test]
+fn a_retry_of_the_old_id_counts_once_and_a_new_call_under_the_same_key_counts() {
+    let mut state = ShardState::new();
+    let respond = |who: &str, key| ShardOp::Respond(Box::new(responding(who, key, None, 1, IMPRESSION, START)));
+    run(&mut state, START, respond("anonymous", 5));
+    merge_within(&mut state, START, 1, "anonymous", "ann").unwrap();
+    let duplicate = Outcome::Responded(Responded { duplicate: true, ..Responded::default() });
+    assert_eq!(run(&mut state, START, respond("anonymous", 5)), duplicate);
+    assert_eq!(run(&mut state, START, respond("ann", 5)), Outcome::Responded(Responded::default()));
+}
+
+#[test]
+fn a_retry_counts_once_also_when_the_merged_profile_was_deleted_and_the_old_id_leads_nowhere() {
+    let mut state = ShardState::new();
+    let respond = |key| ShardOp::Respond(Box::new(responding("anonymous", key, None, 1, IMPRESSION, START)));
+    let duplicate = Outcome::Responded(Responded { duplicate: true, ..Responded::default() });
+    run(&mut state, START, respond(5));
+    merge_within(&mut state, START, 1, "anonymous", "ann").unwrap();
+    run(&mut state, START, step("anonymous", MergeId(1), MergeStep::Forget));
+    let ProfileId { tenant, customer } = id("ann");
+    run(&mut state, START, ShardOp::DeleteProfile { tenant, customer, unlinked: vec![MergeId(1)] });
+    assert!(state.profile(&id("anonymous")).is_none());
+    assert_eq!(run(&mut state, START, respond(5)), duplicate);
+    assert_eq!(run(&mut state, START, respond(6)), Outcome::Responded(Responded::default()));
+
+    merge_within(&mut state, START, 2, "anonymous", "ann").unwrap();
+    run(&mut state, START, step("anonymous", MergeId(2), MergeStep::Forget));
+    merge_within(&mut state, START, 3, "anonymous", "ann").unwrap();
+    assert_eq!([5, 6].map(|key| run(&mut state, START, respond(key))), [duplicate.clone(), duplicate]);
+}
+
+#[test]
+fn a_profile_that_comes_from_a_shard_whose_clock_runs_ahead_can_be_stored_and_counts_on() {
+    let noon = START.plus_ms(DAY_MS / 2);
+    for ahead in [-300, 0, 300] {
+        let [mut source, mut target] = [ShardState::new(), ShardState::new()];
+        let there = noon.plus_ms(ahead);
+        run(&mut source, there, viewing("anonymous", 1, 2, there));
+        run(&mut target, noon, step("ann", MERGE, expect("anonymous")));
+        run(&mut source, there, step("anonymous", MERGE, seal("ann")));
+        let transfer = source.transfer(&id("anonymous"), MERGE).unwrap();
+        run(&mut target, noon, step("ann", MERGE, MergeStep::Receive(Box::new(transfer))));
+        let now = noon.plus_ms(50);
+        run(&mut target, now, viewing("ann", 2, 3, now));
+        let restored = ShardState::decode_chunks(target.encode_chunks()).expect("any replica can read it");
+        assert_eq!(restored.hash(), target.hash());
+        for metric in 0..3 {
+            let metrics = restored.profile(&id("ann")).unwrap().metrics().unwrap();
+            let tally = metrics.tally(MetricKey(metric), 1, &GroupRef::default(), now).unwrap();
+            assert_eq!((tally.count, tally.sum), (2, 5), "{ahead} ms ahead, metric {metric}");
+        }
+    }
+}
+
+#[test]
+fn who_is_only_expected_is_not_yet_the_same_person() {
+    let mut state = ShardState::new();
+    let joined = |state: &ShardState| state.profile(&id("b")).unwrap().merges().unwrap().joined().count();
+    run(&mut state, START, put("a", &[("age", 1.0)], &[]));
+    run(&mut state, START, step("b", MERGE, expect("a")));
+    run(&mut state, START, step("a", MERGE, seal("b")));
+    assert_eq!(joined(&state), 0);
+    let transfer = state.transfer(&id("a"), MERGE).unwrap();
+    run(&mut state, START, step("b", MERGE, MergeStep::Receive(Box::new(transfer))));
+    assert_eq!(joined(&state), 1);
+    run(&mut state, START, step("a", MERGE, MergeStep::Leave));
+    run(&mut state, START, step("b", MERGE, MergeStep::Settle));
+    assert_eq!(joined(&state), 1);
+}
+
+#[test]
+fn chains_rings_and_a_profile_merged_into_itself_are_refused() {
+    let mut state = ShardState::new();
+    let refused = |why| Err(Refusal::Unmergeable(why));
+    assert_eq!(merge_within(&mut state, START, 1, "a", "a"), refused(Unmergeable::Itself));
+    merge_within(&mut state, START, 2, "a", "b").unwrap();
+    let moved = Err(Refusal::Moved { into: CustomerId::new("b") });
+    assert_eq!(merge_within(&mut state, START, 3, "a", "c"), moved, "it is merged already");
+    assert_eq!(merge_within(&mut state, START, 4, "c", "a"), moved, "into one that is no more");
+    assert_eq!(merge_within(&mut state, START, 5, "b", "d"), refused(Unmergeable::Chained));
+    let later = START.plus_ms(MERGED_MS);
+    run(&mut state, later, ShardOp::Tick);
+    assert_eq!(state.profile(&id("a")), None, "its id leads nowhere any more, without anybody touching it");
+    merge_within(&mut state, later, 6, "b", "d").unwrap();
+}
+
+#[test]
+fn what_one_profile_cannot_hold_is_refused_and_the_source_opens_again_as_it_was() {
+    let mut state = ShardState::new();
+    for (who, caps) in [("anonymous", 1..2_501), ("ann", 2_501..5_001)] {
+        for cap in caps {
+            let account = TakeAccount::Profile { limit: 1, window: Window::Lifetime };
+            let count_on = CountEvent::Decision;
+            let unit = CapTake { cap: CapKey(cap), account, count_on, expires_at: START };
+            run(&mut state, START, taking(who, u64::from(cap), 1, START, vec![unit]));
+        }
+    }
+    let before = state.profile(&id("anonymous")).unwrap().clone();
+    assert!(before.interactions.as_ref().unwrap().cap_uses.len() * 2 > INTERACTIONS_PER_PROFILE);
+    assert_eq!(merge_within(&mut state, START, 1, "anonymous", "ann"), Err(Refusal::ProfileTooLarge));
+    run(&mut state, START, step("anonymous", MergeId(1), MergeStep::Reopen));
+    assert_eq!(state.profile(&id("anonymous")), Some(&before));
+    assert!(!state.is_merging());
+
+    for schema in 0..20 {
+        let ProfileId { tenant, customer } = id("large");
+        let columns = vec![("text".to_owned(), Value::text("x".repeat(PROFILE_TRANSFER_BYTES / 16)))];
+        run(
+            &mut state,
+            START,
+            ShardOp::PutRow(PutRow { tenant, customer, schema: SchemaKey(schema), columns, merge: false }),
+        );
+    }
+    assert_eq!(
+        merge_within(&mut state, START, 2, "large", "ann"),
+        Err(Refusal::ProfileTooLarge),
+        "no log entry holds it"
+    );
+}
+
+#[test]
+fn a_deletion_that_missed_a_finished_merge_is_refused() {
+    let mut state = ShardState::new();
+    merge_within(&mut state, START, 1, "first", "ann").unwrap();
+    merge_within(&mut state, START, 2, "second", "ann").unwrap();
+    for (known, outcome) in [(1, Outcome::Refused(Refusal::Moving)), (2, Outcome::Done)] {
+        let (ProfileId { tenant, customer }, unlinked) = (id("ann"), (1..=known).map(MergeId).collect());
+        assert_eq!(run(&mut state, START, ShardOp::DeleteProfile { tenant, customer, unlinked }), outcome);
+    }
+}
+
+#[test]
+fn a_profile_is_not_deleted_while_it_takes_part_in_a_merge() {
+    let mut state = ShardState::new();
+    let delete = |who: &str| {
+        let ProfileId { tenant, customer } = id(who);
+        ShardOp::DeleteProfile { tenant, customer, unlinked: vec![MERGE] }
+    };
+    run(&mut state, START, put("a", &[("age", 1.0)], &[]));
+    run(&mut state, START, step("b", MERGE, expect("a")));
+    assert_eq!(run(&mut state, START, delete("b")), Outcome::Refused(Refusal::Moving));
+    run(&mut state, START, step("a", MERGE, seal("b")));
+    assert_eq!(run(&mut state, START, delete("a")), Outcome::Refused(Refusal::Moving));
+    let transfer = state.transfer(&id("a"), MERGE).unwrap();
+    run(&mut state, START, step("b", MERGE, MergeStep::Receive(Box::new(transfer))));
+    assert_eq!(run(&mut state, START, delete("b")), Outcome::Refused(Refusal::Moving), "the source may not know");
+    run(&mut state, START, step("a", MERGE, MergeStep::Leave));
+    run(&mut state, START, step("b", MERGE, MergeStep::Settle));
+    assert_eq!(run(&mut state, START, delete("a")), Outcome::Done, "only the way to the other");
+    assert_eq!(run(&mut state, START, delete("b")), Outcome::Done);
+    assert_eq!(state.profile_count(), 0);
+}
+
+#[test]
+fn a_replayed_opt_out_survives_an_alias_that_has_ended_since_the_backup() {
+    let mut state = ShardState::new();
+    merge_within(&mut state, START, 1, "old", "ann").unwrap();
+    let exported_at = START.plus_ms(MERGED_MS + DAY_MS);
+    state.replay_opt_out(id("old"), OptOut::All, exported_at, &Default::default());
+    run(&mut state, exported_at, ShardOp::Tick);
+    assert_eq!(state.profile(&id("old")).unwrap().opt_outs(), [OptOut::All]);
+}
+
+#[test]
+fn a_restore_removes_the_mention_of_an_erased_alias() {
+    let mut state = ShardState::new();
+    for (merge, source) in [(1, "old"), (2, "older")] {
+        merge_within(&mut state, START, merge, source, "ann").unwrap();
+    }
+    assert_eq!(state.erase_where(|erased| (*erased == id("older")).then_some(7)), 1);
+    let arrivals = state.profile(&id("ann")).unwrap().merges().unwrap().arrivals();
+    assert_eq!(Vec::from_iter(arrivals.iter().map(|arrival| &*arrival.from.0)), ["old"]);
+}

@@ -1,0 +1,217 @@
+//! The inputs of checks and programs at decision time: facts by slot, segments, and the current offer.
+
+use std::cell::{OnceCell, RefCell};
+
+use smallvec::SmallVec;
+
+use super::metrics::Measures;
+use crate::calendar::Calendar;
+use crate::expr::{Environment, Meter};
+use crate::keys::{CategoryKey, ModelKey, OfferKey, Slot};
+use crate::learn::{Learned, NOTHING, Propensity, Uplift};
+use crate::limits::CELL_STEPS_MAX;
+use crate::model::category::OutputType;
+use crate::snapshot::flows::Plan;
+use crate::snapshot::models::Models;
+use crate::snapshot::offers::segment::Segment;
+use crate::snapshot::shared::{ComputedField, Shared};
+use crate::time::Timestamp;
+use crate::value::Value;
+
+/// Stands for every missing value.
+pub static NULL: Value = Value::Null;
+
+/// The facts of one request under one flow.
+#[derive(Debug)]
+pub struct RequestFacts<'a> {
+    /// By slot.
+    pub(crate) facts: SmallVec<[&'a Value; 32]>,
+    /// Numbers of the segments the customer is in, ascending.
+    pub(crate) segments: Vec<u32>,
+    /// The decision's instant.
+    pub(crate) now: Timestamp,
+    /// The tenant's calendar.
+    pub(crate) calendar: &'a Calendar,
+    /// The values of the customer's metrics.
+    pub(crate) measures: Measures<'a>,
+    /// Learned statistics about responses to offers.
+    pub(crate) learned: &'a Learned,
+    /// The models, which provide prior knowledge about customers.
+    pub(crate) models: Models<'a>,
+    /// The flow's scoring plan where no channel overrides it. Rules read P from its model.
+    pub(crate) plan: Option<&'a Plan>,
+    /// The uplift of offers for the customer.
+    pub(crate) uplift: OnceCell<Uplift<'a>>,
+    /// The work budget.
+    pub(crate) meter: Meter,
+}
+
+impl<'a> RequestFacts<'a> {
+    /// Returns the facts of an empty request. An answer that is certain for them holds for every request.
+    pub(crate) fn of_nothing(calendar: &'a Calendar) -> Self {
+        RequestFacts {
+            facts: SmallVec::new(),
+            segments: Vec::new(),
+            now: Timestamp(0),
+            calendar,
+            measures: Measures::default(),
+            learned: &NOTHING,
+            models: Models::default(),
+            plan: None,
+            uplift: OnceCell::new(),
+            meter: Meter::new(u32::MAX),
+        }
+    }
+
+    /// The same with the budget for compiling one column of `segment`. Offers beyond that budget are left to decisions.
+    pub(crate) fn of_column(shared: &'a Shared, segment: &Segment) -> Self {
+        let steps = shared.cell_steps.saturating_mul(segment.len as u32).saturating_add(CELL_STEPS_MAX);
+        RequestFacts { meter: Meter::new(steps), ..RequestFacts::of_nothing(&shared.calendar) }
+    }
+
+    /// The fact in `slot`.
+    #[inline]
+    pub fn value(&self, slot: Slot) -> &Value {
+        self.facts[usize::from(slot.0)]
+    }
+
+    /// The customer's segments, ascending.
+    #[inline]
+    pub fn segments(&self) -> &[u32] {
+        &self.segments
+    }
+
+    /// Returns true if the customer is in `segment`.
+    #[inline]
+    pub fn is_in(&self, segment: u32) -> bool {
+        self.segments.binary_search(&segment).is_ok()
+    }
+}
+
+impl Environment for RequestFacts<'_> {
+    fn fact(&self, slot: Slot) -> &Value {
+        self.value(slot)
+    }
+
+    fn offer(&self, _: u16) -> Value {
+        Value::Null
+    }
+
+    fn now(&self) -> Timestamp {
+        self.now
+    }
+
+    fn calendar(&self) -> &Calendar {
+        self.calendar
+    }
+
+    fn meter(&self) -> Option<&Meter> {
+        Some(&self.meter)
+    }
+}
+
+/// A request's facts together with one offer's fields.
+#[derive(Debug)]
+pub struct OfferFacts<'a, 'b> {
+    pub(crate) facts: &'b RequestFacts<'a>,
+    pub(crate) shared: &'b Shared,
+    pub(crate) segment: &'b Segment,
+    pub(crate) position: u32,
+    /// Values of computed fields that others read, by number: without them a chain of fields, each reading the one before
+    /// twice, costs two to the power of its length.
+    known: RefCell<Vec<(u32, Value)>>,
+}
+
+impl<'a, 'b> OfferFacts<'a, 'b> {
+    /// The offer at `position` of `segment`. Allocates nothing until a computed field is read that others build on.
+    pub(crate) fn new(facts: &'b RequestFacts<'a>, shared: &'b Shared, segment: &'b Segment, position: u32) -> Self {
+        OfferFacts { facts, shared, segment, position, known: RefCell::default() }
+    }
+
+    /// The value of computed field number `index` of the offer's category; one of another type than declared is null. A
+    /// field that others read is evaluated once.
+    pub(crate) fn computed(&self, index: u32) -> Value {
+        let field = &self.shared.computed[index as usize];
+        if !field.is_built_on {
+            return self.evaluate(field);
+        }
+        if let Some(known) = self.recall(index) {
+            return known;
+        }
+        let value = self.evaluate(field);
+        let mut known = self.known.borrow_mut();
+        if let Err(place) = known.binary_search_by_key(&index, |(number, _)| *number) {
+            known.insert(place, (index, value.clone()));
+        }
+        value
+    }
+
+    /// The offer and its category.
+    pub(crate) fn who(&self) -> (OfferKey, Option<CategoryKey>) {
+        let position = self.position as usize;
+        (self.segment.keys[position], self.segment.categories[position])
+    }
+
+    /// P of the offer, as rules look at it.
+    pub(crate) fn propensity(&self) -> Propensity {
+        self.expected_by(self.rules_model())
+    }
+
+    /// The model that gives it.
+    pub(crate) fn rules_model(&self) -> Option<ModelKey> {
+        let position = self.position as usize;
+        let plan = self.facts.plan?;
+        plan.weights(&self.segment.offers[position].body, self.segment.categories[position]).model
+    }
+
+    fn recall(&self, index: u32) -> Option<Value> {
+        let known = self.known.borrow();
+        let place = known.binary_search_by_key(&index, |(number, _)| *number).ok()?;
+        Some(known[place].1.clone())
+    }
+
+    fn evaluate(&self, field: &ComputedField) -> Value {
+        let value = field.program.eval(self);
+        match (&value, field.output) {
+            (_, None) | (Value::Number(_), Some(OutputType::Number)) | (Value::Text(_), Some(OutputType::Text)) => {
+                value
+            }
+            (_, Some(_)) => Value::Null,
+        }
+    }
+}
+
+impl Environment for OfferFacts<'_, '_> {
+    fn fact(&self, slot: Slot) -> &Value {
+        self.facts.value(slot)
+    }
+
+    fn offer(&self, field: u16) -> Value {
+        match &self.segment.fields[usize::from(field)].cells[self.position as usize] {
+            crate::snapshot::offers::segment::Cell::Stored(value) => value.clone(),
+            crate::snapshot::offers::segment::Cell::Computed(index) => self.computed(*index),
+            crate::snapshot::offers::segment::Cell::Metric(reading) => {
+                let position = self.position as usize;
+                let candidate = (self.segment.keys[position], self.segment.categories[position]);
+                self.facts.measures.value(reading, Some(candidate))
+            }
+        }
+    }
+
+    fn now(&self) -> Timestamp {
+        self.facts.now
+    }
+
+    fn calendar(&self) -> &Calendar {
+        self.facts.calendar
+    }
+
+    fn meter(&self) -> Option<&Meter> {
+        self.facts.meter()
+    }
+}
+
+/// Returns true if `value` is true and nothing else.
+pub(crate) fn is_true(value: &Value) -> bool {
+    matches!(value, Value::Bool(true))
+}

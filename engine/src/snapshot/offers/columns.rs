@@ -1,0 +1,299 @@
+//! Scores as columns: per scoring plan the log-sum that no customer changes, and per block of offers an upper bound.
+
+use std::sync::Arc;
+
+use super::segment::{Segment, Standing};
+use crate::calendar::Calendar;
+use crate::expr::{Environment, Meter, Program};
+use crate::keys::{CategoryKey, ModelKey, Slot};
+use crate::model::flow::objective::Objectives;
+use crate::model::flow::scoring::{Relevance, ScoreMethod};
+use crate::model::offer::Offer;
+use crate::primitives::score::{
+    Aims, LargestValues, NEUTRAL_PROPENSITY, Personal, Prieu, exponents, impact, log_priority, log_priority_weighted,
+    log_propensity, term, uplift_base, weigh,
+};
+use crate::snapshot::bitset::Bits;
+use crate::snapshot::flows::{Plan, WeightSet};
+use crate::snapshot::logic::facts::OfferFacts;
+use crate::snapshot::slots::FACTORS_FROM;
+use crate::time::Timestamp;
+use crate::value::Value;
+
+/// Offers per block: eight words of a bitset.
+pub const BLOCK: usize = 512;
+
+/// More than logarithms and sums can be off by.
+pub(crate) const BOUND_SLACK: f64 = 1e-9;
+
+/// Creative weight that leaves a score as it is.
+pub const FULL_WEIGHT: u8 = 100;
+
+impl Plan {
+    /// The weights of an offer: the first override that matches it, else the plan's.
+    pub fn weights(&self, offer: &Offer, category: Option<CategoryKey>) -> &WeightSet {
+        let matching = self.overrides.iter().find(|(of_category, of_type, _)| {
+            of_category.is_none_or(|of| of.is_some() && of == category)
+                && of_type.as_ref().is_none_or(|of| *of == offer.product_type)
+        });
+        matching.map_or(&self.base, |(_, _, set)| set)
+    }
+
+    /// Returns true if scores depend on the largest margin or revenue value.
+    pub fn is_relative(&self) -> bool {
+        self.impact.as_ref().is_some_and(|blend| blend.margin != 0.0 || blend.revenue_value != 0.0)
+            || self.objectives.as_ref().is_some_and(Objectives::is_relative)
+    }
+
+    /// Returns true if R differs from customer to customer.
+    pub fn is_relevance_on(&self) -> bool {
+        let Relevance { channel_match, freshness, segment_match, half_life_days: _ } = &self.relevance;
+        channel_match.is_some() || freshness.is_some() || segment_match.is_some()
+    }
+
+    /// The models that it scores by.
+    pub fn models(&self) -> impl Iterator<Item = ModelKey> {
+        self.sets().filter_map(|set| set.model)
+    }
+
+    /// By how much a P of at most `ceiling`, in place of 0.5, can raise a log-score; negative if it lowers all of them.
+    pub fn lift(&self, ceiling: f64) -> f64 {
+        if self.priority_only || self.formula.is_some() {
+            return 0.0;
+        }
+        let ratio = term(1.0, ceiling) - term(1.0, NEUTRAL_PROPENSITY);
+        let weights = self.sets().map(WeightSet::propensity_weight);
+        if self.objectives.is_some() {
+            // A sum of scores rises no more than the term of it that rises most, and one that does not look at P stays.
+            return weights.fold(1.0, f64::max) * ratio.max(0.0) + BOUND_SLACK;
+        }
+        weights.map(|weight| weight * ratio).fold(f64::NEG_INFINITY, f64::max) + BOUND_SLACK
+    }
+
+    fn sets(&self) -> impl Iterator<Item = &WeightSet> {
+        std::iter::once(&self.base).chain(self.overrides.iter().map(|(_, _, set)| set))
+    }
+
+    /// By how much a τ of at most `highest` ≥ 0, in place of 0, can raise a log-score.
+    pub fn uplift_lift(&self, highest: f64) -> f64 {
+        let lifts = self.sets().map(|set| {
+            let Some(weights) = set.uplift() else { return 0.0 };
+            term(weights.uplift_weight, uplift_base(highest, weights.uplift_scale))
+        });
+        lifts.fold(0.0, f64::max) + BOUND_SLACK
+    }
+
+    /// An offer whose τ is above this is not removed for it, whatever is rounded; `None`: none is.
+    pub fn harm(&self) -> Option<f64> {
+        let weights =
+            self.sets().filter(|_| !self.priority_only && self.formula.is_none()).filter_map(WeightSet::uplift);
+        weights.map(|weights| BOUND_SLACK - weights.uplift_scale).reduce(f64::max)
+    }
+
+    /// Returns true if P is among what an offer is scored by.
+    pub(crate) fn reads_propensity(&self, set: &WeightSet) -> bool {
+        let aims = self.objectives.as_ref();
+        let method_counts = aims.is_none_or(|objectives| objectives.score != 0.0);
+        let method_reads =
+            if self.formula.is_some() { self.formula_reads_propensity } else { set.propensity_weight() != 0.0 };
+        !self.priority_only
+            && (method_counts && method_reads || aims.is_some_and(|objectives| objectives.propensity != 0.0))
+    }
+
+    /// Returns true if τ is among what offers are scored by.
+    pub(crate) fn reads_uplift(&self) -> bool {
+        if self.formula.is_some() { self.formula_reads_uplift } else { self.sets().any(|set| set.uplift().is_some()) }
+    }
+
+    /// The factors of an offer of which this is personal.
+    pub fn factors(&self, offer: &Offer, set: &WeightSet, personal: Personal, largest: &LargestValues) -> Prieu {
+        let Personal { propensity, relevance, tau } = personal;
+        Prieu {
+            propensity,
+            relevance,
+            impact: impact(self.impact.as_ref(), offer.business_value.0, offer.margin, offer.revenue_value, largest),
+            emphasis: f64::from(offer.priority.0) / 100.0,
+            tau,
+            uplift: uplift_base(tau, set.weights.uplift_scale),
+        }
+    }
+
+    /// Returns the score that the objectives, if there are any, give an offer whose method yields `terms`.
+    pub fn optimized(
+        &self,
+        offer: &Offer,
+        set: &WeightSet,
+        terms: f64,
+        personal: Personal,
+        largest: &LargestValues,
+    ) -> Option<f64> {
+        let objectives = self.objectives.as_ref().filter(|_| !self.priority_only)?;
+        let aims = Aims {
+            method_terms: terms,
+            prieu: &self.factors(offer, set, personal, largest),
+            business_value: offer.business_value.0,
+            margin: offer.margin,
+            revenue_value: offer.revenue_value,
+        };
+        Some(weigh(objectives, &aims, largest))
+    }
+
+    /// The log-sum, but for modifiers, of an offer of which this is personal, shown with a creative of `weight` percent: the
+    /// method's, or of what the objectives make of it.
+    pub fn terms(
+        &self,
+        offer: &Offer,
+        category: Option<CategoryKey>,
+        personal: Personal,
+        weight: u8,
+        largest: &LargestValues,
+    ) -> f64 {
+        let terms = self.method_terms(offer, category, personal, weight, largest);
+        if self.objectives.is_none() {
+            return terms;
+        }
+        let set = self.weights(offer, category);
+        self.optimized(offer, set, terms, personal, largest).map_or(terms, |sum| term(1.0, sum))
+    }
+
+    /// The log-sum of a formula's value: what is no positive number scores 0.
+    pub fn formula_terms(&self, program: &Program, at: &OfferFacts<'_, '_>, factors: &Prieu) -> f64 {
+        let scored = Scored { at, factors: factors.by_name().map(Value::Number) };
+        term(1.0, program.eval(&scored).as_number().unwrap_or(0.0).max(0.0))
+    }
+
+    /// The method's log-sum of an offer of which this is personal, shown with a creative of `weight` percent.
+    pub fn method_terms(
+        &self,
+        offer: &Offer,
+        category: Option<CategoryKey>,
+        personal: Personal,
+        weight: u8,
+        largest: &LargestValues,
+    ) -> f64 {
+        if self.priority_only {
+            return log_priority(offer.priority.0);
+        }
+        let set = self.weights(offer, category);
+        match set.method {
+            ScoreMethod::PriorityWeighted => log_priority_weighted(offer.priority.0, weight),
+            ScoreMethod::Propensity => log_propensity(personal.propensity),
+            ScoreMethod::Formula => self.factors(offer, set, personal, largest).log_score(exponents(&set.weights)),
+        }
+    }
+}
+
+/// An offer with the factors of its score.
+struct Scored<'x, 'a, 'b> {
+    at: &'x OfferFacts<'a, 'b>,
+    factors: [Value; 5],
+}
+
+impl Environment for Scored<'_, '_, '_> {
+    fn fact(&self, slot: Slot) -> &Value {
+        self.at.fact(slot)
+    }
+
+    fn offer(&self, field: u16) -> Value {
+        match field.checked_sub(FACTORS_FROM) {
+            Some(factor) => self.factors.get(usize::from(factor)).cloned().unwrap_or_default(),
+            None => self.at.offer(field),
+        }
+    }
+
+    fn now(&self) -> Timestamp {
+        self.at.now()
+    }
+
+    fn calendar(&self) -> &Calendar {
+        self.at.calendar()
+    }
+
+    fn meter(&self) -> Option<&Meter> {
+        self.at.meter()
+    }
+}
+
+/// One scoring plan over a segment.
+#[derive(Clone, Debug)]
+pub struct PlanColumns {
+    /// Log-sum with R = 1, full creative weight, P = 0.5 and τ = 0: exact where none of them matters or differs, else an upper bound
+    /// (but for P and τ: [`Plan::lift`]); infinite where a formula scores.
+    pub scores: Box<[f64]>,
+    /// The exp of `scores`, for the bounds of paced offers. Empty if the segment has none.
+    pub linear: Arc<[f64]>,
+    /// Offers with a factor 0 that removes them, if there are any.
+    pub zero: Option<Bits>,
+    /// Offers whose score depends on the creative's weight.
+    pub weighted: bool,
+    /// Offers whose score depends on R.
+    pub relevant: bool,
+    /// Offers whose score depends on P.
+    pub adaptive: bool,
+    /// P may come of a model.
+    pub modeled: bool,
+    /// Offers whose score depends on τ.
+    pub uplifted: bool,
+    /// Upper bound by block, in `order`.
+    pub bounds: Box<[f64]>,
+    /// By block, in `order`, the best standing of the offers that may reach the bound.
+    pub standings: Box<[Standing]>,
+    /// Blocks by descending bound, and then by that standing.
+    pub order: Box<[u32]>,
+}
+
+impl PlanColumns {
+    /// The columns of `plan` over a segment.
+    pub(crate) fn new(plan: &Plan, segment: &Segment, largest: &LargestValues) -> Self {
+        let len = segment.len;
+        let (mut weighted, mut relevant, mut adaptive, mut uplifted) = (false, false, false, false);
+        let mut zero = Vec::new();
+        let mut scores = vec![0.0; len];
+        for (position, offer) in segment.by_key() {
+            let (offer, category) = (&offer.body, segment.categories[position as usize]);
+            if plan.formula.is_some() {
+                scores[position as usize] = f64::INFINITY;
+                continue;
+            }
+            let set = plan.weights(offer, category);
+            adaptive |= plan.reads_propensity(set);
+            let method_counts = plan.objectives.as_ref().is_none_or(|objectives| objectives.score != 0.0);
+            let relevance_counts = plan.objectives.as_ref().is_some_and(|objectives| objectives.relevance != 0.0);
+            relevant |= relevance_counts && plan.is_relevance_on() && !plan.priority_only;
+            match set.method {
+                _ if plan.priority_only => {}
+                ScoreMethod::PriorityWeighted => weighted |= method_counts,
+                ScoreMethod::Propensity => {}
+                ScoreMethod::Formula => {
+                    relevant |= method_counts && plan.is_relevance_on();
+                    uplifted |= method_counts && set.uplift().is_some();
+                    if plan.factors(offer, set, Personal::NEUTRAL, largest).is_removed(exponents(&set.weights)) {
+                        zero.push(position);
+                    }
+                }
+            }
+            scores[position as usize] = plan.terms(offer, category, Personal::NEUTRAL, FULL_WEIGHT, largest);
+        }
+        let best = |(scores, standings): (&[f64], &[Standing])| {
+            let bound = scores.iter().copied().fold(f64::NEG_INFINITY, f64::max);
+            let reaching = scores.iter().zip(standings).filter(|(score, _)| **score >= bound);
+            (bound, reaching.map(|(_, standing)| *standing).min().unwrap_or(Standing::AFTER_ALL))
+        };
+        let blocks = scores.chunks(BLOCK).zip(segment.standings.chunks(BLOCK));
+        let mut blocks: Vec<((f64, Standing), u32)> = blocks.map(best).zip(0..).collect();
+        blocks.sort_by(|((left, first), _), ((right, other), _)| right.total_cmp(left).then(first.cmp(other)));
+        PlanColumns {
+            zero: Bits::of(len, zero).if_any(),
+            weighted,
+            relevant,
+            adaptive,
+            modeled: plan.models().next().is_some(),
+            uplifted,
+            bounds: blocks.iter().map(|((bound, _), _)| *bound).collect(),
+            standings: blocks.iter().map(|((_, first), _)| *first).collect(),
+            order: blocks.iter().map(|block| block.1).collect(),
+            linear: scores.iter().filter(|_| segment.has_paced_caps).map(|score| libm::exp(*score)).collect(),
+            scores: scores.into(),
+        }
+    }
+}

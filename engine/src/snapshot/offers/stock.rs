@@ -1,0 +1,180 @@
+//! A cache of the offers whose global caps all have a unit in this shard, with the worth of those units.
+//!
+//! A lookup in the escrow costs as much as ranking an offer, and a decision needs one for each survivor with a global cap.
+//! The cache fills as decisions ask. It empties when the escrow's [stamp](crate::profile::state::view::EscrowView::stamp), the minute or the segment changes.
+//! It also keeps the paced offers sorted by their bounds, so that a decision looks only at the first few.
+
+use std::sync::Arc;
+
+use super::segment::Segment;
+use crate::budget::worth::Worth;
+use crate::keys::CapKey;
+use crate::snapshot::bitset::{self, Bits};
+use crate::time::Span;
+
+/// The dearest paced cap of an offer, and the worth of one unit of each of its caps together. A worth of 0 names no cap.
+pub(crate) type Stocked = (CapKey, Worth);
+
+/// A cache keeps so many orders. Decisions that need another sort their own survivors.
+const ORDERS_MAX: usize = 4;
+
+/// A paced offer with a bound of its score after pacing. It compares by that bound, then by position.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Bounded {
+    /// The bits of a number above 0. They compare as the number does.
+    most: u64,
+    pub(crate) position: u32,
+    pub(crate) worth: Worth,
+}
+
+impl Bounded {
+    /// Returns `None` if nothing can be left of the score. `lift` is the largest factor by which this customer's scores exceed `linear`.
+    #[inline]
+    pub(crate) fn new(linear: &[f64], lift: f64, position: u32, worth: Worth) -> Option<Self> {
+        // `min` turns 0 × ∞, which bounds nothing, into ∞.
+        let most = (linear[position as usize] * lift).min(f64::INFINITY) - worth.score();
+        (most > 0.0).then_some(Bounded { most: most.to_bits(), position, worth })
+    }
+
+    /// Returns the bound.
+    #[inline]
+    pub(crate) fn most(self) -> f64 {
+        f64::from_bits(self.most)
+    }
+}
+
+/// The paced offers of a cache, sorted for one scoring plan and one lift.
+#[derive(Clone, Debug)]
+struct Order {
+    /// The plan's scores. The pointer identifies the plan.
+    linear: Arc<[f64]>,
+    lift: f64,
+    /// The number of the cache's arrivals that it has seen.
+    seen: usize,
+    /// Ascending.
+    offers: Vec<Bounded>,
+}
+
+impl Order {
+    /// Sorts more offers in. Each old one moves at most once.
+    fn add(&mut self, mut new: Vec<Bounded>) {
+        new.sort_unstable();
+        let mut end = self.offers.len();
+        self.offers.extend_from_slice(&new);
+        for (before, offer) in new.into_iter().enumerate().rev() {
+            let place = self.offers[..end].partition_point(|other| *other < offer);
+            self.offers.copy_within(place..end, place + before + 1);
+            self.offers[place + before] = offer;
+            end = place;
+        }
+    }
+}
+
+/// The cache of one segment.
+#[derive(Clone, Debug)]
+pub(crate) struct Stock {
+    /// The segment's offers with a global cap. The pointer identifies the segment.
+    capped: Arc<Bits>,
+    /// The stamp and the minute for which the entries hold.
+    valid: Option<(u64, Span)>,
+    /// The positions that have an entry.
+    known: Vec<u64>,
+    /// An offer's entry has the index of its first cap among the segment's caps.
+    entries: Vec<Stocked>,
+    /// The positions whose entry has a worth above 0.
+    paced: Vec<u64>,
+    /// The same positions, in the order in which they came.
+    arrivals: Vec<u32>,
+    orders: Vec<Order>,
+}
+
+impl Stock {
+    /// Returns the cache of a segment in `slot`, empty unless it was filled under the same stamp in this minute. O(1), or O(words) if it empties.
+    /// Returns `None` if the segment has no global cap.
+    pub(crate) fn follow<'s>(
+        slot: &'s mut Option<Stock>,
+        segment: &Segment,
+        stamp: u64,
+        minute: Span,
+    ) -> Option<&'s mut Stock> {
+        let capped = segment.global_caps.as_ref()?;
+        slot.take_if(|stock| !Arc::ptr_eq(&stock.capped, capped));
+        let stock = slot.get_or_insert_with(|| Stock {
+            capped: Arc::clone(capped),
+            valid: None,
+            known: vec![0; capped.0.len()],
+            entries: vec![(CapKey(0), Worth::ZERO); segment.caps.items().len()],
+            paced: vec![0; capped.0.len()],
+            arrivals: Vec::new(),
+            orders: Vec::new(),
+        });
+        if stock.valid.replace((stamp, minute)) != Some((stamp, minute)) {
+            stock.known.fill(0);
+            stock.paced.fill(0);
+            stock.arrivals.clear();
+            stock.orders.clear();
+        }
+        Some(stock)
+    }
+
+    /// Returns the positions that have an entry.
+    #[inline]
+    pub(crate) fn known(&self) -> &[u64] {
+        &self.known
+    }
+
+    /// Returns the positions whose entry has a worth above 0, if there are any.
+    #[inline]
+    pub(crate) fn paced(&self) -> Option<&[u64]> {
+        (!self.arrivals.is_empty()).then_some(&self.paced)
+    }
+
+    /// Returns the entry of a position that has one.
+    #[inline]
+    pub(crate) fn get(&self, segment: &Segment, position: u32) -> Stocked {
+        self.entries[segment.caps.range(position).start]
+    }
+
+    /// Notes that all global caps of an offer without an entry have a unit, in every slot and for the whole minute.
+    pub(crate) fn put(&mut self, segment: &Segment, position: u32, stocked: Stocked) {
+        self.entries[segment.caps.range(position).start] = stocked;
+        bitset::set(&mut self.known, position);
+        if stocked.1 != Worth::ZERO {
+            bitset::set(&mut self.paced, position);
+            self.arrivals.push(position);
+        }
+    }
+
+    /// Returns the paced offers among `left`, with their entries.
+    pub(crate) fn paced_among(&self, segment: &Segment, left: &[u64]) -> impl Iterator<Item = (u32, Stocked)> {
+        let words = left.iter().zip(&self.paced).enumerate();
+        let positions = words.flat_map(|(index, (left, paced))| bitset::ones_of(left & paced, index as u32 * 64));
+        positions.map(|position| (position, self.get(segment, position)))
+    }
+
+    /// Sorts the paced offers for a plan and a lift. O(1) unless entries were added.
+    /// Returns the number of the order, or `None` if there is no room for another.
+    pub(crate) fn sort(&mut self, segment: &Segment, linear: &Arc<[f64]>, lift: f64) -> Option<usize> {
+        let fits = |order: &Order| Arc::ptr_eq(&order.linear, linear) && order.lift.to_bits() == lift.to_bits();
+        let number = self.orders.iter().position(fits).unwrap_or(self.orders.len());
+        if number == ORDERS_MAX {
+            return None;
+        }
+        if number == self.orders.len() {
+            self.orders.push(Order { linear: Arc::clone(linear), lift, seen: 0, offers: Vec::new() });
+        }
+        let seen = std::mem::replace(&mut self.orders[number].seen, self.arrivals.len());
+        if seen < self.arrivals.len() {
+            let bounded = |position: &u32| Bounded::new(linear, lift, *position, self.get(segment, *position).1);
+            let new = self.arrivals[seen..].iter().filter_map(bounded).collect();
+            self.orders[number].add(new);
+        }
+        Some(number)
+    }
+
+    /// Returns the offers of an order, the highest bound last.
+    #[inline]
+    pub(crate) fn order(&self, number: usize) -> &[Bounded] {
+        &self.orders[number].offers
+    }
+}

@@ -1,0 +1,179 @@
+//! The clients of `proffer bench`: bare HTTP/1.1 connections, and the choice of the node that leads a customer.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+
+use anyhow::Context;
+use http_body_util::{BodyExt, Full};
+use hyper::body::Bytes;
+use hyper::client::conn::http1::SendRequest;
+use hyper::header::HeaderName;
+use hyper::{HeaderMap, Method, Response};
+use hyper_util::rt::TokioIo;
+use proffer_api::response::{LEADER, NODE};
+use proffer_api::wire::node::NodeName;
+use tokio::net::TcpStream;
+
+use crate::client::Target;
+use crate::limits::BENCH_LEADERS_MAX;
+
+/// One keep-alive connection.
+pub(crate) struct Connection {
+    sender: SendRequest<Full<Bytes>>,
+    authority: String,
+}
+
+impl Connection {
+    /// Connects.
+    pub(crate) async fn open(target: &Target) -> anyhow::Result<Self> {
+        let authority = target.url.strip_prefix("http://").context("bench speaks plain http://")?;
+        let authority = authority.trim_end_matches('/').to_owned();
+        let stream = TcpStream::connect(&authority).await.with_context(|| format!("cannot reach {authority}"))?;
+        stream.set_nodelay(true)?;
+        let (sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
+        tokio::spawn(connection);
+        Ok(Connection { sender, authority })
+    }
+
+    /// Sends a JSON body under `/api/v1`, and returns the whole answer.
+    pub(crate) async fn send(
+        &mut self,
+        target: &Target,
+        method: Method,
+        path: &str,
+        body: Vec<u8>,
+    ) -> anyhow::Result<Response<Bytes>> {
+        let mut request = hyper::Request::builder()
+            .method(method)
+            .uri(format!("/api/v1{path}"))
+            .header("Host", &self.authority)
+            .header("X-API-Key", &target.key)
+            .header("Content-Type", "application/json");
+        if let Some(tenant) = &target.tenant {
+            request = request.header("X-Tenant-Id", tenant);
+        }
+        let request = request.body(Full::new(Bytes::from(body)))?;
+        self.sender.ready().await?;
+        let (head, body) = self.sender.send_request(request).await?.into_parts();
+        Ok(Response::from_parts(head, body.collect().await?.to_bytes()))
+    }
+}
+
+/// Stands for a node that is not known. No node has this id.
+const UNKNOWN: u64 = 0;
+
+/// The nodes that a bench was given, and the leaders that their answers have named. All clients share it.
+pub(crate) struct Nodes {
+    targets: Vec<Target>,
+    /// The id of the node that last answered at each target.
+    ids: Vec<AtomicU64>,
+    /// The id of each customer's leader, by the customer's number. Customers beyond the limit share places.
+    leaders: Vec<AtomicU64>,
+    /// Clients so far. They take the targets in turn.
+    clients: AtomicUsize,
+}
+
+impl Nodes {
+    /// Creates the table for at least one target, and for customers with numbers below `customers`.
+    pub(crate) fn new(targets: Vec<Target>, customers: u64) -> Arc<Self> {
+        let ids = targets.iter().map(|_| AtomicU64::new(UNKNOWN)).collect();
+        let leaders = (0..customers.clamp(1, BENCH_LEADERS_MAX)).map(|_| AtomicU64::new(UNKNOWN)).collect();
+        Arc::new(Nodes { targets, ids, leaders, clients: AtomicUsize::new(0) })
+    }
+
+    pub(crate) fn targets(&self) -> &[Target] {
+        &self.targets
+    }
+
+    fn leader(&self, customer: u64) -> &AtomicU64 {
+        &self.leaders[(customer % self.leaders.len() as u64) as usize]
+    }
+
+    /// Returns the index of the target at which the customer's leader has answered, if there is one.
+    fn find_leader(&self, customer: u64) -> Option<usize> {
+        let leader = self.leader(customer).load(Ordering::Relaxed);
+        self.ids.iter().position(|id| leader != UNKNOWN && id.load(Ordering::Relaxed) == leader)
+    }
+
+    /// Learns from the headers of an answer. A refusal names no leader, so the customer's next call goes to any node.
+    fn learn(&self, target: usize, customer: u64, headers: &HeaderMap) {
+        let id = |header: HeaderName| Some(NodeName::parse(headers.get(header)?.to_str().ok()?)?.0);
+        if let Some(node) = id(NODE) {
+            self.ids[target].store(node, Ordering::Relaxed);
+        }
+        self.leader(customer).store(id(LEADER).unwrap_or(UNKNOWN), Ordering::Relaxed);
+    }
+}
+
+/// The node at which a client asks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Asking {
+    /// Always its own, as behind a load balancer.
+    AnyNode,
+    /// The customer's leader if that is known, and else its own.
+    Leader,
+}
+
+/// A client that makes one call at a time. It learns leaders from its answers, also if it does not ask there.
+pub(crate) struct Caller {
+    nodes: Arc<Nodes>,
+    pub(crate) asking: Asking,
+    /// The index of its own target.
+    own: usize,
+    /// A connection to each target that it has asked.
+    connections: Vec<Option<Connection>>,
+    /// Calls that the asked node has answered as their leader.
+    pub(crate) at_leader: u64,
+}
+
+impl Caller {
+    /// Connects to the next of the nodes.
+    pub(crate) async fn open(nodes: &Arc<Nodes>, asking: Asking) -> anyhow::Result<Self> {
+        let own = nodes.clients.fetch_add(1, Ordering::Relaxed) % nodes.targets.len();
+        let mut connections: Vec<_> = nodes.targets.iter().map(|_| None).collect();
+        connections[own] = Some(Connection::open(&nodes.targets[own]).await?);
+        Ok(Caller { nodes: Arc::clone(nodes), asking, own, connections, at_leader: 0 })
+    }
+
+    /// Sends a call about the customer with this number. Returns the body of a successful answer.
+    pub(crate) async fn send(
+        &mut self,
+        customer: u64,
+        method: Method,
+        path: &str,
+        body: Vec<u8>,
+    ) -> anyhow::Result<Option<Bytes>> {
+        let at = self.nodes.find_leader(customer).filter(|_| self.asking == Asking::Leader).unwrap_or(self.own);
+        let target = &self.nodes.targets[at];
+        let connection = match &mut self.connections[at] {
+            Some(connection) if !connection.sender.is_closed() => connection,
+            // A node closes a connection that is idle for long.
+            place => place.insert(Connection::open(target).await?),
+        };
+        let answer = connection.send(target, method, path, body).await?;
+        self.nodes.learn(at, customer, answer.headers());
+        self.at_leader += u64::from(self.nodes.find_leader(customer) == Some(at));
+        Ok(answer.status().is_success().then(|| answer.into_body()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn named(node: &str, leader: &str) -> HeaderMap {
+        HeaderMap::from_iter([(NODE, node.parse().unwrap()), (LEADER, leader.parse().unwrap())])
+    }
+
+    #[test]
+    fn a_leader_is_found_only_at_a_target_that_has_answered_under_its_name() {
+        let nodes = Nodes::new(vec![Target::dev(String::new()); 2], 10);
+        assert_eq!(nodes.find_leader(3), None);
+        nodes.learn(0, 3, &named("n5", "n7"));
+        assert_eq!(nodes.find_leader(3), None);
+        nodes.learn(1, 4, &named("n7", "n5"));
+        assert_eq!([3, 4, 5].map(|customer| nodes.find_leader(customer)), [Some(1), Some(0), None]);
+        nodes.learn(1, 3, &HeaderMap::new());
+        assert_eq!(nodes.find_leader(3), None, "the call was refused");
+    }
+}

@@ -1,0 +1,107 @@
+//! The cost of a run of `proffer bench` to the servers, from their `/metrics` before and after it.
+
+use hyper::StatusCode;
+use tokio::time::Instant;
+
+use crate::client::{Client, Problem, Target};
+
+const PROCESSOR_SECONDS: &str = "process_cpu_seconds_total";
+
+/// The metrics of some nodes at one time.
+pub(crate) struct Scrape {
+    /// The page of each node, or the reason why they cannot be read. A bench runs without them.
+    pages: Result<Vec<String>, String>,
+    at: Instant,
+}
+
+impl Scrape {
+    /// Reads the metrics of all targets.
+    pub(crate) async fn of(targets: &[Target]) -> Self {
+        let reading = async {
+            let mut pages = Vec::new();
+            for target in targets {
+                let mut page = Vec::new();
+                Client::new(target.clone())?.download("/metrics", &mut page).await?;
+                pages.push(String::from_utf8(page)?);
+            }
+            anyhow::Ok(pages)
+        };
+        let pages = reading.await.map_err(|error| match error.downcast_ref::<Problem>() {
+            Some(problem) if problem.status == StatusCode::FORBIDDEN => {
+                "this key may not read /metrics; that needs the role monitor".to_owned()
+            }
+            Some(_) | None => format!("/metrics cannot be read: {error:#}"),
+        });
+        Scrape { pages, at: Instant::now() }
+    }
+
+    /// Describes what the nodes have spent on `calls` calls since `before`, in one line.
+    pub(crate) fn costs_since(&self, before: &Scrape, calls: u64) -> String {
+        let (then, now) = match (&before.pages, &self.pages) {
+            (Ok(then), Ok(now)) => (then, now),
+            (Err(reason), _) | (_, Err(reason)) => return format!("server costs are unknown: {reason}"),
+        };
+        if now.iter().any(|page| samples(page, PROCESSOR_SECONDS).next().is_none()) {
+            return format!("server costs are unknown: /metrics has no {PROCESSOR_SECONDS}");
+        }
+        let total = |pages: &[String], name: &str| pages.iter().flat_map(|page| samples(page, name)).sum::<f64>();
+        let growth = |name: &str| total(now, name) - total(then, name);
+        let (entries, seconds) = (growth("proffer_shard_entries_total"), (self.at - before.at).as_secs_f64());
+        let batching = match entries > 0.0 {
+            true => format!("{:.1} commands an entry", growth("proffer_shard_commands_total") / entries),
+            false => "no entries".to_owned(),
+        };
+        let nodes = now.iter().map(|page| 1 + samples(page, "proffer_peer_up").count()).max().unwrap_or(0);
+        format!(
+            "server costs on {} of {nodes} nodes: {:.1} µs of processor a call, {batching}, {:.0} syncs/s, {:.0} frames/s",
+            now.len(),
+            growth(PROCESSOR_SECONDS) * 1e6 / calls.max(1) as f64,
+            growth("proffer_log_sync_seconds_count") / seconds,
+            growth("proffer_peer_frames_received_total") / seconds,
+        )
+    }
+}
+
+/// Returns the values of a series on a page, whatever their labels.
+fn samples<'a>(page: &'a str, name: &'a str) -> impl Iterator<Item = f64> + 'a {
+    let rows = page.lines().filter_map(move |line| line.strip_prefix(name)).filter(|rest| rest.starts_with([' ', '{']));
+    rows.filter_map(|rest| rest.rsplit(' ').next()?.parse().ok())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    /// Two of three nodes, each after `seconds` of the same steady load.
+    fn scrape(begun: Instant, seconds: u64) -> Scrape {
+        let page = format!(
+            "# TYPE process_cpu_seconds_total counter\nprocess_cpu_seconds_total {}\n\
+             proffer_shard_entries_total {}\nproffer_shard_commands_total {}\n\
+             proffer_log_sync_seconds_count {}\nproffer_peer_frames_received_total {}\n\
+             proffer_peer_up{{node=\"n8\"}} 1\nproffer_peer_up{{node=\"n9\"}} 0\n",
+            0.25 * seconds as f64,
+            1_000 + 100 * seconds,
+            450 * seconds,
+            70 * seconds,
+            300 * seconds
+        );
+        Scrape { pages: Ok(vec![page; 2]), at: begun + Duration::from_secs(seconds) }
+    }
+
+    #[test]
+    fn costs_are_the_growth_of_all_nodes_together() {
+        let begun = Instant::now();
+        assert_eq!(
+            scrape(begun, 12).costs_since(&scrape(begun, 10), 8_000),
+            "server costs on 2 of 3 nodes: 125.0 µs of processor a call, 4.5 commands an entry, 140 syncs/s, 600 frames/s"
+        );
+    }
+
+    #[test]
+    fn a_node_without_the_metric_does_not_pass_for_a_free_one() {
+        let old = Scrape { pages: Ok(vec!["proffer_ready 1\n".to_owned()]), at: Instant::now() };
+        assert_eq!(old.costs_since(&old, 1), "server costs are unknown: /metrics has no process_cpu_seconds_total");
+    }
+}

@@ -1,0 +1,83 @@
+//! Dates as spreadsheets write them.
+
+use jiff::civil::{Date, Time};
+
+use super::number::is_digits;
+
+/// The order of day and month in a date that ends with the year.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum DateOrder {
+    Dmy,
+    Mdy,
+}
+
+/// A cell that has the form of a date. The day need not exist.
+pub(crate) struct WrittenDate<'a> {
+    /// The year, if it has four digits.
+    year: Option<i16>,
+    is_year_first: bool,
+    /// Day and month, in the order of the cell.
+    pair: (i8, i8),
+    time: &'a str,
+}
+
+impl<'a> WrittenDate<'a> {
+    pub fn parse(cell: &'a str) -> Option<Self> {
+        let mark =
+            cell.chars().find(|letter| !letter.is_ascii_digit()).filter(|mark| matches!(mark, '.' | '/' | '-'))?;
+        let (day, time) =
+            cell.split_once([' ', 'T']).map_or((cell, ""), |(day, time)| (day.trim_end_matches(','), time.trim()));
+        let (first, rest) = day.split_once(mark)?;
+        let (second, third) = rest.split_once(mark)?;
+        let is_year_first = first.len() == 4;
+        let (year, pair) = if is_year_first { (first, (second, third)) } else { (third, (first, second)) };
+        let small = |part: &str| part.parse().ok().filter(|number| part.len() <= 2 && (1..=31).contains(number));
+        let pair: (i8, i8) = (small(pair.0)?, small(pair.1)?);
+        // `1.2.10` is a version.
+        let has_short_year = year.len() == 2 && (mark == '/' || mark == '.' && day.len() == "24.12.26".len());
+        let is_date = [first, second, third].into_iter().all(is_digits)
+            && (year.len() == 4 || has_short_year)
+            && pair.0.min(pair.1) <= 12
+            && (time.is_empty() || time.split_once(':').is_some_and(|(hour, _)| is_digits(hour)));
+        is_date.then(|| WrittenDate { year: year.parse().ok().filter(|_| !has_short_year), is_year_first, pair, time })
+    }
+
+    /// Returns true if the two orders read the cell differently.
+    pub fn needs_order(&self) -> bool {
+        !self.is_year_first && self.pair.0 != self.pair.1
+    }
+
+    /// Returns the only order that can read a cell which needs one.
+    pub fn order(&self) -> Option<DateOrder> {
+        match self.pair {
+            (13.., _) => Some(DateOrder::Dmy),
+            (_, 13..) => Some(DateOrder::Mdy),
+            _ => None,
+        }
+    }
+
+    /// Returns the date in ISO 8601, or its fault.
+    pub fn to_iso(&self, order: DateOrder) -> Result<String, &'static str> {
+        let year = self.year.ok_or("needs a year of four digits")?;
+        let (first, second) = self.pair;
+        let date = if self.is_year_first || order == DateOrder::Mdy {
+            Date::new(year, first, second).map_err(|_| "is no date with the month before the day")?
+        } else {
+            Date::new(year, second, first).map_err(|_| "is no date with the day before the month")?
+        };
+        if self.time.is_empty() {
+            return Ok(date.to_string());
+        }
+        if let Some(time) = parse_time(self.time) {
+            return Ok(format!("{date}T{time}"));
+        }
+        let instant = format!("{date}T{}", self.time.replace("UTC", "Z").replace(' ', ""));
+        if instant.parse::<jiff::Timestamp>().is_ok() { Ok(instant) } else { Err("has no valid time of day") }
+    }
+}
+
+fn parse_time(text: &str) -> Option<Time> {
+    let text = text.replace([' ', '\u{202f}'], "");
+    let formats = if text.ends_with(['m', 'M']) { ["%I:%M:%S%p", "%I:%M%p"] } else { ["%H:%M:%S%.f", "%H:%M"] };
+    formats.into_iter().find_map(|format| Time::strptime(format, &text).ok())
+}

@@ -1,0 +1,70 @@
+//! Numbers as spreadsheets write them.
+
+use std::borrow::Cow;
+
+/// A 64-bit float keeps every number of so many digits.
+pub(crate) const DIGITS_MAX: usize = 15;
+
+/// The mark before the fraction. The other one groups thousands.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum Decimal {
+    Point,
+    Comma,
+}
+
+pub(crate) fn is_digits(text: &str) -> bool {
+    !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit())
+}
+
+/// Returns the cell as a JSON number, unless it is none or would lose a digit. A leading zero counts as a digit.
+pub(crate) fn parse(cell: &str, decimal: Decimal) -> Option<Cow<'_, str>> {
+    let (mark, group) = match decimal {
+        Decimal::Point => ('.', ','),
+        Decimal::Comma => (',', '.'),
+    };
+    let groups = [group, '\'', '’', '\u{a0}', '\u{202f}'];
+    let unsigned = cell.strip_prefix('-').unwrap_or(cell);
+    if !unsigned.starts_with(|first: char| first.is_ascii_digit()) {
+        return None;
+    }
+    let (mantissa, exponent) = unsigned.split_once(['e', 'E']).unwrap_or((unsigned, "0"));
+    let (whole, fraction) = mantissa.split_once(mark).unwrap_or((mantissa, "0"));
+    let is_group = |(index, part): (usize, &str)| is_digits(part) && (part.len() == 3 || index == 0 && part.len() < 3);
+    let is_number = (is_digits(whole) || whole.split(groups).enumerate().all(is_group))
+        && (whole == "0" || !whole.starts_with('0'))
+        && is_digits(fraction)
+        && is_digits(exponent.strip_prefix(['+', '-']).unwrap_or(exponent));
+    if !is_number {
+        return None;
+    }
+    let is_json = is_digits(whole) && !cell.contains(',');
+    let json = if is_json { Cow::Borrowed(cell) } else { Cow::Owned(cell.replace(groups, "").replace(',', ".")) };
+    ((exponent == "0" && mantissa.len() <= DIGITS_MAX) || is_kept(&json)).then_some(json)
+}
+
+/// Returns true if a 64-bit float keeps the number to its last digit.
+fn is_kept(number: &str) -> bool {
+    let Some(read) = number.parse::<f64>().ok().filter(|read| read.is_finite()) else { return false };
+    let written = significant(number);
+    significant(&format!("{read:e}")) == written
+        || significant(&format!("{read:.*e}", written.len().max(1) - 1)) == written
+}
+
+/// Returns the digits of a number between the zeros around them.
+fn significant(number: &str) -> String {
+    let mantissa = number.split(['e', 'E']).next().unwrap_or_default();
+    let digits: String = mantissa.chars().filter(char::is_ascii_digit).collect();
+    digits.trim_matches('0').to_owned()
+}
+
+/// Returns true for a whole number that was saved as a float, such as `1001.0`.
+pub(crate) fn is_whole_float(cell: &str) -> bool {
+    cell.strip_suffix('0').and_then(|rest| rest.trim_end_matches('0').strip_suffix(['.', ','])).is_some_and(is_digits)
+}
+
+/// Returns true for a long id that a spreadsheet has rounded, such as `1.23E+15`.
+pub(crate) fn is_rounded(cell: &str) -> bool {
+    let Some((mantissa, exponent)) = cell.split_once('+') else { return false };
+    is_digits(exponent)
+        && mantissa.strip_suffix(['e', 'E']).is_some_and(|rest| rest.splitn(2, ['.', ',']).all(is_digits))
+}

@@ -1,0 +1,237 @@
+//! Files of any format as numbered lines of JSON, by kind.
+
+use std::io::{BufRead, Read, Write};
+
+use anyhow::{anyhow, bail, ensure};
+use proffer_api::limits::{BULK_BODY_BYTES_MAX, CATALOG_DEPTH_MAX};
+use proffer_api::wire::value;
+use proffer_engine::catalog::EntityKind;
+use serde_json::{Value, json};
+
+use super::records::{Header, Records};
+use crate::cli::import::columns::{self, Column};
+use crate::cli::import::declared::Tenant;
+use crate::cli::import::kind::Kind;
+use crate::cli::import::options::Options;
+use crate::cli::import::plan::{Plan, Table};
+use crate::cli::import::render::Template;
+use crate::cli::import::source::{Format, Reader, Source};
+use crate::cli::import::survey::Survey;
+use crate::cli::import::{quoted, quoted_few};
+use crate::client::Client;
+
+pub(crate) struct Line {
+    /// The line in the file, or the place in a JSON list, from 1.
+    pub number: usize,
+    /// The JSON, or the faults that prevent it.
+    pub json: Result<Vec<u8>, Vec<String>>,
+}
+
+pub(crate) type Lines<'a> = Box<dyn Iterator<Item = anyhow::Result<Line>> + 'a>;
+
+/// The files of one command.
+pub(crate) struct Input<'a> {
+    pub client: &'a Client,
+    pub options: &'a Options,
+    pub prints_columns: bool,
+    /// True if one of them is a table of profiles.
+    pub has_profiles: bool,
+    pub parts: Vec<Part<'a>>,
+    /// The schemas and attributes that those parts will write.
+    pub earlier: Tenant,
+}
+
+/// The lines of one kind in one file. Only a JSON file has several parts.
+pub(crate) struct Part<'a> {
+    pub source: &'a Source,
+    pub kind: Kind,
+    pub content: Content<'a>,
+    /// True if a line's validity may depend on other lines of the file.
+    pub is_linked: bool,
+    /// True if each line is known to be another profile's. Then the order of writes does not matter.
+    pub has_distinct_customers: bool,
+}
+
+pub(crate) enum Content<'a> {
+    Table(&'a Header, Template),
+    Ndjson,
+    Items(Vec<Value>),
+}
+
+impl<'a> Input<'a> {
+    /// Adds the parts of a file.
+    pub async fn add(&mut self, source: &'a Source) -> anyhow::Result<()> {
+        let parts = if source.format == Format::Json {
+            read_json(source, self.options)?
+        } else {
+            vec![self.read(source).await?]
+        };
+        for part in parts.iter().filter(|part| part.kind == Kind::Entity(EntityKind::Schema)) {
+            for line in part.content.lines(source, "reading")? {
+                self.earlier
+                    .schemas
+                    .extend(line?.json.ok().and_then(|json| serde_json::from_slice::<Value>(&json).ok()));
+            }
+        }
+        self.parts.extend(parts);
+        Ok(())
+    }
+
+    /// Plans a file that has one kind.
+    async fn read(&mut self, source: &'a Source) -> anyhow::Result<Part<'a>> {
+        let options = self.options;
+        let kind = source.kind(options)?;
+        let is_rows = matches!(kind, Kind::Rows(_));
+        let tenant = if is_rows || source.format == Format::Csv {
+            Tenant::fetch(self.client, &kind, &self.earlier).await?
+        } else {
+            Tenant::default()
+        };
+        let (mut content, mut has_distinct_customers) = (Content::Ndjson, false);
+        if let Some(header) = source.header() {
+            if is_rows && tenant.schemas.is_empty() {
+                eprintln!(
+                    "{source}: warning: this key may not read the schema, so types come from --type and the cells"
+                );
+            }
+            let surveys = Survey::of_table(header, source.open("reading")?, options)?;
+            let table =
+                Table { header, surveys: &surveys, kind: &kind, tenant: &tenant, has_profiles: self.has_profiles };
+            let Plan { columns, skipped } = table.plan(options)?;
+            has_distinct_customers = kind == Kind::Profiles
+                && columns.iter().any(|column| column.declared.is_key && surveys[column.index].is_distinct);
+            if self.prints_columns {
+                writeln!(
+                    std::io::stdout(),
+                    "{source}: {kind}; {}\n{}",
+                    header.assumption(),
+                    columns::describe(&columns)
+                )?;
+            }
+            if !options.conditions.is_empty() && surveys[0].values.is_empty() {
+                eprintln!("{source}: warning: no row matches --where");
+            }
+            if !skipped.is_empty() {
+                let names = if self.prints_columns { quoted(&skipped) } else { quoted_few(&skipped) };
+                eprintln!("{source}: skipped columns: {names}");
+            }
+            for column in &columns {
+                if let ([_, name], Kind::Profiles, filled @ 1..) =
+                    (&column.declared.path[..], &kind, surveys[column.index].filled())
+                {
+                    self.earlier
+                        .attributes
+                        .push(json!({"name": name, "types": {column.conversion.to.to_string(): filled}}));
+                }
+                if let Some(warning) = &column.warning {
+                    eprintln!("{source}: warning: column {:?}: {warning}", column.name);
+                }
+            }
+            content = Content::table(header, columns, &kind, options);
+        }
+        // Reference rows share a limit on their number.
+        let is_linked =
+            matches!(kind, Kind::Entity(_)) || tenant.schemas.iter().any(|schema| schema["entityType"] == "reference");
+        Ok(Part { source, kind, content, is_linked, has_distinct_customers })
+    }
+}
+
+impl<'a> Content<'a> {
+    pub fn table(header: &'a Header, columns: Vec<Column>, kind: &Kind, options: &Options) -> Self {
+        Content::Table(header, Template::new(columns, options.replace && *kind == Kind::Profiles))
+    }
+
+    /// Reads the lines from the start.
+    pub fn lines(&self, source: &Source, activity: &str) -> anyhow::Result<Lines<'_>> {
+        Ok(match self {
+            Content::Table(header, template) if header.group.is_some() => {
+                read_groups(header, template, header.records(source.open(activity)?)?)?
+            }
+            Content::Table(header, template) => {
+                let mut records = header.records(source.open(activity)?)?;
+                lines_from(move || {
+                    Ok(header.advance(&mut records)?.then(|| {
+                        let cells = header.cells(&records).map_err(|fault| vec![fault]);
+                        Line { number: records.line, json: cells.and_then(|cells| template.render(&cells, &[])) }
+                    }))
+                })
+            }
+            Content::Ndjson => read_ndjson(source.open(activity)?),
+            Content::Items(items) => Box::new(
+                items.iter().zip(1..).map(|(item, number)| Ok(Line { number, json: Ok(serde_json::to_vec(item)?) })),
+            ),
+        })
+    }
+}
+
+fn lines_from<'a>(mut next: impl FnMut() -> anyhow::Result<Option<Line>> + 'a) -> Lines<'a> {
+    Box::new(std::iter::from_fn(move || next().transpose()).fuse())
+}
+
+/// Makes one line of the consecutive records that have the same value in the column of `--group-by`.
+fn read_groups<'a>(header: &'a Header, template: &'a Template, mut records: Records) -> anyhow::Result<Lines<'a>> {
+    let mut has_record = header.advance(&mut records)?;
+    Ok(lines_from(move || {
+        if !has_record {
+            return Ok(None);
+        }
+        let (number, value, mut rows) = (records.line, header.group_of(&records), Vec::new());
+        while rows.is_empty() || has_record && value.is_some() && header.group_of(&records) == value {
+            rows.push(header.cells(&records).map(|cells| cells.into_iter().map(str::to_owned).collect::<Vec<_>>()));
+            has_record = header.advance(&mut records)?;
+        }
+        let rows = rows.into_iter().collect::<Result<Vec<_>, _>>().map_err(|fault| vec![fault]);
+        let json = rows.and_then(|rows| {
+            let rows: Vec<Vec<&str>> = rows.iter().map(|row| row.iter().map(String::as_str).collect()).collect();
+            template.render(&rows[0], &rows[1..])
+        });
+        Ok(Some(Line { number, json }))
+    }))
+}
+
+/// Passes lines on as they are written. The node parses them.
+fn read_ndjson(mut reader: Reader) -> Lines<'static> {
+    let mut number = 0;
+    lines_from(move || {
+        loop {
+            let mut json = Vec::new();
+            number += 1;
+            if reader.by_ref().take(BULK_BODY_BYTES_MAX as u64).read_until(b'\n', &mut json)? == 0 {
+                return Ok(None);
+            }
+            ensure!(json.len() < BULK_BODY_BYTES_MAX, "line {number} is too long: NDJSON has one object a line");
+            json.truncate(json.trim_ascii_end().len());
+            if !json.is_empty() {
+                return Ok(Some(Line { number, json: Ok(json) }));
+            }
+        }
+    })
+}
+
+fn read_json<'a>(source: &'a Source, options: &Options) -> anyhow::Result<Vec<Part<'a>>> {
+    let mut text = Vec::new();
+    source.open("reading")?.read_to_end(&mut text)?;
+    // The node's parser refuses a member that appears twice; `serde_json` would drop one.
+    value::read_nested(&text, CATALOG_DEPTH_MAX).map_err(|problem| anyhow!(problem.detail()))?;
+    let part = |kind, items| Part {
+        source,
+        kind,
+        content: Content::Items(items),
+        is_linked: true,
+        has_distinct_customers: false,
+    };
+    match serde_json::from_slice(&text)? {
+        Value::Array(items) => Ok(vec![part(source.kind(options)?, items)]),
+        Value::Object(kinds) => {
+            let mut parts = Vec::with_capacity(kinds.len());
+            for (kind, items) in kinds {
+                let Value::Array(items) = items else { bail!("member {kind:?} must be a list") };
+                parts.push(part(Kind::parse(&kind)?, items));
+            }
+            Ok(parts)
+        }
+        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {
+            bail!("must be a list, or an object of lists by kind")
+        }
+    }
+}
