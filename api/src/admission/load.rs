@@ -166,7 +166,7 @@ pub(crate) mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn where_calls_wait_for_a_processor_fewer_are_taken_on_and_more_again_afterwards() {
+    async fn where_calls_wait_for_a_processor_fewer_are_taken_on_and_more_again_afterward() {
         let load = Arc::new(Load::default());
         let mut places = overwhelm(&load);
         places.truncate(CALLS_AT_ONCE + 1);

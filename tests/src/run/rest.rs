@@ -13,7 +13,7 @@ use crate::workload::orders::{ORDERED, REVENUE};
 use crate::workload::{CUSTOMERS, LAPSE_S_MAX, Role};
 
 /// Clients go on for so long after everything was mended.
-const AFTERWARDS_MS: u64 = 3_000;
+const AFTERWARD_MS: u64 = 3_000;
 /// Then, within this, every node serves and nothing is under way.
 const SETTLED_MS_MAX: u64 = 30_000;
 /// And within this the last unit is sold.
@@ -28,7 +28,7 @@ const OPT_OUTS_READ: usize = 16;
 impl Run {
     /// Mended, the cluster works: all nodes serve, everything is sold, nothing is under way.
     pub(super) fn come_to_rest(&mut self) {
-        let until = self.sim.now_ms + AFTERWARDS_MS;
+        let until = self.sim.now_ms + AFTERWARD_MS;
         while self.sim.now_ms < until {
             self.step();
         }

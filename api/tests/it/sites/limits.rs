@@ -71,7 +71,7 @@ async fn claims_leave_a_customer_room_for_the_retries_of_their_own_calls() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn each_decision_of_one_call_counts_towards_the_tenants_rate() {
+async fn each_decision_of_one_call_counts_toward_the_tenants_rate() {
     let shop = Shop::open(json!([]), json!({"callsPerSecond": 0, "callsPerSecondPerAddress": 0})).await;
     shop.set_quotas(json!({"callsPerSecond": 4})).await;
     let events =
