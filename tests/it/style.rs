@@ -1,16 +1,22 @@
-//! The form of the sources: retired names stay retired, files stay short, and prose fits a screen.
+//! The form of the sources: retired names stay retired, files and folders stay small, prose fits a screen, and
+//! user pages state the present.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 const ARCHITECTURE: &str = include_str!("../../ARCHITECTURE.md");
 const FILE_LINES_MAX: usize = 600;
+const FOLDER_FILES_MAX: usize = 20;
 const PROSE_CHARS_MAX: usize = 160;
 
 /// Private words that once named items. The glossary in ARCHITECTURE.md has the terms to use.
 const RETIRED_WORDS: &str = "assortment bell bequeath courier dealings deed deeds door doors errand facade foresee
     gatekeeper hush keeper knot leaning leasing luggage porter remnant salvage seat seats shelf silences spot
     surrender surroundings taker telling tenure told witness world";
+
+/// Stems that only British spellings contain.
+const BRITISH_STEMS: &str = "acknowledgement behaviour catalogue colour defence enrolment favour honour initialise
+    judgement licence modelled neighbour normalise optimise organisation recognise serialise summarise travelled";
 
 /// Returns the path and the text of each file with this extension, outside hidden folders and build output.
 fn files(extension: &str) -> Vec<(String, String)> {
@@ -128,4 +134,62 @@ fn the_path_of_a_recommend_names_at_most_25_files() {
     let sources = files("rs");
     assert!(named.iter().all(|file| sources.iter().any(|(path, _)| path == file)), "{named:?}");
     assert!(named.len() <= 25 && ARCHITECTURE.contains(&format!("These steps name {} files", named.len())));
+}
+
+#[test]
+fn no_source_folder_of_the_product_has_more_than_20_files() {
+    let sources = files("rs");
+    let is_product =
+        |path: &str| ["engine/src/", "cluster/src/", "api/src/", "node/src/"].iter().any(|root| path.starts_with(root));
+    let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
+    for (path, _) in sources.iter().filter(|(path, _)| is_product(path)) {
+        let (folder, _) = path.rsplit_once('/').expect("a source file is in a folder");
+        *counts.entry(folder).or_default() += 1;
+    }
+    counts.retain(|_, count| *count > FOLDER_FILES_MAX);
+    assert!(counts.is_empty(), "{counts:?}");
+}
+
+#[test]
+fn code_and_documents_use_american_spelling() {
+    let mut faults = Vec::new();
+    for (path, text) in files("rs").into_iter().chain(files("md")).filter(|(path, _)| path != "tests/it/style.rs") {
+        let text = text.to_ascii_lowercase();
+        let found = BRITISH_STEMS.split_whitespace().filter(|stem| text.contains(stem));
+        faults.extend(found.map(|stem| format!("{path}: {stem}")));
+    }
+    assert!(faults.is_empty(), "{faults:#?}");
+}
+
+#[test]
+fn every_decision_record_has_a_date_and_a_status_below_its_title() {
+    let mut faults = Vec::new();
+    for (path, text) in files("md").into_iter().filter(|(path, _)| path.starts_with("docs/adr/")) {
+        let line = text.lines().nth(2).unwrap_or_default().replace(|letter: char| letter.is_ascii_digit(), "0");
+        let status = line.strip_prefix("Date: 0000-00-00. Status: ").unwrap_or_default();
+        if !status.starts_with("accepted") && !status.starts_with("superseded by") {
+            faults.push(path);
+        }
+    }
+    assert!(faults.is_empty(), "{faults:#?}");
+}
+
+/// Returns whether a word has 7 to 40 hexadecimal digits, with both letters and numerals among them.
+fn is_commit_hash(word: &str) -> bool {
+    (7..=40).contains(&word.len())
+        && word.chars().all(|letter| letter.is_ascii_hexdigit())
+        && word.contains(|letter: char| letter.is_ascii_digit())
+        && word.contains(|letter: char| letter.is_ascii_lowercase())
+}
+
+#[test]
+fn only_decision_records_name_commits() {
+    let mut faults = Vec::new();
+    for (path, text) in files("md").into_iter().filter(|(path, _)| !path.starts_with("docs/adr/")) {
+        // Fenced blocks may show hexadecimal ids.
+        let prose = text.split("```").step_by(2);
+        let words = prose.flat_map(|part| part.split(|letter: char| !letter.is_alphanumeric()));
+        faults.extend(words.filter(|word| is_commit_hash(word)).map(|hash| format!("{path}: {hash}")));
+    }
+    assert!(faults.is_empty(), "{faults:#?}");
 }
