@@ -1,4 +1,4 @@
-//! The tenant's calendar: what instants are called in its zone, and where its days, weeks and months begin.
+//! The tenant's calendar: local times in its time zone, and the boundaries of its days, weeks and months.
 
 use std::sync::OnceLock;
 
@@ -10,10 +10,10 @@ use crate::fields::moment::Moment;
 use crate::fields::record::choice;
 use crate::time::{CalendarFrame, DAY_MS, Period, SECOND_MS, Span, Timestamp};
 
-/// A tenant's calendar: IANA zone and first day of the week. Used where decisions are made (snapshot and leader) and
-/// where authored moments are checked, never in a shard's `apply`: what that needs comes as instants in the command.
+/// A tenant's calendar: an IANA time zone and the first day of the week. Decisions and validation use it.
+/// A shard's `apply` never does, because commands carry the instants that it needs.
 ///
-/// Days are as long as the zone makes them: 23 or 25 hours where clocks change. All answers are instants.
+/// A day has 23 or 25 hours when the clocks change.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Calendar {
     zone: TimeZone,
@@ -26,11 +26,11 @@ pub struct Calendar {
 pub struct UnknownZone(pub String);
 
 const MINUTE_MS: i64 = 60 * SECOND_MS;
-/// Instants are clamped to these for calendar arithmetic: within jiff's years, with room for a period on either side.
+/// Lower bound for instants in calendar arithmetic. Both bounds leave room for one more period within jiff's range.
 const EARLIEST_MS: i64 = -300_000_000_000_000;
 const LATEST_MS: i64 = 200_000_000_000_000;
 
-/// The calendar of a tenant that has set none.
+/// The default calendar: UTC, with weeks that start on Monday.
 pub static UTC: Calendar = Calendar { zone: TimeZone::UTC, week_start: Weekday::Monday };
 
 /// An ISO 8601 text in an attribute or a condition.
@@ -45,7 +45,7 @@ pub enum IsoDate {
 }
 
 impl IsoDate {
-    /// Reads `text`. Most other texts are refused after a look at two bytes.
+    /// Parses an ISO 8601 date or time. Most other texts are rejected after checking two bytes.
     #[inline]
     pub fn parse(text: &str) -> Option<Self> {
         let bytes = text.as_bytes();
@@ -66,7 +66,7 @@ impl IsoDate {
 }
 
 impl Calendar {
-    /// The calendar of an IANA zone.
+    /// Creates the calendar of an IANA time zone.
     ///
     /// # Errors
     /// If the zone's name is unknown.
@@ -112,8 +112,9 @@ impl Calendar {
         wall_clock(&self.local(at))
     }
 
-    /// The instant an authored moment means: without offset in the tenant's zone, a date alone at its midnight. Local
-    /// times that a clock change skips or doubles mean the later or the earlier instant.
+    /// Returns the instant for an authored date or time.
+    /// A time without an offset is in the tenant's zone, and a date means its midnight.
+    /// A local time that a clock change skips gives the later instant, and one that it repeats the earlier.
     pub fn resolve(&self, moment: &Moment) -> Timestamp {
         let text = moment.0.as_str();
         if let Ok(instant) = text.parse::<jiff::Timestamp>() {
@@ -126,7 +127,7 @@ impl Calendar {
         self.midnight(date)
     }
 
-    /// The first instant after an authored end: a date includes its day, and an end at …:59 its minute.
+    /// Returns the first instant after an authored end. A date includes its whole day, and second 59 its whole minute.
     pub fn resolve_end(&self, moment: &Moment) -> Timestamp {
         if !moment.0.contains(['T', 't', ' '])
             && let Ok(day) = moment.0.parse()
@@ -174,7 +175,7 @@ impl Calendar {
         }
     }
 
-    /// The period that `at` lies in.
+    /// Returns the day, week or month that contains `at`.
     pub fn span_at(&self, period: Period, at: Timestamp) -> Span {
         self.span_of(period, self.local(at).date())
     }
@@ -197,7 +198,7 @@ impl Calendar {
         Span { from: self.midnight(first), until: self.midnight(next) }
     }
 
-    /// The first instant of a day: midnight, or where clocks skip that, the first instant after.
+    /// Returns the first instant of a day: midnight, or the first instant after it if a clock change skips midnight.
     fn midnight(&self, date: Date) -> Timestamp {
         self.instant(date.to_datetime(jiff::civil::Time::midnight()))
     }
@@ -211,7 +212,7 @@ impl Calendar {
     }
 }
 
-/// The time zones compiled in, never the host's: replicas on different hosts must give the same answers.
+/// Returns the bundled time zone database. The host's is never used, because all replicas must agree.
 fn bundled() -> &'static TimeZoneDatabase {
     static ZONES: OnceLock<TimeZoneDatabase> = OnceLock::new();
     ZONES.get_or_init(TimeZoneDatabase::bundled)
@@ -222,7 +223,7 @@ fn wall_clock(local: &ZonedDateTime) -> (u8, u16) {
     (local.weekday().to_sunday_zero_offset().unsigned_abs(), minute)
 }
 
-/// The instant as ISO 8601 in UTC, for answers.
+/// Formats an instant as ISO 8601 in UTC.
 pub fn iso(at: Timestamp) -> String {
     jiff::Timestamp::from_millisecond(at.0.clamp(EARLIEST_MS, LATEST_MS))
         .expect("clamped to years that jiff knows")

@@ -1,4 +1,4 @@
-//! The one place that names the binary format of log entries, snapshots and peer messages (bincode 2, docs/adr/0003).
+//! The binary format of log entries, snapshots and peer messages (bincode 2, docs/adr/0003).
 
 use std::cell::Cell;
 
@@ -9,17 +9,17 @@ use bincode::enc::{Encode, EncoderImpl};
 
 use crate::limits::DECODED_LEVELS_MAX;
 
-/// Largest single encoded thing: one peer frame. [`decode`] counts what the value takes in memory
-/// ([`decoded_size`], and room for the items of lists before they are read), so a smaller encoding can be too large to read.
+/// Maximum size of an encoded value, which is that of one peer frame. [`decode`] counts the value's size in memory
+/// ([`decoded_size`], plus the space reserved for list items), so it may reject a smaller encoding too.
 pub const MAX_ENCODED_BYTES: usize = 16 * 1024 * 1024;
 
 const CONFIG: Configuration<LittleEndian, Varint, Limit<MAX_ENCODED_BYTES>> =
     bincode::config::standard().with_limit::<MAX_ENCODED_BYTES>();
 
-/// Numbers, lengths and variants at full width: what [`decode`] counts them for.
+/// A configuration with fixed-width integers, which gives the size that [`decode`] counts against its limit.
 const FULL_WIDTH: Configuration<LittleEndian, Fixint> = bincode::config::standard().with_fixed_int_encoding();
 
-/// Items of a list take up to this many times what they claim once they are read (a `Value::Null` 24 bytes instead of 4).
+/// Maximum factor by which a list item grows when decoded. For example, a `Value::Null` takes 24 bytes instead of 4.
 const ITEM_GROWTH_MAX: usize = 8;
 
 /// The reason why bytes could not be decoded as the requested type.
@@ -31,22 +31,22 @@ pub struct DecodeError {
 }
 
 impl DecodeError {
-    /// Bytes that decode, but into parts that contradict each other.
+    /// Creates an error for bytes that decode into an inconsistent value.
     pub fn new(what: &'static str, reason: String) -> Self {
         DecodeError { what, reason }
     }
 }
 
-/// Encodes `value`. Infallible for our types: every one of them can be written.
+/// Encodes `value`. Encoding cannot fail for any of Proffer's types.
 pub fn encode<T: Encode>(value: &T) -> Vec<u8> {
     bincode::encode_to_vec(value, bincode::config::standard()).expect("all stored types are encodable")
 }
 
-/// Encodes a piece of stored state, which has to be readable on its own: nothing else holds what it says.
+/// Encodes a piece of stored state, and checks that it can be decoded again.
 ///
 /// # Panics
-/// If [`decode`] would refuse it. Whoever stores pieces keeps each far below the limit; should that fail, no snapshot is
-/// better than one that ends the node at its next start, for as long as there is none the log is kept.
+/// Panics if [`decode`] would reject the result. Callers keep each piece far below the limit.
+/// An unreadable snapshot would stop the node at its next start, while without a snapshot the log is kept.
 pub fn encode_stored<T: Encode + Decode<()>>(what: &'static str, value: &T) -> Vec<u8> {
     let bytes = encode(value);
     let size = decoded_size(value);
@@ -66,10 +66,10 @@ pub fn decoded_size<T: Encode>(value: &T) -> usize {
     encoder.into_writer().bytes_written
 }
 
-/// Decodes a whole `T` from `bytes`; bytes left over are an error, as is anything over [`MAX_ENCODED_BYTES`].
+/// Decodes a `T` from all of `bytes`. Never panics on corrupt input.
 ///
 /// # Errors
-/// Names `what` was being read. Never panics on corrupt bytes.
+/// Fails if the bytes are corrupt, are left over, or exceed [`MAX_ENCODED_BYTES`]. The error names `what`.
 pub fn decode<T: Decode<()>>(what: &'static str, bytes: &[u8]) -> Result<T, DecodeError> {
     let (value, used) = bincode::decode_from_slice::<T, _>(bytes, CONFIG)
         .map_err(|error| DecodeError { what, reason: error.to_string() })?;
@@ -84,15 +84,15 @@ thread_local! {
     static LEVELS: Cell<usize> = const { Cell::new(0) };
 }
 
-/// One level of what may hold its like, while it is read: reading takes the stack, and bytes can open a level with very few of them.
-/// Decoders cannot be told how deep they are, so the thread keeps count; where nothing is being read it is at zero.
+/// A guard for one level of nesting while a recursive type is decoded. It keeps hostile bytes from overflowing the
+/// stack. The depth is a thread-local, because bincode's decoders cannot carry it.
 pub(crate) struct Nesting(());
 
 impl Nesting {
-    /// Goes one level deeper, until the result is dropped.
+    /// Enters one level of nesting until the guard is dropped.
     ///
     /// # Errors
-    /// Past [`DECODED_LEVELS_MAX`].
+    /// Fails beyond [`DECODED_LEVELS_MAX`] levels.
     pub(crate) fn enter() -> Result<Nesting, bincode::error::DecodeError> {
         let levels = LEVELS.get();
         if levels == DECODED_LEVELS_MAX {

@@ -1,5 +1,5 @@
-//! Keys: small numbers given to authored things at creation and never reused. State, log entries and
-//! escrow speak keys; a position in a snapshot never leaves that snapshot.
+//! Keys: small numbers that entities get at creation and that are never reused.
+//! Stored state, log entries and escrow refer to entities by key, never by a position in a snapshot.
 
 use std::fmt;
 
@@ -20,50 +20,50 @@ macro_rules! key {
 }
 
 key! {
-    /// An offer.
+    /// The key of an offer.
     OfferKey(u32);
-    /// A creative.
+    /// The key of a creative.
     CreativeKey(u32);
-    /// A category.
+    /// The key of a category.
     CategoryKey(u32);
-    /// A sub-category.
+    /// The key of a sub-category.
     SubCategoryKey(u32);
-    /// A channel. 16 bits, because each exposure in each profile stores one: a tenant can create 65,535 in its life.
+    /// The key of a channel. It has 16 bits, because every impression stores one. A tenant can create 65,535 in total.
     ChannelKey(u16);
-    /// A placement.
+    /// The key of a placement.
     PlacementKey(u32);
-    /// A collection.
+    /// The key of a collection.
     CollectionKey(u32);
-    /// An activity (decision scope).
+    /// The key of an activity (decision scope).
     ActivityKey(u32);
-    /// A qualification rule.
+    /// The key of a qualification rule.
     RuleKey(u32);
-    /// A contact policy.
+    /// The key of a contact policy.
     PolicyKey(u32);
-    /// A schema.
+    /// The key of a schema.
     SchemaKey(u32);
-    /// A decision flow.
+    /// The key of a decision flow.
     FlowKey(u32);
-    /// A guardrail.
+    /// The key of a guardrail.
     GuardrailKey(u32);
-    /// A behavioral metric.
+    /// The key of a behavioral metric.
     MetricKey(u32);
-    /// A model that P comes from.
+    /// The key of a scoring model.
     ModelKey(u32);
-    /// A site. Pages name it by its `siteKey`, which is text.
+    /// The numeric key of a site. It differs from the `siteKey`, the text by which web pages name the site.
     SiteRowKey(u32);
-    /// One cap of one offer (its `capId`): survives edits of the limit; a new one is given when `per`, `window`, `countOn`,
-    /// `scope` or the placement changes.
+    /// The key of one cap of one offer (its `capId`). Editing the limit keeps the key.
+    /// Changing `per`, `window`, `countOn`, `scope` or the placement gives the cap a new key.
     CapKey(u32);
-    /// An outcome type: 0–9 are the built-in ones in a fixed order, custom ones follow.
+    /// The key of an outcome type. Keys 0–9 are the built-in types, and custom types follow.
     OutcomeKey(u16);
     /// A name interned in one shard's symbol table (attribute, column or segment name).
     Symbol(u32);
-    /// A shard of the cluster.
+    /// The number of a shard in the cluster.
     ShardId(u16);
     /// Index of a fact in a compiled snapshot. Never stored.
     Slot(u16);
-    /// Catalog revision: index of the meta entry that made it.
+    /// A catalog revision: the index of the meta group's log entry that created it.
     Revision(u64);
 }
 
@@ -82,7 +82,7 @@ impl PlacementKey {
     pub const NONE: PlacementKey = PlacementKey(u32::MAX);
 }
 
-/// A tenant's name: 1–64 of `[a-z0-9-_]`. Every stored thing belongs to exactly one.
+/// A tenant's name: 1–64 characters of `[a-z0-9-_]`. All stored data belongs to exactly one tenant.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
 pub struct TenantId(pub std::sync::Arc<str>);
 

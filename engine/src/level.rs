@@ -1,16 +1,16 @@
-//! Feature levels: what `apply` does with an entry is chosen by the level that its group has committed, so that replicas of two releases
-//! do the same with the same entry. A level is raised when every node can it, and never lowered.
+//! Feature levels for rolling upgrades. The level that a group has committed selects how `apply` behaves, so replicas
+//! of different releases agree. The level rises once every node supports the new one, and never falls.
 
 use bincode::{Decode, Encode};
 
-/// A feature level.
+/// A feature level: a version of the state machines' behavior.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
 pub struct Level(pub u32);
 
 impl Level {
     /// The initial level of every group: the behavior of 0.1.0.
     pub const FIRST: Level = Level(1);
-    /// The highest that this release can.
+    /// The highest feature level that this release supports.
     pub const NEWEST: Level = Level::FIRST;
 }
 

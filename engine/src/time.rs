@@ -16,15 +16,15 @@ pub const HOUR_MS: i64 = 3_600 * SECOND_MS;
 pub const DAY_MS: i64 = 24 * HOUR_MS;
 
 impl Timestamp {
-    /// Later than every instant in use.
+    /// An instant later than every instant in use.
     pub const FOREVER: Timestamp = Timestamp(i64::MAX);
 
-    /// This instant moved by `ms` (saturating).
+    /// Returns this instant plus `ms` milliseconds, saturating.
     pub fn plus_ms(self, ms: i64) -> Self {
         Timestamp(self.0.saturating_add(ms))
     }
 
-    /// Milliseconds from `earlier` to this instant; negative if it lies after.
+    /// Returns the milliseconds from `earlier` to this instant; negative if `earlier` is later.
     pub fn since_ms(self, earlier: Timestamp) -> i64 {
         self.0.saturating_sub(earlier.0)
     }
@@ -40,12 +40,12 @@ impl Day {
         Day((at.0 / DAY_MS).clamp(0, u16::MAX.into()) as u16)
     }
 
-    /// Returns the number of days from `earlier` to this day; 0 if it lies after.
+    /// Returns the number of days from `earlier` to this day; 0 if `earlier` is later.
     pub fn since(self, earlier: Day) -> u32 {
         self.0.saturating_sub(earlier.0).into()
     }
 
-    /// Returns the date.
+    /// Returns this day as a calendar date.
     pub fn date(self) -> Date {
         Date::constant(1970, 1, 1).saturating_add(SignedDuration::from_hours(24 * i64::from(self.0)))
     }
@@ -60,33 +60,33 @@ impl Day {
 /// Calendar periods that caps, budgets and policies count in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
 pub enum Period {
-    /// Midnight to midnight in the tenant's zone.
+    /// A day, from midnight to midnight in the tenant's time zone.
     Day,
-    /// From the tenant's first day of the week.
+    /// A week, starting on the tenant's first day of the week.
     Week,
-    /// First of the month to first of the next.
+    /// A calendar month in the tenant's time zone.
     Month,
 }
 
-/// A half-open stretch of time `[from, until)`.
+/// A half-open interval of time, `[from, until)`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
 pub struct Span {
-    /// First instant inside.
+    /// The start of the span, inclusive.
     pub from: Timestamp,
-    /// First instant after.
+    /// The end of the span, exclusive.
     pub until: Timestamp,
 }
 
 impl Span {
-    /// All of time.
+    /// The span that covers all time.
     pub const ALWAYS: Span = Span { from: Timestamp(i64::MIN), until: Timestamp::FOREVER };
 
-    /// Returns true if `at` lies inside.
+    /// Returns true if the span contains `at`.
     pub fn contains(&self, at: Timestamp) -> bool {
         self.from <= at && at < self.until
     }
 
-    /// Returns true if the two share an instant.
+    /// Returns true if the two spans have an instant in common.
     pub fn overlaps(&self, other: &Span) -> bool {
         self.from < other.until && other.from < self.until
     }
@@ -96,22 +96,22 @@ impl Span {
 /// that no rule does calendar arithmetic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct CalendarFrame {
-    /// The instants this frame's local fields hold for (one local minute).
+    /// The local minute during which this frame is valid.
     pub valid: Span,
-    /// 0 = Sunday … 6 = Saturday.
+    /// The local weekday, from 0 (Sunday) to 6 (Saturday).
     pub weekday: u8,
-    /// Minutes since local midnight by the clock on the wall, 0–1439.
+    /// The local wall-clock time in minutes since midnight, from 0 to 1439.
     pub minute_of_day: u16,
-    /// Today.
+    /// The calendar day that contains the frame's instant.
     pub day: Span,
-    /// This week.
+    /// The calendar week that contains the frame's instant.
     pub week: Span,
-    /// This month.
+    /// The calendar month that contains the frame's instant.
     pub month: Span,
 }
 
 impl CalendarFrame {
-    /// The span of `period` around the frame's instant.
+    /// Returns the day, week or month that contains the frame's instant.
     pub fn span(&self, period: Period) -> Span {
         match period {
             Period::Day => self.day,

@@ -13,7 +13,7 @@ use crate::codec::Nesting;
 /// Cloning is O(1): text, lists and maps are shared.
 #[derive(Clone, Debug, Default, PartialEq, Encode)]
 pub enum Value {
-    /// Missing or unknown; spreads through arithmetic and comparison.
+    /// A missing or unknown value. Arithmetic and comparisons with null give null.
     #[default]
     Null,
     /// `true` or `false`.
@@ -24,7 +24,7 @@ pub enum Value {
     Text(Arc<str>),
     /// An ordered list.
     List(Arc<[Value]>),
-    /// String keys in byte order.
+    /// An object with string keys, sorted by their bytes.
     Map(Arc<BTreeMap<Arc<str>, Value>>),
 }
 
@@ -32,49 +32,49 @@ pub enum Value {
 pub type Members = BTreeMap<Arc<str>, Value>;
 
 impl Value {
-    /// Text value.
+    /// Creates a text value.
     pub fn text(text: impl AsRef<str>) -> Self {
         Value::Text(Arc::from(text.as_ref()))
     }
 
-    /// List value.
+    /// Creates a list value.
     pub fn list(items: impl IntoIterator<Item = Value>) -> Self {
         Value::List(items.into_iter().collect())
     }
 
-    /// Map value.
+    /// Creates an object value from pairs of name and value.
     pub fn map<K: AsRef<str>>(members: impl IntoIterator<Item = (K, Value)>) -> Self {
         // Collecting into a map would compile a sort for each caller's iterator (docs/adr/0040).
         let members: Vec<_> = members.into_iter().map(|(name, value)| (Arc::from(name.as_ref()), value)).collect();
         Value::Map(Arc::new(Members::from_iter(members)))
     }
 
-    /// True for [`Value::Null`].
+    /// Returns true if the value is [`Value::Null`].
     pub fn is_null(&self) -> bool {
         matches!(self, Value::Null)
     }
 
-    /// True for null and the empty text, which conditions treat as missing.
+    /// Returns true if the value is null or the empty text, which conditions treat as missing.
     pub fn is_missing(&self) -> bool {
         self.is_null() || self.as_text().is_some_and(str::is_empty)
     }
 
-    /// The number, if it is one.
+    /// Returns the number, or `None` for any other kind of value.
     pub fn as_number(&self) -> Option<f64> {
         if let Value::Number(number) = self { Some(*number) } else { None }
     }
 
-    /// The text, if it is text.
+    /// Returns the text, or `None` for any other kind of value.
     pub fn as_text(&self) -> Option<&str> {
         if let Value::Text(text) = self { Some(text) } else { None }
     }
 
-    /// The members, if it is a map.
+    /// Returns an object's members, or `None` for any other kind of value.
     pub fn as_map(&self) -> Option<&Members> {
         if let Value::Map(members) = self { Some(members) } else { None }
     }
 
-    /// The items, if it is a list.
+    /// Returns a list's items, or `None` for any other kind of value.
     pub fn as_list(&self) -> Option<&[Value]> {
         if let Value::List(items) = self { Some(items) } else { None }
     }
@@ -106,7 +106,7 @@ impl Value {
     }
 }
 
-/// As if derived, but for the levels counted: what a peer sends must not take the whole stack.
+/// Decodes like the derived implementation, but limits nesting so that a peer cannot overflow the stack.
 impl<Context> Decode<Context> for Value {
     fn decode<D: Decoder<Context = Context>>(decoder: &mut D) -> Result<Self, DecodeError> {
         Ok(match u32::decode(decoder)? {

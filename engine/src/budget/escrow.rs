@@ -10,11 +10,13 @@ use crate::budget::worth::{PacingReport, Quote, Scored, Worth};
 use crate::limits::COOLING_BUCKETS;
 use crate::time::{SECOND_MS, Span, Timestamp};
 
-/// Units of one account held by one shard. Invariant: `returned + reserved + spent + cooling ≤ granted_seen + minted`; the rest
-/// is free. `granted_seen`, `minted` and `returned` only grow.
+/// The units of one account that one shard holds.
 ///
-/// A soft account holds nothing free: what is counted in it is minted as it is spent, while the shard knows of something
-/// left, and the ledger hears of it afterward.
+/// Invariant: `returned + reserved + spent + cooling ≤ granted_seen + minted`; the rest is free.
+/// `granted_seen`, `minted` and `returned` only grow.
+///
+/// A soft account holds no free units. The shard mints each unit as it spends it, while it believes that the limit is
+/// not reached, and reports to the ledger afterward.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct EscrowAccount {
     span: Span,
@@ -23,22 +25,22 @@ pub struct EscrowAccount {
     granted_seen: u64,
     returned: u64,
     reserved: u64,
-    /// Net of refunds. Negative if this shard has refunded more than it has spent, because merges brought orders from other shards.
+    /// Spent units, net of refunds. Negative if the shard has refunded orders that merges brought from other shards.
     spent: i128,
-    /// Spent units of a rolling cap by the instant they are free again, earliest first.
+    /// Spent units of a rolling cap, grouped by the time at which they become free again, earliest first.
     cooling: VecDeque<(Timestamp, u64)>,
-    /// Size of the last grant: the shard asks for more when half of it is used.
+    /// Size of the last grant. The shard asks for more units when half of that grant is used.
     last_grant: u64,
-    /// Units used in the second that starts at the instant, and in the one before it.
+    /// Recent usage: the start of a second, the units used in that second, and the units used in the second before.
     recent: (Timestamp, u64, u64),
-    /// Total that was counted without a unit in hand.
+    /// Total units minted, that is, counted against a soft cap without a grant.
     minted: u64,
-    /// See [`EscrowMessage::version`].
+    /// Version of the account's terms; see [`EscrowMessage::version`].
     version: u32,
     soft: Option<SoftTerms>,
-    /// Present while the account is paced.
+    /// The current worth of a unit, if the account is paced.
     quote: Option<Quote>,
-    /// The units taken while it was paced.
+    /// The number and the scores of the units taken while the account was paced.
     scored: Scored,
 }
 
@@ -47,27 +49,28 @@ pub struct EscrowAccount {
 pub struct EscrowReport {
     /// The account that the report is about.
     pub account: AccountId,
-    /// Largest total of grants received.
+    /// Total units that the shard has received from the ledger.
     pub granted_seen: u64,
-    /// Total ever given back.
+    /// Total units that the shard has returned to the ledger.
     pub returned: u64,
-    /// May be taken.
+    /// Units that the shard's decisions may still take.
     pub free: u64,
-    /// Held for propositions not yet counted.
+    /// Units reserved for propositions that are not counted yet.
     pub reserved: u64,
-    /// Counted, those of a rolling window that are not yet free again included. Net of refunds, so it can be negative.
+    /// Spent units, including those still inside a rolling window. Net of refunds, so the value can be negative.
     pub spent: i128,
-    /// Units the shard would like, 0 for none.
+    /// Number of units that the shard requests; 0 for no request.
     pub wish: u64,
-    /// Total that it ever counted without a unit in hand.
+    /// Total units that the shard has counted against a soft cap without a grant.
     pub minted: u64,
-    /// Newest terms it has heard of.
+    /// The newest version of the account's terms that the shard has received.
     pub version: u32,
-    /// Total that other shards took, as far as this shard knows, while it may count without holding a unit; `None`: it no longer may.
+    /// For a soft account, the total units that other shards have taken, as known to this shard.
+    /// `None` if the shard may not count without a grant.
     pub soft: Option<u64>,
-    /// Log time of the shard when it said so.
+    /// The shard's log time when it made the report.
     pub as_of: Timestamp,
-    /// Present while the shard knows the account as paced.
+    /// The pacing figures, if the shard knows that the account is paced.
     pub pacing: Option<PacingReport>,
 }
 
@@ -82,8 +85,8 @@ impl EscrowReport {
         (self.version, self.pacing.map(|pacing| pacing.quote))
     }
 
-    /// Returns true if a ledger that has booked `booked` learns nothing from this one, which was made at the same log time: when it was made and what is
-    /// wished for aside, and what others took.
+    /// Returns true if this report adds nothing to `booked`.
+    /// Ignores the report's time, the requested units, and the units that other shards took.
     pub fn has_nothing_beyond(&self, booked: &EscrowReport) -> bool {
         let of = |report: &EscrowReport| {
             let EscrowReport { granted_seen, returned, free, reserved, spent, minted, version, pacing, .. } = *report;
@@ -94,7 +97,7 @@ impl EscrowReport {
 }
 
 impl EscrowAccount {
-    /// An account as the first message about it describes it.
+    /// Creates the shard's side of an account from the ledger's first message about it.
     pub fn open(message: &EscrowMessage, now: Timestamp) -> Self {
         let mut account = EscrowAccount {
             span: message.span,
@@ -138,8 +141,8 @@ impl EscrowAccount {
         account
     }
 
-    /// Takes in the ledger's totals: the larger one holds, so an old or doubled message changes nothing. An earlier end
-    /// (archived, deleted) holds against a later one.
+    /// Applies a message from the ledger.
+    /// The larger total and the earlier end of the period win, so a late or duplicate message changes nothing.
     pub fn receive(&mut self, message: &EscrowMessage, now: Timestamp) {
         if message.granted > self.granted_seen {
             self.last_grant = message.granted - self.granted_seen;
@@ -167,12 +170,12 @@ impl EscrowAccount {
         }
     }
 
-    /// Period of the account.
+    /// Returns the account's period.
     pub fn span(&self) -> Span {
         self.span
     }
 
-    /// Units that may be taken, the account's period permitting.
+    /// Returns the units that decisions may take during the account's period.
     pub fn free(&self) -> u64 {
         (self.out() - i128::from(self.reserved) - self.spent()) as u64
     }
@@ -190,12 +193,12 @@ impl EscrowAccount {
         Some(soft.limit.saturating_sub(units(self.out() + elsewhere)))
     }
 
-    /// Total that was ever counted without a unit in hand.
+    /// Returns the total units counted against a soft cap without a grant.
     pub fn minted(&self) -> u64 {
         self.minted
     }
 
-    /// Price of one action.
+    /// Returns the amount that one action takes: 1, or its cost in micro-units.
     pub fn unit(&self) -> u64 {
         self.unit
     }
@@ -205,7 +208,7 @@ impl EscrowAccount {
         self.quote
     }
 
-    /// Returns all that decides whether a decision can take one unit, and at which worth.
+    /// Returns the period, the cost of one action, whether an action is affordable, and the worth of a unit.
     pub(crate) fn standing(&self) -> (Span, u64, bool, Worth) {
         (self.span, self.unit, self.free() >= self.unit, self.quote.unwrap_or_default().worth)
     }
@@ -223,7 +226,7 @@ impl EscrowAccount {
         message.terms() > (self.version, self.quote.map(|quote| quote.number))
     }
 
-    /// Returns true if the message's terms, its quote, or what it says of other shards, are news.
+    /// Returns true if the message has newer terms, a newer quote, or higher totals of other shards.
     pub fn learns_from(&self, message: &EscrowMessage) -> bool {
         let ahead = |known: SoftTerms, received: SoftTerms| {
             received.taken_elsewhere > known.taken_elsewhere || received.returned_elsewhere > known.returned_elsewhere
@@ -233,32 +236,32 @@ impl EscrowAccount {
                 && self.soft.zip(message.soft).is_some_and(|(known, received)| ahead(known, received))
     }
 
-    /// Units held by reservations.
+    /// Returns the units held by reservations.
     pub fn reserved(&self) -> u64 {
         self.reserved
     }
 
-    /// Confirmed units, cooling ones included, net of refunds. Only the sum over all shards is never negative.
+    /// Returns the spent units, including cooling ones, net of refunds. One shard's value can be negative.
     pub fn spent(&self) -> i128 {
         self.spent + i128::from(self.cooling_units())
     }
 
-    /// Total ever given back to the ledger.
+    /// Returns the total units returned to the ledger.
     pub fn returned(&self) -> u64 {
         self.returned
     }
 
-    /// Largest total of grants received.
+    /// Returns the total units received from the ledger.
     pub fn granted_seen(&self) -> u64 {
         self.granted_seen
     }
 
-    /// Returns true if nothing is left that could still move.
+    /// Returns true if the shard has no free, reserved or cooling units, and may mint none.
     pub fn is_drained(&self) -> bool {
         self.free() == 0 && self.reserved == 0 && self.cooling.is_empty() && self.soft.is_none()
     }
 
-    /// Holds `amount`; `false`, and nothing changed, if the period is over or so many are not free.
+    /// Reserves `amount`. Returns false and changes nothing if the period is over or too few units are free.
     pub fn reserve(&mut self, amount: u64, now: Timestamp) -> bool {
         let can = now < self.span.until && amount <= self.free();
         if can {
@@ -267,8 +270,8 @@ impl EscrowAccount {
         can
     }
 
-    /// Spends `amount` that no reservation holds; `false`, and nothing changed, if the period is not on or so many are not
-    /// free (of a soft account: not known to be left).
+    /// Spends `amount` without a reservation.
+    /// Returns false and changes nothing outside the period, or if too few units are left.
     pub fn spend(&mut self, amount: u64, now: Timestamp) -> bool {
         if self.span.contains(now) && self.left().is_some_and(|left| amount <= left) {
             self.minted += amount.saturating_sub(self.free());
@@ -280,7 +283,7 @@ impl EscrowAccount {
         can
     }
 
-    /// Turns held units into spent ones: in this account, also after its period.
+    /// Turns reserved units into spent units, even after the account's period has ended.
     pub fn confirm(&mut self, amount: u64, now: Timestamp) {
         let amount = amount.min(self.reserved);
         self.reserved -= amount;
@@ -321,7 +324,7 @@ impl EscrowAccount {
         }
     }
 
-    /// Lets held units go.
+    /// Makes reserved units free again.
     pub fn release(&mut self, amount: u64, now: Timestamp) {
         self.reserved -= amount.min(self.reserved);
         self.advance_time(now);
@@ -349,7 +352,7 @@ impl EscrowAccount {
         end.into_iter().chain(cooled).min()
     }
 
-    /// The report to the ledger.
+    /// Returns the shard's report to the ledger about this account.
     pub fn report(&self, account: AccountId, now: Timestamp) -> EscrowReport {
         EscrowReport {
             account,
@@ -367,7 +370,8 @@ impl EscrowAccount {
         }
     }
 
-    /// Units to ask for: none while more than half of the last grant is free, and none of a soft account.
+    /// Returns the number of units to request: 0 for a soft or ended account, or while over half of the last grant is
+    /// free.
     pub fn wish(&self, now: Timestamp) -> u64 {
         if self.soft.is_some() || now >= self.span.until || self.free() > self.last_grant / 2 {
             return 0;
@@ -375,7 +379,7 @@ impl EscrowAccount {
         self.last_grant.saturating_sub(self.free()).max(self.unit)
     }
 
-    /// Returns true if the parts fit into the whole: of bytes from outside, nothing is taken for granted.
+    /// Returns true if the account's totals are consistent. Used to validate decoded bytes.
     pub(crate) fn is_sound(&self) -> bool {
         let cooling: i128 = self.cooling.iter().map(|(_, units)| i128::from(*units)).sum();
         let free = (self.out() - i128::from(self.reserved) - cooling).saturating_sub(self.spent);

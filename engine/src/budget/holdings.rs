@@ -10,34 +10,34 @@ use crate::budget::pacing::Verdict;
 use crate::keys::ShardId;
 use crate::time::Timestamp;
 
-/// Sums over the accounts of a ledger in which something can still move, in whole actions: units and money add up in these.
-/// What shards hold is by their last reports.
+/// Sums over all accounts that are not closed, based on the shards' last reports.
+/// The sums count whole actions, so that caps in units and budgets in money can be added.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Holdings {
     /// Number of accounts.
     pub accounts: u64,
     /// Number of accounts that have no action left to take.
     pub exhausted: u64,
-    /// Actions left with the ledger.
+    /// Actions left in the ledger's pools.
     pub pool: u64,
-    /// Actions on their way between ledger and shards, or not reported yet.
+    /// Actions in transit between the ledger and the shards, or not reported yet.
     pub in_flight: u64,
     /// Actions that shards may take.
     pub free: u64,
-    /// Actions held for propositions that were not shown yet.
+    /// Actions reserved for propositions that have not been shown yet.
     pub reserved: u64,
-    /// Actions counted.
+    /// Actions that have been spent.
     pub spent: u64,
-    /// Number of paced accounts whose offer runs, and that are on plan.
+    /// Number of running paced accounts that are on plan.
     pub on_plan: u64,
-    /// The same that have ended, or will end, hours early.
+    /// Number of running paced accounts that have run out, or will run out, hours early.
     pub ending_early: u64,
-    /// The same that will stay partly unused.
+    /// Number of running paced accounts that will stay partly unused.
     pub staying_unused: u64,
 }
 
 impl Holdings {
-    /// O(accounts × shards).
+    /// Computes the sums over the ledger's accounts. O(accounts × shards).
     pub fn of(ledger: &Ledger, now: Timestamp) -> Self {
         let mut sums = Holdings::default();
         for (_, account) in ledger.accounts().filter(|(_, account)| account.state() != AccountState::Closed) {
@@ -78,27 +78,27 @@ impl Holdings {
 /// Units that shards were granted and have not counted. Used to find stranded units.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Grants {
-    /// Actions that each shard has, or will have when it hears of them.
+    /// Unspent actions by shard, including grants that are still in transit.
     pub with: BTreeMap<ShardId, u64>,
-    /// Grants that it has not reported to have.
+    /// Grants whose receipt the shard has not confirmed.
     pub unseen: Vec<Unseen>,
 }
 
-/// Units on their way to a shard, or reports of them on their way back.
+/// A grant whose receipt a shard has not confirmed. Either the grant or the confirmation is in transit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Unseen {
     /// The account that the units belong to.
     pub account: AccountId,
-    /// To which shard.
+    /// The shard that the units were granted to.
     pub shard: ShardId,
-    /// All that it was ever granted of the account, with these.
+    /// Total units of the account granted to the shard, including the unconfirmed ones.
     pub granted: u64,
-    /// Actions that it has not reported to have.
+    /// Number of granted actions that the shard has not confirmed.
     pub actions: u64,
 }
 
 impl Grants {
-    /// With the first `most` of the grants that were not seen. O(accounts × shards).
+    /// Collects the ledger's unspent grants, and lists up to `most` unconfirmed ones. O(accounts × shards).
     pub fn of(ledger: &Ledger, most: usize) -> Self {
         let mut grants = Grants::default();
         for (id, account) in ledger.accounts().filter(|(_, account)| account.state() != AccountState::Closed) {

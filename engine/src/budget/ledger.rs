@@ -17,11 +17,13 @@ use crate::time::{Span, Timestamp};
 
 pub use audit::Discrepancy;
 
-/// All global accounts. Invariant: for each, `pool + in flight + Σ shards (free + reserved + spent) = limit`; the giver
-/// subtracts before the receiver adds, so a fault can strand units for a while and never make one.
+/// All global accounts.
 ///
-/// In a soft account shards count first and tell afterward (docs/adr/0014): what they have not told yet is in flight with a
-/// minus, and pool may be negative: by what the limit was overshot.
+/// Invariant: `pool + in flight + Σ shards (free + reserved + spent) = limit` for each account.
+/// The sender subtracts before the receiver adds, so a fault can strand units for a while but never create one.
+///
+/// In a soft account, shards count first and report afterward (docs/adr/0014). Unreported units make the amount in
+/// flight negative, and a negative pool is the amount by which the limit was exceeded.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Ledger {
     accounts: BTreeMap<AccountId, Account>,
@@ -36,12 +38,12 @@ pub struct Account {
     cooling_ms: i64,
     state: AccountState,
     shards: BTreeMap<ShardId, Given>,
-    /// Shards that asked while the pool had nothing, and until when that counts: others are asked to give back. Who still
-    /// wants units asks again; one that no longer does must not keep them from those who do.
+    /// Shards that asked for units while the pool was empty, each with the expiry time of its request.
+    /// Until then, the ledger recalls spare units from the other shards.
     starving: BTreeMap<ShardId, Timestamp>,
-    /// Shards count without units in hand.
+    /// True if the cap is soft: shards count actions without a grant.
     soft: bool,
-    /// Rises with every edit of limit, unit, enforcement and pacing, and with every audit.
+    /// Version of the terms. It rises with every audit and every edit of limit, unit, enforcement or pacing.
     version: u32,
     pacer: Option<Box<Pacer>>,
 }
@@ -49,53 +51,54 @@ pub struct Account {
 /// The parameters with which an account is opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Terms {
-    /// Units, or micro-units of money.
+    /// The cap's limit, in units or micro-units of money.
     pub limit: u64,
-    /// Its period.
+    /// The period that the account covers.
     pub span: Span,
-    /// Units one action takes: grants are multiples of it.
+    /// The amount that one action takes. Grants are multiples of this amount.
     pub unit: u64,
-    /// Rolling window after which a spent unit is free again; 0 = never.
+    /// Length of the rolling window after which a spent unit is free again, in milliseconds; 0 for no window.
     pub cooling_ms: i64,
-    /// True if it only counts: shards need no units, and the limit may be overshot.
+    /// True if the cap is soft: shards need no grants, and the limit may be exceeded.
     pub soft: bool,
 }
 
 /// The lifecycle state of an account.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum AccountState {
-    /// Units are granted while its period lasts.
+    /// The account grants units until its period ends.
     Open,
-    /// Ended, or its cap is gone: nothing is granted, what returns is booked.
+    /// The period has ended or the cap was deleted. The account grants nothing, but still books returned units.
     Closing,
-    /// No shard holds anything that could still move.
+    /// The account is settled: no shard has free or reserved units.
     Closed,
 }
 
-/// Totals between the ledger and one shard.
+/// The running totals of the units that the ledger has exchanged with one shard.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 struct Given {
     granted: u64,
     returned_seen: u64,
     minted_seen: u64,
     last: Option<EscrowReport>,
-    /// The ledger cannot vouch for the shard's totals, because the cap is or was soft, or is audited. A strict report under the current terms ends that.
+    /// True if the ledger cannot trust the shard's totals, because the cap is or was soft, or is being audited.
+    /// A strict report under the current terms clears the flag.
     loose: bool,
 }
 
 /// The reason why the ledger refused an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LedgerError {
-    /// An account is opened once.
+    /// The account exists already.
     #[error("account is already open")]
     AlreadyOpen,
-    /// Periods of one cap never overlap and their numbers rise.
+    /// The new period overlaps or precedes an existing period of the same cap.
     #[error("account overlaps or precedes one of the same cap")]
     OutOfOrder,
     /// The stored plan of a paced account does not fit its timetable.
     #[error("account has a broken pacing plan")]
     BrokenPlan,
-    /// No such account.
+    /// The account does not exist.
     #[error("no such account")]
     Unknown,
     /// A shard contradicts the ledger.
@@ -106,32 +109,32 @@ pub enum LedgerError {
 /// The distribution of an account's units, as the ledger and the shards see it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Whereabouts {
-    /// With the ledger; negative after a limit was lowered below what is out, or a soft one was overshot.
+    /// Units in the ledger's pool. Negative after the limit was lowered too far, or a soft limit was exceeded.
     pub pool: i128,
-    /// Granted and not received, or returned and not booked; less what a soft account counted and has not reported.
+    /// Units granted but not received, or returned but not booked, minus the unreported units of a soft account.
     pub in_flight: i128,
-    /// Free in shards.
+    /// Units that shards hold and may still take.
     pub free: i128,
-    /// Held by reservations.
+    /// Units held by reservations.
     pub reserved: i128,
-    /// Counted.
+    /// Units that have been spent.
     pub spent: i128,
 }
 
 impl Whereabouts {
-    /// Sum: equals the limit, always.
+    /// Returns the sum of all parts, which always equals the account's limit.
     pub fn total(&self) -> i128 {
         self.pool + self.in_flight + self.free + self.reserved + self.spent
     }
 }
 
-/// An action takes one unit at least, whatever its price.
+/// Returns the amount that one action takes under these terms, which is at least 1.
 fn unit_of(terms: Terms) -> NonZeroU64 {
     NonZeroU64::new(terms.unit).unwrap_or(NonZeroU64::MIN)
 }
 
 impl Account {
-    /// One that nobody was granted anything of.
+    /// Creates an open account that has granted nothing yet.
     fn new(terms: Terms) -> Self {
         Account {
             limit: terms.limit,
@@ -147,22 +150,22 @@ impl Account {
         }
     }
 
-    /// Units with the ledger; negative while shards hold more than a lowered limit, or counted more than a soft one.
+    /// Returns the units in the ledger's pool. Negative while shards exceed a lowered or soft limit.
     pub fn pool(&self) -> i128 {
         i128::from(self.limit) - self.shards.values().map(Given::out).sum::<i128>()
     }
 
-    /// Limit in force.
+    /// Returns the account's current limit.
     pub fn limit(&self) -> u64 {
         self.limit
     }
 
-    /// Price of one action.
+    /// Returns the amount that one action takes: 1, or its cost in micro-units.
     pub fn unit(&self) -> u64 {
         self.unit.get()
     }
 
-    /// Its period.
+    /// Returns the period that the account covers.
     pub fn span(&self) -> Span {
         self.span
     }
@@ -172,17 +175,17 @@ impl Account {
         self.state
     }
 
-    /// Returns true if shards count without units in hand.
+    /// Returns true if the cap is soft, so that shards count actions without a grant.
     pub fn is_soft(&self) -> bool {
         self.soft
     }
 
-    /// Counts the edits of its terms.
+    /// Returns the version of the account's terms, which rises with each edit.
     pub fn version(&self) -> u32 {
         self.version
     }
 
-    /// Returns true if not one action is left with the ledger.
+    /// Returns true if the pool cannot pay for one more action.
     pub fn is_used_up(&self) -> bool {
         self.pool() < i128::from(self.unit.get())
     }
@@ -195,13 +198,13 @@ impl Account {
         })
     }
 
-    /// Units that shards hold beyond a lowered limit and have not given back, or counted beyond a soft one.
+    /// Returns the units by which the shards exceed a lowered or soft limit.
     pub fn over_by(&self) -> u64 {
         u64::try_from((-self.pool()).max(0)).unwrap_or(u64::MAX)
     }
 
-    /// Units of one grant: `max(1, pool / (4 × active shards))`, in whole actions; 0 when not one action is left. While
-    /// shards may count without units nobody knows what is left. A paced account shares out only its pacer's allowance.
+    /// Returns the size of one grant: `max(1, pool / (4 × active shards))` whole actions, limited by the pacer's
+    /// allowance. Returns 0 if the pool cannot pay for one action, or while shards may count without a grant.
     pub fn grant_size(&self, active_shards: u64, now: Timestamp) -> u64 {
         if self.soft || self.shards.values().any(|given| given.loose) {
             return 0;
@@ -215,12 +218,12 @@ impl Account {
         (share / unit * unit).max(unit)
     }
 
-    /// Last reports of the shards.
+    /// Returns each shard's last report.
     pub fn reports(&self) -> impl Iterator<Item = (ShardId, &EscrowReport)> {
         self.shards.iter().filter_map(|(shard, given)| Some((*shard, given.last.as_ref()?)))
     }
 
-    /// Every shard that hears of a soft account may count in it.
+    /// For a soft account, marks every shard as one that may count without a grant.
     fn loosen(&mut self, shards: u16) {
         for shard in (0..shards).filter(|_| self.soft).map(ShardId) {
             self.shards.entry(shard).or_default().loose = true;
@@ -249,11 +252,11 @@ impl Account {
 /// Totals that the ledger knows of one shard.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Totals {
-    /// Ever granted.
+    /// Total units granted to the shard.
     pub granted: u64,
-    /// Ever returned, as reported.
+    /// Total units that the shard has reported as returned.
     pub returned: u64,
-    /// Ever counted without a unit in hand, as reported.
+    /// Total units that the shard has reported as counted without a grant.
     pub minted: u64,
 }
 
@@ -262,17 +265,17 @@ impl Given {
         i128::from(self.granted) + i128::from(self.minted_seen) - i128::from(self.returned_seen)
     }
 
-    /// Returns true if the shard has reported that it has all it was granted.
+    /// Returns true if the shard has confirmed the receipt of all its grants.
     fn is_received(&self) -> bool {
         self.last.map_or(0, |last| last.granted_seen) == self.granted
     }
 
-    /// Returns true if nothing of the account is left with the shard that could still move.
+    /// Returns true if the shard's part of the account is settled, so that it no longer keeps the account from closing.
     fn is_over(&self) -> bool {
         !self.loose && (self.granted == 0 && self.minted_seen == 0 || self.is_drained())
     }
 
-    /// Nothing in flight, free, held or cooling.
+    /// Returns true if the shard's last report shows no units in flight, free or reserved.
     fn is_drained(&self) -> bool {
         self.last.is_some_and(|last| {
             last.granted_seen == self.granted
@@ -285,20 +288,20 @@ impl Given {
 }
 
 impl Ledger {
-    /// Opens an account in which so many `shards` will take units.
+    /// Opens an account in a cluster with the given number of `shards`.
     ///
     /// # Errors
-    /// If it exists, or does not come after the last account of its cap.
+    /// Fails if the account exists, or does not follow the last account of its cap.
     pub fn open(&mut self, id: AccountId, terms: Terms, shards: u16) -> Result<(), LedgerError> {
         let mut account = Account::new(terms);
         account.loosen(shards);
         self.restore(id, account)
     }
 
-    /// Takes an account as [`Ledger::accounts`] showed it, later periods of a cap after earlier ones.
+    /// Restores a stored account. Restore the periods of one cap in order.
     ///
     /// # Errors
-    /// If it exists, does not come after the last account of its cap, or has a broken plan.
+    /// Fails if the account exists, does not follow the last account of its cap, or has a broken pacing plan.
     pub fn restore(&mut self, id: AccountId, account: Account) -> Result<(), LedgerError> {
         if account.pacer().is_some_and(|pacer| !pacer.is_sound()) {
             return Err(LedgerError::BrokenPlan);
@@ -315,17 +318,17 @@ impl Ledger {
         Ok(())
     }
 
-    /// One account.
+    /// Returns the account with this id.
     pub fn account(&self, id: AccountId) -> Option<&Account> {
         self.accounts.get(&id)
     }
 
-    /// All accounts, by id.
+    /// Returns all accounts, ordered by id.
     pub fn accounts(&self) -> impl ExactSizeIterator<Item = (AccountId, &Account)> {
         self.accounts.iter().map(|(id, account)| (*id, account))
     }
 
-    /// Accounts of one cap, oldest first.
+    /// Returns the accounts of one cap, oldest first.
     pub fn accounts_of(
         &self,
         tenant: u32,
@@ -335,12 +338,12 @@ impl Ledger {
         self.accounts.range(first..=AccountId { ordinal: u32::MAX, ..first }).map(|(id, account)| (*id, account))
     }
 
-    /// Grants `shard` units and tells its new total. `granted_seen` is the total the shard has received: while an earlier
-    /// grant is still on its way nothing is added, so asking twice costs nothing. From a pool that is empty nothing is added
-    /// either: then the shard is noted as starving.
+    /// Grants units to `shard`, and returns the message with its new total. `granted_seen` is the total that the shard
+    /// has received. Nothing is added while an earlier grant is in transit, so a repeated request is harmless. If the
+    /// pool is empty, the shard is recorded as waiting for units.
     ///
     /// # Errors
-    /// If there is no such account, or the shard has seen units that were never granted.
+    /// Fails if the account does not exist, or the shard has received units that were never granted.
     pub fn grant(
         &mut self,
         id: AccountId,
@@ -399,11 +402,12 @@ impl Ledger {
         Ok(())
     }
 
-    /// Sets a new limit, a new price of one action (1 for units), and whether the cap is soft; span and window of `terms` are
-    /// not looked at. Raising the limit adds to the pool at once; lowering may leave it negative: nothing is granted then,
-    /// and shards are asked for everything free until it no longer is. A shard that learns of a higher price returns what no
-    /// longer pays for one action. A cap that was soft grants nothing until all `shards` have reported that they know.
-    /// A pacer learns of the new size from the [`Ledger::pace`] that follows.
+    /// Changes an account's limit, cost per action and enforcement. Ignores the period and the window of `terms`.
+    ///
+    /// Raising the limit adds to the pool at once. Lowering it may make the pool negative; the ledger then grants
+    /// nothing and recalls all free units. A shard that learns of a higher cost returns any remainder below that cost.
+    /// A cap that was soft grants nothing until all `shards` have confirmed the change. A pacer learns of the new size
+    /// from the [`Ledger::pace`] that follows.
     ///
     /// # Errors
     /// If there is no such account.
@@ -415,7 +419,7 @@ impl Ledger {
         Ok(())
     }
 
-    /// Ends an account at `at` at the latest: its cap is gone, or its period over.
+    /// Ends an account no later than `at`, because its cap was deleted or its period is over.
     ///
     /// # Errors
     /// If there is no such account.
@@ -466,8 +470,8 @@ impl Ledger {
         })
     }
 
-    /// Shards to ask for units, those first that reported most free: when others starve and the pool is empty, or a limit
-    /// was lowered below what is out. Empty otherwise.
+    /// Returns the shards to recall units from, those with the most free units first. The list is empty unless the
+    /// ledger needs units back, for example because other shards wait or the limit was lowered.
     pub fn recall_plan(&self, id: AccountId, now: Timestamp) -> Vec<ShardId> {
         let Some(account) = self.accounts.get(&id) else { return Vec::new() };
         let mut holders: Vec<(u64, ShardId)> = account
@@ -487,7 +491,7 @@ impl Ledger {
         holders.into_iter().map(|(_, shard)| shard).collect()
     }
 
-    /// Shards that wait for units: to be asked again once the pool has some.
+    /// Returns the shards that are waiting for units because the pool was empty.
     pub fn starving(&self, id: AccountId, now: Timestamp) -> impl Iterator<Item = ShardId> + '_ {
         let starving = self.accounts.get(&id).into_iter().flat_map(|account| &account.starving);
         starving.filter(move |(_, until)| now < **until).map(|(shard, _)| *shard)
@@ -525,8 +529,8 @@ impl Ledger {
         }
     }
 
-    /// Forgets a closed account. Its number is not used again: [`Ledger::open`] needs a higher one while a later account
-    /// of the cap is kept.
+    /// Removes an account if it is closed, and returns true if it was. [`Ledger::open`] rejects the removed number
+    /// while a later account of the cap exists.
     pub fn forget_closed(&mut self, id: AccountId) -> bool {
         let closed = self.accounts.get(&id).is_some_and(|account| account.state == AccountState::Closed);
         if closed {

@@ -6,29 +6,29 @@ use crate::budget::worth::Quote;
 use crate::keys::CapKey;
 use crate::time::Span;
 
-/// One account's totals from the ledger to a shard (cumulative, so loss, doubling and reordering need
-/// nothing more).
+/// A message from the ledger to a shard about one account.
+/// It holds only totals, so it may be lost, duplicated or reordered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct EscrowMessage {
     /// The account that the message is about.
     pub account: AccountId,
-    /// Total ever granted to this shard.
+    /// Total units granted to this shard.
     pub granted: u64,
     /// Period of the account.
     pub span: Span,
-    /// Units of one action (1, or costPerAction in micro-units): smaller rests are returned.
+    /// The amount that one action takes: 1, or `costPerAction` in micro-units. A shard returns any smaller remainder.
     pub unit: u64,
-    /// Rolling window after which a spent unit is free again; 0 = never.
+    /// Length of the rolling window after which a spent unit is free again, in milliseconds; 0 for no window.
     pub cooling_ms: i64,
     /// The units that the ledger recalls.
     pub recall: Recall,
-    /// The ledger has seen everything settled: the shard may forget the account.
+    /// True if the account is settled, so that the shard may delete it.
     pub closed: bool,
-    /// Counts the edits of unit, limit, enforcement and pacing: of two messages the one with the higher number holds.
+    /// Version of the terms (unit, limit, enforcement and pacing). Of two messages, the higher version wins.
     pub version: u32,
-    /// The cap is soft: the shard counts without units in hand, while it knows of something left.
+    /// Present if the cap is soft: the shard then counts actions without a grant until the limit is reached.
     pub soft: Option<SoftTerms>,
-    /// The worth of a unit, if the account is paced. Within one version, the quote with the higher number holds.
+    /// The worth of a unit, if the account is paced. Within one version, the quote with the higher number wins.
     pub quote: Option<Quote>,
 }
 
@@ -42,32 +42,33 @@ impl EscrowMessage {
 /// The figures that a shard needs to detect that a soft account is exhausted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct SoftTerms {
-    /// Limit in force, in units or micro-units of money.
+    /// The cap's current limit, in units or micro-units of money.
     pub limit: u64,
-    /// Total that other shards ever took, as far as they have reported.
+    /// Total units that other shards have taken, according to their reports.
     pub taken_elsewhere: u64,
-    /// Total that they ever gave back.
+    /// Total units that other shards have returned.
     pub returned_elsewhere: u64,
 }
 
 /// The part of a shard's free units that the ledger recalls.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub enum Recall {
-    /// Nothing.
+    /// The shard keeps all its units.
     #[default]
     Nothing,
-    /// Other shards starve, or a paced account finds too many here: all but what was used in the last second.
+    /// The shard keeps as many units as it used in the last second, and returns the rest.
+    /// Sent when other shards wait for units, or when this shard holds too much of a paced account.
     Spare,
-    /// The limit was lowered: all.
+    /// The shard returns all free units, because the limit was lowered or the account has ended.
     All,
 }
 
-/// A global account: one cap in one period. Accounts are per tenant; the tenant's number makes them unique in a shard.
+/// The id of a global account, which stands for one cap of one tenant in one period.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
 pub struct AccountId {
-    /// Tenant's number in the catalog (never reused).
+    /// The tenant's number in the catalog, which is never reused.
     pub tenant: u32,
-    /// Cap.
+    /// The cap that the account belongs to.
     pub cap: CapKey,
     /// Number of the period, counted from 0. It only increases and is never reused.
     pub ordinal: u32,

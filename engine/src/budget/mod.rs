@@ -1,5 +1,5 @@
-//! Global caps as escrow: every unit of a limit is at any moment in exactly one place, the ledger's pool, a
-//! message in flight, or a shard's free, reserved and spent units. Arithmetic only, no messages.
+//! The arithmetic of global caps, which are held in escrow. At any moment, each unit of a limit is in exactly one
+//! place: the ledger's pool, a message in flight, or a shard. This module sends no messages itself.
 
 #[cfg(test)]
 mod tests;

@@ -1,4 +1,4 @@
-//! The syntax tree, flat: nodes in post-order, so that walking it needs no recursion.
+//! The syntax tree of an expression, stored as a list in post-order so that walking it needs no recursion.
 
 use std::fmt::{self, Write};
 
@@ -8,12 +8,12 @@ use super::names::Name;
 use super::numbers;
 use crate::value::Value;
 
-/// A place in the source.
+/// A position in an expression's source text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Position {
-    /// Line, from 1.
+    /// The line number, starting at 1.
     pub line: u32,
-    /// Character in the line, from 1.
+    /// The column in characters, starting at 1.
     pub column: u32,
 }
 
@@ -37,7 +37,7 @@ impl NodeId {
     }
 }
 
-/// One node and where it was written.
+/// A node of the syntax tree, with its position in the source.
 #[derive(Clone, Debug)]
 pub struct Node {
     /// The kind of the node.
@@ -49,33 +49,33 @@ pub struct Node {
 /// The kind of a node.
 #[derive(Clone, Debug, PartialEq)]
 pub enum NodeKind {
-    /// Number, string, boolean or null.
+    /// A literal number, string, boolean or null.
     Literal(Value),
-    /// A name.
+    /// A reference to a value by name, such as `customer.age`.
     Name(Name),
-    /// `[a, b]`.
+    /// A list, such as `[a, b]`.
     List(Vec<NodeId>),
-    /// `!a`, `-a`.
+    /// A unary operation: `!a` or `-a`.
     Unary(UnaryOperator, NodeId),
-    /// `a + b` and its like.
+    /// A binary operation, such as `a + b`.
     Binary(BinaryOperator, NodeId, NodeId),
-    /// `a ? b : c`.
+    /// A conditional: `a ? b : c`.
     Conditional(NodeId, NodeId, NodeId),
-    /// `f(a, b)`, with as many arguments as the function takes.
+    /// A function call, such as `f(a, b)`. The parser has checked the number of arguments.
     Call(Function, Vec<NodeId>),
 }
 
-/// Operators before one operand.
+/// A prefix operator with one operand.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UnaryOperator {
-    /// `!`
+    /// Logical not: `!`.
     Not,
-    /// `-`
+    /// Arithmetic negation: `-`.
     Negate,
 }
 
 impl UnaryOperator {
-    /// As written.
+    /// Returns the operator's symbol in source text.
     pub fn symbol(self) -> char {
         match self {
             UnaryOperator::Not => '!',
@@ -87,38 +87,38 @@ impl UnaryOperator {
 /// Operators between two operands, all left-associative.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BinaryOperator {
-    /// `||`
+    /// Logical or: `||`.
     Or,
-    /// `&&`
+    /// Logical and: `&&`.
     And,
-    /// `==`
+    /// Equality: `==`.
     Equal,
-    /// `!=`
+    /// Inequality: `!=`.
     NotEqual,
-    /// `<`
+    /// Less than: `<`.
     Less,
-    /// `<=`
+    /// Less than or equal: `<=`.
     LessOrEqual,
-    /// `>`
+    /// Greater than: `>`.
     Greater,
-    /// `>=`
+    /// Greater than or equal: `>=`.
     GreaterOrEqual,
-    /// `in`
+    /// Membership in a list: `in`.
     In,
-    /// `+`
+    /// Addition of numbers, or concatenation of strings: `+`.
     Add,
-    /// `-`
+    /// Subtraction: `-`.
     Subtract,
-    /// `*`
+    /// Multiplication: `*`.
     Multiply,
-    /// `/`
+    /// Division: `/`.
     Divide,
-    /// `%`
+    /// Remainder of a division: `%`.
     Remainder,
 }
 
 impl BinaryOperator {
-    /// As written.
+    /// Returns the operator's symbol in source text.
     pub fn symbol(self) -> &'static str {
         match self {
             BinaryOperator::Or => "||",
@@ -155,41 +155,41 @@ impl BinaryOperator {
     }
 }
 
-/// `?:` binds less than every binary operator.
+/// Precedence of `?:`, which is lower than that of every binary operator.
 const CONDITIONAL: u8 = 0;
-/// The binary operators start here.
+/// The lowest precedence of a binary operator.
 pub(super) const LOOSEST: u8 = 1;
-/// Unary operators bind more than every binary one.
+/// Precedence of unary operators, which is higher than that of every binary operator.
 const UNARY: u8 = 7;
 
-/// A parsed expression. Two are equal if they differ in layout only.
+/// A parsed expression. Two expressions are equal if they differ only in layout.
 #[derive(Clone, Debug)]
 pub struct Ast {
     nodes: Vec<Node>,
 }
 
 impl Ast {
-    /// `nodes` in post-order; the last one is the root.
+    /// Creates a tree from `nodes` in post-order. The last node is the root.
     pub(super) fn new(nodes: Vec<Node>) -> Self {
         Ast { nodes }
     }
 
-    /// All nodes, children before their parents.
+    /// Returns all nodes, children before their parents.
     pub fn nodes(&self) -> &[Node] {
         &self.nodes
     }
 
-    /// The node that the others hang from.
+    /// Returns the root node's id.
     pub fn root(&self) -> NodeId {
         NodeId::new(self.nodes.len() - 1)
     }
 
-    /// One node.
+    /// Returns the node with this id.
     pub fn node(&self, id: NodeId) -> &Node {
         &self.nodes[id.index()]
     }
 
-    /// Every name, once per occurrence, in the order written.
+    /// Returns every name in the expression, once per occurrence, in source order.
     pub fn names(&self) -> impl Iterator<Item = &Name> {
         self.nodes.iter().filter_map(|node| if let NodeKind::Name(name) = &node.kind { Some(name) } else { None })
     }
@@ -199,7 +199,7 @@ impl Ast {
         fmt::from_fn(|out| self.write(id, CONDITIONAL, out)).to_string()
     }
 
-    /// Writes `id`, in parentheses if it binds less than its surroundings ask.
+    /// Writes the node `id`, in parentheses if its precedence is below `least`.
     fn write(&self, id: NodeId, least: u8, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let kind = &self.node(id).kind;
         let binds = match kind {
@@ -267,7 +267,7 @@ impl PartialEq for Ast {
 }
 
 impl fmt::Display for Ast {
-    /// Canonical layout: one space around binary operators, no needless parentheses. Parses back to an equal tree.
+    /// Writes the expression in canonical layout, without needless parentheses. The text parses to an equal tree.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.write(self.root(), CONDITIONAL, f)
     }

@@ -1,4 +1,4 @@
-//! Type errors that can be known before any value is.
+//! The static type checker for expressions.
 
 use std::fmt;
 
@@ -11,7 +11,7 @@ use crate::value::Value;
 /// The static type of a value. Null is a member of every type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Type {
-    /// Nothing is known.
+    /// The type is unknown until evaluation.
     Any,
     /// A number.
     Number,
@@ -21,12 +21,12 @@ pub enum Type {
     Bool,
     /// A list.
     List,
-    /// Always null.
+    /// The value is always null.
     Null,
 }
 
 impl Type {
-    /// Returns true if a value of this type can be one of `other`.
+    /// Returns true if a value of this type can also have the type `other`.
     pub fn fits(self, other: Type) -> bool {
         self == other || matches!(self, Type::Any | Type::Null) || matches!(other, Type::Any | Type::Null)
     }
@@ -40,7 +40,7 @@ impl Type {
         }
     }
 
-    /// The type of a value.
+    /// Returns the type of a value.
     pub fn of(value: &Value) -> Type {
         match value {
             Value::Null => Type::Null,
@@ -66,23 +66,22 @@ impl fmt::Display for Type {
     }
 }
 
-/// An operation on values that it never takes.
+/// An operation whose operands have types that it never accepts.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("line {line}, column {column}: {message}")]
 pub struct TypeError {
-    /// Line, from 1.
+    /// The line of the error, starting at 1.
     pub line: u32,
-    /// Character in the line, from 1.
+    /// The column of the error in characters, starting at 1.
     pub column: u32,
     /// Description of the error, as a lower-case sentence without a full stop.
     pub message: String,
 }
 
-/// The type of `ast`, given those of its names. Linear in the tree.
+/// Returns the type of `ast`, given the types of its names. Takes linear time.
 ///
 /// # Errors
-/// Every operation that could never yield anything but null, in the order of the
-/// source's operations.
+/// Lists every operation that could only yield null, in source order.
 pub fn check(ast: &Ast, types: &dyn Fn(&Name) -> Type) -> Result<Type, Vec<TypeError>> {
     let mut checker = Checker { ast, known: Vec::with_capacity(ast.nodes().len()), errors: Vec::new() };
     for node in ast.nodes() {
@@ -94,7 +93,7 @@ pub fn check(ast: &Ast, types: &dyn Fn(&Name) -> Type) -> Result<Type, Vec<TypeE
 
 struct Checker<'a> {
     ast: &'a Ast,
-    /// Types of the nodes so far; children come before their parents.
+    /// The types of the nodes checked so far, children before their parents.
     known: Vec<Type>,
     errors: Vec<TypeError>,
 }
@@ -203,7 +202,7 @@ impl Checker<'_> {
         self.known[id.index()]
     }
 
-    /// Notes an error unless the value of `id` can be one of `accepted`.
+    /// Records an error unless the node `id` can have one of the `accepted` types.
     fn require(&mut self, id: NodeId, accepted: &[Type], operator: &str) -> bool {
         let found = self.known(id);
         let fits = accepted.iter().any(|accepted| found.fits(*accepted));
@@ -215,7 +214,7 @@ impl Checker<'_> {
         fits
     }
 
-    /// Notes an error unless both sides can be of one type.
+    /// Records an error unless both operands can have the same type.
     fn require_alike(&mut self, left: NodeId, right: NodeId, operator: &str, position: Position) {
         let (left, right) = (self.known(left), self.known(right));
         if !left.fits(right) {

@@ -1,4 +1,4 @@
-//! A tree to flat code: names become slots, literal parts become their values.
+//! Compiles a syntax tree to flat code. Names become slots, and constant subexpressions become values.
 
 use std::borrow::Cow;
 
@@ -16,7 +16,7 @@ use crate::value::Value;
 pub enum Source {
     /// A fact of the request or the profile.
     Fact(Slot),
-    /// A field of the offer, by an index of the caller's.
+    /// A field of the offer, identified by an index that the resolver chooses.
     Offer(u16),
     /// A value that is the same in every decision; null for an unknown name.
     Constant(Value),
@@ -31,27 +31,27 @@ pub trait Resolver {
 /// One step of a program. Jumps go forward only, so a program always ends.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Instruction {
-    /// Push a constant.
+    /// Pushes a constant onto the stack.
     Constant(u16),
-    /// Push a fact.
+    /// Pushes a fact of the request or the profile onto the stack.
     Fact(Slot),
-    /// Push a field of the offer.
+    /// Pushes a field of the offer onto the stack.
     Offer(u16),
-    /// Pop one, push the result.
+    /// Pops one operand, and pushes the operator's result.
     Unary(UnaryOperator),
-    /// Pop two, push the result.
+    /// Pops two operands, and pushes the operator's result.
     Binary(BinaryOperator),
-    /// Pop so many, push a list of them.
+    /// Pops the given number of values, and pushes them as one list.
     List(u16),
-    /// Pop so many, push the result.
+    /// Pops the given number of arguments, and pushes the function's result.
     Call(Function, u16),
-    /// If the top is this boolean, keep it and jump.
+    /// Jumps if the top of the stack is the given boolean, and leaves the stack unchanged.
     KeepIf(bool, u16),
-    /// If the top is not null, keep it and jump, else pop it.
+    /// Jumps if the top of the stack is not null. Otherwise pops the null.
     KeepIfPresent(u16),
-    /// Pop; jump unless it was true.
+    /// Pops a value, and jumps unless the value is true.
     JumpUnlessTrue(u16),
-    /// Jump.
+    /// Jumps to the given instruction.
     Jump(u16),
 }
 
@@ -66,27 +66,27 @@ pub struct Program {
 }
 
 impl Program {
-    /// Returns true if its value can differ from offer to offer: it reads a field of the offer.
+    /// Returns true if the program reads a field of the offer, so that its value can differ between offers.
     pub fn reads_offer(&self) -> bool {
         !self.offer_fields.is_empty()
     }
 
-    /// Returns true if its value depends on the time of the decision.
+    /// Returns true if the program's value depends on the time of the decision.
     pub fn reads_time(&self) -> bool {
         self.reads_time
     }
 
-    /// The facts it reads, ascending, each once.
+    /// Returns the facts that the program reads, sorted and without duplicates.
     pub fn facts(&self) -> &[Slot] {
         &self.facts
     }
 
-    /// The offer fields it reads, ascending, each once.
+    /// Returns the offer fields that the program reads, sorted and without duplicates.
     pub fn offer_fields(&self) -> &[u16] {
         &self.offer_fields
     }
 
-    /// Its value, if that is known without an environment.
+    /// Returns the program's value, if it is a constant.
     pub fn constant(&self) -> Option<&Value> {
         match self.code[..] {
             [Instruction::Constant(index)] => self.constants.get(usize::from(index)),
@@ -103,12 +103,12 @@ impl Program {
     }
 }
 
-/// Compiles `ast`. Whatever parses compiles; operations that [`check`](super::check()) would refuse yield null.
+/// Compiles `ast`. This cannot fail: operations that [`check`](super::check()) would reject yield null.
 pub fn compile(ast: &Ast, resolver: &mut dyn Resolver) -> Program {
     compile_with(ast, resolver, Folding::On)
 }
 
-/// The switch for computing parts without names at compile time. Off exists so that a test can compare.
+/// Whether the compiler folds constants. Tests turn folding off to compare the results.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Folding {
     On,
@@ -142,17 +142,17 @@ pub(super) fn compile_with(ast: &Ast, resolver: &mut dyn Resolver, folding: Fold
     emitter.finish()
 }
 
-/// The compiler's knowledge of a node.
+/// What the compiler knows about a node's value.
 enum Part {
-    /// Its value.
+    /// The value is a constant.
     Known(Value),
-    /// It is one read.
+    /// The value comes from a single read of a fact or an offer field.
     Read(Instruction),
-    /// It must be computed.
+    /// The value must be computed at run time.
     Computed,
 }
 
-/// The value of an operation, if its operands determine it.
+/// Returns the value of an operation, if its constant operands determine it.
 fn fold(operation: &NodeKind, parts: &[Part]) -> Option<Value> {
     let known = |id: NodeId| match &parts[id.index()] {
         Part::Known(value) => Some(value),
@@ -190,7 +190,7 @@ fn has_date(value: &Value) -> bool {
     }
 }
 
-/// The value of an operation that one operand decides whatever the other one is.
+/// Returns the value of an operation if `operand` alone determines it, as in `true || x`.
 fn absorb(operator: BinaryOperator, operand: &Value) -> Option<Value> {
     let decides = match operator {
         BinaryOperator::Or => *operand == Value::Bool(true),
@@ -352,7 +352,7 @@ impl Emitter<'_> {
     }
 }
 
-/// A jump that is emitted and not yet aimed.
+/// An emitted jump whose target is not set yet.
 struct Jump {
     at: usize,
     to: fn(u16) -> Instruction,
@@ -364,7 +364,7 @@ fn distinct<T: Ord>(mut items: Vec<T>) -> Vec<T> {
     items
 }
 
-/// Counts of a program: at most two instructions a node, so they fit with room to spare.
+/// Converts an index or count to `u16`. A program has at most two instructions per node, so it always fits.
 fn small(count: usize) -> u16 {
     u16::try_from(count).expect("a program is smaller than 2 × NODES_MAX")
 }

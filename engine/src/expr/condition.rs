@@ -1,4 +1,5 @@
-//! `operator value`: the test that rules, filters, policies and metrics put to one attribute (docs/reference/conditions.md).
+//! Conditions: the tests that rules, filters, policies and metrics apply to one attribute
+//! (docs/reference/conditions.md).
 
 use std::cmp::Ordering;
 
@@ -10,18 +11,18 @@ use crate::value::Value;
 /// A test of one attribute, such as `not_in ["self_excluded"]`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Condition {
-    /// The comparison.
+    /// The comparison operator.
     pub operator: Operator,
-    /// Its right side. Null for `exists` and `not_exists`.
+    /// The value to compare the attribute with. Null for `exists` and `not_exists`.
     pub expected: Value,
     /// The result for a missing attribute.
     pub on_missing: OnMissing,
-    /// Texts that differ by case alone are equal.
+    /// True if texts that differ only in case count as equal.
     pub ignore_case: bool,
 }
 
 impl Condition {
-    /// A case-sensitive condition that a missing attribute fails.
+    /// Creates a case-sensitive condition that fails for a missing attribute.
     pub fn new(operator: Operator, expected: &Value) -> Self {
         Condition { operator, expected: expected.clone(), on_missing: OnMissing::Fail, ignore_case: false }
     }
@@ -32,7 +33,7 @@ impl Condition {
         self.test(actual, calendar) == Some(true)
     }
 
-    /// Tests `actual`. `None` is unknown: it is missing, or of another type.
+    /// Tests `actual` against the condition. Returns `None` (unknown) if the value is missing or has another type.
     pub fn test(&self, actual: &Value, calendar: &Calendar) -> Option<bool> {
         if !matches!(self.operator, Operator::Exists | Operator::NotExists) {
             if actual.is_missing() {

@@ -1,4 +1,4 @@
-//! Running a [`Program`]. Nothing throws: what can not be computed is null.
+//! Evaluates a [`Program`]. Evaluation never fails: a value that cannot be computed is null.
 
 use std::borrow::Cow;
 use std::cmp::Ordering;
@@ -16,36 +16,36 @@ use crate::keys::Slot;
 use crate::time::Timestamp;
 use crate::value::Value;
 
-/// Steps of calling a function, beside those of reading its texts.
+/// Steps that a function call costs, in addition to the steps for reading its text arguments.
 const CALL_STEPS: u64 = 2;
 
 /// Supplies the inputs of a program. A missing input is null.
 pub trait Environment {
-    /// A fact of the request or the profile.
+    /// Returns a fact of the request or the profile.
     fn fact(&self, slot: Slot) -> &Value;
 
-    /// A field of the offer at hand, by the index that the resolver gave it.
+    /// Returns a field of the current offer, by the index that the resolver gave the field.
     fn offer(&self, field: u16) -> Value;
 
-    /// The time of the decision.
+    /// Returns the time of the decision.
     fn now(&self) -> Timestamp;
-    /// The tenant's calendar, for dates without a zone.
+    /// Returns the tenant's calendar, for dates without a zone.
     fn calendar(&self) -> &Calendar;
-    /// The budget that evaluations pay from, if there is one.
+    /// Returns the work budget that evaluation is charged to, if there is one.
     fn meter(&self) -> Option<&Meter> {
         None
     }
 }
 
-/// An operand in flight. Copied freely: what needs an owner is lent by program and environment, or kept by the machine.
+/// A value on the evaluator's stack. It is cheap to copy, because texts, lists and maps are only referenced.
 #[derive(Clone, Copy)]
 enum Operand<'a> {
     Null,
     Bool(bool),
     Number(f64),
-    /// Text, list or map of a constant or a fact.
+    /// A text, list or map borrowed from a constant or a fact.
     Lent(&'a Value),
-    /// Text, list or map that the machine holds.
+    /// The index of a text, list or map that the evaluator owns.
     Kept(usize),
 }
 
@@ -59,7 +59,7 @@ impl<'a> Operand<'a> {
         }
     }
 
-    /// A flag or a number. Anything else gives null.
+    /// Converts a boolean or a number to an operand. Any other value gives null.
     fn scalar(value: &Value) -> Self {
         match value {
             Value::Bool(flag) => Operand::Bool(*flag),
@@ -73,7 +73,7 @@ impl<'a> Operand<'a> {
     }
 }
 
-/// A stack of operands. Programs that need more of it than this are rare, and then it moves to the heap.
+/// The stack machine that evaluates a program. The stack moves to the heap only for rare, deep programs.
 struct Machine<'a> {
     stack: SmallVec<[Operand<'a>; 16]>,
     kept: SmallVec<[Value; 2]>,
@@ -81,7 +81,7 @@ struct Machine<'a> {
 }
 
 impl<'a> Machine<'a> {
-    /// Returns false if the budget is exceeded.
+    /// Charges `steps` to the work budget. Returns false if the budget is exceeded.
     fn pay(&self, steps: impl FnOnce() -> u64) -> bool {
         self.meter.is_none_or(|meter| !meter.is_exceeded() && meter.spend(steps()))
     }
@@ -148,7 +148,7 @@ impl<'a> Machine<'a> {
         self.push(result);
     }
 
-    /// Most operations are on two numbers: their result takes the place of the left one.
+    /// Applies a binary operator to the top two operands, with a fast path for two numbers.
     #[inline(always)]
     fn binary(&mut self, operator: BinaryOperator, calendar: &Calendar) {
         let right = self.pop();
@@ -199,7 +199,7 @@ impl<'a> Machine<'a> {
         self.push(Value::List(items));
     }
 
-    /// The result of a program. One that is beyond the limits of expressions is null.
+    /// Pops the program's result. A result that exceeds the size limits of expressions becomes null.
     #[inline(always)]
     fn result(&mut self) -> Value {
         let value = match self.pop() {
@@ -215,7 +215,7 @@ impl<'a> Machine<'a> {
 }
 
 impl Program {
-    /// The value of the expression. Linear in the code; allocates only where text or a list is made.
+    /// Evaluates the expression in time linear in its code. Allocates only to build a text or a list.
     pub fn eval<E: Environment + ?Sized>(&self, environment: &E) -> Value {
         let mut machine = Machine { stack: SmallVec::new(), kept: SmallVec::new(), meter: environment.meter() };
         if !machine.pay(|| self.code().len() as u64) {
@@ -260,7 +260,7 @@ impl Program {
     }
 }
 
-/// Returns true if a value is within what expressions yield. O([`LIST_VALUES_MAX`]).
+/// Returns true if a value is within the size limits for an expression's result. O([`LIST_VALUES_MAX`]).
 pub(super) fn may_be_yielded(value: &Value) -> bool {
     if let Value::Text(text) = value {
         return text.len() <= TEXT_BYTES_MAX;
@@ -268,7 +268,8 @@ pub(super) fn may_be_yielded(value: &Value) -> bool {
     takes_at_most(value, LIST_DEPTH_MAX, &mut { LIST_VALUES_MAX })
 }
 
-/// Returns true if a list or object holds no more than so many values, no deeper than this; what it holds is counted off.
+/// Returns true if `value` nests at most `depth` deep and contains at most `left` values.
+/// Subtracts its values from `left`.
 fn takes_at_most(value: &Value, depth: usize, left: &mut usize) -> bool {
     let mut fits = |inner: &Value| {
         *left = left.checked_sub(1)?;
@@ -320,7 +321,7 @@ pub(super) fn binary(operator: BinaryOperator, left: &Value, right: &Value, cale
     }
 }
 
-/// Applies a binary operator to numbers. Division by zero is infinite or NaN, and so null.
+/// Applies a binary operator to two numbers. Division by zero gives null.
 #[inline(always)]
 fn numeric(operator: BinaryOperator, left: f64, right: f64) -> Value {
     match operator {
@@ -343,7 +344,7 @@ fn truth(value: &Value) -> Option<bool> {
     if let Value::Bool(flag) = value { Some(*flag) } else { None }
 }
 
-/// Three-valued `||` and `&&`: `decisive` on either side decides, else anything but booleans leaves it open.
+/// Three-valued `||` and `&&`. Returns `decisive` if either side equals it, and otherwise null if a side is unknown.
 fn either(decisive: bool, left: Option<bool>, right: Option<bool>) -> Value {
     match (left, right) {
         (Some(left), _) if left == decisive => Value::Bool(decisive),

@@ -8,7 +8,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use super::numbers;
 use crate::value::Value;
 
-/// All but the unreserved characters of RFC 3986.
+/// The characters to percent-encode: all but the unreserved characters of RFC 3986.
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 pub(super) fn url_encode(value: &Value) -> Option<String> {
@@ -48,7 +48,7 @@ pub(super) fn decimals(count: &Value) -> Option<u8> {
     (0..=10).find(|known| count.as_number() == Some(f64::from(*known)))
 }
 
-/// Finds the locale of a tag such as `de-CH` or `de_ch`, else that of its language.
+/// Returns the locale for a tag such as `de-CH` or `de_ch`. Falls back to the tag's language.
 pub(super) fn locale(tag: &Value) -> Option<Locale> {
     let mut parts = tag.as_text()?.split(['-', '_']);
     let language = parts.next()?.to_ascii_lowercase();

@@ -1,4 +1,4 @@
-//! The functions of the language: one table of names, signatures and meanings.
+//! The functions of the expression language: their names, signatures and implementations.
 
 use std::borrow::Cow;
 use std::ops::RangeInclusive;
@@ -21,43 +21,43 @@ pub enum Function {
     Min,
     /// `max(a, …)`: the largest number.
     Max,
-    /// `round(x[, digits])`: half away from zero.
+    /// `round(x[, digits])`: rounds half away from zero.
     Round,
-    /// `floor(x)`.
+    /// `floor(x)`: rounds down to an integer.
     Floor,
-    /// `ceil(x)`.
+    /// `ceil(x)`: rounds up to an integer.
     Ceil,
-    /// `abs(x)`.
+    /// `abs(x)`: the absolute value.
     Abs,
-    /// `coalesce(a, …)`: the first that is not null.
+    /// `coalesce(a, …)`: the first argument that is not null.
     Coalesce,
-    /// `concat(a, …)`: strings, numbers and booleans one after the other, null as "".
+    /// `concat(a, …)`: joins strings, numbers and booleans into one string, and skips nulls.
     Concat,
-    /// `lower(text)`.
+    /// `lower(text)`: the text in lower case.
     Lower,
-    /// `upper(text)`.
+    /// `upper(text)`: the text in upper case.
     Upper,
-    /// `contains(text, part)` or `contains(list, item)`.
+    /// `contains(text, part)` or `contains(list, item)`: tests for a substring or a list member.
     Contains,
-    /// `startsWith(text, prefix)`.
+    /// `startsWith(text, prefix)`: true if the text begins with the prefix.
     StartsWith,
-    /// `endsWith(text, suffix)`.
+    /// `endsWith(text, suffix)`: true if the text ends with the suffix.
     EndsWith,
-    /// `size(text)` in characters, `size(list)` in items.
+    /// `size(x)`: the number of characters in a text, or of items in a list.
     Size,
-    /// `isNull(x)`.
+    /// `isNull(x)`: true if the value is null.
     IsNull,
-    /// `exists(x)`.
+    /// `exists(x)`: true if the value is not null.
     Exists,
     /// `daysSince(date)`: whole days from the date to now.
     DaysSince,
-    /// `pow(base, exponent)`.
+    /// `pow(base, exponent)`: the base raised to the exponent.
     Pow,
-    /// `ln(x)`.
+    /// `ln(x)`: the natural logarithm.
     Ln,
-    /// `exp(x)`.
+    /// `exp(x)`: e raised to the power x.
     Exp,
-    /// `trim(text)`: without white space at its ends.
+    /// `trim(text)`: the text without leading and trailing white space.
     Trim,
     /// `titleCase(text)`: `ANN-MARIE o'neil` gives `Ann-Marie O'Neil`.
     TitleCase,
@@ -67,11 +67,11 @@ pub enum Function {
     FormatNumber,
     /// `today()`: the date in the tenant's zone.
     Today,
-    /// `day(date)`: 1 to 31.
+    /// `day(date)`: the day of the month, 1 to 31.
     Day,
-    /// `month(date)`: 1 to 12.
+    /// `month(date)`: the month, 1 to 12.
     Month,
-    /// `year(date)`.
+    /// `year(date)`: the year of the date.
     Year,
 }
 
@@ -85,7 +85,7 @@ const SCALAR: Accepts = &[Type::Text, Type::Number, Type::Bool];
 const SIZED: Accepts = &[Type::Text, Type::List];
 
 impl Function {
-    /// Every function.
+    /// All functions of the expression language.
     pub const ALL: [Function; 28] = [
         Function::Min,
         Function::Max,
@@ -117,12 +117,12 @@ impl Function {
         Function::Year,
     ];
 
-    /// The function called `name`, if there is one.
+    /// Returns the function called `name`, if there is one.
     pub fn named(name: &str) -> Option<Self> {
         Function::ALL.into_iter().find(|function| function.name() == name)
     }
 
-    /// Its name.
+    /// Returns the function's name in source text.
     pub fn name(self) -> &'static str {
         match self {
             Function::Min => "min",
@@ -247,12 +247,12 @@ impl Function {
         })
     }
 
-    /// Returns true if it reads the time of the decision, so that equal arguments may give different results.
+    /// Returns true if the function reads the time of the decision, so that equal arguments may give different results.
     pub(super) fn reads_time(self) -> bool {
         matches!(self, Function::DaysSince | Function::Today)
     }
 
-    /// Applies it. A missing argument, or one of the wrong kind, gives null. Only functions that make text allocate.
+    /// Calls the function. A missing or mistyped argument gives null. Only functions that build text allocate.
     pub(super) fn apply(self, arguments: &[Cow<'_, Value>], now: Timestamp, calendar: &Calendar) -> Value {
         let first = || arguments.first().map(|argument| &**argument);
         let second = || arguments.get(1).map(|argument| &**argument);
@@ -331,7 +331,7 @@ fn extreme(arguments: &[Cow<'_, Value>], choose: fn(f64, f64) -> f64) -> Value {
     found.map_or(Value::Null, numbers::value)
 }
 
-/// More places than this, either way, change no number.
+/// The bound to which `round` clamps its decimal places. Larger values, positive or negative, give the same result.
 const PLACES_MAX: f64 = 400.0;
 
 fn round(number: Option<&Value>, places: Option<&Value>) -> Value {
@@ -366,7 +366,7 @@ fn concat(arguments: &[Cow<'_, Value>]) -> Value {
     Value::text(whole)
 }
 
-/// `text` as a value, or null if it is longer than a result may be.
+/// Returns `text` as a value, or null if it exceeds the length limit for results.
 fn short(text: String) -> Value {
     if text.len() > TEXT_BYTES_MAX { Value::Null } else { Value::text(text) }
 }

@@ -1,18 +1,18 @@
-//! Source text to tokens, each with its position.
+//! The lexer: splits an expression's source into tokens with their positions.
 
 use unicode_ident::{is_xid_continue, is_xid_start};
 
 use super::ast::Position;
 use super::parser::SyntaxError;
 
-/// One token.
+/// A token of the expression language.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Token<'s> {
-    /// Digits with optional fraction and exponent; no sign.
+    /// An unsigned number literal, with an optional fraction and exponent.
     Number(&'s str),
-    /// A string with its quotes and escapes.
+    /// A string literal, including its quotes and escapes.
     Text(&'s str),
-    /// A name with dots; parts after the first may start with a digit.
+    /// A dotted name. Parts after the first may start with a digit.
     Name(&'s str),
     True,
     False,
@@ -66,7 +66,7 @@ const SYMBOLS: [(&str, Token<'static>); 21] = [
     ("%", Token::Percent),
 ];
 
-/// A token, as written and where.
+/// A token with its source text and position.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Lexeme<'s> {
     pub(super) token: Token<'s>,
@@ -74,7 +74,7 @@ pub(super) struct Lexeme<'s> {
     pub(super) position: Position,
 }
 
-/// All tokens of `source`, and the position after the last character.
+/// Returns all tokens of `source`, and the position after the last character.
 pub(super) fn tokenize(source: &str) -> Result<(Vec<Lexeme<'_>>, Position), SyntaxError> {
     let mut rest = source.trim_ascii_start();
     let mut lexemes = Vec::new();

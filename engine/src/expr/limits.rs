@@ -1,22 +1,21 @@
 //! Limits on the size of an expression and of its results.
 
-/// Longest source, in bytes.
+/// Maximum length of an expression's source, in bytes.
 pub const SOURCE_BYTES_MAX: usize = 4_096;
 
-/// Deepest nesting: parentheses, calls, lists, unary operators and branches of `?:` around one operand. Chains of binary
-/// operators do not nest.
+/// Maximum nesting of parentheses, calls, lists, unary operators and `?:`. Chains of binary operators do not count.
 pub const DEPTH_MAX: usize = 64;
 
-/// Most nodes of a syntax tree.
+/// Maximum number of nodes in a syntax tree.
 pub const NODES_MAX: usize = 512;
 
-/// Longest string that an expression may yield, in bytes; a longer one is null, a longer literal a syntax error.
+/// Maximum length of a string, in bytes. A longer result is null, and a longer literal is a syntax error.
 pub const TEXT_BYTES_MAX: usize = 1_024;
 
-/// Most values that a list may hold in all, those in lists and objects inside it counted, for an expression to yield it; a larger one is
-/// null. Computed fields build on each other: without it a chain of them, each naming the one before twice, doubles with each.
+/// Maximum number of values in a result list, including nested ones. A larger result is null.
+/// Without this limit, a chain of computed fields could double a list with each field.
 pub const LIST_VALUES_MAX: usize = 1_024;
 
-/// Deepest nesting of a list that an expression may yield, as of the bodies that values come in; a deeper one is null.
+/// Maximum nesting of a result list, the same as for request bodies. A deeper result is null.
 pub const LIST_DEPTH_MAX: usize = 32;
 const _: () = assert!(crate::limits::DECODED_LEVELS_MAX > LIST_DEPTH_MAX);

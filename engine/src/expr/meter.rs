@@ -18,12 +18,12 @@ use crate::value::Value;
 
 /// Bytes of text that one step compares or copies.
 const TEXT_BYTES_PER_STEP: usize = 8;
-/// A shorter list is searched faster than it is looked up.
+/// Minimum length of a list that is worth turning into a hash set. Shorter lists are scanned.
 const SET_ITEMS_MIN: usize = 8;
-/// Hashing a value costs this many comparisons of it.
+/// The cost of hashing a value, as a multiple of the cost of comparing it.
 const HASH_FACTOR: u64 = 4;
 
-/// The thing that steps are spent on.
+/// The part of the catalog, or the stage, that a decision's work is charged to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Spender {
     /// A flow's filters, conditions or formula; `None` is the base flow.
@@ -44,21 +44,21 @@ pub enum Spender {
     Arbitration,
 }
 
-/// The budget of one decision.
+/// The work budget of one decision, counted in steps.
 #[derive(Debug)]
 pub struct Meter {
-    /// Negative once the budget is exceeded.
+    /// The remaining steps. Negative once the budget is exceeded.
     left: Cell<i64>,
-    /// The candidate of a weighted majority vote, and its lead (Boyer and Moore, "MJRTY", 1981).
+    /// The likely top spender and its lead, by a weighted majority vote (Boyer and Moore, "MJRTY", 1981).
     top: Cell<Option<(Spender, i64)>>,
-    /// Long lists by address. The first search scans a list, the second makes a set of it.
+    /// The long lists searched so far, by memory address. The first search scans a list; the second builds a hash set.
     #[expect(clippy::box_collection, reason = "most decisions have none, and then drop one pointer")]
     lists: RefCell<Option<Box<BTreeMap<usize, Searched>>>>,
 }
 
 #[derive(Debug)]
 struct Searched {
-    /// Keeps the address from being used again.
+    /// Keeps the list alive, so that no other list gets its address.
     _list: Arc<[Value]>,
     set: Option<Set>,
 }
@@ -67,7 +67,7 @@ struct Searched {
 enum Set {
     Texts(HashSet<Arc<str>>),
     Numbers(HashSet<u64>),
-    /// Dates, or values of several types. They need [`compare::equal`].
+    /// The list has dates or mixed types, so it must be scanned with [`compare::equal`].
     Mixed,
 }
 
@@ -87,12 +87,12 @@ impl Set {
     }
 }
 
-/// Adding 0 makes −0 and 0 the same.
+/// Returns a number's bits as a hash key. Adding 0 gives −0 and 0 the same bits.
 fn bits(number: f64) -> u64 {
     (number + 0.0).to_bits()
 }
 
-/// Returns the steps that reading all of a value takes.
+/// Returns the number of steps needed to read a whole value.
 pub(crate) fn weight(value: &Value) -> u64 {
     match value {
         Value::Null | Value::Bool(_) | Value::Number(_) => 1,
@@ -102,7 +102,7 @@ pub(crate) fn weight(value: &Value) -> u64 {
     }
 }
 
-/// Returns the steps of comparing two values. It ends at once for different types, and with the shorter of two texts.
+/// Returns the steps needed to compare two values. Different types cost one step, and two texts cost the shorter one.
 pub(super) fn comparison_steps(left: &Value, right: &Value) -> u64 {
     match (left, right) {
         (Value::Text(_), Value::Text(_)) => weight(left).min(weight(right)),
@@ -111,19 +111,19 @@ pub(super) fn comparison_steps(left: &Value, right: &Value) -> u64 {
     }
 }
 
-/// Returns the steps of testing a condition without sets: each member of one side meets all of the other.
+/// Returns the steps needed to test a condition by comparing every member of one side with all of the other.
 pub(crate) fn condition_steps(actual: &Value, expected: &Value) -> u64 {
     weight(actual) + actual.as_list().map_or(1, |items| items.len() as u64) * weight(expected)
 }
 
 impl Meter {
-    /// Exchanges the budgets of two meters. Other facts of the same decision can so spend its steps.
+    /// Swaps the budgets of two meters, so that a second set of facts can spend the same decision's steps.
     pub(crate) fn swap(&self, other: &Meter) {
         self.left.swap(&other.left);
         self.top.swap(&other.top);
     }
 
-    /// A budget of so many steps.
+    /// Creates a budget with the given number of steps.
     pub fn new(steps: u32) -> Self {
         Meter { left: Cell::new(steps.into()), top: Cell::new(None), lists: RefCell::new(None) }
     }
@@ -182,12 +182,12 @@ impl Meter {
         }));
     }
 
-    /// Returns the spender of more than half of the steps. Without such a one it is any that spent late.
+    /// Returns the spender that used more than half of the steps. If none did, returns an arbitrary recent spender.
     pub(crate) fn top_spender(&self) -> Option<Spender> {
         self.top.get().map(|(spender, _)| spender)
     }
 
-    /// As [`compare::has_member`]. From the second search of a list on, it is O(1).
+    /// The metered form of [`compare::has_member`]. Repeated searches of a long list take O(1).
     pub(super) fn has_member(&self, list: &Arc<[Value]>, item: &Value, calendar: &Calendar) -> Option<bool> {
         if list.len() >= SET_ITEMS_MIN && !self.is_exceeded() {
             let mut lists = self.lists.borrow_mut();
@@ -209,13 +209,13 @@ impl Meter {
         is_paid.then(|| compare::has_member(list, item, calendar))?
     }
 
-    /// As [`compare::is_listed`].
+    /// The metered form of [`compare::is_listed`].
     pub(super) fn is_listed(&self, value: &Value, list: &Arc<[Value]>, calendar: &Calendar) -> Option<bool> {
         self.spend(value.as_list().map_or(1, |items| items.len() as u64))
             .then(|| any_value(value, |item| self.has_member(list, item, calendar)))?
     }
 
-    /// As [`Condition::holds`].
+    /// The metered form of [`Condition::holds`].
     pub(crate) fn holds(&self, condition: &Condition, actual: &Value, calendar: &Calendar) -> bool {
         if let (Operator::In | Operator::AnyOf | Operator::NotIn, Value::List(list)) =
             (condition.operator, &condition.expected)
@@ -231,7 +231,7 @@ impl Meter {
             && condition.holds(actual, calendar)
     }
 
-    /// As [`Pattern::is_in`]. At worst, each byte visits each position of the pattern.
+    /// The metered form of [`Pattern::is_in`]. It charges the worst case: each byte visits each pattern position.
     pub(crate) fn matches(&self, pattern: &Pattern, value: &Value) -> bool {
         !self.is_exceeded()
             && self.spend(pattern.positions().saturating_mul(weight(value) * TEXT_BYTES_PER_STEP as u64))

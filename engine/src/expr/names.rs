@@ -1,4 +1,4 @@
-//! Names in expressions: where a value is looked up, and under which path.
+//! Names in expressions, each made of a namespace and a path.
 
 use std::fmt;
 
@@ -19,11 +19,11 @@ pub struct Name {
 /// The part of a name before its first dot.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
 pub enum Namespace {
-    /// Nothing: a custom field of the offer, or a variable the caller knows (`P`, `tau`).
+    /// No prefix: a custom field of the offer, or a variable that the caller defines (`P`, `tau`).
     Bare,
     /// `offer.x`: a built-in field of the offer, else a custom one.
     Offer,
-    /// `customer.x`: an attribute of the profile, overlaid by what enrich loads.
+    /// `customer.x`: an attribute of the profile, or a value that an enrich node has loaded in its place.
     Customer,
     /// `attributes.x`: an attribute of the request.
     Attributes,
@@ -36,7 +36,7 @@ pub enum Namespace {
 }
 
 impl Namespace {
-    /// The prefix as written; `None` for a bare name.
+    /// Returns the namespace's prefix in source text, or `None` for a bare name.
     pub fn prefix(&self) -> Option<&str> {
         match self {
             Namespace::Bare => None,
@@ -64,7 +64,7 @@ impl From<&str> for Name {
 }
 
 impl Name {
-    /// Names a metric, or one of its groups.
+    /// Returns the name of a metric, or of one of the metric's groups.
     pub fn of_metric(metric: &str, group: Option<&str>) -> Self {
         let path = group.map_or_else(|| metric.to_owned(), |group| format!("{metric}.{group}"));
         Name { namespace: Namespace::Metric, path }

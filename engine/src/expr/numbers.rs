@@ -1,18 +1,18 @@
-//! Numbers as people see them: rounding and writing go by the shortest decimal that names the number, so that
-//! `round(2.675, 2)` is 2.68 although the nearest `f64` lies a little below 2.675.
+//! Rounding and formatting of numbers. Both use the shortest decimal that identifies the `f64`, so `round(2.675, 2)` is
+//! 2.68, although the nearest `f64` is slightly below 2.675.
 
 use std::fmt::{self, Write};
 use std::str;
 
 use crate::value::Value;
 
-/// Integers up to here are exact in `f64`, 2^53.
+/// 2^53: all integers up to this value are exact in `f64`.
 const EXACT_INTEGER_MAX: f64 = 9_007_199_254_740_992.0;
 
-/// Significant digits that text keeps of a fraction, as the wire does for computed numbers.
+/// Significant digits kept when a fraction becomes text, the same as for computed numbers in API responses.
 const SIGNIFICANT_DIGITS: i32 = 12;
 
-/// The result of arithmetic: null unless finite, and never the negative zero.
+/// Converts an arithmetic result to a value. Infinity and NaN become null, and −0 becomes 0.
 pub(super) fn value(number: f64) -> Value {
     if number.is_finite() { Value::Number(number + 0.0) } else { Value::Null }
 }
@@ -29,7 +29,7 @@ pub(super) fn write_exact(number: f64, out: &mut impl Write) -> fmt::Result {
     }
 }
 
-/// Writes `number` for people: integers whole, fractions with twelve significant digits.
+/// Writes `number` for display: integers in full, and fractions with twelve significant digits.
 pub(super) fn write_readable(number: f64, out: &mut impl Write) -> fmt::Result {
     if number.fract() == 0.0 && number.abs() <= EXACT_INTEGER_MAX {
         return write_exact(number, out);
@@ -38,7 +38,7 @@ pub(super) fn write_readable(number: f64, out: &mut impl Write) -> fmt::Result {
     write_exact(round(number, digits), out)
 }
 
-/// A value as `concat` writes it; `None` for null, lists and objects.
+/// Formats a value as `concat` does. Returns `None` for null, lists and objects.
 pub fn readable(value: &Value) -> Option<String> {
     match value {
         Value::Bool(flag) => Some(flag.to_string()),
@@ -63,7 +63,7 @@ pub(super) fn round(number: f64, digits: i32) -> f64 {
     }
 }
 
-/// The shortest decimal that names one number: `d.ddd × 10^exponent`, without its sign.
+/// The shortest decimal that identifies an `f64`: `d.ddd × 10^exponent`, without the sign.
 struct Decimal {
     digits: Buffer,
     exponent: i32,
@@ -71,7 +71,7 @@ struct Decimal {
 }
 
 impl Decimal {
-    /// `None` for zero and for what is not finite.
+    /// Returns the decimal form of `number`, or `None` if the number is zero or not finite.
     fn of(number: f64) -> Option<Self> {
         if number == 0.0 || !number.is_finite() {
             return None;
@@ -102,7 +102,7 @@ impl Decimal {
     }
 }
 
-/// A short ASCII text on the stack: rounding allocates nothing.
+/// A short ASCII string on the stack, so that rounding does not allocate.
 #[derive(Default)]
 struct Buffer {
     bytes: [u8; 32],
@@ -114,7 +114,7 @@ impl Buffer {
         str::from_utf8(&self.bytes[..self.length]).unwrap_or("")
     }
 
-    /// Adds one to the digits; true if a carry left them.
+    /// Adds one to the decimal digits. Returns true if the first digit overflows.
     fn increment(&mut self) -> bool {
         for digit in self.bytes[..self.length].iter_mut().rev() {
             if *digit < b'9' {

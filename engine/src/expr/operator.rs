@@ -45,9 +45,9 @@ choice! {
 choice! {
     /// The behavior of a condition when its attribute is missing.
     pub enum OnMissing {
-        /// Fails (ours, also for neq and not_in).
+        /// A missing attribute fails the condition, even with `neq` and `not_in`.
         Fail => "fail",
-        /// Passes.
+        /// A missing attribute passes the condition.
         Pass => "pass",
     }
 }

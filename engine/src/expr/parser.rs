@@ -1,5 +1,5 @@
-//! Tokens to a tree, by operator precedence. Size and nesting are limited while parsing, so that hostile input can not
-//! exhaust the stack.
+//! The parser: builds a syntax tree from tokens by operator precedence.
+//! It limits size and nesting, so that hostile input cannot exhaust the stack.
 
 use std::ops::RangeInclusive;
 use std::str::Chars;
@@ -15,9 +15,9 @@ use crate::value::Value;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("line {line}, column {column}: {message}")]
 pub struct SyntaxError {
-    /// Line of the first character that does not fit, from 1.
+    /// The line of the first invalid character, starting at 1.
     pub line: u32,
-    /// Its place in the line in characters, from 1.
+    /// The column of the first invalid character, starting at 1.
     pub column: u32,
     /// Description of the error, as a lower-case sentence without a full stop.
     pub message: String,
@@ -29,10 +29,10 @@ impl SyntaxError {
     }
 }
 
-/// Parses one expression. Time and space are linear in the source.
+/// Parses one expression, in time and space linear in the source.
 ///
 /// # Errors
-/// The first thing that is wrong: syntax, a limit of [`limits`](super::limits), an unknown function, or a call with the
+/// Returns the first error: bad syntax, an exceeded [limit](super::limits), an unknown function, or a call with the
 /// wrong number of arguments.
 pub fn parse(source: &str) -> Result<Ast, SyntaxError> {
     if source.len() > SOURCE_BYTES_MAX {
@@ -58,7 +58,7 @@ struct Parser<'t, 's> {
     end: Position,
     /// The nodes parsed so far, in post-order.
     nodes: Vec<Node>,
-    /// Constructs that are open around the next token.
+    /// The nesting depth at the next token.
     depth: usize,
 }
 
@@ -74,7 +74,7 @@ impl<'t, 's> Parser<'t, 's> {
         })
     }
 
-    /// Operands joined by operators that bind at least as tightly as `least`.
+    /// Parses operands joined by operators whose precedence is at least `least`.
     fn operation(&mut self, least: u8) -> Parsed {
         let mut left = self.operand()?;
         while let Some(lexeme) = self.lexemes.first() {
@@ -141,7 +141,7 @@ impl<'t, 's> Parser<'t, 's> {
         }
     }
 
-    /// The rest of a name: nothing, or a last part in brackets, as in `customer["Postal Code"]`.
+    /// Parses the rest of a name, which may end with a part in brackets, as in `customer["Postal Code"]`.
     fn name(&mut self, start: &str, position: Position) -> Parsed {
         let Some(bracket) = self.accept(Token::BracketOpen) else {
             return self.push(NodeKind::Name(Name::split(start)), position);
@@ -161,7 +161,7 @@ impl<'t, 's> Parser<'t, 's> {
         })
     }
 
-    /// The rest of a call, after its opening parenthesis.
+    /// Parses the rest of a function call, after its opening parenthesis.
     fn call(&mut self, name: &str, position: Position) -> Parsed {
         let Some(function) = Function::named(name) else {
             return Err(SyntaxError::at(position, format!("unknown function {name}")));
@@ -177,7 +177,7 @@ impl<'t, 's> Parser<'t, 's> {
         })
     }
 
-    /// Expressions between commas, up to and with `close`.
+    /// Parses comma-separated expressions, up to and including the token `close`.
     fn separated(&mut self, close: Token<'_>, expected: &str) -> Parsed<Vec<NodeId>> {
         let mut ids = Vec::new();
         if self.accept(close).is_some() {
@@ -281,7 +281,7 @@ fn describe(arity: &RangeInclusive<usize>) -> String {
     }
 }
 
-/// The characters that a quoted string stands for.
+/// Returns the content of a string literal, without its quotes and with its escapes resolved.
 fn unescape(quoted: &str) -> Result<String, String> {
     let inner = &quoted[1..quoted.len() - 1];
     let mut text = String::with_capacity(inner.len());
@@ -307,7 +307,7 @@ fn unescape(quoted: &str) -> Result<String, String> {
     Ok(text)
 }
 
-/// The character of `uXXXX`, or of the surrogate pair `uXXXX\uXXXX`, as in JSON.
+/// Decodes the escape `uXXXX`, or the surrogate pair `uXXXX\uXXXX`, as in JSON.
 fn unicode(characters: &mut Chars<'_>) -> Result<char, String> {
     let first = code_unit(characters)?;
     let followed = (0xD800..0xDC00).contains(&first).then(|| characters.as_str().strip_prefix("\\u")).flatten();

@@ -7,20 +7,21 @@ use regex_syntax::hir::{Class, Hir, HirKind};
 use super::compare::any_value;
 use crate::value::Value;
 
-/// Bytes that one compiled pattern may take.
+/// Maximum size in bytes of one compiled regular expression.
 const COMPILED_BYTES_MAX: usize = 256 * 1_024;
-/// Bytes that its automaton may cache while matching.
+/// Maximum size in bytes of the cache that a regular expression uses while matching.
 const CACHE_BYTES_MAX: usize = 256 * 1_024;
 
-/// Characters that the classes of a pattern which ignores case may hold. Compiling looks up the cases of each. `[\w.]` has about 145,000.
+/// Maximum number of characters in the classes of a case-insensitive pattern.
+/// Compiling looks up the cases of each character, and `[\w.]` has about 145,000.
 const FOLDED_CHARACTERS_MAX: u32 = 300_000;
 
 const SMALLER: &str = r"write [A-Za-z0-9_] in place of \w";
 
-/// Named classes, such as `\w` and `\p{Greek}`, in one pattern. Building each takes time, even if the compiled pattern is small.
+/// Maximum number of named classes, such as `\w` and `\p{Greek}`, in one pattern. Each is slow to build.
 const NAMED_CLASSES_MAX: usize = 24;
 
-/// A range of more characters counts as a named class. Ignoring its case adds a range for each of its letters.
+/// A character range this wide counts as a named class, because ignoring case adds a range for each letter.
 const NARROW_RANGE_MAX: u32 = 64;
 
 /// Counts the named classes of a pattern, before any is built.
@@ -81,7 +82,7 @@ impl ast::Visitor for NamedClasses {
     }
 }
 
-/// Counts the characters whose cases a compile would look up.
+/// Counts the characters whose cases must be looked up to compile a case-insensitive pattern.
 struct Folding<'a> {
     pattern: &'a str,
     ignores_case: bool,
@@ -89,7 +90,7 @@ struct Folding<'a> {
 }
 
 impl Folding<'_> {
-    /// Adds the characters of one item of a class. Parsed alone, it has no flags, so nothing is folded here.
+    /// Counts the characters of one item of a class. The item is parsed without flags, so no case folding happens here.
     fn add(&mut self, span: &ast::Span) {
         if self.characters > FOLDED_CHARACTERS_MAX {
             return;
@@ -102,7 +103,7 @@ impl Folding<'_> {
         }
     }
 
-    /// A negated class is folded before it is negated, so its own size says nothing.
+    /// Counts a Unicode class. A negated class counts as all characters, because case folding precedes negation.
     fn add_unicode(&mut self, class: &ast::ClassUnicode) {
         if class.is_negated() { self.add_all() } else { self.add(&class.span) }
     }
@@ -116,7 +117,7 @@ impl ast::Visitor for Folding<'_> {
     type Output = bool;
     type Err = std::convert::Infallible;
 
-    /// Returns true if there are too many.
+    /// Returns true if the pattern ignores case and its classes have too many characters.
     fn finish(self) -> Result<bool, Self::Err> {
         Ok(self.ignores_case && self.characters > FOLDED_CHARACTERS_MAX)
     }
@@ -149,7 +150,7 @@ impl ast::Visitor for Folding<'_> {
     }
 }
 
-/// A compiled regular expression; equal if its text is.
+/// A compiled regular expression. Two patterns are equal if their source texts are equal.
 #[derive(Clone, Debug)]
 pub struct Pattern {
     regex: Regex,
@@ -174,7 +175,7 @@ impl Pattern {
     /// Compiles `text`, in the syntax of the crate `regex`: no look-around and no back-references.
     ///
     /// # Errors
-    /// Why it is no pattern, or that it would be too large.
+    /// Returns a message if the pattern is invalid or too large.
     pub fn new(text: &str) -> Result<Self, String> {
         let folding = Folding { pattern: text, ignores_case: false, characters: 0 };
         if let Ok(tree) = ast::parse::Parser::new().parse(text) {

@@ -14,17 +14,18 @@ use crate::profile::tallies::receptions::{Level, OTHER_OFFERS, Reception};
 
 /// Propositions are counted by the model's log-odds, in steps of this size.
 const STEP: f64 = 0.25;
-/// A shift is a multiple of this.
+/// The precision of a calibration shift, in log-odds.
 const RESOLUTION: f64 = 1.0 / 1024.0;
 /// The largest shift in either direction, in multiples of [`RESOLUTION`]. Model values span log-odds of ±21.
 const SHIFT_MAX: i32 = 64 * 1024;
 
-/// Returns the step in which a proposition with the model's `value` is counted. It rounds up or down at random, so that the mean is the exact log-odds.
+/// Returns the log-odds bucket in which a proposition with the model's `value` is counted.
+/// It rounds up or down at random, so that the mean is the exact log-odds.
 pub fn calibration_step(value: f64, offer: OfferKey, seed: u64) -> i8 {
     libm::floor(log_odds(value) / STEP + Draws::of_offer(seed, Purpose::Rounding, offer).uniform()) as i8
 }
 
-/// Returns the shift for one offer's counts by step. The left side of the equation rises with the shift, so bisection finds it. O(17 · steps).
+/// Fits the calibration shift to one offer's counts by bisection. O(17 · steps).
 fn fit(counted: &[(i8, Tally)]) -> f64 {
     let sum = |count: fn(&Tally) -> u64| counted.iter().map(|(_, tally)| count(tally) as f64).sum::<f64>();
     let positive = sum(|tally| tally.positive).min(sum(|tally| tally.shown));
@@ -62,7 +63,8 @@ impl Calibrations {
         Calibrations(fitted.collect())
     }
 
-    /// Returns the shift of an offer's log-odds. An offer without counts has that of the offers for which there was no room, if there are any.
+    /// Returns the calibration shift of an offer's log-odds. An offer without counts gets the shift that is shared by
+    /// the offers that did not fit in the table, if there is one.
     pub fn shift(&self, model: ModelKey, version: u16, offer: OfferKey) -> Option<f64> {
         let shifts = self.0.get(&(model, version))?;
         shifts.find(offer).or_else(|| shifts.find(OTHER_OFFERS))

@@ -1,5 +1,5 @@
-//! Random draws that are none: functions of a decision's seed, of what they are for, and of the offer, so that whatever is
-//! evaluated in whatever order, and however often, draws the same.
+//! Deterministic random numbers. Each depends only on the decision's seed, the purpose and the offer, so the order and
+//! the number of evaluations do not change it.
 
 use crate::keys::OfferKey;
 use crate::primitives::stable_hash::{GAMMA, mix};
@@ -7,36 +7,36 @@ use crate::primitives::stable_hash::{GAMMA, mix};
 /// The purpose of a random draw. Different purposes of one decision draw independently.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Purpose {
-    /// P of an offer from what outcomes leave open.
+    /// Sampling an offer's propensity from its posterior distribution.
     Posterior,
     /// The choice between exploring and exploiting.
     Explores,
-    /// P of an offer in a decision that does.
+    /// Drawing an offer's random propensity in a decision that explores.
     Explored,
     /// The rounding of a model's value for calibration.
     Rounding,
 }
 
-/// An endless sequence of numbers: SplitMix64 (Steele, Lea and Flood, *Fast splittable pseudorandom number generators*, OOPSLA
-/// 2014), begun at a hash of what it belongs to.
+/// A sequence of pseudorandom numbers, seeded by a hash: SplitMix64 (Steele, Lea and Flood, *Fast splittable
+/// pseudorandom number generators*, OOPSLA 2014).
 #[derive(Clone, Debug)]
 pub struct Draws(u64);
 
-/// 2^−52: the distance of the numbers that are drawn from (0, 1). With half of it, 1 could not be told from what lies next to it.
+/// 2^−52, the spacing of uniform draws in (0, 1). With a finer spacing, the largest draw would round to 1.
 const STEP: f64 = 1.0 / 4_503_599_627_370_496.0;
 
-/// The middle of the step of (0, 1) that the upper 52 of these bits number: exact, so never 0 or 1.
+/// Maps the upper 52 of these bits to a number in (0, 1). The result is never 0 or 1.
 fn within_unit(bits: u64) -> f64 {
     ((bits >> 12) as f64 + 0.5) * STEP
 }
 
 impl Draws {
-    /// The sequence of an offer in the decision of `seed`.
+    /// Returns the random sequence for one offer in the decision with this `seed`.
     pub fn of_offer(seed: u64, purpose: Purpose, offer: OfferKey) -> Self {
         Draws::begin(seed, purpose, offer.0)
     }
 
-    /// The sequence of a whole decision.
+    /// Returns the random sequence for the whole decision with this `seed`.
     pub fn of_decision(seed: u64, purpose: Purpose) -> Self {
         Draws::begin(seed, purpose, u32::MAX)
     }
@@ -57,13 +57,13 @@ impl Draws {
         mix(self.0)
     }
 
-    /// The next number above 0 and below 1, evenly distributed.
+    /// Draws a uniformly distributed number in (0, 1).
     pub fn uniform(&mut self) -> f64 {
         within_unit(self.next())
     }
 
-    /// The next two of a normal distribution of mean 0 and deviation 1, by the polar method (Marsaglia and Bray, *A convenient
-    /// method for generating normal variables*, SIAM Review 6, 1964).
+    /// Draws two standard normal numbers by the polar method (Marsaglia and Bray, *A convenient method for generating
+    /// normal variables*, SIAM Review 6, 1964).
     fn normals(&mut self) -> (f64, f64) {
         loop {
             let (x, y) = (2.0 * self.uniform() - 1.0, 2.0 * self.uniform() - 1.0);
@@ -75,8 +75,8 @@ impl Draws {
         }
     }
 
-    /// The next number of a gamma distribution of this shape (≥ 1) and scale 1, by Marsaglia and Tsang, *A simple method for
-    /// generating gamma variables*, ACM TOMS 26, 2000. `normal` is the first that is tried.
+    /// Draws from a gamma distribution with this shape (≥ 1) and scale 1 (Marsaglia and Tsang, *A simple method for
+    /// generating gamma variables*, ACM TOMS 26, 2000). `normal` is the first normal number to try.
     fn gamma(&mut self, shape: f64, mut normal: f64) -> f64 {
         let d = shape - 1.0 / 3.0;
         let c = 1.0 / libm::sqrt(9.0 * d);
@@ -94,8 +94,8 @@ impl Draws {
         }
     }
 
-    /// The logarithm of one of any shape (> 0): below 1, of one more times u^(1/shape), as the authors say. It may be too small to be
-    /// written without.
+    /// Draws the logarithm of a gamma variable of any shape above 0.
+    /// For a shape below 1, it scales a draw for `shape + 1` by u^(1/shape). The variable itself could underflow.
     fn log_gamma(&mut self, shape: f64, normal: f64) -> f64 {
         if shape >= 1.0 {
             return libm::log(self.gamma(shape, normal));
@@ -103,8 +103,7 @@ impl Draws {
         libm::log(self.gamma(shape + 1.0, normal)) + libm::log(self.uniform()) / shape
     }
 
-    /// The next number of a beta distribution, as the share of one gamma in the sum of two. In [0, 1]: shapes that are tiny or far apart
-    /// leave nothing of one of them.
+    /// Draws from a beta distribution, as `x / (x + y)` of two gamma variables. Extreme shapes can give exactly 0 or 1.
     pub fn beta(&mut self, a: f64, b: f64) -> f64 {
         let (first, second) = self.normals();
         if a >= 1.0 && b >= 1.0 {

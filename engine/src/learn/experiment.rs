@@ -1,6 +1,6 @@
-//! Results of an experiment: what came of treated and of held-out customers, compared.
+//! Results of an experiment, which compare the outcomes of treated and held-out customers.
 //!
-//! The unit is the customer: each counts once, whatever was proposed how often, and what they brought counts together.
+//! Each customer counts once, however many propositions they got, with the sum of their revenue.
 //! Arms are compared within each phase, and the phases are then averaged (docs/adr/0053).
 
 use super::statistics::{
@@ -35,14 +35,14 @@ impl ExperimentTally {
     }
 }
 
-/// One arm's numbers. Money is in currency units. Averages weight the phases equally in both arms.
+/// The results of one arm of an experiment. Money is in currency units. Both arms use the same phase weights.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct ArmResult {
-    /// Sums over all phases.
+    /// The arm's counts, summed over all phases.
     pub tally: ArmTally,
     /// Share of customers with the outcome; `None` without customers.
     pub rate: Option<f64>,
-    /// Its Wilson 95 % interval, for the effective sample size (L. Kish, *Survey Sampling*, 1965).
+    /// The rate's Wilson 95 % interval, for the effective sample size (L. Kish, *Survey Sampling*, 1965).
     pub interval: Option<Interval>,
     /// Average revenue per customer.
     pub revenue: Option<f64>,
@@ -75,22 +75,22 @@ impl ArmResult {
     }
 }
 
-/// Treatment compared with control; each `None` where it is not defined.
+/// The comparison of an experiment's treatment and control arms. A statistic is `None` where it is undefined.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct ExperimentResult {
     /// Result of the treated customers.
     pub treatment: ArmResult,
     /// Result of the held-out customers.
     pub control: ArmResult,
-    /// Rate of the treated less that of those held out.
+    /// The outcome rate of the treated customers minus that of the held-out customers.
     pub absolute_lift: Option<f64>,
-    /// That, as a share of the rate of those held out.
+    /// The absolute lift divided by the outcome rate of the held-out customers.
     pub relative_lift: Option<f64>,
-    /// The z-test, for one look at a sample whose size was fixed before.
+    /// The z-test, which is valid for a single look at a sample size fixed in advance.
     pub test: Option<Test>,
-    /// For looks at any time.
+    /// The sequential test, which stays valid however often the results are read.
     pub always_valid: Option<AlwaysValid>,
-    /// Revenue per customer of the treated less that of those held out.
+    /// Revenue per treated customer minus revenue per held-out customer.
     pub incremental: Option<MeanDifference>,
 }
 

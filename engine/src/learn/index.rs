@@ -13,7 +13,7 @@ pub(super) trait Entry: Copy {
 impl Entry for Tally {
     const FREE: Self = Tally { shown: 0, positive: 0 };
 
-    /// One that was never shown.
+    /// Returns true if the tally has no impressions, which marks a free slot.
     fn is_free(&self) -> bool {
         self.shown == 0
     }
@@ -27,10 +27,10 @@ impl Entry for f64 {
     }
 }
 
-/// Entries by offer, in a table of which at least half is free.
+/// An open-addressing hash table keyed by offer. At least half of its slots are free.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Index<T> {
-    /// A power of two of them, or none.
+    /// The table's slots. Their number is zero or a power of two.
     slots: Vec<(OfferKey, T)>,
 }
 
@@ -55,7 +55,7 @@ impl<T: Entry> Index<T> {
         self.slots.is_empty()
     }
 
-    /// The offer's slot, or the free one where it belongs. The table is never full, so there is one.
+    /// Returns the index of the offer's slot, or of the free slot where the offer belongs. The table is never full.
     fn place(&self, offer: OfferKey) -> usize {
         let mask = self.slots.len() - 1;
         // Keys are given one after the other: an odd factor spreads them evenly.

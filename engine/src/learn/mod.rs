@@ -1,6 +1,6 @@
 //! Learning from outcomes: the combined tallies of all shards, and the propensities and effects derived from them.
 //!
-//! Pure, as everything here: who counts, sends and adds up is told in docs/adr/0020.
+//! This module only computes. docs/adr/0020 describes how nodes count and exchange the tallies.
 
 mod calibration;
 mod draws;

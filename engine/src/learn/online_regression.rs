@@ -1,7 +1,7 @@
-//! Estimates how much more or less than others the customers of a group favor an offer (docs/adr/0026). It is a logistic regression of the outcomes
-//! of the offer's propositions on the groups into which an online learner's features put customers.
+//! The online learner: estimates how much each group of customers favors an offer (docs/adr/0026).
+//! It is a logistic regression of the offer's outcomes on the groups that the learner's features define.
 //!
-//! A function of sums: whatever order outcomes came in, and whichever shards counted them, it is the same to the bit.
+//! The fit depends only on sums, so the order of outcomes and their distribution over shards do not change it.
 
 use smallvec::SmallVec;
 
@@ -13,14 +13,14 @@ use crate::profile::tallies::receptions::{Groups, Reception};
 /// Strength of the regularization toward 0. It corresponds to a normal prior with a standard deviation of ½ on a group's contribution to the
 /// log-odds.
 const RIDGE: f64 = 4.0;
-/// Steps of a fit. A handful do; what needs more is another release's.
+/// Maximum number of Newton steps in one fit. Valid counts need only a few.
 const STEPS: usize = 50;
 /// Maximum number of times a step that overshoots is halved.
 const HALVINGS: usize = 30;
-/// A fit is done after a step that gains less than this: what is left then is about the square of that.
+/// A fit stops after a step that improves the loss by less than this. The remaining error is about its square.
 const GAIN_LEAST: f64 = 1e-4;
 
-/// Returns the P of customers whose log-odds differ by `offset` from those of `whole`, the offer's P for everybody.
+/// Returns the propensity `whole`, shifted by `offset` in log-odds.
 pub fn shift_log_odds(whole: f64, offset: f64) -> f64 {
     1.0 / (1.0 + libm::exp(-(log_odds(whole) + offset)))
 }
@@ -29,12 +29,12 @@ pub(super) fn log_odds(probability: f64) -> f64 {
     libm::log(probability / (1.0 - probability))
 }
 
-/// ln(1 + e^x).
+/// Returns the softplus function, ln(1 + e^x).
 fn softplus(x: f64) -> f64 {
     x.max(0.0) + libm::log1p(libm::exp(-libm::fabs(x)))
 }
 
-/// A group of a feature: both from 0.
+/// The index of a feature and the index of one of its groups, both starting at 0.
 type Group = (u8, u8);
 
 fn groups_of(groups: Groups) -> impl Iterator<Item = Group> {
@@ -50,7 +50,7 @@ pub struct Regression {
     groups: Vec<Group>,
 }
 
-/// Customers who are alike: places of their weights, propositions shown to them, and how many came to something.
+/// The data of customers with the same groups: indexes of their weights, impressions, and positive outcomes.
 struct Row {
     weights: SmallVec<[usize; 9]>,
     shown: f64,
@@ -86,7 +86,7 @@ impl Regression {
         self.groups.binary_search(&(feature, group)).map_or(0.0, |place| self.weights[place + 1])
     }
 
-    /// All of it for customers of these groups.
+    /// Returns the total contribution to the log-odds for customers in these groups.
     pub fn offset(&self, groups: Groups) -> f64 {
         groups_of(groups).fold(self.everybody(), |sum, (feature, group)| sum + self.of(feature, group))
     }
@@ -112,7 +112,7 @@ impl Problem<'_> {
         })
     }
 
-    /// Newton's method: there is one minimum, and no step is taken that leads away from it.
+    /// Returns the weights that minimize the loss, by Newton's method. A step that would raise the loss is halved.
     fn solve(&self) -> Vec<f64> {
         let size = self.size;
         let mut weights = vec![0.0; size];
@@ -151,8 +151,8 @@ impl Problem<'_> {
     }
 }
 
-/// Solves `curvature · step = slope` by Cholesky's factors, which take its place. Groups of one feature have nobody in common, and cost nothing
-/// with each other.
+/// Solves `curvature · step = slope` by Cholesky factorization, which overwrites `curvature`.
+/// Skips zero entries, which are common because the groups of one feature share no customers.
 fn newton(curvature: &mut [f64], slope: &[f64]) -> Vec<f64> {
     let size = slope.len();
     let mut step = slope.to_vec();
@@ -189,11 +189,11 @@ impl Entry for u32 {
 /// The regressions of one learner, prepared for deciding.
 #[derive(Clone, Debug)]
 struct Table {
-    /// That any of its offers knows, ascending.
+    /// The groups that occur in the regression of any offer, sorted.
     groups: Vec<Group>,
     /// Maps an offer to its row of `weights`.
     by_offer: Index<u32>,
-    /// By offer: of everybody, then of each group.
+    /// One row per offer: the weight for all customers, followed by the weight of each group.
     weights: Vec<f64>,
 }
 
@@ -218,7 +218,7 @@ impl Table {
         Table { groups, by_offer, weights }
     }
 
-    /// The weights of an offer.
+    /// Returns an offer's row of weights, or `None` if the offer has no regression.
     #[inline]
     fn row(&self, offer: OfferKey) -> Option<&[f64]> {
         let width = self.groups.len() + 1;
@@ -265,7 +265,8 @@ pub struct FeatureEffects<'a> {
 }
 
 impl FeatureEffects<'_> {
-    /// Toward an offer, in log-odds; `None` where nothing came of it yet. A look-up, and an addition for each feature.
+    /// Returns the shift of an offer's log-odds for this customer, or `None` if the offer has no counts yet.
+    /// O(features).
     #[inline]
     pub fn toward(&self, offer: OfferKey) -> Option<f64> {
         let weights = self.table?.row(offer)?;

@@ -1,7 +1,8 @@
-//! P of an offer: how often such a proposition has come to something.
+//! Propensity (P): the estimated chance that a proposition of an offer has a positive outcome.
 //!
-//! `P = (k + 10 · prior) / (n + 10)` for n ≥ 1. The prior is that of the offer's category where its n ≥ 20, else that of all offers
-//! where their n ≥ 10, else 0.5; each is smoothed with 10 times the next.
+//! With n ≥ 1 impressions and k positive outcomes, `P = (k + 10 · prior) / (n + 10)`.
+//! The prior is the rate of the offer's category if that has 20 impressions, else the rate of all offers if they have
+//! 10, else 0.5. Each of these rates is smoothed toward the next in the same way.
 
 use super::calibration::Calibrations;
 use super::index::Index;
@@ -15,25 +16,25 @@ use crate::profile::tallies::evidence::Tally;
 
 /// Weight of a prior, as an equivalent number of propositions.
 const SMOOTHING: f64 = 10.0;
-/// Propositions of a category that make it a prior.
+/// Minimum number of impressions before a category's rate is used as a prior.
 const CATEGORY_LEAST: u64 = 20;
-/// Propositions of all offers that make them a prior.
+/// Minimum number of impressions before the rate of all offers is used as a prior.
 const ALL_LEAST: u64 = 10;
 
-/// Nothing learned: P is 0.5 for every offer.
+/// The statistics of a tenant without any outcomes: every offer has a propensity of 0.5.
 pub static NOTHING: Learned = Learned::nothing();
 
-/// P, and what it rests on.
+/// An offer's propensity (P), with the source of the estimate.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Propensity {
-    /// Above 0, below 1.
+    /// The estimated chance of a positive outcome, strictly between 0 and 1.
     pub value: f64,
-    /// See there.
+    /// The evidence that the estimate is based on.
     pub source: PropensitySource,
 }
 
 impl Propensity {
-    /// That of an offer of which nothing is known.
+    /// The propensity of an offer without any evidence.
     pub const NEUTRAL: Propensity = Propensity { value: NEUTRAL_PROPENSITY, source: PropensitySource::Default };
 
     fn learned(tally: Tally, prior: f64, source: PropensitySource) -> Self {
@@ -43,22 +44,22 @@ impl Propensity {
     }
 }
 
-/// Everything learned about a tenant's offers, prepared for deciding: never changed, but replaced.
+/// Everything learned about a tenant's offers, prepared for deciding. It is immutable: an update replaces it.
 #[derive(Clone, Debug)]
 pub struct Learned {
     tallies: Tallies,
     offers: Index<Tally>,
-    /// Categories that are priors, ascending, with their P.
+    /// The categories with enough impressions to be priors, sorted by key, each with its propensity.
     categories: Vec<(CategoryKey, Propensity)>,
     all: Propensity,
-    /// No P without a model is above this.
+    /// An upper bound on every offer's propensity without a model.
     ceiling: f64,
     calibrations: Calibrations,
     uplifts: Uplifts,
     regressions: OnlineRegressions,
 }
 
-/// All of it follows from the tallies.
+/// Compares only the tallies, because all other fields are derived from them.
 impl PartialEq for Learned {
     fn eq(&self, other: &Self) -> bool {
         self.tallies == other.tallies
@@ -129,7 +130,7 @@ impl Learned {
         &self.tallies
     }
 
-    /// Returns true if P is 0.5 whatever is asked about.
+    /// Returns true if nothing has been learned, so that every offer has a propensity of 0.5.
     pub fn is_neutral(&self) -> bool {
         self.offers.is_empty() && self.categories.is_empty() && self.all.source == PropensitySource::Default
     }
@@ -149,7 +150,8 @@ impl Learned {
         &self.calibrations
     }
 
-    /// P of an offer that is in `category` now. One look-up by key, and one by category (binary). Allocates nothing.
+    /// Returns the propensity of an offer whose current category is `category`.
+    /// Takes two lookups and does not allocate.
     pub fn propensity(&self, offer: OfferKey, category: Option<CategoryKey>) -> Propensity {
         let prior = self.prior(category);
         match self.offers.find(offer) {
@@ -163,8 +165,8 @@ impl Learned {
         (self.offers.find(offer).unwrap_or_default(), self.prior(category))
     }
 
-    /// P of the offer, drawn from what its outcomes leave open: `Beta(k + w · prior, n − k + w · (1 − prior))` with a weight `w` of the
-    /// prior. The same seed draws the same.
+    /// Samples an offer's propensity from its posterior, `Beta(k + w · prior, n − k + w · (1 − prior))`, where `w` is
+    /// `prior_weight`. The same seed gives the same result.
     pub fn draw(&self, prior_weight: f64, offer: OfferKey, category: Option<CategoryKey>, seed: u64) -> f64 {
         let (tally, prior) = self.evidence(offer, category);
         let good = tally.positive.min(tally.shown);
@@ -182,7 +184,7 @@ impl Learned {
         self.categories.binary_search_by_key(&category?, |(key, _)| *key).ok()
     }
 
-    /// No offer's P without a model is above this.
+    /// Returns an upper bound on every offer's propensity without a model.
     pub fn ceiling(&self) -> f64 {
         self.ceiling
     }

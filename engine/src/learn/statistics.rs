@@ -8,34 +8,34 @@ use std::f64::consts::SQRT_2;
 
 /// 0.975 quantile of the standard normal distribution.
 pub const NORMAL_975: f64 = 1.959_963_984_540_054;
-/// From so many degrees of freedom on, quantiles of t follow from an expansion around the normal one, whose error is below 1e-13.
+/// From this many degrees of freedom on, quantiles of Student's t use a series expansion, with an error below 1e-13.
 const MANY_DEGREES: f64 = 1_000.0;
-/// Least number that divides in the continued fraction of the incomplete beta function.
+/// The smallest divisor in the continued fraction of the incomplete beta function. It prevents division by zero.
 const TINY: f64 = 1e-300;
-/// Terms of that fraction; with at most [`MANY_DEGREES`] it needs a few dozen.
+/// Maximum number of terms of the continued fraction. Up to [`MANY_DEGREES`], a few dozen are enough.
 const TERMS_MAX: u32 = 1_000;
-/// Halvings of an interval of f64: more change nothing.
+/// Maximum number of bisection steps. More steps cannot narrow an interval of `f64` further.
 const HALVINGS: u32 = 1_100;
 
-/// ρ of the normal mixture in [`always_valid`]. The sum over its variance estimates the log odds ratio, so ρ stands for log odds ratios with a standard
-/// deviation of 1/√ρ, at any base rate. It is fixed, because it must not follow the data.
+/// The parameter ρ of the normal mixture in [`always_valid`]. It stands for log odds ratios with a standard deviation
+/// of 1/√ρ, at any base rate. It is fixed, because the test is invalid if ρ depends on the data.
 const MIXTURE: f64 = 10.0;
 
-/// A stretch of numbers, both ends inclusive.
+/// A closed interval of numbers.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Interval {
-    /// Its lower end.
+    /// The interval's lower bound.
     pub lower: f64,
-    /// Its upper end.
+    /// The interval's upper bound.
     pub upper: f64,
 }
 
 /// A proportion: a number of hits out of a total.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Share {
-    /// At most `of`.
+    /// The number of successes, at most `of`.
     pub hits: u64,
-    /// The total number.
+    /// The number of trials.
     pub of: u64,
 }
 
@@ -44,27 +44,27 @@ pub struct Share {
 pub struct Sample {
     /// Number of values in the sample.
     pub size: u64,
-    /// Their mean.
+    /// The mean of the sample's values.
     pub mean: f64,
-    /// Sum of squared deviations from it, divided by one less than their number.
+    /// The sample variance: the sum of squared deviations from the mean, divided by `size − 1`.
     pub variance: f64,
 }
 
-/// A statistic and how likely one as far from 0 is where there is no difference.
+/// The result of a z-test: the statistic and its p-value.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Test {
-    /// Standard normal where there is no difference.
+    /// The test statistic, which is standard normal if the groups do not differ.
     pub z: f64,
-    /// Two-sided.
+    /// The two-sided p-value.
     pub p: f64,
 }
 
-/// A difference of means.
+/// The difference between the means of two samples.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct MeanDifference {
-    /// First less second.
+    /// The first mean minus the second.
     pub value: f64,
-    /// 95 %; `None` where nothing varies, or a sample has fewer than two numbers.
+    /// The 95 % interval and its degrees of freedom. `None` without variance, or if a sample has fewer than two values.
     pub interval: Option<(Interval, f64)>,
 }
 
@@ -73,18 +73,18 @@ pub struct MeanDifference {
 pub struct AlwaysValid {
     /// The always-valid p-value. If there is no difference, the probability that it is ever α or less is at most α.
     pub p: f64,
-    /// 95 % for all times together.
+    /// A 95 % confidence interval that holds for all looks at the data together.
     pub interval: Interval,
 }
 
 impl Share {
-    /// The rate; `None` of nothing.
+    /// Returns the success rate, or `None` if there are no trials.
     pub fn rate(self) -> Option<f64> {
         (self.of > 0).then(|| self.hits.min(self.of) as f64 / self.of as f64)
     }
 
-    /// The rate with `added` successes and as many failures more, so that a few observations that are all alike do not pass for certainty;
-    /// and how many those are.
+    /// Returns the rate and the number of trials after adding `added` successes and as many failures.
+    /// The smoothing keeps a few equal observations from looking certain.
     fn smoothed(self, added: f64) -> (f64, f64) {
         let size = self.of as f64 + 2.0 * added;
         ((self.hits.min(self.of) as f64 + added) / size, size)
@@ -96,7 +96,7 @@ impl Share {
     }
 }
 
-/// Wilson's 95 % interval of a rate in a sample whose `size` is above 0 (E. B. Wilson, JASA 22, 1927, p. 209).
+/// Returns Wilson's 95 % interval of a rate in a sample whose `size` is above 0 (E. B. Wilson, JASA 22, 1927, p. 209).
 pub fn wilson(rate: f64, size: f64) -> Interval {
     let square = NORMAL_975 * NORMAL_975;
     let middle = rate + square / (2.0 * size);
@@ -119,9 +119,9 @@ fn compared(strata: &[[Share; 2]]) -> impl Iterator<Item = (f64, f64, [Share; 2]
     })
 }
 
-/// Variance of a difference of rates as it is estimated for a look at any time; neither is empty. Each group's own would follow its hits:
-/// a small group that has none yet would look all but certain of a rate near 0, while the other is known well. Where there is no difference
-/// both have the pooled rate, so it is never less than that makes it. The `strata` share one added success and one added failure.
+/// Returns a conservative variance of the difference of two rates, for the sequential test. Neither group may be empty.
+/// The result is at least the pooled variance, because a small group without successes would understate its own.
+/// The `strata` share one added success and one added failure.
 fn cautious_variance(first: Share, second: Share, strata: usize) -> f64 {
     let added = 1.0 / strata as f64;
     let both = Share { hits: first.hits.saturating_add(second.hits), of: first.of.saturating_add(second.of) };
@@ -152,7 +152,7 @@ pub fn two_proportions(strata: &[[Share; 2]]) -> Option<Test> {
     (variance > 0.0).then(|| Test { z, p: two_sided(z) })
 }
 
-/// Chance that a standard normal variable is at least as far from 0 as `z`.
+/// Returns the probability that a standard normal variable is at least as far from 0 as `z`.
 pub fn two_sided(z: f64) -> f64 {
     libm::erfc(libm::fabs(z) / SQRT_2)
 }
@@ -200,9 +200,9 @@ pub fn always_valid(strata: &[[Share; 2]]) -> Option<AlwaysValid> {
     (total > 0.0).then_some(AlwaysValid { p, interval })
 }
 
-/// I_x(a, b), the regularized incomplete beta function, by its continued fraction (DLMF 8.17.22), evaluated as W. J. Lentz does
-/// (Applied Optics 15, 1976) with the care of I. J. Thompson and A. R. Barnett (J. Comput. Phys. 64, 1986). For a, b > 0 up to about
-/// `MANY_DEGREES`; x outside [0, 1] counts as the nearer end.
+/// Returns I_x(a, b), the regularized incomplete beta function, by its continued fraction (DLMF 8.17.22).
+/// It uses the method of W. J. Lentz (Applied Optics 15, 1976), as modified by I. J. Thompson and A. R. Barnett (J.
+/// Comput. Phys. 64, 1986). Valid for a, b > 0 up to about `MANY_DEGREES`. `x` is clamped to [0, 1].
 pub fn incomplete_beta(x: f64, a: f64, b: f64) -> f64 {
     if x <= 0.0 {
         return 0.0;
@@ -217,7 +217,7 @@ pub fn incomplete_beta(x: f64, a: f64, b: f64) -> f64 {
     front(x, a, b) * fraction(x, a, b) / a
 }
 
-/// x^a (1 − x)^b / B(a, b).
+/// Returns x^a (1 − x)^b / B(a, b), the factor in front of the continued fraction.
 fn front(x: f64, a: f64, b: f64) -> f64 {
     let log_beta = libm::lgamma(a) + libm::lgamma(b) - libm::lgamma(a + b);
     libm::exp(a * libm::log(x) + b * libm::log1p(-x) - log_beta)
@@ -246,13 +246,13 @@ fn fraction(x: f64, a: f64, b: f64) -> f64 {
     value
 }
 
-/// Chance that Student's t with so many degrees of freedom is above `t` ≥ 0 (A&S 26.7.1).
+/// Returns the probability that Student's t with `degrees` of freedom exceeds `t` ≥ 0 (A&S 26.7.1).
 fn student_t_above(t: f64, degrees: f64) -> f64 {
     0.5 * incomplete_beta(degrees / (degrees + t * t), degrees / 2.0, 0.5)
 }
 
-/// The number that Student's t with `degrees` ≥ 1 of freedom exceeds with chance 1 − `p`, for p from 0.5 to 0.999: found by halving, and for
-/// many degrees by A&S 26.7.5 (p 0.975 only is expanded: others are halved for whatever it costs).
+/// Returns the `p` quantile of Student's t with `degrees` ≥ 1 of freedom, for `p` from 0.5 to 0.999.
+/// Uses bisection, or a series expansion (A&S 26.7.5) if `p` is 0.975 and there are many degrees.
 pub fn student_t_quantile(p: f64, degrees: f64) -> f64 {
     if degrees >= MANY_DEGREES && p == 0.975 {
         return expanded(NORMAL_975, degrees);
@@ -276,7 +276,7 @@ pub fn student_t_quantile(p: f64, degrees: f64) -> f64 {
     high
 }
 
-/// A&S 26.7.5.
+/// Returns a quantile of Student's t from the normal quantile `z`, by a series expansion (A&S 26.7.5).
 fn expanded(z: f64, degrees: f64) -> f64 {
     let square = z * z;
     // Polynomials in z², after z.

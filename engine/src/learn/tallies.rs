@@ -14,18 +14,18 @@ use crate::profile::tallies::evidence_rules::FULL_WEIGHT;
 use crate::profile::tallies::receptions::Reception;
 use crate::profile::tallies::strata::{Cohorts, StratumKey};
 
-/// Tallies by offer and category, of all offers, and of customers who are alike.
+/// A tenant's outcome counts: in total, by offer, by category, and by group of similar customers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Tallies {
     /// The tally of all offers together.
     pub all: Tally,
-    /// By offer. From one shard, or made by [`Tallies::sum`]: ascending, each once.
+    /// The tally of each offer, sorted by key and without duplicates.
     pub offers: Vec<(OfferKey, Tally)>,
-    /// By category; likewise.
+    /// The tally of each category, sorted by key and without duplicates.
     pub categories: Vec<(CategoryKey, Tally)>,
-    /// For uplift, by place; likewise.
+    /// The uplift counts by model, offer and stratum, sorted by key and without duplicates.
     pub strata: Vec<(StratumKey, Cohorts)>,
-    /// For online learners and calibration, by place; likewise.
+    /// The counts for online learners and calibration by model, offer and group, sorted and without duplicates.
     pub receptions: Vec<(Reception, Tally)>,
 }
 
@@ -49,7 +49,8 @@ impl Tallies {
         }
     }
 
-    /// Turns hundredths into whole counts. Each entry rounds up from a threshold that its key draws, so many small entries keep their overall rate.
+    /// Rounds hundredths to whole counts.
+    /// Each entry's threshold is a hash of its key, so many small entries keep their overall rate.
     #[must_use]
     pub fn rounded(mut self) -> Self {
         fn whole<C: Counter>(counter: C, seed: u64) -> C {
@@ -70,7 +71,7 @@ impl Tallies {
         self
     }
 
-    /// The sum over shards. Whatever order they are in, and their entries are, it is the same. O(entries · log shards).
+    /// Adds up the tallies of several shards. Their order does not change the result. O(entries · log shards).
     pub fn sum<'a>(shards: impl IntoIterator<Item = &'a Tallies>) -> Self {
         let mut sum = Tallies::default();
         for shard in shards {
@@ -107,7 +108,7 @@ fn add(into: &mut Tally, more: &Tally) {
     into.positive = into.positive.saturating_add(more.positive);
 }
 
-/// Sorts entries and adds up those of one key.
+/// Sorts the entries, and adds up entries with the same key.
 fn unite<K: Ord + Copy, T>(entries: &mut Vec<(K, T)>, add: fn(&mut T, &T)) {
     // Each shard's are sorted already: the stable sort merges such runs.
     entries.sort_by_key(|(key, _)| *key);

@@ -1,9 +1,8 @@
-//! The uplift of offers (docs/adr/0024). τ is the difference in outcomes between customers who are proposed an offer and customers from whom it is
-//! withheld. A T-learner and an X-learner estimate it over strata of customers.
+//! The uplift of offers (docs/adr/0024). τ is the difference in outcomes between customers who are proposed an offer
+//! and customers from whom it is withheld. A T-learner and an X-learner estimate it over strata of customers.
 //!
-//! Sizes and rates are the weighted ones of [`Cohort`], so a change of the holdout share does not bias τ (docs/adr/0053).
-//!
-//! A function of sums: whatever order customers came in, and whichever shards counted them, it is the same to the bit.
+//! Sizes and rates are the weighted ones of [`Cohort`], so a change of the holdout share does not bias τ
+//! (docs/adr/0053). The estimates depend only on sums, so the order of customers and their shards do not change them.
 
 use std::collections::BTreeMap;
 
@@ -13,35 +12,35 @@ use crate::keys::{ModelKey, OfferKey};
 use crate::model::algorithm::Learner;
 use crate::profile::tallies::strata::{Cohort, Cohorts, StratumKey};
 
-/// Customers that each arm needs before there is an estimate, of an offer and then of a stratum: fewer would remove offers by chance, and from
-/// where they are removed nothing more is learned of them.
+/// Minimum number of customers in each arm for an uplift estimate of an offer or a stratum.
+/// With fewer, chance could remove an offer, and a removed offer gathers no more evidence.
 pub const LEAST: u64 = 100;
 /// Weight of an offer's overall rate within a stratum, as an equivalent number of customers.
 const SMOOTHING: f64 = 10.0;
-/// ε: an effect that is certainly smaller is none.
+/// An effect whose whole interval is within ± this value counts as no effect.
 const NEGLIGIBLE: f64 = 0.01;
 
 /// The effect of an offer on a set of customers.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Effect {
-    /// Difference of the chance of the outcome.
+    /// The change that the offer causes in the probability of the outcome.
     pub tau: f64,
-    /// Its 95 % interval.
+    /// The effect's 95 % confidence interval.
     pub interval: Interval,
 }
 
-/// A class of customers, by whether an offer is wasted on them.
+/// A class of customers, by how an offer changes their behavior.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bucket {
-    /// It makes them do it.
+    /// The offer makes these customers more likely to convert.
     Persuadable,
-    /// They do it anyway.
+    /// These customers convert with or without the offer.
     SureThing,
-    /// They do not do it.
+    /// These customers rarely convert, and the offer does not help.
     LostCause,
-    /// They would, but for the offer.
+    /// These customers tend to convert on their own, and the offer puts them off.
     SleepingDog,
-    /// Too little is known.
+    /// The evidence is too weak to classify these customers.
     Uncertain,
 }
 
@@ -68,16 +67,16 @@ impl Effect {
     }
 }
 
-/// Variance of one customer's answer where so many of one come to the outcome.
+/// Returns the variance of one customer's yes-or-no outcome at this rate.
 fn variance(rate: f64) -> f64 {
     rate * (1.0 - rate)
 }
 
-/// One arm of an offer.
+/// The treated or the control customers of one offer.
 #[derive(Clone, Copy, Debug)]
 struct Arm {
     customers: f64,
-    /// Its rate, with one more who came to the outcome and one who did not: never 0 or 1.
+    /// The arm's outcome rate, smoothed by one added success and one added failure, so that it is never 0 or 1.
     rate: f64,
 }
 
@@ -87,7 +86,7 @@ impl Arm {
         Arm { customers, rate: (hits + 1.0) / (customers + 2.0) }
     }
 
-    /// The response surface: what is expected of a stratum of this arm.
+    /// Returns the expected outcome rate of one stratum in this arm, smoothed toward the arm's overall rate.
     fn response(&self, cohort: Cohort) -> f64 {
         let (size, hits) = sizes(cohort);
         (hits + SMOOTHING * self.rate) / (size + SMOOTHING)
@@ -100,14 +99,14 @@ fn sizes(cohort: Cohort) -> (f64, f64) {
     (size, size * cohort.rate().unwrap_or(0.0))
 }
 
-/// The learners' estimates for one offer.
+/// The uplift estimates for one offer.
 #[derive(Clone, Copy, Debug)]
 pub struct Surfaces {
     treated: Arm,
     control: Arm,
-    /// A: variance of effects between strata.
+    /// The variance of the effect between strata (A in docs/adr/0024).
     spread: f64,
-    /// Means of the imputed effects of treated and control.
+    /// The mean imputed effects of the treated and of the control customers.
     imputed: (f64, f64),
 }
 
@@ -132,7 +131,7 @@ impl Surfaces {
         Some(surfaces)
     }
 
-    /// One over the variance that chance gives the difference between the arms of a stratum; 0 where one is empty.
+    /// Returns the inverse sampling variance of the difference between a stratum's arms, or 0 if an arm is empty.
     fn precision(&self, cohorts: &Cohorts) -> f64 {
         let (treated, control) = (cohorts.treated.size() as f64, cohorts.control.size() as f64);
         if treated == 0.0 || control == 0.0 {
@@ -143,8 +142,8 @@ impl Surfaces {
         treated * control / sum
     }
 
-    /// Variance of effects between strata beyond what chance makes, by the moments of DerSimonian and Laird (Controlled Clinical Trials 7, 1986, p. 183);
-    /// negative where chance alone would make more.
+    /// Returns the variance of effects between strata in excess of sampling noise (DerSimonian and Laird, Controlled
+    /// Clinical Trials 7, 1986, p. 183). It is negative if noise alone would explain more.
     fn between<'s>(&self, strata: impl Iterator<Item = &'s Cohorts> + Clone) -> f64 {
         let filled = strata.map(|cohorts| (cohorts, self.precision(cohorts))).filter(|(_, weight)| *weight > 0.0);
         let effects = filled.map(|(Cohorts { treated, control }, weight)| {
@@ -169,8 +168,8 @@ impl Surfaces {
         (apart - (count - 1.0)) / (sum - squares / sum)
     }
 
-    /// Sums of the imputed effects of a stratum: of the treated what they did less what is expected without the offer, of the others what is
-    /// expected with it less what they did.
+    /// Returns the sums of a stratum's imputed effects. For treated customers, that is their outcomes minus the
+    /// expectation without the offer. For control customers, it is the expectation with the offer minus their outcomes.
     fn impute(&self, cohorts: &Cohorts) -> (f64, f64) {
         let (treated, hits) = sizes(cohorts.treated);
         let (control, misses) = sizes(cohorts.control);
@@ -179,13 +178,14 @@ impl Surfaces {
         (hits - treated * without, control * with - misses)
     }
 
-    /// The offer's effect on everybody.
+    /// Returns the offer's effect on all customers together.
     pub fn overall(&self) -> Effect {
         let of = |arm: &Arm| variance(arm.rate) / (arm.customers + 3.0);
         Effect::new(self.treated.rate - self.control.rate, of(&self.treated) + of(&self.control))
     }
 
-    /// Returns true if a stratum has an effect of its own: each arm of it has [`LEAST`] customers.
+    /// Returns true if each arm of a stratum has at least [`LEAST`] customers, so that the stratum gets its own
+    /// estimate.
     pub fn is_known_apart(cohorts: &Cohorts) -> bool {
         cohorts.treated.size().min(cohorts.control.size()) >= LEAST
     }
@@ -223,12 +223,12 @@ impl Surfaces {
     }
 }
 
-/// τ of offers, for customers of one stratum of one model.
+/// The uplift (τ) of each offer, for the customers in one stratum of one model.
 #[derive(Clone, Debug)]
 struct Column {
     by_offer: Index<f64>,
     highest: f64,
-    /// Offers that do harm, the worst first.
+    /// The offers with a negative uplift, the most negative first.
     harmful: Vec<(f64, OfferKey)>,
 }
 
@@ -245,10 +245,10 @@ impl Column {
     }
 }
 
-/// The key of a column: either a stratum, or the offers' effects on all customers.
+/// The key of an uplift column: model, learner and stratum. A stratum of `None` stands for all customers.
 type Of = (Option<ModelKey>, Learner, Option<u8>);
 
-/// τ by model, learner, stratum and offer.
+/// The uplift estimates (τ) by model, learner, stratum and offer.
 #[derive(Clone, Debug)]
 pub struct Uplifts(Vec<(Of, Column)>);
 
@@ -273,7 +273,7 @@ impl Uplifts {
         Uplifts(columns.into_iter().map(|(of, taus)| (of, Column::new(&taus))).collect())
     }
 
-    /// Returns true if τ is 0 whatever is asked about.
+    /// Returns true if there are no estimates, so that every uplift is 0.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -294,24 +294,24 @@ impl Uplifts {
 pub struct Uplift<'a>([Option<&'a Column>; 2]);
 
 impl Uplift<'_> {
-    /// Returns true if τ is 0 of every offer.
+    /// Returns true if there are no estimates, so that every offer's uplift is 0.
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.0[1].is_none()
     }
 
-    /// τ of an offer; 0 while there is no estimate. Two look-ups at most.
+    /// Returns an offer's uplift (τ), or 0 if there is no estimate. Takes at most two lookups.
     #[inline]
     pub fn tau(&self, offer: OfferKey) -> f64 {
         self.0.iter().flatten().find_map(|column| column.by_offer.find(offer)).unwrap_or(0.0)
     }
 
-    /// No τ is above this, which is at least 0.
+    /// Returns an upper bound on every offer's uplift. The bound is at least 0.
     pub fn highest(&self) -> f64 {
         self.0.iter().flatten().fold(0.0, |highest, column| highest.max(column.highest))
     }
 
-    /// Offers whose τ is this or less, and maybe others.
+    /// Returns the offers whose uplift is negative and at most `tau`. The list may include other offers too.
     pub fn harmful(&self, tau: f64) -> impl Iterator<Item = OfferKey> {
         let columns = self.0.iter().flatten();
         columns.flat_map(move |column| {

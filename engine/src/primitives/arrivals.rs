@@ -24,7 +24,7 @@ fn wyrand(state: u64) -> u64 {
     (product >> 64) as u64 ^ product as u64
 }
 
-/// A stretch of time in which each cell of keys expects one arrival.
+/// An interval of the arrival process in which each cell, a block of offer keys, expects one arrival.
 #[derive(Clone, Copy, Debug)]
 pub struct Round {
     /// A cell has 2^bits keys, and the round lasts 2^−bits.
@@ -55,16 +55,17 @@ impl Round {
     }
 }
 
-/// A point in a round, as a product of uniform numbers in units of 2^−64. Points compare without the logarithm that their times need.
+/// A point in time within a round, stored as a product of uniform numbers in units of 2^−64.
+/// Points can be compared without computing a logarithm.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Point(u64);
 
 impl Point {
     /// The start of a round.
     pub const START: Point = Point(u64::MAX);
-    /// The point at which about twice as much time has passed as at the start of the round.
+    /// The point at which the total elapsed time is about twice that at the start of the round.
     pub const DOUBLED: Point = Point((0.7 * ONE) as u64);
-    /// 1/e. A cell has no more arrivals in its round once the product is below this (Knuth's Poisson sampler).
+    /// The end of a round, 1/e. A cell has no more arrivals once the product is below this (Knuth's Poisson sampler).
     pub const END: Point = Point((ONE / std::f64::consts::E) as u64);
 
     /// Returns true if this point is earlier than another of the same round.
@@ -77,25 +78,25 @@ impl Point {
         !self.0
     }
 
-    /// Returns the point that a random number puts after this one.
+    /// Returns the next arrival after this point, given a random number.
     #[inline(always)]
     fn then(self, random: u64) -> Point {
         Point(((u128::from(self.0) * u128::from(random)) >> 64) as u64)
     }
 }
 
-/// The rounds, earliest first.
+/// The rounds of the arrival process, earliest first.
 pub const ROUNDS: [Round; 7] =
     [Round::new(14), Round::new(12), Round::new(10), Round::new(8), Round::new(6), Round::new(4), Round::new(2)];
-/// The time after the rounds. Each key is a cell, and only its first arrival is drawn.
+/// The open-ended round after [`ROUNDS`]. Each key is its own cell, and only its first arrival is drawn.
 const REST: Round = Round::new(0);
 
-/// One customer's arrival times.
+/// The arrival times of all offers for one customer, which order tied offers.
 #[derive(Clone, Copy, Debug)]
 pub struct Arrivals(u64);
 
 impl Arrivals {
-    /// Returns the times of a customer. They depend on nothing but the two ids.
+    /// Returns a customer's arrival times. They depend only on the tenant's id and the customer's id.
     pub fn of(tenant: &TenantId, customer: &CustomerId) -> Self {
         Arrivals(xxh3_64_with_seed(customer.0.as_bytes(), xxh3_64(tenant.0.as_bytes())))
     }

@@ -1,4 +1,4 @@
-//! Limits as windows: over which stretch of time a cap or contact policy counts, and up to what.
+//! The time windows in which caps and contact policies count, and their limits.
 
 use bincode::{Decode, Encode};
 
@@ -6,7 +6,7 @@ use crate::model::offer::{CapPer, CapWindow};
 use crate::model::policy::{CrossChannelCap, CustomerTotalCap, FrequencyCap, TotalPeriod};
 use crate::time::{CalendarFrame, DAY_MS, HOUR_MS, Period, Span, Timestamp};
 
-/// The window a cap counts in at the instant of `frame`.
+/// Returns the window in which a cap counts at the instant of `frame`.
 pub fn cap_window(per: CapPer, window: CapWindow, frame: &CalendarFrame) -> Window {
     match per {
         CapPer::Lifetime => Window::Lifetime,
@@ -17,7 +17,7 @@ pub fn cap_window(per: CapPer, window: CapWindow, frame: &CalendarFrame) -> Wind
     }
 }
 
-/// A calendar period around the frame's instant, or its rolling like: 24 h, 7 d, 30 d.
+/// Returns the calendar period around the frame's instant, or the matching rolling window: 24 hours, 7 or 30 days.
 pub fn period_window(period: Period, window: CapWindow, frame: &CalendarFrame) -> Window {
     match window {
         CapWindow::Calendar => Window::Calendar(frame.span(period)),
@@ -34,7 +34,7 @@ pub fn rolling_ms(period: Period) -> i64 {
     }
 }
 
-/// The limits of a `frequency_cap`: per day, week, month, ever, as far as given.
+/// Returns the window and the value of each limit that a `frequency_cap` policy sets: daily, weekly, monthly, total.
 pub fn frequency_limits(config: &FrequencyCap, frame: &CalendarFrame) -> impl Iterator<Item = (Window, u64)> {
     let per = |period| period_window(period, config.window, frame);
     [
@@ -47,7 +47,7 @@ pub fn frequency_limits(config: &FrequencyCap, frame: &CalendarFrame) -> impl It
     .filter_map(|(window, limit)| Some((window, limit?)))
 }
 
-/// The limit of a `customer_total_cap`.
+/// Returns the window and the limit of a `customer_total_cap` policy.
 pub fn total_limit(config: &CustomerTotalCap, frame: &CalendarFrame) -> (Window, u64) {
     let window = match config.period_type {
         TotalPeriod::Daily => period_window(Period::Day, config.window, frame),
@@ -58,42 +58,42 @@ pub fn total_limit(config: &CustomerTotalCap, frame: &CalendarFrame) -> (Window,
     (window, config.max_total)
 }
 
-/// The limit of a `cross_channel_cap`.
+/// Returns the window and the limit of a `cross_channel_cap` policy.
 pub fn cross_channel_limit(config: &CrossChannelCap) -> (Window, u64) {
     (rolling_days(config.period_days), config.max_total)
 }
 
-/// The last `days` × 24 hours, to the millisecond.
+/// Returns a rolling window of `days` × 24 hours.
 pub fn rolling_days(days: f64) -> Window {
     Window::Rolling { ms: days_ms(days) }
 }
 
-/// `days` × 24 hours in milliseconds, rounded; saturating.
+/// Converts days of 24 hours to milliseconds, rounding and saturating.
 pub fn days_ms(days: f64) -> i64 {
     libm::round(days * DAY_MS as f64) as i64
 }
 
-/// `hours` in milliseconds, rounded; saturating.
+/// Converts hours to milliseconds, rounding and saturating.
 pub fn hours_ms(hours: f64) -> i64 {
     libm::round(hours * HOUR_MS as f64) as i64
 }
 
-/// The stretch of time a profile counter looks at.
+/// The time window over which a profile's counter counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum Window {
-    /// For ever.
+    /// All time, without expiry.
     Lifetime,
-    /// `[from, until)`, a calendar period.
+    /// A calendar period, `[from, until)`.
     Calendar(Span),
-    /// The last so many milliseconds.
+    /// A window of fixed length that ends now.
     Rolling {
-        /// Length.
+        /// The window's length, in milliseconds.
         ms: i64,
     },
 }
 
 impl Window {
-    /// Returns true if what happened `at` counts at `now`.
+    /// Returns true if an event at time `at` is inside the window at time `now`.
     #[inline]
     pub fn contains(self, at: Timestamp, now: Timestamp) -> bool {
         match self {

@@ -1,4 +1,4 @@
-//! Opening hours: when an offer may be proposed, and when a contact policy lets contact through.
+//! Opening hours: the times at which an offer may be proposed, or a contact policy allows contact.
 
 use crate::calendar::Calendar;
 use crate::model::offer::Schedule;
@@ -8,40 +8,40 @@ use crate::time::{CalendarFrame, Timestamp};
 const MINUTES_A_DAY: u16 = 24 * 60;
 const ALL_DAYS: u8 = 0b111_1111;
 
-/// Weekdays and a time of day by the tenant's clock on the wall.
+/// Weekly opening hours in local time: a set of weekdays and a daily time range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct LocalHours {
-    /// Bit n: weekday n, 0 = Sunday.
+    /// The open weekdays as a bit mask. Bit 0 is Sunday.
     days: u8,
-    /// First minute of the day inside.
+    /// The opening time, in minutes since midnight.
     start: u16,
-    /// First minute after; at or before `start` the window ends on the next day.
+    /// The closing time in minutes since midnight, exclusive. If it is not after `start`, it falls on the next day.
     end: u16,
 }
 
 impl LocalHours {
-    /// Always.
+    /// Opening hours that cover every minute of the week.
     pub const ALWAYS: LocalHours = LocalHours { days: ALL_DAYS, start: 0, end: MINUTES_A_DAY };
 
-    /// Hours on `days` (0 = Sunday; empty = all) from minute `start` (default midnight) to minute `end` (default the
-    /// following midnight).
+    /// Creates opening hours on `days` (0 = Sunday; empty = all) from minute `start` to minute `end`.
+    /// Both default to midnight.
     pub fn new(days: &[u8], start: Option<u16>, end: Option<u16>) -> Self {
         let days = if days.is_empty() { ALL_DAYS } else { days.iter().fold(0, |set, day| set | 1 << (day % 7)) };
         LocalHours { days, start: start.unwrap_or(0), end: end.unwrap_or(MINUTES_A_DAY) }
     }
 
-    /// The hours that a `time_window` policy allows.
+    /// Returns the hours that a `time_window` policy allows.
     pub fn of_policy(window: &ContactWindow) -> Self {
         Self::new(&window.allowed_days, window.start.map(|minute| minute.0), window.end.map(|minute| minute.0))
     }
 
-    /// Returns true if the clock of `frame` shows a time inside. After midnight a window that wraps still belongs to the day it
-    /// started on: Friday 22:00–02:00 is open at 01:00 on Saturday and not at 01:00 on Friday.
+    /// Returns true if the local time of `frame` is within the hours. A range that passes midnight belongs to the day
+    /// on which it starts: Friday 22:00–02:00 is open at 01:00 on Saturday, but not at 01:00 on Friday.
     pub fn are_open(&self, frame: &CalendarFrame) -> bool {
         self.include(frame.weekday, frame.minute_of_day)
     }
 
-    /// The same for a weekday (0 = Sunday) and a minute of that day.
+    /// Returns true if the hours include this weekday (0 = Sunday) and minute of the day.
     #[inline]
     pub fn include(&self, today: u8, minute: u16) -> bool {
         let yesterday = (today + 6) % 7;
@@ -57,19 +57,19 @@ impl LocalHours {
     }
 }
 
-/// A schedule with its moments resolved to instants.
+/// An offer's schedule, with its start and end dates resolved to instants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct OpenHours {
-    /// First instant.
+    /// The start of the schedule, inclusive.
     pub from: Timestamp,
-    /// First instant no more.
+    /// The end of the schedule, exclusive.
     pub until: Timestamp,
-    /// Within that.
+    /// The weekly opening hours between `from` and `until`.
     pub local: LocalHours,
 }
 
 impl OpenHours {
-    /// Always.
+    /// A schedule that is always open.
     pub const ALWAYS: OpenHours =
         OpenHours { from: Timestamp(i64::MIN), until: Timestamp::FOREVER, local: LocalHours::ALWAYS };
 
@@ -84,7 +84,7 @@ impl OpenHours {
         }
     }
 
-    /// Returns true if `now`, whose calendar frame is `frame`, lies inside.
+    /// Returns true if the schedule is open at `now`. `frame` must be the calendar frame of `now`.
     pub fn are_open(&self, now: Timestamp, frame: &CalendarFrame) -> bool {
         self.from <= now && now < self.until && self.local.are_open(frame)
     }

@@ -1,58 +1,58 @@
-//! The arithmetic of scores, shared by the kernel and the naive evaluation so that both give the same bits.
+//! The arithmetic of scores. The kernel and the test oracle share it, so that both give the same bits.
 //!
-//! A score is `exp(Σ w·ln f + ln match + ln fatigue + ln boost)`, summed in exactly that order in `f64`, terms of weight 0
-//! left out. Ranking compares the log-sum; only the answer takes its exp. All transcendental functions are `libm`'s:
-//! the same on every machine.
+//! A score is `exp(Σ w·ln f + ln match + ln fatigue + ln boost)`, summed in exactly that order in `f64`, without terms
+//! of weight 0. Ranking compares the log-sum, and only the answer takes its exponential.
+//! All transcendental functions come from `libm`, so they are the same on every machine.
 
 use crate::model::flow::objective::Objectives;
 use crate::model::flow::scoring::{FormulaWeights, ImpactBlend, Relevance};
 use crate::time::{DAY_MS, Timestamp};
 
-/// P of every offer until there is evidence or a model.
+/// The propensity (P) of an offer without evidence or a model.
 pub const NEUTRAL_PROPENSITY: f64 = 0.5;
 
-/// Smallest R: one bad signal must not remove an offer.
+/// The lowest relevance (R). It is above 0, so that one bad signal cannot remove an offer.
 pub const RELEVANCE_FLOOR: f64 = 0.01;
 
-/// One term `weight · ln factor` of a log-sum; 0 for a weight of 0 (so that 0⁰ = 1), −∞ for a factor of 0.
+/// Returns the term `weight · ln factor` of a log-score: 0 for a weight of 0 (so that 0⁰ = 1), −∞ for a factor of 0.
 pub fn term(weight: f64, factor: f64) -> f64 {
     if weight == 0.0 { 0.0 } else { weight * libm::log(factor) }
 }
 
-/// The factors of PRIE-U, in the order they are summed.
+/// The factors of the PRIE-U score: propensity, relevance, impact, emphasis and uplift, in the order of summation.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Prieu {
-    /// P, 0–1.
+    /// Propensity (P): the chance of a positive outcome, from 0 to 1.
     pub propensity: f64,
-    /// R, 0–1.
+    /// Relevance (R) of the offer to the customer, from 0 to 1.
     pub relevance: f64,
-    /// I, 0–1.
+    /// Impact (I): the offer's value to the business, from 0 to 1.
     pub impact: f64,
-    /// E, 0–1.
+    /// Emphasis (E): how strongly the business promotes the offer, from 0 to 1.
     pub emphasis: f64,
-    /// τ, −1 to 1.
+    /// Uplift (τ): the change that the offer causes in the chance of the outcome, from −1 to 1.
     pub tau: f64,
-    /// 1 + t, 0–2.
+    /// The uplift factor `1 + t`, from 0 to 2; see [`uplift_base`].
     pub uplift: f64,
 }
 
 /// The parts of an offer's score that differ between customers.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Personal {
-    /// P.
+    /// Propensity (P): the chance of a positive outcome.
     pub propensity: f64,
-    /// R.
+    /// Relevance (R) of the offer to the customer.
     pub relevance: f64,
-    /// τ.
+    /// Uplift (τ): the change that the offer causes in the chance of the outcome.
     pub tau: f64,
 }
 
 impl Personal {
-    /// Nothing is known of the customer.
+    /// The factors for a customer about whom nothing is known.
     pub const NEUTRAL: Personal = Personal { propensity: NEUTRAL_PROPENSITY, relevance: 1.0, tau: 0.0 };
 }
 
-/// The exponents of PRIE-U as an array: Wp, Wr, Wi, We, Wu.
+/// Returns the exponents of propensity, relevance, impact, emphasis and uplift, in that order.
 pub fn exponents(weights: &FormulaWeights) -> [f64; 5] {
     [
         weights.propensity_weight,
@@ -68,33 +68,33 @@ impl Prieu {
         [self.propensity, self.relevance, self.impact, self.emphasis, self.uplift]
     }
 
-    /// P, R, I, E and τ as a formula reads them; τ is 0 while there is no estimate.
+    /// Returns the values of the formula variables P, R, I, E and τ. τ is 0 while there is no estimate.
     pub fn by_name(&self) -> [f64; 5] {
         [self.propensity, self.relevance, self.impact, self.emphasis, self.tau]
     }
 
-    /// The method terms of `formula`: `Wp·ln P + Wr·ln R + Wi·ln I + We·ln E + Wu·ln(1 + t)`, left to right.
+    /// Returns the log-score of the method `formula`: `Wp·ln P + Wr·ln R + Wi·ln I + We·ln E + Wu·ln(1 + t)`.
     pub fn log_score(&self, weights: [f64; 5]) -> f64 {
         self.factors().iter().zip(weights).fold(0.0, |sum, (factor, weight)| sum + term(weight, *factor))
     }
 
-    /// Returns true if a factor is 0 whose weight is positive: such an offer is removed, not ranked last.
+    /// Returns true if a factor with a positive weight is 0. Such an offer is removed instead of being ranked last.
     pub fn is_removed(&self, weights: [f64; 5]) -> bool {
         self.factors().iter().zip(weights).any(|(factor, weight)| *factor <= 0.0 && weight > 0.0)
     }
 }
 
-/// The method terms of `priority_weighted`: `ln(priority/100) + ln(weight/100)`.
+/// Returns the log-score of the method `priority_weighted`: `ln(priority/100) + ln(weight/100)`.
 pub fn log_priority_weighted(priority: u8, creative_weight: u8) -> f64 {
     term(1.0, f64::from(priority) / 100.0) + term(1.0, f64::from(creative_weight) / 100.0)
 }
 
-/// The method terms of `propensity`: `ln P`.
+/// Returns the log-score of the method `propensity`: `ln P`.
 pub fn log_propensity(propensity: f64) -> f64 {
     term(1.0, propensity)
 }
 
-/// The method terms of a control group that is ranked by priority only: `ln(priority/100)`.
+/// Returns the log-score for a control group that is ranked by priority only: `ln(priority/100)`.
 pub fn log_priority(priority: u8) -> f64 {
     term(1.0, f64::from(priority) / 100.0)
 }
@@ -102,51 +102,50 @@ pub fn log_priority(priority: u8) -> f64 {
 /// The factors that multiply every method's score.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Modifiers {
-    /// Product of failed match rules' multipliers, in rule order.
+    /// The product of the multipliers of the match rules that failed, in rule order.
     pub matching: f64,
-    /// Fatigue factor.
+    /// The factor by which earlier unanswered impressions lower the score.
     pub fatigue: f64,
-    /// Product of passed ranking rules' boosts, in rule order.
+    /// The product of the boosts of the ranking rules that passed, in rule order.
     pub boost: f64,
 }
 
 impl Modifiers {
-    /// Nothing modified.
+    /// Modifiers that leave the score unchanged.
     pub const NONE: Modifiers = Modifiers { matching: 1.0, fatigue: 1.0, boost: 1.0 };
 
-    /// The whole log-sum: method terms, then match, fatigue, boost. Factors of 1 add nothing to the bits, so it does not
-    /// matter whether they are thought of as present.
+    /// Returns the full log-score: the method's terms plus match, fatigue and boost. A factor of 1 changes no bit.
     pub fn apply(&self, method_terms: f64) -> f64 {
         let boost = self.boost.min(f64::MAX);
         method_terms + term(1.0, self.matching) + term(1.0, self.fatigue) + term(1.0, boost)
     }
 }
 
-/// The score of a log-sum, finite whatever the boosts.
+/// Converts a log-score to a score. The result is finite, however large the boosts are.
 pub fn score(log_score: f64) -> f64 {
     libm::exp(log_score).min(f64::MAX)
 }
 
-/// Returns the log-score that is left after the worth of a unit, which is above 0; `None` if nothing is left.
+/// Returns the log-score after subtracting a positive `unit_worth` from the score, or `None` if nothing is left.
 pub fn after_pacing(log_score: f64, unit_worth: f64) -> Option<f64> {
     let left = score(log_score) - unit_worth;
     (left > 0.0).then(|| libm::log(left))
 }
 
-/// The fatigue factor `1 / (1 + strength · value)`.
+/// Returns the fatigue factor `1 / (1 + strength · value)`.
 pub fn fatigue_factor(strength: f64, value: f64) -> f64 {
     1.0 / (1.0 + strength * value)
 }
 
-/// The uplift base `1 + t`, `t = clamp(τ / scale, −1, 1)`.
+/// Returns the uplift factor `1 + t`, where `t = clamp(τ / scale, −1, 1)`.
 pub fn uplift_base(tau: f64, scale: f64) -> f64 {
     1.0 + (tau / scale).clamp(-1.0, 1.0)
 }
 
-/// The inputs of R for one offer.
+/// The inputs of one offer's relevance (R).
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct RelevanceSignals {
-    /// The offer has an active creative on the channel.
+    /// True if the offer has an active creative on the channel.
     pub on_channel: bool,
     /// Time when the offer was last shown to the profile.
     pub last_shown: Option<Timestamp>,
@@ -154,8 +153,8 @@ pub struct RelevanceSignals {
     pub segments: (usize, usize),
 }
 
-/// R: the weighted mean of the signals that are on, at least [`RELEVANCE_FLOOR`]; 1 if none is on (or those that are have
-/// nothing to say).
+/// Returns the relevance (R): the weighted mean of the enabled signals, at least [`RELEVANCE_FLOOR`].
+/// Returns 1 if no signal applies.
 pub fn relevance(weights: &Relevance, signals: &RelevanceSignals, now: Timestamp) -> f64 {
     let (mut sum, mut total) = (0.0, 0.0);
     let mut add = |weight: f64, signal: f64| {
@@ -174,7 +173,7 @@ pub fn relevance(weights: &Relevance, signals: &RelevanceSignals, now: Timestamp
     if total > 0.0 { (sum / total).max(RELEVANCE_FLOOR) } else { 1.0 }
 }
 
-/// 1 if never shown, else `1 − 2^(−days/halfLife)`.
+/// Returns an offer's freshness: 1 if it was never shown, else `1 − 2^(−days/halfLife)`.
 pub fn freshness(last_shown: Option<Timestamp>, half_life_days: f64, now: Timestamp) -> f64 {
     let Some(shown) = last_shown else { return 1.0 };
     let days = now.since_ms(shown).max(0) as f64 / DAY_MS as f64;
@@ -184,21 +183,21 @@ pub fn freshness(last_shown: Option<Timestamp>, half_life_days: f64, now: Timest
 /// The largest margin and revenue value among the tenant's active general offers, 0 if none is positive.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct LargestValues {
-    /// Of `margin`.
+    /// The largest `margin` of an offer.
     pub margin: f64,
-    /// Of `revenueValue`.
+    /// The largest `revenueValue` of an offer.
     pub revenue_value: f64,
 }
 
 impl LargestValues {
-    /// Takes one more active general offer into account.
+    /// Raises the maximums to cover one more active general offer.
     pub fn include(&mut self, margin: f64, revenue_value: f64) {
         self.margin = self.margin.max(margin);
         self.revenue_value = self.revenue_value.max(revenue_value);
     }
 }
 
-/// I: `businessValue/100`, or the blend of it with margin and revenue over the largest, clamped to [0, 1].
+/// Returns the impact (I): `businessValue/100`, or its blend with normalized margin and revenue, clamped to [0, 1].
 pub fn impact(
     blend: Option<&ImpactBlend>,
     business_value: u8,
@@ -214,7 +213,7 @@ pub fn impact(
     sum.clamp(0.0, 1.0)
 }
 
-/// A value over the largest, 0 for negative ones and where there is no largest.
+/// Returns `value / largest`, or 0 if either is not positive.
 fn share(value: f64, largest: f64) -> f64 {
     if largest > 0.0 { value.max(0.0) / largest } else { 0.0 }
 }
@@ -222,20 +221,20 @@ fn share(value: f64, largest: f64) -> f64 {
 /// The values of one offer that objectives weigh.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Aims<'a> {
-    /// The method's log-sum.
+    /// The log-score of the scoring method.
     pub method_terms: f64,
-    /// P, R, I, E.
+    /// The offer's propensity, relevance, impact and emphasis.
     pub prieu: &'a Prieu,
-    /// 0–100.
+    /// The offer's `businessValue`, from 0 to 100.
     pub business_value: u8,
-    /// As authored.
+    /// The offer's `margin`, not normalized.
     pub margin: f64,
-    /// As authored.
+    /// The offer's `revenueValue`, not normalized.
     pub revenue_value: f64,
 }
 
-/// The weighted sum that takes the place of the method's score: aims in the order of [`Objectives::weights`], those of weight 0
-/// left out.
+/// Returns the weighted sum of objectives that replaces the method's score.
+/// It adds them in the order of [`Objectives::weights`], and skips those of weight 0.
 pub fn weigh(objectives: &Objectives, aims: &Aims<'_>, largest: &LargestValues) -> f64 {
     let values = [
         score(aims.method_terms),

@@ -1,5 +1,5 @@
-//! Stable draws: which variant, which arm. A pure function of names, so that it survives restarts, moves of shards and
-//! changes of the catalog, and anybody can compute it again.
+//! Stable assignment of customers to variants and arms. It is a hash of names, so it survives restarts, moves of shards
+//! and changes of the catalog, and anybody can recompute it.
 
 use xxhash_rust::xxh3::Xxh3Default;
 
@@ -8,8 +8,8 @@ use crate::keys::{CustomerId, TenantId};
 /// 2^64 as a float.
 const TWO_POW_64: f64 = 18_446_744_073_709_551_616.0;
 
-/// XXH3-64 of `tenant NUL purpose NUL subject NUL customer`, divided by 2^64: in `[0, 1]` (1 only by rounding). Different
-/// purposes draw independently of each other.
+/// Returns a stable number in `[0, 1]`: XXH3-64 of `tenant NUL purpose NUL subject NUL customer`, divided by 2^64.
+/// Different purposes give independent numbers.
 pub fn draw(tenant: &TenantId, purpose: &str, subject: &str, customer: &CustomerId) -> f64 {
     let mut hasher = Xxh3Default::new();
     hasher.update(tenant.0.as_bytes());
@@ -23,7 +23,7 @@ pub fn draw(tenant: &TenantId, purpose: &str, subject: &str, customer: &Customer
 /// The increment of SplitMix64 (Steele, Lea and Flood, 2014).
 pub(crate) const GAMMA: u64 = 0x9E37_79B9_7F4A_7C15;
 
-/// The finalizer of SplitMix64.
+/// Scrambles the bits with the finalizer of SplitMix64.
 #[inline]
 pub(crate) fn mix(mut bits: u64) -> u64 {
     bits = (bits ^ (bits >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);

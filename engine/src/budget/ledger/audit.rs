@@ -16,7 +16,7 @@ pub enum Discrepancy {
     /// The shard has a newer version of the terms than the ledger.
     #[error("it has terms that the ledger never set")]
     NewerTerms,
-    /// The shard has counted without units, although the account was strict for it.
+    /// The shard has counted units without a grant, although the account is strict.
     #[error("it counted without units under a strict cap")]
     Minted,
 }

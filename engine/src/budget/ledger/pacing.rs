@@ -1,4 +1,4 @@
-//! The ledger's side of pacing: which accounts have a [`Pacer`], and what it is told.
+//! The ledger's side of pacing: it creates the [`Pacer`] of an account, and passes the shards' reports to it.
 
 use super::{Account, AccountState, Ledger};
 use crate::budget::escrow::{EscrowReport, units};
@@ -11,12 +11,12 @@ use crate::time::Timestamp;
 const GRANTS_HELD_MAX: u64 = 2;
 
 impl Account {
-    /// Returns its pacer, if it is paced.
+    /// Returns the account's pacer, if the account is paced.
     pub fn pacer(&self) -> Option<&Pacer> {
         self.pacer.as_deref()
     }
 
-    /// Returns its limit and the amount of one action.
+    /// Returns the account's limit and the amount that one action takes.
     fn size(&self) -> Size {
         Size { limit: self.limit, unit: self.unit.get() }
     }
@@ -26,7 +26,7 @@ impl Account {
         units(self.reports().map(|(_, report)| i128::from(report.reserved) + report.spent).sum())
     }
 
-    /// Returns the amount of which a grant is a share: the pool, but no more than a pacer allows.
+    /// Returns the amount available for grants: the pool, limited by the pacer's allowance.
     pub(super) fn grantable(&self, pool: u64, now: Timestamp) -> u64 {
         let allowed = |pacer: &Pacer| if pacer.is_running(now.max(self.span.from)) { pacer.allowance(now) } else { 0 };
         self.pacer().map_or(pool, |pacer| pool.min(allowed(pacer)))
@@ -41,8 +41,8 @@ impl Account {
         })
     }
 
-    /// Returns true if a shard of a paced account should get a grant unasked: it has no unit, and the pool has plenty.
-    /// After a recall it would not ask, and a late impression needs a unit at hand.
+    /// Returns true if a shard of a paced account should get a grant without asking: the shard has no unit, and the
+    /// pool has plenty. A shard does not ask after a recall, but needs a unit for a late impression.
     pub fn must_refill(&self, report: &EscrowReport) -> bool {
         self.pacer.is_some()
             && report.free == 0

@@ -1,7 +1,9 @@
-//! Pacing: the worth of one unit of a budget, kept so that the units go to the best customers of the period (docs/reference/pacing.md).
+//! Pacing: it adjusts the worth of one unit of a budget, so that the units go to the best customers of the period
+//! (docs/reference/pacing.md).
 //!
-//! The worth is the dual variable of the budget, and [`Pacer::step`] is a step of dual descent (Balseiro, Lu and Mirrokni, 2020).
-//! It rises while the account runs ahead of its plan, and falls while it lags. All state is in whole numbers.
+//! The worth is the dual variable of the budget, and [`Pacer::step`] is a step of dual descent (Balseiro, Lu and
+//! Mirrokni, 2020). The worth rises while the account runs ahead of its plan, and falls while it lags.
+//! All state is in integers.
 
 mod outlook;
 mod plan;
@@ -16,20 +18,20 @@ pub use self::plan::Timetable;
 use crate::budget::worth::{Quote, Scored, Worth};
 use crate::time::{DAY_MS, Span, Timestamp};
 
-/// One unit, in the parts in which a step counts.
+/// One unit, in the fixed-point scale that a pacing step uses.
 const UNIT: i128 = 1 << 16;
-/// Without use, a step waits until this much is due. A second's share of a small budget would round to nothing.
+/// An idle account takes a pacing step only once this much is due. Smaller amounts would round to zero.
 const DUE_MIN: i128 = UNIT / 16;
-/// One step counts at least this many units of a burst.
+/// Lower bound on the number of units of a burst that one pacing step may take into account.
 const BURST_UNITS: i128 = 4;
-/// The mean score follows about this many of the last units.
+/// Approximate number of recent units that the moving average of scores covers.
 const MEAN_UNITS: u64 = 64;
-/// A score counts as at most this many times the mean. One that is as many times below halves the mean.
+/// A score counts as at most this multiple of the mean. A score below the mean by this factor halves the mean.
 const OUTLIER_FACTOR: i64 = 16;
-/// Shards are told of a worth that has moved by the mean score divided by this.
+/// Shards get a new quote when the worth has moved by the mean score divided by this number.
 const QUOTE_STEPS: i64 = 64;
 
-/// The size of an account.
+/// An account's limit and the cost of one action.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Size {
     /// The limit, in units or micro-units of money.
@@ -45,7 +47,7 @@ impl Size {
     }
 }
 
-/// The use of an account at an instant.
+/// The amount that an account had used at a given time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 struct Mark {
     at: Timestamp,
@@ -57,25 +59,25 @@ struct Mark {
 pub struct Pacer {
     size: Size,
     plan: Plan,
-    /// The start of pacing, or its last edit. The plan spreads what was left then.
+    /// Time and usage at the start of pacing, or at its last edit. The plan spreads the amount that was left then.
     began: Mark,
-    /// The last step.
+    /// Time and usage at the last pacing step.
     stepped: Mark,
     /// The reserved and spent amount, by the shards' last reports.
     used: u64,
     /// The time at which the last unit was used, while none is left.
     used_up_at: Option<Timestamp>,
     worth: Worth,
-    /// The mean score of the last units, before pacing. It gives a step its scale.
+    /// The mean score of recent units, before pacing. It scales each change of the worth.
     mean_score: Worth,
-    /// The number of units in that mean, up to [`MEAN_UNITS`].
+    /// The number of units in `mean_score`, up to [`MEAN_UNITS`].
     mean_units: u64,
     quote: Quote,
     /// The start of the day that the quote's `morning` is for.
     morning_at: Timestamp,
     /// The rest of the day on which pacing began, whose morning has no worth. Empty in later periods.
     first_day: Span,
-    /// True if the period before had seen no score when this one was opened. It may have seen some by its end.
+    /// True if the previous period had no scores yet when this period was opened, so that learning must be repeated.
     is_provisional: bool,
 }
 
@@ -86,7 +88,8 @@ fn blend(mean: Worth, value: Worth, part: u64, whole: u64) -> Worth {
 }
 
 impl Pacer {
-    /// Begins with a worth of 0 and a straight plan. `used` is the amount that is gone already. The timetable must be sound.
+    /// Creates a pacer with a worth of 0 and an even plan. `used` is the amount already used.
+    /// The timetable must be valid.
     pub fn new(size: Size, timetable: Timetable, used: u64, now: Timestamp) -> Self {
         let began = Mark { at: now.max(timetable.period.from), used };
         let morning_at = day_start(timetable.period, began.at);
@@ -127,14 +130,15 @@ impl Pacer {
         }
     }
 
-    /// Returns a successor that begins with an amount used.
+    /// Returns this pacer with `used` as the amount already used at its start.
     #[must_use]
     pub(crate) fn having_used(self, used: u64) -> Self {
         let began = Mark { used, ..self.began };
         Pacer { began, stepped: began, used, ..self }
     }
 
-    /// Returns true if its period has begun, and it should ask the one before for a [`Pacer::successor`] again.
+    /// Returns true if this pacer is provisional and its period has begun, so that [`Pacer::successor`] must rebuild
+    /// it.
     pub(crate) fn must_learn_again(&self, now: Timestamp) -> bool {
         self.is_provisional && self.plan.timetable.period.contains(now)
     }
@@ -144,7 +148,8 @@ impl Pacer {
         self.stepped.at
     }
 
-    /// Follows an edit. If the size or the timetable has changed, the plan begins anew with what is left. The timetable must be sound.
+    /// Applies an edit. If the size or the timetable has changed, the plan restarts with the remaining amount.
+    /// The timetable must be valid.
     pub fn follow(&mut self, size: Size, timetable: &Timetable, now: Timestamp) {
         if (size, timetable) != (self.size, &self.plan.timetable) {
             self.size = size;
@@ -155,7 +160,7 @@ impl Pacer {
         }
     }
 
-    /// Returns true if its parts fit together. Bytes from outside are checked with this.
+    /// Returns true if the pacer's state is consistent. Used to validate decoded bytes.
     pub fn is_sound(&self) -> bool {
         self.size.unit > 0 && self.plan.is_sound()
     }
@@ -175,7 +180,8 @@ impl Pacer {
         self.first_day.from < self.first_day.until && self.first_day.overlaps(&day)
     }
 
-    /// Notes the reserved and spent amount of all shards. The quote changes at once if that reaches the lead, or leaves it.
+    /// Records the amount that all shards have reserved or spent.
+    /// The quote changes at once if the account reaches its maximum lead over the plan, or falls back from it.
     pub fn note_used(&mut self, used: u64, now: Timestamp) {
         self.used = used;
         let is_used_up = used.saturating_add(self.size.unit) > self.size.limit;
@@ -185,7 +191,8 @@ impl Pacer {
         }
     }
 
-    /// Quotes the worth if it has moved enough, and [`Worth::HELD`] at the lead. Returns true if the quote has changed.
+    /// Updates the quote if the worth has moved enough, or to [`Worth::HELD`] if the account is too far ahead of its
+    /// plan. Returns true if the quote has changed.
     fn update_quote(&mut self, morning: Worth, now: Timestamp) -> bool {
         let has_moved = self.worth.0.abs_diff(self.quote.worth.0) >= (self.mean_score.0 / QUOTE_STEPS).unsigned_abs();
         let worth = match self.is_held(now) {
@@ -227,7 +234,7 @@ impl Pacer {
                 || self.is_new_day(now))
     }
 
-    /// A day of 25 hours has no second morning.
+    /// Returns true if a new day of the period has begun. The extra hour of a 25-hour day is not a new day.
     fn is_new_day(&self, now: Timestamp) -> bool {
         let start = day_start(self.plan.timetable.period, now);
         start > self.morning_at && self.plan.timetable.period.until.since_ms(start) > DAY_MS / 2

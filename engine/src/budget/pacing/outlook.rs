@@ -1,28 +1,28 @@
-//! The outlook of a paced account, for people. Decisions never read it.
+//! The forecast for a paced account, for display. Decisions never read it.
 
 use super::{Pacer, QUOTE_STEPS, Size, Timetable};
 use crate::budget::worth::Worth;
 use crate::time::{Span, Timestamp};
 
-/// The recent pace is that of about the last seventh of the period: 3 hours of a day, or a day of a week.
+/// The recent pace is measured over the period divided by this number: 3 hours of a day, or a day of a week.
 const RECENT_PARTS: usize = 7;
-/// A verdict needs this many units, used or due.
+/// Minimum number of units, used or due, for a verdict other than "on plan".
 const UNITS_MIN: f64 = 10.0;
-/// A verdict needs this share of the budget: as a lead over the plan, or left over.
+/// Minimum share of the budget, ahead of the plan or left over, for a verdict other than "on plan".
 const SHARE_MIN: f64 = 0.1;
-/// The recent pace counts once this share of the plan was due in its time.
+/// Minimum share of the budget that must have been due recently before the recent pace is trusted.
 const EVIDENT: f64 = 0.02;
-/// A budget ends early if it ends before the last this-many-th of its time: 2 hours of a day.
+/// A budget ends early if it runs out with more than 1/`EARLY_PARTS` of its time left: 2 hours of a day.
 const EARLY_PARTS: i64 = 12;
 
-/// The judgment of a paced account. The worst comes first.
+/// How a paced account is doing against its plan. The worst verdict comes first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Verdict {
-    /// It has ended, or will end, hours before its time.
+    /// The budget has run out, or will run out, hours early.
     EndsEarly,
-    /// Too few customers want it: a tenth or more will be left over.
+    /// Demand is too low: a tenth or more of the budget will be left over.
     StaysUnused,
-    /// Neither.
+    /// The budget will neither run out early nor leave much over.
     OnPlan,
 }
 
@@ -35,11 +35,11 @@ pub struct Outlook {
     pub planned: u64,
     /// The worth of one more unit.
     pub worth: Worth,
-    /// The time at which the last unit went, or goes at the recent pace. `None` if some will be left over.
+    /// The time at which the budget ran out, or will run out at the recent pace. `None` if units will be left over.
     pub lasts_until: Option<Timestamp>,
     /// The amount that will be left over at the recent pace.
     pub left_over: u64,
-    /// The judgment.
+    /// Whether the account is on plan.
     pub verdict: Verdict,
 }
 
@@ -56,20 +56,21 @@ impl Pacer {
         std::iter::once((self.began.at, self.began.used)).chain(later)
     }
 
-    /// Returns this account's part of a day's certificate: its unspent units × the morning's worth. A longer period keeps them, so its part is 0.
+    /// Returns this account's part of a day's pacing certificate: its unspent units × the morning's worth.
+    /// Returns 0 for a period longer than a day, which keeps its unspent units.
     pub fn left_over_worth(&self, day: Span, spent: u64) -> f64 {
         let is_of_the_day = self.plan.timetable.period == day && (spent > 0 || self.is_running(day.from));
         let units = if is_of_the_day { self.size.limit.saturating_sub(spent) / self.size.unit } else { 0 };
         units as f64 * self.quote.morning.score()
     }
 
-    /// Returns true if the offer is open at some time in a period that holds `now`. Otherwise there is nothing to judge.
+    /// Returns true if `now` is in the account's period, and the offer is open at some time in that period.
     pub fn is_running(&self, now: Timestamp) -> bool {
         let Timetable { period, open, .. } = self.plan.timetable;
         period.contains(now) && open.from < open.until
     }
 
-    /// Returns the recent use as a multiple of what the plan had for that time; `None` while that was too little to tell.
+    /// Returns the recent usage as a multiple of the planned usage, or `None` if too little was planned to tell.
     fn recent_pace(&self, now: Timestamp) -> Option<f64> {
         let (since, used) =
             self.plan.recent(now, (self.plan.timetable.open_percent.len() / RECENT_PARTS).saturating_sub(1));
@@ -112,7 +113,7 @@ impl Pacer {
     }
 }
 
-/// Returns the first instant from `from` on that `holds`, or `until`. Later instants must hold too.
+/// Returns the first instant from `from` on for which `holds` is true, or `until`. `holds` must be monotonic.
 fn first_instant(mut from: Timestamp, mut until: Timestamp, holds: impl Fn(Timestamp) -> bool) -> Timestamp {
     while from < until {
         let middle = from.plus_ms(until.since_ms(from) / 2);

@@ -6,32 +6,32 @@ use crate::budget::worth::Worth;
 use crate::limits::PLAN_SLICES_MAX;
 use crate::time::{Span, Timestamp};
 
-/// The mean weight of a slice.
+/// The average weight of one time slice of a plan.
 const WEIGHT: u32 = 1 << 20;
-/// Learning spreads one part in this many evenly, so that a slice can always recover.
+/// Learning spreads 1/`EVEN_PARTS` of the weight evenly, so that a slice with little weight can recover.
 const EVEN_PARTS: i128 = 32;
-/// Learning trusts the old plan this many times as much as one period's use.
+/// Weight of the old plan in learning, relative to one period's actual usage.
 const INERTIA: i128 = 4;
-/// A slice in which a unit was dearer by a tenth of the mean score gets this many tenths more.
+/// A slice in which the worth exceeded its average by a tenth of the mean score gains this many tenths of weight.
 const GAIN: i128 = 2;
 
 /// The times at which a paced account can be spent. The meta leader computes it, because that needs a calendar.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Timetable {
-    /// The time that the plan divides into equal slices. It begins at a midnight.
+    /// The period that the plan divides into equal slices. It begins at midnight.
     pub period: Span,
-    /// From the first to the last instant at which the offer is open. It is empty if the offer stays closed.
+    /// The span from the offer's first opening to its last closing. Empty if the offer stays closed.
     pub open: Span,
     /// For each slice, the percentage of its time within `open` in which the offer is open.
     pub open_percent: Vec<u8>,
     /// True if each period learns its plan from the one before.
     pub learns: bool,
-    /// True if the account may hardly run ahead of its plan.
+    /// True if spending must be even, so that the account may run only slightly ahead of its plan.
     pub is_even: bool,
 }
 
 impl Timetable {
-    /// Returns true if a plan can follow it.
+    /// Returns true if the timetable is valid: its spans are in order, and its number of slices is within the limit.
     pub fn is_sound(&self) -> bool {
         let (period, open) = (self.period, self.open);
         (1..=PLAN_SLICES_MAX).contains(&self.open_percent.len())
@@ -43,19 +43,19 @@ impl Timetable {
 /// One slice of a period, usually an hour.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 struct Slice {
-    /// Its learned share of the units, relative to the others.
+    /// The slice's learned share of the units, relative to the other slices.
     weight: u32,
-    /// The sum of weight × percentage open, through this slice.
+    /// The running sum of weight × percentage open, up to and including this slice.
     through: u64,
-    /// The amount used in it. Returned reservations can make it negative.
+    /// The amount used in this slice. Released reservations can make it negative.
     used: i64,
-    /// The milliseconds of it that have been booked.
+    /// The milliseconds of this slice for which a worth has been recorded.
     booked_ms: u64,
-    /// The mean worth in those milliseconds.
+    /// The mean worth of a unit over the recorded milliseconds.
     worth: Worth,
 }
 
-/// A timetable with a weight for each slice, and the books from which the next period learns.
+/// A timetable with a weight for each slice, and the recorded usage from which the next period learns.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub(super) struct Plan {
     pub(super) timetable: Timetable,
@@ -63,7 +63,7 @@ pub(super) struct Plan {
 }
 
 impl Plan {
-    /// A straight line over the open hours.
+    /// Creates a plan that spends evenly over the open hours.
     pub(super) fn straight(timetable: Timetable) -> Self {
         Plan::weighted(std::iter::repeat_n(WEIGHT, timetable.open_percent.len()), timetable)
     }
@@ -83,7 +83,7 @@ impl Plan {
         }
     }
 
-    /// Follows an edited timetable. A plan that learns keeps what it knows.
+    /// Switches to an edited timetable. A learning plan keeps its weights if the slices are the same.
     pub(super) fn follow(&mut self, timetable: Timetable) {
         if timetable.period != self.timetable.period || timetable.open_percent.len() != self.slices.len() {
             *self = Plan::straight(timetable);
@@ -105,7 +105,8 @@ impl Plan {
         }
     }
 
-    /// Returns the slice of an instant, and its progress there as a numerator of the period's length.
+    /// Returns the index of the slice that contains `at`, and the progress in that slice, scaled by the period's
+    /// length.
     fn locate(&self, at: Timestamp) -> (usize, i128) {
         let Span { from, until } = self.timetable.period;
         let (length, count) = (i128::from(until.since_ms(from)), self.slices.len());
@@ -121,7 +122,7 @@ impl Plan {
         from.plus_ms(into as i64)
     }
 
-    /// Returns the plan's height at an instant. Only ratios of its differences mean anything. O(1).
+    /// Returns the plan's cumulative weight at an instant. Only ratios of differences are meaningful. O(1).
     pub(super) fn height(&self, at: Timestamp) -> i128 {
         let Timetable { period, open, .. } = self.timetable;
         let (index, progress) = self.locate(at.clamp(open.from, open.until));
@@ -130,7 +131,7 @@ impl Plan {
         i128::from(before) + rise * progress / i128::from(period.until.since_ms(period.from))
     }
 
-    /// Returns the rise of the plan from an instant to its end.
+    /// Returns the plan's remaining weight, from an instant to the end of the period.
     pub(super) fn rest(&self, at: Timestamp) -> i128 {
         self.height(Timestamp::FOREVER) - self.height(at)
     }
@@ -147,13 +148,13 @@ impl Plan {
         self.slices[last].used = self.slices[last].used.saturating_add(used);
     }
 
-    /// Returns the start of the slice that lies `back` before that of `at`, and the amount used since.
+    /// Returns the start of the slice `back` slices before the one that contains `at`, and the amount used since then.
     pub(super) fn recent(&self, at: Timestamp, back: usize) -> (Timestamp, i64) {
         let first = self.locate(at).0.saturating_sub(back);
         (self.start_of(first), self.slices[first..].iter().fold(0, |sum, slice| slice.used.saturating_add(sum)))
     }
 
-    /// Returns the end of each slice through that of `now`, and the amount used after it. The last one ends at `now`.
+    /// Returns the end of each slice up to `now`, with the amount used after that end. The last slice ends at `now`.
     pub(super) fn history(&self, now: Timestamp) -> impl Iterator<Item = (Timestamp, i64)> {
         let mut later = self.recent(now, self.slices.len()).1;
         self.slices[..=self.locate(now).0].iter().enumerate().map(move |(index, slice)| {
