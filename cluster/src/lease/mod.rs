@@ -9,7 +9,7 @@ mod granter;
 mod holder;
 mod renewal;
 #[cfg(test)]
-mod schedules;
+mod tests;
 
 use bincode::{Decode, Encode};
 use proffer_engine::keys::Revision;

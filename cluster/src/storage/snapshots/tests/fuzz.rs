@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use proffer_fuzz::Choices;
 
-use super::{Snapshots, name};
 use crate::ports::disk::{Disk, read_all};
 use crate::ports::fatal::RecordedFatal;
 use crate::ports::memory_disk::MemoryDisk;
 use crate::storage::log::GroupId;
+use crate::storage::snapshots::{Snapshots, name};
 
 proffer_fuzz::targets!(file);
 

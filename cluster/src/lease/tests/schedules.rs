@@ -10,7 +10,7 @@ use proffer_engine::keys::Revision;
 use proffer_engine::time::Timestamp;
 use proptest::prelude::*;
 
-use super::{Grant, Granter, Lease, Renew, Report};
+use crate::lease::{Grant, Granter, Lease, Renew, Report};
 use crate::ports::clock::ManualClock;
 use crate::ports::entropy::{Entropy, SeededEntropy};
 use crate::types::limits::LEASE_MS;

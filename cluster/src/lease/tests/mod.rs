@@ -1,0 +1,3 @@
+//! Tests of lease holders and granters together.
+
+mod schedules;
