@@ -274,7 +274,7 @@ impl Disk for MemoryDisk {
 mod tests {
     use super::*;
     use crate::ports::disk::read_all;
-    use crate::ports::disk_conformance::disk_conformance;
+    use crate::ports::testing::disk_conformance::disk_conformance;
 
     fn contents(disk: &MemoryDisk, name: &str) -> Vec<u8> {
         read_all(disk, name, 1 << 20).unwrap()

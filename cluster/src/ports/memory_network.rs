@@ -241,7 +241,7 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     use super::*;
-    use crate::ports::network_conformance::network_conformance;
+    use crate::ports::testing::network_conformance::network_conformance;
 
     #[tokio::test(start_paused = true)]
     async fn the_network_in_memory_keeps_the_contract() {

@@ -5,20 +5,17 @@
 
 pub mod clock;
 pub mod disk;
-pub mod disk_conformance;
 pub mod entropy;
 pub mod fatal;
-pub mod hostile_propose;
 pub mod memory_disk;
 pub mod memory_network;
-pub mod memory_propose;
 pub mod network;
-pub mod network_conformance;
 pub mod offload;
 pub mod pipe;
 pub mod propose;
-pub mod propose_conformance;
 pub mod spans;
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
 
 use std::sync::Arc;
 

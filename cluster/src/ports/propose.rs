@@ -36,7 +36,7 @@ pub enum Reason {
 
 /// A group's log, as its leader sees it.
 ///
-/// Contract, held by every adapter and checked by [`propose_conformance`](super::propose_conformance):
+/// Contract, held by every adapter and checked by `testing::propose_conformance`:
 /// * the commands of one call become one entry: applied wholly, in order, or not at all, and at most once;
 /// * entries are applied one at a time, at positions that rise strictly, on every replica the same;
 /// * `Applied` is answered after the entry is durable (as the configuration understands it) *and* applied here; the position's

@@ -107,7 +107,8 @@ impl Offload for Threads {
 mod tests {
     use std::sync::Arc;
 
-    use proffer_cluster::ports::offload::{Lost, call, offload_conformance};
+    use proffer_cluster::ports::offload::{Lost, call};
+    use proffer_cluster::ports::testing::offload_conformance::offload_conformance;
 
     use super::*;
 

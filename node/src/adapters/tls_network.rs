@@ -144,7 +144,7 @@ pub fn host_of(address: &str) -> io::Result<ServerName<'static>> {
 mod tests {
     use std::path::Path;
 
-    use proffer_cluster::ports::network_conformance::network_conformance;
+    use proffer_cluster::ports::testing::network_conformance::network_conformance;
     use tokio::io::AsyncReadExt;
 
     use super::*;

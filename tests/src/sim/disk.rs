@@ -215,7 +215,7 @@ impl Disk for SimDisk {
 
 #[cfg(test)]
 mod tests {
-    use proffer_cluster::ports::disk_conformance::disk_conformance;
+    use proffer_cluster::ports::testing::disk_conformance::disk_conformance;
 
     use super::*;
 

@@ -107,7 +107,7 @@ impl Offload for SimOffload {
 
 #[cfg(test)]
 mod tests {
-    use proffer_cluster::ports::offload::offload_conformance;
+    use proffer_cluster::ports::testing::offload_conformance::offload_conformance;
 
     use super::*;
 

@@ -9,8 +9,8 @@ use tokio::sync::watch;
 
 use crate::ports::BoxFuture;
 use crate::ports::entropy::{Entropy, SeededEntropy};
-use crate::ports::memory_propose::MemoryPropose;
 use crate::ports::propose::{Machine, Propose, Proposed, Reason};
+use crate::ports::testing::memory_propose::MemoryPropose;
 
 /// The probability of each fault, in thousandths.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -147,7 +147,7 @@ where
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ports::propose_conformance::propose_conformance;
+    use crate::ports::testing::propose_conformance::propose_conformance;
 
     #[tokio::test(start_paused = true)]
     async fn hostile_keeps_the_contract() {

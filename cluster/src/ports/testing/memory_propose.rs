@@ -1,4 +1,4 @@
-//! A group whose log is a list in memory: for tests, and the inside of [`hostile`](crate::ports::hostile_propose).
+//! A group whose log is a list in memory: for tests, and the inside of [`hostile`](crate::ports::testing::hostile_propose).
 
 use std::sync::Arc;
 use std::sync::Mutex as SyncMutex;
@@ -98,7 +98,7 @@ where
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ports::propose_conformance::propose_conformance;
+    use crate::ports::testing::propose_conformance::propose_conformance;
 
     #[tokio::test(start_paused = true)]
     async fn memory_keeps_the_contract() {

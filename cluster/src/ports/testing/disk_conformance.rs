@@ -1,6 +1,6 @@
 //! The one suite that every [`Disk`] passes. Power cuts are not part of it: no real disk can be cut in a test.
 
-use super::disk::{Disk, DiskError, read_all};
+use crate::ports::disk::{Disk, DiskError, read_all};
 
 /// Checks an adapter against the contract of [`Disk`]. `make` gives an empty disk each time.
 ///

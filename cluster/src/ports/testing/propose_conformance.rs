@@ -4,8 +4,8 @@ use std::sync::{Arc, Mutex};
 
 use proffer_engine::profile::command::{Leader, Position};
 
-use super::BoxFuture;
-use super::propose::{Gone, Machine, Propose, Proposed};
+use crate::ports::BoxFuture;
+use crate::ports::propose::{Gone, Machine, Propose, Proposed};
 
 /// A machine that keeps what it was given, and answers each command with the sum of all up to it.
 #[derive(Debug, Default)]

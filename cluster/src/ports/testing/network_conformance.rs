@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
-use super::network::{Network, Stream};
+use crate::ports::network::{Network, Stream};
 
 const WORKS: &str = "the call succeeds";
 /// Far beyond what any step takes.
