@@ -19,29 +19,22 @@ use crate::catalog::roster::{Configured, NodeInfo, NodeStanding, Recover};
 use crate::types::founding::Founding;
 use crate::types::group::Group;
 
-/// A stored command of the meta group, by format version.
-#[derive(Clone, Debug, PartialEq, Encode, Decode)]
-pub enum MetaCommand {
-    /// The first format.
-    V1(MetaCommandV1),
-}
-
-impl MetaCommand {
-    /// Returns true if the command changes a tenant's catalog.
-    pub(crate) fn is_change(&self) -> bool {
-        matches!(self, MetaCommand::V1(MetaCommandV1 { op: MetaOp::Change(_), .. }))
-    }
-}
-
 /// An operation, with its time and the leader under which it was proposed.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
-pub struct MetaCommandV1 {
+pub struct MetaCommand {
     /// Cluster time at the proposer.
     pub now: Timestamp,
     /// Leader that proposed it; `apply` refuses another's.
     pub leader: Leader,
     /// The operation to apply.
     pub op: MetaOp,
+}
+
+impl MetaCommand {
+    /// Returns true if the command changes a tenant's catalog.
+    pub(crate) fn is_change(&self) -> bool {
+        matches!(self.op, MetaOp::Change(_))
+    }
 }
 
 /// The commands.
@@ -55,6 +48,8 @@ pub enum MetaOp {
     Open(Vec<Opened>),
     /// Book what a shard reports, and grant what it wishes.
     Settle {
+        /// The generation of the shard. Reports of any other than the current generation are ignored.
+        generation: u64,
         /// The reporting shard.
         shard: ShardId,
         /// Its totals.
@@ -100,15 +95,6 @@ pub enum MetaOp {
     },
     /// Start a new generation of a group from its surviving replica. This is a fence.
     Recover(Recover),
-    /// As [`MetaOp::Settle`], of one generation of the shard: what another says is not booked. `Settle` is of the first.
-    SettleOf {
-        /// The generation of the shard.
-        generation: u64,
-        /// The reporting shard.
-        shard: ShardId,
-        /// Its totals.
-        reports: Vec<EscrowReport>,
-    },
     /// Book the highest feature level that a node can.
     Able {
         /// The node's disk.
@@ -124,16 +110,6 @@ pub enum MetaOp {
 
 /// An account to open, with its timetable if it is paced.
 pub type Opened = (AccountId, Terms, Option<Timetable>);
-
-impl MetaOp {
-    /// Books what one generation of a shard reports.
-    pub fn book_reports(generation: u64, shard: ShardId, reports: Vec<EscrowReport>) -> Self {
-        match generation {
-            0 => MetaOp::Settle { shard, reports },
-            _ => MetaOp::SettleOf { generation, shard, reports },
-        }
-    }
-}
 
 /// The result of applying a command.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
@@ -248,7 +224,7 @@ mod tests {
                 &[2, 1, 1, 2, 3, 100, 0, 2, 1, 0, 1, 0],
             ),
             (
-                MetaOp::Settle { shard: ShardId(5), reports: vec![report] },
+                MetaOp::Settle { generation: 0, shard: ShardId(5), reports: vec![report] },
                 &[3, 5, 1, 1, 2, 3, 10, 1, 2, 3, 8, 0, 5, 6, 1, 7, 16, 0],
             ),
             (MetaOp::EndPeriods, &[4]),
@@ -263,7 +239,7 @@ mod tests {
             (MetaOp::Replace { disk: 3, given_up: [(group, 9)].into() }, &[10, 3, 1, 1, 1, 9]),
             (MetaOp::Recover(recover), &[11, 1, 1, 1, 5, 2, 3, 4, 2, b'm', b'e']),
             (
-                MetaOp::book_reports(8, ShardId(5), vec![report]),
+                MetaOp::Settle { generation: 8, shard: ShardId(5), reports: vec![report] },
                 &[12, 8, 5, 1, 1, 2, 3, 10, 1, 2, 3, 8, 0, 5, 6, 1, 7, 16, 0],
             ),
             (MetaOp::Able { disk: 3, level: Level(2) }, &[13, 3, 2]),
@@ -272,7 +248,7 @@ mod tests {
         ];
         for (op, bytes) in golden {
             let leader = Leader { term: 7, replica: 3 };
-            let command = MetaCommand::V1(MetaCommandV1 { now: Timestamp(1), leader, op });
+            let command = MetaCommand { now: Timestamp(1), leader, op };
             let expected = [&[0, 2, 7, 3][..], bytes].concat();
             assert_eq!(codec::encode(&command), expected, "{command:?}");
             assert_eq!(codec::decode::<MetaCommand>("command", &expected).unwrap(), command);

@@ -195,7 +195,7 @@ mod tests {
     use proffer_engine::value::Value;
 
     use super::*;
-    use crate::catalog::command::{MetaCommand, MetaCommandV1, MetaOp, MetaOutcome};
+    use crate::catalog::command::{MetaCommand, MetaOp, MetaOutcome};
     use crate::types::founding::Founding;
 
     struct Group(MetaState, u64);
@@ -204,7 +204,7 @@ mod tests {
         fn apply(&mut self, op: MetaOp) {
             self.1 += 1;
             let leader = Leader { term: 1, replica: 1 };
-            let command = MetaCommand::V1(MetaCommandV1 { now: Timestamp(5), leader, op });
+            let command = MetaCommand { now: Timestamp(5), leader, op };
             let outcome = self.0.apply(Position { leader, index: self.1 }, &command);
             assert!(!matches!(outcome, MetaOutcome::Refused(_)), "{outcome:?}");
         }

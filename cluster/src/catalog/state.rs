@@ -15,7 +15,7 @@ use proffer_engine::model::offer::CapScope;
 use proffer_engine::profile::command::Position;
 use proffer_engine::time::Timestamp;
 
-use crate::catalog::command::{Change, MetaCommand, MetaCommandV1, MetaOp, MetaOutcome, is_exclusion};
+use crate::catalog::command::{Change, MetaCommand, MetaOp, MetaOutcome, is_exclusion};
 use crate::catalog::roster::{Roster, SurvivingReplica};
 use crate::types::founding::Founding;
 use crate::types::group::Group;
@@ -137,7 +137,7 @@ impl MetaState {
         command: &MetaCommand,
         violations: &mut Vec<Violation>,
     ) -> MetaOutcome {
-        let MetaCommand::V1(MetaCommandV1 { now, leader, op }) = command;
+        let MetaCommand { now, leader, op } = command;
         if *leader != position.leader {
             return MetaOutcome::WrongLeader;
         }
@@ -149,10 +149,7 @@ impl MetaState {
             }
             MetaOp::Change(command) => self.change(Revision(position.index), command),
             MetaOp::Open(accounts) => MetaOutcome::Notices(self.open(accounts)),
-            MetaOp::Settle { shard, reports } => {
-                MetaOutcome::Notices(self.book_reports((*shard, 0), reports, violations))
-            }
-            MetaOp::SettleOf { generation, shard, reports } => {
+            MetaOp::Settle { generation, shard, reports } => {
                 MetaOutcome::Notices(self.book_reports((*shard, *generation), reports, violations))
             }
             MetaOp::Recover(recover) => {
@@ -340,7 +337,7 @@ mod tests {
 
         fn apply(&mut self, op: MetaOp) -> MetaOutcome {
             self.index += 1;
-            let command = MetaCommand::V1(MetaCommandV1 { now: Timestamp(5), leader: LEADER, op });
+            let command = MetaCommand { now: Timestamp(5), leader: LEADER, op };
             self.state.apply(Position { leader: LEADER, index: self.index }, &command)
         }
 
@@ -374,7 +371,7 @@ mod tests {
                 as_of: Timestamp(0),
                 pacing: None,
             };
-            let op = MetaOp::Settle { shard: ShardId(shard), reports: vec![report] };
+            let op = MetaOp::Settle { generation: 0, shard: ShardId(shard), reports: vec![report] };
             let MetaOutcome::Notices(notices) = self.apply(op) else { panic!("nothing was told") };
             notices
         }
@@ -456,7 +453,7 @@ mod tests {
         let mut group = Group::founded(7);
         let before: Vec<_> = group.state.encode_chunks().collect();
         let stranger = Leader { term: 2, replica: 1 };
-        let command = MetaCommand::V1(MetaCommandV1 { now: Timestamp(9), leader: stranger, op: MetaOp::EndPeriods });
+        let command = MetaCommand { now: Timestamp(9), leader: stranger, op: MetaOp::EndPeriods };
         let outcome = group.state.apply(Position { leader: LEADER, index: 99 }, &command);
         assert_eq!(outcome, MetaOutcome::WrongLeader);
         assert_eq!(group.state.encode_chunks().collect::<Vec<_>>(), before);

@@ -15,30 +15,19 @@ use crate::catalog::roster::Roster;
 use crate::catalog::state::MetaState;
 use crate::types::founding::Founding;
 
-/// The small fields of the stored state, by format version, and the number of accounts that follow.
+/// The first piece of the stored state: its small fields, and the number of rows that follow.
 #[derive(Debug, PartialEq, Encode, Decode)]
-enum StoredHead {
-    /// Held the whole ledger, so that a large one could not be stored. Never released, and not read.
-    V1,
-    /// Knew neither nodes nor the fence. Never released, and not read.
-    V2,
-    V3 {
-        founding: Option<Founding>,
-        log_time: Timestamp,
-        revision: Revision,
-        fence: Revision,
-        numbers: BTreeMap<TenantId, u32>,
-        accounts: u64,
-        /// Highest id that the roster has given, and its parts.
-        last_id: u64,
-        parts: u64,
-    },
-}
-
-/// A piece of the ledger, by format version: accounts by id, those of the next piece after these.
-#[derive(Encode, Decode)]
-enum StoredAccounts {
-    V1(Vec<(AccountId, Account)>),
+struct StoredHead {
+    founding: Option<Founding>,
+    log_time: Timestamp,
+    revision: Revision,
+    fence: Revision,
+    numbers: BTreeMap<TenantId, u32>,
+    accounts: u64,
+    /// The highest id that the roster has assigned.
+    last_id: u64,
+    /// The number of rows in the roster.
+    parts: u64,
 }
 
 impl MetaState {
@@ -46,7 +35,7 @@ impl MetaState {
     /// of things in the catalog.
     pub fn encode_chunks(&self) -> impl Iterator<Item = Vec<u8>> + '_ {
         let numbers = self.numbers().map(|(tenant, number)| (tenant.clone(), number)).collect();
-        let head = StoredHead::V3 {
+        let head = StoredHead {
             founding: self.founding(),
             log_time: self.log_time(),
             revision: self.revision(),
@@ -68,14 +57,12 @@ impl MetaState {
     /// If they are no such pieces.
     pub fn decode_chunks(mut pieces: impl Iterator<Item = Vec<u8>>) -> Result<Self, DecodeError> {
         let head = pieces.next().unwrap_or_default();
-        let head = codec::decode("meta state", &head)?;
-        let StoredHead::V3 { founding, log_time, revision, fence, numbers, accounts, last_id, parts } = head else {
-            return Err(DecodeError::new("meta state", "format versions 1 and 2 are not read".to_owned()));
-        };
+        let StoredHead { founding, log_time, revision, fence, numbers, accounts, last_id, parts } =
+            codec::decode("meta state", &head)?;
         let roster = Roster::decode_pieces(parts, last_id, &mut pieces)?;
         let mut ledger = Ledger::default();
         while (ledger.accounts().len() as u64) < accounts {
-            let StoredAccounts::V1(piece) = codec::decode("ledger", &pieces.next().unwrap_or_default())?;
+            let piece: Vec<(AccountId, Account)> = codec::decode("ledger", &pieces.next().unwrap_or_default())?;
             if piece.is_empty() {
                 return Err(DecodeError::new("ledger", "a piece of it is empty".to_owned()));
             }
@@ -99,7 +86,7 @@ fn pieces_of(ledger: &Ledger) -> impl Iterator<Item = Vec<u8>> + '_ {
             bytes += codec::decoded_size(account);
             piece.push((id, account.clone()));
         }
-        (!piece.is_empty()).then(|| codec::encode_stored("ledger", &StoredAccounts::V1(piece)))
+        (!piece.is_empty()).then(|| codec::encode_stored("ledger", &piece))
     })
 }
 
@@ -186,7 +173,7 @@ mod tests {
 
     #[test]
     fn golden_bytes_of_the_head() {
-        let head = StoredHead::V3 {
+        let head = StoredHead {
             founding: Some(Founding::new([7; 16], 300)),
             log_time: Timestamp(5),
             revision: Revision(9),
@@ -201,10 +188,6 @@ mod tests {
         bytes.extend([251, 44, 1, 0, 10, 9, 8, 1, 1, b't', 1, 2, 4, 3]);
         assert_eq!(codec::encode(&head), bytes);
         assert_eq!(codec::decode::<StoredHead>("meta state", &bytes).unwrap(), head);
-        for unread in [0, 1, 3] {
-            bytes[0] = unread;
-            assert!(MetaState::decode_chunks(std::iter::once(bytes.clone())).is_err());
-        }
     }
 
     #[test]

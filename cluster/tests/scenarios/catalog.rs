@@ -13,7 +13,7 @@ use proffer_engine::value::Value;
 use tokio::time::Instant;
 
 use super::fixture::*;
-use crate::catalog::command::{Command, MetaCommand, MetaCommandV1, MetaOp, MetaOutcome};
+use crate::catalog::command::{Command, MetaCommand, MetaOp, MetaOutcome};
 use crate::catalog::roster::NodeInfo;
 use crate::catalog::state::MetaState;
 use crate::catalog::view::Views;
@@ -52,7 +52,7 @@ impl Bench {
         let founded = Position { leader: LED, index: 1 };
         let founding = Founding::new([1; 16], 1);
         let op = MetaOp::Found(founding);
-        state.apply(founded, &MetaCommand::V1(MetaCommandV1 { now: Timestamp(NOON), leader: LED, op }));
+        state.apply(founded, &MetaCommand { now: Timestamp(NOON), leader: LED, op });
         let inbox = Arc::new(MetaInbox::default());
         inbox.open(Arc::new(|| {}), Arc::new(|| {}));
         let (views, clock) = (Arc::new(Views::new()), Arc::new(TokioClock::new()));
@@ -100,7 +100,7 @@ impl Bench {
 
 /// The offer that a change is of.
 fn offer_of(command: &Command) -> &str {
-    let MetaCommand::V1(MetaCommandV1 { op, .. }) = &**command;
+    let op = &command.op;
     let MetaOp::Change(catalog::Command::V1(CommandV1 { op, .. })) = op else { panic!("no change: {op:?}") };
     if let Op::Create { id, .. } | Op::Update { id, .. } = op {
         return id;

@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::fixture::*;
-use crate::catalog::command::{MetaCommand, MetaCommandV1, MetaOp, MetaOutcome};
+use crate::catalog::command::{MetaCommand, MetaOp, MetaOutcome};
 use crate::catalog::compile::Compiler;
 use crate::catalog::state::MetaState;
 use crate::catalog::view::Views;
@@ -77,7 +77,7 @@ impl Bench {
         let founding = MetaOp::Found(Founding::new([1; 16], 1));
         let changes = [command(Op::CreateTenant)].into_iter().chain(commands).map(MetaOp::Change);
         for (index, op) in (1..).zip(std::iter::once(founding).chain(changes)) {
-            let command = MetaCommand::V1(MetaCommandV1 { now: Timestamp(NOON), leader: LED, op });
+            let command = MetaCommand { now: Timestamp(NOON), leader: LED, op };
             let outcome = meta.apply(Position { leader: LED, index }, &command);
             assert!(!matches!(outcome, MetaOutcome::Refused(_)), "{outcome:?}");
         }

@@ -22,12 +22,6 @@ enum Part {
     Successor(u64, u64),
 }
 
-/// Some of the parts, by format version.
-#[derive(Encode, Decode)]
-enum StoredParts {
-    V1(Vec<Part>),
-}
-
 impl Roster {
     /// Returns the number of parts.
     pub(crate) fn len(&self) -> u64 {
@@ -60,7 +54,7 @@ impl Roster {
                 bytes += codec::decoded_size(&part);
                 piece.push(part);
             }
-            (!piece.is_empty()).then(|| codec::encode_stored("roster", &StoredParts::V1(piece)))
+            (!piece.is_empty()).then(|| codec::encode_stored("roster", &piece))
         })
     }
 
@@ -72,7 +66,7 @@ impl Roster {
     ) -> Result<Self, DecodeError> {
         let mut roster = Roster { last_id, ..Roster::default() };
         while roster.len() < parts {
-            let StoredParts::V1(piece) = codec::decode("roster", &pieces.next().unwrap_or_default())?;
+            let piece: Vec<Part> = codec::decode("roster", &pieces.next().unwrap_or_default())?;
             if piece.is_empty() {
                 return Err(DecodeError::new("roster", "a piece of it is empty".to_owned()));
             }

@@ -107,7 +107,7 @@ mod tests {
     use proffer_engine::time::{Span, Timestamp};
 
     use super::*;
-    use crate::catalog::command::{MetaCommand, MetaCommandV1, MetaOp};
+    use crate::catalog::command::{MetaCommand, MetaOp};
     use crate::catalog::roster::{NodeInfo, Recover};
     use crate::storage::identity::FOUNDER;
     use crate::types::founding::Founding;
@@ -118,14 +118,14 @@ mod tests {
 
     /// Applies an operation, and returns the invariants that it found violated.
     fn apply(state: &mut MetaState, op: MetaOp) -> Vec<Invariant> {
-        let command = MetaCommand::V1(MetaCommandV1 { now: Timestamp(5), leader: AT.leader, op });
+        let command = MetaCommand { now: Timestamp(5), leader: AT.leader, op };
         let mut violations = Vec::new();
         state.apply_checked(AT, &command, &mut violations);
         violations.iter().map(|violation| violation.invariant).collect()
     }
 
     fn book(state: &mut MetaState, generation: u64, report: EscrowReport) -> Vec<Invariant> {
-        apply(state, MetaOp::book_reports(generation, SHARD, vec![report]))
+        apply(state, MetaOp::Settle { generation, shard: SHARD, reports: vec![report] })
     }
 
     /// Returns a cluster of two shards with one account, and a sound report of it.

@@ -13,7 +13,7 @@ use proffer_engine::time::{Span, Timestamp};
 use proffer_engine::value::Value;
 use proffer_fuzz::Choices;
 
-use crate::catalog::command::{MetaCommand, MetaCommandV1, MetaOp, MetaOutcome};
+use crate::catalog::command::{MetaCommand, MetaOp, MetaOutcome};
 use crate::catalog::roster::NodeInfo;
 use crate::catalog::state::MetaState;
 use crate::fuzz::{read_beginnings, reads};
@@ -39,7 +39,7 @@ fn damaged_commands(bytes: &[u8]) {
     let (mut state, ops) = (state(), ops());
     for index in 100..=100 + choices.below(4) as u64 {
         let op = choices.pick(&ops).clone();
-        let mut bytes = encode(&MetaCommand::V1(MetaCommandV1 { now: Timestamp(6), leader: LEADER, op }));
+        let mut bytes = encode(&MetaCommand { now: Timestamp(6), leader: LEADER, op });
         choices.damage(&mut bytes);
         if let Some(command) = reads::<MetaCommand>(&bytes) {
             apply(&mut state, index, &command);
@@ -61,7 +61,7 @@ fn stored_pieces(bytes: &[u8]) {
     if let Ok(mut read) = MetaState::decode_chunks(pieces.into_iter()) {
         go_on(&read);
         for (op, index) in ops().into_iter().zip(100..) {
-            apply(&mut read, index, &MetaCommand::V1(MetaCommandV1 { now: Timestamp(7), leader: LEADER, op }));
+            apply(&mut read, index, &MetaCommand { now: Timestamp(7), leader: LEADER, op });
         }
         go_on(&read);
     }
@@ -69,7 +69,7 @@ fn stored_pieces(bytes: &[u8]) {
 
 /// Applies a command and checks that a refusal changes nothing.
 fn apply(state: &mut MetaState, index: u64, command: &MetaCommand) {
-    let MetaCommand::V1(MetaCommandV1 { leader, .. }) = command;
+    let leader = &command.leader;
     let before = (state.revision(), state.fence());
     let outcome = state.apply(Position { leader: *leader, index }, command);
     if let MetaOutcome::Refused(_) | MetaOutcome::Barred(_) = outcome {
@@ -93,7 +93,7 @@ fn state() -> MetaState {
     static STATE: LazyLock<MetaState> = LazyLock::new(|| {
         let mut state = MetaState::new();
         for (op, index) in ops().into_iter().zip(1..) {
-            let command = MetaCommand::V1(MetaCommandV1 { now: Timestamp(5), leader: LEADER, op });
+            let command = MetaCommand { now: Timestamp(5), leader: LEADER, op };
             state.apply(Position { leader: LEADER, index }, &command);
         }
         state
@@ -136,7 +136,7 @@ fn ops() -> Vec<MetaOp> {
         change(Op::CreateTenant),
         change(Op::Create { kind: EntityKind::Offer, id: "one".to_owned(), body: offer }),
         MetaOp::Open(vec![(account, terms, None)]),
-        MetaOp::book_reports(0, ShardId(1), vec![report]),
+        MetaOp::Settle { generation: 0, shard: ShardId(1), reports: vec![report] },
         MetaOp::Retarget {
             group: Group::Shard(ShardId(0)),
             voters: [1].into(),

@@ -15,7 +15,7 @@ use proffer_engine::profile::store::shard::ShardState;
 use proffer_engine::time::{Span, Timestamp};
 use proptest::prelude::*;
 
-use crate::catalog::command::{MetaCommand, MetaCommandV1, MetaOp, MetaOutcome};
+use crate::catalog::command::{MetaCommand, MetaOp, MetaOutcome};
 use crate::catalog::roster::{Configured, Members, NodeInfo, Recover};
 use crate::catalog::state::MetaState;
 use crate::storage::identity::FOUNDER;
@@ -162,7 +162,7 @@ impl Fixture {
     fn meta(&mut self, op: MetaOp) -> MetaOutcome {
         self.index += 1;
         let position = Position { leader: LEADER, index: self.index };
-        let command = MetaCommand::V1(MetaCommandV1 { now: self.now, leader: LEADER, op });
+        let command = MetaCommand { now: self.now, leader: LEADER, op };
         let outcome = self.meta.apply(position, &command);
         if let MetaOutcome::Notices(notices) = &outcome {
             for (shard, message) in notices {
@@ -183,7 +183,7 @@ impl Fixture {
                 }
             }
             Mail::ToLedger(shard, generation, report) => {
-                self.meta(MetaOp::book_reports(generation, shard, vec![report]));
+                self.meta(MetaOp::Settle { generation, shard, reports: vec![report] });
             }
         }
     }

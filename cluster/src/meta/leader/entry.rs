@@ -12,7 +12,7 @@ use proffer_engine::time::Timestamp;
 use tokio::time::Instant;
 
 use super::MetaLeader;
-use crate::catalog::command::{Command, MetaCommand, MetaCommandV1, MetaOp, MetaOutcome};
+use crate::catalog::command::{Command, MetaCommand, MetaOp, MetaOutcome};
 use crate::catalog::period_opening::to_open;
 use crate::meta::job::{Part, Space};
 use crate::meta::membership_coordinator::PendingMembershipChange;
@@ -151,7 +151,7 @@ impl MetaLeader {
             // While the log takes nothing, reports are let go: the shards report again.
             if !is_quiet {
                 let part = Part::Settle(shard, reports.clone());
-                self.enqueue(MetaOp::book_reports(generation, shard, reports), part, now, leader, space);
+                self.enqueue(MetaOp::Settle { generation, shard, reports }, part, now, leader, space);
             }
         }
         let due = if is_quiet { Vec::new() } else { self.period_openings.due(now) };
@@ -207,7 +207,7 @@ impl MetaLeader {
     }
 
     pub(super) fn enqueue(&mut self, op: MetaOp, part: Part, now: Timestamp, leader: Leader, space: &mut Space) {
-        let command = Arc::new(MetaCommand::V1(MetaCommandV1 { now, leader, op }));
+        let command = Arc::new(MetaCommand { now, leader, op });
         space.take(codec::encode(&*command).len() + ENTRY_OVERHEAD_BYTES);
         self.in_flight.push((command, part));
     }

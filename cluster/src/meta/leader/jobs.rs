@@ -15,7 +15,7 @@ use proffer_engine::time::{DAY_MS, Timestamp};
 use tokio::time::Instant;
 
 use super::MetaLeader;
-use crate::catalog::command::{Command, MetaCommand, MetaCommandV1, MetaOp, MetaOutcome, Opened, is_exclusion};
+use crate::catalog::command::{Command, MetaCommand, MetaOp, MetaOutcome, Opened, is_exclusion};
 use crate::catalog::period_opening::to_open;
 use crate::catalog::state::touched_offers;
 use crate::inbox::meta::Admitted;
@@ -150,7 +150,7 @@ impl MetaLeader {
     pub(super) fn try_again_from_committed(&mut self, revision: Revision) {
         self.tried = self.state.catalog().clone();
         for (command, _) in &self.in_flight {
-            let MetaCommand::V1(MetaCommandV1 { op, .. }) = &**command;
+            let op = &command.op;
             if let MetaOp::Change(command) = op {
                 // It was accepted before, and is again.
                 let _ = self.tried.apply(revision, command);
@@ -310,7 +310,7 @@ impl MetaLeader {
 
     /// Begins a command again that the log did not take.
     pub(super) fn retry(&mut self, command: &MetaCommand, part: Part) {
-        let MetaCommand::V1(MetaCommandV1 { op, .. }) = command;
+        let op = &command.op;
         let (command, id, index) = match (op, part) {
             (MetaOp::Change(command), Part::Change { job, index }) => (command, job, index),
             (_, Part::Roster(change)) => {

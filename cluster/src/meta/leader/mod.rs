@@ -20,7 +20,7 @@ use proffer_engine::profile::command::{Leader, Position};
 use proffer_engine::time::Timestamp;
 use tokio::time::Instant;
 
-use crate::catalog::command::{Command, MetaCommand, MetaCommandV1, MetaOp, MetaOutcome, exclusion_patch};
+use crate::catalog::command::{Command, MetaCommand, MetaOp, MetaOutcome, exclusion_patch};
 use crate::catalog::compile::{Compile, Compiled, Compiler};
 use crate::catalog::period_opening::PeriodOpenings;
 use crate::catalog::roster::Roster;
@@ -297,7 +297,7 @@ impl MetaLeader {
 
     /// Records what a committed command makes stale on this node. Applying it began at the thread time `begun`.
     fn note(&mut self, command: &MetaCommand, outcome: &MetaOutcome, begun: Duration) {
-        let MetaCommand::V1(MetaCommandV1 { op, .. }) = command;
+        let op = &command.op;
         match (op, outcome) {
             (MetaOp::Change(edit), MetaOutcome::Changed(change)) => {
                 let catalog::Command::V1(CommandV1 { tenant, .. }) = edit;
@@ -322,7 +322,6 @@ impl MetaLeader {
                 MetaOp::Found(_)
                 | MetaOp::Change(_)
                 | MetaOp::Recover(_)
-                | MetaOp::SettleOf { .. }
                 | MetaOp::Settle { .. }
                 | MetaOp::EndPeriods
                 | MetaOp::Pace

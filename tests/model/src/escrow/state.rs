@@ -5,7 +5,7 @@ use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
-use proffer_cluster::catalog::command::{MetaCommand, MetaCommandV1, MetaOp, MetaOutcome};
+use proffer_cluster::catalog::command::{MetaCommand, MetaOp, MetaOutcome};
 use proffer_cluster::catalog::roster::NodeInfo;
 use proffer_cluster::catalog::state::MetaState;
 use proffer_cluster::types::founding::Founding;
@@ -227,7 +227,7 @@ impl State {
     pub(super) fn commit(&mut self, op: MetaOp) -> Vec<Mail> {
         // Positions are told from each other where something is named by them, and nowhere else: states are to be equal that are alike.
         let index = 10 + self.limits as u64 + self.meta.roster().last_id();
-        let command = MetaCommand::V1(MetaCommandV1 { now: self.now, leader: LEADER, op });
+        let command = MetaCommand { now: self.now, leader: LEADER, op };
         self.meta_bytes = None;
         let (position, mut violations) = (Position { leader: LEADER, index }, Vec::new());
         let outcome = Arc::make_mut(&mut self.meta).apply_checked(position, &command, &mut violations);

@@ -192,7 +192,7 @@ impl Escrow {
                 };
                 let report = EscrowReport { returned, ..report };
                 let before: Vec<u64> = self.all_shards().map(|shard| state.given(shard).granted).collect();
-                let notices = state.commit(MetaOp::book_reports(generation, shard, vec![report]));
+                let notices = state.commit(MetaOp::Settle { generation, shard, reports: vec![report] });
                 // Totals can be told again at any time: by `Tell`. Amounts, and what is not kept, are told now or never.
                 if !self.keeps(Rule::GrantsAreTotals) || !self.keeps(Rule::LedgerCommitsFirst) {
                     state

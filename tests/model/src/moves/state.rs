@@ -5,7 +5,7 @@ use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
-use proffer_cluster::catalog::command::{MetaCommand, MetaCommandV1, MetaOp};
+use proffer_cluster::catalog::command::{MetaCommand, MetaOp};
 use proffer_cluster::catalog::roster::{Configured, NodeInfo, Roster};
 use proffer_cluster::catalog::state::MetaState;
 use proffer_cluster::types::founding::Founding;
@@ -157,7 +157,7 @@ impl State {
 
     /// Applies an entry of the meta group. What is refused changes nothing.
     pub(super) fn commit(&mut self, op: MetaOp) {
-        let command = MetaCommand::V1(MetaCommandV1 { now: Timestamp(5), leader: META, op });
+        let command = MetaCommand { now: Timestamp(5), leader: META, op };
         drop(Arc::make_mut(&mut self.meta).apply(Position { leader: META, index: 1 }, &command));
         if !Arc::ptr_eq(self.meta.roster(), &self.newest.roster) {
             self.newest = Known::of(&self.meta);

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use proffer_cluster::catalog::command::{MetaCommand, MetaCommandV1, MetaOp, MetaOutcome};
+use proffer_cluster::catalog::command::{MetaCommand, MetaOp, MetaOutcome};
 use proffer_cluster::catalog::period_opening::to_open;
 use proffer_cluster::catalog::state::MetaState;
 use proffer_cluster::types::founding::Founding;
@@ -71,7 +71,7 @@ impl Cluster {
     pub(super) fn commit_meta(&mut self, op: MetaOp, booked: Option<(ShardId, &[EscrowReport])>) {
         self.index += 1;
         let (position, mut violations) = (Position { index: self.index, ..Position::default() }, Vec::new());
-        let command = MetaCommand::V1(MetaCommandV1 { now: self.now, leader: position.leader, op });
+        let command = MetaCommand { now: self.now, leader: position.leader, op };
         let notices = match self.meta.apply_checked(position, &command, &mut violations) {
             MetaOutcome::Notices(notices) => notices,
             MetaOutcome::Changed(change) => change.notices,
@@ -163,7 +163,10 @@ impl Cluster {
     fn deliver(&mut self) {
         match self.network.pop_first().map(|(_, message)| message) {
             Some(Message::Reports(shard, reports)) => {
-                self.commit_meta(MetaOp::book_reports(0, shard, reports.clone()), Some((shard, &reports)));
+                self.commit_meta(
+                    MetaOp::Settle { generation: 0, shard, reports: reports.clone() },
+                    Some((shard, &reports)),
+                );
             }
             Some(Message::Notice(number, notice)) => {
                 let shard = &mut self.shards[usize::from(number.0)];
