@@ -1,6 +1,6 @@
 //! The traces that a node keeps: those of the last decisions that it made, as many as there is room for (docs/adr/0019).
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bincode::{Decode, Encode};
@@ -12,6 +12,7 @@ use proffer_engine::profile::command::decision::EmptyReason;
 use proffer_engine::time::Timestamp;
 
 use crate::types::limits::{EXPORTED_TRACE_BYTES_MAX, EXPORTED_TRACES_MAX, TRACE_BYTES_KEPT, TRACES_KEPT};
+use crate::types::per_tenant::PerTenant;
 
 /// A trace that is kept.
 #[derive(Clone, Debug, Encode, Decode)]
@@ -80,7 +81,7 @@ impl KeptTrace {
 /// The traces of a node, oldest first. Gone when it stops.
 #[derive(Debug, Default)]
 pub struct Traces {
-    by_tenant: Mutex<BTreeMap<TenantId, Ring>>,
+    by_tenant: PerTenant<Mutex<Ring>>,
 }
 
 #[derive(Debug, Default)]
@@ -89,28 +90,37 @@ struct Ring {
     bytes: usize,
 }
 
+impl Ring {
+    fn push(&mut self, trace: KeptTrace) {
+        self.bytes += trace.record.len();
+        self.kept.push_back(trace);
+    }
+}
+
 impl Traces {
-    /// Keeps one more. Where there is no room, the tenant that has most loses its oldest. O(tenants with traces).
+    /// Stores a trace. If the node has no room, the tenant that uses most loses its oldest. O(tenants · log).
     pub(crate) fn keep(&self, trace: KeptTrace) {
-        let mut rings = self.lock();
-        let own = rings.entry(trace.tenant.clone()).or_default();
-        own.bytes += trace.record.len();
-        own.kept.push_back(trace);
+        let own = self.by_tenant.get_or_insert_with(&trace.tenant, Mutex::default);
+        lock(&own).push(trace);
+        // The limits span all tenants, so all rings are locked together. The sorted order prevents deadlocks.
+        let all = self.by_tenant.sorted();
+        let mut rings: Vec<_> = all.iter().map(|(_, ring)| lock(ring)).collect();
         let limits: [(fn(&Ring) -> usize, usize); 2] =
             [(|ring| ring.bytes, TRACE_BYTES_KEPT), (|ring| ring.kept.len(), TRACES_KEPT)];
         for (size, most) in limits {
-            while rings.values().map(size).sum::<usize>() > most
-                && let Some(largest) = rings.values_mut().max_by_key(|ring| size(ring))
+            while rings.iter().map(|ring| size(ring)).sum::<usize>() > most
+                && let Some(largest) = rings.iter_mut().max_by_key(|ring| size(ring))
             {
-                largest.bytes -= largest.kept.pop_front().map_or(0, |oldest| oldest.record.len());
+                let freed = largest.kept.pop_front().map_or(0, |oldest| oldest.record.len());
+                largest.bytes -= freed;
             }
         }
-        rings.retain(|_, ring| !ring.kept.is_empty());
     }
 
     /// Forgets the traces of these customers.
     pub(crate) fn forget(&self, tenant: &TenantId, customers: &[CustomerId]) {
-        if let Some(ring) = self.lock().get_mut(tenant) {
+        if let Some(ring) = self.by_tenant.get(tenant) {
+            let mut ring = lock(&ring);
             ring.kept.retain(|trace| !customers.contains(&trace.customer));
             ring.bytes = ring.kept.iter().map(|trace| trace.record.len()).sum();
         }
@@ -118,7 +128,7 @@ impl Traces {
 
     /// Returns a tenant's traces, newest first.
     pub fn of(&self, tenant: &TenantId) -> Vec<KeptTrace> {
-        self.lock().get(tenant).into_iter().flat_map(|ring| ring.kept.iter().rev().cloned()).collect()
+        self.by_tenant.get(tenant).map_or_else(Vec::new, |ring| lock(&ring).kept.iter().rev().cloned().collect())
     }
 
     /// Returns the newest traces of some customers, each up to a time. Beyond [`EXPORTED_TRACE_BYTES_MAX`], the records are left out.
@@ -140,14 +150,14 @@ impl Traces {
     pub fn usage(&self, tenant: &TenantId) -> TableUse {
         TableUse {
             table: "traces",
-            used: self.lock().get(tenant).map_or(0, |ring| ring.kept.len() as u64),
+            used: self.by_tenant.get(tenant).map_or(0, |ring| lock(&ring).kept.len() as u64),
             limit: TRACES_KEPT as u64,
         }
     }
+}
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<TenantId, Ring>> {
-        self.by_tenant.lock().unwrap_or_else(PoisonError::into_inner)
-    }
+fn lock(ring: &Mutex<Ring>) -> MutexGuard<'_, Ring> {
+    ring.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

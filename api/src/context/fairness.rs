@@ -3,9 +3,8 @@
 //! A tenant that is alone gets everything. Beside another, it runs a few calls at a time at full priority. The rest of its calls
 //! get the processor time that is left, and its costly calls are throttled.
 
-use std::collections::BTreeMap;
 use std::future::Future;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use axum::body::{Body, to_bytes};
@@ -16,6 +15,7 @@ use proffer_cluster::catalog::keyring::Identity;
 use proffer_cluster::ports::clock::Clock;
 use proffer_cluster::types::limits::TURN_WAIT;
 use proffer_cluster::types::metrics::Counter;
+use proffer_cluster::types::per_tenant::PerTenant;
 use proffer_cluster::types::throttle::{Caller, Permit, Throttle, Work};
 use proffer_engine::catalog::Role;
 use proffer_engine::keys::TenantId;
@@ -117,7 +117,7 @@ impl Share {
 /// The places of a node.
 #[derive(Debug)]
 pub struct Fairness {
-    shares: RwLock<BTreeMap<TenantId, Arc<Share>>>,
+    shares: PerTenant<Share>,
     processors: usize,
     /// Bulk calls of tenants whose body has arrived.
     pub bulk: Pool,
@@ -195,10 +195,7 @@ impl Fairness {
     }
 
     fn share(&self, tenant: &TenantId) -> Arc<Share> {
-        if let Some(share) = self.shares.read().unwrap_or_else(PoisonError::into_inner).get(tenant) {
-            return Arc::clone(share);
-        }
-        let share = Share {
+        self.shares.get_or_insert_with(tenant, || Share {
             open: Pool::new(OPEN_CALLS_PER_TENANT),
             uploads: Pool::new(UPLOADS_PER_TENANT),
             bulk: Pool::new(BULK_REQUESTS_MAX / 2),
@@ -214,10 +211,7 @@ impl Fairness {
             edits: [1, 1].map(Pool::new),
             unread: Unread::default(),
             unread_by_pages: Unread::default(),
-        };
-        Arc::clone(
-            self.shares.write().unwrap_or_else(PoisonError::into_inner).entry(tenant.clone()).or_insert(share.into()),
-        )
+        })
     }
 
     /// Returns a tenant's use of the places that refuse when they are full.

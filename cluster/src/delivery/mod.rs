@@ -7,7 +7,6 @@ mod buckets;
 mod days;
 mod sampler;
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bincode::{Decode, Encode};
@@ -26,6 +25,7 @@ use self::sampler::Sampler;
 use crate::catalog::view::TenantView;
 use crate::ports::clock::Clock;
 use crate::types::limits::CERTIFICATE_SAMPLES_WAITING;
+use crate::types::per_tenant::PerTenant;
 
 /// A question about one tenant's samples.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
@@ -53,7 +53,7 @@ pub(crate) struct Delivery {
     certificate_places: Arc<Semaphore>,
     started_at: Timestamp,
     clock: Arc<dyn Clock>,
-    tenants: Mutex<BTreeMap<TenantId, Arc<TenantDelivery>>>,
+    tenants: PerTenant<TenantDelivery>,
 }
 
 /// One tenant's part. Its locks are apart: adding a sample of 100,000 offers takes milliseconds, and no decision may wait for that.
@@ -71,11 +71,11 @@ impl Delivery {
             certificate_places,
             started_at: clock.wall(),
             clock,
-            tenants: Mutex::default(),
+            tenants: PerTenant::default(),
         }
     }
 
-    /// Returns a sample if the tenant's next decision is to be one. O(log tenants).
+    /// Returns a sample if the tenant's next decision is to be one.
     pub(crate) fn draw(&self, tenant: &TenantId) -> Option<Sample> {
         self.sampler.draw(tenant)
     }
@@ -97,7 +97,7 @@ impl Delivery {
 
     /// Returns the tenant's last days. O(offers).
     pub(crate) fn days(&self, tenant: &TenantId) -> DaysReport {
-        let own = lock(&self.tenants).get(tenant).cloned().unwrap_or_default();
+        let own = self.tenants.get(tenant).unwrap_or_default();
         let days = lock(&own.days).all();
         DaysReport { since: self.started_at, days }
     }
@@ -141,7 +141,7 @@ impl Delivery {
     /// Answers a question. It may wait for a sample that is being added.
     pub(crate) fn read(&self, DeliveryQuery { tenant, now, offer }: &DeliveryQuery) -> DeliveryReport {
         let offers = offer.map_or(OfferKey(0)..=OfferKey(u32::MAX), |offer| offer..=offer);
-        let own = lock(&self.tenants).get(tenant).cloned().unwrap_or_default();
+        let own = self.tenants.get(tenant).unwrap_or_default();
         let last_proposed = lock(&own.days).last_proposed(offers);
         let history = lock(&own.history);
         let buckets = match offer {
@@ -152,8 +152,7 @@ impl Delivery {
     }
 
     fn of(&self, tenant: &TenantId) -> Arc<TenantDelivery> {
-        let mut tenants = lock(&self.tenants);
-        tenants.get(tenant).cloned().unwrap_or_else(|| Arc::clone(tenants.entry(tenant.clone()).or_default()))
+        self.tenants.get_or_insert_with(tenant, TenantDelivery::default)
     }
 }
 

@@ -3,7 +3,6 @@
 //! A sample puts its tenant in debt, and time pays the debt off. Every [`SAMPLES_PER_HALVING`] samples of debt halve the chance of the next one.
 //! A sample's weight is the inverse of its chance, so sums of weights are unbiased (Horvitz and Thompson, 1952).
 
-use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
@@ -15,6 +14,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::lock;
 use crate::types::limits::{SAMPLE_PAYOFF_MIN, SAMPLE_PAYOFF_PER_COST, SAMPLES_PER_HALVING};
+use crate::types::per_tenant::PerTenant;
 
 /// The chance of a sample never falls below 2 to the minus this.
 const HALVINGS_MAX: u32 = 31;
@@ -22,7 +22,7 @@ const HALVINGS_MAX: u32 = 31;
 /// The debts of all tenants on one node.
 #[derive(Default)]
 pub(super) struct Sampler {
-    debts: Mutex<BTreeMap<TenantId, Debt>>,
+    debts: PerTenant<Mutex<Debt>>,
     /// Samples that are not counted yet. They are every tenant's debt, which bounds their number when the background threads fall behind.
     open: AtomicU32,
 }
@@ -37,6 +37,11 @@ struct Debt {
 }
 
 impl Debt {
+    fn none() -> Mutex<Debt> {
+        let now = Instant::now();
+        Mutex::new(Debt { samples: 0.0, since: now, paid_at: now, draws: 0 })
+    }
+
     /// Returns the unpaid samples. A sample adds one, whatever it costs: a dear one that added more would stop the sampling for minutes.
     fn samples_at(&self, now: Instant) -> f32 {
         if now >= self.paid_at {
@@ -58,11 +63,8 @@ pub(crate) struct Sample {
 
 impl Sampler {
     pub(super) fn draw(self: &Arc<Self>, tenant: &TenantId) -> Option<Sample> {
-        let (mut debts, now) = (lock(&self.debts), Instant::now());
-        let debt = match debts.get_mut(tenant) {
-            Some(debt) => debt,
-            None => debts.entry(tenant.clone()).or_insert(Debt { samples: 0.0, since: now, paid_at: now, draws: 0 }),
-        };
+        let debt = self.debts.get_or_insert_with(tenant, Debt::none);
+        let (mut debt, now) = (lock(&debt), Instant::now());
         let owed = debt.samples_at(now) as u32;
         let halvings = (owed.saturating_add(self.open.load(Relaxed)) / SAMPLES_PER_HALVING).min(HALVINGS_MAX);
         debt.draws += 1;
@@ -77,11 +79,13 @@ impl Sampler {
 impl Drop for Sample {
     fn drop(&mut self) {
         self.sampler.open.fetch_sub(1, Relaxed);
-        let (mut debts, now) = (lock(&self.sampler.debts), Instant::now());
+        let (debts, now) = (self.sampler.debts.sorted(), Instant::now());
         // Tenants in debt share the node's rate.
-        let others = debts.iter().filter(|(tenant, debt)| **tenant != self.tenant && debt.paid_at > now).count();
+        let others = debts.iter().filter(|(tenant, debt)| *tenant != self.tenant && lock(debt).paid_at > now).count();
         let payoff = (self.cost * SAMPLE_PAYOFF_PER_COST).max(SAMPLE_PAYOFF_MIN) * (others as u32 + 1);
-        if let Some(debt) = debts.get_mut(&self.tenant) {
+        if let Some(debt) = self.sampler.debts.get(&self.tenant) {
+            // The time is read under the lock, so that `since` never goes back.
+            let (mut debt, now) = (lock(&debt), Instant::now());
             (debt.samples, debt.since) = (debt.samples_at(now) + 1.0, now);
             debt.paid_at = debt.paid_at.max(now) + payoff;
         }

@@ -11,12 +11,13 @@ use crate::ports::offload::{self, Offload, Pool};
 use crate::types::activity::Activity;
 use crate::types::error::Error;
 use crate::types::limits::OVER_BUDGET_RULES_MAX;
+use crate::types::per_tenant::PerTenant;
 use crate::types::throttle::{Throttle, Work};
 
 /// The background work of one node.
 pub(crate) struct Background {
     offload: Arc<dyn Offload>,
-    tenants: Mutex<BTreeMap<TenantId, Share>>,
+    tenants: PerTenant<Share>,
     /// Shared by all throttles.
     calls: Arc<AtomicU64>,
     pub(crate) activity: Activity,
@@ -27,16 +28,22 @@ struct Share {
     threads: Arc<Semaphore>,
     throttle: Arc<Throttle>,
     /// Refusals, by the id of the rule.
-    over_budget: BTreeMap<String, u64>,
+    over_budget: Mutex<BTreeMap<String, u64>>,
+}
+
+impl Share {
+    fn over_budget(&self) -> MutexGuard<'_, BTreeMap<String, u64>> {
+        self.over_budget.lock().expect("no holder panics")
+    }
 }
 
 impl Background {
     pub(crate) fn new(offload: Arc<dyn Offload>) -> Self {
-        Background { offload, tenants: Mutex::default(), calls: Arc::default(), activity: Activity::new() }
+        Background { offload, tenants: PerTenant::default(), calls: Arc::default(), activity: Activity::new() }
     }
 
     pub(crate) fn throttle(&self, tenant: &TenantId) -> Arc<Throttle> {
-        self.with_share(tenant, |share| Arc::clone(&share.throttle))
+        Arc::clone(&self.share(tenant).throttle)
     }
 
     /// Runs `work` once the tenant has a free thread.
@@ -48,7 +55,7 @@ impl Background {
         tenant: &TenantId,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Error> {
-        let thread = self.with_share(tenant, |share| Arc::clone(&share.threads)).acquire_owned().await;
+        let thread = Arc::clone(&self.share(tenant).threads).acquire_owned().await;
         let permit = self.throttle(tenant).acquire(Work::Background).await;
         // The places come back with the result, so the pause begins before the next job does.
         let done = offload::call(&*self.offload, Pool::Background, move || (work(), permit, thread)).await;
@@ -58,33 +65,26 @@ impl Background {
     /// Counts `error` if it is an exceeded budget.
     pub(crate) fn count(&self, tenant: &TenantId, error: &Error) {
         let Error::OverBudget { rule, .. } = error else { return };
-        self.with_share(tenant, |Share { over_budget, .. }| {
-            let has_room = over_budget.len() < OVER_BUDGET_RULES_MAX || over_budget.contains_key(rule);
-            *over_budget.entry(if has_room { rule.clone() } else { "other".to_owned() }).or_default() += 1;
-        });
+        let share = self.share(tenant);
+        let mut over_budget = share.over_budget();
+        let has_room = over_budget.len() < OVER_BUDGET_RULES_MAX || over_budget.contains_key(rule);
+        *over_budget.entry(if has_room { rule.clone() } else { "other".to_owned() }).or_default() += 1;
     }
 
-    /// Returns tenant, rule and number of the refusals so far.
+    /// Returns the number of refusals so far, by tenant and rule.
     pub(crate) fn over_budget(&self) -> Vec<(TenantId, String, u64)> {
-        let tenants = self.lock();
-        tenants
-            .iter()
-            .flat_map(|(tenant, share)| {
-                share.over_budget.iter().map(|(rule, count)| (tenant.clone(), rule.clone(), *count))
-            })
-            .collect()
+        let mut refusals = Vec::new();
+        for (tenant, share) in self.tenants.sorted() {
+            refusals.extend(share.over_budget().iter().map(|(rule, count)| (tenant.clone(), rule.clone(), *count)));
+        }
+        refusals
     }
 
-    fn with_share<T>(&self, tenant: &TenantId, act: impl FnOnce(&mut Share) -> T) -> T {
-        let fresh = || Share {
+    fn share(&self, tenant: &TenantId) -> Arc<Share> {
+        self.tenants.get_or_insert_with(tenant, || Share {
             threads: Arc::new(Semaphore::new(self.offload.processors().div_ceil(2))),
-            over_budget: BTreeMap::new(),
+            over_budget: Mutex::default(),
             throttle: Throttle::new(Arc::clone(&self.calls), self.offload.processors()),
-        };
-        act(self.lock().entry(tenant.clone()).or_insert_with(fresh))
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<TenantId, Share>> {
-        self.tenants.lock().expect("no holder panics")
+        })
     }
 }

@@ -12,6 +12,7 @@ pub mod invariants;
 pub mod limits;
 pub(crate) mod memory;
 pub mod metrics;
+pub mod per_tenant;
 pub(crate) mod shard_command;
 pub mod sharding;
 pub(crate) mod task;
