@@ -1,5 +1,5 @@
-//! The last steps of a change, once its snapshot decides: shards learn their totals, refuse older decisions, give back; and no node
-//! decides without an exclusion any more.
+//! The last steps before a catalog change is acknowledged. Shards receive their totals and fences and return excess
+//! units, and all nodes enforce any exclusion.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,10 +22,10 @@ use crate::types::limits::{
     ESCROW_MESSAGES_MAX, OVER_READ_MS, OVER_READS_MAX, SHARD_NOTICE_WAIT_MS, TELL_SHARDS_AGAIN_MS,
 };
 
-/// Does what is left to do, then answers. Shards are waited for a little, that the next decision finds units where there are some, and what a
-/// lowered limit no longer covers is given back; one that nobody leads is told by the ledger's rounds, and of fences by
-/// [`Fences`](super::fences::Fences): what holds of an answer does not hang on it, for no node decides without an exclusion, and its answers are
-/// looked through once more when they go. When the caller stops waiting, nobody was promised anything.
+/// Completes a change's duties, then answers its caller. It waits briefly for shards, so that the next decision finds
+/// its units and excess units are returned. A leaderless shard catches up through the ledger's rounds and
+/// [`Fences`](super::fences::Fences). Exclusions do not depend on that: every node enforces them, and checks its
+/// answers again before sending them. A caller that stops waiting gets no guarantee.
 pub(super) async fn acknowledge(context: Context, ready: Acknowledgment) {
     let Acknowledgment { answers, mut reply, duties, generations, fenced, .. } = ready;
     let answers = tokio::select! {
@@ -59,7 +59,7 @@ async fn see_to(
     }
 }
 
-/// Returns when every shard has committed its totals.
+/// Sends totals to shards, and waits until every shard has committed them.
 async fn tell(context: &Context, notices: Vec<(ShardId, EscrowMessage)>, generations: &BTreeMap<ShardId, u64>) {
     let mut messages: BTreeMap<ShardId, Vec<EscrowMessage>> = BTreeMap::new();
     for (shard, message) in notices {
@@ -81,12 +81,12 @@ async fn tell(context: &Context, notices: Vec<(ShardId, EscrowMessage)>, generat
     }
 }
 
-/// Has a shard do something, wherever it is led.
+/// Sends operations to a shard's leader, on whichever node it runs.
 pub(super) fn order(context: &Context, shard: ShardId, ops: Vec<ShardOp>) -> oneshot::Receiver<Result<Served, Error>> {
     context.shards[usize::from(shard.0)].submit_internal(ShardRequest::internal_write(ops))
 }
 
-/// Waits a little for shards to give back what a lowered limit no longer covers; says what is still out.
+/// Waits briefly for shards to return the units above a lowered limit. Returns the excess that remains.
 async fn give_back(context: &Context, over: Vec<AccountId>) -> u64 {
     let mut over_by = 0;
     for _ in 0..OVER_READS_MAX {

@@ -27,7 +27,7 @@ struct News {
 }
 
 impl Fences {
-    /// Begins with a fence that all know; the telling ends with `tasks`.
+    /// Spawns one task for each shard in `tasks`, starting from a fence that all shards know.
     pub(super) fn new(context: &Context, tasks: &mut JoinSet<()>) -> Self {
         let fences = Fences { newest: watch::Sender::new(News::default()) };
         for shard in 0..context.shards.len() {
@@ -36,7 +36,7 @@ impl Fences {
         fences
     }
 
-    /// A fence is committed, and in force where the catalog is led.
+    /// Sends shards a new fence, which must be committed and in force on the meta leader.
     pub(super) fn raise(&self, fence: Revision) {
         self.newest.send_if_modified(|newest| {
             let is_news = newest.fence < fence;
@@ -45,7 +45,7 @@ impl Fences {
         });
     }
 
-    /// The cluster is at a feature level.
+    /// Sends shards the cluster's feature level.
     pub(super) fn raise_level(&self, level: Level) {
         self.newest.send_if_modified(|newest| {
             let is_news = newest.level < level;

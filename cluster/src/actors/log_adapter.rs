@@ -56,7 +56,7 @@ impl GroupState for MetaState {
 pub(crate) enum LogMsg<S: GroupState> {
     /// Apply a committed entry.
     Apply { position: Position, commands: Vec<S::Command>, reply: oneshot::Sender<Vec<S::Outcome>> },
-    /// This replica leads, or does not.
+    /// The replica has gained leadership, or lost it (`None`).
     Leads(Option<Leader>),
     /// Share the committed state.
     Share(oneshot::Sender<S>),
@@ -69,7 +69,7 @@ pub(crate) enum LogMsg<S: GroupState> {
 /// An actor as its log sees it.
 pub(super) struct LogAdapter<S: GroupState, M> {
     pub(super) actor: ActorRef<M>,
-    /// Makes a message of the actor.
+    /// Wraps a log message in the actor's message type.
     pub(super) wrap: fn(LogMsg<S>) -> M,
 }
 

@@ -26,21 +26,21 @@ use crate::types::task;
 
 /// Messages of the meta group's actor.
 pub(crate) enum MetaMsg {
-    /// Something waits in the inbox.
+    /// A request is waiting in the inbox.
     Work,
     /// A message from the log.
     Log(LogMsg<MetaState>),
-    /// The entry under way has been answered.
+    /// The log has answered the entry in flight.
     Proposed(Proposed<MetaOutcome>),
     /// A compile has ended.
     Compiled(Box<Compiled>),
-    /// The alarm rang.
+    /// The actor's timer has fired.
     Ring,
-    /// Asks whether nothing is under way.
+    /// Asks whether the actor has no work in progress.
     IsIdle(oneshot::Sender<bool>),
 }
 
-/// The actor.
+/// The actor that runs the meta group's state machine and leader.
 pub(crate) struct MetaActor;
 
 /// The start arguments of the meta actor.
@@ -55,7 +55,7 @@ pub(crate) struct MetaStart {
 
 /// The state of the meta actor.
 pub(crate) struct MetaBody {
-    /// `None` only while another thread works on it.
+    /// The meta leader; `None` only while one of its steps runs on another thread.
     leader: Option<Box<MetaLeader>>,
     context: Context,
     propose: ProposeMeta,
@@ -64,7 +64,7 @@ pub(crate) struct MetaBody {
     tasks: JoinSet<()>,
     fences: Fences,
     alarm: Alarm,
-    /// A `Work` of our own is in the mailbox.
+    /// True if the actor has sent itself a `Work` message that is still in the mailbox.
     is_work_queued: bool,
 }
 
@@ -176,7 +176,7 @@ impl MetaBody {
         Ok(result)
     }
 
-    /// This replica leads, or does not: calls are let in while it does.
+    /// Handles a change of leadership. The inbox is open only while this replica leads.
     fn set_leadership(&mut self, leader: Option<Leader>, myself: &ActorRef<MetaMsg>) {
         self.leader().set_leadership(leader);
         match (leader, self.context.inbox.is_up()) {

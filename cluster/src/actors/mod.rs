@@ -1,4 +1,4 @@
-//! The actors: the only files that name ractor. Thin: what they do lies in `shard` and `meta`, which know no actors.
+//! The actors: the only code that uses ractor. They are thin wrappers around the leaders in `shard` and `meta`.
 
 mod acknowledge;
 mod fences;
@@ -13,7 +13,7 @@ use ractor::ActorProcessingErr;
 
 use crate::catalog::roster::change::too_old;
 
-/// A replica whose group is at a feature level that this release cannot must not go on: it would apply entries otherwise than the others.
+/// Fails if a group's feature level is above what this release supports. The replica would diverge from the others.
 fn check_level(at: Level, can: Level) -> Result<(), ActorProcessingErr> {
     if at > can { Err(too_old(can, at).into()) } else { Ok(()) }
 }

@@ -1,5 +1,5 @@
-//! The supervisor: starts the node's actors, restarts one that dies from snapshot and log, ends the process when one keeps
-//! dying, and drains them at the end.
+//! The supervisor. It starts the node's actors, restarts a failed one from snapshot and log, ends the process if one
+//! keeps failing, and drains them at shutdown.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -30,15 +30,15 @@ use crate::types::task;
 pub(crate) enum RootMsg {
     /// A dead actor's state is recovered: start it again.
     Revive(Box<Recovered>),
-    /// A group's replica does not belong here any more: its actor ends. Its replica has ended already.
+    /// Stop the actor of a group that is no longer assigned to this node. Its replica has already stopped.
     Unhost(Group, oneshot::Sender<()>),
-    /// The meta group's state is asked for.
+    /// Asks for a copy of the meta group's state.
     ShareMeta(oneshot::Sender<MetaState>),
-    /// A replica that has fallen silent for good is started again, with its actor.
+    /// Restart a replica that is permanently stuck, together with its actor.
     Restart(Group),
-    /// Look whether snapshots are due.
+    /// Check whether snapshots are due.
     Round,
-    /// Finish what is under way, keep snapshots, close the log.
+    /// Finish the work in progress, write snapshots and close the log.
     Drain,
 }
 
@@ -57,7 +57,7 @@ impl Recovered {
     }
 }
 
-/// The supervisor.
+/// The actor that supervises the actors of all groups on this node.
 pub(crate) struct Root;
 
 /// The start arguments of the root actor.
@@ -83,7 +83,7 @@ pub(crate) struct RootBody {
     generation: u64,
 }
 
-/// A way to the supervisor.
+/// A handle for sending requests to the supervisor.
 #[derive(Clone)]
 pub(crate) struct Supervisor {
     root: ActorRef<RootMsg>,
@@ -92,17 +92,17 @@ pub(crate) struct Supervisor {
 }
 
 impl Supervisor {
-    /// Recovers a group that belongs here from now on, and has its actor started.
+    /// Recovers a group that was newly assigned to this node, and starts its actor.
     ///
     /// # Errors
-    /// If what is on the disk of it cannot be read.
+    /// If the group's stored data cannot be read.
     pub(crate) async fn host(&self, group: Group, groups: &dyn Groups) -> Result<(), StartError> {
         let recovered = recover(group, groups, &self.shards).await?;
         let _ = self.root.cast(RootMsg::Revive(Box::new(recovered)));
         Ok(())
     }
 
-    /// Ends the actor of a group that belongs here no more, whose replica has ended.
+    /// Stops the actor of a group that is no longer assigned to this node. Its replica must have stopped.
     pub(crate) async fn unhost(&self, group: Group) {
         let (done, ended) = oneshot::channel();
         let _ = self.root.cast(RootMsg::Unhost(group, done));
@@ -110,7 +110,7 @@ impl Supervisor {
         let _ = ended.await;
     }
 
-    /// The meta group's state as it is applied here; `None` while nothing is.
+    /// Returns the meta group's state as applied on this node; `None` if it is not available.
     pub(crate) async fn catalog(&self) -> Option<MetaState> {
         let (reply, answer) = oneshot::channel();
         let _ = self.root.cast(RootMsg::ShareMeta(reply));
@@ -123,7 +123,7 @@ impl Supervisor {
         let _ = self.root.cast(RootMsg::Restart(group));
     }
 
-    /// Finishes what is under way, keeps snapshots, closes the log.
+    /// Finishes the work in progress, writes snapshots and closes the log.
     pub(crate) fn drain(&self) {
         let _ = self.root.cast(RootMsg::Drain);
     }
@@ -288,7 +288,7 @@ impl RootBody {
         Ok(())
     }
 
-    /// An actor died: recover and start it again, later each time; too often, and the process ends.
+    /// Restarts a failed actor, with a growing delay. Too many failures end the process.
     fn died(&mut self, group: Group, why: &str, myself: ActorRef<RootMsg>) {
         tracing::error!(%group, why, "an actor died; it is recovered from snapshot and log");
         self.close_inbox(group);
@@ -309,7 +309,7 @@ impl RootBody {
         self.recover(group, back_off, myself);
     }
 
-    /// Ends a group's actor, if there is one, without its being missed.
+    /// Stops a group's actor, if there is one, without treating that as a failure.
     async fn dismiss(&mut self, group: Group) {
         let cell = match group {
             Group::Meta => self.meta.as_ref().map(ActorRef::get_cell),
@@ -345,7 +345,7 @@ impl RootBody {
         }
     }
 
-    /// Reads a group's state from snapshot and log after a while, and has its actor started.
+    /// Waits for `back_off`, recovers a group's state from snapshot and log, and has its actor started.
     fn recover(&self, group: Group, back_off: Duration, myself: ActorRef<RootMsg>) {
         let (groups, fatal) = (Arc::clone(&self.start.groups), Arc::clone(&self.start.fatal));
         let left = Arc::clone(&self.start.groups);
@@ -370,7 +370,7 @@ impl RootBody {
         self.meta.iter().map(|_| Group::Meta).chain(self.shards.keys().copied())
     }
 
-    /// Keeps a snapshot of each of these groups, one after the other.
+    /// Writes a snapshot of each of these groups, one after the other.
     fn keep(&self, due: Vec<Group>) -> impl Future<Output = ()> + Send + use<> {
         let groups = Arc::clone(&self.start.groups);
         async move {

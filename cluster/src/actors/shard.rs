@@ -35,23 +35,23 @@ use crate::types::task;
 
 /// Messages of a shard's actor.
 pub(crate) enum ShardMsg {
-    /// Something waits in the inbox, or is to be gone on with.
+    /// A call is waiting in the inbox, or is ready to resume.
     Work,
     /// A message from the log.
     Log(LogMsg<ShardState>),
-    /// The entry under way has been answered.
+    /// The log has answered the entry in flight.
     Proposed(Proposed<Outcome>),
-    /// The alarm rang.
+    /// The actor's timer has fired.
     Ring,
     /// Another revision of the catalog is in force on this node.
     CatalogChanged,
-    /// A quorum has confirmed that this replica leads under that leader, or not.
+    /// The result of asking a quorum whether this replica is still the given leader.
     Confirmed(Leader, bool),
-    /// Asks whether nothing is under way.
+    /// Asks whether the actor has no work in progress.
     IsIdle(oneshot::Sender<bool>),
 }
 
-/// The actor.
+/// The actor that runs one shard's state machine and leader.
 pub(crate) struct ShardActor;
 
 /// The dependencies that a shard's actor gets from its node.
@@ -130,9 +130,9 @@ pub(crate) struct ShardBody {
     proposals: JoinSet<()>,
     alarm: Alarm,
     posting: Posting,
-    /// A quorum is being asked whether this replica leads.
+    /// True while a quorum is being asked to confirm this replica's leadership.
     confirming: bool,
-    /// A `Work` is in the mailbox.
+    /// True if the actor has sent itself a `Work` message that is still in the mailbox.
     is_work_queued: bool,
 }
 
@@ -268,7 +268,7 @@ impl ShardBody {
         }
     }
 
-    /// This replica leads, or does not: calls are let in while it does.
+    /// Handles a change of leadership. The inbox is open only while this replica leads.
     fn set_leadership(&mut self, leader: Option<Leader>, myself: &ActorRef<ShardMsg>) {
         self.leader.set_leadership(leader);
         match (leader, self.context.inbox.is_open()) {

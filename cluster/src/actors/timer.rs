@@ -1,18 +1,18 @@
-//! One alarm per actor: the earliest instant asked for.
+//! An actor's single timer, which fires at the earliest requested time.
 
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use crate::types::task;
 
-/// An alarm that sends a message.
+/// A timer that sends its actor a message when it fires.
 #[derive(Default)]
 pub(super) struct Alarm {
     armed: Option<(Instant, JoinHandle<()>)>,
 }
 
 impl Alarm {
-    /// Rings at `at` unless it rings earlier already.
+    /// Schedules `ring` for the time `at`, unless the timer is already set to fire earlier.
     pub(super) fn set(&mut self, at: Option<Instant>, ring: impl FnOnce() + Send + 'static) {
         let Some(at) = at else { return };
         if let Some((armed, task)) = &self.armed {
@@ -28,7 +28,7 @@ impl Alarm {
         self.armed = Some((at, task));
     }
 
-    /// It rang.
+    /// Records that the timer has fired, so that it can be set again.
     pub(super) fn rang(&mut self) {
         self.armed = None;
     }

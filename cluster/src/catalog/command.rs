@@ -24,7 +24,7 @@ use crate::types::group::Group;
 pub struct MetaCommand {
     /// Cluster time at the proposer.
     pub now: Timestamp,
-    /// Leader that proposed it; `apply` refuses another's.
+    /// The leader that proposed the command. `apply` refuses the command if another leader wrote its entry.
     pub leader: Leader,
     /// The operation to apply.
     pub op: MetaOp,
@@ -37,29 +37,29 @@ impl MetaCommand {
     }
 }
 
-/// The commands.
+/// An operation on the meta group's state.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub enum MetaOp {
-    /// The first entry of a cluster: what is fixed for its whole life.
+    /// Create the cluster with its permanent parameters. This is the first command of a cluster.
     Found(Founding),
     /// Change a tenant's catalog. The entry's index is the revision.
     Change(catalog::Command),
     /// Open accounts of global caps; each shard is granted its first share. An account that is open already only takes the timetable.
     Open(Vec<Opened>),
-    /// Book what a shard reports, and grant what it wishes.
+    /// Record a shard's escrow reports, and grant the units that it asks for.
     Settle {
         /// The generation of the shard. Reports of any other than the current generation are ignored.
         generation: u64,
         /// The reporting shard.
         shard: ShardId,
-        /// Its totals.
+        /// The shard's totals, one report for each account.
         reports: Vec<EscrowReport>,
     },
-    /// End the periods that are over.
+    /// Close the accounts whose periods are over.
     EndPeriods,
-    /// Admit a node, or learn of another start of one.
+    /// Admit a new node, or record the restart of a known one.
     Enroll(NodeInfo),
-    /// Set what a group's members should be.
+    /// Set a group's target members and leader.
     Retarget {
         /// The group to change.
         group: Group,
@@ -69,12 +69,12 @@ pub enum MetaOp {
         learners: BTreeSet<u64>,
         /// The node that should lead.
         leader: Option<u64>,
-        /// An operator chose that node.
+        /// True if an operator chose the leader.
         pinned: bool,
     },
-    /// Book what a group's members are.
+    /// Record a group's current members.
     Configured(Configured),
-    /// Set what is meant to become of a node.
+    /// Set a node's intended state: up, draining or being removed.
     SetStanding {
         /// The node's id.
         node: u64,
@@ -88,23 +88,23 @@ pub enum MetaOp {
     },
     /// Give a node new replicas in place of those that it has given up.
     Replace {
-        /// The node's disk.
+        /// The id of the node's disk.
         disk: u128,
         /// The affected groups, each with the id up to which the node has given up its replicas.
         given_up: BTreeMap<Group, u64>,
     },
     /// Start a new generation of a group from its surviving replica. This is a fence.
     Recover(Recover),
-    /// Book the highest feature level that a node can.
+    /// Record the highest feature level that a node supports.
     Able {
-        /// The node's disk.
+        /// The id of the node's disk.
         disk: u128,
         /// The highest feature level that the node supports.
         level: Level,
     },
     /// Raise the feature level: entries after this one are applied at it.
     Level(Level),
-    /// Move the worth of a unit in each paced account.
+    /// Update the worth of a unit in each paced account.
     Pace,
 }
 
@@ -120,25 +120,25 @@ pub enum MetaOutcome {
     Refused(catalog::Refusal),
     /// The result of any other command: totals to send to shards.
     Notices(Vec<(ShardId, EscrowMessage)>),
-    /// Another leader's entry: nothing happened.
+    /// The command was proposed under another leader, and was ignored.
     WrongLeader,
     /// The result of an enrollment.
     Enrolled {
         /// The node's id.
         node: u64,
-        /// The id of its replica of the meta group.
+        /// The id of the node's replica of the meta group.
         replica: u64,
     },
     /// The roster change is not allowed. Nothing changed.
     Barred(String),
 }
 
-/// See [`MetaOutcome::Changed`].
+/// The result of a catalog change, with its effects on the ledger.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct Change {
     /// The result that the catalog returned.
     pub changed: catalog::Changed,
-    /// Totals that shards are to be told: limits were lowered, caps are gone.
+    /// The totals to send to shards, because limits were lowered or caps were removed.
     pub notices: Vec<(ShardId, EscrowMessage)>,
     /// Accounts whose limit is exceeded by what shards hold.
     pub over: Vec<AccountId>,
@@ -174,7 +174,7 @@ pub(crate) fn exclusion_patch(command: &catalog::Command) -> Option<&Value> {
     is_exclusion(command).then_some(patch)
 }
 
-/// A command as it travels.
+/// A meta command, shared between the leader, its log and its state machine.
 pub(crate) type Command = Arc<MetaCommand>;
 
 #[cfg(test)]

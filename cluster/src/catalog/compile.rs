@@ -46,10 +46,10 @@ pub(crate) struct Compile {
     before: Option<Arc<Snapshot>>,
 }
 
-/// A compile that has ended.
+/// The result of one tenant's compile.
 pub(crate) struct Compiled {
     compile: Compile,
-    /// `None` if this release cannot compile the catalog.
+    /// The compiled catalog; `None` if this release cannot compile it.
     snapshot: Option<Arc<Snapshot>>,
 }
 
@@ -85,7 +85,7 @@ impl Compiler {
         Some(Compile { tenant, number, revision: state.revision(), catalog, touched, before })
     }
 
-    /// Takes the result of a compile.
+    /// Records the result of a compile, for the next call of [`Compiler::publish`].
     pub(crate) fn finish(&mut self, compiled: Compiled) {
         self.running -= 1;
         self.finished.push(compiled);
@@ -163,7 +163,7 @@ impl Compile {
         &self.tenant
     }
 
-    /// Compiles. O(what changed), or O(catalog) where a rebuild is due. If that panics, the tenant keeps its older view.
+    /// Compiles the catalog. O(changes), or O(catalog) for a rebuild. On a panic, the tenant keeps its older view.
     pub(crate) fn run(self) -> Compiled {
         self.run_with(Compile::snapshot)
     }

@@ -8,9 +8,8 @@ use proffer_engine::keys::TenantId;
 use proffer_engine::time::Timestamp;
 use subtle::ConstantTimeEq;
 
-/// The holders of API keys, by MAC.
-/// One half of a MAC finds its holder, the other is compared in constant time: how long that takes tells nobody how near a
-/// guess came.
+/// The holders of API keys, by MAC. One half of a MAC is the lookup key. The other is compared in constant time, so
+/// that timing does not reveal how close a guess was.
 #[derive(Debug, Default)]
 pub(crate) struct Keyring(BTreeMap<[u8; 16], ([u8; 16], Arc<Identity>)>);
 
@@ -30,7 +29,7 @@ impl Keyring {
         keys
     }
 
-    /// Lets `holder` in with the secret that has this MAC.
+    /// Registers `holder` as the identity of the secret with this MAC.
     pub(crate) fn add(&mut self, mac: &[u8; 32], holder: Arc<Identity>) {
         let [place, proof] = halves(mac);
         self.0.insert(place, (proof, holder));
@@ -51,20 +50,20 @@ fn halves(mac: &[u8; 32]) -> [[u8; 16]; 2] {
 /// An authenticated caller: the holder of an API key, or the subject of a token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
-    /// The tenant it is bound to.
+    /// The tenant that the caller belongs to.
     pub tenant: TenantId,
-    /// Public id of the key; `None` of a token.
+    /// The public id of the API key; `None` for a token.
     pub key: Option<String>,
     /// The caller's name.
     pub name: String,
     /// The caller's roles.
     pub roles: Vec<Role>,
-    /// The first instant at which its secret, or the token, lets nobody in.
+    /// The expiry time of the caller's secret or token.
     pub until: Timestamp,
 }
 
 impl Identity {
-    /// Returns a caller who has shown nothing, such as the page of a site.
+    /// Returns the identity of a caller without credentials, such as a site's page.
     pub fn anonymous(tenant: TenantId) -> Self {
         Identity { tenant, key: None, name: String::new(), roles: Vec::new(), until: Timestamp::FOREVER }
     }

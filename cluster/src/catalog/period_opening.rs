@@ -23,7 +23,7 @@ pub(crate) struct PeriodOpenings {
 }
 
 impl PeriodOpenings {
-    /// The calendar of every offer with a global cap.
+    /// Builds the schedule for every offer with a global cap.
     pub(crate) fn of(state: &MetaState) -> Self {
         let mut period_openings = PeriodOpenings::default();
         for (tenant, number) in state.numbers() {
@@ -35,7 +35,7 @@ impl PeriodOpenings {
         period_openings
     }
 
-    /// An offer's caps or accounts have changed.
+    /// Updates an offer's schedule after its caps or accounts have changed.
     pub(crate) fn follow(
         &mut self,
         tenant: &TenantId,

@@ -1,36 +1,36 @@
 //! Decides which nodes should hold a group's replicas, and which of them should lead. It is a pure function of the nodes and the current placement,
 //! so every leader of the meta group makes the same plan. It moves no more than necessary.
 //!
-//! A plan starts from what is: members on nodes that take none go; groups that lack members get them on the node with the fewest (in a
-//! zone of its own if there is one); then one member at a time moves from the fullest node to the emptiest until no two differ by more
-//! than one. Among equals rendezvous hashing decides, so that different groups prefer different nodes. Source of the hashing: Thaler
-//! and Ravishankar, *Using name-based mappings to increase hit rates*, 1998.
+//! A plan starts from the current placement. It removes members from ineligible nodes, and gives incomplete groups a
+//! member on the least loaded node, in another zone if possible. Then it moves members from the fullest node to the
+//! emptiest until they differ by at most one. Rendezvous hashing (Thaler and Ravishankar, *Using name-based mappings to
+//! increase hit rates*, 1998) breaks ties, so that groups prefer different nodes.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use siphasher::sip::SipHasher13;
 use std::hash::Hasher;
 
-/// Replicas of a group where there are nodes enough.
+/// The number of replicas of a group, if the cluster has enough nodes.
 pub const REPLICAS: usize = 3;
 
 /// A node as placement sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Candidate {
-    /// Its id.
+    /// The node's id.
     pub node: u64,
-    /// Nodes of one zone fail together.
+    /// The node's failure zone. Nodes in one zone may fail together.
     pub zone: String,
-    /// True if it may hold replicas: it is up, and not being drained.
+    /// True if the node may hold replicas: it is up, and not being drained.
     pub takes: bool,
 }
 
 /// The current or planned placement of a group's replicas.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Placed {
-    /// Nodes of its voters.
+    /// The nodes of the group's voters.
     pub voters: BTreeSet<u64>,
-    /// Nodes of replicas that do not vote: with two nodes, so that one can be lost without losing what it held.
+    /// The nodes of the group's non-voting replicas. A cluster of two nodes keeps its second copy in one.
     pub learners: BTreeSet<u64>,
     /// The node that leads, or should.
     pub leader: Option<u64>,
@@ -43,7 +43,7 @@ impl Placed {
     }
 }
 
-/// Groups by number.
+/// The placement of all groups, by group number.
 pub type Placement = BTreeMap<u64, Placed>;
 
 /// Computes the target placement from the current one. O(groups × nodes) for each member that moves.
@@ -92,7 +92,7 @@ impl Members<'_> {
         members.iter().filter(|other| Some(**other) != but && self.zone(**other) == self.zone(node)).count()
     }
 
-    /// Gives every group so many members.
+    /// Adds members until every group has `replicas` of them.
     fn fill(&mut self, replicas: usize) {
         let groups: Vec<u64> = self.of_group.keys().copied().collect();
         let mut loads = self.loads();
@@ -139,7 +139,7 @@ impl Members<'_> {
         }
     }
 
-    /// The group whose member may best move from one node to another.
+    /// Picks the best group whose member can move from the node `from` to the node `to`.
     fn movable(&self, from: u64, to: u64) -> Option<(u64, u64, u64)> {
         let has_one = |members: &BTreeSet<u64>| members.contains(&from) && !members.contains(&to);
         let candidates = self.of_group.iter().filter(|(_, members)| {
@@ -149,7 +149,7 @@ impl Members<'_> {
     }
 }
 
-/// Chooses voters and leaders: who leads now goes on, unless another node leads too few.
+/// Chooses each group's voters and leader. The current leader stays, unless another node leads too few groups.
 fn lead(members: &Members<'_>, now: &Placement) -> Placement {
     let mut plan = Placement::new();
     for (group, nodes) in &members.of_group {
@@ -190,7 +190,7 @@ fn lead(members: &Members<'_>, now: &Placement) -> Placement {
     plan
 }
 
-/// The shortest chain of handings over that takes a leadership from a node that leads two more than the one it ends at.
+/// Finds the shortest chain of leadership transfers from a node to one that leads at least two groups fewer.
 fn chain(plan: &Placement, leaders: &BTreeMap<u64, usize>) -> Option<Vec<(u64, u64)>> {
     let most = leaders.values().copied().max()?;
     for start in leaders.iter().filter(|(_, count)| **count == most).map(|(node, _)| *node) {
@@ -219,7 +219,7 @@ fn chain(plan: &Placement, leaders: &BTreeMap<u64, usize>) -> Option<Vec<(u64, u
     None
 }
 
-/// A group's liking for a node.
+/// Returns the rendezvous hash of a group and a node: the group's preference for that node.
 fn weight(group: u64, node: u64) -> u64 {
     let mut hasher = SipHasher13::new_with_keys(group, 0);
     hasher.write_u64(node);

@@ -1,8 +1,8 @@
-//! The target of the roster, and the next entries toward it: a pure function, so that every leader of the meta group plans the
-//! same. Few groups change at a time; which replicas they get is decided by [`placement`].
+//! Plans the roster's target and the next commands toward it. It is a pure function, so every meta leader plans the
+//! same. Only a few groups change at a time, and [`placement`] chooses their nodes.
 //!
-//! Nodes that are drained or silent give up what they hold, as long as that leaves no group with fewer replicas than there are nodes
-//! for; where it would, they keep it and give up their leaderships only. Nodes that are removed keep nothing.
+//! Drained and silent nodes lose their replicas, unless a group would then have too few; in that case they lose only
+//! their leaderships. Removed nodes keep nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,8 +17,8 @@ use crate::types::limits::{LEADERS_MOVED_PER_ROUND, SHARDS_MOVING_MAX};
 /// The target members and leader of each group, as node ids.
 pub type Wanted = BTreeMap<Group, Placed>;
 
-/// The next entries toward what is wanted; none if nothing is to be done, or nothing can be begun before something has ended.
-/// `silent`: nodes that have not been heard for so long that what they hold is to be replaced. O(groups × nodes) for each replica that moves.
+/// Returns the next commands toward the target; none if it is reached or earlier moves must finish first. `silent`
+/// lists the nodes whose replicas must be replaced. O(groups × nodes) for each replica that moves.
 pub fn next(roster: &Roster, silent: &BTreeSet<u64>) -> Vec<MetaOp> {
     let wanted = wanted(roster, silent);
     let mut ops: Vec<MetaOp> = roster
@@ -65,7 +65,7 @@ pub fn next(roster: &Roster, silent: &BTreeSet<u64>) -> Vec<MetaOp> {
     ops
 }
 
-/// Returns the nodes to pass to [`next`] as silent. `gone`: nodes that are not heard at present.
+/// Returns the nodes to pass to [`next`] as silent. `gone` lists the currently unreachable nodes.
 ///
 /// A short absence starts no move. But while replicas move anyway, they leave the nodes that are down first, and none goes there. A member that is
 /// gone, and whose address a live new node has taken, counts as silent at once.
@@ -137,7 +137,7 @@ fn on_nodes(roster: &Roster, members: &Members) -> Placed {
     Placed { voters: roster.nodes_of(&members.voters), learners: roster.nodes_of(&members.learners), leader: None }
 }
 
-/// Returns true if those of the voters that are alive are more than half.
+/// Returns true if a majority of the voters is alive.
 fn has_quorum(voters: &BTreeSet<u64>, is_alive: impl Fn(u64) -> bool) -> bool {
     2 * voters.iter().filter(|node| is_alive(**node)).count() > voters.len()
 }
@@ -222,7 +222,7 @@ fn lead_by_fit(plan: &mut Placement, is_fit: impl Fn(&u64) -> bool, is_silent: i
     }
 }
 
-/// The meta group: every node has a replica, as long as it has any other; one, three or five of them vote.
+/// Plans the meta group. Every node that holds any replica gets one, and one, three or five of them vote.
 fn meta(roster: &Roster, silent: &BTreeSet<u64>) -> Option<Placed> {
     let record = roster.group(Group::Meta)?;
     let meant = on_nodes(roster, record.meant());
@@ -258,10 +258,10 @@ fn meta(roster: &Roster, silent: &BTreeSet<u64>) -> Option<Placed> {
     Some(Placed { voters, learners: others, leader })
 }
 
-/// Checks that a node may be drained, and describes the effect for an operator. `gone`: nodes that are not heard at present.
+/// Checks that a node may be drained, and describes the effect for an operator. `gone` lists the unreachable nodes.
 ///
 /// # Errors
-/// Why not.
+/// The reason why the node cannot be drained.
 pub fn check_drain(roster: &Roster, node: u64, gone: &BTreeSet<u64>) -> Result<String, String> {
     let record = roster.node(node).ok_or_else(|| format!("there is no node n{node}"))?;
     match record.standing {
@@ -284,10 +284,10 @@ pub fn check_drain(roster: &Roster, node: u64, gone: &BTreeSet<u64>) -> Result<S
     })
 }
 
-/// Checks that a node may be removed, and describes the effect for an operator. `gone`: nodes that are not heard at present.
+/// Checks that a node may be removed, and describes the effect for an operator. `gone` lists the unreachable nodes.
 ///
 /// # Errors
-/// Why not.
+/// The reason why the node cannot be removed.
 pub fn check_removal(
     roster: &Roster,
     node: u64,
@@ -328,10 +328,10 @@ pub fn check_removal(
     Ok(format!("node n{node} is removed, with {held} replicas"))
 }
 
-/// Checks that a node may be made a group's leader. `gone`: nodes that are not heard at present.
+/// Checks that a node may be made a group's leader. `gone` lists the unreachable nodes.
 ///
 /// # Errors
-/// Why not.
+/// The reason why the node cannot lead the group.
 pub fn check_transfer(roster: &Roster, group: Group, node: u64, gone: &BTreeSet<u64>) -> Result<(), String> {
     let record = roster.group(group).ok_or_else(|| format!("there is no {group}"))?;
     roster.node(node).ok_or_else(|| format!("there is no node n{node}"))?;

@@ -21,7 +21,7 @@ use crate::types::founding::Founding;
 use crate::types::group::Group;
 use crate::types::invariants::Violation;
 
-/// Catalog and ledger. Two states that applied the same entries encode to the same bytes.
+/// The meta group's state: catalog, ledger and roster. States that applied the same entries encode to the same bytes.
 #[derive(Clone, Debug, Default)]
 pub struct MetaState {
     founding: Option<Founding>,
@@ -32,21 +32,21 @@ pub struct MetaState {
     fence: Revision,
     catalog: Catalog,
     ledger: Ledger,
-    /// Shared with who looks at it; each change makes another.
+    /// The roster, shared with its readers. Each change replaces it with a new copy.
     roster: Arc<Roster>,
-    /// Tenants by number, in the order they were made.
+    /// Each tenant's number, assigned in order of creation.
     numbers: BTreeMap<TenantId, u32>,
     /// Global caps whose accounts are kept, by offer. Derived from the catalog, kept to see which are gone.
     global: BTreeMap<(u32, OfferKey), Vec<CapKey>>,
 }
 
-/// The global caps of an offer that have accounts: none once it is gone for good.
+/// Returns the global caps of an offer that have accounts. A permanently deleted offer has none.
 pub(crate) fn global_caps(catalog: &TenantCatalog, offer: OfferKey) -> impl Iterator<Item = &CapDefinition> {
     let alive = catalog.offers().get(offer).is_some_and(|offer| offer.body.status != Status::Archived);
     catalog.caps(offer).iter().filter(move |cap| alive && cap.scope == CapScope::Global)
 }
 
-/// The offers that a change may have given or taken caps.
+/// Returns the offers whose caps a change may have added or removed.
 pub(crate) fn touched_offers(catalog: &TenantCatalog, effect: &[Touched]) -> Vec<OfferKey> {
     let mut offers = Vec::new();
     for touched in effect {
@@ -59,7 +59,7 @@ pub(crate) fn touched_offers(catalog: &TenantCatalog, effect: &[Touched]) -> Vec
     offers
 }
 
-/// The outcome of a change to the roster that has nothing more to say.
+/// Converts the result of a roster change to a command's outcome.
 fn applied_or_barred(done: Result<(), String>) -> MetaOutcome {
     match done {
         Ok(()) => MetaOutcome::Notices(Vec::new()),
@@ -68,12 +68,13 @@ fn applied_or_barred(done: Result<(), String>) -> MetaOutcome {
 }
 
 impl MetaState {
-    /// A cluster that was not founded yet.
+    /// Creates the empty state of a cluster that has not been founded yet.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Catalog and ledger as another cluster begins with them: its nodes are its own, its feature level is not lower.
+    /// Prepares this state for a restore into a new cluster: keeps catalog, ledger and feature level, and drops the
+    /// nodes.
     pub(crate) fn in_another_cluster(self, founding: Founding) -> Self {
         let roster = Arc::new(Roster::at_level(self.roster.level()));
         MetaState { founding: Some(founding), roster, ..self }
@@ -84,7 +85,7 @@ impl MetaState {
         self.founding
     }
 
-    /// Latest `now` of any entry.
+    /// Returns log time: the latest `now` of any applied command.
     pub fn log_time(&self) -> Timestamp {
         self.log_time
     }
@@ -105,7 +106,7 @@ impl MetaState {
         &self.catalog
     }
 
-    /// The accounts of global caps.
+    /// Returns the ledger, which holds the accounts of global caps.
     pub fn ledger(&self) -> &Ledger {
         &self.ledger
     }
@@ -209,7 +210,7 @@ impl MetaState {
         }
     }
 
-    /// Changes the roster wholly or not at all. One that is the same afterward stays the very same.
+    /// Changes the roster atomically. If nothing changes, the roster keeps its `Arc`.
     fn arrange<T>(&mut self, change: impl FnOnce(&mut Roster) -> Result<T, String>) -> Result<T, String> {
         let mut roster = Roster::clone(&self.roster);
         let done = change(&mut roster)?;
@@ -223,7 +224,7 @@ impl MetaState {
     /// Units that the ledger granted and does not know to be returned count as spent.
     ///
     /// # Errors
-    /// In words, if something does not lie there: nothing is changed.
+    /// The reason, if the node lacks a needed replica. Nothing is changed then.
     pub(crate) fn begin_alone(
         &mut self,
         surviving: &SurvivingReplica,
@@ -245,7 +246,7 @@ impl MetaState {
         self.ledger.message(account, shard, self.log_time)
     }
 
-    /// The state that these parts were of; what is derived is derived again.
+    /// Builds the state from its stored parts, and recomputes the derived data.
     pub(super) fn restored(
         founding: Option<Founding>,
         log_time: Timestamp,

@@ -31,8 +31,7 @@ struct StoredHead {
 }
 
 impl MetaState {
-    /// The state in pieces, to be read in order; equal states give equal pieces. None grows with the number of accounts or
-    /// of things in the catalog.
+    /// Encodes the state as pieces of bounded size, which must be decoded in order. Equal states give equal pieces.
     pub fn encode_chunks(&self) -> impl Iterator<Item = Vec<u8>> + '_ {
         let numbers = self.numbers().map(|(tenant, number)| (tenant.clone(), number)).collect();
         let head = StoredHead {
@@ -51,10 +50,10 @@ impl MetaState {
             .chain(self.catalog().records())
     }
 
-    /// The state that was encoded into these pieces.
+    /// Decodes the state from the pieces of [`MetaState::encode_chunks`].
     ///
     /// # Errors
-    /// If they are no such pieces.
+    /// If the pieces are malformed, incomplete or out of order.
     pub fn decode_chunks(mut pieces: impl Iterator<Item = Vec<u8>>) -> Result<Self, DecodeError> {
         let head = pieces.next().unwrap_or_default();
         let StoredHead { founding, log_time, revision, fence, numbers, accounts, last_id, parts } =

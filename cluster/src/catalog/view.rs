@@ -23,11 +23,11 @@ pub struct TenantView {
     pub tenant: TenantId,
     /// The tenant's number, never reused: accounts and ids carry it.
     pub number: u32,
-    /// Revision of both.
+    /// The revision of both the catalog and the snapshot.
     pub revision: Revision,
     /// The authored catalog.
     pub catalog: Arc<TenantCatalog>,
-    /// The same, compiled for deciding.
+    /// The catalog, compiled for deciding.
     pub snapshot: Arc<Snapshot>,
 }
 
@@ -57,24 +57,24 @@ impl CatalogAt {
     }
 }
 
-/// Everything in force, of all tenants.
+/// The views and API keys of all tenants that are in force on this node.
 #[derive(Debug, Default)]
 pub(crate) struct InForce {
-    /// The meta group's last applied revision. No call is answered against an exclusion or a change of keys up to it.
+    /// The meta group's last applied revision. All exclusions and key changes up to it are enforced.
     pub(crate) revision: Revision,
     /// The newest revision that the views of all tenants have.
     pub(crate) compiled: Revision,
     pub(crate) tenants: BTreeMap<TenantId, Arc<TenantView>>,
     /// Tenants whose newest changes are still being compiled, each with the revision that its view has reached.
     pub(crate) lagging: BTreeMap<TenantId, Revision>,
-    /// The same tenants, as other nodes hear of them.
+    /// The lagging tenants, in the compact form that is reported to other nodes.
     pub(crate) lagging_set: TenantSet,
     /// Tenants whose calls wait: their view lacks an emergency exclusion, or their first compile has not ended.
     pub(crate) held: BTreeSet<TenantId>,
     pub(crate) keys: Arc<Keyring>,
     /// The tenant of each `siteKey` and of each host in the views, by [`SiteName`].
     pub(crate) sites: Arc<[BTreeMap<String, TenantId>; 2]>,
-    /// Tenants whose catalog of this revision cannot be compiled: an older one, or none, decides.
+    /// The tenants whose newest catalog cannot be compiled. They decide with an older view, if they have one.
     pub(crate) broken: BTreeMap<TenantId, Arc<TenantCatalog>>,
 }
 
@@ -87,7 +87,7 @@ pub enum SiteName {
     Host,
 }
 
-/// A set of tenants in one word. It does not tell apart tenants whose numbers differ by a multiple of 64.
+/// A set of tenants in 64 bits. Tenants whose numbers differ by a multiple of 64 share a bit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub(crate) struct TenantSet(u64);
 
@@ -153,7 +153,7 @@ impl Views {
         in_force.newest().find(|(known, _)| *known == tenant).map(|(_, catalog)| Arc::clone(catalog))
     }
 
-    /// The tenants in force.
+    /// Returns the tenants that have a view in force.
     pub(crate) fn tenants(&self) -> Vec<TenantId> {
         self.in_force.load().tenants.keys().cloned().collect()
     }
@@ -174,12 +174,12 @@ impl Views {
         *self.revision.borrow()
     }
 
-    /// The same, for who looks often.
+    /// As [`Views::revision`], but cheaper for frequent callers.
     pub(crate) fn load_revision(&self) -> Revision {
         self.in_force.load().revision
     }
 
-    /// The catalog goes at least up to this revision. Only what is said first counts: from then on it is kept up with.
+    /// Records the revision that the catalog must reach at startup. Only the first call has an effect.
     pub(crate) fn expect(&self, revision: Revision) {
         self.expected.send_if_modified(|expected| {
             let is_first = expected.is_none();
@@ -188,14 +188,14 @@ impl Views {
         });
     }
 
-    /// Returns once it is known how far the catalog goes.
+    /// Waits until [`Views::expect`] has been called, and returns its revision.
     pub(crate) async fn known(&self) -> Revision {
         let mut expected = self.expected.subscribe();
         // The sender lives as long as `self`.
         expected.wait_for(Option::is_some).await.map_or(Revision(0), |known| known.unwrap_or_default())
     }
 
-    /// Returns once everything that was committed when it became known is in force.
+    /// Waits until the revision expected at startup is in force.
     pub(crate) async fn wait_until_in_force(&self) {
         let revision = self.known().await;
         self.wait_until(|in_force| in_force.compiled >= revision).await;
@@ -212,8 +212,8 @@ impl Views {
         read(&self.in_force.load())
     }
 
-    /// Returns true if a state of this revision is worth compiling: it is not one of the old ones that a start is fed, and not older than what
-    /// is in force.
+    /// Returns true if a state at `revision` is worth compiling: it is neither replayed at startup nor older than the
+    /// views.
     pub(crate) fn wants(&self, revision: Revision) -> bool {
         self.expected.borrow().is_some_and(|expected| revision >= expected) && revision >= self.revision()
     }
@@ -238,7 +238,7 @@ impl Views {
         Ok(())
     }
 
-    /// A tenant's catalog of this revision, if it is in force or can be gone back to.
+    /// Returns a tenant's catalog at `revision`, if that is in force or can be reconstructed.
     pub(crate) fn at(&self, tenant: &TenantId, revision: Revision) -> Option<CatalogAt> {
         let view = self.tenant(tenant).filter(|view| view.catalog.knows(revision))?;
         Some(CatalogAt { view, revision })

@@ -1,4 +1,4 @@
-//! Global accounts as they are read: the ledger's side and the shards', put together.
+//! Reads global accounts by combining the ledger's side with the shards' sides.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -34,7 +34,7 @@ impl Sides {
         self.put(shard, reported);
     }
 
-    /// The shards with which the ledger does not fit together: the giver of a unit knows of it before the receiver does, so
+    /// Returns the shards whose totals contradict the ledger's. A giver records a transfer before the receiver does, so
     /// one side was read too early.
     pub(crate) fn torn(&self) -> BTreeSet<ShardId> {
         let pairs = self.ledger.iter().flat_map(|row| {

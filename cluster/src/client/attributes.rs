@@ -18,7 +18,7 @@ impl Handle {
     /// Counts the types of a page of attributes whose names sort after `after`. Also returns true if more may follow. O(profiles).
     ///
     /// # Errors
-    /// A shard does not answer in time.
+    /// If a shard does not answer in time.
     pub async fn attributes(
         &self,
         tenant: &TenantId,
@@ -43,7 +43,7 @@ impl Handle {
     /// Returns those of the first few hundred `names` that no profile has. O(shards · names).
     ///
     /// # Errors
-    /// A shard does not answer in time.
+    /// If a shard does not answer in time.
     pub async fn unknown_attributes(
         &self,
         tenant: &TenantId,

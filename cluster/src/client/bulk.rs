@@ -21,11 +21,11 @@ use crate::types::limits::{ENTRY_BYTES_MAX, PART_TIMEOUT, THROTTLED_PART_BYTES};
 use crate::types::task;
 use crate::types::throttle::Work;
 
-/// Bytes of a bulk write in one command, or in one batch of a shard.
+/// The maximum size of one command or shard batch of a bulk write, in bytes.
 const PART_BYTES: usize = ENTRY_BYTES_MAX / 4;
 
 impl Handle {
-    /// Changes many profiles of one tenant, in bulk. Later ones of the same customer win.
+    /// Changes many profiles of one tenant in bulk. Of two patches for one customer, the later one wins.
     ///
     /// # Errors
     /// [`Error::Partial`] says how many were applied and which were refused; repeating is harmless.
@@ -41,7 +41,7 @@ impl Handle {
         self.write_bulk(tenant, ops.collect(), deadline).await
     }
 
-    /// Upserts rows of a customer schema. The caller has validated all of them. Answers how many were applied.
+    /// Upserts rows of a customer schema, which the caller has validated. Returns the number applied.
     ///
     /// # Errors
     /// [`Error::Partial`] says how many were applied and which were refused; repeating is harmless.
@@ -66,8 +66,8 @@ impl Handle {
         self.write_bulk(tenant, ops.collect(), deadline).await
     }
 
-    /// Upserts rows of a reference schema, each whole: the revision under which all of them decide here. The caller has validated them;
-    /// `command` makes the catalog's commands of what is to be done.
+    /// Upserts validated rows of a reference schema. Returns the revision at which all of them are in force on this
+    /// node. `command` wraps an operation in a catalog command.
     ///
     /// # Errors
     /// [`Error::Partial`] says how many were applied and which were refused; repeating is harmless.
@@ -111,8 +111,8 @@ impl Handle {
         self.inner.router.all().map(|shard| Listing { shard, part: 0 }).collect()
     }
 
-    /// Some customers of a tenant in one shard, of those in a segment if one is named; and where to go on. Who was there when their part of
-    /// the shard was read is listed, once.
+    /// Returns a page of a tenant's customers in one shard, optionally of one segment, and the position of the next
+    /// page. A customer who exists when their part of the shard is read is listed exactly once.
     ///
     /// # Errors
     /// See [`Error`]: if the shard cannot answer in time.
@@ -136,7 +136,7 @@ impl Handle {
         Ok((customers, part.map(|part| Listing { part, ..at })))
     }
 
-    /// Writes in order, chunk by chunk: the shards work side by side, a shard on one chunk at a time.
+    /// Writes operations in chunks. Shards work in parallel, and each applies its chunks in order.
     async fn write_bulk(
         &self,
         tenant: &TenantId,
@@ -176,14 +176,14 @@ impl Handle {
 #[derive(Default)]
 struct Written {
     applied: usize,
-    /// By index in the whole.
+    /// The refused operations, by their index in the whole write.
     refused: Vec<(usize, Error)>,
     /// The reason that the rest was not tried or has an unknown outcome. A retry may succeed.
     stopped: Option<Error>,
 }
 
 impl Written {
-    /// Counts what became of a chunk. `false`: to go on is no use now.
+    /// Records the result of a chunk. Returns false if the write should stop.
     fn count(&mut self, chunk: &[usize], result: Result<usize, Error>) -> bool {
         match result {
             Ok(applied) => self.applied += applied,
@@ -210,7 +210,7 @@ impl Written {
     }
 }
 
-/// The next of `items` that take `bytes_max` together, or the next one if it takes more.
+/// Takes the next items that fit into `bytes_max` together, and at least one.
 pub(crate) fn next_part<T: Encode>(items: &mut Peekable<impl Iterator<Item = T>>, bytes_max: usize) -> Vec<T> {
     let mut bytes = 0;
     let next = || {

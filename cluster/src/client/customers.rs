@@ -34,7 +34,7 @@ use crate::types::limits::{EXCLUDED_TRIES, FORGET_TIMEOUT, MOVES_MAX, REVISION_W
 type MakeRequest<'a> = &'a (dyn Fn(&CustomerId) -> ShardRequest + Sync);
 
 impl Handle {
-    /// Decides, and takes what is proposed (unless it is a dry run). The answer stands: what it took is committed.
+    /// Makes a decision and, unless it is a dry run, takes its units. Returns after they are committed.
     ///
     /// # Errors
     /// See [`Error`]; [`Error::Unknown`] if the deadline passed while its units were being taken.
@@ -111,7 +111,7 @@ impl Handle {
         Ok(Arc::new(TenantView { tenant: tenant.clone(), number: view.number, revision, catalog, snapshot }))
     }
 
-    /// Returns `view` if it has `revision`, or else waits for a view of its tenant that has.
+    /// Returns `view` if it includes `revision`. Otherwise waits for a view of the same tenant that does.
     ///
     /// # Errors
     /// [`Error::Unavailable`] if none arrives in time.
@@ -145,7 +145,7 @@ impl Handle {
         self.record(CustomerEvent::Outcome(request), call).await
     }
 
-    /// Records what the tenant's metrics make of an event. `call.idempotency` is required.
+    /// Records an event in the tenant's behavioral metrics. `call.idempotency` is required.
     ///
     /// # Errors
     /// See [`Error`].
@@ -176,7 +176,7 @@ impl Handle {
         Ok(responded)
     }
 
-    /// Gives unshown units of a decision back. Harmless when repeated.
+    /// Releases the units of a decision's propositions that were not shown. Idempotent.
     ///
     /// # Errors
     /// See [`Error`].
@@ -339,7 +339,7 @@ impl Handle {
         self.call(&*self.known(tenant)?, customer, Retry::Idempotent, &request, deadline).await.map(drop)
     }
 
-    /// Applies such a command to a customer's profile, or to the one that it was merged into. Returns that profile's id.
+    /// Applies an idempotent command to a customer's profile, following merges. Returns the id of the final profile.
     async fn write_following_merges(
         &self,
         tenant: &TenantId,
@@ -393,7 +393,7 @@ impl Handle {
         }
     }
 
-    /// Brings a request to the leader of a customer's shard.
+    /// Sends a request to the leader of a customer's shard.
     async fn call(
         &self,
         view: &TenantView,

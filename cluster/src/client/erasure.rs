@@ -16,10 +16,11 @@ use crate::requests::Call;
 use crate::types::error::Error;
 use crate::types::limits::FIRST_SCRUB_S;
 
-/// Two rounds replace both snapshots. A third covers entries that were written but not applied in the first. The fourth is time to do it.
+/// The number of scrub rounds in each erasure period. Two replace both snapshots, a third covers entries that were not
+/// yet applied in the first, and the fourth leaves time for the work.
 const ROUNDS: u32 = 4;
 
-/// Replaces all log segments and snapshots of the node in less than `within`, again and again.
+/// Replaces all of the node's log segments and snapshots at least once in every period of `within`.
 pub(crate) async fn scrub(groups: Arc<RaftGroups>, within: Duration) {
     // A node that is restarted often must get its rounds too.
     sleep((within / ROUNDS).min(Duration::from_secs(FIRST_SCRUB_S))).await;
@@ -43,7 +44,7 @@ impl Handle {
     /// Returns the listed erasures of all tenants at or after `since`, in no order.
     ///
     /// # Errors
-    /// A shard does not answer in time.
+    /// If a shard does not answer in time.
     pub async fn erasures(&self, since: Timestamp, deadline: Instant) -> Result<ErasureList, Error> {
         let mut all = Vec::new();
         for shard in self.inner.router.all() {
@@ -78,6 +79,6 @@ impl Handle {
 pub struct ErasureList {
     /// Identifies the key of the hashes. Clusters that descend from one another share it.
     pub key_id: u64,
-    /// All of them. A restore uses those since its backup.
+    /// All listed erasures. A restore applies those that happened after its backup.
     pub erasures: Vec<Erasure>,
 }

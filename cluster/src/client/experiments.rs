@@ -1,4 +1,4 @@
-//! Results of experiments: what the customers of all shards say together.
+//! The results of experiments, summed over all shards.
 
 use futures_util::future::join_all;
 use proffer_engine::keys::TenantId;

@@ -22,29 +22,29 @@ use crate::types::limits::HOLDINGS_WAIT_MS;
 pub struct Gauges {
     /// The node's readiness, and the revision in force.
     pub status: Status,
-    /// True if it holds a catalog lease.
+    /// True if the node holds a catalog lease.
     pub is_leased: bool,
     /// Milliseconds by which the node's clock is ahead of cluster time. `None` before its first lease.
     pub clock_ahead_ms: Option<i64>,
-    /// Groups that nobody leads, as far as it knows.
+    /// The number of groups without a leader, as far as the node knows.
     pub unled: usize,
-    /// Tenants whose newest catalog cannot be compiled.
+    /// The number of tenants whose newest catalog cannot be compiled.
     pub broken: usize,
-    /// The shards that it leads.
+    /// The gauges of the shards that the node leads.
     pub shards: Vec<ShardGauges>,
     /// Calls to the catalog that are admitted here and not answered.
     pub catalog_open: usize,
-    /// Calls to the catalog that were refused here because too much waited, since the node started.
+    /// The number of catalog calls that this node has refused since it started, because its inbox was full.
     pub catalog_shed: u64,
-    /// Its replicas of groups.
+    /// The gauges of the node's replicas.
     pub replicas: Vec<ReplicaGauges>,
-    /// Its log, if it has one.
+    /// The gauges of the node's write-ahead log, if it has one.
     pub log: Option<LogGauges>,
-    /// Free space on its disk, in bytes; `None` if it has no disk or cannot tell.
+    /// The free space on the node's disk, in bytes; `None` if it has no disk or cannot tell.
     pub disk_free_bytes: Option<u64>,
-    /// Frames that it has received from other nodes since it started.
+    /// The number of frames received from other nodes since this node started.
     pub frames_received: u64,
-    /// The global accounts, if it leads the catalog.
+    /// The totals of all global accounts, if the node leads the meta group.
     pub holdings: Option<Holdings>,
     /// Each tenant's use of its tables.
     pub usage: Vec<(TenantId, Vec<TableUse>)>,
@@ -87,7 +87,7 @@ impl Handle {
         }
     }
 
-    /// The global accounts all together, if the catalog is led here by somebody who answers soon: one who waits for the log does not.
+    /// Returns the totals of all global accounts, if this node leads the meta group and its leader answers promptly.
     async fn holdings(&self) -> Option<Holdings> {
         let deadline = Instant::now() + Duration::from_millis(HOLDINGS_WAIT_MS);
         let answer = self.inner.meta.call(MetaRequest::Holdings, deadline).await;

@@ -45,7 +45,7 @@ use crate::types::memory::Memory;
 use crate::types::sharding::Router;
 use crate::types::throttle::{Throttle, Work};
 
-/// A way into a running node. Clones share it; the node runs until [`Handle::shutdown`].
+/// A shared handle to a running node. The node runs until [`Handle::shutdown`] is called.
 #[derive(Clone)]
 pub struct Handle {
     pub(crate) inner: Arc<Inner>,
@@ -72,9 +72,9 @@ pub(crate) struct Inner {
     pub(crate) step_down: Option<StepDown>,
     /// The tasks that run beside the actors for the lifetime of the node.
     pub(crate) tasks: Mutex<JoinSet<()>>,
-    /// No call is admitted any more.
+    /// True once shutdown has begun and no more calls are admitted.
     pub(crate) closing: AtomicBool,
-    /// Tells the supervisor to drain, and says when that is done.
+    /// Tells the supervisor to drain, and signals when it has finished.
     pub(crate) drain: watch::Sender<bool>,
     pub(crate) drained: watch::Receiver<bool>,
 }
@@ -86,7 +86,7 @@ impl std::fmt::Debug for Handle {
 }
 
 impl Inner {
-    /// The groups that nobody leads, as far as is known.
+    /// Returns the groups that have no known leader.
     pub(crate) fn unled(&self) -> Vec<Group> {
         let is_led = |group: Group| match group {
             Group::Meta => self.meta.is_up(),
@@ -117,7 +117,7 @@ impl Handle {
         self.inner.learning.of(tenant)
     }
 
-    /// All tenants.
+    /// Returns the ids of all tenants.
     pub fn tenants(&self) -> Vec<TenantId> {
         self.inner.views.tenants()
     }
@@ -132,16 +132,16 @@ impl Handle {
         self.inner.founding.restored.map(|restored| restored.lost)
     }
 
-    /// Returns while this node may decide and authenticate: nothing of what was excluded or revoked before this was called is in force
-    /// here any more. Waits a little for a catalog lease that has run out.
+    /// Waits briefly until this node holds a catalog lease. Every exclusion and key revocation acknowledged before the
+    /// call is then enforced here.
     ///
     /// # Errors
-    /// [`Error::Unavailable`] if there is none.
+    /// [`Error::Unavailable`] if no lease is granted in time.
     pub async fn leased(&self, deadline: Instant) -> Result<(), Error> {
         self.inner.lease_holder.held(deadline).await
     }
 
-    /// As [`Handle::leased`], for a call that reads a tenant's catalog. Waits a little while that lacks an emergency exclusion.
+    /// As [`Handle::leased`], and also waits briefly until the tenant's view includes all emergency exclusions.
     ///
     /// # Errors
     /// [`Error::Unavailable`] if the wait is too long.
@@ -149,15 +149,15 @@ impl Handle {
         self.inner.lease_holder.held_for(tenant, deadline).await
     }
 
-    /// Cluster time, as far as it is known here: since the first catalog lease.
+    /// Returns cluster time, which this node knows from its first catalog lease on.
     ///
     /// # Errors
-    /// [`Error::Unavailable`] before that.
+    /// [`Error::Unavailable`] before the first lease.
     pub fn time(&self) -> Result<Timestamp, Error> {
         self.inner.lease_holder.clock().known().ok_or_else(|| self.inner.lease_holder.refusal())
     }
 
-    /// Cluster time, if this node may authenticate now.
+    /// Returns cluster time, if this node holds a catalog lease.
     ///
     /// # Errors
     /// [`Error::Unavailable`] without a catalog lease.
@@ -175,14 +175,14 @@ impl Handle {
         Ok(identity.filter(|identity| now < identity.until))
     }
 
-    /// The same by the catalog that was in force here last, lease or not: for what shows nothing of any tenant, and is wanted most when
-    /// the node is cut off.
+    /// As [`Handle::verify_api_key`], but works without a lease, so the key may have been revoked. Use it only for
+    /// routes that show no tenant data and are needed when the node is cut off.
     pub fn last_known_api_key(&self, mac: &[u8; 32]) -> Option<Arc<Identity>> {
         let identity = self.inner.views.identity(mac);
         identity.filter(|identity| !self.time().is_ok_and(|now| now >= identity.until))
     }
 
-    /// Returns the view of the tenant that has a site with this name, lease or not.
+    /// Returns the view of the tenant that has a site with this name. Needs no catalog lease.
     pub fn tenant_of_site(&self, kind: SiteName, name: &str) -> Option<Arc<TenantView>> {
         self.inner.views.of_site(kind, name)
     }
@@ -197,7 +197,7 @@ impl Handle {
         self.inner.leader_client.local.current_notice()
     }
 
-    /// The catalog of a tenant as it was at this revision, if it is in force or can be gone back to.
+    /// Returns a tenant's catalog at `revision`, if that is in force or can be reconstructed.
     pub fn catalog_at(&self, tenant: &TenantId, revision: Revision) -> Option<CatalogAt> {
         self.inner.views.at(tenant, revision)
     }
@@ -224,7 +224,7 @@ impl Handle {
             .map_or(LeaderLocation::Nowhere, LeaderLocation::At)
     }
 
-    /// All nodes but this one, as far as it knows them.
+    /// Returns the ids of all other nodes that this node knows.
     pub fn other_nodes(&self) -> Vec<u64> {
         self.inner.leader_client.peers.load().as_ref().map_or(Vec::new(), |peers| peers.nodes())
     }
@@ -234,18 +234,18 @@ impl Handle {
         let _ = self.inner.leader_client.local.spans.set(spans);
     }
 
-    /// Changes the catalog. Answered when the snapshot that holds the change decides (and, for an emergency exclusion, when no
-    /// shard can take under an older one).
+    /// Changes the catalog, and returns once this node decides under the change. For an emergency exclusion, it also
+    /// waits until no shard can take units under an older catalog.
     ///
     /// # Errors
-    /// [`Error::Refused`] says why the catalog stays as it is.
+    /// [`Error::Refused`] with the reason, if the catalog refuses the change.
     pub async fn change(&self, command: Command, deadline: Instant) -> Result<Changed, Error> {
         let mut answers = self.change_many(vec![command], deadline).await?;
         answers.pop().expect("one answer for one command")
     }
 
-    /// Changes the catalog in bulk: each command applies wholly or not at all, in order; one that is refused does not stop
-    /// those after it. The outer error means that it is not known of any of them.
+    /// Applies many catalog commands in order, each atomically. A refused command does not stop the later ones. The
+    /// outer error means that no command's result is known.
     ///
     /// # Errors
     /// See [`Error`].
@@ -369,10 +369,10 @@ impl Handle {
         Ok(false)
     }
 
-    /// The global accounts of an offer: ledger and shards put together, each account's terms as of one moment. A shard and the
-    /// ledger that were read at instants that do not fit together are read again. All shards are asked at once, each where it is led.
+    /// Returns the global accounts of an offer, combining the ledger with all shard leaders. A shard whose totals are
+    /// inconsistent with the ledger's is read again.
     ///
-    /// A shard that cannot be asked is told of by its last report, unless they are to be `linearizable`.
+    /// An unreachable shard is represented by its last report, unless `linearizable` is set.
     ///
     /// # Errors
     /// [`Error::Unavailable`] if units move faster than they can be read; and see [`Error`].
@@ -418,13 +418,14 @@ impl Handle {
         })
     }
 
-    /// The state of this node's replica of a group, wherever the group is led; `None` if none runs here. O(state), on a copy.
+    /// Returns the state of this node's replica of a group, leader or not; `None` if none runs here. O(state), on a
+    /// copy.
     pub async fn examine(&self, group: Group) -> Option<Examined> {
         self.inner.groups.examine(group).await
     }
 
-    /// The groups that this node leads, in which term, by leases under which it answers reads now without asking anybody. No two nodes
-    /// say so of one group at one time. O(groups).
+    /// Returns the groups, with their terms, for which this node holds a read lease. No two nodes hold one group's
+    /// lease at the same time. O(groups).
     pub fn answers_reads(&self) -> Vec<(Group, u64)> {
         self.inner.groups.answers_reads()
     }
@@ -467,7 +468,7 @@ impl Handle {
         }
     }
 
-    /// Admits nothing more, waits for what is under way, writes snapshots and closes the log. Harmless when repeated.
+    /// Stops admitting calls, finishes those in progress, writes snapshots and closes the log. Idempotent.
     pub async fn shutdown(&self) {
         self.inner.closing.store(true, Ordering::Release);
         self.inner.drain.send_replace(true);

@@ -18,16 +18,16 @@ use crate::types::throttle::{Throttle, Work};
 pub(crate) struct Background {
     offload: Arc<dyn Offload>,
     tenants: PerTenant<Share>,
-    /// Shared by all throttles.
+    /// The number of customer calls on the node, shared by all throttles.
     calls: Arc<AtomicU64>,
     pub(crate) activity: Activity,
 }
 
 struct Share {
-    /// One for each of half the processors.
+    /// Limits the tenant's background threads to half of the processors.
     threads: Arc<Semaphore>,
     throttle: Arc<Throttle>,
-    /// Refusals, by the id of the rule.
+    /// The number of calls that exceeded their work budget, by rule id.
     over_budget: Mutex<BTreeMap<String, u64>>,
 }
 
@@ -49,7 +49,7 @@ impl Background {
     /// Runs `work` once the tenant has a free thread.
     ///
     /// # Errors
-    /// It panicked.
+    /// If `work` panicked.
     pub(crate) async fn run<T: Send + 'static>(
         &self,
         tenant: &TenantId,
@@ -62,7 +62,7 @@ impl Background {
         done.map(|(result, ..)| result).map_err(|_lost| Error::Poisonous)
     }
 
-    /// Counts `error` if it is an exceeded budget.
+    /// Counts `error` if it reports an exceeded work budget.
     pub(crate) fn count(&self, tenant: &TenantId, error: &Error) {
         let Error::OverBudget { rule, .. } = error else { return };
         let share = self.share(tenant);

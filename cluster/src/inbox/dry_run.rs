@@ -1,4 +1,4 @@
-//! Deciding outside a shard's batch, on a copy of what it reads: dry runs, and the long way of explaining a decision.
+//! Decisions outside a shard's batch, on a copy of their inputs: dry runs and explanations.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -41,11 +41,11 @@ pub(crate) struct Inputs {
     pub(crate) request: Request,
     pub(crate) at: Moment,
     pub(crate) seed: u64,
-    /// Offers that others took the last unit of while this was decided: the request excludes them too.
+    /// The offers whose last unit another decision took meanwhile. The request excludes them too.
     pub(crate) masked: Vec<OfferKey>,
-    /// No unit counted as free, because the decision kept losing units to others.
+    /// True if no unit counted as free, because the decision kept losing units to others.
     pub(crate) hides_escrow: bool,
-    /// The present, if `at` is another instant.
+    /// The actual current time, if the dry run decides for a different time.
     pub(crate) present: Option<Timestamp>,
 }
 
@@ -59,7 +59,7 @@ pub(crate) struct Draft {
     pub(crate) trace: Option<Box<Trace>>,
     /// The durations of the decision's stages, once it is answered.
     pub(crate) took: Times,
-    /// The sum of its scores before pacing, if the certificate counts it.
+    /// The sum of the decision's scores before pacing, if the certificate counts it.
     pub(crate) earned: Option<f64>,
 }
 
@@ -114,7 +114,8 @@ impl Inputs {
         Ok((decision, trace))
     }
 
-    /// Explains `answered`, which was decided on this and may have lost some of it since: what did is told as that.
+    /// Explains `answered`, which was decided on these inputs. Propositions that it has lost since are reported as
+    /// such.
     pub(crate) fn explain(&self, answered: &Decision) -> Option<Box<Explanation>> {
         let Decision { propositions, explanation, .. } = self.decide_explained();
         let mut explanation = explanation?;
@@ -139,7 +140,7 @@ impl Inputs {
         Some(explanation)
     }
 
-    /// Ranks again for the certificate. `answered` was decided on this.
+    /// Ranks the offers again for the certificate. `answered` must have been decided on these inputs.
     pub(crate) fn missed(&self, answered: &Decision) -> Option<Missed> {
         let mut request = self.request.clone();
         request.exclude_offers.retain(|offer| !self.masked.contains(offer));
@@ -194,7 +195,7 @@ impl Inputs {
         }
     }
 
-    /// Decides, takes nothing, and notes what is read if that is asked for.
+    /// Performs a dry run, which takes no units. Records a trace if the call asks for one.
     pub(crate) fn try_out(mut self, call: &Call, assumed: Vec<(String, Value)>) -> Result<Box<Draft>, Error> {
         if !assumed.is_empty() {
             self.assume(assumed)?;

@@ -1,4 +1,4 @@
-//! The way into the meta group: what waits is counted, and the cluster's own goes first.
+//! The meta group's inbox. It bounds the waiting requests, and serves the cluster's internal requests first.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -20,31 +20,31 @@ use crate::types::limits::{
 };
 use crate::types::metrics::Counter;
 
-/// The meta group's gate and queue. It outlives the actor behind it.
+/// The meta group's admission control and queues. The inbox outlives restarts of its actor.
 pub(crate) struct MetaInbox {
     waiting: Mutex<Waiting>,
     wake_signal: WakeSignal,
-    /// Rings for what concerns leases: it is heard also while an entry is under way.
+    /// Wakes the lease granter, even while an entry is in flight.
     lease_signal: WakeSignal,
-    /// Calls and bytes that may be open: admitted, and not answered.
+    /// Limits the calls, and their bytes, that are admitted but not yet answered.
     places: Arc<Semaphore>,
     bytes: Arc<Semaphore>,
-    /// Calls refused for want of these.
+    /// The number of calls refused because the inbox was full.
     pub(crate) shed: Counter,
 }
 
 #[derive(Default)]
 struct Waiting {
-    /// Shards with reports, in the order in which they came; of each account the newest.
+    /// The shards with waiting reports, in order of arrival.
     reporting: VecDeque<ShardId>,
     reports: BTreeMap<ShardId, Reports>,
     calls: VecDeque<Admitted>,
     leases: VecDeque<LeaseRequest>,
-    /// While a backup is taken, reports wait.
+    /// Holds back shard reports while a backup is taken.
     hold: Option<Hold>,
 }
 
-/// See [`MetaInbox::hold_reports`].
+/// A backup's hold on shard reports. See [`MetaInbox::hold_reports`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Hold {
     backup: u64,
@@ -68,7 +68,7 @@ struct Reports {
 /// A request that the inbox has admitted.
 pub(crate) struct Admitted {
     pub(crate) request: MetaRequest,
-    /// A change that has not begun by then fails. The leader answers other requests however late it is.
+    /// A catalog change that has not started by this time fails. Other requests are answered even after it.
     pub(crate) deadline: Instant,
     pub(crate) reply: MetaReply,
 }
@@ -83,7 +83,7 @@ pub(crate) struct MetaReply {
 pub(crate) type Awaited = oneshot::Receiver<Result<MetaAnswer, Error>>;
 
 impl MetaReply {
-    /// Answers. The caller may have stopped waiting.
+    /// Sends the result. The caller may have stopped waiting.
     pub(crate) fn send(self, result: Result<MetaAnswer, Error>) {
         let _ = self.port.send(result);
     }
@@ -129,13 +129,13 @@ impl MetaInbox {
         self.wake_signal.is_up()
     }
 
-    /// A recovered actor serves the inbox from now on, and its granter the lease requests.
+    /// Opens the inbox for a recovered actor, and its lease queue for that actor's granter.
     pub(crate) fn open(&self, waker: Waker, granter: Waker) {
         self.lease_signal.open(granter);
         self.wake_signal.open(waker);
     }
 
-    /// The actor is gone.
+    /// Closes the inbox, because its actor has stopped.
     pub(crate) fn close(&self) {
         self.wake_signal.close();
         self.lease_signal.close();
@@ -150,7 +150,7 @@ impl MetaInbox {
         self.wake_signal.when_closed(forwarder);
     }
 
-    /// Reports that wait, if the catalog is not led here.
+    /// Takes one shard's waiting reports for forwarding, if this node does not lead the meta group.
     pub(crate) fn take_reports_unless_led(&self) -> Option<(ShardId, u64, Vec<EscrowReport>)> {
         if self.is_up() { None } else { self.next_reports() }
     }
@@ -208,7 +208,7 @@ impl MetaInbox {
         META_OPEN_MAX - self.places.available_permits()
     }
 
-    /// A node has something to say for the sake of its lease. What finds nobody, or no room, is dropped: it is said again.
+    /// Queues a lease request or report. It is dropped if the queue is closed or full; its sender repeats it.
     pub(crate) fn ask_lease(&self, request: LeaseRequest) {
         if !self.is_up() {
             return;
@@ -231,9 +231,8 @@ impl MetaInbox {
         }
     }
 
-    /// A shard's totals and wishes: never refused, and not answered here: the shard is told in a notice. A later report of an
-    /// account takes the place of one that still waits, but for what that wished for. What an earlier generation of the shard says is
-    /// nothing beside what a later one does.
+    /// Queues a shard's escrow reports, which are never refused and are answered by a notice. A newer report replaces a
+    /// waiting one for the same account, but keeps its wish. A later generation's reports supersede an earlier one's.
     pub(crate) fn report(&self, shard: ShardId, generation: u64, reports: Vec<EscrowReport>) {
         if reports.is_empty() {
             return;
@@ -254,13 +253,13 @@ impl MetaInbox {
         self.wake_signal.ring();
     }
 
-    /// Reports that come from now on wait until [`MetaInbox::let_reports_go`], or a little while: nothing that shards give back is booked. `term`: in
-    /// which the catalog is led here.
+    /// Holds back new reports until [`MetaInbox::let_reports_go`] or a timeout, so that no returned units are recorded.
+    /// `term` is this node's term as meta leader.
     pub(crate) fn hold_reports(&self, backup: u64, term: u64) {
         self.lock().hold = Some(Hold { backup, term, until: Instant::now() + Duration::from_millis(BACKUP_HOLD_MS) });
     }
 
-    /// Reports are taken again. Whether they were held for this backup all the time, under one leader.
+    /// Releases the held reports. Returns true if they were held for this backup throughout, under one leader.
     pub(crate) fn let_reports_go(&self, backup: u64, term: u64) -> bool {
         let mut waiting = self.lock();
         let was_held = waiting.is_held();
@@ -270,7 +269,7 @@ impl MetaInbox {
         was_held && held.is_some_and(|held| held.term == term)
     }
 
-    /// The reports of the shard that has waited longest, and of which of its generations they are.
+    /// Takes the reports of the shard that has waited longest, with their generation.
     pub(crate) fn next_reports(&self) -> Option<(ShardId, u64, Vec<EscrowReport>)> {
         let mut waiting = self.lock();
         if waiting.is_held() {
@@ -287,7 +286,7 @@ impl MetaInbox {
         Some((shard, generation, reports.into_values().collect()))
     }
 
-    /// The call that has waited longest.
+    /// Takes the call that has waited longest.
     pub(crate) fn next_call(&self) -> Option<Admitted> {
         self.lock().calls.pop_front()
     }

@@ -87,7 +87,7 @@ pub(crate) enum MetaAnswer {
 }
 
 impl MetaRequest {
-    /// Returns about how many bytes the request keeps in memory while it waits. O(those).
+    /// Estimates the bytes of memory that the request holds while it waits. O(size of the request).
     pub(crate) fn bytes(&self) -> usize {
         if let MetaRequest::Change(commands) = self {
             return commands.iter().map(|command| codec::encode(command).len() + ENTRY_OVERHEAD_BYTES).sum();

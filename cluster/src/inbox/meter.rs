@@ -18,27 +18,27 @@ pub const EMPTY_REASONS: [EmptyReason; 6] = [
 /// The metrics of the calls to one shard while this node led it, since the node started.
 #[derive(Debug, Default)]
 pub struct ShardMeter {
-    /// Time that answered decisions spent in each of [`Stage::ALL`].
+    /// The time that answered decisions spent in each of [`Stage::ALL`].
     pub stages: [Histogram; Stage::ALL.len()],
-    /// Decisions answered.
+    /// The number of decisions answered.
     pub decided: Counter,
-    /// First answers given again to a retry.
+    /// The number of retries that were given their stored first answer.
     pub repeated: Counter,
-    /// Dry runs.
+    /// The number of dry runs.
     pub tried: Counter,
-    /// Offers that were candidates, over all decisions that counted them; the next three are what was left of them.
+    /// The number of candidate offers, summed over all decisions that counted them.
     pub candidates: Counter,
-    /// After hard rules.
+    /// The number of candidates left after hard rules.
     pub qualified: Counter,
-    /// After opt-outs, excludes, caps and budgets.
+    /// The number of candidates left after opt-outs, excludes, caps and budgets.
     pub unsuppressed: Counter,
-    /// After contact policies.
+    /// The number of candidates left after contact policies.
     pub contactable: Counter,
     /// Propositions that won their place by score.
     pub regular: Counter,
-    /// Mandatory ones.
+    /// The number of propositions of mandatory offers.
     pub mandatory: Counter,
-    /// Fallbacks.
+    /// The number of propositions of fallback offers.
     pub fallback: Counter,
     /// Offers withheld from held-out customers.
     pub withheld: Counter,
@@ -48,30 +48,30 @@ pub struct ShardMeter {
     pub without_unit: Counter,
     /// Decisions that lost a unit of a cap to another before they were committed, and were made again.
     pub outrun_for_cap: Counter,
-    /// The same with what a contact policy or the mandatory limit leaves.
+    /// Decisions that were made again because a concurrent one used up a contact policy or the mandatory limit.
     pub outrun_for_policy: Counter,
     /// Outcomes recorded and counted.
     pub outcomes: Counter,
-    /// Outcomes whose key was seen before.
+    /// Outcomes whose idempotency key was seen before.
     pub outcomes_duplicate: Counter,
-    /// Outcomes that had come for their proposition before.
+    /// Outcomes of a kind that their proposition already had.
     pub outcomes_repeat: Counter,
-    /// Outcomes past a limit: stored, and not counted there.
+    /// Outcomes that exceeded a cap. They are stored, but not counted toward that cap.
     pub outcomes_over_cap: Counter,
     /// Outcomes that came after the reservation had lapsed.
     pub outcomes_late: Counter,
     /// Visitors evicted to make room for others.
     pub evicted: Counter,
-    /// Calls refused because too much waited.
+    /// Calls refused because the inbox was full.
     pub shed: Counter,
-    /// Log entries proposed.
+    /// The number of log entries proposed.
     pub entries: Counter,
-    /// Commands in those entries.
+    /// The number of commands in the proposed log entries.
     pub commands: Counter,
 }
 
 impl ShardMeter {
-    /// A decision is answered.
+    /// Counts an answered decision.
     pub(crate) fn note_decided(&self, decided: &Decided, took: &Times) {
         for (stage, took) in self.stages.iter().zip(took) {
             if let Some(took) = took {
@@ -110,19 +110,19 @@ impl ShardMeter {
         }
     }
 
-    /// An entry of so many commands is proposed.
+    /// Counts a proposed log entry with `commands` commands.
     pub(crate) fn note_entry(&self, commands: usize) {
         self.entries.add(1);
         self.commands.add(commands as u64);
     }
 
-    /// `apply` found no unit for what a decision takes: of these caps, or else of a policy.
+    /// Counts a decision that `apply` refused: for lack of a cap's unit if `is_for_cap`, otherwise under a policy.
     pub(crate) fn note_outrun(&self, is_for_cap: bool) {
         let counter = if is_for_cap { &self.outrun_for_cap } else { &self.outrun_for_policy };
         counter.add(1);
     }
 
-    /// An outcome is answered. It counts as the first that is said of it.
+    /// Counts an answered outcome, in the first category that applies to it.
     pub(crate) fn note_responded(&self, responded: &Responded) {
         let counter = match *responded {
             Responded { duplicate: true, .. } => &self.outcomes_duplicate,

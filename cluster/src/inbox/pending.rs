@@ -24,7 +24,7 @@ pub(crate) struct Pending {
     pub(crate) deadline: Option<Instant>,
     /// The call's place among the shard's open calls. It is given back with the answer.
     pub(super) place: Option<OwnedSemaphorePermit>,
-    /// Only decisions are timed.
+    /// Times the stages of a decision; `None` for other calls.
     timer: Option<StageTimer>,
 }
 
@@ -42,31 +42,31 @@ enum Reply {
 pub(crate) struct Attempts {
     /// Number of times that the log did not take the call's command.
     pub(crate) proposed: u8,
-    /// An attempt may have been applied. No later error may claim that nothing was.
+    /// True if an attempt may have been applied. No later error may claim that nothing was.
     pub(crate) in_doubt: bool,
     /// Number of times that `apply` refused the units of the decision.
     pub(crate) contended: u8,
     /// The offers that `apply` refused. The decision leaves them out.
     pub(crate) masked: Vec<OfferKey>,
-    /// The decision has waited for units once, and takes what there is now.
+    /// True if the decision has already waited for units once, and will not wait again.
     pub(crate) waited: bool,
 }
 
 /// The event that a call waits for.
 #[derive(Default)]
 pub(crate) enum CallStage {
-    /// Its turn on the leader.
+    /// The call waits for its turn on the leader.
     #[default]
     Ready,
-    /// Its turn on the leader, with the plan that a background thread has made.
+    /// The call waits for its turn on the leader, with a plan from a background thread.
     Planned(Box<Offloaded>),
-    /// Units from the ledger, until this time.
+    /// The call waits until this time for units from the ledger.
     AwaitsUnits(Instant),
-    /// This revision of the catalog.
+    /// The call waits for this catalog revision.
     AwaitsCatalog(Revision),
-    /// The commit of a command that it has read. It then gets this result, or reads again if there is none.
+    /// The call waits for the commit of a command that it has read. It then gets this result, or reads again if `None`.
     AwaitsCommit(Sequence, Option<Result<Served, Error>>),
-    /// The commit of its own command. A decision keeps its draft here.
+    /// The call waits for the commit of its own command. A decision keeps its draft here.
     Proposed(Option<Box<Draft>>),
 }
 

@@ -22,35 +22,37 @@ pub(crate) struct Plan {
     pub(crate) draft: Box<Draft>,
     pub(crate) take: Option<Box<Take>>,
     pub(crate) enrollments: Vec<Enrollment>,
-    /// Accounts in which it found no unit.
+    /// The accounts in which the decision found no free unit.
     pub(crate) missed: Vec<AccountId>,
 }
 
 /// A plan that returns from a background thread.
 pub(crate) struct Offloaded {
     pub(crate) plan: Result<Plan, Error>,
-    /// The revision that it was made under. Its command carries that one, so that a later fence refuses it.
+    /// The catalog revision of the plan. Its command carries this revision, so that a later fence refuses it.
     pub(crate) revision: Revision,
     pub(crate) profile: Option<Profile>,
     pub(crate) at: Timestamp,
 }
 
 impl Offloaded {
-    /// Returns true if it read the profile of now, in this minute. Periods of caps and schedules change only between minutes.
+    /// Returns true if the plan read the current profile within the current minute. Cap periods and schedules change
+    /// only on minute boundaries.
     pub(crate) fn is_fresh(&self, profile: Option<&Profile>, now: Timestamp) -> bool {
         let minute = |at: Timestamp| at.0.div_euclid(60 * SECOND_MS);
         self.profile.as_ref() == profile && minute(self.at) == minute(now)
     }
 }
 
-/// The tenant's escrow, and what a decision looked for there in vain.
+/// A view of the tenant's escrow that records the accounts in which a decision found no unit.
 pub(crate) struct Searched<'a, L: ?Sized> {
     reader: &'a L,
     tenant: u32,
     pub(crate) missed: RefCell<Vec<AccountId>>,
-    /// No unit counts as free. This is the last resort of a decision that keeps losing units to others.
+    /// True if no unit counts as free. This is the last resort of a decision that keeps losing units to others.
     hides_escrow: bool,
-    /// The present, in a dry run at another instant. Other periods than its own have units.
+    /// The actual current time, in a dry run for a different time. Periods other than the current one count as having
+    /// units.
     present: Option<Timestamp>,
 }
 

@@ -11,7 +11,7 @@ use crate::types::error::Error;
 /// Checks that the shard has the same generation as when `founder` was read. Answers since then came from that generation.
 ///
 /// # Errors
-/// [`Error::Unknown`] if not: what the lost generation has done is lost, or not.
+/// [`Error::Unknown`] if the generation changed, because the lost generation's writes may or may not have survived.
 pub(crate) fn check_generation(shard: &ShardInbox, founder: u64) -> Result<(), Error> {
     if shard.founder() == founder { Ok(()) } else { Err(Error::Unknown) }
 }

@@ -1,7 +1,7 @@
-//! The way into a shard: admission before anything is sent, and the queue that a batch takes from.
+//! A shard's inbox: admission control, and the queue that feeds the leader's batches.
 //!
-//! ractor's mailboxes are unbounded and first come, first served. So calls wait here, counted, and the actor gets one wake-up
-//! for all of them: an entry to apply never stands behind more than one batch's worth of decisions.
+//! ractor's mailboxes are unbounded and strictly ordered. So calls wait here, in a bounded queue, and the actor gets
+//! one wake-up for all of them. A committed entry never waits behind more than one batch of decisions.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -23,7 +23,7 @@ use crate::types::limits::{
     BULK_SHARE_DIVISOR, RETRY_AFTER_BUSY_MS, SHARD_OPEN_MAX, SHARD_WAITING_MAX, SHARD_WORK_NS_MAX, WORK_NS_START,
 };
 
-/// One shard's gate and queue. It outlives the actor behind it: what waits is not lost when that is restarted.
+/// One shard's admission control and queue. The inbox outlives its actor, so waiting calls survive a restart.
 pub(crate) struct ShardInbox {
     waiting: Mutex<Waiting>,
     wake_signal: WakeSignal,
@@ -31,14 +31,14 @@ pub(crate) struct ShardInbox {
     command_ns: AtomicU64,
     /// The replica that served the inbox last.
     serving_replica: AtomicU64,
-    /// Replicas with lower ids are of a generation that was lost, and so are lower terms.
+    /// The first replica of the current generation. Replicas with lower ids belong to a lost generation.
     founder: AtomicU64,
     term_floor: AtomicU64,
-    /// One for each call that may be open: admitted, and not answered.
+    /// Limits the calls that are admitted but not yet answered.
     places: Arc<Semaphore>,
     /// True if the replica's applied state has an unfinished merge.
     merging: AtomicBool,
-    /// Number of profiles in that replica.
+    /// The number of profiles in the local replica's applied state.
     profiles: AtomicU64,
     /// The metrics of the calls that pass through this inbox.
     pub(crate) meter: ShardMeter,
@@ -48,7 +48,7 @@ pub(crate) struct ShardInbox {
 
 #[derive(Default)]
 struct Waiting {
-    /// The cluster's own: before all others, never refused.
+    /// The cluster's internal requests, which go first and are never refused.
     internal: VecDeque<Box<Pending>>,
     /// The calls of each tenant that has any. The first tenant is served next, and then goes to the end.
     by_tenant: VecDeque<(TenantId, VecDeque<Waiter>)>,
@@ -84,7 +84,7 @@ impl ShardInbox {
         }
     }
 
-    /// The replica behind the inbox has applied this.
+    /// Updates the inbox's gauges from the replica's applied state.
     pub(crate) fn note(&self, state: &ShardState) {
         self.merging.store(state.is_merging(), Ordering::Relaxed);
         self.profiles.store(state.profile_count(), Ordering::Relaxed);
@@ -105,7 +105,7 @@ impl ShardInbox {
         self.merging.load(Ordering::Relaxed) && self.is_up()
     }
 
-    /// Waits until nobody goes through all profiles for sums.
+    /// Waits for exclusive permission to scan all of the shard's profiles.
     pub(crate) async fn begin_to_count(&self) -> OwnedMutexGuard<()> {
         Arc::clone(&self.counting).lock_owned().await
     }
@@ -120,7 +120,7 @@ impl ShardInbox {
         self.wake_signal.is_up()
     }
 
-    /// A recovered actor serves the inbox from now on, which leads as this replica.
+    /// Opens the inbox for a recovered actor that leads as `replica`.
     pub(crate) fn open(&self, replica: u64, waker: Waker) {
         self.serving_replica.store(replica, Ordering::SeqCst);
         self.wake_signal.open(waker);
@@ -147,7 +147,7 @@ impl ShardInbox {
         self.term_floor.load(Ordering::SeqCst)
     }
 
-    /// Takes out every call that waits, to be answered: the shard is led elsewhere. The cluster's own goes on waiting.
+    /// Removes all waiting client calls, to be refused because another node leads the shard. Internal requests stay.
     pub(crate) fn turn_away(&self) -> impl Iterator<Item = Box<Pending>> + use<> {
         let mut waiting = self.lock();
         let internal = std::mem::take(&mut waiting.internal);
@@ -155,7 +155,7 @@ impl ShardInbox {
         turned_away.by_tenant.into_iter().flat_map(|(_, calls)| calls).map(|waiter| waiter.pending)
     }
 
-    /// The actor is gone: what waits goes on waiting, nothing new is admitted.
+    /// Closes the inbox, because its actor has stopped. Waiting calls stay, and no new ones are admitted.
     pub(crate) fn close(&self) {
         self.wake_signal.close();
     }
@@ -233,7 +233,7 @@ impl ShardInbox {
         self.wake_signal.ring();
     }
 
-    /// The next call, the cluster's own first.
+    /// Takes the next call. Internal requests go first.
     pub(crate) fn next(&self) -> Option<Box<Pending>> {
         let mut waiting = self.lock();
         if let Some(internal) = waiting.internal.pop_front() {
@@ -260,7 +260,7 @@ impl ShardInbox {
         self.wake_signal.rearm(|| self.waiting() > 0)
     }
 
-    /// Learns how long so many `commands` took.
+    /// Updates the estimated cost of a command from a batch of `commands` that lasted `took`.
     pub(crate) fn observe(&self, commands: usize, took: Duration) {
         if commands > 0 {
             let each = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX) / commands as u64;
@@ -302,7 +302,8 @@ impl Waiting {
         self.by_tenant[index].1.push_back(waiter);
     }
 
-    /// Count, estimated work, the bulk share and the tenants' fair share bind; but a tenant's first request always has room.
+    /// Returns true if a request fits the limits on count, work, bulk share and tenant share. A tenant's first always
+    /// fits.
     fn has_room(&self, tenant: &TenantId, bulk: bool, work_ns: u64) -> bool {
         if self.calls == 0 {
             return true;
@@ -324,16 +325,16 @@ impl Waiting {
     }
 }
 
-/// A shard that is led here.
+/// The gauges of a shard that this node leads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ShardGauges {
     /// The shard's id.
     pub shard: ShardId,
-    /// Calls that wait in its inbox.
+    /// The number of calls waiting in the shard's inbox.
     pub waiting: usize,
-    /// Calls admitted and not answered, whatever they wait for.
+    /// The number of calls that are admitted but not yet answered.
     pub open: usize,
-    /// Profiles in it.
+    /// The number of profiles in the shard.
     pub profiles: u64,
 }
 

@@ -38,16 +38,16 @@ pub(crate) enum ShardRequest {
     Write { class: TrafficClass, ops: Vec<ShardOp> },
     /// Delivers the ledger's totals. Safe to lose.
     Notice(Notice),
-    /// Reads a little of the committed state, on the shard's actor.
+    /// Performs a short read of the committed state, on the shard's actor.
     Lookup(TenantId, Lookup),
-    /// Reads much of the committed state, on a background thread.
+    /// Performs a long read of the committed state, on a background thread.
     Scan(Scan),
     /// Shares the committed state with a task on the leader's own node.
     State,
 }
 
 impl ShardRequest {
-    /// Returns a write of the cluster's own: fences, recalls, steps of a merge.
+    /// Returns an internal write, such as a fence, a recall or a step of a merge.
     pub(crate) fn internal_write(ops: Vec<ShardOp>) -> Self {
         ShardRequest::Write { class: TrafficClass::Internal, ops }
     }
@@ -116,7 +116,7 @@ impl ShardRequest {
 /// The share of a shard's capacity that a write uses.
 #[derive(Clone, Debug, Encode, Decode)]
 pub(crate) enum TrafficClass {
-    /// The cluster's own. It goes first, and is never refused.
+    /// An internal write of the cluster. It goes first, and is never refused.
     Internal,
     /// A tenant's write to one profile, with the trust level of its caller.
     Interactive(TenantId, Trust),
@@ -145,9 +145,9 @@ pub(crate) struct RecordRequest {
 /// An outcome or event of a customer.
 #[derive(Clone, Debug, Encode, Decode)]
 pub(crate) enum CustomerEvent {
-    /// An outcome.
+    /// A customer's reaction to an offer.
     Outcome(RespondRequest),
-    /// Anything else that metrics may look at.
+    /// Any other event, which behavioral metrics may count.
     Event(EventRequest),
 }
 
@@ -176,7 +176,7 @@ pub struct Notice {
     pub generation: u64,
     /// The totals of some accounts.
     pub messages: Vec<EscrowMessage>,
-    /// The reports that it answers. The ledger has booked them.
+    /// The shard's reports that this notice acknowledges. The ledger has recorded them.
     pub booked: Vec<EscrowReport>,
 }
 
@@ -189,7 +189,7 @@ pub(crate) enum Lookup {
     Transfer { customer: CustomerId, merge: MergeId },
     /// The progress of a merge into this profile.
     Arrival { customer: CustomerId, merge: MergeId },
-    /// Those of these attribute names that a profile has.
+    /// Finds which of these attribute names at least one profile has.
     KnownNames(Vec<String>),
     /// The tenant's use of the tables.
     Usage,
@@ -239,17 +239,17 @@ pub(crate) enum ShardAnswer {
     Usage(Usage),
     /// True if a profile has seen the offer.
     Seen(bool),
-    /// Some customers, and the part of the shard to go on with.
+    /// A page of customers, and the part of the shard where the next page starts.
     Customers(Vec<CustomerId>, Option<u16>),
     /// The results of an experiment.
     Experiment(PhasedTally),
     /// A page of attributes.
     Attributes(AttributeCounts),
-    /// Some erasures, and the part to go on with.
+    /// A page of erasures, and the part where the next page starts.
     Erasures(Vec<Erasure>, Option<u8>),
     /// The result of a search of the profiles.
     Survey(Survey),
-    /// Some opt-outs, and the part of the shard to go on with.
+    /// A page of opt-outs, and the part of the shard where the next page starts.
     OptOuts(Vec<(CustomerId, OptOut)>, Option<u16>),
     /// A tenant's evidence by period.
     Evidence(Vec<PeriodTally>),

@@ -1,9 +1,9 @@
-//! Wakes an actor once for all that waits in its inbox. It outlives the actor: what waits is not lost when that is restarted.
+//! Wakes an actor once for everything that waits in its inbox. The signal outlives restarts of the actor.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
-/// Wakes the actor.
+/// A callback that wakes an actor.
 pub(crate) type Waker = Arc<dyn Fn() + Send + Sync>;
 
 /// Wakes the actor that serves one inbox.
@@ -14,7 +14,7 @@ pub(crate) struct WakeSignal {
     /// The waker to use while there is no actor.
     forwarder: OnceLock<Waker>,
     up: AtomicBool,
-    /// The actor has been woken and has not come to rest yet.
+    /// True if the actor has been woken and has not gone idle yet.
     woken: AtomicBool,
 }
 
@@ -24,7 +24,7 @@ impl WakeSignal {
         self.up.load(Ordering::SeqCst)
     }
 
-    /// A recovered actor serves the inbox from now on; it is woken.
+    /// Attaches a recovered actor to the inbox, and wakes it.
     pub(crate) fn open(&self, waker: Waker) {
         *self.lock() = Some(Arc::clone(&waker));
         self.woken.store(true, Ordering::SeqCst);
@@ -32,7 +32,7 @@ impl WakeSignal {
         waker();
     }
 
-    /// The actor is gone.
+    /// Detaches the actor, which has stopped.
     pub(crate) fn close(&self) {
         self.up.store(false, Ordering::SeqCst);
         *self.lock() = None;
@@ -51,7 +51,7 @@ impl WakeSignal {
         }
     }
 
-    /// Something waits now: call it after that can be seen.
+    /// Signals that a request is waiting. Call it after the request is visible in the queue.
     pub(crate) fn ring(&self) {
         let waker = self.lock().clone();
         match waker {

@@ -1,4 +1,4 @@
-//! Cluster time: the leader's clock as the newest grant carried it, moved on by the node's own `boottime`.
+//! Cluster time: the meta leader's clock reading from the newest lease grant, advanced by this node's `boottime`.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -10,21 +10,21 @@ use super::{Clocks, Grant};
 use crate::ports::clock::Clock;
 use crate::types::limits::CLOCK_OFF_MS;
 
-/// There was no grant yet.
+/// The clock offset before the first lease grant.
 const NONE: i64 = i64::MIN;
 
-/// A clock whose wall shows cluster time: as the newest grant has it, also where the meta group is led, for that node grants itself leases
-/// too, and not before the clocks of most are known. Before the first grant nobody knows what time it is, and the clock shows the
-/// earliest there is: log time stays where it was.
+/// A clock that shows cluster time, taken from the newest lease grant. The meta leader grants itself leases too, once
+/// it knows most nodes' clocks. Before the first grant the clock shows the earliest possible time, so log time stands
+/// still.
 pub(crate) struct ClusterClock {
     own: Arc<dyn Clock>,
     /// Cluster time at boottime 0, in milliseconds.
     ahead: AtomicI64,
     /// Time when the grant that set the clock was requested. An older grant that arrives late is ignored.
     asked_at: Mutex<Option<Duration>>,
-    /// 0: it is not.
+    /// The error that [`ClusterClock::off_by`] reports, in milliseconds; 0 if there is none.
     off_ms: AtomicI64,
-    /// True if the last log line about the own clock said that it is wrong.
+    /// True if the last log message about this node's clock reported it as wrong.
     has_warned: AtomicBool,
 }
 
@@ -35,8 +35,8 @@ impl ClusterClock {
         ClusterClock { own, ahead: AtomicI64::new(NONE), asked_at, off_ms, has_warned }
     }
 
-    /// A grant has come that was asked for at `asked_at`. One that was under way for longer than it holds says too little of what
-    /// the time is now.
+    /// Sets the clock from a grant requested at `asked_at`. Ignores a grant whose round trip took longer than its
+    /// lease.
     pub(crate) fn granted(&self, asked_at: Duration, grant: Grant) {
         let now = self.own.boottime();
         if now.saturating_sub(asked_at) > Duration::from_millis(u64::from(grant.lease_ms)) {
@@ -50,7 +50,8 @@ impl ClusterClock {
         }
     }
 
-    /// Logs when the own clock becomes wrong, and when it is right again. The grant's round trip is the error of `offset_ms`.
+    /// Logs when this node's clock becomes wrong, and when it recovers. `offset_ms` is accurate to the grant's round
+    /// trip.
     fn log_offset(&self, offset_ms: i64, round_trip_ms: i64) {
         let distance = offset_ms.saturating_abs();
         if distance > CLOCK_OFF_MS + round_trip_ms && !self.has_warned.swap(true, Ordering::Relaxed) {
@@ -60,7 +61,7 @@ impl ClusterClock {
         }
     }
 
-    /// The clocks of the nodes say this of the own one, where the meta group is led; where it is not, it is of no interest.
+    /// Records how this node's clock compares with the other nodes' clocks. This matters only on the meta leader.
     pub(crate) fn judge_own(&self, clocks: Clocks) {
         let off_ms = match clocks {
             Clocks::Right | Clocks::TooFewHeard | Clocks::Disagreeing => 0,
@@ -69,17 +70,18 @@ impl ClusterClock {
         self.off_ms.store(off_ms, Ordering::SeqCst);
     }
 
-    /// Cluster time, if anybody has said what it is.
+    /// Returns cluster time; `None` before the first lease grant.
     pub(crate) fn known(&self) -> Option<Timestamp> {
         Some(self.wall()).filter(|wall| wall.0 != NONE)
     }
 
-    /// By how many milliseconds the own clock is ahead of cluster time, give or take what a grant was under way for.
+    /// Returns how many milliseconds this node's clock is ahead of cluster time, accurate to a grant's round trip.
     pub(crate) fn own_ahead(&self) -> Option<i64> {
         Some(self.own.wall().since_ms(self.known()?))
     }
 
-    /// Returns the error of the own clock in milliseconds, if this node leads the meta group and must not with that error.
+    /// Returns the error of this node's clock in milliseconds, if the node leads the meta group and the error is too
+    /// large.
     pub(crate) fn off_by(&self) -> Option<i64> {
         Some(self.off_ms.load(Ordering::SeqCst)).filter(|off_ms| *off_ms != 0)
     }

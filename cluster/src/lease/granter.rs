@@ -1,5 +1,4 @@
-//! The meta leader's side of the catalog lease: what it granted, what it was told, and from when on nobody can decide without a
-//! fence any more.
+//! The meta leader's side of the catalog lease. It tracks grants and reports to tell when all nodes enforce a fence.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, VecDeque};
@@ -12,7 +11,7 @@ use super::{Grant, Renew, Report};
 use crate::catalog::view::TenantSet;
 use crate::types::limits::{CLOCK_OFF_MS, LEASE_FENCES_MAX};
 
-/// Everything it knows is in memory: the next leader begins with nothing, and waits.
+/// Grants catalog leases. Its state is only in memory, so a new leader first waits for earlier leases to expire.
 #[derive(Debug)]
 pub(crate) struct Granter {
     lease_ms: u32,
@@ -25,13 +24,13 @@ pub(crate) struct Granter {
 /// The result of comparing the leader's clock with the nodes' clocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Clocks {
-    /// It is cluster time.
+    /// The leader's clock is accepted as cluster time.
     Right,
-    /// Too few have said what they show.
+    /// Too few nodes have reported their clocks.
     TooFewHeard,
-    /// Most have, but they disagree, and the others have not been heard for a lease.
+    /// A majority has reported but disagrees, and the other nodes have been silent for one lease duration.
     Disagreeing,
-    /// It is so many milliseconds ahead of most others': too many.
+    /// The leader's clock is too far from the majority's. The value is its lead in milliseconds.
     Off(i64),
 }
 
@@ -39,13 +38,13 @@ pub(crate) enum Clocks {
 #[derive(Debug, Default)]
 struct Node {
     boots: u64,
-    /// The newest revision that it reported.
+    /// The newest revision that the node reported as in force.
     in_force: Revision,
-    /// The newest revision that it reported as compiled.
+    /// The newest revision that the node reported as compiled.
     compiled: Revision,
-    /// The tenants for which it has not compiled `in_force` yet.
+    /// The tenants for which the node has not compiled `in_force` yet.
     lagging: TenantSet,
-    /// The fences that were named to it, rising, each with the last grant that did.
+    /// The fences sent to the node, in ascending order, each with the time of the last grant that carried it.
     named: VecDeque<(Revision, Duration)>,
     /// The node's reported wall clock time, and when the report arrived.
     wall: Option<(Timestamp, Duration)>,
@@ -54,24 +53,23 @@ struct Node {
 }
 
 impl Granter {
-    /// One that grants leases of so many milliseconds, once it leads.
+    /// Creates a granter of leases that last `lease_ms` milliseconds. It grants none until it leads.
     pub(crate) fn new(lease_ms: u32) -> Self {
         Granter { lease_ms, leads: false, led_since: None, nodes: BTreeMap::new() }
     }
 
-    /// It leads from now on, which is after the first entry of its own term was committed.
+    /// Starts granting. Call this after the first entry of this leader's term is committed.
     pub(crate) fn lead(&mut self, now: Duration) {
         *self = Granter { leads: true, led_since: Some(now), ..Granter::new(self.lease_ms) };
     }
 
-    /// Stops granting, because this node no longer leads. Its record of grants and reports remains valid: the next leader knows every fence that was
-    /// committed before, and names it.
+    /// Stops granting, because this node no longer leads. The recorded grants and reports stay valid: the next leader
+    /// knows every committed fence and includes it in its grants.
     pub(crate) fn stop(&mut self) {
         self.leads = false;
     }
 
-    /// Grants what was asked for, and notes it: only then may the answer go. It must be certain that this was the leader at some
-    /// instant after the question came.
+    /// Records and returns a lease grant. The caller must have confirmed its leadership after the request arrived.
     pub(crate) fn grant(
         &mut self,
         renew: &Renew,
@@ -99,8 +97,8 @@ impl Granter {
         Some(Grant { fence, revision, wall, lease_ms: self.lease_ms })
     }
 
-    /// A node has said what its clock shows. What was long under way makes a clock seem slow: of all that came within a lease the one that is
-    /// furthest on holds.
+    /// Records a node's clock reading. Delay makes a clock seem slow, so the most advanced reading within one lease
+    /// wins.
     pub(crate) fn showed(&mut self, renew: &Renew, now: Duration) {
         let window = self.window();
         let Some(node) = self.hear(renew.report) else { return };
@@ -111,19 +109,19 @@ impl Granter {
         node.known = renew.known.map(|known| (known, now)).or(node.known);
     }
 
-    /// Cluster time as others knew it who have said so: it has gone on since. Of several the one furthest on holds, for what was long under way
-    /// is late. O(nodes).
+    /// Estimates the current cluster time from the nodes' reports. Delay makes a report seem old, so the most advanced
+    /// one wins. O(nodes).
     pub(crate) fn known(&self, now: Duration) -> Option<Timestamp> {
         let known = self.nodes.values().filter_map(|node| node.known);
         known.map(|(known, at)| known.plus_ms(millis(now.saturating_sub(at)))).max()
     }
 
-    /// A node says what is in force there.
+    /// Records the revision that a node reports as in force.
     pub(crate) fn reported(&mut self, report: Report) {
         self.hear(report);
     }
 
-    /// The node of a report, unless it comes from an earlier start than is known.
+    /// Returns the record of the reporting node; `None` if the report is from an earlier start of that node.
     fn hear(&mut self, report: Report) -> Option<&mut Node> {
         let node = self.nodes.entry(report.node).or_default();
         if report.boots < node.boots {
@@ -143,8 +141,8 @@ impl Granter {
         Some(node)
     }
 
-    /// Until when a node might decide without a fence that is committed, as far as is known now; `None` if none can. `nodes` are all
-    /// that were ever let in. O(nodes).
+    /// Returns the time until which some node may still decide without the committed `fence`; `None` if no node can.
+    /// `nodes` lists every node that was ever admitted. O(nodes).
     pub(crate) fn may_decide_without(&self, fence: Revision, nodes: &[u64], now: Duration) -> Option<Duration> {
         let window = self.window();
         let Some(led_since) = self.led_since else { return Some(Duration::MAX) };
@@ -193,7 +191,7 @@ impl Granter {
         }
     }
 
-    /// By how many milliseconds the leader's clock is ahead of each of these that was reported lately, rising.
+    /// Returns the leader's lead over each voter's recently reported clock, in milliseconds and in ascending order.
     fn ahead(&self, own_wall: Timestamp, voters: &[u64], now: Duration) -> Vec<i64> {
         let window = self.window();
         let reported = voters.iter().filter_map(|voter| self.nodes.get(voter)?.showed_lately(window, now));
@@ -224,7 +222,7 @@ fn millis(time: Duration) -> i64 {
     i64::try_from(time.as_millis()).unwrap_or(i64::MAX)
 }
 
-/// By how much a clock that is so far ahead of each is off from the median of them, if that is too much.
+/// Returns the median of the clock differences in `ahead`, if it exceeds the tolerance.
 fn off_by(ahead: &[i64]) -> Option<i64> {
     // Of an even number both in the middle are as good as each other: the nearer one counts.
     let (low, high) = (*ahead.get(ahead.len().checked_sub(1)? / 2)?, *ahead.get(ahead.len() / 2)?);

@@ -1,4 +1,4 @@
-//! A node's side of the catalog lease: looked at twice by every request, so nothing but atomics.
+//! A node's side of the catalog lease. Every request checks the lease twice, so this module uses only atomics.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -10,12 +10,12 @@ use super::Grant;
 use crate::ports::clock::Clock;
 use crate::types::fault_injection::{InjectedFault, is};
 
-/// The lease that a node holds, or does not.
+/// The state of a node's catalog lease: its expiry time and its fence.
 pub(crate) struct Lease {
     clock: Arc<dyn Clock>,
     /// Time when the lease expires, in nanoseconds of the node's `boottime`. It keeps its initial value if there never was a lease.
     until: AtomicU64,
-    /// The highest fence that was named.
+    /// The highest fence received in any grant.
     fence: AtomicU64,
 }
 
@@ -26,7 +26,7 @@ impl Lease {
         Lease { clock, until, fence: AtomicU64::new(0) }
     }
 
-    /// The instant that the next lease is counted from: to be read before the question goes.
+    /// Returns the start time of the next lease. Call this before sending the lease request.
     pub(crate) fn before_asking(&self) -> Duration {
         self.clock.boottime()
     }
@@ -47,12 +47,12 @@ impl Lease {
         nanos(self.clock.boottime()) < until && in_force.0 >= self.fence.load(Ordering::SeqCst)
     }
 
-    /// The highest fence that was named.
+    /// Returns the highest fence received in any grant.
     pub(crate) fn fence(&self) -> Revision {
         Revision(self.fence.load(Ordering::SeqCst))
     }
 
-    /// For how long there has been no lease, if there is none.
+    /// Returns how long the node has been without a lease; `None` while it holds one.
     pub(crate) fn lost_for(&self) -> Option<Duration> {
         let now = nanos(self.clock.boottime());
         now.checked_sub(self.until.load(Ordering::SeqCst)).map(Duration::from_nanos)

@@ -1,8 +1,8 @@
-//! The catalog lease (docs/adr/0013): a node decides and authenticates only while the meta group's leader has told it, lately, how
-//! new its catalog has to be.
+//! The catalog lease (docs/adr/0013). A node decides and authenticates only while it holds a recent grant from the meta
+//! leader, which states the oldest catalog revision that the node may use.
 //!
-//! `holder` is every node's side, `granter` the leader's; both are pure, time comes in. `cluster_clock` tells the time that grants
-//! carry. `renewal` keeps a node's lease renewed.
+//! `holder` is each node's side and `granter` the leader's; both are pure and take the time as input. `cluster_clock`
+//! derives cluster time from grants. `renewal` keeps a node's lease renewed.
 
 mod cluster_clock;
 mod granter;
@@ -23,14 +23,14 @@ pub(crate) use granter::{Clocks, Granter};
 pub(crate) use holder::Lease;
 pub(crate) use renewal::LeaseHolder;
 
-/// A node asks for a lease.
+/// A node's request for a catalog lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub(crate) struct Renew {
     /// The requesting node, and the revision that it decides under.
     pub(crate) report: Report,
     /// The node's wall clock time. The leader uses it to detect whether its own clock is wrong.
     pub(crate) wall: Timestamp,
-    /// Cluster time, if it knows it from an earlier grant: a leader that has just begun may not.
+    /// Cluster time, if the node knows it from an earlier grant. A newly elected leader may not know it.
     pub(crate) known: Option<Timestamp>,
 }
 
@@ -41,34 +41,34 @@ pub(crate) struct Report {
     pub(crate) node: u64,
     /// The node's boot count. Reports from an earlier start do not apply to this one.
     pub(crate) boots: u64,
-    /// The node answers no call against an exclusion or a change of keys up to this revision.
+    /// The revision up to which the node enforces all emergency exclusions and API key changes.
     pub(crate) in_force: Revision,
     /// The newest revision that the node has compiled for all tenants.
     pub(crate) compiled: Revision,
-    /// The tenants for which it has not compiled `in_force` yet.
+    /// The tenants for which the node has not compiled `in_force` yet.
     pub(crate) lagging: TenantSet,
 }
 
-/// The meta group's leader grants a lease, counted from before it was asked for.
+/// A catalog lease granted by the meta leader. Its duration counts from before the request was sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub(crate) struct Grant {
-    /// No node decides under an older revision.
+    /// The oldest catalog revision under which a node may decide.
     pub(crate) fence: Revision,
     /// The newest revision that was committed.
     pub(crate) revision: Revision,
-    /// Cluster time: what the leader's clock showed.
+    /// Cluster time: the leader's clock reading when it granted the lease.
     pub(crate) wall: Timestamp,
-    /// For how long, in milliseconds, on a clock that is right.
+    /// The duration of the lease in milliseconds, on an accurate clock.
     pub(crate) lease_ms: u32,
 }
 
 /// The interface to the node that grants leases.
 pub(crate) trait Grantor: Send + Sync + 'static {
-    /// Asks for a lease; `None` if none was granted, or the answer was lost. May take as long as it likes: the lease counts from
-    /// before it was asked for.
+    /// Requests a lease. Returns `None` if it was refused or the answer was lost. A slow answer is safe, because the
+    /// lease counts from before the request.
     fn renew(&self, renew: Renew) -> BoxFuture<'_, Option<Grant>>;
 
-    /// Says what came into force. What is lost is said again with the next renewal.
+    /// Reports the revision now in force on this node. A lost report is repeated with the next renewal.
     fn report(&self, report: Report);
 }
 

@@ -1,4 +1,4 @@
-//! A node's lease, kept renewed for as long as the node runs.
+//! The background task that keeps a node's catalog lease renewed.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -20,7 +20,7 @@ pub(crate) struct LeaseHolder {
     views: Arc<Views>,
     own: Arc<dyn Clock>,
     clock: Arc<ClusterClock>,
-    /// The newest revision that a grant named.
+    /// The newest committed revision seen in a grant.
     named: AtomicU64,
     /// Signals that a caller is waiting for a lease.
     wanted: Notify,
@@ -29,7 +29,7 @@ pub(crate) struct LeaseHolder {
 }
 
 impl LeaseHolder {
-    /// No lease yet, for a node that decides under `views` and has this clock.
+    /// Creates a holder without a lease, for a node with the clock `own` that decides under `views`.
     pub(crate) fn new(own: Arc<dyn Clock>, views: Arc<Views>) -> Self {
         LeaseHolder {
             lease: Lease::new(Arc::clone(&own)),
@@ -42,30 +42,30 @@ impl LeaseHolder {
         }
     }
 
-    /// Cluster time.
+    /// Returns the clock that shows cluster time.
     pub(crate) fn clock(&self) -> &Arc<ClusterClock> {
         &self.clock
     }
 
-    /// Returns true if the node may decide, and authenticate, under what is in force there.
+    /// Returns true if the node may decide and authenticate under its current catalog revision.
     pub(crate) fn is_held(&self) -> bool {
         self.lease.is_held(self.views.load_revision())
     }
 
-    /// For how long there has been no lease, if there is none.
+    /// Returns how long the node has been without a lease; `None` while it holds one.
     pub(crate) fn lost_for(&self) -> Option<Duration> {
         self.lease.lost_for()
     }
 
-    /// The newest fence and the newest revision that grants named, and what is in force here.
+    /// Returns the newest fence seen in a grant, the newest revision seen in a grant, and the revision in force here.
     pub(crate) fn named(&self) -> (Revision, Revision, Revision) {
         (self.lease.fence(), Revision(self.named.load(Ordering::Relaxed)), self.views.load_revision())
     }
 
-    /// Returns at once if the lease is held; else asks for one, and waits a little.
+    /// Returns at once if the lease is held. Otherwise requests a lease and waits briefly for it.
     ///
     /// # Errors
-    /// [`Error::Unavailable`] if there is none in time.
+    /// [`Error::Unavailable`] if no lease is granted in time.
     pub(crate) async fn held(&self, deadline: Instant) -> Result<(), Error> {
         if self.is_held() {
             return Ok(());
@@ -87,7 +87,7 @@ impl LeaseHolder {
     /// As [`LeaseHolder::held`], and also waits a little while the tenant's view lacks an exclusion.
     ///
     /// # Errors
-    /// [`Error::Unavailable`] if either takes too long.
+    /// [`Error::Unavailable`] if the lease or the exclusion does not arrive in time.
     pub(crate) async fn held_for(&self, tenant: &TenantId, deadline: Instant) -> Result<(), Error> {
         if self.views.read(|views| self.lease.is_held(views.revision) && !views.is_held(tenant)) {
             return Ok(());
@@ -121,7 +121,7 @@ impl LeaseHolder {
         Error::Unavailable { reason, retry_after_ms: RETRY_AFTER_BUSY_MS }
     }
 
-    /// Renews the lease, and says at once what comes into force. Runs for ever: stop it by dropping it.
+    /// Renews the lease, and reports each revision as it comes into force. Runs until the future is dropped.
     pub(crate) async fn keep(&self, node: u64, boots: u64, grantor: Arc<dyn Grantor>) {
         tokio::join!(self.renew(node, boots, &*grantor), self.tell(node, boots, &*grantor));
     }

@@ -31,14 +31,14 @@ pub(crate) struct Hosting {
     pub(crate) peers: Arc<Peers>,
     pub(crate) leader_client: LeaderClient,
     pub(crate) directory: Arc<Directory>,
-    /// The highest feature level that this node can.
+    /// The highest feature level that this node supports.
     pub(crate) can: Level,
-    /// Groups that belong here and could not be begun.
+    /// The groups assigned to this node whose replicas could not be started.
     pub(crate) unbegun: BTreeSet<Group>,
 }
 
 impl Hosting {
-    /// Follows the roster for ever: stop it by dropping its task.
+    /// Follows changes of the roster until the task is dropped.
     pub(crate) async fn run(mut self, mut roster: watch::Receiver<Arc<Roster>>) {
         loop {
             let newest = Arc::clone(&roster.borrow_and_update());
@@ -55,7 +55,7 @@ impl Hosting {
         }
     }
 
-    /// Does what the roster wants; after how many milliseconds to look again though nothing has changed.
+    /// Applies the roster to this node. Returns the delay in milliseconds until the next check, even without a change.
     async fn follow(&mut self, roster: &Roster) -> Result<u64, String> {
         let identity = self.identity_store.identity().await;
         if !self.groups.holds(Group::Meta) && !self.replace(&identity).await? {
@@ -112,8 +112,8 @@ impl Hosting {
         begun.map(|()| patience)
     }
 
-    /// Asks for new replicas in place of those that were given up. One of the meta group begins at once: without it this node hears
-    /// of no other. `false`: nobody has answered yet.
+    /// Requests replacements for the replicas that were given up. A new meta replica starts at once, because the node
+    /// learns of the others through it. Returns false if no answer has arrived yet.
     async fn replace(&mut self, identity: &DiskIdentity) -> Result<bool, String> {
         let left = identity.cluster.as_ref().map(|belonging| belonging.left.clone()).unwrap_or_default();
         let newest = left.get(&Group::Meta).copied();
@@ -210,8 +210,8 @@ impl Hosting {
         .await
     }
 
-    /// A replica that is of no group any more ends here. That it leaves is durable before anything is destroyed: what is left of it
-    /// must never run again.
+    /// Removes a replica that has left its group. The removal is made durable first, so that its remains never run
+    /// again.
     async fn leave(&mut self, group: Group, replica: u64) -> Result<(), String> {
         tracing::info!(%group, replica, "removing a replica from this node");
         self.change_belonging(|belonging| {

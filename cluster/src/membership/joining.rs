@@ -34,15 +34,15 @@ pub(crate) enum Request {
     V1(Newcomer),
 }
 
-/// A node that is of no cluster yet.
+/// The description of a node that asks to join the cluster.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub(crate) struct Newcomer {
     pub(crate) info: NodeInfo,
-    /// The highest feature level that it can.
+    /// The highest feature level that the joining node supports.
     pub(crate) can: Level,
     /// The joining node's timing settings: how long it waits for a leader.
     pub(crate) timing: Timing,
-    /// True if everybody is to be let in, if that matters to it.
+    /// Whether the joining node expects the cluster to accept the well-known API key; `None` if either is fine.
     pub(crate) is_open: Option<bool>,
 }
 
@@ -50,9 +50,9 @@ pub(crate) struct Newcomer {
 #[derive(Debug, PartialEq, Encode, Decode)]
 pub(crate) enum Reply {
     Admitted(Admitted),
-    /// For good.
+    /// The node is refused permanently, for the given reason.
     Barred(String),
-    /// For now.
+    /// The node cannot join now, and should try again.
     Later(String),
 }
 
@@ -60,15 +60,15 @@ pub(crate) enum Reply {
 pub(crate) struct Admitted {
     founding: Founding,
     node: u64,
-    /// Its replica of the meta group.
+    /// The id of the new node's replica of the meta group.
     replica: u64,
-    /// The others, and where they are.
+    /// The addresses of the other nodes, by node id.
     peers: BTreeMap<u64, String>,
     /// The progress of replicas, as far as the answering node knows it. Without this, a newcomer would admit an older copy of a disk.
     seen: BTreeMap<u64, Reach>,
 }
 
-/// The side that lets in.
+/// Handles the join requests of new nodes.
 pub(crate) struct Admission {
     pub(crate) leader_client: LeaderClient,
     pub(crate) views: Arc<Views>,
@@ -81,7 +81,7 @@ pub(crate) struct Admission {
 }
 
 impl Admission {
-    /// Returns true if everybody is let in; `None`: nobody is yet. O(keys).
+    /// Returns true if the cluster accepts the well-known API key; `None` if it has no keys yet. O(keys).
     fn is_open(&self) -> Option<bool> {
         let tenants = self.views.tenants();
         let catalogs: Vec<_> = tenants.iter().filter_map(|tenant| self.views.newest(tenant)).collect();
@@ -90,7 +90,7 @@ impl Admission {
         Some(keys.any(|key| key.id == WELL_KNOWN_KEY))
     }
 
-    /// Answers a newcomer.
+    /// Answers an encoded join request.
     pub(crate) async fn answer(&self, body: &[u8], deadline: Instant) -> Vec<u8> {
         let reply = match codec::decode::<Request>("a request to join", body) {
             Ok(Request::V1(newcomer)) => self.admit(newcomer, deadline).await,
@@ -135,7 +135,7 @@ const OPEN: &str = "this cluster lets everyone in who knows the well-known key o
 const CLOSED: &str =
     "this cluster has keys of its own, and --dev would open it to everybody: start the node without it";
 
-/// Takes nobody in and lets nobody wait: a newcomer has nothing to judge by.
+/// The peer admission of a node that has not joined yet, and so has no roster to check peers against.
 struct Stranger;
 
 impl PeerAdmission for Stranger {
@@ -148,10 +148,10 @@ impl PeerAdmission for Stranger {
     }
 }
 
-/// Asks the nodes at `addresses`, one after the other and again, to be let in. Also gives what is known there of how far replicas had come.
+/// Joins the cluster by asking the nodes at `addresses` in turn. Also returns the replica progress that they know.
 ///
 /// # Errors
-/// If the cluster says no, or nobody says yes for a minute.
+/// If the cluster refuses the node, or no node admits it within a minute.
 pub(crate) async fn join(
     addresses: &[String],
     newcomer: Newcomer,
@@ -204,7 +204,7 @@ pub(crate) async fn join(
     Err(failed(format!("nobody let this node in for {} s, last {last}", JOIN_MS_MAX / 1_000)))
 }
 
-/// Says at each start of a node where it is, until the cluster has taken note of it.
+/// Reports this start of the node and its addresses, retrying until the cluster has recorded them.
 pub(crate) async fn enroll(leader_client: LeaderClient, info: NodeInfo) {
     loop {
         let deadline = Instant::now() + Duration::from_millis(DELIVERY_MS);

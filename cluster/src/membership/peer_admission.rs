@@ -1,4 +1,4 @@
-//! Admits peers: nodes that the roster knows by this disk and whose replicas are where they were, and disks that are of no cluster yet.
+//! Decides which peers may connect: nodes whose disk the roster knows and is not stale, and nodes that have not joined.
 
 use std::sync::Arc;
 
@@ -23,16 +23,16 @@ pub(crate) enum About {
     V1 {
         /// The synced progress of the node's replicas.
         reaches: Vec<(u64, Reach)>,
-        /// The highest feature level that it can.
+        /// The highest feature level that the node supports.
         can: Level,
-        /// The one that its cluster is at, as far as it knows.
+        /// The cluster's feature level, as far as the node knows it.
         at: Level,
         /// The node's timing settings: how long it waits for a leader.
         timing: Timing,
     },
 }
 
-/// Judges by the newest roster that this node has applied, and by what it has heard before.
+/// Admits peers based on the newest applied roster, and on the replica progress that this node has seen.
 pub(crate) struct RosterAdmission {
     /// This node's id.
     pub(crate) node: u64,
@@ -40,7 +40,7 @@ pub(crate) struct RosterAdmission {
     pub(crate) roster: watch::Receiver<Arc<Roster>>,
     pub(crate) groups: Arc<RaftGroups>,
     pub(crate) stale_disk_check: Arc<StaleDiskCheck>,
-    /// The highest feature level that this node can.
+    /// The highest feature level that this node supports.
     pub(crate) can: Level,
     /// This node's timing settings.
     pub(crate) timing: Timing,

@@ -17,7 +17,7 @@ use crate::types::fault_injection::{InjectedFault, is};
 use crate::types::group::Group;
 
 impl Belonging {
-    /// The replica of a group that lies here is never to run again.
+    /// Marks the group's local replica as given up, so that it never runs again.
     pub(crate) fn give_up(&mut self, group: Group) {
         if is(InjectedFault::ReplicaIdReused) {
             return;
@@ -33,11 +33,11 @@ fn failed(what: &str, reason: impl ToString) -> StartError {
     StartError::Recovery { what: what.to_owned(), reason: reason.to_string() }
 }
 
-/// Opens the log. Replicas whose part of it is rotten are given up; where it cannot be told whose it is, all are, and the log is set
-/// aside.
+/// Opens the log, and gives up the replicas whose entries are corrupt. If the corruption cannot be attributed, all
+/// replicas are given up and the log is set aside.
 ///
 /// # Errors
-/// As [`Log::open`]; rot is an error where something lies nowhere else.
+/// As [`Log::open`]. Corruption is an error if it affects data that no other node has.
 pub(crate) async fn open_log(
     identity_store: &NodeIdentityStore,
     options: LogOptions,
@@ -79,7 +79,7 @@ pub(crate) async fn open_log(
     Ok((log, recovery, hurt))
 }
 
-/// The groups of replicas that are hurt, with why; `None` if one of them lies nowhere else.
+/// Returns the corrupt groups, each with a reason; `None` if this node has the only copy of one of them.
 fn hurt(identity: &DiskIdentity, corruptions: &[Corruption]) -> Option<GivenUp> {
     let cluster = identity.cluster.as_ref()?;
     let mut hurt = GivenUp::new();
@@ -92,7 +92,7 @@ fn hurt(identity: &DiskIdentity, corruptions: &[Corruption]) -> Option<GivenUp> 
     hurt.keys().all(|group| !identity.notes.alone.contains(group)).then_some(hurt)
 }
 
-/// Gives the files of a log other names, under which no start finds them and an expert does.
+/// Renames the log's files, so that startup ignores them but they remain available for diagnosis.
 fn set_aside(disk: &dyn Disk, boots: u64) -> Result<(), DiskError> {
     for name in disk.list()?.iter().filter(|name| name.starts_with("wal-") && name.ends_with(".log")) {
         disk.rename(name, &format!("{name}.{boots}.bad"))?;
@@ -100,11 +100,11 @@ fn set_aside(disk: &dyn Disk, boots: u64) -> Result<(), DiskError> {
     disk.sync_dir()
 }
 
-/// After a run in memory: replicas that share their shard with others may have forgotten what they acknowledged, and are given up. The
-/// meta group's is synced in every mode. One without which its group can do nothing goes on with what the disk holds.
+/// After a run without syncs, gives up the shard replicas that may have lost acknowledged writes. The meta replica is
+/// always synced. A replica that its group cannot do without continues with what the disk holds.
 ///
 /// # Errors
-/// If the disk fails, or what lies nowhere else cannot be read.
+/// If the disk fails, or data that no other node has is unreadable.
 pub(crate) async fn give_up_unsynced(
     identity_store: &NodeIdentityStore,
     ports: &ReplicaPorts,

@@ -21,7 +21,7 @@ use crate::types::limits::{LEADER_POLL_MS, SURVEY_MS};
 #[derive(Debug)]
 struct Survey {
     group: Group,
-    /// The nodes on which it has replicas, each with its own.
+    /// The id of the group's replica on each node, by node id.
     placed: BTreeMap<u64, u64>,
     /// The nodes' answers. A node with no running replica has no entry.
     found: BTreeMap<u64, ReplicaSurvey>,
@@ -56,13 +56,13 @@ impl LeaderClient {
     /// Has the meta group's leader recover a shard, on whichever node it runs. The answer describes the effect, or the reason for a refusal.
     ///
     /// # Errors
-    /// If it was not done, or is not known to be.
+    /// If the recovery failed, or its outcome is unknown.
     pub(crate) async fn recover(&self, ask: ToRecover, deadline: Instant) -> Result<MetaAnswer, Error> {
         self.local.inbox(ask.shard)?;
         self.call(Group::Meta, &ask, deadline).await.map_err(without_meta)
     }
 
-    /// As [`LeaderClient::recover`], where the meta group is led.
+    /// As [`LeaderClient::recover`], on the node that leads the meta group.
     async fn recover_here(&self, ask: ToRecover, deadline: Instant) -> Result<MetaAnswer, Error> {
         if !self.local.meta.is_up() {
             return Err(crate::routing::not_led("the catalog"));
@@ -134,7 +134,7 @@ impl Survey {
     /// Returns the replica to recover from, and a description of the possible data loss.
     ///
     /// # Errors
-    /// Why the group is not to be begun anew.
+    /// The reason why the group must not be recovered.
     fn judge(&self) -> Result<(Survivor, String), String> {
         let Survey { group, placed, found } = self;
         if let Some((node, _)) = found.iter().find(|(_, remains)| remains.leads) {

@@ -1,8 +1,8 @@
 //! Tracks the durable progress that this node has seen of remote replicas. A disk whose replicas are behind that progress is an older copy, or has
 //! lost the end of its log. It would vote against its earlier promises, so it is not admitted.
 //!
-//! Nodes tell each other about once a second, and only what is synced; what was heard is written down now and then. So an older copy
-//! is known for what it is if it is older than that, and nobody is taken for one who has only lost what was never told.
+//! Nodes exchange their synced progress about once a second, and store it periodically. A copy older than the stored
+//! progress is therefore detected, and a node that lost only unreported writes is never refused.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -19,8 +19,8 @@ use crate::types::fault_injection::{InjectedFault, is};
 use crate::types::limits::{DELIVERY_MS, REACH_TELL_MS, REACHES_KEPT_EVERY, REACHES_MAX};
 
 impl Reach {
-    /// Returns true if a replica that was at `before` cannot be here any more. Terms and entries only rise, but that a leader of a later term
-    /// may take back what was not committed.
+    /// Returns true if this progress is impossible for a replica that was at `before`. Terms and indices only rise,
+    /// except that the leader of a later term may truncate uncommitted entries.
     fn is_behind(&self, before: &Reach) -> bool {
         let is_shorter = self.last < before.last;
         self.term < before.term || is_shorter && before.last.is_some_and(|last| self.term <= last.leader.term)
@@ -43,15 +43,15 @@ impl StaleDiskCheck {
         self.seen.lock().expect("no holder panics")
     }
 
-    /// All of it.
+    /// Returns the recorded progress of all remote replicas.
     pub(crate) fn seen(&self) -> BTreeMap<u64, Reach> {
         self.lock().clone()
     }
 
-    /// Judges what a process that was not met before says of its replicas.
+    /// Checks the replica progress that a newly connected process reports against the recorded progress.
     ///
     /// # Errors
-    /// Why its disk is not what it was.
+    /// The reason why the process's disk is stale.
     pub(crate) fn judge(&self, reaches: &[(u64, Reach)]) -> Result<(), String> {
         if is(InjectedFault::ReplicaIdReused) {
             return Ok(());
@@ -67,7 +67,7 @@ impl StaleDiskCheck {
         ))
     }
 
-    /// Takes note of what a node says of its replicas.
+    /// Records the progress that a node reports for its replicas.
     pub(crate) fn note(&self, reaches: &[(u64, Reach)]) {
         let mut seen = self.lock();
         for (replica, reach) in reaches {
@@ -94,8 +94,7 @@ fn in_words(reach: &Reach) -> String {
     }
 }
 
-/// Tells the other nodes how far the replicas here have come, and writes down what they told. Goes on for ever: stop it by dropping its
-/// task.
+/// Sends this node's replica progress to the other nodes, and stores theirs. Runs until the task is dropped.
 pub(crate) async fn testify(
     leader_client: LeaderClient,
     groups: Arc<RaftGroups>,

@@ -43,7 +43,7 @@ pub(crate) struct StepDown {
 }
 
 impl StepDown {
-    /// Looks again and again: stop it by dropping its task.
+    /// Checks this node's health periodically, until the task is dropped.
     pub(crate) async fn run(self) {
         let (mut fence, mut newest) = (Lacking::default(), Lacking::default());
         let (mut transfers, mut was_full) = (JoinSet::new(), false);
@@ -89,7 +89,7 @@ impl StepDown {
         }
     }
 
-    /// Hands over everything, as far as somebody else can lead it, for a while: this node is about to end.
+    /// Tries for a limited time to transfer all of this node's leaderships, before a shutdown.
     pub(crate) async fn everything(&self) {
         self.directory.take_leads(false);
         let until = Instant::now() + Duration::from_millis(STEP_DOWN_MS_MAX);
@@ -105,7 +105,7 @@ impl StepDown {
         }
     }
 
-    /// To a voter on a node that says it takes leaderships. `false`: there is none, and nothing would be gained.
+    /// Transfers a group's leadership to a voter whose node accepts leaderships. Returns false if there is none.
     async fn hand_over(&self, group: Group) -> bool {
         let Some(replica) = self.groups.replica(group) else { return false };
         let Some(heir) = self.heir(&replica) else { return false };

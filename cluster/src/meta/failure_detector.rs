@@ -29,7 +29,7 @@ impl Heartbeats {
         Heartbeats { heard: Mutex::default(), full: Mutex::default(), replace_after }
     }
 
-    /// A node of the cluster was heard.
+    /// Records that a node was heard from.
     pub(crate) fn hear(&self, node: u64) {
         self.heard.lock().expect("no holder panics").insert(node);
     }
@@ -58,7 +58,7 @@ pub(super) struct FailureDetector {
 }
 
 impl FailureDetector {
-    /// Looks who was heard since the last look; `nodes` are all there are but the own one.
+    /// Updates each node's silence from the heartbeats since the last check. `nodes` lists all nodes but this one.
     pub(super) fn observe(&mut self, heartbeats: &Heartbeats, nodes: impl Iterator<Item = u64>, now: Instant) {
         let step = self.last.map_or(Duration::ZERO, |last| now.saturating_duration_since(last));
         let step = step.min(Duration::from_millis(SILENCE_STEP_MS_MAX));
@@ -71,12 +71,12 @@ impl FailureDetector {
         self.of = nodes.map(|node| (node, silence(node))).collect();
     }
 
-    /// Nodes that are not there at present.
+    /// Returns the nodes that are currently unreachable.
     pub(super) fn gone(&self) -> BTreeSet<u64> {
         self.since(Duration::from_millis(NODE_GONE_MS))
     }
 
-    /// Nodes that are to be replaced.
+    /// Returns the nodes that have been silent for so long that their replicas must be replaced.
     pub(super) fn silent(&self, heartbeats: &Heartbeats) -> BTreeSet<u64> {
         self.since(heartbeats.replace_after)
     }

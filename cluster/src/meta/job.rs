@@ -20,7 +20,7 @@ use crate::types::limits::ENTRY_CHECK_TIME;
 pub(super) struct Space {
     pub(super) bytes: usize,
     pub(super) commands: usize,
-    /// Processor time for checking changes.
+    /// The processor time left for checking changes.
     pub(super) time: Duration,
     /// The keys written in this entry, each with the job that writes it.
     written: BTreeMap<(TenantId, String), u64>,
@@ -31,8 +31,8 @@ impl Space {
         Space { bytes, commands, time: ENTRY_CHECK_TIME, written: BTreeMap::new() }
     }
 
-    /// Returns true if a job may change this in the entry. An entry is one revision: were two callers told the same one of what they wrote, the
-    /// first could not tell by it that the second came after.
+    /// Returns true if the job may add this command to the entry. An entry is one revision, so two jobs must not write
+    /// the same entity in it: the first caller could not detect the second write.
     pub(super) fn admits(&mut self, job: u64, command: &catalog::Command) -> bool {
         let catalog::Command::V1(CommandV1 { tenant, op, .. }) = command;
         let written = match op {
@@ -93,19 +93,19 @@ pub(super) struct Job {
 /// The work that must be done before a call is acknowledged.
 #[derive(Default)]
 pub(crate) struct Duties {
-    /// The newest revision of its changes.
+    /// The newest revision among the call's changes.
     pub(crate) revision: Revision,
     /// The tenants whose catalogs are changed.
     pub(super) tenants: BTreeSet<TenantId>,
-    /// Totals that shards must have.
+    /// The totals that shards must receive first.
     pub(crate) notices: Vec<(ShardId, EscrowMessage)>,
-    /// Every shard must refuse what was decided under an older revision.
+    /// True if every shard must first refuse decisions made under an older revision.
     pub(crate) fence: bool,
     /// Accounts whose limit may be exceeded.
     pub(crate) over: Vec<AccountId>,
 }
 
-/// A call whose changes are in force, with what is left to do.
+/// A call whose changes are in force, and the remaining work before it is acknowledged.
 pub(crate) struct Acknowledgment {
     pub(crate) answers: Vec<Result<Changed, Error>>,
     pub(crate) reply: MetaReply,
@@ -118,7 +118,7 @@ pub(crate) struct Acknowledgment {
     pub(crate) fenced: Option<oneshot::Receiver<()>>,
 }
 
-/// The totals that an applied command has for shards.
+/// Returns the totals that an applied command's outcome sends to shards.
 pub(super) fn notices_of(outcome: &MetaOutcome) -> &[(ShardId, EscrowMessage)] {
     match outcome {
         MetaOutcome::Changed(change) => &change.notices,

@@ -40,7 +40,7 @@ impl Applied {
         Applied { revision: state.revision(), fence: state.fence(), roster: Arc::clone(state.roster()) }
     }
 
-    /// All nodes that were ever let in: one that was removed may hold a lease for a while.
+    /// Returns all nodes ever admitted, because a removed node may still hold a lease.
     fn nodes(&self) -> Vec<u64> {
         let roster = &self.roster;
         roster.nodes().map(|(node, _)| node).chain(roster.removed().map(|(node, _)| node)).collect()
@@ -57,7 +57,7 @@ impl Applied {
 /// Grants catalog leases for the meta leader. The leader and the task [`LeaseGranter::run`] share it.
 pub(crate) struct LeaseGranter {
     leases: Mutex<Leases>,
-    /// Wakes the task.
+    /// Wakes the granter's task.
     changed: Notify,
 }
 
@@ -119,7 +119,7 @@ pub(super) struct Leases {
     clock: Arc<dyn Clock>,
     /// The renewals that wait for the next round.
     asked: WaitingRenewals,
-    /// The round under way.
+    /// The renewals in the current round of leadership confirmation.
     round: Option<WaitingRenewals>,
     fences: Vec<(Revision, oneshot::Sender<()>)>,
     everywhere: Vec<(Revision, TenantSet, MetaReply)>,
@@ -145,12 +145,12 @@ impl Leases {
         self.applied = Applied::of(state);
     }
 
-    /// This replica leads from now on.
+    /// Starts granting, because this replica has become the leader.
     pub(super) fn lead(&mut self) {
         self.granter.lead(self.clock.boottime());
     }
 
-    /// It does not lead, and grants nothing any more: nor to those of the round under way.
+    /// Stops granting, even for the current round, because this replica no longer leads.
     pub(super) fn stop(&mut self) {
         self.granter.stop();
         self.asked.clear();
@@ -178,7 +178,7 @@ impl Leases {
         }
     }
 
-    /// Returns true if a round is to begin: for all who have asked so far. Those who ask while it is under way are for the next one.
+    /// Starts a round for all waiting renewals, and returns true if it did. Later requests wait for the next round.
     fn begin_round(&mut self) -> bool {
         if self.round.is_some() || self.asked.is_empty() {
             return false;
@@ -222,7 +222,7 @@ impl Leases {
         }
     }
 
-    /// Tells when nobody can decide without a fence any more, which is committed. Nothing comes if this actor ends before.
+    /// Returns a channel that fires when no node can decide without the committed `fence`. It closes if the actor ends.
     pub(super) fn fenced(&mut self, fence: Revision) -> oneshot::Receiver<()> {
         let (reply, answer) = oneshot::channel();
         self.fences.push((fence, reply));
@@ -234,7 +234,7 @@ impl Leases {
         self.everywhere.push((revision, tenants, reply));
     }
 
-    /// Tells those whose wait is over.
+    /// Answers the callers whose fence or revision has reached all nodes.
     fn answer_waiters(&mut self) {
         if self.fences.is_empty() && self.everywhere.is_empty() {
             return;

@@ -28,7 +28,7 @@ pub(crate) struct Whereabouts {
     pub(crate) heartbeats: Arc<Heartbeats>,
     /// The roster as applied on this node, regardless of which node leads.
     pub(crate) roster: watch::Sender<Arc<Roster>>,
-    /// Index of the entry that the published one stands at.
+    /// The log index of the published roster.
     pub(crate) published: Arc<AtomicU64>,
 }
 
@@ -60,15 +60,15 @@ pub(super) enum Queued {
     Recover(Recover),
 }
 
-/// The meta leader's part that sees to the roster.
+/// The part of the meta leader that maintains the roster.
 pub(super) struct MembershipCoordinator {
     context: Whereabouts,
     asked: VecDeque<(Queued, MetaReply)>,
     failure_detector: FailureDetector,
     next_round: Instant,
-    /// The roster that the planner has nothing to add to, and the nodes that were silent and gone then.
+    /// The last roster that needed no planning, with the nodes that were silent and unreachable at that time.
     settled: Option<(Arc<Roster>, [BTreeSet<u64>; 2])>,
-    /// This start was refused: it is not said again.
+    /// True if the roster refused this start of the node. The enrollment is not proposed again.
     is_barred: bool,
 }
 
@@ -86,8 +86,7 @@ impl MembershipCoordinator {
         coordinator
     }
 
-    /// Tells the node what is applied, if that is another roster than before. Where it stands in the log never goes back: an actor that
-    /// recovers begins with an older one.
+    /// Publishes the applied roster to the node, if it changed. An older roster from a recovering actor is ignored.
     pub(super) fn publish(&self, roster: &Arc<Roster>, applied: u64) {
         if self.context.published.fetch_max(applied, Ordering::SeqCst) > applied {
             return;
@@ -112,7 +111,7 @@ impl MembershipCoordinator {
         self.asked.push_back((request, reply));
     }
 
-    /// Returns true if something asked is not proposed yet.
+    /// Returns true if a queued request has not been proposed yet.
     pub(super) fn has_requests(&self) -> bool {
         !self.asked.is_empty()
     }
@@ -123,7 +122,7 @@ impl MembershipCoordinator {
         (roster.nodes().count() > 1 || roster.level() < roster.able_all()).then_some(self.next_round)
     }
 
-    /// The start of this node, while the roster does not know it.
+    /// Returns the command that enrolls this start of the node, if the roster does not know it yet.
     pub(super) fn own_enrollment(&self, roster: &Roster) -> Option<MetaOp> {
         let info = &self.context.info;
         let is_known = roster.knows_start(info.disk, info.boots);
@@ -243,13 +242,13 @@ impl MembershipCoordinator {
         });
     }
 
-    /// The start of this node was refused.
+    /// Records that the roster refused this start of the node.
     pub(super) fn barred(&mut self, words: &str) {
         tracing::error!(words, "the cluster refused to register this start of the node");
         self.is_barred = true;
     }
 
-    /// Another leads: what was asked here is not done.
+    /// Fails the queued requests, because another replica leads now.
     pub(super) fn hand_back(&mut self, error: &Error) {
         self.asked.drain(..).for_each(|(_, reply)| reply.send(Err(error.clone())));
     }
@@ -268,7 +267,7 @@ fn is_news(record: &GroupRecord, report: &Configured) -> bool {
     record.at < Some(report.at) || record.heard < report.targets
 }
 
-/// The same members, led by another.
+/// Returns the command that keeps a group's members and changes its intended leader.
 fn led_by(roster: &Roster, group: Group, record: &GroupRecord, leader: Option<u64>, pinned: bool) -> MetaOp {
     let (voters, learners) = (roster.nodes_of(&record.meant().voters), roster.nodes_of(&record.meant().learners));
     MetaOp::Retarget { group, voters, learners, leader, pinned }

@@ -1,7 +1,7 @@
 //! Orders a replica's writes. One operation at a time goes to the node's log, and entries appended meanwhile are batched.
 //!
-//! A full disk is waited for: openraft takes any error for the end of the replica, and nothing is wrong with this one. Nobody is
-//! told that anything was written until it was.
+//! On a full disk the writer waits, because openraft treats any storage error as fatal to the replica. No write is
+//! acknowledged before it has happened.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,20 +18,20 @@ use crate::storage::log::{GroupId, Log, LogError};
 use crate::types::limits::{APPENDS_WAITING_MAX, LOG_BATCH_BYTES_MAX, LOG_FULL_PROBE_MS};
 use crate::types::task;
 
-/// One operation.
+/// An operation that a replica submits to its writer.
 pub(super) enum Op {
     /// Append entries with ascending indices. The waiter is notified when they are durable. `is_synced`: sync them regardless of the log's durability
     /// setting.
     Append { first: u64, payloads: Vec<Vec<u8>>, is_synced: bool, flushed: IOFlushed<Types> },
     /// Drop the entries from an index on.
     Truncate { from: u64, done: oneshot::Sender<io::Result<()>> },
-    /// Keep the head.
+    /// Save the replica's metadata (its head).
     Head { head: Vec<u8>, done: oneshot::Sender<io::Result<()>> },
-    /// Keep the head, then drop the entries up to and including an index.
+    /// Save the replica's metadata, then drop the entries up to and including an index.
     Purge { head: Vec<u8>, through: u64, done: oneshot::Sender<io::Result<()>> },
 }
 
-/// The way to a replica's writer. The writer ends when the last of these is gone and everything is written.
+/// A handle to a replica's writer. The writer ends when all handles are dropped and everything is written.
 #[derive(Clone)]
 pub(super) struct Appender {
     queue: mpsc::Sender<Op>,
@@ -51,7 +51,7 @@ struct Task {
     group: GroupId,
     recent: Arc<Mutex<Recent>>,
     queue: mpsc::Receiver<Op>,
-    /// Taken from the queue already.
+    /// An operation that was taken from the queue but not executed yet.
     next: Option<Op>,
     waits_for_room: Arc<AtomicBool>,
 }
@@ -71,12 +71,12 @@ impl Appender {
         self.waits_for_room.load(Ordering::Relaxed)
     }
 
-    /// Hands an operation over; waits while too many do.
+    /// Submits an operation. Waits while the queue is full.
     pub(super) async fn hand_over(&self, op: Op) -> io::Result<()> {
         self.queue.send(op).await.map_err(|_| io::Error::other("the replica's writer has ended"))
     }
 
-    /// Hands an operation over and waits until it is done.
+    /// Submits an operation and waits until it is done.
     pub(super) async fn finish(&self, op: impl FnOnce(oneshot::Sender<io::Result<()>>) -> Op) -> io::Result<()> {
         let (done, answer) = oneshot::channel();
         self.hand_over(op(done)).await?;

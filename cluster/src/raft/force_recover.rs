@@ -20,19 +20,19 @@ use crate::storage::log::GroupId;
 /// A summary of a group's replica on one node.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub(crate) struct ReplicaSurvey {
-    /// The replica that runs there.
+    /// The id of the replica.
     pub(crate) replica: u64,
     /// Position of the last entry in the replica's log.
     pub(crate) last: Option<Position>,
-    /// The highest term that it has voted in.
+    /// The highest term in which the replica has voted.
     pub(crate) term: u64,
-    /// The voters that it knows of: two sets while they change.
+    /// The voters that the replica knows: two sets during a membership change.
     pub(crate) voters: Vec<BTreeSet<u64>>,
-    /// It leads.
+    /// True if the replica leads its group.
     pub(crate) leads: bool,
 }
 
-/// All that a replica left, which runs no more.
+/// The snapshot and log of a stopped replica, read for forced recovery.
 pub(crate) struct RecoverySource {
     pieces: Option<Vec<Vec<u8>>>,
     ports: ReplicaPorts,
@@ -41,17 +41,17 @@ pub(crate) struct RecoverySource {
     term: u64,
     /// The last entry read, or the one that the snapshot ends with.
     last: Option<LogId>,
-    /// Entries that are read and not handed out.
+    /// Entries that were read from disk but not returned yet.
     ready: VecDeque<Entry>,
     next: u64,
     end: u64,
 }
 
 impl RecoverySource {
-    /// Reads what a replica left.
+    /// Opens the stored data of a stopped replica.
     ///
     /// # Errors
-    /// If it cannot be read, or a part of it is missing.
+    /// If the data is unreadable or incomplete.
     pub(crate) async fn of(replica: u64, kind: Kind, ports: &ReplicaPorts) -> Result<RecoverySource, String> {
         let (group, log) = (GroupId(replica), &ports.log);
         let Found { snapshot, pieces, .. } = Replica::find(replica, ports).await.map_err(|error| error.to_string())?;
@@ -77,15 +77,15 @@ impl RecoverySource {
         Ok(source)
     }
 
-    /// The pieces of the state that the entries come after; `None`: of one that nothing has happened to.
+    /// Returns the pieces of the snapshot that precedes the log entries; `None` if the log starts from the empty state.
     pub(crate) fn pieces(&mut self) -> Option<Vec<Vec<u8>>> {
         self.pieces.take()
     }
 
-    /// The commands of the next entry that has some.
+    /// Returns the position and commands of the next entry that has commands.
     ///
     /// # Errors
-    /// If it cannot be read.
+    /// If the log cannot be read.
     pub(crate) async fn next_commands(&mut self) -> Result<Option<(Position, Commands)>, String> {
         loop {
             if self.ready.is_empty() && self.next < self.end {
@@ -114,11 +114,11 @@ impl RecoverySource {
         self.last.as_ref().map(position_of)
     }
 
-    /// Keeps `state`, which all entries were applied to, as what `heir` begins with, the only voter of its group: its log goes on where this
-    /// one ends, in terms higher than `term_floor`. Durable when this returns.
+    /// Durably stores `state`, with all entries applied, as the initial state of `heir`, the group's only voter. The
+    /// heir's log continues where this one ends, in terms above `term_floor`.
     ///
     /// # Errors
-    /// If there is nothing to hand on, or the disk failed: it can be tried again.
+    /// If there is no data to pass on, or the disk failed. The call can be retried.
     pub(crate) async fn hand_on(
         self,
         heir: u64,
@@ -132,7 +132,7 @@ impl RecoverySource {
         begin_with((heir, host), last, term, state, ports).await
     }
 
-    /// Returns true if a replica's beginning was handed on to it whole.
+    /// Returns true if the initial state of `heir` has been stored completely.
     ///
     /// # Errors
     /// If the disk failed.
@@ -146,11 +146,11 @@ impl RecoverySource {
     }
 }
 
-/// Keeps `state` as what a replica begins with, the only voter of its group: its log goes on after `last`, in terms higher than `term`. Durable when
-/// this returns.
+/// Durably stores `state` as the initial state of a replica that is its group's only voter. Its log continues after
+/// `last`, in terms above `term`.
 ///
 /// # Errors
-/// The disk failed: it can be tried again.
+/// If the disk failed. The call can be retried.
 async fn begin_with(
     (replica, host): (u64, ReplicaNode),
     last: LogId,
@@ -173,7 +173,7 @@ async fn begin_with(
     ports.log.purge(group, last.index).await.map_err(|error| error.to_string())
 }
 
-/// Keeps a state from another cluster as what a first replica begins with; its log goes on after entry `index`.
+/// Stores a state from another cluster as the initial state of a first replica, whose log continues after `index`.
 ///
 /// # Errors
 /// The disk failed.

@@ -6,7 +6,7 @@ use crate::raft::Replica;
 use crate::types::group::Group;
 
 impl Replica {
-    /// `None` before it has begun.
+    /// Returns the replica's gauges; `None` before it has started.
     pub(crate) fn gauges(&self, group: Group) -> Option<ReplicaGauges> {
         let metrics = self.raft()?.metrics();
         let metrics = metrics.borrow_watched();
@@ -22,19 +22,19 @@ impl Replica {
     }
 }
 
-/// A replica that runs here.
+/// The gauges of a replica that runs on this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReplicaGauges {
     /// The replica's group.
     pub group: Group,
-    /// True if it leads.
+    /// True if the replica leads its group.
     pub leads: bool,
-    /// In which term it is.
+    /// The replica's current term.
     pub term: u64,
-    /// Index of the last entry in its log.
+    /// The index of the last entry in the replica's log.
     pub last: u64,
-    /// Index of the last entry that it has applied.
+    /// The index of the last entry that the replica has applied.
     pub applied: u64,
-    /// Index of the last entry in its newest snapshot.
+    /// The index of the last entry in the replica's newest snapshot.
     pub snapshot: u64,
 }

@@ -1,5 +1,4 @@
-//! The groups of a node: where their state is recovered from, and what they propose through. One implementation runs a replica of
-//! each; tests bring others.
+//! A node's Raft groups: recovery of their state, and their propose ports. Tests substitute other implementations.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -37,42 +36,42 @@ pub(crate) type ProposeShard = Arc<dyn Propose<ShardEntry, Outcome>>;
 /// The meta group's propose port.
 pub(crate) type ProposeMeta = Arc<dyn Propose<MetaEntry, MetaOutcome>>;
 
-/// Contract: `recover_…` first takes the group out of the hands of a port made before; the state it gives is one that the group was
-/// in, and the port made after it feeds the machine everything that followed, before it leads.
+/// The groups hosted on a node. Contract: `recover_…` first detaches any earlier port of the group, and returns a past
+/// state of the group. The next port applies all later entries to the machine before it leads.
 pub(crate) trait Groups: Send + Sync + 'static {
-    /// The meta group's state.
+    /// Recovers the meta group's state, with its log position.
     fn recover_meta(&self) -> BoxFuture<'_, Result<(MetaState, Position), StartError>>;
-    /// A shard's state.
+    /// Recovers a shard's state, with its log position.
     fn recover_shard(&self, shard: ShardId) -> BoxFuture<'_, Result<(ShardState, Position), StartError>>;
-    /// The port of the meta group over a machine with the state that was recovered.
+    /// Creates the meta group's propose port. `machine` must hold the recovered state.
     fn meta(&self, machine: Arc<dyn Replicated<MetaEntry, MetaOutcome>>) -> ProposeMeta;
-    /// The port of a shard over a machine with the state that was recovered.
+    /// Creates a shard's propose port. `machine` must hold the recovered state.
     fn shard(&self, shard: ShardId, machine: Arc<dyn Replicated<ShardEntry, Outcome>>) -> ProposeShard;
     /// Returns true if a snapshot of the group is due.
     fn is_snapshot_due(&self, group: Group) -> bool;
-    /// Keeps a snapshot of the group, unless a start would have next to nothing to do after the one there is; what nobody needs any
-    /// more goes.
+    /// Writes a snapshot of the group, unless the newest one is nearly current, and removes obsolete data.
     fn keep(&self, group: Group) -> BoxFuture<'_, Result<(), String>>;
-    /// A replica that cannot be recovered is given up, if others have what lies here: a new one takes its place. `false`: nobody else
-    /// has it.
+    /// Abandons an unrecoverable replica so that a new one replaces it. Returns false if no other node has its data.
     fn give_up(&self, group: Group, reason: String) -> BoxFuture<'_, bool>;
-    /// Returns true if a replica of the group belongs here.
+    /// Returns true if a replica of the group is assigned to this node.
     fn holds(&self, group: Group) -> bool;
     /// Returns a survey of the group's local replica; `None` if the replica does not run here, or not yet.
     fn survey_replica(&self, group: Group) -> Option<ReplicaSurvey>;
-    /// The state of the replica that is here; `None` if none runs.
+    /// Returns the state of the group's local replica; `None` if none runs.
     fn examine(&self, _group: Group) -> BoxFuture<'_, Option<Examined>> {
         Box::pin(async { None })
     }
-    /// The state of a group that is led here, with everything that was acknowledged before this was called; `None` if it is not led here.
+    /// Returns the group's state, including everything acknowledged before this call; `None` unless this node leads it.
     fn take_consistent_snapshot(&self, _group: Group) -> BoxFuture<'_, Option<ConsistentSnapshot>> {
         Box::pin(async { None })
     }
-    /// Writes a mark into the log of a group that is led here, after which its replicas can be compared; `None` if it is not led here, or was not written.
+    /// Writes a mark to the group's log, at which its replicas can be compared. Returns `None` if this node does not
+    /// lead the group, or the write failed.
     fn mark(&self, _group: Group) -> BoxFuture<'_, Option<Position>> {
         Box::pin(async { None })
     }
-    /// The hash of the state that the replica here had after a mark, once it is there; `None` if it does not get there in time, or came there another way.
+    /// Waits for the local replica to reach `mark`, and returns the hash of its state there. Returns `None` on timeout,
+    /// or if the replica skipped the mark.
     fn hash_at(&self, _group: Group, _mark: Position, _deadline: Instant) -> BoxFuture<'_, Option<u128>> {
         Box::pin(async { None })
     }
@@ -80,11 +79,11 @@ pub(crate) trait Groups: Send + Sync + 'static {
     fn lags(&self, _group: Group) -> BoxFuture<'_, Option<BTreeMap<u64, Option<u64>>>> {
         Box::pin(async { None })
     }
-    /// In which term a group is led here.
+    /// Returns the current term, if this node leads the group.
     fn term(&self, _group: Group) -> Option<u64> {
         None
     }
-    /// The groups that are led here, in which term, by a leader that needs nobody's word to answer a read now.
+    /// Returns the groups, with their terms, for which this node holds a read lease.
     fn answers_reads(&self) -> Vec<(Group, u64)> {
         Vec::new()
     }
@@ -104,11 +103,11 @@ pub(crate) trait Groups: Send + Sync + 'static {
     fn close(&self) -> BoxFuture<'_, ()>;
 }
 
-/// A group's state as it stood between two entries.
+/// A group's state at an entry boundary.
 pub(crate) struct ConsistentSnapshot {
-    /// The last entry that is in it.
+    /// The position of the last entry included in the state.
     pub(crate) position: Position,
-    /// The term in which it was led.
+    /// The leader's term when the state was captured.
     pub(crate) term: u64,
     /// The state, shared with the group until it is encoded.
     pub(crate) pieces: Pieces,
@@ -128,9 +127,9 @@ pub(crate) struct RaftGroups {
     begun_at: BTreeMap<u64, Reach>,
 }
 
-/// One group here.
+/// The status of a group hosted on this node.
 enum Hosted {
-    /// Read from the disk; the machine over it is being made.
+    /// The replica's data has been read from disk, and its state machine is being built.
     Found(Found),
     Running(Arc<Replica>),
 }
@@ -142,12 +141,12 @@ impl RaftGroups {
         RaftGroups { node, ports, assigned, hosted, identity_store: None, given_up, begun_at: BTreeMap::new() }
     }
 
-    /// Replicas that cannot be recovered are given up from now on. These were already.
+    /// Enables giving up unrecoverable replicas. `given_up` lists the replicas that were given up at startup.
     pub(crate) fn renewed_by(self, identity_store: Arc<NodeIdentityStore>, given_up: GivenUp) -> Self {
         RaftGroups { identity_store: Some(identity_store), given_up: Mutex::new(given_up), ..self }
     }
 
-    /// As far had the replicas come at this start.
+    /// Records each replica's progress at the time this node started.
     pub(crate) fn begun_at(self, begun_at: BTreeMap<u64, Reach>) -> Self {
         RaftGroups { begun_at, ..self }
     }
@@ -171,7 +170,7 @@ impl RaftGroups {
         self.lock_assigned().clone()
     }
 
-    /// From now on a replica of the group belongs here, in place of none.
+    /// Assigns a replica to this node, which must have none of that group.
     pub(crate) fn assign(&self, group: Group, replica: u64) {
         self.lock_assigned().insert(group, replica);
         self.given_up.lock().expect("no holder panics").remove(&group);
@@ -186,10 +185,10 @@ impl RaftGroups {
         }
     }
 
-    /// Destroys what a replica that belongs nowhere left on the disk.
+    /// Deletes the stored data of a replica that is no longer assigned.
     ///
     /// # Errors
-    /// If the disk failed: what is left is destroyed another time.
+    /// If the disk failed. The remaining data is deleted later.
     pub(crate) async fn destroy(&self, replica: u64) -> Result<(), String> {
         let group = GroupId(replica);
         self.ports.log.destroy(group).await.map_err(|error| error.to_string())?;
@@ -198,11 +197,11 @@ impl RaftGroups {
         removed.map_err(|lost| lost.to_string())?.map_err(|error| error.to_string())
     }
 
-    /// Makes what the replica `heir` of a shard begins with, of all that `survivor` left, which runs no more: its state with its whole log
-    /// applied, as `amend_state` then changes it. What a try before left of the heir is done over, unless it was all.
+    /// Builds the initial state of the shard replica `heir` from the stopped replica `survivor`: applies its whole log,
+    /// then `amend_state`. An incomplete earlier attempt is redone.
     ///
     /// # Errors
-    /// If what there is cannot be read, or the disk failed: the survivor's part is as it was.
+    /// If the survivor's data is unreadable, or the disk failed. The survivor's data is unchanged.
     pub(crate) async fn force_recover_shard(
         &self,
         (survivor, heir): (u64, u64),
@@ -218,7 +217,7 @@ impl RaftGroups {
         source.hand_on(heir, ReplicaNode { node: self.node }, term_floor, pieces, &self.ports).await
     }
 
-    /// A shard's state as a replica left it, with all of its log applied.
+    /// Returns a shard's state from a stopped replica, with its whole log applied.
     async fn shard_of(&self, survivor: u64) -> Result<(RecoverySource, ShardState), String> {
         let mut source = RecoverySource::of(survivor, Kind::Shard, &self.ports).await?;
         let mut state = match source.pieces() {
@@ -236,10 +235,10 @@ impl RaftGroups {
         Ok((source, state))
     }
 
-    /// The catalog's state as a replica left it, with all of its log applied.
+    /// Returns the meta group's state from a stopped replica, with its whole log applied.
     ///
     /// # Errors
-    /// If it cannot be read.
+    /// If the replica's data cannot be read.
     pub(crate) async fn catalog_of(&self, survivor: u64) -> Result<(RecoverySource, MetaState), String> {
         let mut source = RecoverySource::of(survivor, Kind::Meta, &self.ports).await?;
         let mut state = match source.pieces() {
@@ -258,7 +257,7 @@ impl RaftGroups {
     /// Returns the last log position of a replica that is not running.
     ///
     /// # Errors
-    /// If it cannot be read.
+    /// If the replica's data cannot be read.
     pub(crate) async fn last_of(&self, replica: u64, group: Group) -> Result<Option<Position>, String> {
         match group {
             Group::Meta => self.catalog_of(replica).await.map(|(source, _)| source.last()),
@@ -266,10 +265,10 @@ impl RaftGroups {
         }
     }
 
-    /// Makes what the replica `heir` of the catalog begins with, as [`RaftGroups::force_recover_shard`] does of a shard.
+    /// Builds the initial state of the meta replica `heir`, as [`RaftGroups::force_recover_shard`] does for a shard.
     ///
     /// # Errors
-    /// As there.
+    /// As [`RaftGroups::force_recover_shard`].
     pub(crate) async fn force_recover_catalog(
         &self,
         source: RecoverySource,
@@ -281,7 +280,7 @@ impl RaftGroups {
         source.hand_on(heir, ReplicaNode { node: self.node }, term_floor, pieces, &self.ports).await
     }
 
-    /// See [`Log::roll`](crate::storage::log::Log::roll).
+    /// Starts a new log segment. See [`Log::roll`](crate::storage::log::Log::roll).
     pub(crate) async fn roll_log(&self) -> Result<(), LogError> {
         self.ports.log.roll().await
     }
@@ -299,7 +298,7 @@ impl RaftGroups {
         }
     }
 
-    /// The groups that replicas here lead, each with the term.
+    /// Returns the groups that this node leads, each with its term.
     pub(crate) fn led(&self) -> BTreeMap<Group, u64> {
         let term = |hosted: &Hosted| match hosted {
             Hosted::Running(replica) => replica.leads().borrow().map(|leader| leader.term),
@@ -325,7 +324,7 @@ impl RaftGroups {
         self.hosted.lock().expect("no holder panics")
     }
 
-    /// The replica of a group that runs here.
+    /// Returns the group's replica, if one runs on this node.
     pub(crate) fn replica(&self, group: Group) -> Option<Arc<Replica>> {
         match self.hosted().get(&group) {
             Some(Hosted::Running(replica)) => Some(Arc::clone(replica)),
@@ -333,7 +332,7 @@ impl RaftGroups {
         }
     }
 
-    /// Ends the replica that runs, and reads what there is on the disk.
+    /// Stops the group's running replica, and reads its state from disk.
     async fn find(&self, group: Group) -> Result<(Option<Vec<Vec<u8>>>, Position), String> {
         let running = self.hosted().remove(&group);
         if let Some(Hosted::Running(replica)) = running {
@@ -549,5 +548,5 @@ impl Groups for RaftGroups {
     }
 }
 
-/// Groups whose replica here was given up, and why, in words.
+/// The groups whose local replica was given up, each with the reason.
 pub(crate) type GivenUp = BTreeMap<Group, String>;

@@ -1,6 +1,5 @@
-//! Handing leadership over. Openraft stays silent once it has begun, and takes the lease from everybody: so the replica withdraws
-//! what it says of itself first, and begins only when the other has everything
-//! that was proposed before.
+//! Leadership transfer. Once a transfer starts, openraft stops sending heartbeats and voids the read lease. So the
+//! replica first stops reporting itself as leader, and starts only when the target has every proposed entry.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -16,10 +15,10 @@ use crate::types::limits::HAND_OVER_ENTRIES_MAX;
 /// The reason why a leadership transfer failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum HandOver {
-    /// There is nothing to hand over.
+    /// This replica is not the leader.
     #[error("this replica does not lead")]
     NotLeading,
-    /// The other is no voter, or has not everything yet.
+    /// The target is not a voter, or still lacks entries.
     #[error("the other replica has not everything yet")]
     Behind,
     /// The transfer started but did not finish. The replica must be restarted.
@@ -40,7 +39,7 @@ impl Replica {
     /// On a full disk the replica cannot record the new term. The other voter then leads at once, but this call returns only when there is space.
     ///
     /// # Errors
-    /// Why it was not begun; [`HandOver::Stuck`] if the replica must be started anew.
+    /// The reason why the transfer did not start, or [`HandOver::Stuck`] if the replica must be restarted.
     pub(crate) async fn hand_over(&self, to: u64) -> Result<(), HandOver> {
         let raft = self.raft().ok_or(HandOver::NotLeading)?;
         let mut metrics = raft.metrics();

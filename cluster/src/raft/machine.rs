@@ -1,5 +1,5 @@
-//! Between openraft and the actor that is a group's state machine: entries and snapshots go in as one message each and are
-//! awaited; the actor awaits nothing of openraft.
+//! Connects openraft to the actor that owns a group's state. Entries and snapshots are sent to the actor as messages
+//! and awaited. The actor never waits for openraft.
 
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -22,7 +22,7 @@ use crate::storage::log::GroupId;
 use crate::storage::snapshots::Snapshots;
 use crate::types::shard_command::Command as ShardEntry;
 
-/// A state machine whichever kind it is.
+/// The state machine of either a shard or the meta group.
 #[derive(Clone)]
 pub(crate) enum AnyStateMachine {
     Meta(Arc<dyn Replicated<MetaEntry, MetaOutcome>>),
@@ -37,7 +37,7 @@ impl AnyStateMachine {
         }
     }
 
-    /// Returns true if it is the meta group's: what that has given ids to is never forgotten, in whichever mode.
+    /// Returns true for the meta group, whose assigned ids must never be lost in any durability mode.
     pub(super) fn is_meta(&self) -> bool {
         self.kind() == Kind::Meta
     }
@@ -92,7 +92,7 @@ pub(super) struct SnapshotStore {
     pub(super) group: GroupId,
     pub(super) snapshots: Snapshots,
     pub(super) offload: Arc<dyn Offload>,
-    /// One build at a time on a node.
+    /// Limits the node to building one snapshot at a time.
     pub(super) building: Arc<tokio::sync::Mutex<()>>,
     /// The error of the last snapshot write, if it failed.
     pub(super) failed: Arc<Mutex<Option<String>>>,
@@ -100,7 +100,7 @@ pub(super) struct SnapshotStore {
     pub(super) bytes: Arc<AtomicU64>,
 }
 
-/// Returns the bytes of a snapshot's pieces.
+/// Returns the total size of a snapshot's pieces, in bytes.
 pub(super) fn size_of_pieces(pieces: &[Vec<u8>]) -> u64 {
     pieces.iter().map(|piece| piece.len() as u64).sum()
 }
@@ -124,7 +124,7 @@ impl SnapshotStore {
         *self.failed.lock().expect("no holder panics") = None;
     }
 
-    /// The newest sound snapshot with its pieces.
+    /// Loads the newest valid snapshot with its pieces.
     pub(super) async fn load(&self) -> io::Result<Option<(SnapshotMeta, Vec<Vec<u8>>)>> {
         let (snapshots, group) = (self.snapshots.clone(), self.group);
         let load = move || -> io::Result<Option<(SnapshotMeta, Vec<Vec<u8>>)>> {
@@ -140,7 +140,7 @@ impl SnapshotStore {
         offload::call(&*self.offload, Pool::Bulk, load).await.map_err(io::Error::other)?
     }
 
-    /// The pieces of a snapshot, which lies in this store afterward.
+    /// Saves an incoming snapshot in this store, and returns its pieces.
     async fn take_in(
         &self,
         meta: &SnapshotMeta,
@@ -183,17 +183,17 @@ pub(super) struct RaftMachine {
     machine: AnyStateMachine,
     snapshot_store: SnapshotStore,
     applied: Option<LogId>,
-    /// The same, for the store.
+    /// The applied index, shared with the log store.
     progress: Arc<Applied>,
     members: StoredMembership,
     current: Arc<Mutex<Option<SnapshotMeta>>>,
-    /// Snapshots of others' that took the place of the state.
+    /// The number of snapshots installed from other replicas.
     installs: u64,
     marks: Arc<Marks>,
 }
 
 impl RaftMachine {
-    /// Over a machine that stands where `snapshot` (the newest in the store) says.
+    /// Wraps a state machine whose state matches `snapshot`, the newest in the store.
     pub(super) fn new(
         machine: AnyStateMachine,
         snapshot_store: SnapshotStore,
@@ -213,7 +213,7 @@ impl RaftMachine {
 pub(super) struct Build {
     snapshot_store: SnapshotStore,
     meta: SnapshotMeta,
-    /// In a lock because openraft shares builders between threads, and a state being encoded is nobody's but its encoder's.
+    /// The state to encode. The lock only makes the builder `Sync`, as openraft requires.
     pieces: Mutex<Option<Result<Pieces, Gone>>>,
     current: Arc<Mutex<Option<SnapshotMeta>>>,
 }
@@ -240,7 +240,7 @@ impl RaftSnapshotBuilder<Types> for Build {
 }
 
 impl RaftMachine {
-    /// The state as it stands between two entries, after which one, and how often another's snapshot took its place.
+    /// Returns the last applied position, the state at that position, and the number of snapshots installed so far.
     pub(super) async fn examine(&mut self) -> Result<(Position, Pieces, u64), Gone> {
         let position = self.applied.as_ref().map(position_of).unwrap_or_default();
         Ok((position, self.machine.share().await?, self.installs))

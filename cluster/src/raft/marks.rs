@@ -1,4 +1,4 @@
-//! States after marks: an entry without commands changes nothing, and every replica keeps its state as it stood there for a while, so that they can be
+//! Marks are log entries without commands. Each replica briefly keeps its state at a mark, so that replicas can be
 //! compared however busy the group is.
 
 use std::sync::{Arc, Mutex};
@@ -16,12 +16,13 @@ use crate::types::task;
 #[derive(Default)]
 pub(super) struct Marks {
     kept: Mutex<Option<(Position, Pieces)>>,
-    /// Index of the last one.
+    /// The index of the last mark reached.
     reached: watch::Sender<u64>,
 }
 
 impl Marks {
-    /// The replica has come to a mark, with this state. It is shared with the group, which copies what it changes, until it is taken or forgotten.
+    /// Keeps the replica's state at a mark until it is taken or expires. The state is shared copy-on-write with the
+    /// group.
     pub(super) fn keep(self: &Arc<Self>, mark: Position, pieces: Pieces) {
         *self.lock() = Some((mark, pieces));
         self.reached.send_replace(mark.index);
@@ -34,8 +35,8 @@ impl Marks {
         });
     }
 
-    /// The state after a mark, once it is reached; `None` if that is not before the deadline, or it has been taken, forgotten or left out: a replica
-    /// that is given a snapshot does not come by the entries before it.
+    /// Waits for a mark and takes the state kept for it. Returns `None` on timeout, if the state was taken or has
+    /// expired, or if a snapshot made the replica skip the mark.
     pub(super) async fn at(&self, mark: Position, deadline: Instant) -> Option<Pieces> {
         let mut reached = self.reached.subscribe();
         let _ = timeout_at(deadline, reached.wait_for(|index| *index >= mark.index)).await.ok()?;

@@ -1,4 +1,4 @@
-//! One step of a group's membership at a time, guarded by the configuration it was decided on.
+//! Changes a group's membership one step at a time. A step applies only to the configuration that it was planned for.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,16 +14,16 @@ use super::stored::log_id_of;
 use super::types::{LogId, ReplicaNode, leader_id, position_of};
 use crate::types::limits::{LAG_POLL_MS, LAG_WAIT_MS};
 
-/// A group's configuration as its leader has it.
+/// A group's membership configuration, as its leader sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Members {
     /// Position of this membership configuration in the log.
     pub at: Option<Position>,
-    /// True if it is committed.
+    /// True if the configuration is committed.
     pub is_committed: bool,
-    /// True if two sets of voters are in force, because it is changing.
+    /// True during a membership change, while two sets of voters are in force.
     pub is_joint: bool,
-    /// All voters.
+    /// The voters of both the old and the new configuration.
     pub voters: BTreeSet<u64>,
     /// The voters after the membership change completes.
     pub next_voters: BTreeSet<u64>,
@@ -34,33 +34,33 @@ pub struct Members {
     pub behind: BTreeMap<u64, u64>,
 }
 
-/// A step.
+/// One step of a membership change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Members that receive everything and do not vote.
+    /// Add learners: members that receive all entries but do not vote.
     AddLearners(BTreeMap<u64, ReplicaNode>),
-    /// These are the voters, all of them members already; who voted before becomes a learner. Both configurations are gone through.
+    /// Make exactly these members the voters, through a joint configuration. Other voters become learners.
     SetVoters(BTreeSet<u64>),
-    /// Learners are members no more.
+    /// Remove learners from the group.
     Remove(BTreeSet<u64>),
 }
 
 /// The reason why a membership step failed or has an unknown outcome.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum StepError {
-    /// Nothing was changed: another leads, or the configuration is not the one the step was decided on.
+    /// Nothing changed, because the leader or the configuration changed after the step was planned.
     #[error("the group has changed meanwhile: {0}")]
     Overtaken(String),
-    /// The group does not allow it.
+    /// The group refused the step.
     #[error("{0}")]
     Refused(String),
-    /// It may be done, or done later, or never.
+    /// The step may have taken effect, or may still do so.
     #[error("it is not known whether the members were changed")]
     Unknown,
 }
 
 impl Replica {
-    /// The configuration in force, if this replica leads.
+    /// Returns the current configuration, if this replica leads.
     pub(crate) fn members(&self) -> Option<Members> {
         let raft = self.raft()?;
         let metrics = raft.metrics();
@@ -104,7 +104,8 @@ impl Replica {
         }
     }
 
-    /// Makes one step, if `leader` leads and the configuration is the one at `expected` still. Returns when it is committed.
+    /// Performs one step and waits for its commit, if `leader` still leads and the configuration is still at
+    /// `expected`.
     ///
     /// # Errors
     /// See [`StepError`].

@@ -1,4 +1,4 @@
-//! Openraft's way to the other replicas of a group, over whatever carries messages between nodes.
+//! Sends openraft's messages to the other replicas of a group, through a [`Carrier`].
 
 use std::future::Future;
 use std::sync::Arc;
@@ -27,10 +27,10 @@ use crate::types::limits::SNAPSHOT_PART_BYTES_MAX;
 
 /// Carries messages to replicas on other nodes.
 ///
-/// Contract: a message arrives at most once, or not at all; answers are matched to their messages. A message that is lost with its
-/// connection ends in [`Unreached`] or not at all: callers set the time they wait.
+/// Contract: a message arrives at most once, and answers are matched to their messages. A lost message ends in
+/// [`Unreached`] or never completes, so callers must set a timeout.
 pub(crate) trait Carrier: Send + Sync + 'static {
-    /// Asks the replica `to`, which was placed on `host`, and gives its answer.
+    /// Sends a message to the replica `to` on `host`, and returns its answer.
     fn ask(
         &self,
         to: u64,
@@ -43,13 +43,13 @@ pub(crate) trait Carrier: Send + Sync + 'static {
 /// The reason why a request got no answer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Unreached {
-    /// There is no connection, and trying again at once is of no use.
+    /// There is no connection. An immediate retry will not help.
     #[error("unreachable: {0}")]
     Unreachable(String),
-    /// The connection broke, or the answer makes no sense.
+    /// The connection broke, or the answer is malformed.
     #[error("{0}")]
     Broken(String),
-    /// It took too long.
+    /// The request timed out.
     #[error("no answer in time")]
     TimedOut,
 }
@@ -228,7 +228,7 @@ impl ReplicaClient {
         Ok(VoteResponse::new(Vote::from(vote), last.map(log_id_of), granted))
     }
 
-    /// Sends a snapshot part by part, each when the one before is kept and the node's pace allows it.
+    /// Sends a snapshot in parts. Each part waits for the previous acknowledgment and for the node's rate limit.
     async fn send_snapshot(
         &self,
         vote: Vote,

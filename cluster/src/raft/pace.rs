@@ -7,8 +7,8 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::types::limits::SNAPSHOT_SEND_BYTES_PER_S;
 
-/// Lets parts of snapshots go one after the other, all groups' together no faster than [`SNAPSHOT_SEND_BYTES_PER_S`]: shards that move leave
-/// the network and the other node's disk to those who decide. Time in which nothing was sent is not made up for.
+/// Limits the snapshot traffic of all groups together to [`SNAPSHOT_SEND_BYTES_PER_S`], so that moving shards leaves
+/// network and disk capacity for decisions. Idle time earns no burst.
 #[derive(Debug)]
 pub(crate) struct Pace {
     /// Earliest time of the next send.
@@ -22,7 +22,7 @@ impl Default for Pace {
 }
 
 impl Pace {
-    /// Waits until so many bytes may go.
+    /// Waits until the rate limit allows sending `bytes`.
     pub(super) async fn take(&self, bytes: usize) {
         let takes = Duration::from_secs_f64(bytes as f64 / SNAPSHOT_SEND_BYTES_PER_S as f64);
         let turn = {

@@ -6,17 +6,17 @@ use bincode::{Decode, Encode};
 
 use crate::types::limits::SNAPSHOT_CHUNK_BYTES_MAX;
 
-/// Most bytes that the encoding of a fragment's length takes.
+/// The maximum encoded size of a fragment's length, in bytes.
 const LENGTH_BYTES: usize = 5;
 
-/// The contents of one message.
+/// The snapshot data in one message.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub(super) struct Fragments {
-    /// One for each piece. The first may continue a piece of the message before.
+    /// One fragment for each piece. The first may continue a piece of the previous message.
     pub(super) list: Vec<Vec<u8>>,
-    /// True if the last one continues in the next message.
+    /// True if the last fragment's piece continues in the next message.
     pub(super) is_cut: bool,
-    /// True if the snapshot ends here.
+    /// True if this is the last message of the snapshot.
     pub(super) is_last: bool,
 }
 

@@ -12,7 +12,7 @@ use super::wire::{Appended, Part, RaftAnswer, RaftMessage};
 use crate::ports::offload::{self, Pool};
 use crate::storage::snapshots::Draft;
 
-/// A snapshot that is coming in.
+/// A snapshot that is being received.
 pub(super) struct Receiving {
     meta: SnapshotMeta,
     /// Identifies the snapshot and its sender, so that parts of another snapshot are not mixed in.
@@ -24,7 +24,7 @@ pub(super) struct Receiving {
 }
 
 impl Replica {
-    /// Answers another replica.
+    /// Handles a message from another replica.
     pub(crate) async fn answer(&self, message: RaftMessage) -> RaftAnswer {
         let Some(raft) = self.raft() else { return RaftAnswer::Failed("the replica is starting".to_owned()) };
         if self.waits_for_room() {
@@ -59,7 +59,7 @@ impl Replica {
         result.unwrap_or_else(RaftAnswer::Failed)
     }
 
-    /// Takes entries or a heartbeat.
+    /// Handles a request that carries entries or a heartbeat.
     async fn append(&self, raft: &Running, request: AppendEntriesRequest<Types>) -> Result<RaftAnswer, String> {
         let arrived = Instant::now();
         let appended = Appended::new(&raft.append_entries(request).await.map_err(|error| error.to_string())?);
@@ -70,7 +70,7 @@ impl Replica {
         Ok(RaftAnswer::Append(appended))
     }
 
-    /// Takes a part of a snapshot; after the last one, installs it.
+    /// Stores one part of a snapshot, and installs the snapshot after the last part.
     async fn receive(&self, raft: &Running, part: Part) -> Result<RaftAnswer, String> {
         let mut receiving = self.receiving.lock().await;
         let vote = Vote::from(part.vote);

@@ -1,5 +1,5 @@
-//! The newest entries of a replica, decoded: what is not durable yet can be read nowhere else, and what was just written is read
-//! again at once, by `apply` and once for each follower.
+//! A cache of a replica's newest entries, decoded. Entries that are not durable yet can be read only here, and new
+//! entries are read again at once by `apply` and for each follower.
 
 use std::collections::VecDeque;
 
@@ -7,7 +7,7 @@ use openraft::entry::RaftEntry;
 
 use super::types::{Entry, LogId};
 
-/// A run of entries that ends with the last one. Memory: the entries that are not durable, and beside them at most so many bytes.
+/// The tail of a replica's log. It holds all entries that are not durable yet, and durable ones up to a size limit.
 #[derive(Debug)]
 pub(super) struct Recent {
     entries: VecDeque<(Entry, usize)>,
@@ -18,18 +18,18 @@ pub(super) struct Recent {
 }
 
 impl Recent {
-    /// Empty; entries go when they are durable and together take more than `bytes_max`.
+    /// Creates an empty cache, which evicts durable entries while it exceeds `bytes_max`.
     pub(super) fn new(bytes_max: usize) -> Self {
         Recent { entries: VecDeque::new(), bytes: 0, bytes_max, durable: 0 }
     }
 
-    /// Takes the next entry, whose encoding has so many bytes.
+    /// Appends the next entry, whose encoded size is `bytes`.
     pub(super) fn push(&mut self, entry: Entry, bytes: usize) {
         self.bytes += bytes;
         self.entries.push_back((entry, bytes));
     }
 
-    /// Everything before `index` is durable.
+    /// Marks all entries before `index` as durable.
     pub(super) fn durable(&mut self, index: u64) {
         self.durable = self.durable.max(index);
         while self.bytes > self.bytes_max
@@ -54,7 +54,7 @@ impl Recent {
         }
     }
 
-    /// Index of the first entry here.
+    /// Returns the index of the first cached entry.
     pub(super) fn first(&self) -> Option<u64> {
         self.entries.front().map(|(entry, _)| entry.index())
     }
@@ -64,7 +64,7 @@ impl Recent {
         self.entries.back().map(|(entry, _)| entry.log_id())
     }
 
-    /// The entries of `from..until` that are here, with the bytes of each.
+    /// Returns the cached entries in `from..until`, each with its encoded size.
     pub(super) fn range(&self, from: u64, until: u64) -> impl Iterator<Item = (&Entry, usize)> {
         let first = self.first().unwrap_or(until);
         let skip = usize::try_from(from.saturating_sub(first)).unwrap_or(usize::MAX);

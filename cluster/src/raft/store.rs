@@ -28,9 +28,9 @@ use crate::types::limits::{APPEND_BYTES_MAX, RECENT_BYTES_MAX};
 /// shares its history.
 #[derive(Debug, Default)]
 pub(super) struct Applied {
-    /// The entry after the last one applied.
+    /// The index after the last applied entry.
     next: AtomicU64,
-    /// A leader wanted some of it taken back.
+    /// True if a leader asked to truncate an applied entry.
     broken: AtomicBool,
 }
 
@@ -55,7 +55,7 @@ pub(super) struct Store {
     appender: Appender,
     recent: Arc<Mutex<Recent>>,
     applied: Arc<Applied>,
-    /// True if all of it is synced, whatever the log's durability.
+    /// True if every write is synced, regardless of the log's durability setting.
     is_synced: bool,
     /// The vote and the log bounds, cached so that reads need no disk access.
     known: Arc<Mutex<Known>>,
@@ -64,7 +64,7 @@ pub(super) struct Store {
 #[derive(Clone, Debug, Default)]
 struct Known {
     head: Head,
-    /// Index of the first entry; where the log begins if it holds none.
+    /// The index of the first entry, or of the next entry if the log is empty.
     first: u64,
     last: Option<LogId>,
 }
@@ -73,7 +73,7 @@ impl Store {
     /// Opens a replica's part of the log and starts its writer, a task. Reads at most one entry.
     ///
     /// # Errors
-    /// If what is there is not what a replica leaves.
+    /// If the stored data is not a valid replica log.
     pub(super) async fn open(
         log: Log,
         group: GroupId,
@@ -107,12 +107,11 @@ impl Store {
         Ok((Store { log, group, appender, recent, applied, is_synced, known: Arc::new(Mutex::new(known)) }, writer))
     }
 
-    /// Makes the log agree with the snapshot it goes on from. One that was sent here is in place before the log is purged through it: if the
-    /// power went between, entries may be left that were overruled elsewhere. And with a log kept in memory the vote may be lost that
-    /// the snapshot was made under.
+    /// Reconciles the log with the snapshot that it continues. A received snapshot is stored before the log is purged,
+    /// so a power failure in between can leave superseded entries. An unsynced log can also lose the snapshot's vote.
     ///
     /// # Errors
-    /// What the log says.
+    /// If the log reports an error.
     pub(super) async fn agree_with(&mut self, snapshot: Option<LogId>) -> io::Result<()> {
         let Some(snapshot) = snapshot else { return Ok(()) };
         let (first, next) = self.held(&(..));
@@ -138,7 +137,7 @@ impl Store {
         self.appender.waits_for_room()
     }
 
-    /// The last entry that is not here any more.
+    /// Returns the id of the last purged entry.
     pub(super) fn purged(&self) -> Option<LogId> {
         self.known().head.purged
     }
@@ -177,7 +176,7 @@ impl Store {
         self.recent.lock().expect("no holder panics")
     }
 
-    /// The indices that the log holds, as far as they are in the range.
+    /// Returns the start and end of the part of `range` that the log holds.
     fn held(&self, range: &impl RangeBounds<u64>) -> (u64, u64) {
         let known = self.known();
         let next = known.last.map_or(0, |last| last.index + 1);
@@ -194,7 +193,7 @@ impl Store {
         (from.max(known.first), until.min(next))
     }
 
-    /// Reads the first of the entries `from..until`: up to [`APPEND_BYTES_MAX`], and at least one if there is one.
+    /// Reads entries from the start of `from..until`: up to [`APPEND_BYTES_MAX`], and at least one if any exists.
     async fn read(&self, from: u64, until: u64) -> io::Result<Vec<Entry>> {
         let on_disk_until = {
             let recent = self.recent();

@@ -1,4 +1,4 @@
-//! The bytes of what a replica keeps and sends: entries, votes, configurations. Openraft's own types are no format.
+//! The encoding of a replica's entries, votes and configurations. It does not depend on openraft's own types.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,10 +13,10 @@ use super::types::{
     position_of,
 };
 
-/// One entry, by format version.
+/// A stored log entry, by format version.
 #[derive(Debug, PartialEq, Encode, Decode)]
 enum EntryBytes {
-    /// The leader that wrote it, and what it holds. Its index is the record's.
+    /// The leader that wrote the entry, and its payload. The log record holds the index.
     V1(Leader, PayloadBytes),
 }
 
@@ -24,20 +24,20 @@ enum EntryBytes {
 enum PayloadBytes {
     /// A leader's first entry.
     Blank,
-    /// Commands: an encoded list, each of them versioned itself.
+    /// An encoded list of commands.
     Commands(Vec<u8>),
     /// A configuration of the group.
     Members(Members),
 }
 
-/// A configuration: voters (two sets while it changes), and where all members live.
+/// A stored configuration: the voters (two sets during a change), and the node of each member.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub(super) struct Members {
     voters: Vec<BTreeSet<u64>>,
     nodes: BTreeMap<u64, ReplicaNode>,
 }
 
-/// A vote.
+/// A Raft vote, as it is stored and sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub(crate) struct VoteBytes {
     leader: Leader,
@@ -61,7 +61,7 @@ pub(super) struct Head {
     pub(super) purged: Option<LogId>,
 }
 
-/// A snapshot's description, by format version.
+/// A snapshot's stored metadata, by format version.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 enum MetaBytes {
     V1 { last: Option<Position>, members_at: Option<Position>, members: Members },
@@ -113,12 +113,12 @@ impl Members {
     }
 }
 
-/// Openraft's log id for a position.
+/// Converts a position to openraft's log id.
 pub(super) fn log_id_of(position: Position) -> LogId {
     LogId::new(leader_id(position.leader), position.index)
 }
 
-/// The bytes of an entry.
+/// Encodes a log entry for storage.
 pub(super) fn encode_entry(entry: &Entry) -> Vec<u8> {
     let payload = match &entry.payload {
         Payload::Blank => PayloadBytes::Blank,
@@ -128,10 +128,10 @@ pub(super) fn encode_entry(entry: &Entry) -> Vec<u8> {
     codec::encode(&EntryBytes::V1(position_of(&entry.log_id).leader, payload))
 }
 
-/// The entry of these bytes at an index.
+/// Decodes the stored log entry at `index`.
 ///
 /// # Errors
-/// If they are none.
+/// If the bytes are not a valid entry.
 pub(super) fn decode_entry(index: u64, bytes: &[u8]) -> Result<Entry, DecodeError> {
     let EntryBytes::V1(leader, payload) = codec::decode("log entry", bytes)?;
     let payload = match payload {
@@ -142,7 +142,7 @@ pub(super) fn decode_entry(index: u64, bytes: &[u8]) -> Result<Entry, DecodeErro
     Ok(Entry::new(LogId::new(leader_id(leader), index), payload))
 }
 
-/// The bytes of a snapshot's description.
+/// Encodes a snapshot's metadata.
 pub(super) fn encode_meta(meta: &SnapshotMeta) -> Vec<u8> {
     codec::encode(&MetaBytes::V1 {
         last: meta.last_log_id.as_ref().map(position_of),
@@ -151,10 +151,10 @@ pub(super) fn encode_meta(meta: &SnapshotMeta) -> Vec<u8> {
     })
 }
 
-/// The description of these bytes.
+/// Decodes a snapshot's metadata.
 ///
 /// # Errors
-/// If they are none.
+/// If the bytes are not valid metadata.
 pub(super) fn decode_meta(bytes: &[u8]) -> Result<SnapshotMeta, DecodeError> {
     let MetaBytes::V1 { last, members_at, members } = codec::decode("a snapshot's description", bytes)?;
     Ok(SnapshotMeta {

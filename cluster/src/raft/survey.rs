@@ -13,7 +13,7 @@ use crate::types::limits::SURVEY_ENTRIES;
 /// Returns a replica's progress according to its part of the log. Reads one entry.
 ///
 /// # Errors
-/// If what is there cannot be read.
+/// If the replica's data cannot be read.
 pub(crate) async fn reach(id: u64, ports: &ReplicaPorts) -> io::Result<Reach> {
     let (log, group) = (&ports.log, GroupId(id));
     let head = log.state(group).map_or(Ok(Head::default()), |bytes| Head::decode(&bytes)).map_err(io::Error::other)?;
@@ -30,11 +30,11 @@ pub(crate) async fn reach(id: u64, ports: &ReplicaPorts) -> io::Result<Reach> {
     Ok(Reach { term: voted.max(last.map_or(0, |last| last.leader_id.term)), last: last.as_ref().map(position_of) })
 }
 
-/// Returns true if the group can do nothing without this replica, because it is the only voter (of one of two configurations, while the group
-/// changes). Then what lies here is all there is. O(log since the last configuration).
+/// Returns true if this replica is the only voter of its group, or of either half of a joint configuration. No other
+/// node then has the group's data. O(log since the last configuration).
 ///
 /// # Errors
-/// If what is there cannot be read.
+/// If the replica's data cannot be read.
 pub(crate) async fn is_indispensable(id: u64, ports: &ReplicaPorts) -> io::Result<bool> {
     let bounds = ports.log.bounds(GroupId(id)).and_then(|bounds| Some((bounds.first, bounds.next?)));
     let (first, next) = bounds.unwrap_or((0, 0));
@@ -52,7 +52,7 @@ fn is_only_voter(id: u64, members: &Membership) -> bool {
     members.get_joint_config().iter().any(|voters| *voters == BTreeSet::from([id]))
 }
 
-/// The last configuration among these entries.
+/// Returns the last membership configuration among the entries `first..next`.
 async fn newest_members(id: u64, ports: &ReplicaPorts, first: u64, next: u64) -> io::Result<Option<Membership>> {
     let mut until = next;
     while until > first {

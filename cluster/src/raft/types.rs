@@ -15,7 +15,7 @@ use crate::catalog::command::{Command as MetaEntry, MetaOutcome};
 use crate::types::shard_command::Command as ShardEntry;
 
 openraft::declare_raft_types!(
-    /// Entries are [`Proposal`]s, members are replicas; a leader is told by term *and* replica, as the engine's [`Leader`] is.
+    /// The types that openraft uses. Entries are [`Proposal`]s, and a leader is a term and a replica, as in [`Leader`].
     pub(crate) Types:
         D = Proposal,
         R = Results,
@@ -24,25 +24,25 @@ openraft::declare_raft_types!(
         AsyncRuntime = DeterministicRng<TokioRuntime>,
 );
 
-/// An index with its leader, as openraft has it.
+/// Openraft's id of a log entry: its index and the leader that wrote it.
 pub(super) type LogId = openraft::LogId<LeaderId<u64, u64>>;
-/// A vote, as openraft has it.
+/// Openraft's vote type.
 pub(super) type Vote = openraft::Vote<LeaderId<u64, u64>>;
-/// A configuration and where it stands.
+/// A membership configuration with its position in the log.
 pub(super) type StoredMembership = openraft::StoredMembership<LeaderId<u64, u64>, u64, ReplicaNode>;
-/// A configuration.
+/// A group's membership configuration.
 pub(super) type Membership = openraft::Membership<u64, ReplicaNode>;
-/// An entry of a log.
+/// Openraft's log entry type.
 pub(super) type Entry = openraft::type_config::alias::EntryOf<Types>;
-/// The payload of one.
+/// The payload of a log entry.
 pub(super) type Payload = openraft::EntryPayload<Proposal, u64, ReplicaNode>;
-/// A snapshot's description.
+/// Openraft's snapshot metadata type.
 pub(super) type SnapshotMeta = openraft::type_config::alias::SnapshotMetaOf<Types>;
 
 /// The node that hosts a replica. It holds no address: addresses change, and openraft keeps what a configuration says about a member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct ReplicaNode {
-    /// The node.
+    /// The node's id.
     pub node: u64,
 }
 
@@ -67,7 +67,7 @@ pub(crate) enum Commands {
 }
 
 impl Commands {
-    /// None, for a group of this kind: the entry is a mark (`marks`).
+    /// Returns an empty list of commands for this kind of group. Such an entry is a mark (see `marks`).
     pub(super) fn none(kind: Kind) -> Self {
         match kind {
             Kind::Meta => Commands::Meta(Vec::new()),
@@ -100,7 +100,7 @@ impl Commands {
 /// The results of applying an entry, one per command.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Results {
-    /// The entry held no commands: openraft's own.
+    /// The entry was internal to openraft and held no commands.
     None,
     Meta(Vec<MetaOutcome>),
     Shard(Vec<Outcome>),
@@ -139,7 +139,7 @@ impl GroupCommand for ShardEntry {
     }
 }
 
-/// An entry's commands: encoded once, wherever they go; on the replica that proposed them also the very objects.
+/// An entry's commands, encoded once for storage and replication. The proposing replica also keeps them decoded.
 #[derive(Clone)]
 pub(crate) struct Proposal {
     encoded: Arc<[u8]>,
@@ -151,7 +151,7 @@ impl Proposal {
         Proposal { encoded: commands.encode().into(), proposed: Some(commands) }
     }
 
-    /// As it came from the log or from another replica.
+    /// Wraps encoded commands that were read from the log or received from another replica.
     pub(super) fn received(encoded: Vec<u8>) -> Self {
         Proposal { encoded: encoded.into(), proposed: None }
     }
@@ -160,7 +160,7 @@ impl Proposal {
         &self.encoded
     }
 
-    /// The commands; decoded now unless they were proposed here.
+    /// Returns the commands, decoding them unless this replica proposed them.
     pub(super) fn commands(self, kind: Kind) -> Result<Commands, DecodeError> {
         self.proposed.map_or_else(|| Commands::decode(kind, &self.encoded), Ok)
     }
@@ -184,17 +184,17 @@ impl fmt::Display for Proposal {
     }
 }
 
-/// The engine's leader for openraft's.
+/// Converts openraft's leader id to the engine's.
 pub(super) fn leader_of(id: LeaderId<u64, u64>) -> Leader {
     Leader { term: id.term, replica: id.node_id }
 }
 
-/// Openraft's leader for the engine's.
+/// Converts the engine's leader id to openraft's.
 pub(super) fn leader_id(leader: Leader) -> LeaderId<u64, u64> {
     LeaderId { term: leader.term, node_id: leader.replica }
 }
 
-/// The engine's position for openraft's log id.
+/// Converts openraft's log id to the engine's position.
 pub(super) fn position_of(id: &LogId) -> Position {
     Position { leader: leader_of(id.leader_id), index: id.index }
 }

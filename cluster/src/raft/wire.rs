@@ -1,4 +1,4 @@
-//! Messages between replicas. Openraft's own types are no format: what is sent is ours, and versioned by the peers' protocol.
+//! Messages between replicas. They do not depend on openraft's own types, and the peer protocol versions them.
 
 use bincode::{Decode, Encode};
 use openraft::entry::RaftEntry;
@@ -13,19 +13,19 @@ use super::types::{Entry, LogId, Types, Vote, position_of};
 /// A request from one replica to another.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub(crate) enum RaftMessage {
-    /// Take entries (or none: a heartbeat), and learn what is committed.
+    /// Carries entries and the commit index. Without entries, it is a heartbeat.
     Append(Append),
-    /// Vote for me.
+    /// Requests a vote.
     Vote(Ballot),
-    /// Would you?
+    /// Asks whether the receiver would grant a vote, without starting a new term.
     PreVote(Ballot),
-    /// Lead in my place.
+    /// Transfers leadership to the replica `to`.
     Transfer { from: VoteBytes, to: u64, last: Option<Position> },
     /// A part of a snapshot.
     Snapshot(Part),
 }
 
-/// See [`RaftMessage::Append`].
+/// The body of [`RaftMessage::Append`].
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub(crate) struct Append {
     vote: VoteBytes,
@@ -36,7 +36,7 @@ pub(crate) struct Append {
     committed: Option<Position>,
 }
 
-/// See [`RaftMessage::Vote`].
+/// The body of a vote or pre-vote request.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub(crate) struct Ballot {
     vote: VoteBytes,
@@ -44,7 +44,7 @@ pub(crate) struct Ballot {
     transfer: bool,
 }
 
-/// Snapshots go in parts, each answered before the next is sent: that is what bounds them on both sides.
+/// One part of a snapshot. Each part is acknowledged before the next is sent, which bounds memory on both sides.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub(crate) struct Part {
     /// The sender's vote.
@@ -56,7 +56,7 @@ pub(crate) struct Part {
     pub(super) fragments: Fragments,
 }
 
-/// The other replica's answer.
+/// A replica's answer to a [`RaftMessage`].
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub(crate) enum RaftAnswer {
     Append(Appended),
@@ -65,9 +65,9 @@ pub(crate) enum RaftAnswer {
         granted: bool,
         last: Option<Position>,
     },
-    /// A leader's handing over was heard; or not, and why.
+    /// Acknowledges a leadership transfer, or gives the reason why it failed.
     Transfer(Result<(), String>),
-    /// A part of a snapshot is kept; more, please.
+    /// Acknowledges one part of a snapshot, and asks for the next.
     Part,
     /// The snapshot is installed, or refused by a newer vote.
     Installed(VoteBytes),
@@ -75,7 +75,7 @@ pub(crate) enum RaftAnswer {
     Failed(String),
 }
 
-/// See [`RaftAnswer::Append`].
+/// The result of an append request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub(crate) enum Appended {
     All,
@@ -99,8 +99,8 @@ impl Append {
         }
     }
 
-    /// The request, if a leader can have sent it: openraft takes for granted that entries follow each other, and that no leader
-    /// writes in the name of a later one.
+    /// Converts to openraft's request, after checking what openraft assumes: the entries are consecutive, and none is
+    /// from a later leader than the sender.
     pub(super) fn read(self) -> Result<AppendEntriesRequest<Types>, DecodeError> {
         let wrong = |reason: &str| Err(DecodeError::new("entries from another replica", reason.to_owned()));
         let expected = self.previous.map_or(0, |previous| previous.index.saturating_add(1));

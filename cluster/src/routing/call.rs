@@ -65,7 +65,7 @@ enum Wait {
 struct Attempts {
     retry: Retry,
     waits_for_room: bool,
-    /// An earlier attempt may have taken effect.
+    /// True if an earlier attempt may have taken effect.
     in_doubt: bool,
 }
 

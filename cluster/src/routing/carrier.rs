@@ -1,4 +1,4 @@
-//! Raft's messages to replicas on other nodes.
+//! Sends Raft messages to replicas on other nodes.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use crate::ports::BoxFuture;
 use crate::raft::{Carrier, RaftAnswer, RaftMessage, ReplicaNode, Unreached};
 use crate::transport::{self, Class};
 
-/// Carries them over the links of this node.
+/// The carrier that sends Raft messages over this node's peer links.
 pub(crate) struct PeerCarrier(pub(crate) PeerLinks);
 
 impl Carrier for PeerCarrier {

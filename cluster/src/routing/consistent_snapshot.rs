@@ -13,18 +13,18 @@ use crate::types::group::Group;
 use crate::types::limits::{BACKUP_BATCH_BYTES, BACKUP_KEPT_MS};
 use crate::types::task;
 
-/// States that were cut, by backup and group.
+/// The group states captured for backups, by backup id and group.
 #[derive(Clone, Default)]
 pub(crate) struct ConsistentSnapshots(Arc<Mutex<BTreeMap<(u64, Group), HeldState>>>);
 
 enum HeldState {
-    /// As the group goes on, it copies what it changes.
+    /// A captured state that is still shared, copy-on-write, with the running group.
     Shared(Pieces),
     Encoded(Arc<Vec<Vec<u8>>>),
 }
 
 impl ConsistentSnapshots {
-    /// Keeps a state until it is fetched, for a while.
+    /// Keeps a captured state until it is fetched or expires.
     pub(super) fn keep(&self, backup: u64, group: Group, pieces: Pieces) {
         self.lock().insert((backup, group), HeldState::Shared(pieces));
         let kept = Arc::downgrade(&self.0);
@@ -36,7 +36,8 @@ impl ConsistentSnapshots {
         });
     }
 
-    /// Some pieces, and how many come after them. With the last one the state goes.
+    /// Returns the next pieces of a captured state, and the number that remain. Fetching the last one releases the
+    /// state.
     pub(super) async fn fetch(
         &self,
         offload: &dyn offload::Offload,

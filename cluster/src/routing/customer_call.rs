@@ -29,10 +29,10 @@ use crate::types::limits::{RETRY_AFTER_START_MS, REVISION_WAIT, TRACE_BYTES_ANSW
 use crate::types::task;
 use crate::types::throttle::Caller;
 
-/// The explanation of a sampled decision.
+/// The explanation mode of a sampled decision, which covers every offer.
 const EVERY_OFFER: Explain = Explain::Full { limit: u32::MAX };
 
-/// A call at the node that the client asked.
+/// A customer call on the node that received it from the client.
 pub(crate) struct CustomerCall<'a> {
     pub(crate) local: &'a Local,
     /// The tenant's view. It is no older than the one in which the client's names were resolved.
@@ -42,23 +42,23 @@ pub(crate) struct CustomerCall<'a> {
     pub(crate) request: &'a (dyn Fn() -> ShardRequest + Sync),
 }
 
-/// A call between two nodes.
+/// A customer call that one node forwards to the shard leader's node.
 #[derive(Clone, Debug, Encode, Decode)]
 pub(crate) struct PeerCall {
     /// The leader serves the call under this revision of the catalog, or a later one.
     pub(crate) revision: Revision,
-    /// The context of the call's span, if the call is followed.
+    /// The context of the call's tracing span, if the call is traced.
     pub(crate) span: Vec<(String, String)>,
     pub(crate) request: ShardRequest,
 }
 
 /// The result of a call.
 pub(crate) enum CallResult {
-    /// A decision of this node.
+    /// A decision made on this node.
     Decided(Box<Draft>),
-    /// A decision of another node. It names its view by revision.
+    /// A decision made on another node, which identifies its view by revision.
     DecidedElsewhere(Box<Decided<Revision>>),
-    /// Any other answer. Its keys are known from this revision on.
+    /// Any other answer, with the catalog revision that is needed to resolve its keys.
     Answered(ShardAnswer, Revision),
 }
 
@@ -225,14 +225,15 @@ impl Local {
         Ok(draft)
     }
 
-    /// Returns a place among the waiting samples, for the share of a paced tenant's decisions that the certificate ranks again.
+    /// Draws whether the certificate samples this decision of a paced tenant. Returns a permit to queue the sample.
     fn draw_for_certificate(&self, view: &TenantView) -> Option<OwnedSemaphorePermit> {
         let is_drawn =
             view.snapshot.has_paced_caps() && (self.entropy.u64() as f64) < SAMPLED_SHARE * (u64::MAX as f64);
         is_drawn.then(|| self.delivery.place_for_certificate())?
     }
 
-    /// Explains a decision that is a `sample`, and ranks one again that has a `place`, on a background thread. The call does not wait for that.
+    /// On a background thread, explains the decision if it is a `sample`, and ranks it again for the certificate if it
+    /// has a `place`. The call does not wait for this.
     fn count_sample(
         &self,
         mut sample: Option<Sample>,
@@ -259,7 +260,7 @@ impl Local {
         });
     }
 
-    /// Returns true for the share of decisions that the tenant has traced unasked.
+    /// Draws whether this decision falls into the share that the tenant traces automatically.
     fn draw_trace(&self, view: &TenantView) -> bool {
         let percent = view.catalog.settings().trace_percent.0;
         percent > 0.0 && (self.entropy.u64() as f64) < percent / 100.0 * (u64::MAX as f64)

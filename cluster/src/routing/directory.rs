@@ -25,13 +25,13 @@ pub(crate) struct LeadershipGossip {
     pub(crate) node: u64,
     /// The node's boot count and the announcement's sequence number. The higher pair wins, regardless of the order of arrival.
     pub(crate) word: (u64, u64),
-    /// The groups that it leads, each with the term, and no others.
+    /// All groups that the node leads, each with its term.
     pub(crate) leads: Vec<(Group, u64)>,
-    /// True if it takes more.
+    /// True if the node accepts more leaderships.
     pub(crate) takes_leads: bool,
-    /// False while its disk is full.
+    /// False while the node's disk is full.
     pub(crate) can_write: bool,
-    /// The newest catalog revision in force there.
+    /// The newest catalog revision in force on the node.
     pub(crate) in_force: Revision,
     /// Age of the announcement in milliseconds, excluding time in transit.
     pub(crate) age_ms: u64,
@@ -57,11 +57,11 @@ pub(crate) struct Directory {
     claims: Mutex<BTreeMap<u64, Heard>>,
     /// The boot count of each node when it was last heard.
     boots: Mutex<BTreeMap<u64, u64>>,
-    /// This node takes nothing: it is not ready yet, or about to end.
+    /// True while this node accepts no leaderships, because it is not ready yet or is shutting down.
     leaving: AtomicBool,
-    /// It has no catalog lease: what it leads is better led elsewhere.
+    /// True if this node has been without a catalog lease for so long that other nodes should lead its groups.
     unfit: AtomicBool,
-    /// Counts changes.
+    /// A counter that rises with each change of the directory.
     changed: watch::Sender<u64>,
 }
 
@@ -78,12 +78,13 @@ impl Directory {
         }
     }
 
-    /// This node.
+    /// Returns this node's id.
     pub(crate) fn own(&self) -> u64 {
         self.own
     }
 
-    /// The node `from` tells what a node says it leads: all of it. `true`: that is later than what was known. O(groups).
+    /// Records an announcement received from the node `from`. Returns true if it is newer than the known one.
+    /// O(groups).
     pub(crate) fn hear(&self, from: u64, claim: LeadershipGossip) -> bool {
         let LeadershipGossip { node, word, leads, takes_leads, can_write, in_force, age_ms } = claim;
         let now = Instant::now();
@@ -130,7 +131,7 @@ impl Directory {
             .collect()
     }
 
-    /// A node was heard that has been started so often. Whether that is news: it may be elsewhere now.
+    /// Records a node's boot count. Returns true if the node has restarted, and so may have a new address.
     pub(crate) fn hear_start(&self, node: u64, boots: u64) -> bool {
         let mut known = self.boots.lock().expect("no holder panics");
         known.insert(node, boots) != Some(boots)
@@ -168,7 +169,7 @@ impl Directory {
         self.unfit.store(is_unfit, Ordering::Relaxed);
     }
 
-    /// Returns true if another node can be handed something: it was heard lately, itself, and takes leaderships.
+    /// Returns true if another node can take a leadership: it was recently heard directly, and accepts leaderships.
     pub(crate) fn can_lead(&self, node: u64) -> bool {
         let lately = Duration::from_millis(GOSSIP_SILENT_MS);
         let is_heard = |heard: &Heard| heard.itself_at.is_some_and(|at| at.elapsed() < lately);
@@ -185,7 +186,7 @@ impl Directory {
         self.lock_gossip().get(&node).and_then(|heard| heard.via)
     }
 
-    /// Returns true if a node's word counts though there is no link to it: it is quite new, for the way that it took.
+    /// Returns true if a node's announcement is recent enough to trust even without a link to that node.
     pub(crate) fn is_fresh(&self, node: u64) -> bool {
         let within = |heard: &Heard| if heard.via.is_some() { RUMORS_UNLINKED_MS } else { GOSSIP_UNLINKED_MS };
         let is_new = |heard: &Heard| heard.at.elapsed() < Duration::from_millis(within(heard));
@@ -197,19 +198,19 @@ impl Directory {
         self.lock_gossip().iter().any(|(node, heard)| *node != self.own && heard.in_force >= revision)
     }
 
-    /// The nodes that were heard of lately.
+    /// Returns the nodes with a recent announcement.
     pub(crate) fn nodes(&self) -> Vec<u64> {
         self.lock_gossip().keys().copied().collect()
     }
 
-    /// The node that leads a group, and the term: of those that say so the one with the latest. O(nodes).
+    /// Returns the node that leads a group, and its term. Of several claims, the highest term wins. O(nodes).
     pub(crate) fn leader(&self, group: Group) -> Option<(u64, u64)> {
         let claims = self.lock_gossip();
         let of_group = claims.iter().filter_map(|(node, heard)| Some((*heard.claims.get(&group)?, *node)));
         of_group.max().map(|(term, node)| (node, term))
     }
 
-    /// The node that leads a group, if it is another.
+    /// Returns the node that leads a group, unless it is this node.
     #[cfg(test)]
     pub(crate) fn leader_elsewhere(&self, group: Group) -> Option<u64> {
         self.leader(group).map(|(node, _)| node).filter(|node| *node != self.own)
@@ -220,7 +221,7 @@ impl Directory {
         self.lock_gossip().iter().map(|(node, heard)| (*node, heard.claims.len())).collect()
     }
 
-    /// Tells of every change.
+    /// Returns a receiver that wakes at each change of the directory.
     pub(crate) fn watch(&self) -> watch::Receiver<u64> {
         self.changed.subscribe()
     }

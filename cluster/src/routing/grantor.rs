@@ -18,7 +18,7 @@ use crate::types::task;
 /// Gets this node's lease from the meta leader: locally, directly or through a relay.
 pub(crate) struct NearestGrantor {
     leader_client: LeaderClient,
-    /// Counts relays: one that has no way to the leader either is not asked twice in a row.
+    /// Rotates through the relays, so that one without a route to the leader is not asked twice in a row.
     relays: AtomicUsize,
 }
 

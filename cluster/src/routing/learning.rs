@@ -1,4 +1,4 @@
-//! Asking the other nodes what shards have counted that is not known here (docs/adr/0020).
+//! Fetches from other nodes the shard tallies that this node lacks (docs/adr/0020).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use crate::learning::Learning;
 use crate::transport::{Class, Lane};
 use crate::types::limits::{DELIVERY_MS, LEARN_ASK_MS, LEARN_BULK_BYTES_MAX, LEARN_CONTROL_BYTES_MAX};
 
-/// Asks a few times a second. Runs for ever: stop it by dropping its task.
+/// Fetches new tallies a few times a second, until the task is dropped.
 pub(crate) async fn learn_from_others(leader_client: LeaderClient, learning: Arc<Learning>) {
     loop {
         tokio::time::sleep(Duration::from_millis(LEARN_ASK_MS)).await;
@@ -21,7 +21,7 @@ pub(crate) async fn learn_from_others(leader_client: LeaderClient, learning: Arc
     }
 }
 
-/// Asks one node; if it knows more than goes where heartbeats go, once again where there is room.
+/// Fetches new tallies from one node. If they do not fit the control lane, it asks again on the bulk lane.
 async fn learn_from(leader_client: &LeaderClient, learning: &Learning, node: u64) {
     for (lane, within) in [(Lane::Control, LEARN_ASK_MS), (Lane::Bulk, DELIVERY_MS)] {
         let deadline = Instant::now() + Duration::from_millis(within);

@@ -1,4 +1,4 @@
-//! Asking what this node leads.
+//! Serves requests for the groups that this node leads.
 
 use std::sync::{Arc, OnceLock};
 
@@ -34,13 +34,13 @@ use crate::types::invariants::Violations;
 use crate::types::limits::NOTICE_LIFE;
 use crate::types::memory::Memory;
 
-/// The inboxes of this node.
+/// This node's inboxes, and the other local state that serves routed requests.
 pub(crate) struct Local {
     pub(crate) shards: Vec<Arc<ShardInbox>>,
     pub(crate) meta: Arc<MetaInbox>,
     pub(crate) offload: Arc<dyn Offload>,
     pub(crate) groups: Arc<dyn Groups>,
-    /// The roster as it is applied here.
+    /// The roster as applied on this node.
     pub(crate) roster: watch::Receiver<Arc<Roster>>,
     /// The snapshots taken on this node for backups and not yet fetched.
     pub(crate) snapshots: ConsistentSnapshots,
@@ -55,12 +55,12 @@ pub(crate) struct Local {
     pub(crate) traces: Traces,
     /// The sample of the decisions made here.
     pub(crate) delivery: Arc<Delivery>,
-    /// See [`Config::console_url`](crate::types::config::Config::console_url).
+    /// The configured console URL. See [`Config::console_url`](crate::types::config::Config::console_url).
     pub(crate) console_url: Option<String>,
     pub(crate) large_answers: LargeAnswers,
     /// The last notice for the operator that the HTTP interface posted, with its time.
     pub(crate) notice: ArcSwapOption<(String, Instant)>,
-    /// Set if this node follows calls.
+    /// Propagates tracing spans between nodes. It is set only if this node traces calls.
     pub(crate) spans: OnceLock<Arc<dyn SpanPropagator>>,
 }
 
@@ -122,7 +122,7 @@ impl Local {
         answer.map_err(|_late| Error::Expired)?.map_err(|_lost| Error::Poisonous)
     }
 
-    /// Merges of profiles that are not over in a shard that is led here.
+    /// Returns the unfinished profile merges of a shard that this node leads.
     pub(crate) async fn open_merges(&self, shard: ShardId, deadline: Instant) -> Result<Vec<OpenMerge>, Error> {
         Ok(self.state(shard, deadline).await?.open_merges())
     }

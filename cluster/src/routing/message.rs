@@ -18,7 +18,7 @@ use crate::traces::{KeptTrace, TraceSummary};
 use crate::types::error::Error;
 use crate::types::group::Group;
 
-/// One node to another.
+/// A message from one node to another.
 #[derive(Clone, Debug, Encode, Decode)]
 pub(crate) enum Message {
     /// The groups that the sender leads, and the announcements that it has heard from other nodes.
@@ -48,7 +48,7 @@ pub(crate) enum Message {
 /// The recipient of a relayed message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub(crate) enum Recipient {
-    /// This node.
+    /// The node with this id.
     Node(u64),
     /// The node that the relay knows as the group's leader.
     Leader(Group),
@@ -60,14 +60,14 @@ pub(crate) struct ToRecover {
     pub(crate) shard: ShardId,
     /// Accepts the loss of data that only the lost replicas had. Without it, the request only reports what may be lost.
     pub(crate) accept_loss: bool,
-    /// The requester.
+    /// The name of whoever requested the recovery.
     pub(crate) by: String,
 }
 
 /// The answer to a message.
 #[derive(Clone, Debug, Encode, Decode)]
 pub(crate) enum Answer {
-    /// It was heard.
+    /// The message was received.
     Heard,
     /// The answer of the meta group.
     Meta(MetaAnswer),
@@ -75,16 +75,16 @@ pub(crate) enum Answer {
     ReplicaSurvey(Option<ReplicaSurvey>),
     /// The shards' counts, and whether there are more than fit in the answer.
     Learned(Vec<Counted>, bool),
-    /// This node keeps the group's state as it stood at this entry.
+    /// The leader has captured the group's state for a backup, at this log position.
     Cut {
         node: u64,
         position: Position,
     },
-    /// Pieces of that state, and how many come after them.
+    /// Pieces of a captured state, and the number of pieces that remain.
     Pieces(Vec<Vec<u8>>, u64),
     /// The node's health.
     Condition(Condition),
-    /// There is a mark in the group's log.
+    /// The position of the mark that was written to the group's log.
     Marked(Position),
     /// Hash of the state after a mark.
     Hash(u128),
@@ -125,7 +125,7 @@ impl TryFrom<Answer> for MetaAnswer {
     }
 }
 
-/// An answer's bytes.
+/// Encodes an answer, or an error, for sending to another node.
 pub(crate) fn encode_answer(answer: Result<Answer, Error>) -> Vec<u8> {
     codec::encode(&answer)
 }
@@ -141,9 +141,9 @@ pub(super) fn decode_answer(bytes: &[u8]) -> Result<Answer, Error> {
 /// A node's health, as reported by the node itself.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Condition {
-    /// Milliseconds by which its clock is ahead of cluster time; `None`: it does not know what time it is.
+    /// The lead of the node's clock over cluster time, in milliseconds; `None` if it does not know cluster time.
     pub clock_ahead_ms: Option<i64>,
-    /// Bytes that are left on its disk; `None`: it has none, or cannot tell.
+    /// The free space on the node's disk, in bytes; `None` if it has no disk or cannot tell.
     pub free_bytes: Option<u64>,
     /// The problems that keep the node from doing its work, and the violated invariants that it has found.
     pub trouble: Vec<String>,

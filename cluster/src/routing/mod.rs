@@ -64,12 +64,12 @@ pub(crate) struct LeaderClient {
 }
 
 impl LeaderClient {
-    /// Between the inboxes of this node and those of others.
+    /// Creates a client that routes requests to this node's inboxes or to other nodes.
     pub(crate) fn new(local: Arc<Local>, directory: Arc<Directory>, peers: PeerLinks) -> Self {
         LeaderClient { local, directory, peers }
     }
 
-    /// A node that seems to have a way to one to which there is none from here.
+    /// Picks a relay for a node to which this node has no link.
     fn go_between(&self, peers: &Peers, node: u64) -> Option<u64> {
         if peers.is_up(node) {
             return None;
@@ -77,7 +77,7 @@ impl LeaderClient {
         self.directory.way_to(node).filter(|third| peers.is_up(*third))
     }
 
-    /// The node that leads a group, if it is another, and one that can be reached as far as is known.
+    /// Returns the node that leads a group, if it is another node and seems reachable.
     pub(crate) fn leader_elsewhere(&self, group: Group) -> Option<u64> {
         let (node, _) = self.leader(group).filter(|(node, _)| *node != self.directory.own())?;
         let is_linked = self.peers.load().as_ref().is_some_and(|peers| peers.is_up(node));
@@ -122,7 +122,7 @@ impl LeaderClient {
         message::decode_answer(&answer)
     }
 
-    /// Takes the bytes of a message to another node, and its answer back.
+    /// Sends an encoded message to another node, and returns the encoded answer.
     pub(crate) async fn pass_on(
         &self,
         node: u64,
@@ -137,7 +137,7 @@ impl LeaderClient {
         answer.map_err(failed)
     }
 
-    /// Tells all other nodes, and does not wait for them.
+    /// Sends a message to all other nodes, without waiting for answers.
     pub(crate) fn tell_all(&self, message: &Message, within: Duration) {
         let Some(peers) = self.peers.load_full() else { return };
         let body = codec::encode(message);

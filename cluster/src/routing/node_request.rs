@@ -21,9 +21,9 @@ use crate::types::limits::{LISTED_TRACES_MAX, RETRY_AFTER_START_MS};
 /// A request to the leader of any group. A random number identifies a backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub(crate) enum ToLeader {
-    /// Book nothing that shards return until the meta group is cut. Only the meta leader serves this.
+    /// Hold back shard reports until the meta group's state is captured. Only the meta leader serves this.
     Hold { backup: u64 },
-    /// Keep the group's state as it is now.
+    /// Capture the group's current state for a backup.
     Cut { backup: u64 },
     /// Write a mark into the group's log.
     Mark,
@@ -38,7 +38,7 @@ pub(crate) enum ToNode {
     Condition,
     /// Return the hash of the replica's state after the mark.
     Hash { group: Group, mark: Position },
-    /// Return the pieces of a state that was cut, from this one on.
+    /// Return the pieces of a captured state, starting at the index `from`.
     Fetch { backup: u64, group: Group, from: u64 },
     /// Report what remains of a group on the node.
     Survey(Group),

@@ -1,4 +1,4 @@
-//! Forwards the cluster's own requests that wait in a local inbox to the node that leads the group.
+//! Forwards internal requests that wait in a local inbox to the node that leads the group.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use crate::types::group::Group;
 use crate::types::limits::DELIVERY_MS;
 use crate::types::task;
 
-/// Runs for ever: stop it by dropping its task.
+/// Forwards waiting internal requests to remote leaders, until the task is dropped.
 pub(crate) async fn forward_undelivered(leader_client: LeaderClient) {
     let wake_signal = Arc::new(Notify::new());
     let ring = || {

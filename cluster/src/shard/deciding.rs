@@ -95,7 +95,7 @@ impl ShardLeader {
         }
     }
 
-    /// Waits for units, answers with the plan, or proposes what it takes.
+    /// Acts on a plan: waits for more units, answers at once, or proposes the units that the decision takes.
     fn carry_out(
         &mut self,
         Plan { draft, take, enrollments, missed }: Plan,

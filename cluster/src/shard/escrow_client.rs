@@ -1,7 +1,7 @@
 //! The shard's side of escrow transfers: it reports totals, asks for more units and returns them.
 //!
-//! Only totals travel, so a message may be lost, doubled or overtaken. The giver commits before the receiver does. The ledger's side is
-//! part of the meta group's state machine ([`crate::catalog::state`]).
+//! Messages carry only totals, so they may be lost, duplicated or reordered. The giver commits before the receiver. The
+//! ledger's side is part of the meta group's state machine ([`crate::catalog::state`]).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -25,33 +25,33 @@ use crate::types::limits::{ESCROW_MESSAGES_MAX, LEDGER_ROUND_MS, SOFT_SHARES};
 /// One shard's client of the ledger. It is public for the pacing study, which drives it without Raft.
 #[derive(Debug)]
 pub struct EscrowClient {
-    /// Written since the last report.
+    /// The accounts written since the last report.
     touched: BTreeSet<AccountId>,
-    /// Units were taken here since the last report: only then is more asked for ahead of need. A shard that gave units back
-    /// to others who starve would otherwise ask for them again, for ever.
+    /// The accounts that had units taken since the last report. Only these ask for more in advance; otherwise a shard
+    /// would keep asking for the units that it just gave back.
     used: BTreeSet<AccountId>,
     /// The accounts in which units may have become free.
     freed: BTreeSet<AccountId>,
-    /// A refund may have returned units since the last report. The ledger hears of them at once.
+    /// The accounts to which a refund may have returned units since the last report. They are reported at once.
     refunded: BTreeSet<AccountId>,
-    /// Changed, and not known to be booked by the ledger.
+    /// The changed accounts whose reports the ledger has not confirmed.
     unbooked: BTreeSet<AccountId>,
-    /// Decisions looked here in vain.
+    /// The accounts in which a decision found no free unit.
     wanted: BTreeSet<AccountId>,
-    /// Requested from the ledger: one request in flight per account, until what it brought is committed. What the shard reports meanwhile would not
-    /// show it, and the ledger, which adds nothing while a grant is on its way, would seem to have nothing.
+    /// The accounts with a request in flight, until its grant is committed. The ledger adds nothing while a grant is in
+    /// transit, so a second request would make its pool seem empty.
     requested: BTreeSet<AccountId>,
-    /// The pool had nothing: not asked again until it has, or until the next round.
+    /// The accounts whose pool was empty. They are not requested again until it refills or the next round begins.
     empty: BTreeSet<AccountId>,
     /// The last reported total counted on this shard, for each soft account.
     reported: BTreeMap<AccountId, u64>,
-    /// Others starve, or the limit was lowered: what becomes free goes back.
+    /// The accounts whose free units must be returned, because other shards have run out or the limit was lowered.
     recalled: BTreeMap<AccountId, EscrowMessage>,
     last_round: Instant,
 }
 
 impl EscrowClient {
-    /// Begins with nothing to report.
+    /// Creates a client with nothing to report.
     pub fn new(now: Instant) -> Self {
         EscrowClient {
             touched: BTreeSet::new(),
@@ -68,12 +68,12 @@ impl EscrowClient {
         }
     }
 
-    /// A new leader reports everything.
+    /// Marks all accounts for reporting. A new leader calls this.
     pub(crate) fn report_all(&mut self, state: &ShardState) {
         self.unbooked.extend(state.accounts().map(|(id, _)| id));
     }
 
-    /// `command` is about to be applied: notes the accounts that it may change.
+    /// Records the accounts that `command` may change. Call it before the command is applied.
     pub fn note(&mut self, state: &ShardState, command: &ShardCommand) {
         let ShardCommand::V1(ShardCommandV1 { op, now, caller, .. }) = command;
         if let Some(evictions) = &caller.evictions
@@ -171,7 +171,7 @@ impl EscrowClient {
         }
     }
 
-    /// Decisions found nothing free in these accounts.
+    /// Records that decisions found no free unit in these accounts.
     pub fn want(&mut self, missed: &[AccountId]) {
         self.wanted.extend(missed);
     }
@@ -218,8 +218,8 @@ impl EscrowClient {
         reports
     }
 
-    /// Returns true if so much was counted in a soft account since the last report that others should not be left to count on without
-    /// knowing of it: a share of what is left, as small as a grant would be.
+    /// Returns true if a soft account has counted enough since its last report to be reported at once. The threshold is
+    /// the share of the remaining units that a grant would have.
     fn is_news(&self, id: AccountId, account: &EscrowAccount) -> bool {
         let Some(left) = account.left() else { return false };
         let unreported = account.minted().saturating_sub(self.reported.get(&id).copied().unwrap_or(0));
@@ -322,7 +322,7 @@ impl EscrowClient {
         (!again.is_empty()).then(|| ShardOp::escrow(state.generation(), again))
     }
 
-    /// Remembers whether the account is recalled; says what was known of that before.
+    /// Records whether the account is recalled, and returns the previous recall message.
     fn note_recall(&mut self, message: &EscrowMessage) -> Option<EscrowMessage> {
         if message.closed || message.recall == Recall::Nothing {
             self.recalled.remove(&message.account)
@@ -331,7 +331,7 @@ impl EscrowClient {
         }
     }
 
-    /// Everything due by `through` lapses.
+    /// Marks the accounts of all reservations that expire by `through`.
     fn note_due(&mut self, state: &ShardState, through: Timestamp) {
         let due = state.due(through);
         self.touched.extend(&due.accounts);

@@ -1,4 +1,5 @@
-//! Makes the plan of a decision: its answer and what it takes. A short one is made in the shard's batch, a long one on a copy (docs/adr/0043).
+//! Plans a decision: its answer and the units that it takes. A short decision is planned in the shard's batch, and a
+//! long one on a copy of the state (docs/adr/0043).
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -45,7 +46,7 @@ pub(super) struct Caches {
 
 struct TenantCache {
     binding: Binding,
-    /// The calendar of a snapshot around the last decision, while it holds.
+    /// The calendar periods around the last decision, with their revision. They are reused while they are valid.
     frame: Option<(Revision, CalendarFrame)>,
 }
 
@@ -118,16 +119,16 @@ impl PlanJob {
     }
 }
 
-/// Turns a panic into an error. It then costs one answer, and not the shard.
+/// Runs `plan` and turns a panic into an error, so that it fails one call and not the shard.
 pub(super) fn guarded<T>(plan: impl FnOnce() -> Result<T, Error>) -> Result<T, Error> {
     catch_unwind(AssertUnwindSafe(plan)).unwrap_or(Err(Error::Poisonous))
 }
 
 impl Planner<'_> {
-    /// Repeats the first answer to the call's key, or decides.
+    /// Repeats the stored answer for the call's idempotency key, or makes a new decision.
     ///
     /// # Errors
-    /// The key came with another body, or the budget is exceeded.
+    /// If the idempotency key was used with another body, or the work budget is exceeded.
     pub(super) fn plan(mut self) -> Result<Plan, Error> {
         #[cfg(test)]
         assert_ne!(self.params.seed, PANICKING_SEED);

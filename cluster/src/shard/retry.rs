@@ -51,7 +51,8 @@ impl Planner<'_> {
         Some(if first.body == call.idempotency?.body { self.replay(first) } else { Err(Error::KeyReused) })
     }
 
-    /// Repeats the first answer, less what may not be shown now. All propositions keep their ranks, because outcomes name them.
+    /// Repeats the first answer without the offers that may no longer be shown. Propositions keep their ranks, because
+    /// outcomes refer to them.
     fn replay(&mut self, Keyed { decision: id, at, answer: first, .. }: Keyed) -> Result<Box<Draft>, Error> {
         let Planner { request, params, view, .. } = *self;
         let reader = self.overlay.view(self.state);

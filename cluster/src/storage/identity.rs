@@ -17,19 +17,19 @@ use crate::types::limits::SHARDS_MAX;
 const NAME: &str = "identity";
 const TEMPORARY: &str = "identity.tmp";
 const BYTES_MAX: u64 = 1_024 * 1_024;
-/// The file holds a checksum of this length, then one byte for the format, then the identity.
+/// The size of the checksum that starts the identity file. One format byte and the identity follow.
 const CRC_BYTES: usize = 4;
 
 /// A disk's identity after a start.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct DiskIdentity {
-    /// Drawn when the disk was first used; no two disks have the same.
+    /// A unique random id, drawn when the disk was first used.
     pub disk_id: u128,
-    /// Starts so far, this one included. Synced before the start goes on, so no two starts of a disk have the same.
+    /// The number of starts on this disk, including the current one. It is synced at startup, so it never repeats.
     pub boots: u64,
-    /// The write-ahead log that lies here, once there is one.
+    /// The id of the write-ahead log on this disk, once one exists.
     pub log: Option<u64>,
-    /// The cluster that the disk is of, once it is of one.
+    /// The disk's cluster membership, once it has founded or joined a cluster.
     pub cluster: Option<Belonging>,
     /// The notes for the next start.
     pub notes: Notes,
@@ -40,7 +40,7 @@ pub struct DiskIdentity {
 pub struct Notes {
     /// Acknowledged writes may not have been synced. Replicas that share a group with others then start over under new ids.
     pub unsynced: bool,
-    /// Groups that had no other voter when that was last looked at: what lies here of them lies nowhere else.
+    /// The groups that had no other voter at the last check. This disk holds their only copy.
     pub alone: BTreeSet<Group>,
     /// The progress that replicas on other nodes had reported when this was last written.
     pub seen: BTreeMap<u64, Reach>,
@@ -49,9 +49,9 @@ pub struct Notes {
 /// A replica's progress: the state that is durable on its disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Reach {
-    /// The highest term that it has heard of.
+    /// The highest term that the replica has seen.
     pub term: u64,
-    /// Its last entry.
+    /// The position of the replica's last log entry.
     pub last: Option<Position>,
 }
 
@@ -60,20 +60,21 @@ pub struct Reach {
 pub struct Belonging {
     /// The parameters fixed when the cluster was created.
     pub founding: Founding,
-    /// The node that it is.
+    /// The id of the node that owns this disk.
     pub node: u64,
-    /// The replicas that lie here, by group.
+    /// The ids of the replicas assigned to this disk, by group.
     pub assigned: BTreeMap<Group, u64>,
-    /// The newest replica of each group that has left: none as old as it begins here again, whatever an older roster says.
+    /// The newest replica of each group that was removed from this disk. A stale roster cannot restart it or an older
+    /// one.
     pub left: BTreeMap<Group, u64>,
-    /// Replicas that have left, and of which something may lie here still.
+    /// Removed replicas whose data may still be on this disk.
     pub leaving: BTreeSet<u64>,
     /// The other nodes and their last known addresses. They are contacted when nothing else is known.
     pub peers: BTreeMap<u64, String>,
 }
 
 impl Belonging {
-    /// The node that founds a cluster: it holds the first replica of every group.
+    /// Returns the membership of a cluster's founding node, which holds the first replica of every group.
     pub fn founder(founding: Founding) -> Self {
         Belonging {
             founding,
@@ -86,16 +87,16 @@ impl Belonging {
     }
 }
 
-/// The node that founds a cluster. Later nodes count up from it.
+/// The id of the node that founds a cluster. Later nodes get higher ids.
 pub const FOUNDER: u64 = 1;
 
 /// The founder's replica of the meta group.
 pub const FIRST_REPLICA: u64 = 1;
 
-/// Replicas with ids up to this one begin their groups; those placed later have ids of entries, which are larger.
+/// The highest id of a group's first replica. Replicas placed later take their ids from log indices, and are higher.
 pub const FIRST_REPLICAS: u64 = FIRST_REPLICA + SHARDS_MAX as u64;
 
-/// The replicas that a cluster of so many shards begins with, one of each group. Those placed later have ids of entries.
+/// Returns the first replica of each group, for a new cluster with `shards` shards.
 pub fn first_replicas(shards: u16) -> impl Iterator<Item = (Group, u64)> {
     std::iter::once(Group::Meta).chain((0..shards).map(ShardId).map(Group::Shard)).zip(FIRST_REPLICA..)
 }
@@ -109,10 +110,10 @@ pub enum IdentityError {
     /// The offloaded disk operation was lost.
     #[error("cannot keep the disk's identity: {0}")]
     Lost(String),
-    /// The file is not what was written.
+    /// The identity file is corrupt.
     #[error("the file {NAME} is corrupt: it does not say which disk this is")]
     Corrupt,
-    /// The file is of another release, or not ours.
+    /// The identity file is from another release or another program.
     #[error("the file {NAME} cannot be read: {0}")]
     Unreadable(#[from] DecodeError),
     /// An older build wrote the directory, in this format. Nothing was changed.
@@ -121,7 +122,7 @@ pub enum IdentityError {
     /// A newer build wrote the directory, in this format. Nothing was changed.
     #[error("the data has format {0}, and this build reads format {FORMAT}: start the newer build that wrote it")]
     Newer(u8),
-    /// There is data, and nothing says whose.
+    /// The directory holds data but no identity file.
     #[error("the file {NAME} is missing although {0} is there: this is not a whole data directory")]
     Missing(String),
 }
@@ -145,11 +146,10 @@ pub fn start(disk: &dyn Disk, entropy: &dyn Entropy) -> Result<DiskIdentity, Ide
     Ok(identity)
 }
 
-/// Keeps what is known of the disk, durably: which log lies there, so that one that is gone is missed, and of which cluster it
-/// is. Blocking.
+/// Durably writes the identity file, which records the disk's write-ahead log and cluster. Blocking.
 ///
 /// # Errors
-/// What the disk says.
+/// If the disk reports an error.
 pub fn remember(disk: &dyn Disk, identity: &DiskIdentity) -> Result<(), IdentityError> {
     let encoded = codec::encode_stored("the disk's identity", &(FORMAT, identity.clone()));
     let crc = crc32c::crc32c(&encoded).to_le_bytes();

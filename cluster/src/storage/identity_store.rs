@@ -28,10 +28,10 @@ impl NodeIdentityStore {
         self.identity.lock().await.clone()
     }
 
-    /// Changes what the disk says, if that is a change; it is durable when this returns.
+    /// Applies `change` to the identity, and durably writes the result if it differs.
     ///
     /// # Errors
-    /// The disk failed: it says what it said before.
+    /// If the disk failed. The identity is then unchanged.
     pub(crate) async fn change(&self, change: impl FnOnce(&mut DiskIdentity)) -> Result<(), IdentityError> {
         let mut held = self.identity.lock().await;
         let mut next = held.clone();
@@ -46,7 +46,7 @@ impl NodeIdentityStore {
         Ok(())
     }
 
-    /// As [`NodeIdentityStore::change`], of what the disk is in its cluster.
+    /// As [`NodeIdentityStore::change`], for the disk's cluster membership.
     ///
     /// # Errors
     /// As [`NodeIdentityStore::change`].

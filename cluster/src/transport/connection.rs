@@ -1,4 +1,4 @@
-//! One connection between nodes that know each other: frames both ways until it ends.
+//! Runs an established connection between two nodes, passing frames both ways until it ends.
 
 use tokio::task::yield_now;
 use tokio::time::sleep;
@@ -10,10 +10,11 @@ use super::outbox::Outbox;
 use super::wire::{Frame, Message, pack, unpack};
 use crate::types::limits::PEER_TOGETHER_BYTES_MAX;
 
-/// A side says that it is alive when it had nothing else to say for this part of the silence that ends a connection.
+/// A side sends a keep-alive after it has been idle for the silence timeout divided by this number.
 const ALIVE_DIVISOR: u32 = 3;
 
-/// Writes what is in `outbox` and gives what comes to `hear`, until the connection ends. Nothing of it goes on once this is dropped.
+/// Writes the frames in `outbox` and passes incoming messages to `hear`, until the connection ends or the future is
+/// dropped.
 pub(super) async fn converse(
     met: Met,
     silence: std::time::Duration,

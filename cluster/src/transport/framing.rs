@@ -1,4 +1,4 @@
-//! Frames in and out of a stream. Whatever takes too long, is too long or makes no sense ends the connection.
+//! Reads and writes frames on a stream. A slow, oversized or malformed frame ends the connection.
 
 use std::io;
 use std::time::Duration;
@@ -13,27 +13,27 @@ use crate::types::limits::PEER_STEP_BYTES;
 /// The reason why a connection ended.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Ended {
-    /// The other side closed it.
+    /// The peer closed the connection.
     #[error("the other side closed the connection")]
     Closed,
-    /// It broke.
+    /// A read or write failed.
     #[error("the connection broke: {0}")]
     Broken(#[from] io::Error),
-    /// Nothing was heard or could be said for too long.
+    /// Nothing could be read or written for this long.
     #[error("nothing was heard for {0:?}")]
     Silent(Duration),
-    /// A frame that no node of ours sends.
+    /// The peer sent a frame that violates the protocol.
     #[error("broken protocol: {0}")]
     Breach(String),
-    /// One of both does not want it.
+    /// One of the two sides refused the connection.
     #[error("refused: {0}")]
     Refused(String),
-    /// Another connection took its place, or the peer moved.
+    /// Another connection replaced this one, or the peer's address changed.
     #[error("replaced")]
     Replaced,
 }
 
-/// Reads frames.
+/// Reads length-prefixed frames from a stream.
 pub(super) struct FrameReader {
     stream: BufReader<ReadHalf<Stream>>,
     silence: Duration,
@@ -69,7 +69,7 @@ impl FrameReader {
         Ok(frame)
     }
 
-    /// Exactly as many bytes as `buffer` takes.
+    /// Reads exactly enough bytes to fill `buffer`.
     pub(super) async fn exactly(&mut self, buffer: &mut [u8]) -> Result<(), Ended> {
         let mut filled = 0;
         while filled < buffer.len() {
@@ -78,7 +78,7 @@ impl FrameReader {
         Ok(())
     }
 
-    /// Reads on and forgets, up to `max` bytes.
+    /// Reads and discards up to `max` bytes.
     pub(super) async fn forget(&mut self, max: usize) {
         let mut scrap = [0; 1_024];
         let mut left = max;
@@ -99,7 +99,7 @@ impl FrameReader {
     }
 }
 
-/// Writes frames.
+/// Writes frames to a stream.
 pub(super) struct FrameWriter {
     stream: WriteHalf<Stream>,
     silence: Duration,
@@ -110,7 +110,7 @@ impl FrameWriter {
         FrameWriter { stream, silence }
     }
 
-    /// Writes all of `bytes`, as long as the other side takes some of them in time.
+    /// Writes all of `bytes`. Fails if the peer accepts no data within the timeout.
     pub(super) async fn write(&mut self, mut bytes: &[u8]) -> Result<(), Ended> {
         while !bytes.is_empty() {
             let step = &bytes[..bytes.len().min(PEER_STEP_BYTES)];
@@ -123,12 +123,12 @@ impl FrameWriter {
         Ok(())
     }
 
-    /// Sees that what was written is on its way.
+    /// Flushes buffered frames to the network.
     pub(super) async fn flush(&mut self) -> Result<(), Ended> {
         in_time(self.silence, self.stream.flush()).await
     }
 
-    /// Says that nothing follows.
+    /// Shuts down the writing half of the stream.
     pub(super) async fn close(&mut self) -> Result<(), Ended> {
         in_time(self.silence, self.stream.shutdown()).await
     }

@@ -15,21 +15,21 @@ use crate::types::limits::{
 };
 use crate::types::metrics::Counter;
 
-/// The response sent to a browser.
+/// The response to a client that speaks HTTP to the peer port.
 const NOT_HTTP: &str = "HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain; charset=utf-8\r\nConnection: close\r\n\r\n\
     This port is for the nodes of a proffer cluster, not for HTTP.\n";
 
-/// A connection to a node that is known.
+/// A connection whose handshake has completed.
 pub(super) struct Met {
     pub(super) hello: Hello,
     pub(super) reader: FrameReader,
     pub(super) writer: FrameWriter,
     pub(super) ticket: Ticket,
-    /// The node's count, which all its connections share.
+    /// The node's counter of received frames, shared by all its connections.
     pub(super) frames_received: Arc<Counter>,
 }
 
-/// Says who we are to the node that was dialed, which must be `expected` if that is known.
+/// Performs the dialing side of the handshake. If `expected` is given, the peer must be that node.
 pub(super) async fn introduce(
     common: &Common,
     stream: Stream,
@@ -68,7 +68,7 @@ pub(super) async fn introduce(
     }
 }
 
-/// Hears who dialed, and answers. With a `proof` that has to bear out where it says it listens.
+/// Performs the accepting side of the handshake. If `proof` is given, it must confirm the peer's advertised address.
 pub(super) async fn receive(common: &Common, stream: Stream, proof: Option<Proof>) -> Result<Met, Ended> {
     let (mut reader, mut writer) = split(common, stream);
     match timeout(common.config.dial_within, meet(common, &mut reader, &mut writer, proof)).await {
@@ -159,7 +159,7 @@ async fn refuse(writer: &mut FrameWriter, bytes: &[u8], reason: String) -> Ended
     }
 }
 
-/// Checks the parts of a hello that time does not change: protocol, cluster and node id.
+/// Checks the constant parts of a hello: protocol version, cluster id and node id.
 fn check_identity(common: &Common, hello: &Hello) -> Result<(), String> {
     let (lowest, highest) = PROTOCOLS;
     if hello.lowest > highest || hello.highest < lowest {

@@ -1,4 +1,4 @@
-//! The side that dials: one link per peer and lane, kept up.
+//! Outgoing links: one for each peer and lane, redialed when it fails.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use super::{Common, Lane, Standing, Unreached};
 use crate::types::limits::PEER_START_GRACE_MS;
 use crate::types::task;
 
-/// A connection that lived so long was sound: the next one is dialed without much waiting.
+/// A connection that lasted this long counts as healthy, and resets the delay before redialing.
 const SOUND: Duration = Duration::from_secs(1);
 
 /// A peer and its two links.
@@ -35,7 +35,7 @@ struct Link {
 
 #[derive(Clone)]
 enum State {
-    /// Not yet up; no reason to give up.
+    /// The link is not connected yet, and has not failed.
     Starting,
     Up(Arc<Requests>),
     Down(String),
@@ -70,7 +70,7 @@ impl Node {
         self.there.notify_waiters();
     }
 
-    /// The requests of a connection that is up, or comes up in time.
+    /// Returns the lane's request channel, waiting until `deadline` for the link to connect.
     pub(super) async fn requests(&self, lane: Lane, deadline: Instant) -> Result<Arc<Requests>, Unreached> {
         let link = match lane {
             Lane::Control => &self.control,
@@ -195,7 +195,7 @@ impl Dialer {
         }
     }
 
-    /// The node's address, once it is known; none if this ends.
+    /// Waits until the node's address is known. Returns `None` if the link is shut down.
     async fn address(&mut self) -> Option<String> {
         loop {
             if let Some(address) = self.route.borrow_and_update().clone() {
@@ -210,7 +210,7 @@ impl Dialer {
         introduce(&self.common, stream, self.lane, Some(self.node)).await
     }
 
-    /// Lets requests through until the connection ends or the node has another address.
+    /// Serves requests on the connection until it ends or the node's address changes.
     async fn talk(&mut self, met: Met) -> Ended {
         let requests = Arc::new(Requests::default());
         self.state.send_replace(State::Up(Arc::clone(&requests)));
@@ -231,7 +231,7 @@ impl Dialer {
     }
 }
 
-/// A link that is up, until it is dropped.
+/// A guard that marks a link as connected until it is dropped.
 struct Up<'a> {
     standing: watch::Sender<Standing>,
     lane: Lane,
@@ -257,7 +257,7 @@ impl Drop for Up<'_> {
     }
 }
 
-/// Between a half and the whole of `back_off`.
+/// Returns a random delay between half of `back_off` and all of it.
 fn jittered(back_off: Duration, draw: u64) -> Duration {
     let half = back_off / 2;
     let nanos = u64::try_from(half.as_nanos()).unwrap_or(u64::MAX);

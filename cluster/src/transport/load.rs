@@ -14,13 +14,13 @@ struct Used {
     bytes: usize,
 }
 
-/// Room for requests, class by class. Both sides of a connection keep one, with the same limits.
+/// The capacity for in-flight requests, by class. Both sides of a connection enforce the same limits.
 #[derive(Debug, Default)]
 pub(super) struct Load {
     used: Mutex<[Used; Class::COUNT]>,
 }
 
-/// Room that one request takes, until it is dropped.
+/// The capacity that one request holds until this guard is dropped.
 #[derive(Debug)]
 pub(super) struct Slot {
     load: Arc<Load>,
@@ -29,7 +29,7 @@ pub(super) struct Slot {
 }
 
 impl Load {
-    /// Room for a request of `bytes`, if there is any. One alone always fits.
+    /// Reserves capacity for a request of `bytes`; `None` if its class is full. An idle class accepts any size.
     pub(super) fn take(self: &Arc<Self>, class: Class, bytes: usize) -> Option<Slot> {
         let (requests_max, bytes_max) = match class {
             Class::Raft => (PEER_RAFT_OPEN_MAX, PEER_RAFT_OPEN_BYTES_MAX),

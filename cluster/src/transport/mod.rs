@@ -1,15 +1,15 @@
-//! Transport between nodes: requests and answers over links that come and go.
+//! Transport between nodes: requests and answers over links that reconnect automatically.
 //!
-//! [`Peers::ask`] asks another node, a [`Service`] answers what others ask. Two lanes, a connection each and each dialed by the side
-//! that asks: *control* for what is small and urgent, *bulk* for the rest. On a lane Raft's messages go first, the cluster's own next, channels' calls
-//! last. Every message is safe to lose: a link that breaks loses what is under way, and who asked is told.
+//! [`Peers::ask`] sends a request, and a [`Service`] answers it. The requesting side dials one connection for each of
+//! two lanes: *control* for small, urgent messages and *bulk* for the rest. Each lane sends Raft messages first,
+//! internal requests next and client calls last. Any message may be lost: a broken link fails its in-flight requests.
 //!
-//! Map: `wire` is what is said, byte by byte; `framing` moves frames through a stream; `greet` is how two nodes make themselves
-//! known, `registry` who is connected; `connection` runs one, with an `outbox` for what waits to be written; `link`,
-//! `requests` are the asking side, `server`, `serving` the answering one, `load` the room that both give.
+//! `wire` defines the bytes, `framing` moves frames, `greet` is the handshake, and `registry` tracks who is connected.
+//! `connection` runs a connection, with an `outbox` of unsent frames. `link` and `requests` are the client side,
+//! `server` and `serving` the server side. `load` limits the in-flight requests on both.
 //!
-//! Invariants: nothing that a peer sends panics, or takes memory beyond `limits`; no clock but `tokio::time`, no chance but the
-//! entropy port; all tasks end with their [`Peers`].
+//! Invariants: no input from a peer causes a panic or takes memory beyond `limits`. Time comes only from `tokio::time`,
+//! and randomness only from the entropy port. All tasks end with their [`Peers`].
 
 mod connection;
 mod framing;
@@ -52,7 +52,7 @@ use server::Nodes;
 /// The purpose of a request, which determines its priority under load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub enum Class {
-    /// Raft's messages. Never answered *busy*.
+    /// Raft messages, which are never refused as busy.
     Raft,
     /// The cluster's internal requests: fences, totals, budgets.
     Own,
@@ -75,9 +75,9 @@ impl Class {
 /// One of the two connections in each direction between two nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub enum Lane {
-    /// Small frames, so that nothing stands long before a heartbeat. Kept up.
+    /// The lane for small frames, so that no large frame delays a heartbeat. It is always connected.
     Control,
-    /// Large ones. Dialed when needed.
+    /// The lane for large frames. It is dialed on demand.
     Bulk,
 }
 
@@ -89,12 +89,12 @@ impl Lane {
         }
     }
 
-    /// Largest body of a request or an answer.
+    /// Returns the maximum size of a request or answer body on this lane, in bytes.
     pub const fn body_bytes_max(self) -> usize {
         self.frame_bytes_max() - PEER_FRAME_OVERHEAD_BYTES
     }
 
-    /// The lane for a body of so many bytes.
+    /// Returns the lane that carries a body of `bytes`.
     pub const fn of(bytes: usize) -> Lane {
         if bytes <= Lane::Control.body_bytes_max() { Lane::Control } else { Lane::Bulk }
     }
@@ -103,19 +103,19 @@ impl Lane {
 /// The self-description that a process sends at the start of each connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Hello {
-    /// Lowest version of the protocol that it speaks.
+    /// The lowest protocol version that the sender supports.
     pub lowest: u16,
-    /// Highest version.
+    /// The highest protocol version that the sender supports.
     pub highest: u16,
-    /// Its cluster. None: it is of none yet.
+    /// The sender's cluster id; `None` if it has not joined a cluster.
     pub cluster: Option<u128>,
-    /// Its node id. 0: it has none yet.
+    /// The sender's node id; 0 if it has none yet.
     pub node: u64,
-    /// Id of its disk.
+    /// The id of the sender's disk.
     pub disk: u128,
-    /// Starts of that disk.
+    /// The number of times that a node has started on the sender's disk.
     pub boots: u64,
-    /// Drawn at its start: another process has another, also one with a copy of the disk.
+    /// A random number drawn at startup. It tells processes apart even if they run on copies of one disk.
     pub nonce: u64,
     /// The purpose of the connection.
     pub lane: Lane,
@@ -125,31 +125,31 @@ pub struct Hello {
     pub about: Vec<u8>,
 }
 
-/// A node's place in the cluster, and its patience.
+/// A node's identity in the cluster, and its connection timeouts.
 #[derive(Clone, Debug)]
 pub struct PeersConfig {
-    /// The cluster, once there is one.
+    /// The cluster id; `None` until the node has joined.
     pub cluster: Option<u128>,
-    /// This node; 0 as long as it has no id.
+    /// This node's id; 0 until it has one.
     pub node: u64,
-    /// Id of its disk.
+    /// The id of this node's disk.
     pub disk: u128,
-    /// Starts of that disk, this one included.
+    /// The number of starts on this disk, including the current one.
     pub boots: u64,
     /// The address on which this node listens for other nodes.
     pub address: String,
-    /// A connection on which nothing is heard for so long is closed: twice the longest election timeout.
+    /// The time without incoming data after which a connection is closed: twice the longest election timeout.
     pub silence: Duration,
-    /// Longest time for a connection to be made, the hello included.
+    /// The timeout for establishing a connection, including the handshake.
     pub dial_within: Duration,
-    /// First wait before dialing again; doubled for each further one.
+    /// The first delay before redialing. It doubles with each failure.
     pub back_off_min: Duration,
-    /// Longest wait.
+    /// The longest delay before redialing.
     pub back_off_max: Duration,
 }
 
 impl PeersConfig {
-    /// A configuration with the patience of the `fast` timing profile.
+    /// Creates a configuration with the timeouts of the `fast` timing profile.
     pub fn new(cluster: Option<u128>, node: u64, disk: u128, boots: u64, address: &str) -> Self {
         PeersConfig {
             cluster,
@@ -164,34 +164,34 @@ impl PeersConfig {
         }
     }
 
-    /// With the patience of another one.
+    /// Replaces the timeouts with those of another timing profile.
     pub fn with(self, timing: Timing) -> Self {
         PeersConfig { silence: 2 * timing.longest_election(), ..self }
     }
 }
 
-/// Says who is let in, on both sides of a connection.
+/// Decides which peers may connect. Both sides of a connection apply it.
 pub trait PeerAdmission: Send + Sync + 'static {
     /// Returns the description of this node to send to others. Called for each connection. Anything beyond 16 KiB is cut off.
     fn about(&self) -> Vec<u8>;
 
-    /// Checks that the process that says `hello` is who it says. Called after versions and cluster were found to fit; must not
-    /// block. Who is of no cluster yet (node 0) is judged by this alone. `is_met`: this process has been let in before.
+    /// Verifies the identity claimed in `hello`, after the version and cluster checks. Must not block. This is the only
+    /// check of a process that has not joined yet (node 0). `is_met` is true if the process was admitted before.
     ///
     /// # Errors
-    /// Why not, in words: both sides log it.
+    /// The reason for the refusal, which both sides log.
     fn judge(&self, hello: &Hello, is_met: bool) -> Result<(), String>;
 
     /// Receives the reason why a connection that this node dialed was refused, by either side. Must not block.
     fn refused(&self, _reason: &str) {}
 }
 
-/// A request as it arrives.
+/// An incoming request from another node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Request {
     /// The request's class.
     pub class: Class,
-    /// The lane it came on: the answer has to fit ([`Lane::body_bytes_max`]).
+    /// The lane on which the request arrived. The answer must fit into it ([`Lane::body_bytes_max`]).
     pub lane: Lane,
     /// Time that the sender waits for the answer.
     pub within: Duration,
@@ -199,37 +199,37 @@ pub struct Request {
     pub body: Vec<u8>,
 }
 
-/// Answers what other nodes ask.
+/// Handles requests from other nodes.
 pub trait Service: Send + Sync + 'static {
-    /// Works on a request of the process `from`. Dropped when its time is up, when the other side cancels, or when the connection
-    /// ends; a panic is told as [`Unreached::Broken`].
+    /// Handles a request from the process `from`. The future is dropped on timeout, on cancellation, or when the
+    /// connection ends. The caller sees a panic as [`Unreached::Broken`].
     fn serve(&self, from: &Hello, request: Request) -> BoxFuture<'static, Vec<u8>>;
 }
 
 /// The reason why a request got no answer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unreached {
-    /// There is no connection. It did not reach the other node, and trying again at once is of no use.
+    /// There is no connection, so the request was not sent. An immediate retry will not help.
     #[error("unreachable: {0}")]
     Unreachable(String),
-    /// Too much is under way, here or there: it was not begun.
+    /// One of the two nodes has too many requests in flight. The request was not started.
     #[error("too much is under way already")]
     Busy,
-    /// Larger than a frame: it was not sent.
+    /// The request is larger than a frame, and was not sent.
     #[error("{bytes} bytes where {max} are allowed")]
     TooLarge {
-        /// Bytes of the request.
+        /// The size of the request in bytes.
         bytes: usize,
-        /// Most that the lane takes.
+        /// The lane's size limit in bytes.
         max: usize,
     },
-    /// It was answered, but the answer does not fit into a frame of the lane.
+    /// The request was handled, but its answer does not fit into a frame of the lane.
     #[error("the answer is too large for its lane")]
     AnswerTooLarge,
-    /// The connection broke under it: it may or may not have been worked on.
+    /// The connection broke. The request may or may not have been handled.
     #[error("{0}")]
     Broken(String),
-    /// Its time ran out: it may or may not have been worked on.
+    /// The request timed out. It may or may not have been handled.
     #[error("no answer in time")]
     TimedOut,
 }
@@ -237,7 +237,7 @@ pub enum Unreached {
 /// The status of the control link to a node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Standing {
-    /// True if it is connected.
+    /// True if the link is connected.
     pub is_up: bool,
     /// Number of times that the link came up.
     pub times: u64,
@@ -284,7 +284,7 @@ impl Common {
     }
 }
 
-/// The other nodes, as one node sees them. Dropping it ends all links and connections.
+/// A node's connections to the other nodes. Dropping this value closes them all.
 pub struct Peers {
     common: Arc<Common>,
     nodes: Arc<Nodes>,
@@ -292,7 +292,7 @@ pub struct Peers {
 }
 
 impl Peers {
-    /// Begins to accept connections. Within a tokio runtime.
+    /// Starts accepting connections. Must be called within a tokio runtime.
     pub fn start(
         config: PeersConfig,
         network: Arc<dyn Network>,
@@ -306,15 +306,16 @@ impl Peers {
         Peers { common, nodes, server: server.abort_handle() }
     }
 
-    /// Asks a node on the lane that takes a body of this size. Dropping the future cancels the request, there too.
+    /// Sends a request to a node, on the lane that suits the body's size. Dropping the future cancels it on both nodes.
     ///
     /// # Errors
-    /// See [`Unreached`]; `Broken` and `TimedOut` leave open whether it was worked on.
+    /// See [`Unreached`]. After `Broken` or `TimedOut`, the request may or may not have been handled.
     pub async fn ask(&self, node: u64, class: Class, body: Vec<u8>, within: Duration) -> Result<Vec<u8>, Unreached> {
         self.ask_on(node, Lane::of(body.len()), class, body, within).await
     }
 
-    /// Asks a node on a lane: the bulk one for what is small but must not be in the way, or has a large answer.
+    /// Sends a request on the given lane. Use the bulk lane for a small request that is not urgent or has a large
+    /// answer.
     ///
     /// # Errors
     /// As [`Peers::ask`].
@@ -341,7 +342,7 @@ impl Peers {
         self.node(node).set_route(address);
     }
 
-    /// The nodes that there are ways to.
+    /// Returns the ids of the nodes that have a route.
     pub fn nodes(&self) -> Vec<u64> {
         self.nodes.lock().expect("no holder panics").keys().copied().collect()
     }
@@ -351,7 +352,7 @@ impl Peers {
         self.common.frames_received.get()
     }
 
-    /// Ends the connections to and from a node. If the node still runs, it dials again and is judged anew.
+    /// Closes the connections to and from a node. If that node still runs, it redials and must pass admission again.
     pub fn forget(&self, node: u64) {
         let forgotten = self.nodes.lock().expect("no holder panics").remove(&node);
         drop(forgotten);
@@ -363,7 +364,7 @@ impl Peers {
         self.known(node).is_some_and(|known| known.standing.borrow().is_up)
     }
 
-    /// Tells when the control link to a node comes up or goes down, until the node is forgotten.
+    /// Returns a watch of the control link to a node. The watch ends when the node is forgotten.
     pub fn watch(&self, node: u64) -> watch::Receiver<Standing> {
         self.node(node).standing.subscribe()
     }

@@ -12,16 +12,16 @@ use super::load::Slot;
 use super::wire::{Failure, Frame, Message, pack};
 use crate::types::limits::{PEER_FRAME_OVERHEAD_BYTES, PEER_REFUSALS_WAITING_MAX};
 
-/// One message on its way out.
+/// A message that waits to be sent.
 #[derive(Debug)]
 pub(super) enum Outgoing {
-    /// Ours to the other side; of no use after `deadline`.
+    /// A request to the peer, which is obsolete after `deadline`.
     Request { class: Class, deadline: Instant, body: Vec<u8> },
     /// The local caller has stopped waiting.
     Cancel,
-    /// Our answer. The room it takes is free once it is being written.
+    /// An answer to the peer. Its slot is released when writing begins.
     Answer { body: Vec<u8>, slot: Slot },
-    /// There is no answer.
+    /// A notice that the peer's request failed.
     Failed { why: Failure, slot: Option<Slot> },
 }
 
@@ -43,7 +43,7 @@ impl Outbox {
         self.queues.lock().expect("no holder panics")
     }
 
-    /// Puts a message behind those of its class.
+    /// Appends a message to the queue of its class.
     pub(super) fn push(&self, id: u64, class: Class, message: Outgoing) {
         self.lock().by_class[class.rank()].push_back((id, message));
         self.filled.notify_one();
@@ -52,7 +52,7 @@ impl Outbox {
     /// Refuses a request.
     ///
     /// # Errors
-    /// The other side asks on and on without reading the answers.
+    /// The peer keeps sending requests without reading the answers.
     pub(super) fn refuse(&self, id: u64, class: Class, why: Failure) -> Result<(), Ended> {
         let mut queues = self.lock();
         if queues.refusals >= PEER_REFUSALS_WAITING_MAX {
@@ -65,7 +65,7 @@ impl Outbox {
         Ok(())
     }
 
-    /// Takes back what of request `id` is not written yet. Whether there was something.
+    /// Removes the unsent message of request `id`. Returns true if there was one.
     pub(super) fn withdraw(&self, id: u64) -> bool {
         let mut queues = self.lock();
         for queue in &mut queues.by_class {
@@ -85,7 +85,7 @@ impl Outbox {
         false
     }
 
-    /// The frame to write next, if there is one of at most `room` bytes.
+    /// Returns the next frame to write, if there is one of at most `room` bytes.
     pub(super) fn next_within(&self, room: usize) -> Option<Vec<u8>> {
         let now = Instant::now();
         let mut queues = self.lock();
@@ -116,7 +116,7 @@ impl Outbox {
         }
     }
 
-    /// The frame to write next. May be dropped before it is done.
+    /// Waits for the next frame to write. Cancel safe.
     pub(super) async fn next(&self) -> Vec<u8> {
         loop {
             if let Some(frame) = self.next_within(usize::MAX) {

@@ -8,16 +8,16 @@ use tokio::sync::Notify;
 use super::{Hello, Lane};
 use crate::types::limits::PEER_NODES_SEEN_MAX;
 
-/// The side that dialed.
+/// Tells which side of a connection dialed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Side {
     Theirs,
     Ours,
 }
 
-/// The id of those that have none yet: there may be many.
+/// The node id of every process that has not joined the cluster yet.
 const NOBODY: u64 = 0;
-/// Connections of one node: two sides, two lanes.
+/// The maximum number of connections with one node: two directions times two lanes.
 const PLACES: usize = 4;
 
 fn place(side: Side, lane: Lane) -> usize {
@@ -50,7 +50,7 @@ struct Process {
     connections: [Option<(u64, Arc<Notify>)>; PLACES],
 }
 
-/// A connection's place in the registry, until it is dropped.
+/// A guard that keeps a connection registered until it is dropped.
 pub(super) struct Ticket {
     registry: Arc<Registry>,
     node: u64,
@@ -60,16 +60,16 @@ pub(super) struct Ticket {
 }
 
 impl Registry {
-    /// Returns true if this process has been let in before, as far as is remembered.
+    /// Returns true if the registry remembers admitting the process that sent `hello`.
     pub(super) fn has_met(&self, hello: &Hello) -> bool {
         let seen = self.seen.lock().expect("no holder panics");
         seen.nodes.get(&hello.node).is_some_and(|process| process.nonce == hello.nonce)
     }
 
-    /// Notes the process that says `hello`. Connections of an earlier start of its disk are closed.
+    /// Records the process that sent `hello`, and closes the connections from earlier starts on its disk.
     ///
     /// # Errors
-    /// Why it cannot be that node.
+    /// The reason why the process cannot be the node that it claims to be.
     pub(super) fn meet(&self, hello: &Hello) -> Result<(), String> {
         if hello.node == NOBODY {
             return Ok(());
@@ -82,10 +82,10 @@ impl Registry {
         self.seen.lock().expect("no holder panics").nodes.get(&node).into_iter().for_each(Process::disconnect);
     }
 
-    /// Notes a connection with the process that says `hello`. One of the same process and lane is replaced.
+    /// Registers a connection with the process that sent `hello`. It replaces any of the same process and lane.
     ///
     /// # Errors
-    /// Why this process cannot be that node.
+    /// The reason why the process cannot be the node that it claims to be.
     pub(super) fn enter(self: &Arc<Self>, hello: &Hello, side: Side) -> Result<Ticket, String> {
         let (place, replaced) = (place(side, hello.lane), Arc::new(Notify::new()));
         let mut seen = self.seen.lock().expect("no holder panics");
@@ -149,7 +149,7 @@ impl Process {
 }
 
 impl Ticket {
-    /// Returns when another connection has taken the place of this one.
+    /// Waits until another connection replaces this one.
     pub(super) async fn replaced(&self) {
         self.replaced.notified().await;
     }

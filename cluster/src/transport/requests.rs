@@ -1,4 +1,4 @@
-//! The asking side of a connection: what was asked and is not answered.
+//! The client side of a connection, which tracks unanswered requests.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -13,7 +13,7 @@ use super::outbox::{Outbox, Outgoing};
 use super::wire::{Failure, Message};
 use super::{Class, Unreached};
 
-/// Requests on one connection.
+/// The outgoing requests in flight on one connection.
 #[derive(Default)]
 pub(super) struct Requests {
     outbox: Arc<Outbox>,
@@ -37,7 +37,7 @@ impl Requests {
         self.open.lock().expect("no holder panics")
     }
 
-    /// Asks and waits for the answer. Dropping the future cancels the request, on the other side too.
+    /// Sends a request and waits for the answer. Dropping the future cancels the request on both nodes.
     pub(super) async fn ask(&self, class: Class, body: Vec<u8>, deadline: Instant) -> Result<Vec<u8>, Unreached> {
         let slot = self.load.take(class, body.len()).ok_or_else(|| match class {
             Class::Raft => Unreached::Broken("too much is under way already".to_owned()),
@@ -70,7 +70,7 @@ impl Requests {
         }
     }
 
-    /// Takes a message from the other side. Answers to what nobody waits for are dropped.
+    /// Handles a message from the peer. Answers to abandoned requests are dropped.
     pub(super) fn hear(&self, message: Message, body: Vec<u8>) -> Result<(), Ended> {
         let (id, answer) = match message {
             Message::Answer { id } => (id, Ok(body)),
@@ -87,7 +87,7 @@ impl Requests {
         Ok(())
     }
 
-    /// The connection is over: nothing is answered any more.
+    /// Fails all open requests, because the connection has ended.
     pub(super) fn end(&self, reason: &str) {
         let mut open = self.open();
         open.ended.get_or_insert_with(|| reason.to_owned());
@@ -95,7 +95,7 @@ impl Requests {
     }
 }
 
-/// A request that somebody waits for.
+/// A request whose caller is waiting for the answer.
 struct OpenRequest<'a> {
     requests: &'a Requests,
     id: u64,

@@ -1,4 +1,4 @@
-//! The side that is dialed.
+//! Accepts incoming connections from other nodes.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -18,7 +18,7 @@ use crate::ports::network::{Caller, Proof, Stream};
 use crate::types::limits::{PEER_ACCEPT_PAUSE_MS, PEER_CONNECTIONS_MAX, PEER_STRANGERS_MAX};
 use crate::types::task;
 
-/// The nodes that are dialed, by id.
+/// The peers that this node dials, by node id.
 pub(super) type Nodes = Mutex<BTreeMap<u64, Arc<Node>>>;
 
 /// Serves incoming connections. Never returns; dropping it ends all of its work.

@@ -1,4 +1,4 @@
-//! The answering side of a connection: what is being worked on for a peer.
+//! The server side of a connection, which tracks the requests being handled for a peer.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -15,7 +15,7 @@ use super::wire::{Failure, Message};
 use super::{Class, Hello, Request, Service};
 use crate::types::task;
 
-/// Work for one connection.
+/// The incoming requests in progress on one connection.
 pub(super) struct Serving {
     from: Arc<Hello>,
     service: Arc<dyn Service>,
@@ -27,7 +27,7 @@ pub(super) struct Serving {
 struct Work {
     class: Class,
     slot: Slot,
-    /// `None` while it is being begun.
+    /// The task that handles the request; `None` while it is being spawned.
     task: Option<AbortHandle>,
 }
 
@@ -58,7 +58,7 @@ impl Serving {
         self.working.lock().expect("no holder panics")
     }
 
-    /// Takes a message from the other side.
+    /// Handles a message from the peer.
     pub(super) fn hear(self: &Arc<Self>, message: Message, body: Vec<u8>) -> Result<(), Ended> {
         match message {
             Message::Request { id, class, within_ms } => {
@@ -124,7 +124,7 @@ impl Serving {
         self.outbox.push(id, class, message);
     }
 
-    /// The connection is over: nobody waits for anything any more.
+    /// Aborts all requests in progress, because the connection has ended.
     pub(super) fn end(&self) {
         let working = std::mem::take(&mut *self.working());
         for work in working.into_values() {
@@ -133,7 +133,7 @@ impl Serving {
     }
 }
 
-/// Says that there is no answer if the work ends without one: a panic of the service.
+/// Sends a failure to the peer if the service panics before it answers.
 struct AnswerGuard {
     serving: Arc<Serving>,
     id: u64,

@@ -1,7 +1,8 @@
 //! The wire format between two nodes.
 //!
-//! A connection begins with [`MAGIC`] each way; then come frames: length (u32, little endian, of all that follows), length of the head
-//! (one byte), head, body. Heads are encoded by the codec and hold nothing that is allocated; what varies in length is the body.
+//! Each side first sends [`MAGIC`], and then frames. A frame is the length of the rest (u32, little endian), the length
+//! of the head (one byte), the head and the body. Heads use the codec and need no allocation; all data of variable
+//! length goes in the body.
 
 use bincode::{Decode, Encode};
 use proffer_engine::codec::{self, DecodeError};
@@ -12,25 +13,26 @@ use crate::types::limits::PEER_REASON_BYTES_MAX;
 
 /// The first bytes of each connection, both ways.
 pub(super) const MAGIC: [u8; 8] = *b"proffer\n";
-/// Bytes of a frame's length.
+/// The size of a frame's length prefix, in bytes.
 pub(super) const LENGTH_BYTES: usize = 4;
 /// The protocol versions that this build speaks.
 pub(super) const PROTOCOLS: (u16, u16) = (FORMAT as u16, FORMAT as u16);
 
-/// Heads of the frames with which two nodes make themselves known: the same in all versions of the protocol.
+/// The heads of handshake frames. They are the same in all protocol versions.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub(super) enum Greeting {
     /// The sender's identity. Body: the address, then the data of the layer above.
     Hello(Introduction),
-    /// I take you for what you say.
+    /// The sender accepts the peer's hello.
     Accepted,
-    /// I do not, and close. Body: why, as text.
+    /// The sender refuses the peer's hello and closes the connection. Body: the reason, as text.
     Refused,
-    /// Send a new hello: the first may have waited in the backlog, and be older than what I know of you.
+    /// Asks for a fresh hello. The first may have waited in the listen backlog, and be older than what the sender
+    /// knows.
     Again,
 }
 
-/// See [`Hello`].
+/// The fixed-size fields of a [`Hello`].
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub(super) struct Introduction {
     pub(super) lowest: u16,
@@ -44,34 +46,34 @@ pub(super) struct Introduction {
     pub(super) address_bytes: u16,
 }
 
-/// Heads of all further frames.
+/// The head of every frame after the handshake.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub(super) enum Frame {
-    /// Protocol 1.
+    /// A message in the first frame format.
     V1(Message),
 }
 
-/// See [`Frame`].
+/// The type and fixed-size fields of a [`Frame`].
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub(super) enum Message {
-    /// Answer this, within so many milliseconds. Body: the layer above's.
+    /// A request to answer within `within_ms` milliseconds. Body: the payload.
     Request { id: u64, class: Class, within_ms: u32 },
-    /// The answer to one.
+    /// The answer to request `id`. Body: the payload.
     Answer { id: u64 },
-    /// There is none.
+    /// Request `id` failed without an answer.
     Failed { id: u64, why: Failure },
     /// The caller has stopped waiting for the request.
     Cancel { id: u64 },
-    /// I am here, and have nothing to say.
+    /// A keep-alive from an idle sender.
     Alive,
 }
 
 /// The reason why a request was not answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub(super) enum Failure {
-    /// Too much is under way; this was not begun.
+    /// Too many requests are in flight, so this one was not started.
     Busy,
-    /// Its time ran out.
+    /// The request timed out.
     Late,
     /// The answer does not fit into a frame of the lane.
     TooLarge,
@@ -79,10 +81,10 @@ pub(super) enum Failure {
     Lost,
 }
 
-/// A whole frame.
+/// Encodes a head and a body as a complete frame.
 ///
 /// # Panics
-/// If there are more bytes than a length can tell, or the head is longer than a byte can tell: none of ours is.
+/// If the frame or its head is too long for its length field. No frame of this protocol is.
 pub(super) fn pack<H: Encode>(head: &H, body: &[u8]) -> Vec<u8> {
     let head = codec::encode(head);
     let head_bytes = u8::try_from(head.len()).expect("heads are short");
@@ -95,7 +97,7 @@ pub(super) fn pack<H: Encode>(head: &H, body: &[u8]) -> Vec<u8> {
     frame
 }
 
-/// Head and body of what follows a frame's length.
+/// Splits a frame, without its length prefix, into the decoded head and the body.
 pub(super) fn unpack<H: Decode<()>>(mut frame: Vec<u8>) -> Result<(H, Vec<u8>), DecodeError> {
     const WHAT: &str = "a frame of another node";
     let short = || DecodeError::new(WHAT, "it ends in its head".to_owned());
@@ -106,7 +108,7 @@ pub(super) fn unpack<H: Decode<()>>(mut frame: Vec<u8>) -> Result<(H, Vec<u8>), 
 }
 
 impl Hello {
-    /// The frame that says it.
+    /// Encodes this hello as a frame.
     pub(super) fn pack(&self) -> Vec<u8> {
         let introduction = Introduction {
             lowest: self.lowest,
@@ -144,13 +146,13 @@ impl Hello {
     }
 }
 
-/// The frame that refuses.
+/// Encodes a frame that refuses the handshake.
 pub(super) fn refusal(reason: &str) -> Vec<u8> {
     let end = reason.floor_char_boundary(PEER_REASON_BYTES_MAX);
     pack(&Greeting::Refused, &reason.as_bytes()[..end])
 }
 
-/// A reason as the other side gave it, fit for a log: one line, of bounded length.
+/// Sanitizes a peer's refusal reason for logging: one line of bounded length.
 pub(super) fn reason_of(body: &[u8]) -> String {
     let body = &body[..body.len().min(PEER_REASON_BYTES_MAX)];
     String::from_utf8_lossy(body).chars().map(|c| if c.is_control() { ' ' } else { c }).collect()

@@ -12,7 +12,7 @@ use crate::types::limits::{
     ENTRY_COMMANDS_MAX, NODES_MAX, PEER_ADDRESS_BYTES_MAX, REMOVED_NODES_MAX, SHARDS_MAX, ZONE_BYTES_MAX,
 };
 
-/// Ids that one entry may give: more than its commands and what they place.
+/// The number of replica ids reserved for each log entry. No entry needs that many.
 const IDS_PER_ENTRY: u64 = 65_536;
 const _: () = assert!(ENTRY_COMMANDS_MAX <= 4_096 && SHARDS_MAX < 1_024);
 
@@ -26,13 +26,13 @@ impl Roster {
         self.nodes.keys().chain(self.removed.keys()).copied().fold(floor, u64::max).saturating_add(1)
     }
 
-    /// A replica id that was never given and never will be again.
+    /// Allocates a new, unique replica id for the entry at `index`.
     pub(super) fn next_id(&mut self, index: u64) -> u64 {
         self.last_id = index.saturating_mul(IDS_PER_ENTRY).max(self.last_id + 1);
         self.last_id
     }
 
-    /// Admits a node, or learns of another start of one. Gives its id and that of its replica of the meta group.
+    /// Admits a new node, or records the restart of a known one. Returns its node id and the id of its meta replica.
     pub(crate) fn enroll(&mut self, info: &NodeInfo, shards: u16, index: u64) -> Result<(u64, u64), String> {
         if let Some((node, _)) = self.removed.iter().find(|(_, disk)| **disk == info.disk) {
             return Err(format!("this disk was node n{node}, which was removed: begin with an empty directory"));
@@ -93,7 +93,7 @@ impl Roster {
         Ok((node, replica))
     }
 
-    /// Sets what a group's members should be, by nodes; those that hold none of it get a new replica.
+    /// Sets a group's target members, by node. A node that has no replica of the group gets a new one.
     pub(crate) fn retarget(
         &mut self,
         group: Group,
@@ -122,7 +122,7 @@ impl Roster {
         Ok(())
     }
 
-    /// A group's replica on a node: the one there is, or a new one.
+    /// Returns the id of a group's replica on a node, and creates the replica if there is none.
     fn place(&mut self, group: Group, node: u64, index: u64) -> u64 {
         self.replica_on(group, node).unwrap_or_else(|| {
             let replica = self.next_id(index);
@@ -131,12 +131,12 @@ impl Roster {
         })
     }
 
-    /// Gives the node of a disk a new replica in place of each that it has given up and is still meant to hold: `given_up` says of each
-    /// group through which one. They leave as all do, once the group's leader reports a configuration without them. Gives the node's id
-    /// and its replica of the meta group. Said again, nothing more comes of it.
+    /// Replaces the replicas that a node has given up but should hold. `given_up` has the highest such id for each
+    /// group. The old replicas leave once their leader reports a configuration without them. Returns the node's id and
+    /// the id of its meta replica. Idempotent.
     ///
     /// # Errors
-    /// If nothing could be replaced, because the groups had no other voter: without their data they cannot go on.
+    /// If no replica could be replaced, because the groups have no other voter to copy their data from.
     pub(crate) fn replace(
         &mut self,
         disk: u128,
@@ -172,8 +172,8 @@ impl Roster {
         }
     }
 
-    /// Books what a group's leader reports. Replicas that are neither in that configuration nor wanted leave, if the leader knew of
-    /// the newest target: it will not take them in again.
+    /// Records the configuration that a group's leader reports. If that leader knew the newest target, replicas in
+    /// neither the configuration nor the target leave the roster.
     pub(crate) fn configure(&mut self, report: &Configured) -> Result<(), String> {
         let Configured { group, members, at, targets } = report;
         let founder = self.recovery(*group).map_or(0, |recovery| recovery.founder);
@@ -202,8 +202,7 @@ impl Roster {
         Ok(())
     }
 
-    /// A leader that knew of an older target only may have taken a replica in that has left meanwhile. It lives nowhere any more: the
-    /// group is to be without it.
+    /// Removes departed replicas from a group's target. A leader that knew only an older target may have added one.
     fn configure_out(&mut self, group: Group) {
         let Some(record) = self.groups.get_mut(&group) else { return };
         let is_there = |replica: &u64| self.replicas.contains_key(replica);
@@ -215,10 +214,10 @@ impl Roster {
         }
     }
 
-    /// Books the highest feature level that the node of a disk can.
+    /// Records the highest feature level that the node on `disk` supports.
     ///
     /// # Errors
-    /// If the cluster is beyond that already.
+    /// If the cluster is already at a higher level.
     pub(crate) fn enable(&mut self, disk: u128, level: Level) -> Result<(), String> {
         let node = self.node_of_disk(disk).ok_or("no node of the cluster has this disk")?;
         if level < self.level {
@@ -235,7 +234,7 @@ impl Roster {
     /// Raises the cluster's feature level.
     ///
     /// # Errors
-    /// If a node cannot it.
+    /// If a node does not support the level.
     pub(in crate::catalog) fn raise(&mut self, level: Level) -> Result<(), String> {
         if let Some(node) = self.nodes.keys().find(|node| self.able(**node) < level) {
             return Err(format!("node n{node}: {}", too_old(self.able(*node), level)));
@@ -244,12 +243,12 @@ impl Roster {
         Ok(())
     }
 
-    /// Lets every group be led as is even.
+    /// Clears the leaders that operators chose, so that leadership is balanced again.
     pub(in crate::catalog) fn unpin(&mut self) {
         self.groups.values_mut().for_each(|record| record.pinned = false);
     }
 
-    /// Sets what is meant to become of a node. One that is being removed goes.
+    /// Sets a node's intended state. A removal cannot be undone.
     pub(in crate::catalog) fn set_standing(&mut self, node: u64, standing: NodeStanding) -> Result<(), String> {
         let Some(record) = self.nodes.get_mut(&node) else { return Err(format!("there is no node n{node}")) };
         if record.standing == NodeStanding::Removing && standing != NodeStanding::Removing {
@@ -280,7 +279,7 @@ impl Roster {
 }
 
 impl GroupRecord {
-    /// Sets the target, or takes it away where it is what is.
+    /// Sets the group's target, or clears it if the current members already match.
     fn aim(&mut self, target: Members) {
         let target = (target != self.now).then_some(target);
         if target != self.target {
@@ -295,7 +294,7 @@ pub(crate) fn too_old(can: Level, at: Level) -> String {
     format!("the cluster is at feature level {at}, and this release can {can}: upgrade it")
 }
 
-/// Checks that a node can be reached as it says. One that is alone need not be.
+/// Checks that a node advertises a usable address. The only node of a cluster needs none.
 fn check(info: &NodeInfo, is_alone: bool) -> Result<(), String> {
     for (what, address) in [("peer", &info.peer_address), ("http", &info.http_address)] {
         if address.len() > PEER_ADDRESS_BYTES_MAX {

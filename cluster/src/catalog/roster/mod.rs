@@ -1,7 +1,7 @@
 //! The roster (docs/adr/0012): the nodes of the cluster, the replicas on them, and the current and target members of each group. It is a pure part of
 //! the meta group's state; only that group's entries change it.
 //!
-//! `change` and `recover` are what they do to it, `stored` its bytes.
+//! `change` and `recover` apply those entries, and `stored` defines the roster's encoding.
 
 pub(crate) mod change;
 mod recover;
@@ -23,26 +23,26 @@ use crate::types::limits::TERMS_PER_GENERATION;
 /// The description that a node gives of itself when it joins and at each start.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct NodeInfo {
-    /// Its disk: no two disks have the same id.
+    /// The unique id of the node's disk.
     pub disk: u128,
-    /// Starts of the disk so far.
+    /// The number of starts on the node's disk so far.
     pub boots: u64,
     /// The address for other nodes, as `host:port`. Empty while the node is alone and needs none.
     pub peer_address: String,
-    /// The address for channels, as `host:port`. Empty in the same case as above.
+    /// The address for clients, as `host:port`. Empty while the node is alone.
     pub http_address: String,
-    /// Nodes of one zone fail together. May be empty.
+    /// The node's failure zone, which may be empty. Nodes in one zone may fail together.
     pub zone: String,
 }
 
 /// The intended state of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum NodeStanding {
-    /// It holds replicas and leads.
+    /// The node may hold replicas and lead groups.
     Up,
     /// The node's replicas move to other nodes, if there are any to take them.
     Draining,
-    /// It goes for good.
+    /// The node is leaving the cluster permanently.
     Removing,
 }
 
@@ -55,16 +55,16 @@ pub struct NodeRecord {
     pub standing: NodeStanding,
 }
 
-/// One placing of a group on a node.
+/// A replica in the roster: its group and its node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct ReplicaRecord {
     /// The replica's group.
     pub group: Group,
-    /// On which node.
+    /// The id of the node that hosts the replica.
     pub node: u64,
 }
 
-/// Replicas of one group.
+/// The members of one group, as replica ids.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Members {
     /// The replicas that vote.
@@ -74,25 +74,25 @@ pub struct Members {
 }
 
 impl Members {
-    /// Returns true if a replica is one of them.
+    /// Returns true if the replica is a voter or a learner.
     pub fn contains(&self, replica: u64) -> bool {
         self.voters.contains(&replica) || self.learners.contains(&replica)
     }
 
-    /// All of them, voters first.
+    /// Returns all members, voters first.
     pub fn all(&self) -> impl Iterator<Item = u64> + '_ {
         self.voters.iter().chain(&self.learners).copied()
     }
 }
 
-/// A group's members.
+/// A group's current and target members.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct GroupRecord {
-    /// As its leader last reported them.
+    /// The current members, as the group's leader last reported them.
     pub now: Members,
     /// The position of that configuration in the group's log; `None` while none was reported.
     pub at: Option<Position>,
-    /// As they should be, where that differs.
+    /// The target members; `None` if the current members match.
     pub target: Option<Members>,
     /// Number of times the target was changed.
     pub targets: u64,
@@ -100,7 +100,7 @@ pub struct GroupRecord {
     pub heard: u64,
     /// The node that should lead.
     pub leader: Option<u64>,
-    /// An operator chose that node: it is not leveled away.
+    /// True if an operator chose the leader, so balancing leaves it in place.
     pub pinned: bool,
 }
 
@@ -116,7 +116,7 @@ impl GroupRecord {
 pub struct Configured {
     /// The reporting group.
     pub group: Group,
-    /// Its members.
+    /// The group's members.
     pub members: Members,
     /// The position of the configuration in the group's log.
     pub at: Position,
@@ -131,7 +131,7 @@ pub struct Recover {
     pub group: Group,
     /// The new generation: the previous one plus one. The cluster is founded with generation 0.
     pub generation: u64,
-    /// The replica whose log goes furthest of those that were found.
+    /// The surviving replica with the most advanced log.
     pub survivor: u64,
     /// The last position in the survivor's log.
     pub last: Position,
@@ -139,14 +139,14 @@ pub struct Recover {
     pub by: String,
 }
 
-/// One node with what lies on its disk: all that is left of a cluster.
+/// The only surviving node of a cluster, with the replicas on its disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct SurvivingReplica {
     /// The node's id.
     pub(crate) node: u64,
     /// For each group, the replica on that node and the last position in its log.
     pub(crate) found: BTreeMap<Group, (u64, Position)>,
-    /// The requester.
+    /// The name of whoever requested the recovery.
     pub(crate) by: String,
 }
 
@@ -155,30 +155,30 @@ pub(crate) struct SurvivingReplica {
 pub struct Recovery {
     /// The surviving state that was found, and the requester.
     pub of: Recover,
-    /// The replica that began it, beside the survivor. All replicas of this generation have ids from this one up, all earlier ones lower ids.
+    /// The first replica of this generation, on the survivor's node. Replicas of earlier generations have lower ids.
     pub founder: u64,
     /// Time of the recovery, in cluster time.
     pub at: Timestamp,
-    /// The revision of the entry. It is a fence: who decides has applied it.
+    /// The revision of the recovery's entry. It is a fence: every node that decides has applied it.
     pub revision: Revision,
 }
 
 impl Recovery {
-    /// Terms of this generation are higher than this: no earlier one's come so far.
+    /// Returns the term above which this generation starts. No earlier generation reaches it.
     pub fn term_floor(&self) -> u64 {
         self.of.generation.saturating_mul(TERMS_PER_GENERATION)
     }
 }
 
-/// Nodes, replicas and groups. Equal rosters have equal bytes.
+/// The cluster's nodes, replicas and groups. Equal rosters encode to equal bytes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Roster {
     nodes: BTreeMap<u64, NodeRecord>,
     replicas: BTreeMap<u64, ReplicaRecord>,
     groups: BTreeMap<Group, GroupRecord>,
-    /// Nodes that were removed, with their disks: these never come back.
+    /// The disk ids of removed nodes, by node id. These disks can never rejoin.
     removed: BTreeMap<u64, u128>,
-    /// Groups that are not of the generation that the cluster was founded with.
+    /// The latest recovery of each group that has been recovered.
     recovered: BTreeMap<Group, Recovery>,
     /// The feature level that the cluster is at.
     level: Level,
@@ -195,17 +195,17 @@ impl Roster {
         Roster { level, ..Roster::default() }
     }
 
-    /// All nodes, by id.
+    /// Returns all nodes, ordered by id.
     pub fn nodes(&self) -> impl Iterator<Item = (u64, &NodeRecord)> {
         self.nodes.iter().map(|(node, record)| (*node, record))
     }
 
-    /// A node.
+    /// Returns the node with this id.
     pub fn node(&self, node: u64) -> Option<&NodeRecord> {
         self.nodes.get(&node)
     }
 
-    /// The node that a disk is. O(nodes).
+    /// Returns the id of the node that owns a disk. O(nodes).
     pub fn node_of_disk(&self, disk: u128) -> Option<u64> {
         self.nodes.iter().find(|(_, record)| record.info.disk == disk).map(|(node, _)| *node)
     }
@@ -217,18 +217,18 @@ impl Roster {
         all.filter(move |(old, new)| address(*old).is_some() && address(*old) == address(*new))
     }
 
-    /// Returns true if this start of a disk is known: a roster that does not know of it may be older than what the node has acted on before
-    /// it was started. O(nodes).
+    /// Returns true if the roster knows this start of a disk. If not, it may be older than a roster that the node acted
+    /// on before its restart. O(nodes).
     pub fn knows_start(&self, disk: u128, boots: u64) -> bool {
         self.nodes.values().any(|record| (record.info.disk, record.info.boots) == (disk, boots))
     }
 
-    /// All replicas, by id.
+    /// Returns all replicas, ordered by id.
     pub fn replicas(&self) -> impl Iterator<Item = (u64, ReplicaRecord)> {
         self.replicas.iter().map(|(replica, record)| (*replica, *record))
     }
 
-    /// A replica.
+    /// Returns the replica with this id.
     pub fn replica(&self, replica: u64) -> Option<ReplicaRecord> {
         self.replicas.get(&replica).copied()
     }
@@ -239,12 +239,13 @@ impl Roster {
         self.replicas.iter().filter(on_node).map(|(replica, record)| (*replica, record.group))
     }
 
-    /// A group's replica on a node: the newest, while one that was given up has not left yet. O(replicas).
+    /// Returns a group's replica on a node: the newest, if one that was given up has not left yet. O(replicas).
     pub fn replica_on(&self, group: Group, node: u64) -> Option<u64> {
         self.replicas_of(node).filter(|(_, of)| *of == group).last().map(|(replica, _)| replica)
     }
 
-    /// The replicas that are meant to be on a node and that it has given up: `given_up` says of each group through which one. O(replicas).
+    /// Returns the replicas that a node should hold but has given up. `given_up` has each group's highest such id.
+    /// O(replicas).
     pub fn given_up(&self, node: u64, given_up: &BTreeMap<Group, u64>) -> impl Iterator<Item = (u64, Group)> {
         self.replicas_of(node).filter(|(replica, group)| {
             let is_meant = self.groups.get(group).is_some_and(|record| record.meant().contains(*replica));
@@ -262,18 +263,18 @@ impl Roster {
         replicas.iter().filter_map(|replica| self.node_of(*replica)).collect()
     }
 
-    /// Returns true if a replica is in no group any more, and never will be: its node destroys what it holds of it. `false` for one that was
-    /// placed by an entry later than this roster.
+    /// Returns true if a replica has left its group permanently, so its node may delete its data. Returns false for a
+    /// replica that is newer than this roster.
     pub fn has_left(&self, replica: u64) -> bool {
         replica <= self.last_id && !self.replicas.contains_key(&replica)
     }
 
-    /// All groups.
+    /// Returns all groups with their records.
     pub fn groups(&self) -> impl Iterator<Item = (Group, &GroupRecord)> {
         self.groups.iter().map(|(group, record)| (*group, record))
     }
 
-    /// A group.
+    /// Returns a group's record.
     pub fn group(&self, group: Group) -> Option<&GroupRecord> {
         self.groups.get(&group)
     }
@@ -298,27 +299,27 @@ impl Roster {
         self.recovered.contains_key(&group) && self.group(group).is_some_and(|record| record.at.is_none())
     }
 
-    /// Nodes that were removed, with their disks; the oldest are forgotten.
+    /// Returns the removed nodes with their disk ids. The oldest removals are forgotten.
     pub fn removed(&self) -> impl Iterator<Item = (u64, u128)> {
         self.removed.iter().map(|(node, disk)| (*node, *disk))
     }
 
-    /// The feature level that the cluster is at: every node can it, and none is let in that cannot.
+    /// Returns the cluster's feature level. Every node supports it, and a node that does not is refused.
     pub fn level(&self) -> Level {
         self.level
     }
 
-    /// The highest feature level that a node can, as far as it has said.
+    /// Returns the highest feature level that a node has reported to support.
     pub fn able(&self, node: u64) -> Level {
         self.able.get(&node).copied().unwrap_or_default()
     }
 
-    /// The highest feature level that all nodes can. O(nodes).
+    /// Returns the highest feature level that all nodes support. O(nodes).
     pub fn able_all(&self) -> Level {
         self.nodes.keys().map(|node| self.able(*node)).min().unwrap_or_default()
     }
 
-    /// The highest id of a replica that was ever given.
+    /// Returns the highest replica id ever assigned.
     pub fn last_id(&self) -> u64 {
         self.last_id
     }

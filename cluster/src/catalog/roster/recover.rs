@@ -73,7 +73,7 @@ impl Roster {
     /// Returns the survivor's node, if the group may be recovered from it.
     ///
     /// # Errors
-    /// Why not.
+    /// The reason why the group cannot be recovered.
     pub(crate) fn check_recover(&self, recover: &Recover) -> Result<u64, String> {
         let Recover { group, generation, survivor, by, .. } = recover;
         if !self.groups.contains_key(group) {

@@ -1,4 +1,4 @@
-//! The roster's bytes: its parts one after the other, in pieces of bounded size.
+//! The roster's encoding: its rows in order, in pieces of bounded size.
 
 use bincode::{Decode, Encode};
 use proffer_engine::codec::{self, DecodeError};
@@ -8,7 +8,7 @@ use proffer_engine::limits::PIECE_BYTES;
 use super::{GroupRecord, NodeRecord, Recovery, ReplicaRecord, Roster};
 use crate::types::group::Group;
 
-/// One row of one table.
+/// One stored row of the roster.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 enum Part {
     Node(u64, NodeRecord),
@@ -23,7 +23,7 @@ enum Part {
 }
 
 impl Roster {
-    /// Returns the number of parts.
+    /// Returns the number of rows that the roster is stored as.
     pub(crate) fn len(&self) -> u64 {
         let tables = [self.nodes.len(), self.replicas.len(), self.groups.len(), self.removed.len()];
         let later =
@@ -43,7 +43,7 @@ impl Roster {
         nodes.chain(replicas).chain(groups).chain(removed).chain(recovered).chain(level).chain(able).chain(successors)
     }
 
-    /// The parts in pieces, to be read in order.
+    /// Encodes the roster as pieces, which must be decoded in order.
     pub(in crate::catalog) fn encode_pieces(&self) -> impl Iterator<Item = Vec<u8>> + '_ {
         let mut parts = self.parts();
         std::iter::from_fn(move || {
@@ -58,7 +58,7 @@ impl Roster {
         })
     }
 
-    /// The roster of so many parts, which the next pieces hold.
+    /// Decodes a roster of `parts` rows from the next pieces.
     pub(in crate::catalog) fn decode_pieces(
         parts: u64,
         last_id: u64,

@@ -68,7 +68,7 @@ impl MetaState {
         accounts.filter(|(_, account)| account.state() == AccountState::Open).map(|(id, _)| id).collect()
     }
 
-    /// Opens accounts. A pool large enough for all gives each shard its first share; a small one is given to who asks.
+    /// Opens accounts. A large pool grants each shard a first share at once; a small pool grants only on request.
     pub(super) fn open(&mut self, accounts: &[Opened]) -> Vec<(ShardId, EscrowMessage)> {
         let shards = self.shards();
         let mut notices = Vec::new();
@@ -96,7 +96,7 @@ impl MetaState {
         notices
     }
 
-    /// Grants to those who starve what the pool has.
+    /// Grants the pool's free units to the shards that have run out.
     pub(super) fn feed(&mut self, id: AccountId, notices: &mut Vec<(ShardId, EscrowMessage)>) {
         let (now, active) = (self.log_time, self.active_shards());
         let starving: Vec<ShardId> = self.ledger.starving(id, now).collect();

@@ -1,4 +1,4 @@
-//! The loop of one replica: while it leads, it does what the next step is.
+//! The reconciliation loop of one replica, which performs membership steps while the replica leads.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use crate::types::limits::{
     CATCH_UP_MS_MAX, HAND_OVER_RETRY_MS, HAND_OVER_TRIES, RECONCILE_IDLE_MS, RECONCILE_MS, REPORT_AGAIN_MS,
 };
 
-/// This start of this node.
+/// Identifies the current start of this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct OwnStart {
     pub(crate) disk: u128,
@@ -25,11 +25,11 @@ pub(crate) struct OwnStart {
 /// The node resources that the loop needs.
 #[derive(Clone)]
 pub(crate) struct Context {
-    /// Nothing is done on the word of a roster that does not know of this start: it may be one that the node was past before.
+    /// The current start of this node. A roster that lacks it may be stale, and is not acted on.
     pub(crate) own: OwnStart,
-    /// The roster as it is applied here.
+    /// The roster as applied on this node.
     pub(crate) roster: watch::Receiver<Arc<Roster>>,
-    /// Takes what was reached to the meta group's leader. What is lost is told again.
+    /// Sends the group's configuration to the meta leader. A lost report is sent again.
     pub(crate) report: Arc<dyn Fn(Configured) + Send + Sync>,
     /// Returns true if a node may lead, as far as is known here.
     pub(crate) is_fit: Arc<dyn Fn(u64) -> bool + Send + Sync>,
@@ -39,7 +39,7 @@ pub(crate) struct Context {
     pub(crate) bulk: Arc<Semaphore>,
 }
 
-/// Brings a group to what it should be while this replica leads it. Ends when the replica does, and when it is stuck.
+/// Moves a group toward its target while this replica leads it. Returns when the replica stops or is stuck.
 pub(crate) async fn run(replica: Arc<Replica>, group: Group, mut context: Context) {
     let mut leads = replica.leads();
     let weak = Arc::downgrade(&replica);
@@ -80,14 +80,14 @@ struct Stuck;
 struct Drive {
     group: Group,
     caught_up: CaughtUp,
-    /// New replicas are being sent what there is, since then.
+    /// The permit for catching up new replicas, and the time when that began.
     filling: Option<(OwnedSemaphorePermit, Instant)>,
     /// The last report that was sent, and its time.
     reported: Option<(Position, u64, Instant)>,
 }
 
 impl Drive {
-    /// One look and what comes of it; after how many milliseconds to look again.
+    /// Checks the group once and performs the next step. Returns the delay until the next check, in milliseconds.
     async fn reconcile_once(
         &mut self,
         replica: &Replica,
@@ -139,7 +139,7 @@ impl Drive {
     }
 }
 
-/// Tries for a while: under load the other seldom has everything at the very moment.
+/// Transfers leadership to `to`. It retries for a while, because under load the target is rarely fully caught up.
 async fn hand_over(replica: &Replica, group: Group, to: u64) -> Result<u64, Stuck> {
     for _ in 0..HAND_OVER_TRIES {
         match replica.hand_over(to).await {

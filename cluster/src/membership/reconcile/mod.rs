@@ -1,7 +1,7 @@
-//! Groups get the members that the roster means them to have (docs/adr/0012): one step after the other, each by the group's leader, each
-//! guarded by the configuration it was decided on.
+//! Gives groups the members that the roster intends (docs/adr/0012). Each group's leader makes one step at a time, and
+//! a step applies only to the configuration that it was planned for.
 //!
-//! `step` decides, without doing anything; `drive` does it for one replica, as long as that leads.
+//! `step` chooses the next step without side effects. `drive` performs the steps for one replica while it leads.
 
 mod drive;
 mod step;
@@ -25,7 +25,7 @@ use crate::types::task;
 pub(crate) use drive::{Context, OwnStart, run};
 pub use step::{CaughtUp, Doing, next_step};
 
-/// Looks after the groups that this node leads.
+/// Runs a reconciliation loop for each group that this node leads.
 pub(crate) struct Reconcile {
     pub(crate) own: OwnStart,
     pub(crate) groups: Arc<RaftGroups>,
@@ -34,7 +34,7 @@ pub(crate) struct Reconcile {
     pub(crate) supervisor: Supervisor,
 }
 
-/// The loop of one replica; it ends with this.
+/// The task of one replica's loop. Dropping this value stops the task.
 struct Driving(JoinHandle<()>);
 
 impl Drop for Driving {
@@ -44,7 +44,7 @@ impl Drop for Driving {
 }
 
 impl Reconcile {
-    /// Goes on for ever: stop it by dropping its task.
+    /// Starts and stops the groups' loops until the task is dropped.
     pub(crate) async fn run(self) {
         let settled: Arc<Mutex<BTreeSet<u64>>> = Arc::default();
         let context = self.context(&settled);
@@ -75,7 +75,7 @@ impl Reconcile {
         }
     }
 
-    /// The nodes that have been there and willing to lead for a while without a break.
+    /// Returns the nodes that have been reachable and willing to lead, without interruption, for a minimum time.
     fn find_steady_nodes(&self, heard: &mut BTreeMap<u64, Instant>) -> BTreeSet<u64> {
         let directory = &self.leader_client.directory;
         let now: BTreeSet<u64> = directory.nodes().into_iter().filter(|node| directory.can_lead(*node)).collect();
@@ -88,7 +88,7 @@ impl Reconcile {
     }
 }
 
-/// Takes a report to the meta group's leader. One that is lost is told again while the roster does not say so.
+/// Sends a report to the meta leader. A lost report is repeated until the roster reflects it.
 async fn tell(leader_client: LeaderClient, report: Configured) {
     let deadline = Instant::now() + Duration::from_millis(DELIVERY_MS);
     if let Err(error) = leader_client.call(Group::Meta, &MetaRequest::Configured(report), deadline).await {

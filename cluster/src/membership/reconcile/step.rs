@@ -1,4 +1,4 @@
-//! The next step of a group toward what it should be: a pure function of what its leader sees and of the roster.
+//! Chooses a group's next step toward its target: a pure function of the leader's view and the roster.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,15 +10,15 @@ use crate::types::limits::CAUGHT_UP_ENTRIES;
 /// The next action to take.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Doing {
-    /// All is as it should be.
+    /// The group matches its target.
     Nothing,
-    /// Something has to be awaited: a commit, or a replica that lacks too much still.
+    /// Wait for a commit, or for a replica to catch up.
     Wait,
     /// Change the members.
     Step(Step),
-    /// Another replica is to lead.
+    /// Transfer leadership to this replica.
     HandOver(u64),
-    /// Tell the meta group what was reached.
+    /// Report the current configuration to the meta group.
     Report(Configured),
 }
 
@@ -30,7 +30,7 @@ pub struct CaughtUp {
 }
 
 impl CaughtUp {
-    /// Takes note of a look.
+    /// Records which members are caught up at this check.
     pub fn observe(&mut self, members: &Members) {
         let now: BTreeSet<u64> = members
             .behind
@@ -82,7 +82,7 @@ struct Seen<'a> {
 }
 
 impl Seen<'_> {
-    /// A change that another leader has begun, or that was cut off, is ended first.
+    /// Returns the step that completes an interrupted membership change.
     fn finish(&self) -> Doing {
         let next = &self.members.next_voters;
         match self.heir(next).filter(|_| !next.contains(&self.own)) {
@@ -91,7 +91,7 @@ impl Seen<'_> {
         }
     }
 
-    /// The next step toward a target; `None`: it is reached.
+    /// Returns the next step toward `target`; `None` if the target is reached.
     fn toward(&self, target: &roster::Members) -> Option<Doing> {
         let members = self.members;
         let missing = target.all().filter(|replica| !members.nodes.contains_key(replica));
@@ -117,7 +117,7 @@ impl Seen<'_> {
         (!superfluous.is_empty()).then_some(Doing::Step(Step::Remove(superfluous)))
     }
 
-    /// One joint change, by a leader that is a voter before and after.
+    /// Returns the step that changes the voters. The leader must be a voter both before and after it.
     fn set_voters(&self, target: &roster::Members) -> Doing {
         if target.voters.contains(&self.own) {
             return Doing::Step(Step::SetVoters(target.voters.clone()));
@@ -154,7 +154,7 @@ impl Seen<'_> {
         Doing::Report(Configured { group, members, at, targets: self.record.targets })
     }
 
-    /// The members are as they should be: the node leads that should.
+    /// Once the members match the target, returns the step that moves leadership to the intended node.
     fn lead_as_wanted(&self, group: Group) -> Doing {
         let wanted = self.record.leader.filter(|node| (self.is_fit)(*node));
         let wanted = wanted.and_then(|node| self.roster.replica_on(group, node));

@@ -57,7 +57,7 @@ impl MetaLeader {
         Some((self.in_flight.iter().map(|(command, _)| Arc::clone(command)).collect(), leader))
     }
 
-    /// Returns true if it wants another batch though nothing is under way: a batch tries no more than an entry's worth.
+    /// Returns true if work is left for another batch although no entry is in flight. A batch tries at most one entry.
     pub(crate) fn wants_a_batch(&self) -> bool {
         self.may_propose() && (self.is_inbox_unread || self.has_unproposed())
     }
@@ -142,7 +142,7 @@ impl MetaLeader {
         self.quiet_until = Instant::now() + Duration::from_millis(OWN_RETRY_MS);
     }
 
-    /// The cluster's own: reports of shards, periods that begin and end, and the steps of pacing.
+    /// Adds the leader's own commands to the entry: shard reports, periods that begin or end, and pacing steps.
     pub(super) fn enqueue_own(&mut self, now: Timestamp, leader: Leader, space: &mut Space) {
         let is_quiet = Instant::now() < self.quiet_until;
         while space.is_left()

@@ -30,8 +30,8 @@ use crate::types::limits::{
 };
 
 impl MetaLeader {
-    /// Answers what waits to be proposed: another leads, and what was asked of this one must not be done once it leads again. What was
-    /// begun and is acknowledged by the log is answered as if nothing had happened.
+    /// Fails the calls that wait to be proposed, because another replica leads now. They must not run if this one leads
+    /// again. Calls that the log has committed are answered normally.
     pub(super) fn hand_back(&mut self) {
         let error = Error::NotLed { reason: "the catalog".to_owned() };
         for job in self.jobs.values_mut() {
@@ -44,7 +44,7 @@ impl MetaLeader {
         self.open.clear();
     }
 
-    /// Calls whose changes are in force.
+    /// Takes the calls whose changes are now in force.
     pub(crate) fn acknowledgments(&mut self) -> Vec<Acknowledgment> {
         let in_force = self.context.views.load();
         let done = |job: &Job| {
@@ -76,7 +76,8 @@ impl MetaLeader {
             .collect()
     }
 
-    /// Tries a job's commands, and forms what is accepted, as far as the entry has space. `true`: there are more.
+    /// Validates a job's commands and adds the accepted ones to the entry while it has space. Returns true if more
+    /// remain.
     pub(super) fn enqueue_job(&mut self, id: u64, now: Timestamp, leader: Leader, space: &mut Space) -> bool {
         let revision = Revision(self.applied.index + 1);
         while space.is_left() {
@@ -125,7 +126,7 @@ impl MetaLeader {
         self.jobs.get(&id).is_some_and(|job| !job.todo.is_empty())
     }
 
-    /// The accounts that a tried change needs at once.
+    /// Returns the accounts that must be opened together with a validated change.
     pub(super) fn accounts_of(&self, command: &catalog::Command, effect: &[Touched], now: Timestamp) -> Vec<Opened> {
         let catalog::Command::V1(CommandV1 { tenant, op, .. }) = command;
         // A tenant that this entry makes has no number yet: its accounts come with the next one.
@@ -146,7 +147,7 @@ impl MetaLeader {
         offers.into_iter().flat_map(|offer| to_open(catalog, &calendar, number, offer, ledger, now)).collect()
     }
 
-    /// A panic may have left the tried catalog half changed.
+    /// Rebuilds the tentative catalog from the committed one, because a panic may have left it half changed.
     pub(super) fn try_again_from_committed(&mut self, revision: Revision) {
         self.tried = self.state.catalog().clone();
         for (command, _) in &self.in_flight {
@@ -204,7 +205,7 @@ impl MetaLeader {
         }
     }
 
-    /// O(accounts × shards), however often it is asked once in [`HOLDINGS_KEPT_MS`].
+    /// Returns the totals of all global accounts. O(accounts × shards), cached for [`HOLDINGS_KEPT_MS`].
     fn holdings(&mut self) -> Holdings {
         let (now, kept) = (Instant::now(), Duration::from_millis(HOLDINGS_KEPT_MS));
         match self.holdings {
@@ -308,7 +309,7 @@ impl MetaLeader {
         }
     }
 
-    /// Begins a command again that the log did not take.
+    /// Requeues a command that the log did not accept.
     pub(super) fn retry(&mut self, command: &MetaCommand, part: Part) {
         let op = &command.op;
         let (command, id, index) = match (op, part) {

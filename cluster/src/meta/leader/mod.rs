@@ -1,7 +1,7 @@
-//! The meta leader's loop: changes are tried on a copy of the catalog, what is accepted is proposed, and a change is
-//! acknowledged when the snapshot that holds it decides on this node and the shards know what they must.
+//! The meta leader's loop. It validates changes on a copy of the catalog and proposes those that pass. A change is
+//! acknowledged when this node decides under it and the shards have been notified.
 //!
-//! Knows neither actors nor logs, as the shard's.
+//! Like the shard leader, this code depends on neither actors nor the log.
 
 mod entry;
 mod jobs;
@@ -50,7 +50,7 @@ pub(crate) struct Context {
     pub(crate) violations: Arc<Violations>,
     /// Holds the throttles of tenants.
     pub(crate) background: Arc<Background>,
-    /// The node's own.
+    /// This node's own clock, as opposed to cluster time.
     pub(crate) clock: Arc<dyn Clock>,
     /// The node's lease, and with it cluster time.
     pub(crate) lease_holder: Arc<LeaseHolder>,
@@ -58,7 +58,7 @@ pub(crate) struct Context {
     pub(crate) founding: Founding,
     /// This node's identity, and the nodes that it hears from.
     pub(crate) whereabouts: Whereabouts,
-    /// The highest feature level that this node can.
+    /// The highest feature level that this node supports.
     pub(crate) can: Level,
 }
 
@@ -67,21 +67,21 @@ pub(crate) struct MetaLeader {
     context: Context,
     state: MetaState,
     applied: Position,
-    /// The committed catalog with the entry under way tried on it: what validates.
+    /// The tentative catalog that validates changes: the committed one, plus the entry in flight.
     tried: Catalog,
-    /// The index that the entry under way was expected to get; 0: what was tried does not hold.
+    /// The index that the entry in flight is expected to get; 0 if the tentative catalog is stale.
     tried_for: u64,
     leader: Option<Leader>,
     in_flight: Vec<(Command, Part)>,
     jobs: BTreeMap<u64, Job>,
-    /// Jobs of nothing but emergency exclusions with commands still to be proposed: before everything else.
+    /// The jobs with unproposed commands that consist only of emergency exclusions. They go first.
     urgent: VecDeque<u64>,
     /// The other jobs with commands still to be proposed. One that fills an entry goes to the end.
     open: VecDeque<u64>,
     /// Jobs that conflict with another job in the entry being built. They go into the next entry. Empty between entries.
     behind: Vec<u64>,
     next_job: u64,
-    /// Something came during the last batch. The inbox does not wake the actor for it, or for anything after it.
+    /// True if a request arrived during the last batch. The inbox then sends no further wake-up.
     is_inbox_unread: bool,
     period_openings: PeriodOpenings,
     coordinator: MembershipCoordinator,
@@ -89,14 +89,14 @@ pub(crate) struct MetaLeader {
     /// True if everything committed before this start is applied, as far as is known.
     caught_up: bool,
     lease_granter: Arc<LeaseGranter>,
-    /// Accounts of which a shard may not have heard what it was last granted: told again every round until it reports. Empty where another leads.
+    /// The accounts whose last grant a shard may have missed. It is resent every round until the shard reports it.
     unheard: BTreeSet<AccountId>,
     last_round: Instant,
-    /// The global accounts all together, and when they were summed up.
+    /// The cached totals of all global accounts, and the time when they were computed.
     holdings: Option<(Instant, Holdings)>,
-    /// The same for the budgets of each tenant that has asked.
+    /// The cached spending of each tenant that has asked for it, and the time when it was computed.
     spending: BTreeMap<TenantId, (Instant, Vec<Spending>)>,
-    /// The log took nothing: the cluster's own commands are not proposed again before.
+    /// The earliest time to propose the leader's own commands again, after the log refused an entry.
     quiet_until: Instant,
 }
 
@@ -165,12 +165,12 @@ impl MetaLeader {
         outcomes
     }
 
-    /// The committed state. O(size of the tables): bodies are shared.
+    /// Returns a copy of the committed state. O(size of the tables), because entity bodies are shared.
     pub(crate) fn share(&self) -> MetaState {
         self.state.clone()
     }
 
-    /// Takes a state from elsewhere in place of its own, which lacks too much to be fed one entry after the other.
+    /// Replaces the state with a snapshot from another replica.
     pub(crate) fn install(&mut self, state: MetaState, applied: Position) {
         self.compiler.note_all(&state);
         self.period_openings = PeriodOpenings::of(&state);
@@ -181,7 +181,7 @@ impl MetaLeader {
         (self.state, self.applied) = (state, applied);
     }
 
-    /// This replica leads, or does not.
+    /// Records that this replica has gained or lost leadership.
     pub(crate) fn set_leadership(&mut self, leader: Option<Leader>) {
         let before = std::mem::replace(&mut self.leader, leader);
         if before == leader {
@@ -206,7 +206,7 @@ impl MetaLeader {
         self.context.lease_holder.clock().judge_own(Clocks::TooFewHeard);
     }
 
-    /// Returns the granter of leases. Somebody has to run its task.
+    /// Returns the lease granter. The caller must run its task.
     pub(crate) fn lease_granter(&self) -> &Arc<LeaseGranter> {
         &self.lease_granter
     }
@@ -223,7 +223,7 @@ impl MetaLeader {
         self.has_unproposed() || !self.context.inbox.is_empty()
     }
 
-    /// Returns true if nothing is under way.
+    /// Returns true if no work is in progress.
     pub(crate) fn is_idle(&self) -> bool {
         self.in_flight.is_empty() && self.jobs.is_empty() && !self.has_work()
     }
@@ -244,12 +244,12 @@ impl MetaLeader {
         std::iter::from_fn(|| self.compiler.next(&self.state, &in_force)).collect()
     }
 
-    /// Takes the result of a compile.
+    /// Records the result of a tenant's compile.
     pub(crate) fn compiled(&mut self, compiled: Compiled) {
         self.compiler.finish(compiled);
     }
 
-    /// Pauses a tenant's edits for the processor time since `begun`, which went into one of them. Returns that time.
+    /// Charges the processor time since `begun` to the throttle of the tenant's edits, and returns that time.
     fn charge(&self, command: &catalog::Command, begun: Duration) -> Duration {
         let catalog::Command::V1(CommandV1 { tenant, .. }) = command;
         let time = self.context.clock.thread_time().saturating_sub(begun);
@@ -265,7 +265,7 @@ impl MetaLeader {
         (self.leader.is_some() && fence <= self.context.views.revision()).then_some(fence)
     }
 
-    /// The feature level that this replica has applied: it must not go on at one that its release cannot.
+    /// Returns the applied feature level. The replica must stop if this release does not support it.
     pub(crate) fn level(&self) -> Level {
         self.state.roster().level()
     }
@@ -287,7 +287,7 @@ impl MetaLeader {
         due.into_iter().chain(round).chain(founding).chain(plan).min()
     }
 
-    /// Cluster time, as log time has it.
+    /// Returns cluster time, but no earlier than log time.
     fn now(&self) -> Timestamp {
         // Whoever founds is alone.
         let is_founded = self.state.founding().is_some();

@@ -1,4 +1,4 @@
-//! Totals that shards are to hear, told again until they have.
+//! Sends escrow totals to shards, and repeats them until they are confirmed.
 
 use std::collections::BTreeMap;
 
@@ -16,8 +16,8 @@ use crate::types::group::Group;
 use crate::types::limits::ESCROW_MESSAGES_MAX;
 
 impl MetaLeader {
-    /// Sends totals to shards, and to one that they answer which of its reports are booked. What is lost on the way is asked for again by
-    /// their rounds.
+    /// Sends totals to shards. `booked` acknowledges one shard's reports. Shards ask again for lost messages each
+    /// round.
     pub(super) fn tell(&self, notices: Vec<(ShardId, EscrowMessage)>, booked: Option<(ShardId, Vec<EscrowReport>)>) {
         let mut by_shard: BTreeMap<ShardId, Vec<EscrowMessage>> = BTreeMap::new();
         for (shard, message) in notices {
@@ -39,7 +39,7 @@ impl MetaLeader {
         }
     }
 
-    /// Tells shards what the entry under way will give them.
+    /// Sends shards the totals that the entry in flight will grant them.
     pub(super) fn tell_in_flight(&self, leader: Leader) {
         let (mut state, index) = (self.state.clone(), self.applied.index + 1);
         for (command, _) in &self.in_flight {
@@ -49,7 +49,7 @@ impl MetaLeader {
         }
     }
 
-    /// Tells again what shards have not confirmed: messages are lost, and so are answers of the log that would have sent them.
+    /// Resends the totals that shards have not confirmed, because messages and the log's answers can be lost.
     pub(super) fn tell_again(&mut self) {
         if is(InjectedFault::SaidOnce) {
             return;
@@ -73,7 +73,7 @@ impl MetaLeader {
     }
 }
 
-/// Returns true if a shard that reports this knows what the message says, as far as it has to.
+/// Returns true if `report` shows that the shard has received everything it needs from `message`.
 fn has_heard(report: &EscrowReport, message: &EscrowMessage) -> bool {
     // Once a soft cap is used up, everybody has to know; before, who counts is told in answer to that.
     let counts = |soft: &SoftTerms| soft.taken_elsewhere.saturating_sub(soft.returned_elsewhere) < soft.limit;

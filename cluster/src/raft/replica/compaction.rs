@@ -28,12 +28,12 @@ impl Replica {
     /// Writes a snapshot, unless nearly everything is in the newest one, and purges the log through the older of the two kept.
     ///
     /// # Errors
-    /// If it could not be written.
+    /// If the snapshot could not be written.
     pub(crate) async fn keep_snapshot(&self) -> Result<(), String> {
         self.compact(false).await
     }
 
-    /// Writes a snapshot if anything was applied since the newest. Otherwise it removes everything before that one.
+    /// Writes a snapshot if any entry was applied since the newest one. Otherwise removes all data older than that one.
     ///
     /// # Errors
     /// As [`Replica::keep_snapshot`].
@@ -106,7 +106,7 @@ impl Replica {
         }
     }
 
-    /// Purges through an entry. Openraft puts that off while a member is being sent entries before it.
+    /// Purges the log through an index. Openraft defers the purge while it is sending those entries to a member.
     async fn purge(&self, raft: &Running, through: u64) -> Result<(), String> {
         raft.trigger().purge_log(through).await.map_err(|error| error.to_string())?;
         self.purge_asked.store(through, Ordering::Relaxed);

@@ -17,7 +17,7 @@ impl Replica {
         *self.heard.lock().expect("no holder panics") = Some(at);
     }
 
-    /// Sends heartbeats and switches the ticks. It never returns.
+    /// Sends heartbeats, and turns openraft's ticks on and off. Never returns.
     pub(super) async fn keep_time(&self, raft: &Running) {
         let timing = self.ports.timing;
         let heartbeat = Duration::from_millis(timing.heartbeat_ms());

@@ -1,4 +1,4 @@
-//! One replica of a group: runs its openraft, is its propose port, and answers the other replicas.
+//! One replica of a group. It runs openraft, implements the propose port, and answers the other replicas.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -57,11 +57,11 @@ pub(crate) struct ReplicaPorts {
     pub(crate) entropy: Arc<dyn Entropy>,
     pub(crate) carrier: Arc<dyn Carrier>,
     pub(crate) timing: Timing,
-    /// The node's start. Its leaders count their heartbeats from here, so that these share a write.
+    /// The node's start time. All its leaders time their heartbeats from it, so that heartbeats share a network write.
     pub(crate) started: Instant,
     /// True if the last writes of a previous run may have been lost in a power failure.
     pub(crate) was_unsynced: bool,
-    /// One snapshot at a time is written on a node.
+    /// Limits the node to writing one snapshot at a time.
     pub(crate) building: Arc<AsyncMutex<()>>,
     /// Rate limit for the snapshots that the node sends.
     pub(crate) pace: Arc<Pace>,
@@ -77,11 +77,11 @@ pub(crate) struct Found {
     pub(crate) position: Position,
     /// The snapshot's pieces.
     pub(crate) pieces: Option<Vec<Vec<u8>>>,
-    /// The size of those pieces.
+    /// The total size of the snapshot's pieces, in bytes.
     snapshot_bytes: u64,
 }
 
-/// A running replica. Dropped, it goes on until it is [ended](Replica::end).
+/// A running replica. Dropping this value does not stop it; call [`Replica::end`].
 pub(crate) struct Replica {
     pub(super) id: u64,
     pub(super) ports: ReplicaPorts,
@@ -96,10 +96,10 @@ pub(crate) struct Replica {
     /// The replica neither votes nor campaigns before this time, unless it is alone. On a restart, openraft forgets which leader it made a promise
     /// to. The replica still accepts a leadership transfer, because that leader has given up its lease.
     pub(super) silent_until: Instant,
-    /// The arrival of the last message from the replica's leader.
+    /// Arrival time of the last message from the replica's leader.
     heard: Mutex<Option<Instant>>,
     pub(super) receiving: AsyncMutex<Option<Receiving>>,
-    /// It hands its leadership over: from here on others may lead although the lease has not run out.
+    /// True during a leadership transfer, when another replica may lead before this one's read lease expires.
     pub(super) is_leaving: AtomicBool,
     /// The index through which the log was last asked to be purged.
     purge_asked: AtomicU64,
@@ -107,10 +107,10 @@ pub(crate) struct Replica {
 }
 
 impl Replica {
-    /// Reads what a replica left on the disk.
+    /// Reads a replica's stored state from disk.
     ///
     /// # Errors
-    /// If it cannot be read, or snapshot and log do not meet: then the replica lacks what it acknowledged.
+    /// If the data is unreadable, or a gap between snapshot and log shows that acknowledged entries were lost.
     pub(crate) async fn find(id: u64, ports: &ReplicaPorts) -> io::Result<Found> {
         let (log, group) = (&ports.log, GroupId(id));
         let loaded = snapshot_store(id, ports).load().await?;
@@ -152,7 +152,7 @@ impl Replica {
         Ok(Found { replica: id, snapshot, position, pieces, snapshot_bytes })
     }
 
-    /// Starts a replica over a machine that stands where `found` says. `first_members`: the group is new, and begins with these.
+    /// Starts a replica whose machine holds the state in `found`. `first_members` initializes a new group.
     pub(crate) fn start(
         id: u64,
         machine: AnyStateMachine,
@@ -257,8 +257,8 @@ impl Replica {
         DeterministicRng::<TokioRuntime>::scope(seed, built).await.map_err(|error| error.to_string())
     }
 
-    /// Tells whether this replica leads: it is the leader, an entry of its own term is applied, and a quorum has answered it so
-    /// lately that no other was elected. Openraft goes on calling itself leader without that.
+    /// Publishes whether this replica leads: it was elected, has applied an entry of its term, and has heard from a
+    /// quorum so recently that no other can have been elected. Openraft's own leader status is weaker.
     async fn follow(&self, raft: &Running) {
         // Openraft tells of each entry and each answer; of these two, the second changes only when somebody else leads or belongs.
         let (mut data, mut server) = (raft.data_metrics(), raft.server_metrics());
@@ -318,8 +318,7 @@ impl Replica {
         lease.checked_sub(acknowledged?).filter(|left| !left.is_zero()).map(Some)
     }
 
-    /// Returns true if a read at this replica, which leads, needs nobody's word: a quorum has acknowledged it so lately that no other
-    /// leads yet.
+    /// Returns true if this leader holds the read lease, so that it can serve a read without contacting a quorum.
     pub(crate) fn holds_lease(&self) -> bool {
         let Some(raft) = self.raft.get() else { return false };
         let metrics = raft.metrics();
@@ -329,14 +328,14 @@ impl Replica {
             && !self.is_leaving.load(Ordering::SeqCst)
     }
 
-    /// Returns true if this replica leads, and a quorum said so after this was called.
+    /// Returns true if a quorum confirmed this replica's leadership after this call began.
     pub(crate) async fn confirm(&self) -> bool {
         let Some(raft) = self.raft.get() else { return false };
         let is_confirmed = raft.get_read_linearizer(ReadPolicy::ReadIndex).await.is_ok();
         is_confirmed && self.leader.borrow().is_some()
     }
 
-    /// Ends it. Returns once it writes nothing any more.
+    /// Stops the replica, and waits until its writes have finished.
     pub(crate) async fn end(&self) {
         self.leader.send_replace(None);
         let tasks = std::mem::take(&mut *self.tasks.lock().expect("no holder panics"));
@@ -370,13 +369,13 @@ impl Replica {
         }
     }
 
-    /// The state of this replica between two entries, and after which one.
+    /// Returns the last applied position, the state at that position, and the number of snapshots installed so far.
     pub(crate) async fn examine(&self) -> Option<(Position, Pieces, u64)> {
         let examined = self.raft.get()?.with_state_machine(|machine| Box::pin(machine.examine())).await;
         examined.ok()?.ok()
     }
 
-    /// Writes a mark into the group's log, if this replica leads; says where it stands.
+    /// Writes a mark to the group's log and returns its position, if this replica leads.
     pub(crate) async fn mark(&self, kind: Kind) -> Option<Position> {
         let leader = (*self.leader.borrow())?;
         match self.write(Commands::none(kind), leader, |_| Vec::<()>::new()).await {
@@ -385,7 +384,7 @@ impl Replica {
         }
     }
 
-    /// The state of this replica after a mark, once it is there.
+    /// Waits until this replica reaches `mark`, and returns its state there.
     pub(crate) async fn at_mark(&self, mark: Position, deadline: Instant) -> Option<Pieces> {
         self.marks.at(mark, deadline).await
     }
@@ -395,7 +394,7 @@ impl Replica {
         self.began
     }
 
-    /// Index of the last entry that its log holds, or held before a snapshot took its place; `None` before it was opened.
+    /// Returns the index of the last log entry, even if a snapshot has replaced it; `None` before the log is opened.
     pub(crate) fn log_end(&self) -> Option<u64> {
         Some(self.store.get()?.last().map_or(0, |last| last.index))
     }
@@ -405,7 +404,7 @@ impl Replica {
         self.id
     }
 
-    /// Returns true if it has ended, or its core has.
+    /// Returns true if the replica or its openraft core has stopped.
     pub(crate) fn is_over(&self) -> bool {
         self.raft.get().is_some_and(|raft| raft.metrics().borrow_watched().running_state.is_err())
     }
@@ -508,7 +507,7 @@ impl<C: GroupCommand> Propose<C, C::Outcome> for Replica {
     }
 }
 
-/// For how long a replica neither votes nor campaigns after its start.
+/// Returns how long a replica neither votes nor campaigns after it starts.
 fn silence(timing: Timing) -> Duration {
     if is(InjectedFault::VotesAfterRestart) { Duration::ZERO } else { timing.silence() }
 }

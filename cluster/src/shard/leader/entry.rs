@@ -1,4 +1,5 @@
-//! The way of a command. It is applied to the overlay, packed into an entry and proposed. If the log does not take it, its call begins again.
+//! The path of a shard command: it is applied to the overlay, packed into an entry and proposed. If the log does not
+//! accept the entry, the call is retried.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -37,7 +38,7 @@ pub(super) struct Proposal {
     /// The command's outcome on the overlay.
     expected: Outcome,
     bytes: usize,
-    /// The command must be in the same entry as the next one.
+    /// True if the command must be in the same entry as the next one.
     joined: bool,
 }
 
@@ -302,7 +303,7 @@ impl ShardLeader {
         }
     }
 
-    /// Begins a call again before all others, unless it has had its attempts.
+    /// Retries a call ahead of all others, unless it has used up its attempts.
     fn retry(&mut self, mut pending: Box<Pending>) {
         pending.attempts.proposed += 1;
         if pending.attempts.proposed > PROPOSE_TRIES {

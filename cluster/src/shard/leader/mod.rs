@@ -65,7 +65,7 @@ pub(crate) struct Context {
 #[derive(Clone, Copy)]
 pub(crate) struct Now {
     pub(crate) instant: Instant,
-    /// Cluster time.
+    /// The current cluster time.
     pub(crate) wall: Timestamp,
 }
 
@@ -77,7 +77,7 @@ pub(crate) enum Effect {
     Report { generation: u64, reports: Vec<EscrowReport> },
     /// Plan a long decision on a background thread, then queue its call again.
     Offload(Box<Pending>, Box<PlanJob>),
-    /// Count a decision that lost a unit to another: of a cap, or else of a policy.
+    /// Count a decision that lost a race with another: for a cap's unit if `is_for_cap`, otherwise under a policy.
     Contended { is_for_cap: bool },
     /// Count visitors who were evicted.
     Evicted(usize),
@@ -111,7 +111,7 @@ pub(crate) struct ShardLeader {
     pub(super) overlay: Overlay,
     /// This replica and its term, while it leads.
     leader: Option<Leader>,
-    /// The time when it lost leadership, if it did.
+    /// The time when this replica lost leadership, if it did.
     lost_at: Option<Instant>,
     /// The calls to begin before any from the inbox.
     ready: VecDeque<Box<Pending>>,
@@ -129,7 +129,7 @@ pub(crate) struct ShardLeader {
     tick_pending: bool,
     /// No tick is proposed before this time: the last was recent, or the log did not take one of the leader's own commands.
     quiet_until: Instant,
-    /// The last time that it proposed to drop evidence.
+    /// The last time that this leader proposed to drop old evidence.
     evidence_trimmed: Option<Instant>,
     /// The time of the next [`ShardLeader::review_evidence`].
     evidence_review: Option<Instant>,
@@ -182,7 +182,7 @@ impl ShardLeader {
         self.leader.is_some()
     }
 
-    /// Returns true if no call should be begun until the log answers, or until this replica leads.
+    /// Returns true if no call should start until the log answers, or until this replica leads.
     pub(crate) fn is_held_up(&self) -> bool {
         self.leader.is_none() || self.queued_bytes >= QUEUED_BYTES_MAX
     }
@@ -198,7 +198,7 @@ impl ShardLeader {
         &mut self.ready
     }
 
-    /// Begins a call, or begins it again. Only a request that [needs a seed](ShardRequest::needs_seed) reads `seed`.
+    /// Starts or restarts a call. Only a request that [needs a seed](ShardRequest::needs_seed) reads `seed`.
     pub(crate) fn begin(&mut self, mut pending: Box<Pending>, seed: u64) {
         let Some(leader) = self.leader else { return self.answer(pending, Err(not_led())) };
         pending.time(Stage::Decide);
@@ -254,7 +254,7 @@ impl ShardLeader {
         }
     }
 
-    /// Proposes what is new in a notice from the ledger.
+    /// Proposes the totals in a ledger notice that the shard does not have yet.
     fn receive(&mut self, notice: Notice, leader: Leader) -> Step {
         if notice.generation == self.state.generation() {
             let news = self.escrow_client.receive(&self.overlay.view(&self.state), notice);

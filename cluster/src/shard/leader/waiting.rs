@@ -39,7 +39,7 @@ impl ShardLeader {
         self.waiting.push(pending);
     }
 
-    /// Makes the waiting calls ready whose stage is over.
+    /// Resumes the waiting calls whose stage satisfies `is_over`.
     fn resume(&mut self, is_over: impl Fn(&CallStage) -> bool) {
         self.ready.extend(self.waiting.extract_if(.., |pending| is_over(&pending.stage)));
     }

@@ -6,10 +6,10 @@ use super::{GroupId, recover};
 use crate::ports::disk::DiskError;
 use crate::ports::offload::Lost;
 
-/// Bytes that were synced once and are not what was written any more.
+/// Synced bytes of the log that were damaged afterward.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Corruption {
-    /// The segment `wal-N.log`.
+    /// The number `N` of the segment file `wal-N.log`.
     pub segment: u64,
     /// Offset within the segment.
     pub offset: u64,
@@ -35,37 +35,37 @@ pub enum OpenError {
     /// The disk failed.
     #[error("cannot open the write-ahead log: {0}")]
     Disk(#[from] DiskError),
-    /// Synced bytes are not what was written. Nothing was changed on the disk.
+    /// Synced data is corrupt. Nothing was changed on the disk.
     #[error("the write-ahead log is corrupt; acknowledged entries are lost, so it is not opened: {}", list(.0))]
     Corrupt(Vec<Corruption>),
-    /// A later release wrote this.
+    /// A segment has a format version from a later release.
     #[error("segment {segment} of the write-ahead log has format version {version}, which this release does not know")]
     Version {
-        /// The segment.
+        /// The segment's number.
         segment: u64,
-        /// Its version.
+        /// The segment's format version.
         version: u32,
     },
-    /// A later release wrote this.
+    /// A segment has a record kind from a later release.
     #[error("segment {segment} of the write-ahead log has a record of kind {kind}, which this release does not know")]
     Kind {
-        /// The segment.
+        /// The segment's number.
         segment: u64,
         /// The record's kind.
         kind: u8,
     },
-    /// There was a log here, and it is gone. Nothing was changed on the disk.
+    /// The disk's write-ahead log is missing or was replaced. Nothing was changed on the disk.
     #[error(
         "the write-ahead log is missing: the files of log {expected:016x} were here, {}; acknowledged entries would be lost",
         .found.map_or("and none are now".to_owned(), |found| format!("and those of log {found:016x} are now"))
     )]
     Missing {
-        /// The log that was here.
+        /// The id of the log that the disk should hold.
         expected: u64,
-        /// The one that is here now.
+        /// The id of the log that was found, if any.
         found: Option<u64>,
     },
-    /// The thread that should have read it is gone.
+    /// The thread that was reading the log ended without a result.
     #[error("cannot open the write-ahead log: {0}")]
     Lost(#[from] Lost),
 }
@@ -77,31 +77,31 @@ fn list(corruptions: &[Corruption]) -> String {
 /// The reason why a log operation failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LogError {
-    /// There is no space. Reads go on; writes do when there is space again.
+    /// The disk is full. Reads still work, and writes resume when there is space.
     #[error("the disk is full: the log takes no writes")]
     Full,
-    /// A group's entries follow each other.
+    /// The index does not continue the group's entries.
     #[error("the log of group {group} cannot go on at index {got}, it stands at {expected}")]
     OutOfOrder {
-        /// The group.
+        /// The group that was written to.
         group: GroupId,
-        /// The index that would have been right (for a truncation: the lowest).
+        /// The expected index; for a truncation, the lowest one allowed.
         expected: u64,
-        /// The index given.
+        /// The index in the request.
         got: u64,
     },
-    /// More than one record or batch may hold.
+    /// The data exceeds the size limit of a record or batch.
     #[error("{bytes} bytes are too many for the log, at most {bytes_max} are allowed")]
     TooLarge {
-        /// The size given.
+        /// The size of the data in bytes.
         bytes: usize,
-        /// The limit.
+        /// The size limit in bytes.
         bytes_max: usize,
     },
-    /// There are as many groups as there may be.
+    /// The log already holds the maximum number of groups.
     #[error("the log has {0} groups already")]
     TooManyGroups(usize),
-    /// The group's entries are corrupt: it takes nothing until it is destroyed.
+    /// The group's entries are corrupt. It accepts no writes until it is destroyed.
     #[error("the log of group {0} is corrupt")]
     Locked(GroupId),
     /// The log was closed before the request.
@@ -110,21 +110,21 @@ pub enum LogError {
     /// The log failed and ends the node. Whether the entry is durable is unknown.
     #[error("the log has failed: {0}")]
     Failed(String),
-    /// An entry asked for is not there: purged, truncated, or never written.
+    /// The requested entry was purged, truncated or never written.
     #[error("group {group} has no entry {index}")]
     NoEntry {
-        /// The group.
+        /// The group that was read.
         group: GroupId,
-        /// The index.
+        /// The index of the missing entry.
         index: u64,
     },
-    /// An entry is not what was written.
+    /// A stored entry is corrupt.
     #[error("the write-ahead log is corrupt: {0}")]
     Corrupt(Corruption),
     /// A read failed.
     #[error("cannot read the log: {0}")]
     Read(DiskError),
-    /// The thread that should have read is gone.
+    /// The reading thread ended without a result.
     #[error("cannot read the log: {0}")]
     Lost(#[from] Lost),
 }

@@ -16,15 +16,15 @@
 //! magic is larger than any record's length, so one word tells the two frames apart, and since a batch states no length of
 //! its own a segment may be cut at the end of any frame.
 //!
-//! The checksums (crc32c) of marks and record headers begin from the log's random id, the segment and the frame's own
-//! offset: bytes that a client sent, or that belong somewhere else, are never taken for a frame. A record's header and
-//! payload have a checksum each, so that a rotten payload still says whose it was.
+//! The checksums (crc32c) of marks and record headers are seeded with the log's random id, the segment and the frame's
+//! offset. Client data and misplaced bytes therefore never pass as a frame. A record's header and payload have separate
+//! checksums, so the group of a corrupt payload is still known.
 
 use super::GroupId;
 use crate::types::limits::LOG_RECORD_BYTES_MAX;
 
 const HEADER_MAGIC: [u8; 8] = *b"PROFFWAL";
-/// The version written. Readers refuse any they do not know.
+/// The format version of segments. Readers refuse unknown versions.
 pub(super) const VERSION: u32 = 1;
 const MARK_MAGIC: u32 = u32::from_le_bytes(*b"MARK");
 const _: () = assert!(LOG_RECORD_BYTES_MAX < MARK_MAGIC as usize, "a length must never look like a mark");
@@ -38,15 +38,15 @@ pub(super) const RECORD_HEADER_BYTES: usize = 29;
 pub(super) enum Kind {
     /// The group's entry at the index.
     Entry,
-    /// The group's state, in place of any before it.
+    /// Replaces the group's saved state.
     State,
-    /// The group's entries from the index on are gone.
+    /// Removes the group's entries from the index on.
     Truncate,
     /// The group's entries below the index are not needed any more.
     Purge,
-    /// The group is gone.
+    /// Removes the group and all its data.
     Destroy,
-    /// At the head of a segment: where the group stands, its entries below the index being purged.
+    /// Records a group's bounds and state at the start of a segment. Its entries below the index are purged.
     Checkpoint,
 }
 
@@ -84,7 +84,7 @@ impl SegmentId {
     }
 }
 
-/// A segment's first bytes.
+/// The header at the start of a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Header {
     pub(super) version: u32,
@@ -108,7 +108,7 @@ impl Header {
         out.extend_from_slice(&crc.to_le_bytes());
     }
 
-    /// `None` if the bytes are no header, or not one of `segment`. The version is the caller's to judge.
+    /// Parses the header of `segment`; `None` if it is invalid or another segment's. The caller must check the version.
     pub(super) fn read(bytes: &[u8], segment: u64) -> Option<Header> {
         let crc = u32_at(bytes, 44)?;
         if bytes[..8] != HEADER_MAGIC || crc != crc32c::crc32c(&bytes[..44]) || u64_at(bytes, 20)? != segment {
@@ -124,7 +124,7 @@ impl Header {
     }
 }
 
-/// Appends a mark that will lie at `offset`.
+/// Appends a mark to `out`, for writing at `offset` of the segment.
 pub(super) fn write_mark(out: &mut Vec<u8>, segment_id: SegmentId, offset: u64, synced: u64) {
     let mut body = [0; MARK_BYTES - 8];
     body[..8].copy_from_slice(&segment_id.log_id.to_le_bytes());
@@ -151,7 +151,7 @@ fn parse_mark(bytes: &[u8], segment: u64, log_id: Option<u64>, offset: u64) -> O
     sound.then_some(synced)
 }
 
-/// The largest number of bytes that any sound mark of the segment, wherever it lies, says are synced.
+/// Returns the highest synced length that any valid mark in the segment declares.
 pub(super) fn highest_mark(bytes: &[u8], segment: u64, log_id: Option<u64>) -> u64 {
     let magic = MARK_MAGIC.to_le_bytes();
     (0..bytes.len().saturating_sub(MARK_BYTES - 1))
@@ -171,7 +171,7 @@ pub(super) struct RecordHeader {
     payload_crc: u32,
 }
 
-/// Appends a record that will lie at `offset`.
+/// Appends a record to `out`, for writing at `offset` of the segment.
 pub(super) fn write_record(
     out: &mut Vec<u8>,
     segment_id: SegmentId,
@@ -196,15 +196,15 @@ pub(super) fn write_record(
 /// The content found at an offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Frame {
-    /// A sound mark.
+    /// A valid mark, which starts a batch.
     Mark,
-    /// A sound record.
+    /// A valid record.
     Record(RecordHeader),
-    /// A record whose payload is not what was written, or not all there.
+    /// A record whose payload is corrupt or incomplete.
     BadPayload(RecordHeader),
-    /// A sound record header of a kind that this version does not know.
+    /// A valid record header of a kind that this version does not know.
     UnknownKind(u8),
-    /// Nothing that can be read: also the place of the next frame is unknown.
+    /// Unreadable bytes. The position of the next frame is unknown too.
     Bad,
 }
 
@@ -213,7 +213,7 @@ pub(super) fn read_frame(segment: &[u8], segment_id: SegmentId, offset: usize) -
     segment.get(offset..).map_or(Frame::Bad, |rest| parse_frame(rest, segment_id, offset as u64))
 }
 
-/// Reads the frame that `bytes` begin with and that lies at `offset` of its segment.
+/// Parses the frame at the start of `bytes`, which is located at `offset` of its segment.
 pub(super) fn parse_frame(bytes: &[u8], segment_id: SegmentId, offset: u64) -> Frame {
     let Some(header) = bytes.get(..RECORD_HEADER_BYTES) else { return Frame::Bad };
     let word = |at: usize| u32::from_le_bytes([header[at], header[at + 1], header[at + 2], header[at + 3]]);
@@ -235,7 +235,7 @@ pub(super) fn parse_frame(bytes: &[u8], segment_id: SegmentId, offset: u64) -> F
     }
 }
 
-/// The payload of the record at `offset`, as far as it is there at all.
+/// Returns the payload of the record at `offset`, or as much of it as is present.
 pub(super) fn payload<'a>(bytes: &'a [u8], offset: usize, record: &RecordHeader) -> Option<&'a [u8]> {
     bytes.get(offset + RECORD_HEADER_BYTES..)?.get(..record.payload_bytes)
 }

@@ -3,10 +3,10 @@
 use crate::storage::log::LogStatus;
 use crate::types::metrics::Spread;
 
-/// The node's log.
+/// The gauges of a node's write-ahead log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogGauges {
-    /// Its size, and whether it can be written.
+    /// The log's size, and whether it can be written.
     pub status: LogStatus,
     /// Bytes that wait to be written.
     pub waiting_bytes: usize,

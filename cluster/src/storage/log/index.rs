@@ -17,7 +17,7 @@ pub struct Bounds {
 }
 
 impl Bounds {
-    /// Takes `count` entries from `index` on.
+    /// Extends the bounds by `count` entries that start at `index`.
     pub(super) fn append(&mut self, group: GroupId, index: u64, count: u64) -> Result<(), LogError> {
         match self.next {
             Some(expected) if expected != index => return Err(LogError::OutOfOrder { group, expected, got: index }),
@@ -37,7 +37,7 @@ impl Bounds {
         Ok(())
     }
 
-    /// Drops the entries below `first`; beyond the last one the group goes on from there.
+    /// Drops the entries below `first`. If `first` is beyond the last entry, the group continues at `first`.
     pub(super) fn purge(&mut self, first: u64) {
         if first > self.first || self.next.is_none() {
             self.first = first;
@@ -61,7 +61,7 @@ struct Entry {
     through: u64,
 }
 
-/// One group.
+/// The index of one group's entries.
 #[derive(Debug, Default)]
 pub(super) struct Group {
     pub(super) bounds: Bounds,
@@ -93,13 +93,13 @@ impl Group {
         self.rotten.retain(|index, _| (self.bounds.first..next).contains(index));
     }
 
-    /// The place of an entry that the group holds.
+    /// Returns the location of the entry at `index`, if the group holds it.
     pub(super) fn place(&self, index: u64) -> Option<FramePosition> {
         let position = usize::try_from(index.checked_sub(self.live_from())?).ok()?;
         self.entries.get(position).map(|entry| entry.place)
     }
 
-    /// Frame bytes of the entries after `index`; of all for `None`.
+    /// Returns the stored size of the entries after `index`, or of all entries for `None`, in bytes.
     pub(super) fn bytes_after(&self, index: Option<u64>) -> u64 {
         let start =
             self.entries.front().map_or(self.through, |entry| entry.through - u64::from(entry.place.frame_bytes));
@@ -123,7 +123,7 @@ impl Group {
     }
 }
 
-/// All groups.
+/// The index of all groups in the log.
 #[derive(Debug, Default)]
 pub(super) struct Index {
     pub(super) groups: BTreeMap<GroupId, Group>,
@@ -169,7 +169,7 @@ impl Index {
         self.groups.remove(&group);
     }
 
-    /// Notes that an entry's payload is rotten.
+    /// Records that an entry's payload is corrupt.
     pub(super) fn note_rotten_entry(
         &mut self,
         group: GroupId,
@@ -186,12 +186,12 @@ impl Index {
         self.groups.entry(group).or_default().state_rotten = Some(corruption);
     }
 
-    /// Notes that where the group stands cannot be told.
+    /// Records that a group's checkpoint is corrupt, which leaves its bounds unknown.
     pub(super) fn note_rotten_checkpoint(&mut self, group: GroupId, corruption: Corruption) {
         self.groups.entry(group).or_default().checkpoint_rotten = Some(corruption);
     }
 
-    /// Every corruption that still matters, and every entry that should be there and is not.
+    /// Returns every corruption that affects live data, including missing entries.
     pub(super) fn corruptions(&self) -> Vec<Corruption> {
         let mut all = Vec::new();
         for (id, group) in &self.groups {
@@ -215,7 +215,7 @@ impl Index {
         self.groups.iter().filter(|(_, group)| group.is_corrupt()).map(|(id, _)| *id).collect()
     }
 
-    /// Takes over where a segment's head says that a group stands. False if the log tells otherwise.
+    /// Applies a group's checkpoint from a segment's head. Returns false if it contradicts the earlier records.
     pub(super) fn check_in(&mut self, id: GroupId, first: u64, checkpoint: Checkpoint) -> bool {
         let Checkpoint::V1 { next, state } = checkpoint;
         match self.groups.get(&id) {
@@ -230,7 +230,7 @@ impl Index {
     }
 }
 
-/// Payload of a checkpoint record: with it, older segments are not needed to know where a group stands.
+/// The payload of a checkpoint record: a group's bounds and state, so that older segments are not needed for them.
 #[derive(Debug, PartialEq, Eq, Encode, Decode)]
 pub(super) enum Checkpoint {
     V1 { next: Option<u64>, state: Option<Vec<u8>> },

@@ -1,8 +1,8 @@
 //! The write-ahead log: one per node, shared by all its groups, whose appends share their syncs.
 //!
-//! Segments `wal-N.log` hold the records of all groups in the order in which they were written (bytes: `format`). One task
-//! writes (`writer`): what arrives while a batch is being written and synced forms the next one. A start reads all segments
-//! (`scan`, `recover`) and rebuilds where each group stands (`index`); entries stay on the disk until they are asked for.
+//! The segments `wal-N.log` hold the records of all groups in write order (`format`). One task writes (`writer`):
+//! requests that arrive while a batch is being synced form the next batch. Startup reads all segments (`scan`,
+//! `recover`) and rebuilds each group's bounds (`index`). Entries stay on disk until they are requested.
 //!
 //! * **Torn or rotten.** Every batch begins with a mark: how many bytes of its segment were synced when it was written; an idle
 //!   writer appends one within 10 ms of a sync. Bad bytes below the highest mark are corruption, and the log does not open
@@ -55,7 +55,7 @@ use crate::types::limits::{
 use crate::types::metrics::Histogram;
 use crate::types::task;
 
-/// One replicated state machine's log within the node's log. Never used again once destroyed.
+/// The id of one replica's log within the node's log. An id is never reused after its group is destroyed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct GroupId(pub u64);
 
@@ -68,10 +68,10 @@ impl fmt::Display for GroupId {
 /// The policy for corruption found at startup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OnCorruption {
-    /// Do not open. What a node without other replicas must do.
+    /// Refuse to open the log. A node whose data has no other replicas must use this policy.
     Refuse,
-    /// Open if it can be told whose entries are corrupt, and lock those groups until they are destroyed: their replicas are
-    /// rebuilt from others. If it cannot be told, do not open.
+    /// Open the log, and lock the corrupt groups until they are destroyed and rebuilt from other replicas. Refuse to
+    /// open if the affected groups cannot be identified.
     Isolate,
 }
 
@@ -84,7 +84,7 @@ pub struct LogOptions {
     pub on_corruption: OnCorruption,
     /// The amount of log to keep and the size of its pieces.
     pub sizes: LogSizes,
-    /// The log that must be there, if one is known to have been; `None` takes whatever there is.
+    /// The id of the log that the disk must hold; `None` accepts any log.
     pub expected: Option<u64>,
 }
 
@@ -104,20 +104,20 @@ pub struct LogPorts {
     pub offload: Arc<dyn Offload>,
     /// The handler that terminates the node when the disk fails.
     pub fatal: Arc<dyn Fatal>,
-    /// Gives a new log its id.
+    /// The source of a new log's random id.
     pub entropy: Arc<dyn Entropy>,
 }
 
-/// A torn end that was cut off: bytes that were not known to be synced.
+/// The incomplete end of a segment, which recovery cut off because it was not known to be synced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DroppedEnd {
-    /// The segment.
+    /// The segment's number.
     pub segment: u64,
     /// Offset at which the segment was cut.
     pub offset: u64,
     /// Number of bytes cut off.
     pub bytes: u64,
-    /// They were all zeros, as [`Disk::append_padded`] leaves them.
+    /// True if the bytes were all zeros, the padding of [`Disk::append_padded`].
     pub is_padding: bool,
 }
 
@@ -126,7 +126,7 @@ pub struct DroppedEnd {
 pub struct Recovery {
     /// The index range of each group.
     pub groups: BTreeMap<GroupId, Bounds>,
-    /// The end that was cut off, if one was.
+    /// The incomplete end that recovery cut off, if any.
     pub dropped: Option<DroppedEnd>,
     /// Corruption of groups that are locked now; always empty with [`OnCorruption::Refuse`].
     pub corruptions: Vec<Corruption>,
@@ -135,9 +135,9 @@ pub struct Recovery {
 /// The status of the log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogStatus {
-    /// Segments on the disk.
+    /// The number of segments on disk.
     pub segments: usize,
-    /// Their bytes.
+    /// The total size of the segments in bytes.
     pub bytes: u64,
     /// True if the last write found the disk full.
     pub disk_full: bool,
@@ -145,10 +145,10 @@ pub struct LogStatus {
     pub failed: Option<String>,
 }
 
-/// One entry as read back.
+/// An entry read from the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
-    /// Its index.
+    /// The entry's index in its group.
     pub index: u64,
     /// The appended bytes.
     pub payload: Vec<u8>,
@@ -158,16 +158,16 @@ pub struct Entry {
 struct Shared {
     index: Index,
     segments: BTreeMap<u64, u64>,
-    /// Also looked at without the lock, in every batch of every shard.
+    /// True if the last write found the disk full. Every batch of every shard reads this flag, without the lock.
     disk_full: Arc<AtomicBool>,
     failed: Option<String>,
-    /// Bytes written since it was opened.
+    /// Bytes written since the log was opened.
     written_bytes: u64,
     /// Time taken to write and sync a batch.
     syncs: Histogram,
 }
 
-/// The log's handle. Clones are the same log; when the last one goes, the writer finishes what is queued, syncs and ends.
+/// A shared handle to the log. When the last clone is dropped, the writer finishes its queue, syncs and ends.
 ///
 /// Entries are seen by [`Log::read`] and [`Log::bounds`] once acknowledged.
 #[derive(Clone)]
@@ -190,8 +190,8 @@ impl fmt::Debug for Log {
 }
 
 impl Log {
-    /// Opens the log on a disk, an empty one too, and starts its writer as a task of the current tokio runtime. All segments
-    /// are read once: O(bytes on the disk) of time, one segment at a time of memory.
+    /// Opens or creates the log on a disk, and starts its writer on the current tokio runtime. Reads every segment
+    /// once, holding one at a time in memory.
     ///
     /// # Errors
     /// See [`OpenError`]. After [`OpenError::Corrupt`] nothing has been changed.
@@ -246,7 +246,7 @@ impl Log {
         self.submit(group, first, payloads).await?.await
     }
 
-    /// As [`Log::append_all`], and durable also where entries are not synced as a rule.
+    /// As [`Log::append_all`], but syncs the entries regardless of the log's durability setting.
     ///
     /// # Errors
     /// As [`Log::append`].
@@ -258,7 +258,7 @@ impl Log {
     /// other are written in that order, so a caller can submit the next ones without waiting.
     ///
     /// # Errors
-    /// As [`Log::append`], those that the queue already knows.
+    /// As [`Log::append`], for the errors that can be detected before the write.
     pub async fn submit(
         &self,
         group: GroupId,
@@ -280,7 +280,7 @@ impl Log {
         self.enqueue(Op::Append { group, first, payloads, is_synced }).await
     }
 
-    /// Keeps a small state for the group (a vote, for example) in place of the one before, and waits until it is durable.
+    /// Durably replaces the group's small saved state, such as its vote.
     ///
     /// # Errors
     /// As [`Log::append`].
@@ -307,7 +307,7 @@ impl Log {
         self.enqueue(Op::Purge { group, first: through.saturating_add(1) }).await?.await
     }
 
-    /// Removes the group with all it has. A locked group is unlocked by this: it is gone.
+    /// Removes the group and all its data, even if the group is locked.
     ///
     /// # Errors
     /// As [`Log::append`].
@@ -315,7 +315,7 @@ impl Log {
         self.enqueue(Op::Destroy { group }).await?.await
     }
 
-    /// Returns once everything that was submitted before is answered, also what nobody waits for any more.
+    /// Waits until all earlier requests have completed, including abandoned ones.
     ///
     /// # Errors
     /// [`LogError::Closed`] or [`LogError::Failed`].
@@ -344,7 +344,7 @@ impl Log {
     /// Finishes what is queued, leaves a synced mark and ends the writer. Later writes are [`LogError::Closed`].
     ///
     /// # Errors
-    /// [`LogError::Failed`] if the last sync does.
+    /// [`LogError::Failed`] if the final sync fails.
     pub async fn close(&self) -> Result<(), LogError> {
         match self.enqueue(Op::Close).await {
             Ok(done) => done.await,
@@ -356,7 +356,7 @@ impl Log {
     /// Reads entries `from..until` back, as many from the front as fit into [`LOG_READ_BYTES_MAX`], at least one.
     ///
     /// # Errors
-    /// [`LogError::NoEntry`], [`LogError::Corrupt`], or what the disk says.
+    /// [`LogError::NoEntry`], [`LogError::Corrupt`], or a disk error.
     pub async fn read(&self, group: GroupId, from: u64, until: u64) -> Result<Vec<Entry>, LogError> {
         let mut places = Vec::new();
         {
@@ -394,12 +394,13 @@ impl Log {
         self.lock().index.groups.get(&group).map(|known| known.bounds)
     }
 
-    /// The state last saved for a group.
+    /// Returns the state last saved for a group.
     pub fn state(&self, group: GroupId) -> Option<Vec<u8>> {
         self.lock().index.groups.get(&group).and_then(|known| known.state.clone())
     }
 
-    /// Log bytes of the group's entries after `index` (all for `None`): what a start would replay on that snapshot. O(1).
+    /// Returns the size in bytes of the group's entries after `index` (all for `None`), which a restart would replay.
+    /// O(1).
     pub fn bytes_after(&self, group: GroupId, index: Option<u64>) -> u64 {
         self.lock().index.groups.get(&group).map_or(0, |known| known.bytes_after(index))
     }

@@ -25,7 +25,7 @@ impl<'a> Plan<'a> {
         self.groups.get(&group).copied().unwrap_or_else(known)
     }
 
-    /// Takes a request into the plan, or says why it cannot be carried out.
+    /// Adds a request to the plan, or returns the reason why it is invalid.
     pub(super) fn admit(&mut self, op: &Op) -> Result<(), LogError> {
         let group = match op {
             Op::Barrier | Op::Roll | Op::Close => return Ok(()),

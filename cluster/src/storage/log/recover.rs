@@ -1,4 +1,4 @@
-//! From the files to the index: what a start finds, what it repairs, and what it refuses.
+//! Recovery at startup: rebuilds the index from the segment files, repairs a torn end, and refuses corruption.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ pub(super) struct Recovered {
     pub(super) index: Index,
     /// Length of each segment.
     pub(super) segments: BTreeMap<u64, u64>,
-    /// `None` on an empty disk.
+    /// The log's id; `None` on an empty disk.
     pub(super) log_id: Option<u64>,
     /// Length of the last segment's head, in bytes.
     pub(super) head_bytes: u64,
@@ -31,8 +31,7 @@ fn segment_number(name: &str) -> Option<u64> {
     (segment_name(number) == name).then_some(number)
 }
 
-/// Reads all segments; cuts a torn end off and makes what it then stands on durable. Changes nothing if it finds corruption
-/// that it may not accept.
+/// Reads all segments, cuts off a torn end and syncs the rest. Changes nothing if it refuses a corruption.
 pub(super) fn recover(disk: &dyn Disk, on_corruption: OnCorruption) -> Result<Recovered, OpenError> {
     let numbers: Vec<u64> = disk.list()?.iter().filter_map(|name| segment_number(name)).collect();
     let mut found = Recovered {
@@ -86,12 +85,12 @@ pub(super) fn recover(disk: &dyn Disk, on_corruption: OnCorruption) -> Result<Re
 }
 
 impl Recovered {
-    /// Notes a corruption whose groups cannot be told.
+    /// Records a corruption that cannot be attributed to a group, and so affects all groups.
     fn everyone(&mut self, segment: u64, offset: u64, what: &str) {
         self.corruptions.push(Corruption { segment, offset, group: None, what: what.to_owned() });
     }
 
-    /// Each segment follows the one before it, whole, and is of the same log.
+    /// Checks that a segment belongs to the same log as the previous one, and follows it without a gap.
     fn check_sequence(&mut self, segment: u64, scan: &Scan) {
         let Some(header) = scan.header else { return };
         if self.log_id.is_some_and(|id| id != header.segment_id.log_id) {
@@ -155,7 +154,7 @@ impl Recovered {
         Ok(())
     }
 
-    /// Cuts the torn end, removes the unfinished segment, and syncs: what was read may have been written and never synced.
+    /// Cuts off the torn end, removes an unfinished segment, and syncs the data, which may never have been synced.
     fn repair(&mut self, disk: &dyn Disk, unfinished: Option<u64>) -> Result<(), OpenError> {
         if let Some(dropped) = &self.dropped {
             disk.truncate(&segment_name(dropped.segment), dropped.offset)?;
@@ -171,7 +170,7 @@ impl Recovered {
     }
 }
 
-/// Reads one entry's payload back, checking that it is still what was written.
+/// Reads one entry's payload and verifies its checksum.
 pub(super) fn read_entry(
     disk: &dyn Disk,
     log_id: u64,

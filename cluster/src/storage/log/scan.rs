@@ -1,34 +1,33 @@
-//! Reads one segment's bytes and tells a torn end from corruption. Pure: it looks at bytes and allocates nothing but the
-//! list of what it found.
+//! Parses one segment's bytes and distinguishes a torn end from corruption. It does no I/O.
 
 use super::format::{self, Frame, HEADER_BYTES, Header, MARK_BYTES, RECORD_HEADER_BYTES, RecordHeader, VERSION};
 
 /// The contents of a segment.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Scan {
-    /// `None` if the head was never written whole; the segment was then never in use and holds nothing.
+    /// The segment's header; `None` if the head is incomplete, in which case the segment was never used.
     pub(super) header: Option<Header>,
     /// The records, in the order in which they were written.
     pub(super) records: Vec<Record>,
     /// End offset of the valid part. It is followed by a torn end (or by corruption of unknown extent).
     pub(super) end: u64,
-    /// Bad bytes below the highest mark whose extent is not known; nothing after them was read.
+    /// Corruption of unknown extent in the synced part. Nothing after it was read.
     pub(super) unreadable: Option<Unreadable>,
 }
 
-/// Bad bytes that were synced once.
+/// Synced bytes that cannot be parsed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Unreadable {
     pub(super) offset: u64,
     pub(super) what: &'static str,
 }
 
-/// A record and where it lies.
+/// A record and its offset in the segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Record {
     pub(super) offset: u64,
     pub(super) header: RecordHeader,
-    /// True if the payload is what was written. A rotten one is listed only below the highest mark.
+    /// True if the payload's checksum matches. Corrupt records are listed only within the synced part.
     pub(super) sound: bool,
 }
 
@@ -39,7 +38,7 @@ pub(super) enum Unknown {
     Kind(u8),
 }
 
-/// Scans a segment. `sealed`: a later segment exists, so all of this one was synced before that one was begun.
+/// Scans a segment. `sealed` means that a later segment exists, so this one was synced completely.
 pub(super) fn scan(bytes: &[u8], segment: u64, sealed: bool) -> Result<Scan, Unknown> {
     let mut found = Scan { header: None, records: Vec::new(), end: 0, unreadable: None };
     let Some(header) = Header::read(bytes, segment) else {

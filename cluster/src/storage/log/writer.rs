@@ -1,4 +1,4 @@
-//! The one task that writes: it forms batches, has them written and synced off-thread, and answers.
+//! The log's writer task. It batches requests, has them written and synced on another thread, and answers them.
 
 use std::ops::ControlFlow;
 use std::sync::atomic::Ordering;
@@ -45,15 +45,15 @@ pub(super) enum Op {
     Destroy {
         group: GroupId,
     },
-    /// Nothing: answered when everything before it is.
+    /// Writes nothing, and is answered after all earlier requests.
     Barrier,
-    /// Its batch begins a new segment.
+    /// Starts a new segment.
     Roll,
     Close,
 }
 
 impl Op {
-    /// Bytes of its records.
+    /// Returns the size of the operation's records, in bytes.
     pub(super) fn bytes(&self) -> usize {
         match self {
             Op::Append { payloads, .. } => payloads.iter().map(|payload| RECORD_HEADER_BYTES + payload.len()).sum(),
@@ -84,12 +84,12 @@ pub(super) struct Request {
 #[derive(Clone, Copy, Debug)]
 struct Active {
     segment: u64,
-    /// Its header and checkpoints.
+    /// The size of the segment's header and checkpoints, in bytes.
     head: u64,
     len: u64,
     /// Number of bytes of the segment that are synced.
     synced: u64,
-    /// True if a mark says so already.
+    /// True if a mark on disk already declares all synced bytes.
     marked: bool,
 }
 
@@ -102,10 +102,10 @@ pub(super) struct Writer {
     active: Active,
 }
 
-/// The log has failed and everyone has been told; nothing more may be written.
+/// The log has failed and all waiting callers know. Nothing more may be written.
 struct Stopped;
 
-/// A disk call of a job failed; the ones after it were not made.
+/// A failed disk call. The later calls of its job were skipped.
 struct Failure {
     step: usize,
     error: DiskError,
@@ -119,11 +119,11 @@ struct Change {
     index: u64,
     kind: Kind,
     place: FramePosition,
-    /// Only of a state record: what is kept in memory.
+    /// The saved state to keep in memory. Only state records have one.
     state: Vec<u8>,
 }
 
-/// A batch under construction: its bytes, and what becomes true when they are durable.
+/// A batch under construction: its bytes, and the changes that apply once they are durable.
 struct Batch {
     bytes: Vec<u8>,
     changes: Vec<Change>,
@@ -131,7 +131,7 @@ struct Batch {
 }
 
 impl Writer {
-    /// Takes up the last segment, or begins the first.
+    /// Starts the writer on the last segment, or creates the first segment.
     pub(super) async fn start(
         options: LogOptions,
         ports: LogPorts,
@@ -264,7 +264,7 @@ impl Writer {
         self.remove_unneeded().await
     }
 
-    /// Lays out the batch; requests that cannot be carried out are answered here.
+    /// Encodes requests as a batch. Invalid requests are refused here.
     fn encode(&self, requests: Vec<Request>) -> Batch {
         let shared = lock(&self.shared);
         let mut plan = Plan::new(&shared.index);
@@ -307,7 +307,7 @@ impl Writer {
         batch
     }
 
-    /// Makes a durable batch visible, of so many bytes, which was `synced` in that time if it was.
+    /// Makes a durable batch visible to readers. `written` is its size in bytes, and `synced` the duration of its sync.
     fn publish(&self, changes: Vec<Change>, written: u64, synced: Option<Duration>) {
         let mut shared = lock(&self.shared);
         shared.written_bytes += written;
@@ -329,7 +329,7 @@ impl Writer {
         }
     }
 
-    /// Says on the disk what is synced, without syncing that.
+    /// Appends a mark that declares the synced length, without syncing the mark itself.
     async fn mark(&mut self) -> Result<(), Stopped> {
         let mut bytes = Vec::with_capacity(MARK_BYTES);
         let segment_id = SegmentId { log_id: self.log_id, segment: self.active.segment };
@@ -349,8 +349,8 @@ impl Writer {
         }
     }
 
-    /// Looks whether a full disk has room again, by writing and taking back what is not a frame: nobody else may want to
-    /// write, as long as the node says that it cannot.
+    /// Tests whether a full disk has space again, by writing filler and cutting it off. No caller may try a write while
+    /// the node reports a full disk.
     async fn probe(&mut self) -> Result<(), Stopped> {
         let tried = self.attempt(vec![append(&segment_name(self.active.segment), vec![0; LOG_PROBE_BYTES])]).await;
         let is_full = match &tried {
@@ -365,7 +365,7 @@ impl Writer {
         Ok(())
     }
 
-    /// The end of a clean run: a mark, no padding after it, and a sync that covers both.
+    /// Shuts down cleanly: writes a mark, removes the padding, and syncs.
     async fn finish(&mut self) -> Result<(), Stopped> {
         let name = segment_name(self.active.segment);
         if self.active.synced < self.active.len {
@@ -395,8 +395,8 @@ impl Writer {
         self.begin_segment().await
     }
 
-    /// Creates the segment after the active one, with a checkpoint of every group, and makes it the active one. An error of
-    /// the kind "full" means that all is as it was.
+    /// Creates and activates the next segment, with a checkpoint of every group. A "full" error leaves the log
+    /// unchanged.
     async fn begin_segment(&mut self) -> Result<(), Failure> {
         let segment_id = SegmentId { log_id: self.log_id, segment: self.active.segment + 1 };
         let checkpoints: Vec<_> = lock(&self.shared)
@@ -437,8 +437,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Removes the oldest segments that hold nothing anybody needs. Called after a synced batch: its mark says that the
-    /// checkpoints, on which a start without those segments relies, are synced.
+    /// Removes the oldest segments that no group needs. Call it after a synced batch, whose mark declares the
+    /// checkpoints as synced: recovery without those segments relies on them.
     async fn remove_unneeded(&mut self) -> Result<(), Stopped> {
         let unneeded: Vec<u64> = {
             let shared = lock(&self.shared);
@@ -464,8 +464,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Cuts off padding and what a failed append may have left, and syncs: whole frames may be among it, and a power cut must not bring back
-    /// what callers were told is not there.
+    /// Cuts off padding and the remains of a failed append, and syncs. Otherwise a power failure could bring back
+    /// records that were reported as not written.
     async fn cut_back(&mut self) -> Result<(), Failure> {
         let (name, len) = (segment_name(self.active.segment), self.active.len);
         let synced = sync(&name);
@@ -481,7 +481,7 @@ impl Writer {
         }
     }
 
-    /// Ends the node, after everyone who waits has been told.
+    /// Fails all waiting callers, then terminates the node.
     fn fail(&self, what: &str, error: &DiskError, waiting: Vec<oneshot::Sender<Result<(), LogError>>>) -> Stopped {
         let reason = format!("{what}: {error}");
         lock(&self.shared).failed = Some(reason.clone());
@@ -492,7 +492,7 @@ impl Writer {
         Stopped
     }
 
-    /// Makes disk calls one after the other on the log's thread, each a step of its own.
+    /// Runs disk calls in order on the log's thread, each as its own step.
     async fn attempt(&self, calls: Vec<DiskCall>) -> Result<(), Failure> {
         let lost =
             DiskError::Io { operation: "reach", name: "the disk".to_owned(), reason: "its thread is gone".to_owned() };
@@ -539,7 +539,7 @@ fn sync(name: &str) -> DiskCall {
     })
 }
 
-/// A sync that fails for want of space has failed like any other: what it should have saved may be lost.
+/// Turns a sync's "disk full" error into a fatal one, because the unsynced data may be lost.
 fn unsyncable(error: DiskError) -> DiskError {
     match error {
         DiskError::Full { name } => DiskError::Io { operation: "sync", name, reason: "the disk is full".to_owned() },

@@ -11,11 +11,11 @@ use crate::ports::disk::Disk;
 use crate::types::limits::{SNAPSHOT_CHUNK_BYTES_MAX, SNAPSHOT_META_BYTES_MAX};
 
 const MAGIC: [u8; 8] = *b"PROFSNAP";
-/// Before the header, and before each chunk: a length and a checksum.
+/// The size of the length and checksum that precede the header and each chunk.
 const PREFIX_BYTES: usize = 8;
 const FOOTER_BYTES: usize = 4 + 8 + HASH_BYTES;
 const HASH_BYTES: usize = 16;
-/// The header beside what the caller wants kept.
+/// The maximum size of the header: the caller's metadata plus the fixed fields.
 const HEADER_BYTES_MAX: usize = SNAPSHOT_META_BYTES_MAX + 64;
 const READ_BYTES: usize = 1024 * 1024;
 
@@ -50,7 +50,7 @@ impl Hashing {
         Ok(file)
     }
 
-    /// Empty chunks are left out: they say nothing.
+    /// Appends a chunk, unless it is empty.
     pub(super) fn push(&mut self, chunk: &[u8]) -> Result<(), SnapshotError> {
         check_size("a chunk", chunk.len(), SNAPSHOT_CHUNK_BYTES_MAX)?;
         if chunk.is_empty() {
@@ -60,7 +60,7 @@ impl Hashing {
         self.append(&prefixed(chunk))
     }
 
-    /// Writes the footer; the file's length.
+    /// Writes the footer, and returns the file's length.
     pub(super) fn finish(mut self) -> Result<u64, SnapshotError> {
         self.append(&[&[0; 4][..], &self.chunks.to_le_bytes()].concat())?;
         let hash = self.hash.digest128().to_le_bytes();
@@ -81,7 +81,7 @@ fn prefixed(bytes: &[u8]) -> Vec<u8> {
     [&length.to_le_bytes()[..], &crc32c::crc32c(bytes).to_le_bytes(), bytes].concat()
 }
 
-/// Checks a whole file and reads its header; its chunks are read as they are asked for.
+/// Verifies a whole snapshot file and reads its header. Chunks are read on demand.
 pub(super) fn open(disk: &Arc<dyn Disk>, name: &str) -> Result<(Header, Chunks, u64), SnapshotError> {
     let corrupt = |what: &str| SnapshotError::Corrupt { name: name.to_owned(), what: what.to_owned() };
     let bytes = disk.len(name)?;
@@ -120,8 +120,7 @@ fn hash(disk: &dyn Disk, name: &str, until: u64) -> Result<u128, SnapshotError> 
     Ok(hash.digest128())
 }
 
-/// The chunks of a checked snapshot file, in the order in which they were written. Each is checked once more as it is read;
-/// after an error there are no more.
+/// The chunks of a verified snapshot file, in order. Each is verified again when read, and an error ends the iteration.
 pub struct Chunks {
     disk: Arc<dyn Disk>,
     name: String,

@@ -6,9 +6,9 @@
 //! footer = 0 u32, number of chunks u64, xxh3-128 of everything before it
 //! ```
 //!
-//! A file is written under a temporary name, synced, renamed, and the directory synced; only then do older ones go. Two are
-//! kept for each group. The whole-file hash is checked before a byte of it is used; a newest file that fails it is set aside
-//! under a name ending in `.bad`, the older one is used, and the caller is told.
+//! A file is written under a temporary name, synced and renamed, and its directory is synced. Only then are older files
+//! removed; each group keeps two. The whole file's hash is verified before use. If the newest file is corrupt, it gets
+//! the suffix `.bad`, the older one is used, and the caller is told.
 //!
 //! All calls block: make them on [`Pool::Bulk`](crate::ports::offload::Pool::Bulk).
 
@@ -32,7 +32,7 @@ use crate::types::limits::{SNAPSHOT_META_BYTES_MAX, SNAPSHOTS_KEPT};
 pub struct SnapshotInfo {
     /// The group whose state the snapshot holds.
     pub group: GroupId,
-    /// The last entry that is in it.
+    /// The index of the last log entry included in the snapshot.
     pub last_index: u64,
     /// Metadata that the writer stored alongside the state.
     pub meta: Vec<u8>,
@@ -40,19 +40,19 @@ pub struct SnapshotInfo {
     pub bytes: u64,
 }
 
-/// A snapshot whose file is what was written.
+/// A snapshot whose file has been verified.
 #[derive(Debug)]
 pub struct Snapshot {
     /// The description of the snapshot.
     pub info: SnapshotInfo,
-    /// Its chunks, read one at a time.
+    /// The snapshot's chunks, read one at a time.
     pub chunks: Chunks,
 }
 
-/// A file that is not what was written.
+/// A snapshot file that was skipped because it is corrupt.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rejected {
-    /// Its name; it is called that with `.bad` at the end now.
+    /// The file's original name. It now has the suffix `.bad`.
     pub name: String,
     /// A description of the defect.
     pub what: String,
@@ -67,33 +67,32 @@ impl fmt::Display for Rejected {
 /// The result of loading a group's snapshots.
 #[derive(Debug)]
 pub struct Loaded {
-    /// The newest sound snapshot; `None` if there is none.
+    /// The newest valid snapshot, if any.
     pub snapshot: Option<Snapshot>,
-    /// Newer files that were passed over. Not empty: say so loudly; the log must reach back to the snapshot that was loaded,
-    /// or to its beginning.
+    /// Newer files that were corrupt. The caller must report them, and its log must reach back to the loaded snapshot.
     pub rejected: Vec<Rejected>,
 }
 
 /// The reason why a snapshot could not be written or read.
 #[derive(Debug, thiserror::Error)]
 pub enum SnapshotError {
-    /// The disk failed or is full. The snapshots there were are still there.
+    /// The disk failed or is full. Existing snapshots are unaffected.
     #[error("snapshot: {0}")]
     Disk(#[from] DiskError),
-    /// More than may be kept.
+    /// A part of the snapshot exceeds its size limit.
     #[error("snapshot: {bytes} bytes of {what} are too many, at most {bytes_max} are allowed")]
     TooLarge {
         /// The part that is too large.
         what: &'static str,
-        /// Its size in bytes.
+        /// The size of the part in bytes.
         bytes: usize,
-        /// The limit.
+        /// The size limit in bytes.
         bytes_max: usize,
     },
-    /// A file is not what was written.
+    /// A snapshot file is corrupt.
     #[error("snapshot {name} is corrupt: {what}")]
     Corrupt {
-        /// The file.
+        /// The file's name.
         name: String,
         /// A description of the corruption.
         what: String,
@@ -114,10 +113,10 @@ impl fmt::Debug for Snapshots {
 }
 
 impl Snapshots {
-    /// Takes over a disk: what a crash left half written is removed.
+    /// Opens the snapshot store on a disk, and removes files that a crash left incomplete.
     ///
     /// # Errors
-    /// What the disk says.
+    /// If the disk reports an error.
     pub fn open(disk: Arc<dyn Disk>, fatal: Arc<dyn Fatal>) -> Result<Snapshots, SnapshotError> {
         for name in disk.list()?.iter().filter(|name| name.starts_with("snap-") && name.ends_with(".tmp")) {
             disk.remove(name)?;
@@ -125,10 +124,10 @@ impl Snapshots {
         Ok(Snapshots { disk, fatal })
     }
 
-    /// Writes a snapshot and returns once it is durable; of the older ones, the newest stays. Memory: one chunk.
+    /// Writes a snapshot durably, and removes all older ones but the newest. Holds one chunk in memory.
     ///
     /// # Errors
-    /// See [`SnapshotError`]; nothing of the attempt is left then. A sync that fails also ends the node.
+    /// See [`SnapshotError`]. The partial file is removed. A failed sync also terminates the node.
     pub fn write(
         &self,
         group: GroupId,
@@ -161,10 +160,10 @@ impl Snapshots {
         Ok(draft)
     }
 
-    /// The chunks of the snapshot that ends at an index, once its file is known to be sound.
+    /// Verifies the snapshot that ends at `last_index`, and returns its chunks.
     ///
     /// # Errors
-    /// [`SnapshotError::Corrupt`] if it is not; what the disk says.
+    /// [`SnapshotError::Corrupt`] if the file is corrupt, or a disk error.
     pub fn chunks(&self, group: GroupId, last_index: u64) -> Result<Chunks, SnapshotError> {
         let name = name(group, last_index);
         let (header, chunks, _) = format::open(&self.disk, &name)?;
@@ -175,11 +174,10 @@ impl Snapshots {
         Err(SnapshotError::Corrupt { name, what })
     }
 
-    /// Loads the newest sound snapshot of a group. Each file is read once to check it, and its chunks again as they are asked
-    /// for. Memory: one chunk.
+    /// Loads a group's newest valid snapshot. The file is read once to verify it, and its chunks again on demand.
     ///
     /// # Errors
-    /// What the disk says.
+    /// If the disk reports an error.
     pub fn load(&self, group: GroupId) -> Result<Loaded, SnapshotError> {
         let mut rejected = Vec::new();
         for last_index in self.kept(group)? {
@@ -200,15 +198,15 @@ impl Snapshots {
         Ok(Loaded { snapshot: None, rejected })
     }
 
-    /// Reads a snapshot file once and checks that it is what was written.
+    /// Reads a snapshot file once and verifies its checksums.
     ///
     /// # Errors
-    /// [`SnapshotError::Corrupt`] if it is not; what the disk says.
+    /// [`SnapshotError::Corrupt`] if the file is corrupt, or a disk error.
     pub fn verify(&self, group: GroupId, last_index: u64) -> Result<(), SnapshotError> {
         self.chunks(group, last_index).map(|_| ())
     }
 
-    /// Keeps a corrupt file as evidence, out of the way of those that count as kept.
+    /// Renames a corrupt file, which keeps it for diagnosis but out of use.
     fn set_aside(&self, name: String, what: String) -> Result<Rejected, SnapshotError> {
         self.disk.rename(&name, &format!("{name}.bad"))?;
         self.synced(self.disk.sync_dir())?;
@@ -218,7 +216,7 @@ impl Snapshots {
     /// The last indices of a group's snapshots, newest first. With two of them, the log may be purged through the second.
     ///
     /// # Errors
-    /// What the disk says.
+    /// If the disk reports an error.
     pub fn kept(&self, group: GroupId) -> Result<Vec<u64>, SnapshotError> {
         let mut kept: Vec<u64> = self.disk.list()?.iter().filter_map(|name| last_index(name, group)).collect();
         kept.sort_unstable_by(|one, other| other.cmp(one));
@@ -228,7 +226,7 @@ impl Snapshots {
     /// Removes the snapshots of a group that end before an index.
     ///
     /// # Errors
-    /// What the disk says.
+    /// If the disk reports an error.
     pub fn remove_before(&self, group: GroupId, index: u64) -> Result<(), SnapshotError> {
         for older in self.kept(group)?.into_iter().filter(|last| *last < index) {
             self.disk.remove(&name(group, older))?;
@@ -236,10 +234,10 @@ impl Snapshots {
         self.synced(self.disk.sync_dir())
     }
 
-    /// Removes all snapshots of a group that is gone, corrupt ones too.
+    /// Removes all snapshots of a destroyed group, including corrupt ones.
     ///
     /// # Errors
-    /// What the disk says.
+    /// If the disk reports an error.
     pub fn remove_all(&self, group: GroupId) -> Result<(), SnapshotError> {
         let of_group =
             |name: &&String| last_index(name.trim_end_matches(".bad").trim_end_matches(".tmp"), group).is_some();
@@ -257,13 +255,13 @@ impl Snapshots {
     }
 }
 
-/// A snapshot being written. Dropped before it is [kept](Draft::keep), it leaves nothing.
+/// A snapshot being written. Dropping it before [`Draft::keep`] removes its file.
 pub struct Draft {
     snapshots: Snapshots,
     temporary: String,
     name: String,
     header: Header,
-    /// `None` once it is kept.
+    /// The open file; `None` once the snapshot is complete.
     file: Option<Hashing>,
 }
 
@@ -282,7 +280,7 @@ impl Draft {
         self.file.as_mut().expect("it is not kept yet").push(chunk)
     }
 
-    /// Puts it in its place, durably; of the older ones, the newest stays.
+    /// Completes the snapshot durably, and removes all older ones but the newest.
     ///
     /// # Errors
     /// See [`SnapshotError`]. A sync that fails also ends the node.
