@@ -19,52 +19,47 @@ use crate::catalog::roster::{Configured, NodeInfo, NodeStanding, Recover};
 use crate::types::founding::Founding;
 use crate::types::group::Group;
 
-/// A stored command of the meta group, by format version.
-#[derive(Clone, Debug, PartialEq, Encode, Decode)]
-pub enum MetaCommand {
-    /// The first format.
-    V1(MetaCommandV1),
-}
-
-impl MetaCommand {
-    /// Returns true if the command changes a tenant's catalog.
-    pub(crate) fn is_change(&self) -> bool {
-        matches!(self, MetaCommand::V1(MetaCommandV1 { op: MetaOp::Change(_), .. }))
-    }
-}
-
 /// An operation, with its time and the leader under which it was proposed.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
-pub struct MetaCommandV1 {
+pub struct MetaCommand {
     /// Cluster time at the proposer.
     pub now: Timestamp,
-    /// Leader that proposed it; `apply` refuses another's.
+    /// The leader that proposed the command. `apply` refuses the command if another leader wrote its entry.
     pub leader: Leader,
     /// The operation to apply.
     pub op: MetaOp,
 }
 
-/// The commands.
+impl MetaCommand {
+    /// Returns true if the command changes a tenant's catalog.
+    pub(crate) fn is_change(&self) -> bool {
+        matches!(self.op, MetaOp::Change(_))
+    }
+}
+
+/// An operation on the meta group's state.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub enum MetaOp {
-    /// The first entry of a cluster: what is fixed for its whole life.
+    /// Create the cluster with its permanent parameters. This is the first command of a cluster.
     Found(Founding),
     /// Change a tenant's catalog. The entry's index is the revision.
     Change(catalog::Command),
     /// Open accounts of global caps; each shard is granted its first share. An account that is open already only takes the timetable.
     Open(Vec<Opened>),
-    /// Book what a shard reports, and grant what it wishes.
+    /// Record a shard's escrow reports, and grant the units that it asks for.
     Settle {
+        /// The generation of the shard. Reports of any other than the current generation are ignored.
+        generation: u64,
         /// The reporting shard.
         shard: ShardId,
-        /// Its totals.
+        /// The shard's totals, one report for each account.
         reports: Vec<EscrowReport>,
     },
-    /// End the periods that are over.
+    /// Close the accounts whose periods are over.
     EndPeriods,
-    /// Admit a node, or learn of another start of one.
+    /// Admit a new node, or record the restart of a known one.
     Enroll(NodeInfo),
-    /// Set what a group's members should be.
+    /// Set a group's target members and leader.
     Retarget {
         /// The group to change.
         group: Group,
@@ -74,12 +69,12 @@ pub enum MetaOp {
         learners: BTreeSet<u64>,
         /// The node that should lead.
         leader: Option<u64>,
-        /// An operator chose that node.
+        /// True if an operator chose the leader.
         pinned: bool,
     },
-    /// Book what a group's members are.
+    /// Record a group's current members.
     Configured(Configured),
-    /// Set what is meant to become of a node.
+    /// Set a node's intended state: up, draining or being removed.
     SetStanding {
         /// The node's id.
         node: u64,
@@ -93,47 +88,28 @@ pub enum MetaOp {
     },
     /// Give a node new replicas in place of those that it has given up.
     Replace {
-        /// The node's disk.
+        /// The id of the node's disk.
         disk: u128,
         /// The affected groups, each with the id up to which the node has given up its replicas.
         given_up: BTreeMap<Group, u64>,
     },
     /// Start a new generation of a group from its surviving replica. This is a fence.
     Recover(Recover),
-    /// As [`MetaOp::Settle`], of one generation of the shard: what another says is not booked. `Settle` is of the first.
-    SettleOf {
-        /// The generation of the shard.
-        generation: u64,
-        /// The reporting shard.
-        shard: ShardId,
-        /// Its totals.
-        reports: Vec<EscrowReport>,
-    },
-    /// Book the highest feature level that a node can.
+    /// Record the highest feature level that a node supports.
     Able {
-        /// The node's disk.
+        /// The id of the node's disk.
         disk: u128,
         /// The highest feature level that the node supports.
         level: Level,
     },
     /// Raise the feature level: entries after this one are applied at it.
     Level(Level),
-    /// Move the worth of a unit in each paced account.
+    /// Update the worth of a unit in each paced account.
     Pace,
 }
 
 /// An account to open, with its timetable if it is paced.
 pub type Opened = (AccountId, Terms, Option<Timetable>);
-
-impl MetaOp {
-    /// Books what one generation of a shard reports.
-    pub fn book_reports(generation: u64, shard: ShardId, reports: Vec<EscrowReport>) -> Self {
-        match generation {
-            0 => MetaOp::Settle { shard, reports },
-            _ => MetaOp::SettleOf { generation, shard, reports },
-        }
-    }
-}
 
 /// The result of applying a command.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
@@ -144,25 +120,25 @@ pub enum MetaOutcome {
     Refused(catalog::Refusal),
     /// The result of any other command: totals to send to shards.
     Notices(Vec<(ShardId, EscrowMessage)>),
-    /// Another leader's entry: nothing happened.
+    /// The command was proposed under another leader, and was ignored.
     WrongLeader,
     /// The result of an enrollment.
     Enrolled {
         /// The node's id.
         node: u64,
-        /// The id of its replica of the meta group.
+        /// The id of the node's replica of the meta group.
         replica: u64,
     },
     /// The roster change is not allowed. Nothing changed.
     Barred(String),
 }
 
-/// See [`MetaOutcome::Changed`].
+/// The result of a catalog change, with its effects on the ledger.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct Change {
     /// The result that the catalog returned.
     pub changed: catalog::Changed,
-    /// Totals that shards are to be told: limits were lowered, caps are gone.
+    /// The totals to send to shards, because limits were lowered or caps were removed.
     pub notices: Vec<(ShardId, EscrowMessage)>,
     /// Accounts whose limit is exceeded by what shards hold.
     pub over: Vec<AccountId>,
@@ -198,7 +174,7 @@ pub(crate) fn exclusion_patch(command: &catalog::Command) -> Option<&Value> {
     is_exclusion(command).then_some(patch)
 }
 
-/// A command as it travels.
+/// A meta command, shared between the leader, its log and its state machine.
 pub(crate) type Command = Arc<MetaCommand>;
 
 #[cfg(test)]
@@ -248,7 +224,7 @@ mod tests {
                 &[2, 1, 1, 2, 3, 100, 0, 2, 1, 0, 1, 0],
             ),
             (
-                MetaOp::Settle { shard: ShardId(5), reports: vec![report] },
+                MetaOp::Settle { generation: 0, shard: ShardId(5), reports: vec![report] },
                 &[3, 5, 1, 1, 2, 3, 10, 1, 2, 3, 8, 0, 5, 6, 1, 7, 16, 0],
             ),
             (MetaOp::EndPeriods, &[4]),
@@ -263,7 +239,7 @@ mod tests {
             (MetaOp::Replace { disk: 3, given_up: [(group, 9)].into() }, &[10, 3, 1, 1, 1, 9]),
             (MetaOp::Recover(recover), &[11, 1, 1, 1, 5, 2, 3, 4, 2, b'm', b'e']),
             (
-                MetaOp::book_reports(8, ShardId(5), vec![report]),
+                MetaOp::Settle { generation: 8, shard: ShardId(5), reports: vec![report] },
                 &[12, 8, 5, 1, 1, 2, 3, 10, 1, 2, 3, 8, 0, 5, 6, 1, 7, 16, 0],
             ),
             (MetaOp::Able { disk: 3, level: Level(2) }, &[13, 3, 2]),
@@ -272,7 +248,7 @@ mod tests {
         ];
         for (op, bytes) in golden {
             let leader = Leader { term: 7, replica: 3 };
-            let command = MetaCommand::V1(MetaCommandV1 { now: Timestamp(1), leader, op });
+            let command = MetaCommand { now: Timestamp(1), leader, op };
             let expected = [&[0, 2, 7, 3][..], bytes].concat();
             assert_eq!(codec::encode(&command), expected, "{command:?}");
             assert_eq!(codec::decode::<MetaCommand>("command", &expected).unwrap(), command);

@@ -12,7 +12,7 @@ use proffer_engine::time::Timestamp;
 use tokio::time::Instant;
 
 use super::MetaLeader;
-use crate::catalog::command::{Command, MetaCommand, MetaCommandV1, MetaOp, MetaOutcome};
+use crate::catalog::command::{Command, MetaCommand, MetaOp, MetaOutcome};
 use crate::catalog::period_opening::to_open;
 use crate::meta::job::{Part, Space};
 use crate::meta::membership_coordinator::PendingMembershipChange;
@@ -57,7 +57,7 @@ impl MetaLeader {
         Some((self.in_flight.iter().map(|(command, _)| Arc::clone(command)).collect(), leader))
     }
 
-    /// Returns true if it wants another batch though nothing is under way: a batch tries no more than an entry's worth.
+    /// Returns true if work is left for another batch although no entry is in flight. A batch tries at most one entry.
     pub(crate) fn wants_a_batch(&self) -> bool {
         self.may_propose() && (self.is_inbox_unread || self.has_unproposed())
     }
@@ -142,7 +142,7 @@ impl MetaLeader {
         self.quiet_until = Instant::now() + Duration::from_millis(OWN_RETRY_MS);
     }
 
-    /// The cluster's own: reports of shards, periods that begin and end, and the steps of pacing.
+    /// Adds the leader's own commands to the entry: shard reports, periods that begin or end, and pacing steps.
     pub(super) fn enqueue_own(&mut self, now: Timestamp, leader: Leader, space: &mut Space) {
         let is_quiet = Instant::now() < self.quiet_until;
         while space.is_left()
@@ -151,7 +151,7 @@ impl MetaLeader {
             // While the log takes nothing, reports are let go: the shards report again.
             if !is_quiet {
                 let part = Part::Settle(shard, reports.clone());
-                self.enqueue(MetaOp::book_reports(generation, shard, reports), part, now, leader, space);
+                self.enqueue(MetaOp::Settle { generation, shard, reports }, part, now, leader, space);
             }
         }
         let due = if is_quiet { Vec::new() } else { self.period_openings.due(now) };
@@ -207,7 +207,7 @@ impl MetaLeader {
     }
 
     pub(super) fn enqueue(&mut self, op: MetaOp, part: Part, now: Timestamp, leader: Leader, space: &mut Space) {
-        let command = Arc::new(MetaCommand::V1(MetaCommandV1 { now, leader, op }));
+        let command = Arc::new(MetaCommand { now, leader, op });
         space.take(codec::encode(&*command).len() + ENTRY_OVERHEAD_BYTES);
         self.in_flight.push((command, part));
     }

@@ -6,15 +6,15 @@
 //! footer = 0 u32, number of chunks u64, xxh3-128 of everything before it
 //! ```
 //!
-//! A file is written under a temporary name, synced, renamed, and the directory synced; only then do older ones go. Two are
-//! kept for each group. The whole-file hash is checked before a byte of it is used; a newest file that fails it is set aside
-//! under a name ending in `.bad`, the older one is used, and the caller is told.
+//! A file is written under a temporary name, synced and renamed, and its directory is synced. Only then are older files
+//! removed; each group keeps two. The whole file's hash is verified before use. If the newest file is corrupt, it gets
+//! the suffix `.bad`, the older one is used, and the caller is told.
 //!
 //! All calls block: make them on [`Pool::Bulk`](crate::ports::offload::Pool::Bulk).
 
 mod format;
 #[cfg(test)]
-mod fuzz;
+mod tests;
 
 use std::fmt;
 use std::sync::Arc;
@@ -32,7 +32,7 @@ use crate::types::limits::{SNAPSHOT_META_BYTES_MAX, SNAPSHOTS_KEPT};
 pub struct SnapshotInfo {
     /// The group whose state the snapshot holds.
     pub group: GroupId,
-    /// The last entry that is in it.
+    /// The index of the last log entry included in the snapshot.
     pub last_index: u64,
     /// Metadata that the writer stored alongside the state.
     pub meta: Vec<u8>,
@@ -40,19 +40,19 @@ pub struct SnapshotInfo {
     pub bytes: u64,
 }
 
-/// A snapshot whose file is what was written.
+/// A snapshot whose file has been verified.
 #[derive(Debug)]
 pub struct Snapshot {
     /// The description of the snapshot.
     pub info: SnapshotInfo,
-    /// Its chunks, read one at a time.
+    /// The snapshot's chunks, read one at a time.
     pub chunks: Chunks,
 }
 
-/// A file that is not what was written.
+/// A snapshot file that was skipped because it is corrupt.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rejected {
-    /// Its name; it is called that with `.bad` at the end now.
+    /// The file's original name. It now has the suffix `.bad`.
     pub name: String,
     /// A description of the defect.
     pub what: String,
@@ -67,33 +67,32 @@ impl fmt::Display for Rejected {
 /// The result of loading a group's snapshots.
 #[derive(Debug)]
 pub struct Loaded {
-    /// The newest sound snapshot; `None` if there is none.
+    /// The newest valid snapshot, if any.
     pub snapshot: Option<Snapshot>,
-    /// Newer files that were passed over. Not empty: say so loudly; the log must reach back to the snapshot that was loaded,
-    /// or to its beginning.
+    /// Newer files that were corrupt. The caller must report them, and its log must reach back to the loaded snapshot.
     pub rejected: Vec<Rejected>,
 }
 
 /// The reason why a snapshot could not be written or read.
 #[derive(Debug, thiserror::Error)]
 pub enum SnapshotError {
-    /// The disk failed or is full. The snapshots there were are still there.
+    /// The disk failed or is full. Existing snapshots are unaffected.
     #[error("snapshot: {0}")]
     Disk(#[from] DiskError),
-    /// More than may be kept.
+    /// A part of the snapshot exceeds its size limit.
     #[error("snapshot: {bytes} bytes of {what} are too many, at most {bytes_max} are allowed")]
     TooLarge {
         /// The part that is too large.
         what: &'static str,
-        /// Its size in bytes.
+        /// The size of the part in bytes.
         bytes: usize,
-        /// The limit.
+        /// The size limit in bytes.
         bytes_max: usize,
     },
-    /// A file is not what was written.
+    /// A snapshot file is corrupt.
     #[error("snapshot {name} is corrupt: {what}")]
     Corrupt {
-        /// The file.
+        /// The file's name.
         name: String,
         /// A description of the corruption.
         what: String,
@@ -114,10 +113,10 @@ impl fmt::Debug for Snapshots {
 }
 
 impl Snapshots {
-    /// Takes over a disk: what a crash left half written is removed.
+    /// Opens the snapshot store on a disk, and removes files that a crash left incomplete.
     ///
     /// # Errors
-    /// What the disk says.
+    /// If the disk reports an error.
     pub fn open(disk: Arc<dyn Disk>, fatal: Arc<dyn Fatal>) -> Result<Snapshots, SnapshotError> {
         for name in disk.list()?.iter().filter(|name| name.starts_with("snap-") && name.ends_with(".tmp")) {
             disk.remove(name)?;
@@ -125,10 +124,10 @@ impl Snapshots {
         Ok(Snapshots { disk, fatal })
     }
 
-    /// Writes a snapshot and returns once it is durable; of the older ones, the newest stays. Memory: one chunk.
+    /// Writes a snapshot durably, and removes all older ones but the newest. Holds one chunk in memory.
     ///
     /// # Errors
-    /// See [`SnapshotError`]; nothing of the attempt is left then. A sync that fails also ends the node.
+    /// See [`SnapshotError`]. The partial file is removed. A failed sync also terminates the node.
     pub fn write(
         &self,
         group: GroupId,
@@ -161,10 +160,10 @@ impl Snapshots {
         Ok(draft)
     }
 
-    /// The chunks of the snapshot that ends at an index, once its file is known to be sound.
+    /// Verifies the snapshot that ends at `last_index`, and returns its chunks.
     ///
     /// # Errors
-    /// [`SnapshotError::Corrupt`] if it is not; what the disk says.
+    /// [`SnapshotError::Corrupt`] if the file is corrupt, or a disk error.
     pub fn chunks(&self, group: GroupId, last_index: u64) -> Result<Chunks, SnapshotError> {
         let name = name(group, last_index);
         let (header, chunks, _) = format::open(&self.disk, &name)?;
@@ -175,11 +174,10 @@ impl Snapshots {
         Err(SnapshotError::Corrupt { name, what })
     }
 
-    /// Loads the newest sound snapshot of a group. Each file is read once to check it, and its chunks again as they are asked
-    /// for. Memory: one chunk.
+    /// Loads a group's newest valid snapshot. The file is read once to verify it, and its chunks again on demand.
     ///
     /// # Errors
-    /// What the disk says.
+    /// If the disk reports an error.
     pub fn load(&self, group: GroupId) -> Result<Loaded, SnapshotError> {
         let mut rejected = Vec::new();
         for last_index in self.kept(group)? {
@@ -200,15 +198,15 @@ impl Snapshots {
         Ok(Loaded { snapshot: None, rejected })
     }
 
-    /// Reads a snapshot file once and checks that it is what was written.
+    /// Reads a snapshot file once and verifies its checksums.
     ///
     /// # Errors
-    /// [`SnapshotError::Corrupt`] if it is not; what the disk says.
+    /// [`SnapshotError::Corrupt`] if the file is corrupt, or a disk error.
     pub fn verify(&self, group: GroupId, last_index: u64) -> Result<(), SnapshotError> {
         self.chunks(group, last_index).map(|_| ())
     }
 
-    /// Keeps a corrupt file as evidence, out of the way of those that count as kept.
+    /// Renames a corrupt file, which keeps it for diagnosis but out of use.
     fn set_aside(&self, name: String, what: String) -> Result<Rejected, SnapshotError> {
         self.disk.rename(&name, &format!("{name}.bad"))?;
         self.synced(self.disk.sync_dir())?;
@@ -218,7 +216,7 @@ impl Snapshots {
     /// The last indices of a group's snapshots, newest first. With two of them, the log may be purged through the second.
     ///
     /// # Errors
-    /// What the disk says.
+    /// If the disk reports an error.
     pub fn kept(&self, group: GroupId) -> Result<Vec<u64>, SnapshotError> {
         let mut kept: Vec<u64> = self.disk.list()?.iter().filter_map(|name| last_index(name, group)).collect();
         kept.sort_unstable_by(|one, other| other.cmp(one));
@@ -228,7 +226,7 @@ impl Snapshots {
     /// Removes the snapshots of a group that end before an index.
     ///
     /// # Errors
-    /// What the disk says.
+    /// If the disk reports an error.
     pub fn remove_before(&self, group: GroupId, index: u64) -> Result<(), SnapshotError> {
         for older in self.kept(group)?.into_iter().filter(|last| *last < index) {
             self.disk.remove(&name(group, older))?;
@@ -236,10 +234,10 @@ impl Snapshots {
         self.synced(self.disk.sync_dir())
     }
 
-    /// Removes all snapshots of a group that is gone, corrupt ones too.
+    /// Removes all snapshots of a destroyed group, including corrupt ones.
     ///
     /// # Errors
-    /// What the disk says.
+    /// If the disk reports an error.
     pub fn remove_all(&self, group: GroupId) -> Result<(), SnapshotError> {
         let of_group =
             |name: &&String| last_index(name.trim_end_matches(".bad").trim_end_matches(".tmp"), group).is_some();
@@ -257,13 +255,13 @@ impl Snapshots {
     }
 }
 
-/// A snapshot being written. Dropped before it is [kept](Draft::keep), it leaves nothing.
+/// A snapshot being written. Dropping it before [`Draft::keep`] removes its file.
 pub struct Draft {
     snapshots: Snapshots,
     temporary: String,
     name: String,
     header: Header,
-    /// `None` once it is kept.
+    /// The open file; `None` once the snapshot is complete.
     file: Option<Hashing>,
 }
 
@@ -282,7 +280,7 @@ impl Draft {
         self.file.as_mut().expect("it is not kept yet").push(chunk)
     }
 
-    /// Puts it in its place, durably; of the older ones, the newest stays.
+    /// Completes the snapshot durably, and removes all older ones but the newest.
     ///
     /// # Errors
     /// See [`SnapshotError`]. A sync that fails also ends the node.
@@ -326,142 +324,4 @@ fn last_index(file: &str, group: GroupId) -> Option<u64> {
 
 fn check_size(what: &'static str, bytes: usize, bytes_max: usize) -> Result<(), SnapshotError> {
     if bytes <= bytes_max { Ok(()) } else { Err(SnapshotError::TooLarge { what, bytes, bytes_max }) }
-}
-
-#[cfg(test)]
-mod tests {
-    use proptest::prelude::*;
-
-    use super::*;
-    use crate::ports::fatal::RecordedFatal;
-    use crate::ports::memory_disk::MemoryDisk;
-    use crate::types::limits::SNAPSHOT_CHUNK_BYTES_MAX;
-
-    const G: GroupId = GroupId(3);
-
-    fn snapshots() -> (Arc<MemoryDisk>, Arc<RecordedFatal>, Snapshots) {
-        let (disk, fatal) = (Arc::new(MemoryDisk::new()), Arc::new(RecordedFatal::default()));
-        let snapshots = Snapshots::open(Arc::clone(&disk) as Arc<dyn Disk>, Arc::clone(&fatal) as Arc<dyn Fatal>);
-        (disk, fatal, snapshots.unwrap())
-    }
-
-    fn state(of: u8) -> Vec<Vec<u8>> {
-        (1..5).map(|length| vec![of; length * 10]).collect()
-    }
-
-    /// Index and chunks of what is loaded.
-    fn loaded(snapshots: &Snapshots) -> Option<(u64, Vec<Vec<u8>>)> {
-        let snapshot = snapshots.load(G).unwrap().snapshot?;
-        Some((snapshot.info.last_index, snapshot.chunks.collect::<Result<_, _>>().unwrap()))
-    }
-
-    #[test]
-    fn the_newest_is_loaded_and_two_are_kept() {
-        let (disk, fatal, snapshots) = snapshots();
-        assert_eq!(loaded(&snapshots), None);
-        for index in [10, 20, 30] {
-            let info = snapshots.write(G, index, b"meta", state(index as u8)).unwrap();
-            assert_eq!(info.meta, b"meta");
-            assert_eq!(loaded(&snapshots), Some((index, state(index as u8))));
-        }
-        snapshots.write(GroupId(33), 5, b"", state(1)).unwrap();
-        assert_eq!(snapshots.kept(G).unwrap(), [30, 20]);
-        disk.cut_power(|_, _| 0);
-        assert_eq!(loaded(&snapshots), Some((30, state(30))));
-        snapshots.remove_all(G).unwrap();
-        assert_eq!(loaded(&snapshots), None);
-        assert_eq!(disk.list().unwrap().len(), 1, "the other group's stays");
-        assert_eq!(fatal.reasons(), [""; 0]);
-    }
-
-    #[test]
-    fn every_flipped_bit_of_the_newest_leads_to_the_older_one_and_is_reported() {
-        let (disk, _, snapshots) = snapshots();
-        snapshots.write(G, 10, b"old", state(1)).unwrap();
-        let bytes = snapshots.write(G, 20, b"new", state(2)).unwrap().bytes;
-        for bit in 0..bytes as usize * 8 {
-            let copy = Arc::new(disk.copy());
-            copy.flip(&name(G, 20), bit / 8, 1 << (bit % 8));
-            let rotten = Snapshots { disk: Arc::clone(&copy) as Arc<dyn Disk>, ..snapshots.clone() };
-            let loaded = rotten.load(G).unwrap();
-            assert_eq!(loaded.snapshot.unwrap().info.last_index, 10, "bit {bit}");
-            assert_eq!(loaded.rejected.len(), 1);
-            assert_eq!(rotten.kept(G).unwrap(), [10], "the corrupt one counts no more");
-        }
-    }
-
-    #[test]
-    fn nothing_sound_is_said_to_be_so() {
-        let (disk, _, snapshots) = snapshots();
-        snapshots.write(G, 10, b"", state(1)).unwrap();
-        snapshots.verify(G, 10).unwrap();
-        disk.truncate(&name(G, 10), 50).unwrap();
-        assert!(matches!(snapshots.verify(G, 10), Err(SnapshotError::Corrupt { .. })));
-        let loaded = snapshots.load(G).unwrap();
-        assert!(loaded.snapshot.is_none());
-        assert_eq!(loaded.rejected.len(), 1);
-    }
-
-    #[test]
-    fn a_power_cut_at_every_disk_call_leaves_the_old_or_the_new() {
-        let mut finished = false;
-        for calls in 0..40 {
-            for torn in [0, 7, usize::MAX] {
-                let (disk, _, snapshots) = snapshots();
-                snapshots.write(G, 10, b"", state(1)).unwrap();
-                snapshots.write(G, 20, b"", state(2)).unwrap();
-                disk.fail_after(calls);
-                let written = snapshots.write(G, 30, b"", state(3)).is_ok();
-                finished |= written;
-                disk.cut_power(|_, unsynced| unsynced.min(torn));
-                let snapshots = Snapshots::open(disk, Arc::new(RecordedFatal::default())).unwrap();
-                let found = loaded(&snapshots).unwrap();
-                assert!(found == (30, state(3)) || (!written && found == (20, state(2))), "after {calls} calls");
-            }
-        }
-        assert!(finished, "the last cuts came after the end");
-    }
-
-    #[test]
-    fn a_full_disk_costs_nothing_and_a_failed_sync_the_node() {
-        let (disk, fatal, snapshots) = snapshots();
-        snapshots.write(G, 10, b"", state(1)).unwrap();
-        disk.set_capacity(Some(300));
-        let error = snapshots.write(G, 20, b"", state(2)).unwrap_err();
-        assert!(matches!(error, SnapshotError::Disk(DiskError::Full { .. })), "{error}");
-        assert_eq!((disk.list().unwrap(), fatal.reasons().len()), (vec![name(G, 10)], 0));
-        disk.set_capacity(None);
-        disk.fail_sync_after(0);
-        snapshots.write(G, 20, b"", state(2)).unwrap_err();
-        assert_eq!(fatal.reasons().len(), 1);
-    }
-
-    #[test]
-    fn what_is_too_large_is_refused() {
-        let (disk, _, snapshots) = snapshots();
-        let meta = vec![0; SNAPSHOT_META_BYTES_MAX + 1];
-        assert!(matches!(snapshots.write(G, 1, &meta, []), Err(SnapshotError::TooLarge { .. })));
-        let chunk = vec![0; SNAPSHOT_CHUNK_BYTES_MAX + 1];
-        assert!(matches!(snapshots.write(G, 1, &[], [chunk]), Err(SnapshotError::TooLarge { .. })));
-        assert_eq!(disk.list().unwrap(), [""; 0]);
-    }
-
-    proptest! {
-        #[test]
-        fn arbitrary_files_are_rejected_without_panic(bytes in prop::collection::vec(any::<u8>(), 0..300), magic: bool) {
-            let (disk, _, snapshots) = snapshots();
-            disk.create(&name(G, 1)).unwrap();
-            let magic: &[u8] = if magic { b"PROFSNAP" } else { b"" };
-            disk.append(&name(G, 1), &[magic, &bytes].concat()).unwrap();
-            let loaded = snapshots.load(G).unwrap();
-            prop_assert!(loaded.snapshot.is_none() && loaded.rejected.len() == 1);
-        }
-
-        #[test]
-        fn any_chunks_come_back(chunks in prop::collection::vec(prop::collection::vec(any::<u8>(), 1..2_000), 0..20)) {
-            let (_, _, snapshots) = snapshots();
-            snapshots.write(G, 4, b"", chunks.clone()).unwrap();
-            prop_assert_eq!(loaded(&snapshots), Some((4, chunks)));
-        }
-    }
 }
