@@ -16,6 +16,7 @@
 //! | [`context`] | the node's shared state, the admitted request, each tenant's share of the node |
 //! | `gate` | authenticates, admits and times a call before its handler runs |
 //! | `handlers` | one folder for each subject, with its routes |
+//! | [`answers`] | the types of the answers that the command line reads |
 //! | `sites` | the routes that browsers call without a key |
 //! | `metrics`, `openapi` | the Prometheus page and the OpenAPI document |
 //! | [`server`] | the list of routes and the service around it |
@@ -24,6 +25,7 @@
 //! handler; nothing here knows of actors, Raft or files.
 
 pub mod admission;
+pub mod answers;
 pub mod auth;
 pub mod context;
 #[cfg(test)]

@@ -2,6 +2,8 @@
 //!
 //! Invariant: no response with a status of 400 or more leaves this crate without a problem document.
 
+use std::borrow::Cow;
+
 use axum::body::Body;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
@@ -9,7 +11,7 @@ use proffer_cluster::{Error, Outcome};
 use proffer_engine::catalog::Refusal;
 use proffer_engine::fields::fault::Fault;
 use proffer_engine::profile::apply::refunds::OrderError;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 /// The reason why a request was not answered as asked.
 #[derive(Clone, Debug, PartialEq)]
@@ -103,7 +105,7 @@ pub enum Problem {
 }
 
 /// A line of a bulk body with what is wrong with it.
-#[derive(Clone, Debug, PartialEq, schemars::JsonSchema, Serialize)]
+#[derive(Clone, Debug, PartialEq, schemars::JsonSchema, Serialize, Deserialize)]
 pub struct BadLine {
     /// In a body of several kinds: which.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -115,7 +117,7 @@ pub struct BadLine {
 }
 
 /// A fault as problem documents write it.
-#[derive(Clone, Debug, PartialEq, schemars::JsonSchema, Serialize)]
+#[derive(Clone, Debug, PartialEq, schemars::JsonSchema, Serialize, Deserialize)]
 pub struct FaultDocument {
     /// JSON pointer (RFC 6901) into the body; for query and headers into `/query` and `/headers`.
     pub pointer: String,
@@ -324,17 +326,18 @@ impl Problem {
         self.retry_after_ms().is_some()
     }
 
-    fn document(&self) -> Document {
+    /// Returns the body of the response.
+    pub fn document(&self) -> Document {
         let mut document = Document {
-            type_uri: self.type_uri(),
-            title: self.title(),
+            type_uri: self.type_uri().into(),
+            title: self.title().into(),
             status: self.status().as_u16(),
             detail: self.detail(),
             retryable: self.retryable(),
             outcome: match self.outcome() {
-                Outcome::Applied => "applied",
-                Outcome::NotApplied => "notApplied",
-                Outcome::Unknown => "unknown",
+                Outcome::Applied => "applied".into(),
+                Outcome::NotApplied => "notApplied".into(),
+                Outcome::Unknown => "unknown".into(),
             },
             errors: Vec::new(),
             lines: Vec::new(),
@@ -377,27 +380,33 @@ impl Problem {
 }
 
 /// The members of a problem document.
-#[derive(schemars::JsonSchema, Serialize)]
+#[derive(schemars::JsonSchema, Serialize, Deserialize)]
 #[schemars(rename = "Problem")]
 pub struct Document {
     #[serde(rename = "type")]
-    type_uri: &'static str,
-    title: &'static str,
+    type_uri: Cow<'static, str>,
+    title: Cow<'static, str>,
     status: u16,
-    detail: String,
-    retryable: bool,
+    /// A sentence about this occurrence of the problem.
+    pub detail: String,
+    /// True if the same request may succeed later.
+    pub retryable: bool,
+    /// Whether the request took effect.
     #[schemars(extend("enum" = ["applied", "notApplied", "unknown"]))]
-    outcome: &'static str,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    errors: Vec<FaultDocument>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    lines: Vec<BadLine>,
+    pub outcome: Cow<'static, str>,
+    /// The faults of the request.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub errors: Vec<FaultDocument>,
+    /// The refused lines of a bulk body.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lines: Vec<BadLine>,
     #[serde(skip_serializing_if = "Option::is_none")]
     line: Option<usize>,
     #[serde(skip_serializing_if = "Option::is_none")]
     column: Option<usize>,
+    /// Number of items of a bulk write that are known to be applied.
     #[serde(skip_serializing_if = "Option::is_none")]
-    applied: Option<usize>,
+    pub applied: Option<usize>,
 }
 
 impl IntoResponse for Problem {

@@ -13,8 +13,12 @@ use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
-use proffer_api::wire::value;
+use proffer_api::answers::{BadLine, Document, FaultDocument};
+use proffer_api::wire::value::{self, ANSWER_DEPTH_MAX};
+use proffer_engine::fields::fault::Faults;
+use proffer_engine::fields::record::Record;
 use rustls::CertificateError;
+use serde::Deserialize;
 use serde_json::Value;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -22,6 +26,8 @@ use crate::first_key::DEV_KEY;
 use crate::limits::{ANSWER_MAX, IMPORT_ANSWER_MAX};
 use crate::secrets::read_key;
 use crate::tls::trusting;
+
+const UNEXPECTED_ANSWER: &str = "the answer has an unexpected form (does the node run another version?)";
 
 /// The address of a node and the credentials for it.
 #[derive(Clone, Debug, clap::Args)]
@@ -81,23 +87,35 @@ pub struct Client {
     target: Target,
 }
 
-/// An answer that was no success: status and, where the body was one, the problem document.
+/// An answer with an error status.
 #[derive(Debug, thiserror::Error)]
-#[error("{status}: {}", .problem["detail"].as_str().or(.problem["title"].as_str()).unwrap_or("no problem document"))]
+#[error("{status}: {}", self.document().map_or("no problem document".to_owned(), |document| document.detail))]
 pub struct Problem {
     /// HTTP status.
     pub status: StatusCode,
-    /// RFC 9457 document, or null.
+    /// The body, usually an RFC 9457 document. Null if the body is not JSON.
     pub problem: Value,
 }
 
-/// Reads an answer. Where `serde_json` refuses a document that the node wrote, the node's own parser reads it.
+/// Parses an answer. Where `serde_json` refuses a document that the node wrote, the node's own parser reads it.
 fn read_json(bytes: &[u8]) -> anyhow::Result<Value> {
-    const DEPTH_MAX: usize = 128;
     serde_json::from_slice(bytes).or_else(|error| {
-        let read = value::read_nested(bytes, DEPTH_MAX).map_err(|_| error)?;
+        let read = value::read_nested(bytes, ANSWER_DEPTH_MAX).map_err(|_| error)?;
         Ok(serde_json::to_value(value::Json(&read))?)
     })
+}
+
+/// Reads an answer as one of the types in [`proffer_api::answers`].
+pub(crate) fn typed<'a, T: Deserialize<'a>>(answer: &'a Value) -> anyhow::Result<T> {
+    T::deserialize(answer).context(UNEXPECTED_ANSWER)
+}
+
+/// Reads an answer as the record that wrote it. Other members, such as an entity's `id` and `revision`, are ignored.
+pub(crate) fn record<T: Record>(answer: &Value) -> anyhow::Result<T> {
+    let mut members = answer.as_object().context(UNEXPECTED_ANSWER)?.clone();
+    members.retain(|name, _| T::MEMBERS.contains(&name.as_str()));
+    let value = value::read_nested(&serde_json::to_vec(&members)?, ANSWER_DEPTH_MAX).ok();
+    value.and_then(|value| T::read(&value, &mut Faults::new())).context(UNEXPECTED_ANSWER)
 }
 
 impl Problem {
@@ -105,31 +123,39 @@ impl Problem {
         Problem { status, problem: serde_json::from_slice(body).unwrap_or(Value::Null) }
     }
 
+    /// Returns the problem document, if the body is one.
+    pub fn document(&self) -> Option<Document> {
+        typed(&self.problem).ok()
+    }
+
     /// Returns true if the same call may succeed later.
     pub fn is_retryable(&self) -> bool {
-        self.problem["retryable"] == true
+        self.document().is_some_and(|document| document.retryable)
     }
 
-    /// Returns true if the call may have taken effect all the same.
+    /// Returns true if the call may have taken effect despite the error.
     pub fn is_in_doubt(&self) -> bool {
-        self.problem["outcome"] == "unknown"
+        self.document().is_some_and(|document| document.outcome == "unknown")
     }
 
-    /// The faults of one body, each as `pointer: detail`.
+    /// Returns the faults of the request, each as `pointer: detail`.
     pub fn faults(&self) -> Vec<String> {
-        listed(&self.problem["errors"])
+        self.document().into_iter().flat_map(|document| document.errors).map(describe).collect()
     }
 
-    /// The faults of a bulk body by line.
+    /// Returns the faults in the lines of a bulk body.
     pub fn line_faults(&self) -> Vec<LineFault> {
-        let lines = self.problem["lines"].as_array().into_iter().flatten();
-        lines
-            .flat_map(|bad| {
-                let line = bad["line"].as_u64().unwrap_or(1) as usize;
-                let kind = bad["kind"].as_str().map(str::to_owned);
-                listed(&bad["errors"]).into_iter().map(move |fault| LineFault { kind: kind.clone(), line, fault })
-            })
-            .collect()
+        let faults = |BadLine { kind, line, errors }| {
+            errors.into_iter().map(move |fault| LineFault { kind: kind.clone(), line, fault: describe(fault) })
+        };
+        self.document().into_iter().flat_map(|document| document.lines).flat_map(faults).collect()
+    }
+}
+
+#[cfg(test)]
+impl From<proffer_api::problem::Problem> for Problem {
+    fn from(problem: proffer_api::problem::Problem) -> Self {
+        Problem { status: problem.status(), problem: serde_json::json!(problem.document()) }
     }
 }
 
@@ -144,13 +170,8 @@ pub struct LineFault {
     pub fault: String,
 }
 
-fn listed(errors: &Value) -> Vec<String> {
-    let one = |fault: &Value| {
-        let pointer = fault["pointer"].as_str().unwrap_or_default();
-        let detail = fault["detail"].as_str().unwrap_or_default();
-        if pointer.is_empty() { detail.to_owned() } else { format!("{pointer}: {detail}") }
-    };
-    errors.as_array().into_iter().flatten().map(one).collect()
+fn describe(FaultDocument { pointer, detail }: FaultDocument) -> String {
+    if pointer.is_empty() { detail } else { format!("{pointer}: {detail}") }
 }
 
 /// Adds the likely remedy to the error of a call that got no answer.

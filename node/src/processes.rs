@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use hyper::Method;
+use proffer_api::answers::cluster::Status;
 use proffer_launcher::{Entrance, Process, cluster_node};
 use rustix::process::Signal;
 use serde_json::Value;
@@ -13,7 +14,7 @@ use tokio::net::TcpListener;
 use tokio::time::{Instant, sleep};
 
 use crate::cli::config::without_variables;
-use crate::client::{Client, Target};
+use crate::client::{Client, Target, typed};
 use crate::limits::{CLUSTER_POLL, CLUSTER_READY_MAX, CLUSTER_STOP_MAX};
 
 /// A node in a process of its own.
@@ -93,7 +94,7 @@ pub async fn wait_whole(client: &Client, nodes: usize, patience: Duration) -> an
     loop {
         let status = client.call(Method::GET, "/cluster/status", &Value::Null).await;
         if let Ok(status) = &status
-            && is_whole(status, nodes)
+            && is_whole(&typed(status)?, nodes)
         {
             return Ok(status.clone());
         }
@@ -107,10 +108,9 @@ pub async fn wait_whole(client: &Client, nodes: usize, patience: Duration) -> an
     }
 }
 
-fn is_whole(status: &Value, nodes: usize) -> bool {
-    let listed = status["nodes"].as_array().map_or(&[][..], Vec::as_slice);
-    let up = listed.iter().filter(|node| node["isUp"] == true).count();
-    status["isReady"] == true && listed.len() == nodes && up == nodes && (nodes < 3 || status["redundancy"] != "none")
+fn is_whole(status: &Status, nodes: usize) -> bool {
+    let are_all_up = status.nodes.len() == nodes && status.nodes.iter().all(|node| node.is_up);
+    status.is_ready && are_all_up && (nodes < 3 || status.redundancy != "none")
 }
 
 #[cfg(test)]
@@ -131,8 +131,14 @@ mod tests {
     #[test]
     fn a_cluster_is_whole_when_all_are_up_and_one_may_be_lost() {
         let status = |up: &[bool], redundancy: &str, ready: bool| {
-            let nodes: Vec<_> = up.iter().map(|up| json!({"isUp": up})).collect();
-            json!({"isReady": ready, "redundancy": redundancy, "nodes": nodes})
+            let node = |up| {
+                json!({"node": "n1", "peerAddress": "", "httpAddress": "", "zone": "", "standing": "up",
+                "isUp": up, "canWrite": true, "leads": 0, "replicas": 0})
+            };
+            let nodes: Vec<_> = up.iter().map(node).collect();
+            typed::<Status>(&json!({"cluster": "", "node": "n1", "isReady": ready, "reasons": [], "catalogRevision": 0,
+                "shards": 1, "redundancy": redundancy, "nodes": nodes}))
+            .unwrap()
         };
         assert!(is_whole(&status(&[true; 3], "one node", true), 3));
         assert!(is_whole(&status(&[true; 2], "none", true), 2));
@@ -141,9 +147,9 @@ mod tests {
             status(&[true; 3], "one node", false),
             status(&[true, true, false], "one node", true),
             status(&[true; 2], "one node", true),
-            json!({}),
+            status(&[], "none", false),
         ] {
-            assert!(!is_whole(&bad, 3), "{bad}");
+            assert!(!is_whole(&bad, 3), "{}", json!(bad));
         }
     }
 }

@@ -60,7 +60,7 @@ fn folders_of_the_cluster_import_only_earlier_ones() {
 fn folders_of_the_api_import_only_earlier_ones() {
     assert_order(
         "api",
-        "limits problem ids response spans wire tokens auth admission context gate handlers sites
+        "limits problem ids response spans wire tokens auth admission context gate handlers answers sites
          metrics openapi server",
     );
 }

@@ -6,6 +6,6 @@ pub(crate) mod customers;
 pub(crate) mod decisions;
 pub(crate) mod insights;
 mod lines;
-mod pages;
+pub(crate) mod pages;
 mod pausing;
 mod warnings;

@@ -9,6 +9,17 @@ use crate::context::request::RequestContext;
 use crate::limits::{PAGE_DEFAULT, PAGE_MAX};
 use crate::problem::Problem;
 
+/// One page of a list.
+#[derive(schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
+#[schemars(inline)]
+#[serde(rename_all = "camelCase")]
+pub struct PageOf<T> {
+    /// The items of this page.
+    pub items: Vec<T>,
+    /// Cursor of the next page; null on the last page.
+    pub next_cursor: Option<String>,
+}
+
 /// Returns the maximum number of items requested.
 ///
 /// # Errors

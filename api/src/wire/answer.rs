@@ -24,7 +24,7 @@ use crate::wire::pacing::PacingEntry;
 use crate::wire::value::{Computed, Json, Number, looks_like, round_score, round_significant};
 
 /// A whole answer.
-#[derive(Debug, schemars::JsonSchema, serde::Serialize)]
+#[derive(Debug, schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 #[schemars(rename = "RecommendAnswer")]
 #[serde(rename_all = "camelCase")]
 pub struct Answer<'a> {
@@ -55,53 +55,69 @@ pub struct Answer<'a> {
 }
 
 /// One proposition, at the length the flow asks for.
-#[derive(Debug, schemars::JsonSchema, serde::Serialize)]
+#[derive(Debug, schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 #[serde(untagged)]
 pub enum Entry<'a> {
     /// `responseFormat: compact`.
-    Compact(CompactEntry<'a>),
+    Compact(#[serde(borrow)] CompactEntry<'a>),
     /// `responseFormat: standard`.
     Standard(Box<StandardEntry<'a>>),
 }
 
 /// Ids, score and rank.
-#[derive(Debug, schemars::JsonSchema, serde::Serialize)]
-#[serde(rename_all = "camelCase")]
+#[derive(Debug, schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
+// A standard entry has all these members too, and must not be read as a compact one.
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[schemars(!deny_unknown_fields)]
 pub struct CompactEntry<'a> {
     offer_id: &'a str,
-    score: Number,
-    rank: usize,
+    /// Score of the offer.
+    pub score: Number,
+    /// Position in the answer, from 1.
+    pub rank: usize,
     creative_id: Option<&'a str>,
     placement_id: Option<&'a str>,
 }
 
 /// Everything.
-#[derive(Debug, schemars::JsonSchema, serde::Serialize)]
+#[derive(Debug, schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct StandardEntry<'a> {
-    offer_id: &'a str,
-    offer_name: &'a str,
-    score: Number,
-    rank: usize,
+    /// Id of the offer.
+    pub offer_id: &'a str,
+    /// Name of the offer.
+    pub offer_name: &'a str,
+    /// Score of the offer.
+    pub score: Number,
+    /// Position in the answer, from 1.
+    pub rank: usize,
     priority: u8,
+    #[serde(skip_deserializing)]
+    #[schemars(!skip_deserializing)]
     personalization: Personalization<'a>,
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none", skip_deserializing)]
+    #[schemars(!skip_deserializing)]
     properties: Option<Computed<'a>>,
     creative_id: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none", skip_deserializing)]
+    #[schemars(!skip_deserializing)]
     creative: Option<CreativeEntry<'a>>,
     placement_id: Option<&'a str>,
+    /// Key of the placement.
     #[serde(skip_serializing_if = "Option::is_none")]
-    placement: Option<&'a str>,
+    pub placement: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     activity: Option<&'a str>,
     short_desc: &'a str,
-    mandatory: bool,
-    fallback: bool,
+    /// True if the offer is proposed because it is mandatory.
+    pub mandatory: bool,
+    /// True if the offer is a fallback.
+    pub fallback: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     expires_at: Option<String>,
+    /// The factors of the score. Returned with `explain`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    explanation: Option<EntryExplanation<'a>>,
+    pub explanation: Option<EntryExplanation<'a>>,
 }
 
 #[derive(Debug, schemars::JsonSchema, serde::Serialize)]
@@ -142,7 +158,7 @@ impl Serialize for Content<'_> {
 }
 
 /// Computed fields by name, null where they could not be computed.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Personalization<'a>(Vec<(&'a str, &'a Value)>);
 
 impl Serialize for Personalization<'_> {
@@ -155,48 +171,60 @@ impl Serialize for Personalization<'_> {
     }
 }
 
-#[derive(Debug, schemars::JsonSchema, serde::Serialize)]
+/// The explanation of one proposition.
+#[derive(Debug, schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct EntryExplanation<'a> {
-    ranking_scores: RankingScores<'a>,
+pub struct EntryExplanation<'a> {
+    /// The factors of the score.
+    #[serde(borrow)]
+    pub ranking_scores: RankingScores<'a>,
 }
 
-#[derive(Debug, schemars::JsonSchema, serde::Serialize)]
+/// The factors of a score.
+#[derive(Debug, schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct RankingScores<'a> {
-    propensity: Number,
-    propensity_source: &'static str,
+pub struct RankingScores<'a> {
+    /// Estimated probability that the customer responds.
+    pub propensity: Number,
+    propensity_source: &'a str,
     #[serde(skip_serializing_if = "Option::is_none")]
     model: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     shadow: Option<Shadow<'a>>,
-    relevance: Number,
-    impact: Number,
-    emphasis: Number,
+    /// Relevance of the offer to the request.
+    pub relevance: Number,
+    /// Factor for the offer's business value.
+    pub impact: Number,
+    /// Factor for the offer's priority.
+    pub emphasis: Number,
     /// 1 + t.
     uplift: Number,
     /// The offer's effect.
     tau: Number,
+    /// Multiplier for how well the offer matches the customer.
     #[serde(rename = "match")]
-    matching: Number,
-    fatigue: Number,
-    boost: Number,
+    pub matching: Number,
+    /// Multiplier for earlier exposures to the offer.
+    pub fatigue: Number,
+    /// Multiplier from boosts.
+    pub boost: Number,
     weights: Weights,
     #[serde(skip_serializing_if = "Option::is_none")]
     optimized: Option<Number>,
+    /// The effect of a paced budget on the score.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pacing: Option<PacingEntry<'a>>,
+    pub pacing: Option<PacingEntry<'a>>,
 }
 
 /// The score that this customer would get from the model that scores other customers.
-#[derive(Debug, schemars::JsonSchema, serde::Serialize)]
+#[derive(Debug, schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Shadow<'a> {
     model: &'a str,
     propensity: Number,
 }
 
-#[derive(Debug, schemars::JsonSchema, serde::Serialize)]
+#[derive(Debug, schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Weights {
     propensity: Number,
@@ -207,7 +235,7 @@ struct Weights {
 }
 
 /// The result for one slot.
-#[derive(Debug, schemars::JsonSchema, serde::Serialize)]
+#[derive(Debug, schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct SlotEntry<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -216,19 +244,23 @@ pub struct SlotEntry<'a> {
     activity: Option<&'a str>,
     count: u32,
     fallback: bool,
-    empty: Option<&'static str>,
+    empty: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     funnel: Option<FunnelEntry>,
 }
 
 /// Number of offers left after each step.
-#[derive(Clone, Copy, Debug, schemars::JsonSchema, serde::Serialize)]
+#[derive(Clone, Copy, Debug, schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct FunnelEntry {
-    total_candidates: u32,
-    after_qualification: u32,
-    after_suppression: u32,
-    after_contact_policy: u32,
+    /// Offers that were considered.
+    pub total_candidates: u32,
+    /// Offers left after qualification.
+    pub after_qualification: u32,
+    /// Offers left after suppression.
+    pub after_suppression: u32,
+    /// Offers left after contact policies.
+    pub after_contact_policy: u32,
 }
 
 impl From<Funnel> for FunnelEntry {
@@ -243,7 +275,7 @@ impl From<Funnel> for FunnelEntry {
 }
 
 /// Details of how the decision was made.
-#[derive(Debug, schemars::JsonSchema, serde::Serialize)]
+#[derive(Debug, schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Meta<'a> {
     /// Number of offers left after each step.
@@ -253,7 +285,7 @@ pub struct Meta<'a> {
     pub degraded_scoring: bool,
     /// The reason why nothing is proposed, for requests that named no slots.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub empty: Option<&'static str>,
+    pub empty: Option<&'a str>,
     /// Held out.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub control_group: Option<bool>,
@@ -261,16 +293,16 @@ pub struct Meta<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub experiment: Option<Experiment<'a>>,
     /// An offer was passed over for want of units.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub budget_limited: bool,
     /// The reason why the response is degraded.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub degraded: Option<&'static str>,
+    pub degraded: Option<&'a str>,
     /// A repeated answer left out offers that may not be shown now.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub excluded: bool,
     /// The omitted offers, with the reasons.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub withdrawn: Vec<RemovedEntry<'a>>,
     /// With `trace`.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -278,10 +310,10 @@ pub struct Meta<'a> {
 }
 
 /// A customer's place in an experiment.
-#[derive(Debug, schemars::JsonSchema, serde::Serialize)]
+#[derive(Debug, schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 pub struct Experiment<'a> {
     key: &'a str,
-    arm: &'static str,
+    arm: &'a str,
 }
 
 impl<'a> From<&'a Arm> for Experiment<'a> {
@@ -291,7 +323,7 @@ impl<'a> From<&'a Arm> for Experiment<'a> {
 }
 
 /// The data that makes a decision repeatable: the same catalog, profile, request, instant and seed give the same bytes.
-#[derive(Debug, schemars::JsonSchema, serde::Serialize)]
+#[derive(Debug, schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Trace {
     /// Seed of the random draws, as 16 hex digits.
@@ -307,29 +339,32 @@ pub struct Trace {
 }
 
 /// Offers that are not in the answer.
-#[derive(Debug, schemars::JsonSchema, serde::Serialize)]
+#[derive(Debug, schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 pub struct RemovedList<'a> {
     /// The offers, each with its reason.
+    #[serde(borrow)]
     pub removed: Vec<RemovedEntry<'a>>,
     /// Attribute names that no profile has.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
 }
 
 /// The reason why an offer is not in the response.
-#[derive(Debug, schemars::JsonSchema, serde::Serialize)]
+#[derive(Debug, schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct RemovedEntry<'a> {
-    offer_id: &'a str,
+    /// Id of the offer.
+    pub offer_id: &'a str,
     offer_name: &'a str,
     /// The first stage that removed it.
-    pub stage: &'static str,
+    pub stage: &'a str,
     /// The id of the rule, policy or guardrail.
     pub rule_id: Option<&'a str>,
     /// The name of the rule, policy or cap, else a phrase.
     pub detail: Cow<'a, str>,
     /// The values that were compared, for the first 100 offers.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[serde(skip_serializing_if = "Vec::is_empty", skip_deserializing)]
+    #[schemars(!skip_deserializing)]
     pub compared: Vec<Compared<'a>>,
     /// The numbers behind the stage `paced`.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -51,6 +51,12 @@ impl serde::Serialize for NodeName {
     }
 }
 
+impl<'de> serde::Deserialize<'de> for NodeName {
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        NodeName::parse(&String::deserialize(deserializer)?).ok_or_else(|| serde::de::Error::custom(NO_NODE))
+    }
+}
+
 impl Field for NodeName {
     fn read(value: &Value, faults: &mut Faults) -> Option<Self> {
         let name = value.as_text().and_then(NodeName::parse);

@@ -11,7 +11,7 @@ use crate::wire::value::{Number, about, round_score};
 const DECIMALS_MAX: usize = 10;
 
 /// The score that ranks is `before − unitWorth`.
-#[derive(Debug, schemars::JsonSchema, serde::Serialize)]
+#[derive(Debug, schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct PacingEntry<'a> {
     /// The key of the paced cap. Of several, the one whose unit is worth most.
@@ -19,7 +19,7 @@ pub struct PacingEntry<'a> {
     /// The score before pacing.
     before: Number,
     /// The worth of one unit of each paced cap, together. Null while the budget is too far ahead of its plan.
-    unit_worth: Option<Number>,
+    pub unit_worth: Option<Number>,
     /// The same in one sentence.
     pub summary: String,
 }

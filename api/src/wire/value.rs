@@ -33,6 +33,21 @@ pub fn read_nested(bytes: &[u8], levels: usize) -> Result<Value, Problem> {
     read.map_err(|error| malformed(&error))
 }
 
+/// Maximum nesting of an answer, which wraps the documents that clients have sent.
+pub const ANSWER_DEPTH_MAX: usize = 128;
+
+/// A part of an answer that a client passes on as JSON, such as an entity of any kind.
+///
+/// Unlike `serde_json::Value`, it can be read whatever the names of its members are: `serde_json` reserves some.
+#[derive(Debug, serde::Deserialize)]
+pub struct Opaque(#[serde(deserialize_with = "read_opaque")] pub serde_json::Value);
+
+/// Reads the content of an [`Opaque`].
+pub(crate) fn read_opaque<'de, D: Deserializer<'de>>(deserializer: D) -> Result<serde_json::Value, D::Error> {
+    let value = Nested { left: ANSWER_DEPTH_MAX, most: ANSWER_DEPTH_MAX }.deserialize(deserializer)?;
+    serde_json::to_value(Json(&value)).map_err(D::Error::custom)
+}
+
 /// Estimates the memory that the values in JSON take once they are parsed, beside their texts. O(bytes), without allocating.
 pub fn parsed_bytes(json: &[u8]) -> usize {
     /// One node of a B-tree, which holds up to 11 members.
@@ -246,7 +261,7 @@ fn write<S: Serializer>(value: &Value, rounded: fn(f64) -> f64, serializer: S) -
 }
 
 /// A number that prints without a fraction when it is whole.
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Copy, Debug, PartialEq, serde::Deserialize)]
 pub struct Number(pub f64);
 
 /// Whole numbers up to here are exact in an `f64` and print as integers.

@@ -5,12 +5,12 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
 use clap::Subcommand;
-use proffer_api::wire::audit::{SignedHead, verify};
+use proffer_api::wire::audit::{AuditPage, SignedHead, verify};
 use proffer_api::wire::value;
 use proffer_engine::fields::fault::Faults;
 use proffer_engine::fields::record::Field;
 
-use crate::client::{Client, Target};
+use crate::client::{Client, Target, record};
 
 /// Arguments of `proffer audit`.
 #[derive(Debug, clap::Args)]
@@ -67,18 +67,18 @@ async fn export(client: &Client, after: Option<u64>) -> anyhow::Result<()> {
     let mut cursor = Some(after.unwrap_or_default().to_string());
     let mut next = after.map(|after| after + 1);
     while let Some(at) = cursor {
-        let page = client.get(&format!("/audit?cursor={at}")).await?;
+        let page: AuditPage = record(&client.get(&format!("/audit?cursor={at}")).await?)?;
         let mut out = std::io::stdout().lock();
-        for entry in page["items"].as_array().into_iter().flatten() {
-            let number = entry["number"].as_u64().context("an entry has no number")?;
+        for entry in page.items {
+            let number = entry.number;
             if let Some(next) = next.filter(|next| *next != number) {
                 let gone = number - 1;
                 bail!("entries {next} to {gone} are not kept any more: go on in a new file, with --after {gone}");
             }
             next = Some(number + 1);
-            writeln!(out, "{entry}")?;
+            writeln!(out, "{}", serde_json::to_string(&value::Json(&entry.write()))?)?;
         }
-        cursor = page["nextCursor"].as_str().map(str::to_owned);
+        cursor = page.next_cursor;
     }
     Ok(())
 }

@@ -2,10 +2,11 @@
 
 use std::io::Write as _;
 
-use serde_json::Value;
+use proffer_api::answers::{BudgetState, Budgets};
+use serde_json::json;
 
-use crate::cli::table::{fitted, new_table, text};
-use crate::client::{Client, Target};
+use crate::cli::table::{cell, fitted, new_table};
+use crate::client::{Client, Target, typed};
 
 /// Arguments of `proffer budgets`.
 #[derive(Debug, clap::Args)]
@@ -26,35 +27,33 @@ pub struct BudgetsArgs {
 /// When the node refuses.
 pub async fn run(args: BudgetsArgs) -> anyhow::Result<()> {
     let answer = Client::new(args.target)?.get(&format!("/budgets?limit={}", args.limit)).await?;
-    let shown = if args.json { answer.to_string() } else { describe(&answer) };
+    let shown = if args.json { answer.to_string() } else { describe(typed(&answer)?) };
     Ok(writeln!(std::io::stdout().lock(), "{shown}")?)
 }
 
-fn describe(answer: &Value) -> String {
-    let items = answer["items"].as_array().map_or(&[][..], Vec::as_slice);
+fn describe(Budgets { items, total, yesterday, unreachable_nodes }: Budgets<'_>) -> String {
     let mut table = new_table(&["offer", "cap", "used", "plan", "state", "outlook"]);
-    for item in items {
-        let used = format!("{} of {}", text(&item["used"]), text(&item["limit"]));
-        let state = match item["state"].as_str() {
-            Some("endsEarly") => "ends early".to_owned(),
-            Some("staysUnused") => "stays unused".to_owned(),
-            Some("onPlan") => "on plan".to_owned(),
-            _ => text(&item["state"]),
+    for item in &items {
+        let used = format!("{} of {}", json!(item.used), json!(item.limit));
+        let planned = cell(item.outlook.as_ref().map(|outlook| json!(outlook.planned)));
+        let state = match item.state {
+            BudgetState::EndsEarly => "ends early",
+            BudgetState::Exhausted => "exhausted",
+            BudgetState::StaysUnused => "stays unused",
+            BudgetState::OnPlan => "on plan",
         };
-        let [offer, cap, planned, summary] = ["offerName", "key", "planned", "summary"].map(|name| text(&item[name]));
-        table.add_row([offer, cap, used, planned, state, summary]);
+        table.add_row([item.offer_name, item.key, &used, &planned, state, &item.summary]);
     }
     let mut lines = vec![match items.len() {
         0 => "No active offer has a paced or an exhausted budget.".to_owned(),
         _ => fitted(table).to_string(),
     }];
-    if let Some(total) = answer["total"].as_u64().filter(|total| *total > items.len() as u64) {
+    if total > items.len() {
         lines.push(format!("These are the worst {} of {total}. --limit shows more.", items.len()));
     }
-    lines.extend(answer["yesterday"]["summary"].as_str().map(str::to_owned));
-    let unreachable = answer["unreachableNodes"].as_array().into_iter().flatten();
-    lines.extend(
-        unreachable.map(|node| format!("{} did not answer: yesterday's figure leaves its decisions out.", text(node))),
-    );
+    lines.extend(yesterday.map(|certificate| certificate.summary));
+    for node in unreachable_nodes {
+        lines.push(format!("{node} did not answer: yesterday's figure leaves its decisions out."));
+    }
     lines.join("\n")
 }

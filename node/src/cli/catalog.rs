@@ -7,11 +7,12 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, bail};
 use clap::Subcommand;
 use hyper::{Method, StatusCode};
+use proffer_api::answers::{ImportedCatalog, Opaque, PageOf};
 use proffer_engine::catalog::EntityKind;
 use serde_json::{Map, Value, json};
 
 use crate::cli::import::segment;
-use crate::client::{Client, Problem, Target};
+use crate::client::{Client, Problem, Target, typed};
 
 /// Arguments of `proffer catalog`.
 #[derive(Debug, clap::Args)]
@@ -76,7 +77,7 @@ pub async fn run(args: CatalogArgs) -> anyhow::Result<()> {
                 .post(&format!("/import?replace=true&wait=all&publish={publish}"), &serde_json::to_value(&catalog)?)
                 .await
                 .map_err(|error| with_line_faults(&file, error))?;
-            warn(&written);
+            warn(&typed(&written)?);
             for Change { id, .. } in changes.iter().filter(|change| !publish && change.kind == EntityKind::Flow) {
                 eprintln!(
                     "warning: the flow {id} is written and NOT LIVE: POST /api/v1/decision-flows/{id}/publish puts it in force"
@@ -121,13 +122,13 @@ async fn authored(client: &Client) -> anyhow::Result<Catalog> {
     for kind in EntityKind::ALL.iter().filter(|kind| **kind != EntityKind::SubCategory) {
         let mut cursor = Some(String::new());
         while let Some(after) = cursor {
-            let page = client.get(&format!("/{}?limit=1000{after}", kind.as_str())).await?;
-            for entity in page["items"].as_array().into_iter().flatten() {
+            let page: PageOf<Opaque> = typed(&client.get(&format!("/{}?limit=1000{after}", kind.as_str())).await?)?;
+            for Opaque(entity) in &page.items {
                 keep(*kind, entity);
                 let below = entity["subCategories"].as_array().into_iter().flatten();
                 below.for_each(|below| keep(EntityKind::SubCategory, below));
             }
-            cursor = page["nextCursor"].as_str().map(|next| format!("&cursor={}", segment(next)));
+            cursor = page.next_cursor.map(|next| format!("&cursor={}", segment(&next)));
         }
     }
     Ok(all)
@@ -146,22 +147,22 @@ struct Diff {
     changes: Vec<Change>,
     gone: Vec<Missing>,
     /// The answer of the dry run.
-    tried: Value,
+    tried: ImportedCatalog,
 }
 
 /// Lets the node try the file, and prints the differences.
 async fn diff(client: &Client, file: &Path, catalog: &Catalog, (prune, publish): (bool, bool)) -> anyhow::Result<Diff> {
     let path = format!("/import?replace=true&dryRun=true&publish={publish}");
     let tried = client.post(&path, &serde_json::to_value(catalog)?).await;
-    let tried = tried.map_err(|error| with_line_faults(file, error))?;
+    let mut tried: ImportedCatalog = typed(&tried.map_err(|error| with_line_faults(file, error))?)?;
     let mut changes = Vec::new();
-    for of in tried["kinds"].as_array().into_iter().flatten() {
-        let kind = of["kind"].as_str().and_then(EntityKind::parse).context("the node names an unknown kind")?;
-        changes.extend(of["changes"].as_array().into_iter().flatten().map(|change| Change {
+    for imported in &mut tried.kinds {
+        let kind = EntityKind::parse(&imported.kind).context("the node names an unknown kind")?;
+        changes.extend(imported.changes.drain(..).map(|change| Change {
             kind,
-            id: change["id"].as_str().unwrap_or_default().to_owned(),
-            before: change["before"].clone(),
-            after: change["after"].clone(),
+            id: change.id,
+            before: change.before,
+            after: change.after,
         }));
     }
     let here = authored(client).await?;
@@ -194,9 +195,8 @@ async fn check_deletions(client: &Client, gone: &[Missing]) -> anyhow::Result<()
 }
 
 /// Prints the warnings of an import.
-fn warn(answer: &Value) {
-    let kinds = answer["kinds"].as_array().into_iter().flatten();
-    for warning in kinds.filter_map(|of| of["warnings"].as_array()).flatten().filter_map(Value::as_str) {
+fn warn(answer: &ImportedCatalog) {
+    for warning in answer.kinds.iter().flat_map(|imported| &imported.warnings) {
         eprintln!("warning: {warning}");
     }
 }

@@ -8,11 +8,15 @@ use anyhow::Context;
 use clap::{Subcommand, ValueEnum};
 use form_urlencoded::Serializer;
 use hyper::{Method, StatusCode};
+use proffer_api::answers::cluster::{Done, Location, Recovered, Shards, Status};
+use proffer_api::answers::doctor::{Diagnosis, Replica};
+use proffer_api::answers::tenants;
+use proffer_api::wire::node::NodeName;
 use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
 
-use crate::cli::table;
-use crate::client::{Client, Problem, Target};
+use crate::cli::table::{cell, new_table};
+use crate::client::{Client, Problem, Target, typed};
 
 /// The pages for an operator whose cluster lacks a leader.
 const RUNBOOKS: &str =
@@ -166,23 +170,23 @@ impl ClusterCommand {
         }
     }
 
-    /// An answer to it, for people.
-    fn render(&self, answer: &Value) -> String {
-        match self {
-            ClusterCommand::Status => status(answer),
-            ClusterCommand::Shards => shards(answer),
+    /// Renders the answer to this command for people.
+    fn render(&self, answer: &Value) -> anyhow::Result<String> {
+        Ok(match self {
+            ClusterCommand::Status => status(&typed(answer)?),
+            ClusterCommand::Shards => shards(&typed(answer)?),
             ClusterCommand::Wait { .. } => "every replica has caught up, and no move is pending\n".to_owned(),
-            ClusterCommand::Doctor => diagnosis(answer),
-            ClusterCommand::Locate { .. } => location(answer),
-            ClusterCommand::Tenants => tenants(answer),
+            ClusterCommand::Doctor => diagnosis(&typed(answer)?),
+            ClusterCommand::Locate { .. } => location(&typed(answer)?),
+            ClusterCommand::Tenants => tenants(&typed(answer)?),
             ClusterCommand::AddTenant { name } => format!("created tenant {name}\n"),
             ClusterCommand::Drain { .. }
             | ClusterCommand::Undrain { .. }
             | ClusterCommand::Remove { .. }
             | ClusterCommand::Transfer { .. }
             | ClusterCommand::Recover { .. }
-            | ClusterCommand::Rebalance => format!("{}\n", table::text(&answer["message"])),
-        }
+            | ClusterCommand::Rebalance => format!("{}\n", typed::<Done>(answer)?.message),
+        })
     }
 }
 
@@ -200,12 +204,12 @@ pub async fn run(args: ClusterArgs) -> anyhow::Result<()> {
     };
     let mut out = std::io::stdout().lock();
     match args.output {
-        Output::Table => write!(out, "{}", args.command.render(&answer)),
+        Output::Table => write!(out, "{}", args.command.render(&answer)?),
         Output::Json => writeln!(out, "{}", serde_json::to_string_pretty(&answer)?),
     }
     .context("cannot write the answer")?;
     anyhow::ensure!(
-        answer["findings"].as_array().is_none_or(Vec::is_empty),
+        !matches!(args.command, ClusterCommand::Doctor) || typed::<Diagnosis>(&answer)?.findings.is_empty(),
         "the doctor found problems, which docs/operations/monitoring.md explains; {RUNBOOKS}"
     );
     Ok(())
@@ -221,9 +225,10 @@ async fn wait(client: &Client, path: &str, seconds: u32, nodes: usize) -> anyhow
         loop {
             match client.call(Method::GET, path, &Value::Null).await {
                 Ok(answer) => {
-                    reasons = answer["pending"].as_array().into_iter().flatten().map(table::text).collect();
+                    let Shards { shards, pending } = typed(&answer)?;
+                    reasons = pending;
                     // Every node holds a replica of the meta group, which is listed first.
-                    let members = answer["shards"][0]["lag"].as_object().map_or(0, |lags| lags.len());
+                    let members = shards.first().map_or(0, |meta| meta.lag.len());
                     if reasons.is_empty() && members >= nodes {
                         return Ok(answer);
                     } else if reasons.is_empty() {
@@ -254,144 +259,120 @@ fn with_runbooks(error: anyhow::Error) -> anyhow::Error {
     error
 }
 
-/// The nodes of an answer to `status`.
-pub fn status(answer: &Value) -> String {
-    let mut nodes = table::new_table(&["node", "zone", "clients", "nodes", "state", "leads", "replicas"]);
-    let listed = answer["nodes"].as_array().into_iter().flatten();
-    for node in listed {
-        let standing = table::text(&node["standing"]);
-        let fault =
-            if node["isUp"] == true { (node["canWrite"] == false).then_some("disk full") } else { Some("down") };
-        let state = match (fault, standing.as_str()) {
-            (None, _) => standing,
+/// Renders the state of the cluster and a table of its nodes.
+pub fn status(status: &Status) -> String {
+    let mut nodes = new_table(&["node", "zone", "clients", "nodes", "state", "leads", "replicas"]);
+    for node in &status.nodes {
+        let fault = if node.is_up { (!node.can_write).then_some("disk full") } else { Some("down") };
+        let state = match (fault, &*node.standing) {
+            (None, standing) => standing.to_owned(),
             (Some(fault), "up") => fault.to_owned(),
-            (Some(fault), _) => format!("{standing}, {fault}"),
+            (Some(fault), standing) => format!("{standing}, {fault}"),
         };
         nodes.add_row([
-            table::text(&node["node"]),
-            table::text(&node["zone"]),
-            table::text(&node["httpAddress"]),
-            table::text(&node["peerAddress"]),
+            node.node.to_string(),
+            node.zone.clone(),
+            node.http_address.clone(),
+            node.peer_address.clone(),
             state,
-            table::text(&node["leads"]),
-            table::text(&node["replicas"]),
+            node.leads.to_string(),
+            node.replicas.to_string(),
         ]);
     }
-    let mut out = String::new();
-    // Writing to a String cannot fail.
-    let _ = writeln!(
-        out,
-        "cluster {} · {} shards · redundancy: {}\ncatalog: revision {}, led by {}",
-        table::text(&answer["cluster"]),
-        table::text(&answer["shards"]),
-        table::text(&answer["redundancy"]),
-        table::text(&answer["catalogRevision"]),
-        answer["metaLeader"].as_str().unwrap_or("no node"),
+    let Status { cluster, shards, redundancy, catalog_revision, .. } = status;
+    let leader = status.meta_leader.map_or("no node".to_owned(), |node| node.to_string());
+    let mut out = format!(
+        "cluster {cluster} · {shards} shards · redundancy: {redundancy}\n\
+         catalog: revision {catalog_revision}, led by {leader}\n{nodes}\n"
     );
-    let _ = writeln!(out, "{nodes}");
-    for reason in answer["reasons"].as_array().into_iter().flatten() {
-        let _ = writeln!(out, "{} says: {}", table::text(&answer["node"]), table::text(reason));
+    // Writing to a String cannot fail.
+    for reason in &status.reasons {
+        let _ = writeln!(out, "{} says: {reason}", status.node);
     }
-    if !answer["reasons"][0].is_null() {
+    if !status.reasons.is_empty() {
         let _ = writeln!(out, "{RUNBOOKS}");
     }
     out
 }
 
-fn shards(answer: &Value) -> String {
-    let mut shards = table::new_table(&["shard", "leader", "term", "voters", "learners", "lag", "becoming"]);
-    let names = |list: &Value| {
-        let names: Vec<_> = list.as_array().into_iter().flatten().map(table::text).collect();
-        names.join(" ")
-    };
-    for shard in answer["shards"].as_array().into_iter().flatten() {
-        let target = &shard["target"];
-        let becoming = match (target.is_null(), names(&target["learners"]).as_str()) {
-            (true, _) => String::new(),
-            (false, "") => names(&target["voters"]),
-            (false, learners) => format!("{} + {learners}", names(&target["voters"])),
-        };
-        let lagging = shard["lag"].as_object().into_iter().flatten().filter(|(_, lag)| **lag != 0);
-        let lag = |(node, lag): (&String, &Value)| {
-            format!("{node}: {}", lag.as_u64().map_or("?".to_owned(), |lag| lag.to_string()))
-        };
-        shards.add_row([
-            table::text(&shard["shard"]),
-            shard["leader"].as_str().unwrap_or("none").to_owned(),
-            table::text(&shard["term"]),
-            names(&shard["voters"]),
-            names(&shard["learners"]),
-            lagging.map(lag).collect::<Vec<_>>().join(", "),
-            becoming,
+fn names<'a>(nodes: impl IntoIterator<Item = &'a NodeName>) -> String {
+    nodes.into_iter().map(NodeName::to_string).collect::<Vec<_>>().join(" ")
+}
+
+fn shards(Shards { shards, pending }: &Shards) -> String {
+    let mut table = new_table(&["shard", "leader", "term", "voters", "learners", "lag", "becoming"]);
+    for shard in shards {
+        let becoming = shard.target.as_ref().map(|target| match target.learners.is_empty() {
+            true => names(&target.voters),
+            false => format!("{} + {}", names(&target.voters), names(&target.learners)),
+        });
+        let lagging = shard.lag.iter().filter(|(_, lag)| **lag != Some(0));
+        let lags = lagging.map(|(node, lag)| format!("{node}: {}", lag.map_or("?".to_owned(), |lag| lag.to_string())));
+        table.add_row([
+            shard.shard.to_string(),
+            shard.leader.map_or("none".to_owned(), |node| node.to_string()),
+            shard.term.to_string(),
+            names(&shard.voters),
+            names(&shard.learners),
+            lags.collect::<Vec<_>>().join(", "),
+            cell(becoming),
         ]);
     }
-    let mut out = format!("{shards}\n");
-    if !answer["pending"][0].is_null() {
+    let mut out = format!("{table}\n");
+    if !pending.is_empty() {
         out.push_str("the cluster has not settled; `proffer cluster wait` returns when it has\n");
     }
-    for shard in answer["shards"].as_array().into_iter().flatten().filter(|shard| !shard["recovered"].is_null()) {
-        let recovered = &shard["recovered"];
-        // Writing to a String cannot fail.
-        let _ = writeln!(
-            out,
-            "shard {} was force-recovered by {} at {}: generation {}",
-            table::text(&shard["shard"]),
-            table::text(&recovered["by"]),
-            table::text(&recovered["at"]),
-            table::text(&recovered["generation"]),
-        );
+    for shard in shards {
+        if let Some(Recovered { generation, by, at }) = &shard.recovered {
+            // Writing to a String cannot fail.
+            let _ = writeln!(out, "shard {} was force-recovered by {by} at {at}: generation {generation}", shard.shard);
+        }
     }
     out
 }
 
-fn diagnosis(answer: &Value) -> String {
-    let each = |list: &Value| list.as_array().into_iter().flatten().cloned().collect::<Vec<_>>();
-    let mut nodes = table::new_table(&["node", "clock ahead", "disk free"]);
-    for node in each(&answer["nodes"]) {
-        let clock = node["clockAheadMs"].as_i64().map_or("?".to_owned(), |ms| format!("{ms} ms"));
-        let free = node["diskFreeBytes"].as_u64().map_or("?".to_owned(), |bytes| format!("{} MiB", bytes >> 20));
-        nodes.add_row([table::text(&node["node"]), clock, free]);
+fn diagnosis(diagnosis: &Diagnosis) -> String {
+    let mut nodes = new_table(&["node", "clock ahead", "disk free"]);
+    for node in &diagnosis.nodes {
+        let clock = node.clock_ahead_ms.map_or("?".to_owned(), |ms| format!("{ms} ms"));
+        let free = node.disk_free_bytes.map_or("?".to_owned(), |bytes| format!("{} MiB", bytes >> 20));
+        nodes.add_row([node.node.to_string(), clock, free]);
     }
-    let mut shards = table::new_table(&["shard", "after entry", "matching", "deviating", "not compared"]);
-    for shard in each(&answer["shards"]) {
-        let replicas = each(&shard["replicas"]);
-        let names = |is: &dyn Fn(&Value) -> bool| {
-            let names = replicas.iter().filter(|replica| is(replica)).map(|replica| table::text(&replica["node"]));
-            names.collect::<Vec<_>>().join(" ")
+    let mut shards = new_table(&["shard", "after entry", "matching", "deviating", "not compared"]);
+    for shard in &diagnosis.shards {
+        let nodes_where = |is: fn(&Replica) -> bool| {
+            names(shard.replicas.iter().filter(|replica| is(replica)).map(|replica| &replica.node))
         };
         shards.add_row([
-            table::text(&shard["shard"]),
-            table::text(&shard["entry"]),
-            names(&|replica| !replica["stateHash"].is_null() && replica["deviates"] == false),
-            names(&|replica| replica["deviates"] == true),
-            names(&|replica| replica["stateHash"].is_null()),
+            shard.shard.to_string(),
+            cell(shard.entry),
+            nodes_where(|replica| replica.state_hash.is_some() && !replica.deviates),
+            nodes_where(|replica| replica.deviates),
+            nodes_where(|replica| replica.state_hash.is_none()),
         ]);
     }
-    let findings = each(&answer["findings"]);
-    let mut out = format!("{nodes}\n{shards}\n");
-    // Writing to a String cannot fail.
-    let _ = match findings.is_empty() {
-        true => writeln!(out, "no problems found"),
-        false => findings.iter().try_for_each(|finding| writeln!(out, "{}", table::text(finding))),
+    let findings = match diagnosis.findings.is_empty() {
+        true => "no problems found".to_owned(),
+        false => diagnosis.findings.join("\n"),
     };
-    out
+    format!("{nodes}\n{shards}\n{findings}\n")
 }
 
-fn tenants(answer: &Value) -> String {
-    let mut tenants = table::new_table(&["tenant", "created", "keys"]);
-    for tenant in answer["items"].as_array().into_iter().flatten() {
-        tenants.add_row(["tenant", "createdAt", "apiKeys"].map(|member| table::text(&tenant[member])));
+fn tenants(tenants: &tenants::List) -> String {
+    let mut table = new_table(&["tenant", "created", "keys"]);
+    for tenant in &tenants.items {
+        table.add_row([&tenant.tenant, &tenant.created_at, &tenant.api_keys.to_string()]);
     }
-    format!("{tenants}\n")
+    format!("{table}\n")
 }
 
-fn location(answer: &Value) -> String {
-    let leader = match (answer["leader"].as_str(), answer["httpAddress"].as_str()) {
+fn location(location: &Location<'_>) -> String {
+    let leader = match (location.leader, &location.http_address) {
         (Some(node), Some(address)) => format!("led by {node} at {address}"),
         (Some(node), None) => format!("led by {node}"),
         (None, _) => "no leader".to_owned(),
     };
-    format!("shard {}, {leader}\n", table::text(&answer["shard"]))
+    format!("shard {}, {leader}\n", location.shard)
 }
 
 #[cfg(test)]
@@ -459,8 +440,11 @@ mod tests {
 
     #[test]
     fn only_an_unavailable_node_names_the_runbooks() {
-        for (status, names) in [(StatusCode::SERVICE_UNAVAILABLE, true), (StatusCode::FORBIDDEN, false)] {
-            let said = with_runbooks(Problem { status, problem: json!({"detail": "why"}) }.into()).to_string();
+        use proffer_api::problem::Problem::{Forbidden, Unavailable};
+        let outcome = proffer_cluster::Outcome::NotApplied;
+        let unavailable = Unavailable { message: "why".to_owned(), retry_after_ms: 1, outcome };
+        for (problem, names) in [(unavailable, true), (Forbidden("why".to_owned()), false)] {
+            let said = with_runbooks(Problem::from(problem).into()).to_string();
             assert!(said.contains("why") && said.contains("recovery.md") == names, "{said}");
         }
     }
@@ -468,18 +452,19 @@ mod tests {
     #[test]
     fn answers_are_tables() {
         let answer = json!({"cluster": "c0ffee", "node": "n1", "metaLeader": "n2", "catalogRevision": 9, "shards": 4,
-            "redundancy": "one node", "reasons": ["no leader for shard 3"], "nodes": [
+            "isReady": false, "redundancy": "one node", "reasons": ["no leader for shard 3"], "nodes": [
             {"node": "n1", "zone": "a", "httpAddress": "h:1", "peerAddress": "h:2", "standing": "up", "isUp": true, "canWrite": false, "leads": 3, "replicas": 5},
-            {"node": "n2", "zone": "b", "httpAddress": "i:1", "peerAddress": "i:2", "standing": "draining", "isUp": false, "leads": 0, "replicas": 2}]});
-        let said = status(&answer);
+            {"node": "n2", "zone": "b", "httpAddress": "i:1", "peerAddress": "i:2", "standing": "draining", "isUp": false, "canWrite": true, "leads": 0, "replicas": 2}]});
+        let said = status(&typed(&answer).unwrap());
         for part in
             ["one node", "led by n2", "draining, down", "disk full", "h:1", "no leader for shard 3", "recovery.md"]
         {
             assert!(said.contains(part), "{part}: {said}");
         }
-        let said = shards(&json!({"shards": [{"shard": "meta", "leader": null, "term": 4, "voters": ["n1"],
+        let answer = json!({"pending": [], "shards": [{"shard": "meta", "leader": null, "term": 4, "voters": ["n1"], "renewing": [],
             "learners": ["n2"], "lag": {"n1": 0, "n2": 70, "n3": null}, "target": {"voters": ["n1", "n2", "n3"], "learners": ["n4"]},
-            "recovered": {"generation": 2, "by": "admin of acme", "at": "2026-11-22T12:00:00Z"}}]}));
+            "recovered": {"generation": 2, "by": "admin of acme", "at": "2026-11-22T12:00:00Z"}}]});
+        let said = shards(&typed(&answer).unwrap());
         for part in [
             "meta",
             "none",
@@ -489,17 +474,20 @@ mod tests {
         ] {
             assert!(said.contains(part), "{part}: {said}");
         }
-        let said = diagnosis(&json!({
+        let answer = json!({
             "findings": ["n2 differs from the other replicas"],
-            "nodes": [{"node": "n1", "clockAheadMs": -2, "diskFreeBytes": 3 << 20}, {"node": "n4", "clockAheadMs": null}],
+            "nodes": [{"node": "n1", "answers": true, "clockAheadMs": -2, "diskFreeBytes": 3 << 20}, {"node": "n4", "answers": false, "clockAheadMs": null}],
             "shards": [{"shard": 3, "entry": 9, "replicas": [{"node": "n1", "stateHash": "ab", "deviates": false},
-                {"node": "n2", "stateHash": "cd", "deviates": true}, {"node": "n4", "stateHash": null, "deviates": false}]}]}));
+                {"node": "n2", "stateHash": "cd", "deviates": true}, {"node": "n4", "stateHash": null, "deviates": false}]}]});
+        let said = diagnosis(&typed(&answer).unwrap());
         for part in ["-2 ms", "3 MiB", "differs from the other replicas"] {
             assert!(said.contains(part), "{part}: {said}");
         }
         let row = said.lines().find(|line| line.contains('9')).unwrap();
         assert_eq!(row.split_whitespace().filter(|word| word.starts_with('n')).collect::<Vec<_>>(), ["n1", "n2", "n4"]);
-        assert_eq!(location(&json!({"shard": 3, "leader": "n1", "httpAddress": "h:1"})), "shard 3, led by n1 at h:1\n");
-        assert_eq!(location(&json!({"shard": 3, "leader": null})), "shard 3, no leader\n");
+        let answer = json!({"customerId": "ann", "shard": 3, "leader": "n1", "httpAddress": "h:1"});
+        assert_eq!(location(&typed(&answer).unwrap()), "shard 3, led by n1 at h:1\n");
+        let answer = json!({"customerId": "ann", "shard": 3, "leader": null});
+        assert_eq!(location(&typed(&answer).unwrap()), "shard 3, no leader\n");
     }
 }

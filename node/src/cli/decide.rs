@@ -2,11 +2,12 @@
 
 use std::io::Write;
 
+use proffer_api::answers::{Answer, WhyNot};
 use serde_json::{Map, Value, json};
 
 use crate::cli::import::segment;
 use crate::cli::table;
-use crate::client::{Client, Problem, Target};
+use crate::client::{Client, Problem, Target, typed};
 
 /// Arguments of `proffer decide`.
 #[derive(Debug, clap::Args)]
@@ -124,19 +125,20 @@ pub async fn run(args: DecideArgs) -> anyhow::Result<()> {
     if args.json {
         writeln!(out, "{}", serde_json::to_string_pretty(&answer)?)?;
     } else {
-        if args.why.is_some() {
-            let at = table::text(&answer["at"]).replacen('T', " at ", 1);
-            writeln!(out, "On {at}:")?;
-            for sentence in answer["summary"].as_array().into_iter().flatten() {
-                writeln!(out, "  {}", table::text(sentence))?;
+        let warnings = if args.why.is_some() {
+            let WhyNot { at, summary, warnings, .. } = typed(&answer)?;
+            writeln!(out, "On {}:", at.replacen('T', " at ", 1))?;
+            for sentence in summary {
+                writeln!(out, "  {sentence}")?;
             }
+            warnings
         } else {
+            let answer: Answer<'_> = typed(&answer)?;
             write!(out, "{}", table::decision(&client, &answer).await)?;
-        }
-        for warning in
-            answer["warnings"].as_array().or(answer["explanation"]["warnings"].as_array()).into_iter().flatten()
-        {
-            writeln!(out, "Warning: {}.", table::text(warning))?;
+            answer.explanation.map(|explanation| explanation.warnings).unwrap_or_default()
+        };
+        for warning in warnings {
+            writeln!(out, "Warning: {warning}.")?;
         }
         if is_unknown {
             writeln!(out, "{} had no profile: this is the decision for an unknown customer.", args.customer)?;

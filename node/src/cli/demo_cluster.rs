@@ -9,6 +9,7 @@ use tokio::time::sleep;
 
 use crate::bind;
 use crate::cli::{cluster, demo, serve};
+use crate::client::typed;
 use crate::compose::DEFAULT_SHARDS;
 use crate::demo::{coffee, visitors};
 use crate::first_key::DEV_KEY;
@@ -77,7 +78,7 @@ async fn show(args: &DemoClusterArgs, directory: &Path, nodes: &mut Vec<NodeProc
     let status = client.call(hyper::Method::GET, "/cluster/status", &serde_json::Value::Null).await?;
     let customer = members.first().and_then(|member| member["customerId"].as_str()).context("there are members")?;
     let mut out = std::io::stdout().lock();
-    writeln!(out, "{}", cluster::status(&status))?;
+    writeln!(out, "{}", cluster::status(&typed(&status)?))?;
     writeln!(
         out,
         "10 offers, {} members, loaded through {}. Ask any node.\nThey share the caps: an offer drops out on all of them when its cap is reached.\n",

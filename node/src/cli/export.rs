@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use clap::Subcommand;
+use proffer_api::answers::Opaque;
 use proffer_api::wire::opt_outs::ExportedLine;
 use proffer_cluster::client::opt_outs::ExportedOptOut;
 
@@ -49,7 +50,7 @@ pub async fn run(ExportArgs { command: ExportCommand::OptOuts { file }, target }
 /// Returns the number of lines.
 async fn write_opt_outs(client: &Client, to: impl Write) -> anyhow::Result<u64> {
     let (mut to, mut count) = (BufWriter::new(to), 0);
-    for_each(client, "/opt-outs", |line| {
+    for_each(client, "/opt-outs", |Opaque(line)| {
         count += 1;
         writeln!(to, "{line}")
     })

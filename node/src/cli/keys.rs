@@ -6,6 +6,7 @@ use anyhow::Context;
 use clap::Subcommand;
 use clap::builder::PossibleValuesParser;
 use hyper::Method;
+use proffer_api::answers::api_keys::{IssuedKey, List};
 use proffer_api::auth::key::KeyText;
 use proffer_cluster::ports::clock::Clock;
 use proffer_engine::catalog::Role;
@@ -14,7 +15,7 @@ use serde_json::{Value, json};
 use crate::adapters::clock::SystemClock;
 use crate::adapters::entropy::SystemEntropy;
 use crate::cli::table;
-use crate::client::{Client, Target};
+use crate::client::{Client, Target, typed};
 
 /// Arguments of `proffer keys`.
 #[derive(Debug, clap::Args)]
@@ -106,14 +107,14 @@ pub async fn run(args: KeysArgs) -> anyhow::Result<()> {
         Some((method, path, body)) => {
             let answer = Client::new(args.target)?.call(method, &path, &body).await?;
             match args.command {
-                KeysCommand::List => list(&answer),
+                KeysCommand::List => list(&typed(&answer)?),
                 KeysCommand::Revoke { id } => format!("{id} lets nobody in any more"),
                 KeysCommand::RevokeAdmins { of } => format!(
                     "revoked the admin keys of {of}, except those with the role operator or monitor\n\
                      next: proffer keys create NAME --role admin --of {of}, and check the other keys with it (docs/operations/keys.md)"
                 ),
                 KeysCommand::Draw | KeysCommand::Create { .. } | KeysCommand::Rotate { .. } => {
-                    table::text(&answer["key"])
+                    typed::<IssuedKey<'_>>(&answer)?.key.to_owned()
                 }
             }
         }
@@ -121,18 +122,17 @@ pub async fn run(args: KeysArgs) -> anyhow::Result<()> {
     writeln!(std::io::stdout().lock(), "{said}").context("cannot write the answer")
 }
 
-fn list(answer: &Value) -> String {
+fn list(list: &List<'_>) -> String {
     let mut keys = table::new_table(&["id", "name", "roles", "made", "secret since", "expires", "earlier ones until"]);
-    for key in answer["items"].as_array().into_iter().flatten() {
-        let roles: Vec<_> = key["roles"].as_array().into_iter().flatten().map(table::text).collect();
+    for key in &list.items {
         keys.add_row([
-            table::text(&key["id"]),
-            table::text(&key["name"]),
-            roles.join(" "),
-            table::text(&key["createdAt"]),
-            table::text(&key["rotatedAt"]),
-            table::text(&key["expiresAt"]),
-            table::text(&key["earlierUntil"]),
+            key.id,
+            key.name,
+            &key.roles.join(" "),
+            &key.created_at,
+            &key.rotated_at,
+            key.expires_at.as_deref().unwrap_or_default(),
+            key.earlier_until.as_deref().unwrap_or_default(),
         ]);
     }
     keys.to_string()
@@ -190,8 +190,9 @@ mod tests {
 
     #[test]
     fn a_list_shows_what_there_is_to_know() {
-        let said = list(&json!({"items": [{"id": "01k", "name": "shop", "roles": ["channel", "viewer"],
-            "createdAt": "A", "rotatedAt": "B", "expiresAt": null, "earlierUntil": "C"}]}));
+        let answer = json!({"items": [{"id": "01k", "name": "shop", "roles": ["channel", "viewer"],
+            "createdAt": "A", "rotatedAt": "B", "expiresAt": null, "earlierUntil": "C"}]});
+        let said = list(&typed(&answer).unwrap());
         for part in ["01k", "shop", "channel viewer", "A", "B", "C"] {
             assert!(said.contains(part), "{part}: {said}");
         }

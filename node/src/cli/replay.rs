@@ -4,9 +4,10 @@ use std::io::{Read, Write};
 use std::path::PathBuf;
 
 use anyhow::{Context, bail};
+use proffer_api::answers::traces::{Difference, Entry, Replayed};
 use serde_json::{Value, json};
 
-use crate::client::{Client, Target};
+use crate::client::{Client, Target, typed};
 
 /// Arguments of `proffer replay`.
 #[derive(Debug, clap::Args)]
@@ -39,27 +40,24 @@ pub async fn run(args: ReplayArgs) -> anyhow::Result<()> {
         trace_in(&std::fs::read_to_string(&path).with_context(|| args.trace.clone())?)
     } else {
         let kept = client.get(&format!("/traces/{}", args.trace)).await?;
-        kept["trace"].as_str().map(str::to_owned)
+        Some(typed::<Entry<'_>>(&kept)?.trace)
     };
     let Some(trace) = trace else { bail!("{} holds no trace", args.trace) };
     let answer = client.post("/replay", &json!({"trace": trace})).await?;
-    tell(&answer, &mut std::io::stdout().lock())
+    tell(&typed(&answer)?, &mut std::io::stdout().lock())
 }
 
-/// Says what was decided again; an error, if that is something else.
-fn tell(answer: &Value, out: &mut impl Write) -> anyhow::Result<()> {
-    let text = |member: &str| answer[member].as_str().unwrap_or("?").to_owned();
-    writeln!(out, "customer  {}", text("customerId"))?;
-    writeln!(out, "decided   {} under revision {}", text("decidedAt"), answer["revision"])?;
-    writeln!(out, "recorded  {}", text("recorded"))?;
-    writeln!(out, "replayed  {}", text("replayed"))?;
-    if answer["same"] == json!(true) {
-        writeln!(out, "the same bytes")?;
-        return Ok(());
+/// Prints the result of a replay. Fails if it differs from the recorded decision.
+fn tell(replay: &Replayed<'_>, out: &mut impl Write) -> anyhow::Result<()> {
+    writeln!(out, "customer  {}", replay.customer_id)?;
+    writeln!(out, "decided   {} under revision {}", replay.decided_at, replay.revision)?;
+    writeln!(out, "recorded  {}", replay.recorded)?;
+    writeln!(out, "replayed  {}", replay.replayed)?;
+    if replay.same {
+        return Ok(writeln!(out, "the same bytes")?);
     }
-    let at = &answer["difference"];
-    let part = |member: &str| at[member].as_str().unwrap_or("?").to_owned();
-    bail!("differs at {}: recorded {}, replayed {}", part("path"), part("recorded"), part("replayed"))
+    let Difference { path, recorded, replayed } = replay.difference.as_ref().context("differs at an unknown place")?;
+    bail!("differs at {path}: recorded {recorded}, replayed {replayed}")
 }
 
 #[cfg(test)]
@@ -69,12 +67,13 @@ mod tests {
     #[test]
     fn a_decision_that_comes_to_something_else_is_an_error_that_says_where_first() {
         let mut answer = json!({"same": false, "customerId": "ann", "recorded": "0a", "replayed": "0b",
+            "decidedAt": "", "seed": "", "revision": 1, "offers": [],
             "difference": {"path": "Decision/funnel", "recorded": "a: 1", "replayed": "a: 2"}});
         let mut out = Vec::new();
-        let error = tell(&answer, &mut out).expect_err("it differs").to_string();
+        let error = tell(&typed(&answer).unwrap(), &mut out).expect_err("it differs").to_string();
         assert_eq!(error, "differs at Decision/funnel: recorded a: 1, replayed a: 2");
         answer["same"] = json!(true);
-        tell(&answer, &mut out).expect("it is the same");
+        tell(&typed(&answer).unwrap(), &mut out).expect("it is the same");
         assert!(String::from_utf8_lossy(&out).ends_with("the same bytes\n"));
     }
 

@@ -1,12 +1,13 @@
 //! Answers as tables for people.
 
 use std::collections::BTreeMap;
-use std::fmt::Write;
+use std::fmt::{Display, Write};
 
 use comfy_table::{ColumnConstraint, ContentArrangement, Table, presets};
-use serde_json::Value;
+use proffer_api::answers::{Answer, Entry, Number, RemovedEntry};
+use proffer_engine::model::offer::Offer;
 
-use crate::client::Client;
+use crate::client::{Client, record};
 
 /// An empty table.
 pub fn new_table(header: &[&str]) -> Table {
@@ -33,44 +34,73 @@ pub(super) fn fitted(mut table: Table) -> Table {
     table
 }
 
-/// A value as a cell shows it: text without quotes, null as nothing.
-pub fn text(value: &Value) -> String {
-    match value.as_str() {
-        Some(text) => text.to_owned(),
-        None if value.is_null() => String::new(),
-        None => value.to_string(),
-    }
+/// Formats an optional value for a cell, which stays empty for `None`.
+pub(super) fn cell(value: Option<impl Display>) -> String {
+    value.map_or_else(String::new, |value| value.to_string())
 }
 
-fn number(value: &Value) -> String {
-    value.as_f64().map_or_else(String::new, |number| format!("{number:.3}"))
+fn number(Number(number): Number) -> String {
+    format!("{number:.3}")
 }
 
 /// Formats a factor that multiplies the score. 1 changes nothing, and is left out.
-fn modifier(value: &Value) -> String {
-    if value.as_f64() == Some(1.0) { String::new() } else { number(value) }
+fn modifier(factor: Number) -> String {
+    if factor == Number(1.0) { String::new() } else { number(factor) }
 }
 
 /// Most removed offers whose names are looked up for a table.
 const NAMES_MAX: usize = 100;
 
-/// A decision with its explanation: one row per proposition, the funnel, and why other offers are absent. Asks the node for
-/// the names of those, which an answer gives by id only; a name that cannot be had is left as its id.
-pub async fn decision(client: &Client, answer: &Value) -> String {
+/// Renders a decision with its explanation: the funnel, one row per proposition, and why other offers are absent.
+/// Asks the node for the names of the absent offers, and shows the id of an offer that it cannot read.
+pub async fn decision(client: &Client, answer: &Answer<'_>) -> String {
     let mut names = BTreeMap::new();
-    for id in removed(answer).filter_map(|entry| entry["offerId"].as_str()).take(NAMES_MAX) {
-        if let Ok(offer) = client.get(&format!("/offers/{id}")).await {
-            names.insert(id.to_owned(), text(&offer["name"]));
+    for entry in removed(answer).iter().take(NAMES_MAX) {
+        let offer = client.get(&format!("/offers/{}", entry.offer_id)).await;
+        if let Ok(offer) = offer.and_then(|offer| record::<Offer>(&offer)) {
+            names.insert(entry.offer_id.to_owned(), offer.name);
         }
     }
     render(answer, &names)
 }
 
-fn removed(answer: &Value) -> impl Iterator<Item = &Value> {
-    answer["explanation"]["removed"].as_array().into_iter().flatten()
+fn removed<'a>(answer: &'a Answer<'_>) -> &'a [RemovedEntry<'a>] {
+    answer.explanation.as_ref().map_or(&[], |explanation| &explanation.removed)
 }
 
-fn render(answer: &Value, names: &BTreeMap<String, String>) -> String {
+/// Returns the cells of one proposition.
+fn row(entry: &Entry<'_>) -> Vec<String> {
+    let (rank, offer, placement, score, explanation, how) = match entry {
+        Entry::Compact(entry) => (entry.rank, "", None, entry.score, None, "ranked"),
+        Entry::Standard(entry) => {
+            let how = match (entry.mandatory, entry.fallback) {
+                (true, _) => "mandatory",
+                (_, true) => "fallback",
+                _ => "ranked",
+            };
+            (entry.rank, entry.offer_name, entry.placement, entry.score, entry.explanation.as_ref(), how)
+        }
+    };
+    let factors = explanation.map(|explanation| &explanation.ranking_scores).map(|factors| {
+        let worth = factors.pacing.as_ref().and_then(|pacing| pacing.unit_worth);
+        [
+            number(factors.propensity),
+            number(factors.relevance),
+            number(factors.impact),
+            number(factors.emphasis),
+            modifier(factors.matching),
+            modifier(factors.fatigue),
+            modifier(factors.boost),
+            cell(worth.map(|Number(worth)| number(Number(-worth)))),
+        ]
+    });
+    let mut cells = vec![rank.to_string(), offer.to_owned(), cell(placement), number(score)];
+    cells.extend(factors.unwrap_or_default());
+    cells.push(how.to_owned());
+    cells
+}
+
+fn render(answer: &Answer<'_>, names: &BTreeMap<String, String>) -> String {
     let mut out = String::new();
     let mut table = new_table(&[
         "#",
@@ -87,53 +117,29 @@ fn render(answer: &Value, names: &BTreeMap<String, String>) -> String {
         "paced",
         "how",
     ]);
-    for decision in answer["decisions"].as_array().into_iter().flatten() {
-        let factors = &decision["explanation"]["rankingScores"];
-        let how = match (decision["mandatory"].as_bool(), decision["fallback"].as_bool()) {
-            (Some(true), _) => "mandatory",
-            (_, Some(true)) => "fallback",
-            _ => "ranked",
-        };
-        table.add_row([
-            text(&decision["rank"]),
-            text(&decision["offerName"]),
-            text(&decision["placement"]),
-            number(&decision["score"]),
-            number(&factors["propensity"]),
-            number(&factors["relevance"]),
-            number(&factors["impact"]),
-            number(&factors["emphasis"]),
-            modifier(&factors["match"]),
-            modifier(&factors["fatigue"]),
-            modifier(&factors["boost"]),
-            factors["pacing"]["unitWorth"].as_f64().map_or(String::new(), |worth| number(&(-worth).into())),
-            how.to_owned(),
-        ]);
-    }
-    let meta = &answer["meta"];
+    table.add_rows(answer.decisions.iter().map(row));
+    let funnel = answer.meta.funnel;
     // Writing to a String cannot fail.
     let _ = writeln!(
         out,
         "{} · flow {} v{}\n{} candidates → {} qualified → {} not suppressed → {} within contact policy → {} proposed",
-        text(&answer["customerId"]),
-        answer["decisionFlowKey"].as_str().unwrap_or("base"),
-        text(&answer["decisionFlowVersion"]),
-        text(&meta["totalCandidates"]),
-        text(&meta["afterQualification"]),
-        text(&meta["afterSuppression"]),
-        text(&meta["afterContactPolicy"]),
-        text(&answer["count"]),
+        answer.customer_id,
+        answer.decision_flow_key.unwrap_or("base"),
+        answer.decision_flow_version,
+        funnel.total_candidates,
+        funnel.after_qualification,
+        funnel.after_suppression,
+        funnel.after_contact_policy,
+        answer.count,
     );
     let _ = writeln!(out, "{}", fitted(table));
     let _ = writeln!(out, "P propensity · R relevance · I impact (business value) · E emphasis (priority)");
-    if removed(answer).next().is_some() {
+    if !removed(answer).is_empty() {
         let mut table = new_table(&["not proposed", "removed at", "why"]);
         for entry in removed(answer) {
-            let id = text(&entry["offerId"]);
-            let name = names.get(&id).cloned().unwrap_or(id);
-            let why = if entry["detail"].is_null() { &entry["ruleId"] } else { &entry["detail"] };
-            let paced = entry["pacing"]["summary"].as_str().map_or(String::new(), |summary| format!(": {summary}"));
-            table.add_row([name, text(&entry["stage"]), format!("{}{paced}", text(why))]);
+            let name = names.get(entry.offer_id).map_or(entry.offer_id, String::as_str);
+            let paced = cell(entry.pacing.as_ref().map(|pacing| format!(": {}", pacing.summary)));
+            table.add_row([name, entry.stage, &format!("{}{paced}", entry.detail)]);
         }
         let _ = writeln!(out, "{}", fitted(table));
     }
@@ -142,16 +148,36 @@ fn render(answer: &Value, names: &BTreeMap<String, String>) -> String {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
+    use crate::client::typed;
+
+    fn answer(decisions: Value, removed: Value) -> Value {
+        let meta = json!({"totalCandidates": 2, "afterQualification": 1, "afterSuppression": 1, "afterContactPolicy": 1,
+            "degradedScoring": false});
+        json!({"customerId": "ann", "decisionFlowVersion": 0, "count": 0, "decisions": decisions, "meta": meta,
+            "explanation": {"removed": removed}})
+    }
+
+    #[test]
+    fn a_standard_entry_is_not_read_as_a_compact_one() {
+        let entries = json!([{"offerId": "offer_1", "score": 1, "rank": 1},
+            {"offerId": "offer_2", "offerName": "\"Tea\"", "score": 0.5, "rank": 2, "priority": 50, "personalization": {"a": 1},
+                "shortDesc": "", "mandatory": false, "fallback": true}]);
+        let answer = answer(entries, json!([]));
+        let rows: Vec<_> =
+            typed::<Answer<'_>>(&answer).unwrap().decisions.iter().map(|entry| row(entry).join("|")).collect();
+        assert_eq!(rows, ["1|||1.000|||||||||ranked", "2|\"Tea\"||0.500|||||||||fallback"]);
+    }
 
     #[test]
     fn removed_offers_are_named_where_a_name_is_known_and_by_id_otherwise() {
-        let answer = json!({"customerId": "ann", "decisions": [], "meta": {}, "explanation": {"removed": [
-            {"offerId": "offer_1", "stage": "qualification", "ruleId": "rule_1", "detail": "adults"},
-            {"offerId": "offer_2", "stage": "rank"}]}});
-        let said = render(&answer, &BTreeMap::from([("offer_1".to_owned(), "Free delivery".to_owned())]));
+        let removed = json!([
+            {"offerId": "offer_1", "offerName": "", "stage": "qualification", "ruleId": "rule_1", "detail": "adults"},
+            {"offerId": "offer_2", "offerName": "", "stage": "rank", "detail": "lost a tie"}]);
+        let names = BTreeMap::from([("offer_1".to_owned(), "Free delivery".to_owned())]);
+        let said = render(&typed(&answer(json!([]), removed)).unwrap(), &names);
         assert!(said.contains("Free delivery") && said.contains("adults") && said.contains("offer_2"), "{said}");
         assert!(!said.contains("offer_1"), "{said}");
     }

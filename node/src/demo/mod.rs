@@ -2,10 +2,11 @@
 
 use anyhow::Context;
 use hyper::Method;
+use proffer_api::answers::{Answer, Entry, Opaque, PageOf, StandardEntry};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use crate::client::{Client, Problem};
+use crate::client::{Client, Problem, typed};
 use crate::limits::{LOAD_PATIENCE, LOAD_PAUSE};
 
 pub mod coffee;
@@ -31,8 +32,8 @@ async fn create(client: &Client, collection: &str, body: Value) -> anyhow::Resul
 
 /// The id of the entity that has the body's name.
 async fn find(client: &Client, collection: &str, body: &Value) -> anyhow::Result<Option<String>> {
-    let page = client.get(&format!("/{collection}?limit=1000")).await?;
-    let found = page["items"].as_array().into_iter().flatten().find(|entity| entity["name"] == body["name"]);
+    let page: PageOf<Opaque> = typed(&client.get(&format!("/{collection}?limit=1000")).await?)?;
+    let found = page.items.iter().map(|Opaque(entity)| entity).find(|entity| entity["name"] == body["name"]);
     Ok(found.and_then(|entity| entity["id"].as_str()).map(str::to_owned))
 }
 
@@ -67,18 +68,23 @@ async fn load_profiles(client: &Client, profiles: &[Value]) -> anyhow::Result<()
     Ok(())
 }
 
+/// Returns the propositions of an answer. No sample flow asks for the compact format.
+pub(crate) fn propositions<'a>(answer: &'a Answer<'_>) -> Vec<&'a StandardEntry<'a>> {
+    let standard = answer.decisions.iter().filter_map(|entry| match entry {
+        Entry::Standard(entry) => Some(&**entry),
+        Entry::Compact(_) => None,
+    });
+    standard.collect()
+}
+
 /// Records an outcome for one proposition of an answer.
-async fn respond(client: &Client, answer: &Value, rank: &Value, outcome: &str, key: &str) -> anyhow::Result<Value> {
-    client
-        .post(
-            "/respond",
-            &json!({
-                "customerId": answer["customerId"],
-                "recommendationId": answer["recommendationId"],
-                "rank": rank,
-                "outcome": outcome,
-                "idempotencyKey": key,
-            }),
-        )
-        .await
+async fn respond(client: &Client, answer: &Answer<'_>, rank: usize, outcome: &str, key: &str) -> anyhow::Result<Value> {
+    let body = json!({
+        "customerId": answer.customer_id,
+        "recommendationId": answer.recommendation_id,
+        "rank": rank,
+        "outcome": outcome,
+        "idempotencyKey": key,
+    });
+    client.post("/respond", &body).await
 }

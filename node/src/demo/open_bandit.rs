@@ -10,8 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::{Context, ensure};
 use serde_json::{Value, json};
 
-use super::{create, load_profiles, respond};
-use crate::client::Client;
+use super::{create, load_profiles, propositions, respond};
+use crate::client::{Client, typed};
 
 const ITEMS: &str = include_str!("../../data/open-bandit-men/items.csv");
 const ROWS: &str = include_str!("../../data/open-bandit-men/random.csv");
@@ -159,22 +159,23 @@ pub async fn replay(client: &Client, rows: usize, mut progress: impl FnMut(usize
     let mut replayed = Replayed::default();
     let mut shown: BTreeMap<(String, String), usize> = BTreeMap::new();
     for (index, visit) in visits()?.into_iter().take(rows).enumerate() {
-        let answer = client.post("/recommend", &request(&visit.customer)).await?;
-        let decisions = answer["decisions"].as_array().context("an answer has decisions")?;
-        let offers: BTreeSet<&str> = decisions.iter().filter_map(|decision| decision["offerId"].as_str()).collect();
-        ensure!(offers.len() == decisions.len(), "row {index}: an offer twice in one answer: {answer}");
+        let body = client.post("/recommend", &request(&visit.customer)).await?;
+        let answer = typed(&body)?;
+        let decisions = propositions(&answer);
+        let offers: BTreeSet<&str> = decisions.iter().map(|decision| decision.offer_id).collect();
+        ensure!(offers.len() == decisions.len(), "row {index}: an offer twice in one answer: {body}");
         replayed.propositions += decisions.len();
-        let here = decisions.iter().find(|decision| decision["placement"] == POSITIONS[visit.position]);
+        let here = decisions.iter().find(|decision| decision.placement == Some(POSITIONS[visit.position]));
         if let Some(decision) = here {
-            let name = decision["offerName"].as_str().unwrap_or_default().to_owned();
-            respond(client, &answer, &decision["rank"], "impression", &format!("row-{index}-seen")).await?;
+            let name = decision.offer_name.to_owned();
+            respond(client, &answer, decision.rank, "impression", &format!("row-{index}-seen")).await?;
             let times = shown.entry((visit.customer.clone(), name.clone())).or_default();
             *times += 1;
             ensure!(*times <= DAILY_CAP, "row {index}: {name} shown {times} times to {}", visit.customer);
             if name == format!("item {}", visit.item) {
                 replayed.matches += 1;
                 if visit.clicked {
-                    respond(client, &answer, &decision["rank"], "click", &format!("row-{index}-click")).await?;
+                    respond(client, &answer, decision.rank, "click", &format!("row-{index}-click")).await?;
                     replayed.clicks += 1;
                 }
             }

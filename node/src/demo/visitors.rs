@@ -7,9 +7,9 @@ use proffer_engine::time::DAY_MS;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use super::{coffee, create, respond, retrying};
+use super::{coffee, create, propositions, respond, retrying};
 use crate::adapters::clock::SystemClock;
-use crate::client::Client;
+use crate::client::{Client, typed};
 use crate::limits::{DEMO_FIRST_VISITS, DEMO_VISIT_PAUSE, DEMO_VISITORS};
 
 /// Seed of the visitors. They are other people than the members, whose caps stay unused.
@@ -73,18 +73,18 @@ async fn visit(client: &Client, number: usize) -> anyhow::Result<()> {
     client.put(&format!("/profiles/{customer}"), &profile).await?;
     let request = json!({"customerId": customer, "channel": channel, "decisionFlowKey": flow});
     let answer = client.post("/recommend", &request).await?;
-    let shown = &answer["decisions"][0];
+    let answer = typed(&answer)?;
     let buys = |one_in| coffee::draw(SEED, number, "buys").is_multiple_of(one_in);
     let mut purchase = json!({"customerId": customer, "outcome": "conversion", "conversionValue": 9, "idempotencyKey": format!("bought-{number}")});
-    let has_bought = if shown.is_null() {
+    let has_bought = if let Some(shown) = propositions(&answer).first() {
+        let decision = answer.recommendation_id;
+        respond(client, &answer, shown.rank, "impression", &format!("shown-{number}")).await?;
+        client.post("/release", &json!({"customerId": customer, "recommendationId": decision})).await?;
+        (purchase["recommendationId"], purchase["rank"]) = (json!(decision), json!(shown.rank));
+        buys(if shown.offer_name == FAVORITE { 3 } else { 10 })
+    } else {
         purchase["offerId"] = json!(FAVORITE);
         buys(20)
-    } else {
-        let decision = &answer["recommendationId"];
-        respond(client, &answer, &shown["rank"], "impression", &format!("shown-{number}")).await?;
-        client.post("/release", &json!({"customerId": customer, "recommendationId": decision})).await?;
-        (purchase["recommendationId"], purchase["rank"]) = (decision.clone(), shown["rank"].clone());
-        buys(if shown["offerName"] == FAVORITE { 3 } else { 10 })
     };
     if has_bought {
         client.post("/respond", &purchase).await?;

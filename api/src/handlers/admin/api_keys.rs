@@ -42,19 +42,24 @@ record! {
 }
 
 /// A key as lists show it.
-#[derive(schemars::JsonSchema, serde::Serialize)]
+#[derive(schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 #[schemars(rename = "ApiKey")]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Listed<'a> {
-    id: &'a str,
-    name: &'a str,
-    roles: Vec<&'static str>,
-    created_at: String,
+pub struct Listed<'a> {
+    /// Id of the key.
+    pub id: &'a str,
+    /// Name of the key.
+    pub name: &'a str,
+    /// Roles granted to the key.
+    pub roles: Vec<&'a str>,
+    /// Creation time of the key.
+    pub created_at: String,
     /// Time when the key's newest secret was created.
-    rotated_at: String,
-    expires_at: Option<String>,
+    pub rotated_at: String,
+    /// Expiry time of the newest secret; null if it never expires.
+    pub expires_at: Option<String>,
     /// Until when any of the secrets before works.
-    earlier_until: Option<String>,
+    pub earlier_until: Option<String>,
 }
 
 impl<'a> From<&'a ApiKey> for Listed<'a> {
@@ -71,17 +76,21 @@ impl<'a> From<&'a ApiKey> for Listed<'a> {
     }
 }
 
-#[derive(schemars::JsonSchema, serde::Serialize)]
+/// A tenant's API keys.
+#[derive(schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 #[schemars(rename = "ApiKeys")]
-pub(super) struct List<'a> {
-    items: Vec<Listed<'a>>,
+pub struct List<'a> {
+    /// The keys, without their secrets.
+    #[serde(borrow)]
+    pub items: Vec<Listed<'a>>,
 }
 
 /// The one answer that holds a whole key.
-#[derive(schemars::JsonSchema, serde::Serialize)]
-pub(super) struct IssuedKey<'a> {
+#[derive(schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
+pub struct IssuedKey<'a> {
     id: &'a str,
-    key: &'a str,
+    /// The key with its secret.
+    pub key: &'a str,
 }
 
 fn end(until: Timestamp) -> Option<String> {

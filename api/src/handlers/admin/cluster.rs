@@ -1,6 +1,8 @@
 //! `/cluster/…`: nodes, groups, and what operators do to them.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::fmt;
 use std::sync::Arc;
 
 use axum::http::StatusCode;
@@ -17,36 +19,54 @@ use crate::problem::Problem;
 use crate::response::json;
 use crate::wire::node::{NO_NODE, NodeName};
 
-#[derive(schemars::JsonSchema, serde::Serialize)]
+/// The state of the cluster, as one node sees it.
+#[derive(schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Status {
-    cluster: String,
+pub struct Status {
+    /// Id of the cluster.
+    pub cluster: String,
     /// The node that says all this.
-    node: NodeName,
-    is_ready: bool,
-    reasons: Vec<String>,
+    pub node: NodeName,
+    /// True if this node is ready to serve.
+    pub is_ready: bool,
+    /// The reasons why this node is not ready.
+    pub reasons: Vec<String>,
     /// A wrong setup that this node has seen in the last ten minutes, such as an undeclared proxy, and its remedy.
     notice: Option<String>,
-    catalog_revision: u64,
-    meta_leader: Option<NodeName>,
-    shards: u16,
-    redundancy: String,
-    nodes: Vec<Node>,
+    /// Catalog revision in force on this node.
+    pub catalog_revision: u64,
+    /// Leader of the catalog's Raft group.
+    pub meta_leader: Option<NodeName>,
+    /// Number of shards.
+    pub shards: u16,
+    /// Number of nodes that the cluster can lose, in words.
+    pub redundancy: String,
+    /// All nodes of the cluster.
+    pub nodes: Vec<Node>,
 }
 
-#[derive(schemars::JsonSchema, serde::Serialize)]
+/// A node of the cluster.
+#[derive(schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Node {
-    node: NodeName,
-    peer_address: String,
-    http_address: String,
-    zone: String,
-    standing: &'static str,
-    is_up: bool,
+pub struct Node {
+    /// Name of the node.
+    pub node: NodeName,
+    /// Address for other nodes.
+    pub peer_address: String,
+    /// Address for clients.
+    pub http_address: String,
+    /// Failure zone of the node.
+    pub zone: String,
+    /// `up`, `draining` or `removing`.
+    pub standing: Cow<'static, str>,
+    /// True if the node is reachable.
+    pub is_up: bool,
     /// False while the node's disk is full. Such a node does not count toward `redundancy`.
-    can_write: bool,
-    leads: usize,
-    replicas: usize,
+    pub can_write: bool,
+    /// Number of Raft groups that the node leads.
+    pub leads: usize,
+    /// Number of replicas on the node.
+    pub replicas: usize,
 }
 
 impl From<NodeReport> for Node {
@@ -57,9 +77,9 @@ impl From<NodeReport> for Node {
             http_address: report.http_address,
             zone: report.zone,
             standing: match report.standing {
-                NodeStanding::Up => "up",
-                NodeStanding::Draining => "draining",
-                NodeStanding::Removing => "removing",
+                NodeStanding::Up => "up".into(),
+                NodeStanding::Draining => "draining".into(),
+                NodeStanding::Removing => "removing".into(),
             },
             is_up: report.is_up,
             can_write: report.can_write,
@@ -69,52 +89,79 @@ impl From<NodeReport> for Node {
     }
 }
 
-#[derive(schemars::JsonSchema, serde::Serialize)]
-pub(super) struct Shards {
-    shards: Vec<Shard>,
+/// The Raft groups of the cluster.
+#[derive(schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
+pub struct Shards {
+    /// The catalog's group, then each shard's.
+    pub shards: Vec<Shard>,
     /// The reasons why the cluster has not settled. Empty when every replica has caught up and no move is pending.
-    pending: Vec<String>,
+    pub pending: Vec<String>,
 }
 
-#[derive(schemars::JsonSchema, serde::Serialize)]
-struct Shard {
-    shard: ShardName,
-    leader: Option<NodeName>,
-    term: u64,
-    voters: Vec<NodeName>,
-    learners: Vec<NodeName>,
+/// A Raft group and its members.
+#[derive(schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
+pub struct Shard {
+    /// Name of the group.
+    pub shard: ShardName,
+    /// The leader, if one is known.
+    pub leader: Option<NodeName>,
+    /// Current Raft term.
+    pub term: u64,
+    /// Nodes that vote.
+    pub voters: Vec<NodeName>,
+    /// Nodes that replicate the log without a vote.
+    pub learners: Vec<NodeName>,
     /// Voters that get a new replica in place of one that was given up.
     renewing: Vec<NodeName>,
     /// The number of log entries that each replica lacks, by node; null for a replica that does not answer. Empty if the leader does not answer.
-    lag: BTreeMap<String, Option<u64>>,
+    pub lag: BTreeMap<String, Option<u64>>,
     /// The target membership, until it is reached.
-    target: Option<Target>,
+    pub target: Option<Target>,
     /// Number of recoveries of the shard and the most recent one, if it was ever recovered.
     #[serde(skip_serializing_if = "Option::is_none")]
-    recovered: Option<Recovered>,
+    pub recovered: Option<Recovered>,
 }
 
-#[derive(schemars::JsonSchema, serde::Serialize)]
-struct Recovered {
-    generation: u64,
-    by: String,
-    at: String,
+/// The most recent forced recovery of a shard.
+#[derive(schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
+pub struct Recovered {
+    /// Number of recoveries so far.
+    pub generation: u64,
+    /// The operator who requested the recovery.
+    pub by: String,
+    /// Time of the recovery.
+    pub at: String,
 }
 
-#[derive(schemars::JsonSchema, serde::Serialize)]
+/// The name of a Raft group.
+#[derive(schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 #[serde(untagged)]
-pub(super) enum ShardName {
+pub enum ShardName {
+    /// A shard's number.
     Number(u16),
-    Meta(&'static str),
+    /// `meta`, the catalog's group.
+    Meta(Cow<'static, str>),
+}
+
+impl fmt::Display for ShardName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            ShardName::Number(number) => number.fmt(f),
+            ShardName::Meta(name) => name.fmt(f),
+        }
+    }
 }
 
 /// The catalog's group, as clients write it.
 pub const META: &str = "meta";
 
-#[derive(schemars::JsonSchema, serde::Serialize)]
-struct Target {
-    voters: Vec<NodeName>,
-    learners: Vec<NodeName>,
+/// The membership that a group is moving to.
+#[derive(schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
+pub struct Target {
+    /// Nodes that will vote.
+    pub voters: Vec<NodeName>,
+    /// Nodes that will replicate the log without a vote.
+    pub learners: Vec<NodeName>,
 }
 
 impl Shard {
@@ -123,7 +170,7 @@ impl Shard {
         let target =
             report.target.map(|(voters, learners)| Target { voters: names(voters), learners: names(learners) });
         Shard {
-            shard: report.shard.map_or(ShardName::Meta(META), |shard| ShardName::Number(shard.0)),
+            shard: report.shard.map_or(ShardName::Meta(META.into()), |shard| ShardName::Number(shard.0)),
             leader: report.leader.map(NodeName),
             term: report.term,
             voters: names(report.voters),
@@ -178,18 +225,24 @@ fn names(nodes: Vec<u64>) -> Vec<NodeName> {
     nodes.into_iter().map(NodeName).collect()
 }
 
-#[derive(schemars::JsonSchema, serde::Serialize)]
+/// The place of a customer's profile.
+#[derive(schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Location<'a> {
+pub struct Location<'a> {
     customer_id: &'a str,
-    shard: u16,
-    leader: Option<NodeName>,
-    http_address: Option<String>,
+    /// Number of the shard that stores the profile.
+    pub shard: u16,
+    /// Leader of the shard, if one is known.
+    pub leader: Option<NodeName>,
+    /// The leader's address for clients.
+    pub http_address: Option<String>,
 }
 
-#[derive(schemars::JsonSchema, serde::Serialize)]
-pub(super) struct Done {
-    message: String,
+/// The result of a cluster operation.
+#[derive(schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
+pub struct Done {
+    /// A sentence that says what was done.
+    pub message: String,
 }
 
 record! {

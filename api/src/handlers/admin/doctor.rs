@@ -13,42 +13,53 @@ use crate::limits::LAST_WORD;
 use crate::response::json;
 use crate::wire::node::NodeName;
 
-#[derive(schemars::JsonSchema, serde::Serialize)]
-pub(super) struct Diagnosis {
+/// The result of a health check of the cluster.
+#[derive(schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
+pub struct Diagnosis {
     /// The problems found, one sentence each.
-    findings: Vec<String>,
-    nodes: Vec<Node>,
+    pub findings: Vec<String>,
+    /// The clock and disk of each node.
+    pub nodes: Vec<Node>,
     /// Each with its replicas after one entry of its log.
-    shards: Vec<Shard>,
+    pub shards: Vec<Shard>,
 }
 
-#[derive(schemars::JsonSchema, serde::Serialize)]
+/// The clock and disk of a node.
+#[derive(schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 #[schemars(rename = "NodeCondition")]
 #[serde(rename_all = "camelCase")]
-struct Node {
-    node: NodeName,
+pub struct Node {
+    /// Name of the node.
+    pub node: NodeName,
     answers: bool,
     /// Milliseconds by which its clock is ahead of cluster time.
-    clock_ahead_ms: Option<i64>,
-    disk_free_bytes: Option<u64>,
+    pub clock_ahead_ms: Option<i64>,
+    /// Free space on the node's disk.
+    pub disk_free_bytes: Option<u64>,
 }
 
-#[derive(schemars::JsonSchema, serde::Serialize)]
+/// The replicas of a Raft group, compared at one log entry.
+#[derive(schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 #[schemars(rename = "ShardReplicas")]
-struct Shard {
-    shard: ShardName,
-    entry: Option<u64>,
-    replicas: Vec<Replica>,
+pub struct Shard {
+    /// Name of the group.
+    pub shard: ShardName,
+    /// Index of the log entry.
+    pub entry: Option<u64>,
+    /// The state of each replica after the entry.
+    pub replicas: Vec<Replica>,
 }
 
-#[derive(schemars::JsonSchema, serde::Serialize)]
+/// The state of one replica.
+#[derive(schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Replica {
-    node: NodeName,
+pub struct Replica {
+    /// The node that holds the replica.
+    pub node: NodeName,
     /// Hash of the replica's entire state. Null if the replica did not reach the log entry in time.
-    state_hash: Option<String>,
+    pub state_hash: Option<String>,
     /// True if most hold something else.
-    deviates: bool,
+    pub deviates: bool,
 }
 
 impl From<(u64, Option<Condition>)> for Node {
@@ -73,7 +84,7 @@ impl From<Comparison> for Shard {
         };
         Shard {
             shard: match comparison.group {
-                Group::Meta => ShardName::Meta(super::cluster::META),
+                Group::Meta => ShardName::Meta(super::cluster::META.into()),
                 Group::Shard(shard) => ShardName::Number(shard.0),
             },
             entry: comparison.index,

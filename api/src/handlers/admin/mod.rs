@@ -1,14 +1,14 @@
 //! Probes, API keys, the audit trail, tenants, quotas and the operation of the cluster.
 
-mod api_keys;
+pub(crate) mod api_keys;
 mod audit;
 mod backup;
 pub mod cluster;
-mod doctor;
+pub(crate) mod doctor;
 pub mod probes;
 mod quotas;
 mod session;
-mod tenants;
+pub(crate) mod tenants;
 
 use proffer_engine::fields::record::Field;
 

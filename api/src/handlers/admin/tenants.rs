@@ -21,19 +21,25 @@ record! {
     }
 }
 
-#[derive(schemars::JsonSchema, serde::Serialize)]
+/// The tenants of the cluster.
+#[derive(schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 #[schemars(rename = "Tenants")]
-pub(super) struct List {
-    items: Vec<Listed>,
+pub struct List {
+    /// All tenants.
+    pub items: Vec<Listed>,
 }
 
-#[derive(schemars::JsonSchema, serde::Serialize)]
+/// A tenant.
+#[derive(schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 #[schemars(rename = "Tenant")]
 #[serde(rename_all = "camelCase")]
-struct Listed {
-    tenant: String,
-    created_at: String,
-    api_keys: usize,
+pub struct Listed {
+    /// Name of the tenant.
+    pub tenant: String,
+    /// Creation time of the tenant.
+    pub created_at: String,
+    /// Number of the tenant's API keys.
+    pub api_keys: usize,
 }
 
 #[derive(schemars::JsonSchema, serde::Serialize)]

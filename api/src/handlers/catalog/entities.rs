@@ -15,7 +15,7 @@ use proffer_engine::value::Value;
 use crate::auth::access::{self, Content, READ, Route, Takes, WRITE, route, write};
 use crate::context::request::{HandlerResult, RequestContext};
 use crate::gate::Routes;
-use crate::handlers::pages::limit;
+use crate::handlers::pages::{PageOf, limit};
 use crate::handlers::warnings;
 use crate::ids::entity_id;
 use crate::problem::Problem;
@@ -150,15 +150,8 @@ pub fn page(ctx: &RequestContext, kind: EntityKind, category: Option<&str>) -> H
     };
     let page = ctx.view.catalog.list(kind, &filter);
     let page = page.map_err(|bad| Problem::invalid("/query/cursor", bad.to_string()))?;
-    let answer = List { items: page.items.iter().map(Json).collect(), next_cursor: page.next_cursor };
+    let answer = PageOf { items: page.items.iter().map(Json).collect(), next_cursor: page.next_cursor };
     Ok(json(StatusCode::OK, &answer))
-}
-
-#[derive(schemars::JsonSchema, serde::Serialize)]
-#[serde(rename_all = "camelCase")]
-struct List<'a> {
-    items: Vec<Json<'a>>,
-    next_cursor: Option<String>,
 }
 
 /// Makes a change and answers with the entity as it is then.

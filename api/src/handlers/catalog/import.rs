@@ -74,10 +74,12 @@ pub(crate) struct Batch {
     pub(crate) lines: Vec<Line>,
 }
 
-#[derive(Debug, Default, schemars::JsonSchema, serde::Serialize)]
+/// The result of importing the lines of one kind.
+#[derive(Debug, Default, schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Imported {
-    kind: String,
+pub struct Imported {
+    /// The kind of the lines.
+    pub kind: String,
     dry_run: bool,
     lines: usize,
     created: usize,
@@ -86,11 +88,11 @@ pub(super) struct Imported {
     /// Number of the updated lines that change nothing. They are not written.
     unchanged: usize,
     /// Dry runs only: the changes that the other lines would make. If there are very many, only the first are listed.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    changes: Vec<Change>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub changes: Vec<Change>,
     /// Things that are valid, and likely not what was meant.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    warnings: Vec<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
     /// The attributes and segments that the lines read.
     #[serde(skip)]
     reads: CustomerReads,
@@ -100,15 +102,18 @@ pub(super) struct Imported {
 }
 
 /// The change that a line would make.
-#[derive(Debug, schemars::JsonSchema, serde::Serialize)]
+#[derive(Debug, schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 #[schemars(rename = "ImportedChange")]
-struct Change {
+pub struct Change {
     line: usize,
-    id: String,
+    /// Id of the entity.
+    pub id: String,
     /// The members that would be other ones, as they are; null of what does not exist.
-    before: serde_json::Value,
+    #[serde(deserialize_with = "crate::wire::value::read_opaque")]
+    pub before: serde_json::Value,
     /// The same as they would be.
-    after: serde_json::Value,
+    #[serde(deserialize_with = "crate::wire::value::read_opaque")]
+    pub after: serde_json::Value,
 }
 
 /// The result of a dry run of a batch.
@@ -122,11 +127,13 @@ struct Tried {
     reads: CustomerReads,
 }
 
-#[derive(Debug, schemars::JsonSchema, serde::Serialize)]
+/// The result of importing several kinds.
+#[derive(Debug, schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct ImportedCatalog {
+pub struct ImportedCatalog {
     dry_run: bool,
-    kinds: Vec<Imported>,
+    /// The result for each kind.
+    pub kinds: Vec<Imported>,
 }
 
 /// `POST /api/v1/import/{kind}?dryRun=`: NDJSON of one kind.

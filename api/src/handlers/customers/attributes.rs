@@ -1,25 +1,26 @@
 //! `GET /attributes`.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use axum::http::StatusCode;
 
 use crate::context::request::{HandlerResult, RequestContext};
+use crate::handlers::pages::PageOf;
 use crate::response::json;
 
+/// A page of the attributes that a tenant's profiles have.
 #[derive(schemars::JsonSchema, serde::Serialize)]
-#[serde(rename_all = "camelCase")]
-pub(super) struct Attributes {
-    items: Vec<Attribute>,
-    next_cursor: Option<String>,
-}
+pub(super) struct Attributes(PageOf<Attribute>);
 
-#[derive(schemars::JsonSchema, serde::Serialize)]
-struct Attribute {
-    name: String,
+/// An attribute that at least one profile has.
+#[derive(Clone, schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
+pub struct Attribute {
+    /// Name of the attribute.
+    pub name: String,
     /// Numbers of profiles, by type: text, date, number, boolean, list, object.
-    types: BTreeMap<&'static str, u64>,
+    pub types: BTreeMap<Cow<'static, str>, u64>,
 }
 
 /// Lists a page of attributes by name. It reads every profile.
@@ -29,7 +30,7 @@ pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
     let next_cursor = counts.keys().next_back().filter(|_| has_more).cloned();
     let items = counts.into_iter().map(|(name, types)| Attribute {
         name,
-        types: types.into_iter().map(|(of_type, count)| (of_type.as_str(), count)).collect(),
+        types: types.into_iter().map(|(of_type, count)| (of_type.as_str().into(), count)).collect(),
     });
-    Ok(json(StatusCode::OK, &Attributes { items: items.collect(), next_cursor }))
+    Ok(json(StatusCode::OK, &Attributes(PageOf { items: items.collect(), next_cursor })))
 }

@@ -1,6 +1,6 @@
 //! Profiles of customers, their opt-outs, merges and exports.
 
-mod attributes;
+pub(crate) mod attributes;
 mod export;
 pub(super) mod preferences;
 pub(crate) mod profiles;

@@ -20,6 +20,7 @@ use crate::context::request::{HandlerResult, RequestContext, typed};
 use crate::handlers::customers::profiles::{
     OptOutEntry, customer, describe_opt_out, patch_and_read, patch_once, written_customer,
 };
+use crate::handlers::pages::PageOf;
 use crate::limits::EXCLUDES_MAX;
 use crate::problem::Problem;
 use crate::response::{json, no_content};
@@ -36,11 +37,7 @@ struct Preferences<'a> {
 
 /// A page of a tenant's opt-outs. It may be empty although more pages follow.
 #[derive(schemars::JsonSchema, serde::Serialize)]
-#[serde(rename_all = "camelCase")]
-pub(super) struct OptOutPage {
-    items: Vec<ExportedLine>,
-    next_cursor: Option<String>,
-}
+pub(super) struct OptOutPage(PageOf<ExportedLine>);
 
 /// `GET /opt-outs`. Leaves out opt-outs of deleted entities, which an import would refuse.
 pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
@@ -65,7 +62,7 @@ pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
             exported_at: exported_at.clone(),
         })
     });
-    Ok(json(StatusCode::OK, &OptOutPage { items: items.collect(), next_cursor: next.map(Listing::cursor) }))
+    Ok(json(StatusCode::OK, &OptOutPage(PageOf { items: items.collect(), next_cursor: next.map(Listing::cursor) })))
 }
 
 /// The route of one method.

@@ -7,9 +7,9 @@ mod events;
 mod orders;
 mod recommend;
 mod respond;
-mod traces;
+pub(crate) mod traces;
 mod what_if;
-mod why_not;
+pub(crate) mod why_not;
 
 use proffer_engine::fields::record::Field;
 

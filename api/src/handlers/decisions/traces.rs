@@ -29,27 +29,38 @@ record! {
     }
 }
 
-#[derive(schemars::JsonSchema, serde::Serialize)]
+/// The result of replaying a decision.
+#[derive(schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Replayed<'a> {
-    same: bool,
-    customer_id: &'a str,
-    decided_at: String,
+pub struct Replayed<'a> {
+    /// True if the replay gave the same bytes as the recorded decision.
+    pub same: bool,
+    /// Id of the customer.
+    pub customer_id: &'a str,
+    /// Time of the recorded decision.
+    pub decided_at: String,
     seed: String,
-    revision: u64,
+    /// Catalog revision of the recorded decision.
+    pub revision: u64,
     offers: Vec<&'a str>,
     /// XXH3-128 of the decision's bytes.
-    recorded: String,
-    replayed: String,
-    difference: Option<Difference>,
+    pub recorded: String,
+    /// XXH3-128 of the replayed decision's bytes.
+    pub replayed: String,
+    /// The first difference; null if there is none.
+    pub difference: Option<Difference>,
 }
 
-#[derive(schemars::JsonSchema, serde::Serialize)]
+/// A place where a replayed decision differs from the recorded one.
+#[derive(schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 #[schemars(rename = "ReplayedDifference")]
-struct Difference {
-    path: String,
-    recorded: String,
-    replayed: String,
+pub struct Difference {
+    /// Path of the value that differs.
+    pub path: String,
+    /// The value in the recorded decision.
+    pub recorded: String,
+    /// The value in the replayed decision.
+    pub replayed: String,
 }
 
 /// `POST /api/v1/replay`: decides again what a trace holds, under the catalog of then.
@@ -101,16 +112,17 @@ pub async fn replay(ctx: Arc<RequestContext>) -> HandlerResult {
     Ok(json(StatusCode::OK, &answer))
 }
 
-#[derive(schemars::JsonSchema, serde::Serialize)]
+/// A trace that a node keeps.
+#[derive(schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 #[schemars(rename = "KeptTrace")]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Entry<'a> {
+pub struct Entry<'a> {
     id: &'a str,
     customer_id: &'a str,
     decided_at: String,
     revision: u64,
     /// The signed record, for `replay` and `what-if`.
-    trace: String,
+    pub trace: String,
 }
 
 /// A traced decision in brief. Names are those of the current catalog, and null for what was deleted since.

@@ -43,9 +43,9 @@ pub(super) const ASKED: [&str; 10] = [
 const WHERE: [&str; 7] = ["at", "channel", "channelId", "placement", "decisionFlowKey", "locale", "currency"];
 
 /// The answer.
-#[derive(Debug, schemars::JsonSchema, serde::Serialize)]
+#[derive(Debug, schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct WhyNot<'a> {
+pub struct WhyNot<'a> {
     customer_id: &'a str,
     offer_id: &'a str,
     decision_flow_key: Option<&'a str>,
@@ -53,17 +53,17 @@ pub(super) struct WhyNot<'a> {
     /// True if a recommend would answer with it now.
     proposed: bool,
     /// Each time that it would.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     decisions: Vec<Entry<'a>>,
     /// The first thing that keeps it from being proposed.
     removed: Option<RemovedEntry<'a>>,
     /// The instant of the decision, in the tenant's time zone.
-    at: String,
+    pub at: String,
     /// The answer in sentences.
-    summary: Vec<String>,
+    pub summary: Vec<String>,
     /// Attribute names that no profile has.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    warnings: Vec<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
     meta: FunnelEntry,
 }
 

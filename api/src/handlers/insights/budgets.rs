@@ -1,5 +1,6 @@
 //! `GET /budgets`: the paced and the exhausted budgets, and yesterday's certificate.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -20,43 +21,50 @@ use crate::response::json;
 use crate::wire::node::NodeName;
 use crate::wire::value::{Number, about, round_score, round_significant};
 
-#[derive(schemars::JsonSchema, serde::Serialize)]
+/// The paced and the exhausted budgets of a tenant.
+#[derive(schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Budgets<'a> {
+pub struct Budgets<'a> {
     /// The first `limit` budgets, worst first.
-    items: Vec<BudgetEntry<'a>>,
+    #[serde(borrow)]
+    pub items: Vec<BudgetEntry<'a>>,
     /// The number of all paced and exhausted budgets of active offers.
-    total: usize,
+    pub total: usize,
     /// Null if yesterday had no paced budget, or none of its decisions was a sample.
-    yesterday: Option<Certificate>,
+    pub yesterday: Option<Certificate>,
     /// Nodes that did not answer. The certificate leaves their decisions out.
-    unreachable_nodes: Vec<NodeName>,
+    pub unreachable_nodes: Vec<NodeName>,
 }
 
 /// One global cap in its current period.
-#[derive(schemars::JsonSchema, serde::Serialize)]
+#[derive(schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct BudgetEntry<'a> {
+pub struct BudgetEntry<'a> {
     offer_id: &'a str,
-    offer_name: &'a str,
-    key: &'a str,
+    /// Name of the offer.
+    pub offer_name: &'a str,
+    /// Key of the cap.
+    pub key: &'a str,
     /// Money is in currency units, everything else in counts.
-    unit: &'static str,
-    limit: Number,
+    unit: &'a str,
+    /// The amount that the period allows.
+    pub limit: Number,
     /// Reserved and spent.
-    used: Number,
-    state: BudgetState,
+    pub used: Number,
+    /// How spending compares with the plan.
+    pub state: BudgetState,
     /// Absent for a budget that is not paced.
     #[serde(flatten)]
-    outlook: Option<Outlook>,
+    pub outlook: Option<Outlook>,
     /// The state in one sentence.
-    summary: String,
+    pub summary: String,
 }
 
 /// The state of a budget. The worst comes first.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, schemars::JsonSchema, serde::Serialize)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "camelCase")]
-enum BudgetState {
+#[expect(missing_docs, reason = "with documented variants, the schema would no longer be a plain enum")]
+pub enum BudgetState {
     EndsEarly,
     Exhausted,
     StaysUnused,
@@ -75,14 +83,14 @@ impl BudgetState {
 }
 
 /// The prospects of a paced budget.
-#[derive(Clone, schemars::JsonSchema, serde::Serialize)]
+#[derive(Clone, schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 #[schemars(rename = "BudgetOutlook")]
 #[serde(rename_all = "camelCase")]
-struct Outlook {
+pub struct Outlook {
     /// `value` or `even`.
-    pacing: &'static str,
+    pacing: Cow<'static, str>,
     /// The amount that the plan allows by now.
-    planned: Number,
+    pub planned: Number,
     /// The score that one more counted action would bring. Decisions subtract it.
     unit_worth: Number,
     /// The time at which the last unit went, or goes at the recent pace. Null if some will be left over.
@@ -114,9 +122,9 @@ struct PacingPoint {
 }
 
 /// Yesterday's earnings beside the most that anybody could have earned with the paced budgets. Amounts are sums of scores.
-#[derive(schemars::JsonSchema, serde::Serialize)]
+#[derive(schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Certificate {
+pub struct Certificate {
     decisions: u64,
     /// The decisions that were ranked again.
     samples: u64,
@@ -128,7 +136,8 @@ struct Certificate {
     share: Number,
     /// True if the bound is loose, so that the true share may be much higher.
     at_least: bool,
-    summary: String,
+    /// The comparison in words.
+    pub summary: String,
 }
 
 /// Returns an amount of a cap as it is shown: money in currency units.
@@ -145,7 +154,7 @@ impl Outlook {
     fn new(cap: &CapDefinition, pacer: &Pacer, now: Timestamp) -> Self {
         let outlook = pacer.outlook(now);
         Outlook {
-            pacing: cap.pacing.as_str(),
+            pacing: cap.pacing.as_str().into(),
             planned: whole_actions(cap, outlook.planned),
             unit_worth: Number(round_score(outlook.worth.score())),
             lasts_until: outlook.lasts_until.map(iso),

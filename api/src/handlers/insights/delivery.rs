@@ -61,7 +61,7 @@ struct DeliveryWindow {
 #[serde(rename_all = "camelCase")]
 pub(super) struct DeliveryReason {
     /// A stage of `explain`, `holdout` or `other`.
-    stage: &'static str,
+    stage: String,
     rule_id: Option<String>,
     /// The name of the rule, policy or cap, else a phrase.
     detail: String,
@@ -173,7 +173,7 @@ pub(super) fn reasons(catalog: &TenantCatalog, counts: &[((OfferKey, Fate), Coun
             Fate::Other => words.with_reason(offer, "other", "there was no room to count this reason".into()),
         }?;
         Some(DeliveryReason {
-            stage: entry.stage,
+            stage: entry.stage.to_owned(),
             rule_id: entry.rule_id.map(str::to_owned),
             detail: entry.detail.into_owned(),
             is_candidate: is_candidate(fate),

@@ -1,7 +1,7 @@
 //! Delivery, troubles, budgets, learned propensities, uplift and the results of experiments.
 
 pub mod budget;
-mod budgets;
+pub(crate) mod budgets;
 mod delivery;
 mod evidence;
 mod experiments;

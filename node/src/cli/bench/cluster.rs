@@ -15,6 +15,8 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use hdrhistogram::Histogram;
 use hyper::Method;
+use proffer_api::answers::Answer;
+use proffer_api::answers::cluster::Location;
 use proffer_launcher::Entrance;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
@@ -24,8 +26,8 @@ use crate::cli::bench::client::{Asking, Caller, Nodes};
 use crate::cli::bench::costs::Scrape;
 use crate::cli::bench::histogram;
 use crate::cli::demo_cluster::Directory;
-use crate::client::Client;
-use crate::demo::generated;
+use crate::client::{Client, typed};
+use crate::demo::{generated, propositions};
 use crate::limits::CLUSTER_READY_MAX;
 use crate::processes::{NodeProcess, addresses, stop_all, wait_whole};
 
@@ -206,10 +208,11 @@ async fn perform(caller: &mut Caller, operation: Operation, number: u64) -> anyh
         return Ok(caller.send(customer, Method::GET, &profile(), Vec::new()).await?.is_some());
     }
     let Some(answer) = take(caller, customer).await? else { return Ok(false) };
+    let answer = typed(&answer)?;
     if operation == Operation::Take {
         return Ok(is_of(&answer, "taken"));
     }
-    let body = json!({"customerId": customer_id(customer), "recommendationId": answer["recommendationId"], "rank": 1,
+    let body = json!({"customerId": customer_id(customer), "recommendationId": answer.recommendation_id, "rank": 1,
         "outcome": "impression", "idempotencyKey": format!("{:?}-{number}", caller.asking)});
     Ok(caller.send(customer, Method::POST, "/respond", body.to_string().into_bytes()).await?.is_some())
 }
@@ -222,8 +225,8 @@ async fn take(caller: &mut Caller, customer: u64) -> anyhow::Result<Option<Value
 }
 
 /// Returns true if an answer proposes the offer of this name.
-fn is_of(answer: &Value, offer: &str) -> bool {
-    answer["decisions"][0]["offerName"] == offer
+fn is_of(answer: &Answer<'_>, offer: &str) -> bool {
+    propositions(answer).first().is_some_and(|first| first.offer_name == offer)
 }
 
 /// One offer is changed again and again; each answer says that every node decides by it.
@@ -260,7 +263,7 @@ async fn last_units(client: &Client, load: &Load) -> anyhow::Result<String> {
             while taken.load(Ordering::Relaxed) < POOL && begun.elapsed() < RACE_MAX {
                 let answer = take(&mut caller, CUSTOMERS + asked.fetch_add(1, Ordering::Relaxed)).await?;
                 // Offers that are not scarce take its place where it is not to be had.
-                let is_scarce = answer.is_some_and(|answer| is_of(&answer, "scarce"));
+                let is_scarce = answer.as_ref().map(typed).transpose()?.is_some_and(|answer| is_of(&answer, "scarce"));
                 taken.fetch_add(u64::from(is_scarce), Ordering::Relaxed);
             }
             anyhow::Ok(())
@@ -297,7 +300,8 @@ async fn failovers(
         let client = nodes.first().context("there are three")?.client.clone();
         let path = format!("/cluster/locate?customerId={customer}");
         let there = client.call(Method::GET, &path, &Value::Null).await?;
-        let leads = |pair: &[SocketAddr; 2]| there["httpAddress"] == pair[0].to_string();
+        let Location { http_address, .. } = typed(&there)?;
+        let leads = |pair: &[SocketAddr; 2]| http_address == Some(pair[0].to_string());
         let leader = addresses.iter().position(leads).context("a node of this cluster leads")?;
         let other = nodes[(leader + 1) % nodes.len()].client.clone();
         let begun = Instant::now();

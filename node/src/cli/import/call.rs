@@ -3,11 +3,13 @@
 use std::time::Duration;
 
 use hyper::Method;
+use proffer_api::answers::PageOf;
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
 use super::segment;
-use crate::client::{Client, Problem};
+use crate::client::{Client, Problem, typed};
 
 const PATIENCE: Duration = Duration::from_secs(120);
 const PAUSE_MIN: Duration = Duration::from_millis(50);
@@ -18,10 +20,10 @@ pub(super) async fn post(client: Client, path: String, content_type: &str, body:
 }
 
 /// Returns the items of all pages.
-pub(super) async fn list(client: &Client, path: &str) -> anyhow::Result<Vec<Value>> {
+pub(super) async fn list<T: DeserializeOwned>(client: &Client, path: &str) -> anyhow::Result<Vec<T>> {
     let mut items = Vec::new();
     for_each(client, path, |item| {
-        items.push(item.clone());
+        items.push(item);
         Ok(())
     })
     .await?;
@@ -29,17 +31,17 @@ pub(super) async fn list(client: &Client, path: &str) -> anyhow::Result<Vec<Valu
 }
 
 /// Hands each item of all pages to `take`.
-pub(in crate::cli) async fn for_each(
+pub(in crate::cli) async fn for_each<T: DeserializeOwned>(
     client: &Client,
     path: &str,
-    mut take: impl FnMut(&Value) -> std::io::Result<()>,
+    mut take: impl FnMut(T) -> std::io::Result<()>,
 ) -> anyhow::Result<()> {
     let mut next = path.to_owned();
     loop {
-        let page = retry(|| client.get(&next)).await?;
-        page["items"].as_array().into_iter().flatten().try_for_each(&mut take)?;
-        let Some(cursor) = page["nextCursor"].as_str() else { return Ok(()) };
-        next = format!("{path}?cursor={}", segment(cursor));
+        let page: PageOf<T> = typed(&retry(|| client.get(&next)).await?)?;
+        page.items.into_iter().try_for_each(&mut take)?;
+        let Some(cursor) = page.next_cursor else { return Ok(()) };
+        next = format!("{path}?cursor={}", segment(&cursor));
     }
 }
 
@@ -61,8 +63,7 @@ async fn retry<F: Future<Output = anyhow::Result<Value>>>(mut call: impl FnMut()
 
 #[cfg(test)]
 mod tests {
-    use hyper::StatusCode;
-    use serde_json::json;
+    use proffer_api::problem::Problem::{Internal, Timeout};
 
     use super::*;
 
@@ -71,8 +72,7 @@ mod tests {
         let mut calls = 0;
         let answer = retry(|| {
             calls += 1;
-            let problem =
-                Problem { status: StatusCode::SERVICE_UNAVAILABLE, problem: json!({"retryable": calls == 1}) };
+            let problem = Problem::from(if calls == 1 { Timeout } else { Internal });
             std::future::ready(Err(problem.into()))
         });
         assert!(answer.await.is_err());

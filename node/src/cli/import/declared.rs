@@ -3,10 +3,12 @@
 use anyhow::ensure;
 use clap::ValueEnum;
 use hyper::StatusCode;
+use proffer_api::answers::{Attribute, Opaque};
 use proffer_engine::catalog::EntityKind;
 use proffer_engine::fields::moment::Moment;
 use proffer_engine::fields::record::Field;
 use proffer_engine::fields::shape::Shape;
+use proffer_engine::model::schema::DataType;
 use serde_json::{Value, json};
 
 use super::call::list;
@@ -18,8 +20,9 @@ use crate::client::{Client, Problem};
 #[derive(Default)]
 pub(super) struct Tenant {
     /// All customer schemas for profiles, the one schema for rows. Empty if the key may not read schemas.
+    /// They stay JSON: some come from the files being imported, and only the node reports the faults of those.
     pub schemas: Vec<Value>,
-    pub attributes: Vec<Value>,
+    pub attributes: Vec<Attribute>,
 }
 
 /// The meaning of a column.
@@ -101,14 +104,14 @@ impl Tenant {
 
     pub fn attribute(&self, column: &str) -> Declared {
         let mut claims: Vec<_> = self.schemas.iter().filter_map(|schema| schema_claim(schema, column)).collect();
-        if let Some(attribute) = self.attributes.iter().find(|attribute| attribute["name"] == column) {
+        if let Some(attribute) = self.attributes.iter().find(|attribute| attribute.name == column) {
             // Text comes before date, so an attribute that has both is text.
             claims.extend(Type::value_variants().iter().filter_map(|stored| {
-                let count = attribute["types"][stored.to_string()].as_u64()?;
+                let count = attribute.types.get(stored.to_string().as_str())?;
                 Some((*stored, format!("the tenant's attribute is {stored} in {count} of its profiles")))
             }));
         }
-        let mut known = self.attributes.iter().filter_map(|attribute| attribute["name"].as_str());
+        let mut known = self.attributes.iter().map(|attribute| attribute.name.as_str());
         let twin =
             known.find(|name| claims.is_empty() && *name != column && plain(name) == plain(column)).map(str::to_owned);
         Declared { claims, twin, ..Declared::open(&["attributes", column]) }
@@ -129,7 +132,7 @@ async fn fetch_schemas(client: &Client, earlier: &Tenant) -> anyhow::Result<Opti
             Ok(None)
         }
         listed => {
-            let mut all = listed?;
+            let mut all: Vec<Value> = listed?.into_iter().map(|Opaque(schema)| schema).collect();
             for line in &earlier.schemas {
                 let is_same = |schema: &Value| {
                     ["id", "name"].iter().any(|member| schema.get(member).is_some_and(|word| *word == line[member]))
@@ -162,12 +165,13 @@ fn unknown(known: &str) -> String {
 }
 
 fn schema_claim(schema: &Value, column: &str) -> Option<(Type, String)> {
-    let to = match fields(schema).iter().find(|field| field["name"] == column)?["dataType"].as_str()? {
-        "varchar" | "text" => Type::Text,
-        "integer" | "bigint" | "decimal" | "float" => Type::Number,
-        "boolean" => Type::Boolean,
-        "date" | "timestamp" => Type::Date,
-        _ => Type::Json,
+    let field = fields(schema).iter().find(|field| field["name"] == column)?;
+    let to = match DataType::parse(field["dataType"].as_str()?) {
+        Some(DataType::Varchar | DataType::Text) => Type::Text,
+        Some(DataType::Integer | DataType::Bigint | DataType::Decimal | DataType::Float) => Type::Number,
+        Some(DataType::Boolean) => Type::Boolean,
+        Some(DataType::Date | DataType::Timestamp) => Type::Date,
+        Some(DataType::Json) | None => Type::Json,
     };
     Some((to, format!("the schema {} says {to}", schema["name"])))
 }

@@ -9,11 +9,17 @@ use super::plan::Table;
 use super::survey::Survey;
 use super::*;
 use crate::cli::import::source::input::Content;
+use crate::client::typed;
 
 #[derive(Parser)]
 struct Flags {
     #[command(flatten)]
     options: Options,
+}
+
+/// Returns a tenant with one attribute. `types` has the number of profiles for each type.
+fn with_attribute(name: &str, types: Value) -> Tenant {
+    Tenant { schemas: Vec::new(), attributes: vec![typed(&json!({"name": name, "types": types})).unwrap()] }
 }
 
 /// Returns each line as JSON, and a bad one as the text `LINE: FAULTS`.
@@ -215,7 +221,7 @@ fn an_id_that_a_spreadsheet_rounded_is_refused() {
 
 #[test]
 fn known_types_have_precedence_and_a_conflict_names_both() {
-    let stored = |types| Tenant { schemas: Vec::new(), attributes: vec![json!({"name": "x", "types": types})] };
+    let stored = |types| with_attribute("x", types);
     assert_eq!(column_for(&stored(json!({"date": 9, "text": 1})), &["10115"], "").unwrap(), json!(["10115"]));
     let mixed = stored(json!({"text": 1, "number": 2}));
     assert_refused(column_for(&mixed, &["1"], ""), &["text in 1", "number in 2", "--type x=text"]);
@@ -269,7 +275,7 @@ fn cells_that_an_exclusion_would_miss_are_asked_about() {
     assert_eq!(column(&["a|b"], "--type x=text").unwrap(), json!(["a|b"]));
     assert_refused(read("customerId;segments\nann;a|b\nben;minor, new", ""), &["3: ", "needs |"]);
     assert_refused(column(&["7", "#N/A"], ""), &["3: ", "formula"]);
-    let tenant = Tenant { schemas: Vec::new(), attributes: vec![json!({"name": "X", "types": {"boolean": 1}})] };
+    let tenant = with_attribute("X", json!({"boolean": 1}));
     assert_refused(column_for(&tenant, &["FALSE"], ""), &["profiles have \"X\""]);
 }
 
@@ -347,7 +353,7 @@ fn a_list_in_any_notation_is_asked_about_and_then_read() {
     assert_refused(column(&["vip", "[\"vip\"]", "[\"a\", \"b\"]"], ""), &["--type x=list"]);
     assert_refused(column(&[&in_quotes("\"No ads\"")], ""), &["--type x=list"]);
     assert_refused(read("customerId;userTags\nann;Gold, Silver", ""), &["--type userTags=list"]);
-    let was_text = Tenant { schemas: Vec::new(), attributes: vec![json!({"name": "x", "types": {"text": 1}})] };
+    let was_text = with_attribute("x", json!({"text": 1}));
     assert_refused(column_for(&was_text, &["vip|new"], ""), &["--type x=list"]);
     let cells = [in_quotes(r#""a, b","5\" disk""#), "{}".to_owned(), "'t Hart|'01".to_owned()];
     let read = column(&cells.each_ref().map(String::as_str), "--type x=list").unwrap();
@@ -398,7 +404,7 @@ fn the_value_of_a_rule_is_a_list_where_its_operator_takes_one() {
 fn options_rename_skip_and_add_columns() {
     let text = "Mail,Customer ID,age,ip,plan\na@example.com,7,41,10.0.0.1,pro";
     let attributes = |flags: &str| {
-        let tenant = Tenant { schemas: Vec::new(), attributes: vec![json!({"name": "age", "types": {"number": 1}})] };
+        let tenant = with_attribute("age", json!({"number": 1}));
         let line = read_for(&tenant, text, &format!("--column Mail=customerId {flags}")).unwrap()[0].clone();
         assert_eq!(line["customerId"], "a@example.com");
         line["attributes"].clone()

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use anyhow::{Context, bail, ensure};
+use proffer_api::answers::{Imported, ImportedCatalog};
 use proffer_api::limits::{BAD_LINES_MAX, BULK_LINES_MAX};
 use proffer_api::wire::value;
 use serde_json::Value;
@@ -12,7 +13,7 @@ use super::cell::{close, write_text};
 use super::faults::Faults;
 use super::kind::Kind;
 use crate::cli::import::source::input::{Line, Lines, Part};
-use crate::client::{Client, LineFault, Problem};
+use crate::client::{Client, LineFault, Problem, typed};
 
 /// A call takes lines until it has so many bytes or lines. Small calls keep the node's memory low.
 const CHUNK_BYTES: usize = 1024 * 1024;
@@ -194,9 +195,9 @@ impl<'a> Upload<'a> {
     /// Notes the answer to one call. Returns the number of refused lines, and whether all others were written.
     fn record_chunk(&mut self, answer: anyhow::Result<Value>, sent: Sent) -> anyhow::Result<(usize, bool)> {
         let problem = answer.as_ref().err().and_then(|error| error.downcast_ref::<Problem>());
-        let (applied, count) = (problem.and_then(|problem| problem.problem["applied"].as_u64()), sent.1.len());
+        let (applied, count) = (problem.and_then(|problem| problem.document()?.applied), sent.1.len());
         let refused = self.record(answer, &[sent])?;
-        Ok((refused, refused == 0 || applied == Some((count - refused) as u64)))
+        Ok((refused, refused == 0 || applied == Some(count - refused)))
     }
 
     /// Returns the call that sends the good lines as NDJSON.
@@ -246,13 +247,11 @@ impl<'a> Upload<'a> {
     fn record(&mut self, answer: anyhow::Result<Value>, sent: &[Sent]) -> anyhow::Result<usize> {
         let problem: Problem = match answer {
             Ok(answer) => {
-                for of in answer["kinds"].as_array().into_iter().flatten().chain([&answer]) {
+                for Imported { kind, warnings, .. } in imported_kinds(&answer) {
                     let parts = sent.iter().map(|(part, _)| &self.parts[*part]);
-                    let meant =
-                        parts.filter(|part| of["kind"].as_str().is_none_or(|kind| kind == part.kind.to_string()));
+                    let meant = parts.filter(|part| kind == part.kind.to_string());
                     let files = meant.map(|part| part.source.to_string()).collect::<Vec<_>>().join(", ");
-                    let warnings = of["warnings"].as_array().into_iter().flatten().filter_map(Value::as_str);
-                    self.warnings.extend(warnings.map(|warning| format!("{files}: warning: {warning}")));
+                    self.warnings.extend(warnings.iter().map(|warning| format!("{files}: warning: {warning}")));
                 }
                 return Ok(0);
             }
@@ -288,6 +287,11 @@ impl<'a> Upload<'a> {
     pub fn print_warnings(&self) {
         self.warnings.iter().for_each(|warning| eprintln!("{warning}"));
     }
+}
+
+/// Returns the results by kind in the answer to an import. The answer to a write of rows has none.
+fn imported_kinds(answer: &Value) -> Vec<Imported> {
+    typed(answer).map_or_else(|_| typed(answer).into_iter().collect(), |catalog: ImportedCatalog| catalog.kinds)
 }
 
 fn size(line: &Line) -> usize {

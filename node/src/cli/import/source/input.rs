@@ -3,10 +3,11 @@
 use std::io::{BufRead, Read, Write};
 
 use anyhow::{anyhow, bail, ensure};
+use proffer_api::answers::Attribute;
 use proffer_api::limits::{BULK_BODY_BYTES_MAX, CATALOG_DEPTH_MAX};
 use proffer_api::wire::value;
 use proffer_engine::catalog::EntityKind;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::records::{Header, Records};
 use crate::cli::import::columns::{self, Column};
@@ -119,9 +120,8 @@ impl<'a> Input<'a> {
                 if let ([_, name], Kind::Profiles, filled @ 1..) =
                     (&column.declared.path[..], &kind, surveys[column.index].filled())
                 {
-                    self.earlier
-                        .attributes
-                        .push(json!({"name": name, "types": {column.conversion.to.to_string(): filled}}));
+                    let types = [(column.conversion.to.to_string().into(), filled as u64)].into();
+                    self.earlier.attributes.push(Attribute { name: name.clone(), types });
                 }
                 if let Some(warning) = &column.warning {
                     eprintln!("{source}: warning: column {:?}: {warning}", column.name);

@@ -63,7 +63,7 @@ struct OfferForecast {
 #[derive(schemars::JsonSchema, serde::Serialize)]
 #[schemars(rename = "ForecastLoss")]
 struct Loss {
-    stage: &'static str,
+    stage: String,
     detail: String,
     decisions: u64,
 }
@@ -153,7 +153,7 @@ impl OfferForecast {
             let entry =
                 Words { catalog: changed, compact: false }.removed_entry(&Removed { offer, reason, pacing: None })?;
             Some(Loss {
-                stage: entry.stage,
+                stage: entry.stage.to_owned(),
                 detail: entry.detail.into_owned(),
                 decisions: forecast.decisions_behind(explained),
             })

@@ -1,0 +1,41 @@
+//! The answers that the command line reads. These are the types that the handlers serialize, so a renamed member
+//! fails to compile on both sides.
+//!
+//! Most of them borrow their strings. Deserialize them from a `&serde_json::Value`: a parser cannot lend a string
+//! that has escapes. A member is public once a client reads it.
+
+pub use crate::handlers::catalog::import::{Change, Imported, ImportedCatalog};
+pub use crate::handlers::customers::attributes::Attribute;
+pub use crate::handlers::decisions::why_not::WhyNot;
+pub use crate::handlers::insights::budgets::{BudgetEntry, BudgetState, Budgets, Certificate, Outlook};
+pub use crate::handlers::pages::PageOf;
+pub use crate::problem::{BadLine, Document, FaultDocument};
+pub use crate::wire::answer::{Answer, Entry, RankingScores, RemovedEntry, StandardEntry};
+pub use crate::wire::value::{Number, Opaque};
+
+/// Answers of `/api-keys`.
+pub mod api_keys {
+    pub use crate::handlers::admin::api_keys::{IssuedKey, List, Listed};
+}
+
+/// Answers about the nodes and shards of a cluster.
+pub mod cluster {
+    pub use crate::handlers::admin::cluster::{
+        Done, Location, Node, Recovered, Shard, ShardName, Shards, Status, Target,
+    };
+}
+
+/// The answer of `/cluster/doctor`.
+pub mod doctor {
+    pub use crate::handlers::admin::doctor::{Diagnosis, Node, Replica, Shard};
+}
+
+/// The answer of `/cluster/tenants`.
+pub mod tenants {
+    pub use crate::handlers::admin::tenants::{List, Listed};
+}
+
+/// Answers of `/traces/{id}` and `/replay`.
+pub mod traces {
+    pub use crate::handlers::decisions::traces::{Difference, Entry, Replayed};
+}
