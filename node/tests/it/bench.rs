@@ -1,4 +1,4 @@
-//! `proffer bench --cluster` as whoever has enough of it sees it.
+//! Stopping `proffer bench cluster` with a signal.
 
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
@@ -15,7 +15,7 @@ use crate::process::{BINARY, children};
 async fn a_bench_that_is_told_to_stop_takes_its_nodes_with_it() {
     let _alone = ALONE.lock().await;
     let mut command = Command::new(BINARY);
-    command.args(["bench", "--cluster", "--offers", "20", "--seconds", "60"]);
+    command.args(["bench", "cluster", "--offers", "20", "--seconds", "60"]);
     let mut bench = command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().expect("the binary runs");
     let stderr = BufReader::new(bench.stderr.take().expect("stderr is piped"));
     let mut lines = stderr.lines().map(|line| line.expect("stderr is text"));

@@ -1,6 +1,7 @@
 //! The binary as its operator sees it: real processes, real disks, real sockets on loopback.
 
 mod backup;
+#[cfg(feature = "dev-benches")]
 mod bench;
 mod chaos;
 mod cluster;

@@ -109,6 +109,7 @@ impl Nodes {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Asking {
     /// Always its own, as behind a load balancer.
+    #[cfg(feature = "dev-benches")]
     AnyNode,
     /// The customer's leader if that is known, and else its own.
     Leader,

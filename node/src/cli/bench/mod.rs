@@ -6,10 +6,10 @@
 //! is an axum handler in a process of its own that parses the same request and serializes an answer of the same size; both
 //! are asked by the same bare HTTP/1.1 connections, one per client and node.
 
-pub(super) mod client;
-pub(super) mod cluster;
-pub(super) mod costs;
-pub(super) mod overload;
+mod client;
+mod costs;
+#[cfg(feature = "dev-benches")]
+mod dev;
 
 use std::fmt;
 use std::io::Write;
@@ -25,21 +25,16 @@ use clap::builder::RangedU64ValueParser;
 use hdrhistogram::Histogram;
 use hyper::Method;
 use proffer_api::admission::connections::Connections;
-use proffer_cluster::types::limits::SHARDS_MAX;
 use proffer_launcher::{Process, single_node};
-use rustix::process::Pid;
-use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::time::Instant;
 
 use crate::cli::bench::client::{Asking, Caller, Nodes};
 use crate::cli::bench::costs::Scrape;
-use crate::cli::bench::{cluster as bench_cluster, overload as bench_overload};
 use crate::cli::config::without_variables;
 use crate::cli::serve::stop_signal;
 use crate::client::{Client, Target};
-use crate::compose::DEFAULT_SHARDS;
 use crate::demo::generated;
 use crate::limits::{
     BENCH_CLIENTS_MAX, BENCH_OFFERS_MAX, BENCH_RATE_MAX, BENCH_SECONDS_MAX, CLUSTER_READY_MAX, CONNECTIONS_MAX,
@@ -48,27 +43,22 @@ use crate::listen::{self, Server};
 
 /// Arguments of `proffer bench`.
 #[derive(Clone, Debug, clap::Args)]
+#[command(args_conflicts_with_subcommands = true)]
 pub struct BenchArgs {
+    #[cfg(feature = "dev-benches")]
+    #[command(subcommand)]
+    dev: Option<dev::Bench>,
     /// Start an in-memory node with this many offers, and benchmark it instead of the node at --url.
     #[arg(long, value_name = "NUMBER", value_parser = RangedU64ValueParser::<usize>::new().range(1..=BENCH_OFFERS_MAX))]
     offers: Option<usize>,
-    /// Benchmark a new three-node cluster on loopback instead: writes, decisions that take units, and catalog changes.
-    #[arg(long, conflicts_with_all = ["rate", "body", "customers", "path"])]
-    cluster: bool,
-    /// Load an in-memory node with two and ten times its capacity, and report how much it still serves.
-    #[arg(long, conflicts_with_all = ["cluster", "rate", "clients", "body", "customers", "path"])]
-    overload: bool,
-    /// Number of shards for --cluster. Fewer shards give larger log entries.
-    #[arg(long, requires = "cluster", default_value_t = DEFAULT_SHARDS, value_parser = clap::value_parser!(u16).range(1..=i64::from(SHARDS_MAX)))]
-    shards: u16,
     /// Requests per second at half load. Default: half of the rate that the node reached at full load.
     #[arg(long, value_parser = RangedU64ValueParser::<u64>::new().range(1..=BENCH_RATE_MAX))]
     rate: Option<u64>,
     /// Duration of each run in seconds.
     #[arg(long, default_value_t = 5, value_parser = RangedU64ValueParser::<u64>::new().range(1..=BENCH_SECONDS_MAX))]
     seconds: u64,
-    /// Number of concurrent clients. With --cluster, the default is 64.
-    #[arg(long, default_value_t = 16, default_value_if("cluster", "true", "64"), value_parser = RangedU64ValueParser::<usize>::new().range(1..=BENCH_CLIENTS_MAX))]
+    /// Number of concurrent clients.
+    #[arg(long, default_value_t = 16, value_parser = RangedU64ValueParser::<usize>::new().range(1..=BENCH_CLIENTS_MAX))]
     clients: usize,
     /// Body template. An `n` in braces becomes a number below `--customers`.
     #[arg(long, default_value = r#"{"customerId":"member-{n}","channel":"web","limit":5}"#)]
@@ -80,16 +70,11 @@ pub struct BenchArgs {
     #[arg(long, default_value = "/recommend")]
     path: String,
     /// Base URL of another node of the cluster at --url; repeat it for each. Calls go to the customer's leader, and costs count all these nodes.
-    #[arg(long = "node", value_name = "URL", conflicts_with_all = ["offers", "cluster", "overload"])]
+    #[arg(long = "node", value_name = "URL", conflicts_with = "offers")]
     nodes: Vec<String>,
     #[command(flatten)]
     target: Target,
 }
-
-/// Offers of the cluster that is measured.
-const CLUSTER_OFFERS: usize = 10_000;
-/// Offers of the node that is overloaded.
-const OVERLOAD_OFFERS: usize = 50_000;
 
 /// One run's result.
 struct Measured {
@@ -101,7 +86,7 @@ struct Measured {
 /// Highest latency the histogram tells apart.
 const LATENCY_US_MAX: u64 = 60_000_000;
 
-pub(super) fn histogram() -> Histogram<u64> {
+fn histogram() -> Histogram<u64> {
     Histogram::new_with_max(LATENCY_US_MAX, 3).expect("bounds are valid")
 }
 
@@ -127,12 +112,9 @@ pub async fn run(args: BenchArgs) -> anyhow::Result<()> {
 }
 
 async fn measure(args: BenchArgs) -> anyhow::Result<()> {
-    if args.cluster {
-        return bench_cluster::run(args.offers.unwrap_or(CLUSTER_OFFERS), args.shards, args.clients, args.seconds)
-            .await;
-    }
-    if args.overload {
-        return bench_overload::run(args.offers.unwrap_or(OVERLOAD_OFFERS), args.seconds).await;
+    #[cfg(feature = "dev-benches")]
+    if let Some(bench) = args.dev {
+        return bench.run().await;
     }
     let sample = serde_json::from_slice(&body(&args, 0)).context("--body is no JSON once {n} is a number")?;
     let own = match args.offers {
@@ -234,13 +216,13 @@ impl fmt::Display for Runs {
 }
 
 /// A node in a process of its own, with a generated catalog.
-pub(super) struct OwnNode {
+struct OwnNode {
     process: Process,
-    pub(super) target: Target,
+    target: Target,
 }
 
 impl OwnNode {
-    pub(super) async fn start(offers: usize) -> anyhow::Result<Self> {
+    async fn start(offers: usize) -> anyhow::Result<Self> {
         let mut command = single_node(std::env::current_exe()?, None);
         without_variables(&mut command);
         let process = Process::spawn(command, None)?;
@@ -252,23 +234,7 @@ impl OwnNode {
         Ok(OwnNode { process, target })
     }
 
-    /// Pins the node to the first processor, and the client to the other processors.
-    pub(super) fn keep_apart(&self) -> anyhow::Result<()> {
-        let threads = |process: u32| std::fs::read_dir(format!("/proc/{process}/task"));
-        let [mut first, mut others] = [CpuSet::new(), sched_getaffinity(None)?];
-        first.set(0);
-        others.unset(0);
-        ensure!(others.count() > 0, "this needs a second processor");
-        for (process, processors) in [(self.process.pid(), first), (std::process::id(), others)] {
-            for thread in threads(process)? {
-                let id = thread?.file_name().to_string_lossy().parse().ok().and_then(Pid::from_raw);
-                sched_setaffinity(id, &processors)?;
-            }
-        }
-        Ok(())
-    }
-
-    pub(super) async fn stop(self) -> anyhow::Result<()> {
+    async fn stop(self) -> anyhow::Result<()> {
         self.process.kill().await
     }
 }
@@ -409,12 +375,6 @@ mod tests {
     struct Line {
         #[command(flatten)]
         args: BenchArgs,
-    }
-
-    #[test]
-    fn a_cluster_has_more_clients_by_default() {
-        let clients = |words: &str| Line::parse_from(words.split(' ')).args.clients;
-        assert_eq!(["bench", "bench --cluster", "bench --cluster --clients 256"].map(clients), [16, 64, 256]);
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! `proffer bench --overload`: what a node still does while far more is asked of it than it can.
+//! `proffer bench overload`: what a node still does while far more is asked of it than it can.
 //!
 //! Each call is a page of thirty placements with five offers each, so that a tenfold load can be made here at all. The node has a processor to itself. First
 //! clients ask again as soon as they are answered: that finds the peak. Then calls start on schedule, whether or not earlier ones are back, at
@@ -11,8 +11,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use anyhow::ensure;
 use hdrhistogram::Histogram;
 use hyper::{Method, StatusCode};
+use rustix::process::Pid;
+use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout};
@@ -79,10 +82,10 @@ impl fmt::Display for Outcome {
 ///
 /// # Errors
 /// The node does not start, or refuses what it is given.
-pub(crate) async fn run(offers: usize, seconds: u64) -> anyhow::Result<()> {
+pub(super) async fn run(offers: usize, seconds: u64) -> anyhow::Result<()> {
     let node = OwnNode::start(offers).await?;
     let body = page(&Client::new(node.target.clone())?).await?;
-    node.keep_apart()?;
+    keep_apart(&node)?;
     let target = &node.target;
     drive(target, &body, CLIENTS, 1, |_, _| Instant::now()).await?;
     let mut out = std::io::stdout().lock();
@@ -118,6 +121,22 @@ pub(crate) async fn run(offers: usize, seconds: u64) -> anyhow::Result<()> {
     }
     out.flush()?;
     node.stop().await
+}
+
+/// Pins the node to the first processor, and the client to the other processors.
+fn keep_apart(node: &OwnNode) -> anyhow::Result<()> {
+    let threads = |process: u32| std::fs::read_dir(format!("/proc/{process}/task"));
+    let [mut first, mut others] = [CpuSet::new(), sched_getaffinity(None)?];
+    first.set(0);
+    others.unset(0);
+    ensure!(others.count() > 0, "this needs a second processor");
+    for (process, processors) in [(node.process.pid(), first), (std::process::id(), others)] {
+        for thread in threads(process)? {
+            let id = thread?.file_name().to_string_lossy().parse().ok().and_then(Pid::from_raw);
+            sched_setaffinity(id, &processors)?;
+        }
+    }
+    Ok(())
 }
 
 /// Authors a page, and gives the call that asks for it.

@@ -1,4 +1,4 @@
-//! `proffer bench --cluster`: three real nodes on loopback with synced logs, and clients that ask all of them.
+//! `proffer bench cluster`: three real nodes on loopback with synced logs, and clients that ask all of them.
 //!
 //! The ceiling is the smallest write that takes the same road (a profile of one attribute: HTTP, perhaps another node, the shard's log on
 //! two disks); what a decision that takes costs more is the ratio. How long this machine's disk takes to sync stands beside it.
@@ -88,7 +88,7 @@ impl fmt::Display for Row {
 ///
 /// # Errors
 /// When a node does not start or refuses what it is given.
-pub(crate) async fn run(offers: usize, shards: u16, clients: usize, seconds: u64) -> anyhow::Result<()> {
+pub(super) async fn run(offers: usize, shards: u16, clients: usize, seconds: u64) -> anyhow::Result<()> {
     let directory = Directory::new()?;
     let synced = syncs(directory.path())?;
     let mut nodes = Vec::new();
