@@ -40,7 +40,7 @@ static PAGE_HEADERS: [(HeaderName, &str); 3] = [
     (header::CACHE_CONTROL, "no-cache"),
 ];
 
-/// Any page may load the client. A visitor's next pages do not wait for it again.
+/// Response headers of the browser client. Any page may load it, and browsers cache it.
 static CLIENT_HEADERS: [(HeaderName, &str); 2] =
     [(header::ACCESS_CONTROL_ALLOW_ORIGIN, "*"), (header::CACHE_CONTROL, "public, max-age=600")];
 

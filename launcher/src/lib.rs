@@ -23,12 +23,12 @@ const LOG_TAIL_LINES: usize = 12;
 /// The way a node enters its cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Entrance {
-    /// It founds the cluster.
+    /// The node founds a new cluster.
     Founds {
         /// The number of shards.
         shards: u16,
     },
-    /// It joins or returns through these peer addresses, separated by commas.
+    /// The node joins or rejoins a cluster through these peer addresses, separated by commas.
     Joins(String),
 }
 
@@ -67,7 +67,7 @@ fn serve(binary: &Path, listen: SocketAddr, data: Option<&Path>) -> Command {
 #[derive(Debug)]
 pub struct Process {
     child: Child,
-    /// Holds the URL once the node listens, or `None` once it has ended without.
+    /// Holds the URL once the node listens, or `None` if the node ended before it listened.
     url: Arc<OnceLock<Option<String>>>,
     log: Option<PathBuf>,
 }
@@ -99,7 +99,7 @@ impl Process {
     /// Waits until the node listens, and returns its URL.
     ///
     /// # Errors
-    /// When it ends first, or does not listen within `patience`.
+    /// When the node ends first, or does not listen within `patience`.
     pub async fn listening(&self, patience: Duration) -> anyhow::Result<String> {
         let announced = timeout(patience, async {
             while self.url.get().is_none() {
@@ -131,10 +131,10 @@ impl Process {
         Ok(self.child.try_wait()?)
     }
 
-    /// Sends a signal, unless the process has ended: its id may then belong to another.
+    /// Sends a signal, unless the process has ended, because its id may have been reused.
     ///
     /// # Errors
-    /// When the system refuses.
+    /// When the system call fails.
     pub fn signal(&mut self, signal: Signal) -> anyhow::Result<()> {
         if self.ended()?.is_none() {
             kill_process(Pid::from_child(&self.child), signal)?;
@@ -211,7 +211,8 @@ pub struct ReservedPort {
 }
 
 impl ReservedPort {
-    /// Reserves a free port until it is dropped. Other systems than Linux would refuse the node, so there it is only chosen.
+    /// Reserves a free port until the value is dropped. Outside Linux a reserved port would refuse the node, so there
+    /// the port is only chosen.
     ///
     /// # Errors
     /// When no port is free.

@@ -57,13 +57,13 @@ pub struct Target {
 }
 
 impl Target {
-    /// A node that was started with `--dev`.
+    /// Returns the target for a node that was started with `--dev`.
     pub fn dev(url: String) -> Self {
         Target { url, key: DEV_KEY.to_owned(), key_file: None, tenant: None, ca: None }
     }
 }
 
-/// Speaks HTTP, with TLS or without.
+/// An HTTP client, with or without TLS.
 pub(crate) type Http = legacy::Client<HttpsConnector<HttpConnector>, Full<Bytes>>;
 
 /// Creates a connection pool for servers with a certificate from this authority. By default it accepts the authorities that the system trusts.
@@ -164,9 +164,9 @@ impl From<proffer_api::problem::Problem> for Problem {
 pub struct LineFault {
     /// The kind of the line, if the body contains several kinds.
     pub kind: Option<String>,
-    /// From 1.
+    /// Line number, from 1.
     pub line: usize,
-    /// As `pointer: detail`.
+    /// The fault, as `pointer: detail`.
     pub fault: String,
 }
 
@@ -203,10 +203,10 @@ fn tls_hint(error: &(dyn Error + 'static)) -> Option<&'static str> {
 }
 
 impl Client {
-    /// A client for `target`; connects lazily.
+    /// Creates a client for `target`. It connects on the first call.
     ///
     /// # Errors
-    /// The URL has no scheme, or the authority's file has no certificate.
+    /// When the URL has no scheme, or the authority's file has no certificate.
     pub fn new(mut target: Target) -> anyhow::Result<Self> {
         anyhow::ensure!(target.url.contains("://"), "--url {} needs http:// or https:// before it", target.url);
         if let Some(file) = target.key_file.take() {
@@ -215,7 +215,7 @@ impl Client {
         Ok(Client { http: http(target.ca.as_deref())?, target })
     }
 
-    /// Returns the error of an answer that was no success.
+    /// Converts an answer with an error status into an error.
     fn refused(&self, status: StatusCode, body: &[u8]) -> anyhow::Error {
         let error = anyhow::Error::new(Problem::read(status, body));
         if status == StatusCode::UNAUTHORIZED && self.target.key == DEV_KEY {
@@ -253,7 +253,7 @@ impl Client {
         self.send(Method::GET, path, "application/json", Vec::new(), &[]).await
     }
 
-    /// A call with a JSON body (null: none) to a path from the root.
+    /// Sends a JSON body, or none if `body` is null, to an absolute path.
     ///
     /// # Errors
     /// As [`Client::post`].
@@ -262,7 +262,7 @@ impl Client {
         self.send_to(method, path, "application/json", body, &[]).await
     }
 
-    /// One call under `/api/v1` with every part given.
+    /// Sends a request under `/api/v1` with a raw body and extra headers.
     ///
     /// # Errors
     /// As [`Client::post`].
@@ -277,10 +277,10 @@ impl Client {
         self.send_to(method, &format!("/api/v1{path}"), content_type, body, headers).await
     }
 
-    /// Writes what a path from the root answers to a file, as it comes.
+    /// Streams the body of a `GET` of an absolute path to `to`.
     ///
     /// # Errors
-    /// As [`Client::post`]; the file cannot be written.
+    /// As [`Client::post`], or when `to` cannot be written.
     pub async fn download(&self, path: &str, to: &mut impl Write) -> anyhow::Result<()> {
         let (url, request) = self.request(Method::GET, path);
         let request = request.body(Full::default()).with_context(|| format!("{url} cannot be asked for"))?;
@@ -347,7 +347,7 @@ impl Client {
     /// Waits until the node answers `/readyz` with 200.
     ///
     /// # Errors
-    /// When it has not within `patience`.
+    /// When the node is not ready within `patience`.
     pub async fn wait_ready(&self, patience: Duration) -> anyhow::Result<()> {
         let url = format!("{}/readyz", self.target.url.trim_end_matches('/'));
         let uri: hyper::Uri = url.parse().with_context(|| format!("{url} is no URL"))?;

@@ -51,7 +51,7 @@ use crate::listen::{ListenerRole, Server, StartupSwitch, serve};
 use crate::tls::{Pair, PeerFiles, PeerTls, follow};
 use crate::{bind, memory};
 
-/// Shards of a new cluster, unless asked for otherwise.
+/// Default number of shards of a new cluster.
 pub const DEFAULT_SHARDS: u16 = 16;
 
 /// The configuration from which a node is assembled.
@@ -71,13 +71,13 @@ pub struct Composition {
     pub peer: SocketAddr,
     /// The certificates that nodes present to each other. Without them, the network between nodes is trusted.
     pub peer_files: Option<PeerFiles>,
-    /// Name or IP address under which others reach this machine; without one, the addresses above.
+    /// Host name or IP address at which others reach this machine. By default the listening addresses are advertised.
     pub advertise: Option<String>,
     /// The address at which other nodes reach this node, if it differs from the address on which it listens for them.
     pub advertise_peer: Option<String>,
     /// The way an empty store is initialized.
     pub begin: Begin,
-    /// Nodes of one zone fail together.
+    /// The node's failure zone. Nodes of one zone are expected to fail together.
     pub zone: String,
     /// The storage for the node's state.
     pub storage: Storage,
@@ -99,9 +99,9 @@ pub struct Composition {
     pub erase_within: Duration,
     /// Bytes of memory that the process may use; by default all that the system gives it.
     pub memory_limit: Option<u64>,
-    /// The highest feature level that it can.
+    /// The highest feature level that the node supports.
     pub level: Level,
-    /// Has calls followed, if somebody wants that.
+    /// The tracer of calls, if tracing is on.
     pub spans: Option<Arc<dyn Spans>>,
 }
 
@@ -142,10 +142,10 @@ impl Composition {
         host_of(&peer_address(self.peer, self.advertise.as_deref(), self.advertise_peer.as_deref()))
     }
 
-    /// Reads what nodes show each other, if they do.
+    /// Loads the TLS configuration for connections between nodes, if there is one.
     ///
     /// # Errors
-    /// Other nodes would not accept it.
+    /// When other nodes would not accept the certificate.
     pub fn read_peer_files(&self) -> anyhow::Result<Option<PeerTls>> {
         let Some(files) = &self.peer_files else { return Ok(None) };
         files.read(&self.peer_host()?).map(Some)
@@ -155,25 +155,25 @@ impl Composition {
 /// The storage for a node's state.
 #[derive(Debug)]
 pub enum Storage {
-    /// In this directory.
+    /// State is stored in this directory.
     Directory(PathBuf),
-    /// In memory.
+    /// State is kept in memory, and lost when the node stops.
     Ephemeral,
 }
 
-/// Makes the disk in a directory all there is of its cluster; says in words what that comes to.
+/// Turns the node in `directory` into a cluster of its own, and returns a description of the result.
 ///
 /// # Errors
-/// When it is refused, or the disk cannot be read.
+/// When the recovery is refused, or the disk cannot be read.
 pub async fn begin_alone(directory: PathBuf, accept_loss: bool) -> anyhow::Result<String> {
     anyhow::ensure!(directory.is_dir(), "{} is no directory", directory.display());
     cluster::begin_alone(ports_alone(&directory)?, accept_loss, "recover-meta".to_owned()).await.map_err(offline_error)
 }
 
-/// Makes the first node's directory of another cluster out of a backup; says what that holds.
+/// Restores a backup into the directory of a new cluster's first node, and returns a summary of its contents.
 ///
 /// # Errors
-/// The backup is not sound, or the directory is not empty or cannot be written.
+/// When the backup is invalid, or the directory is not empty or cannot be written.
 pub async fn restore(
     backup: File,
     directory: &Path,
@@ -190,7 +190,7 @@ fn offline_error(error: StartError) -> anyhow::Error {
     if let StartError::Config(reason) = error { anyhow::Error::msg(reason) } else { error.into() }
 }
 
-/// The ports of a directory on which no node runs.
+/// Returns the adapters for working on a data directory while no node runs on it.
 fn ports_alone(directory: &Path) -> anyhow::Result<cluster::Ports> {
     let disk = FileDisk::open(directory)?;
     Ok(cluster::Ports {
@@ -218,11 +218,12 @@ pub struct Node {
     _tasks: JoinSet<()>,
 }
 
-/// Secrets of tokens and of routing come from the cluster's founding entry; this separates the one from the other.
+/// Derivation context of the token key. It separates that key from the routing secret, which has the same source.
 const TOKEN_KEY_CONTEXT: &[u8] = b"proffer recommendation id v1";
 
 impl Node {
-    /// Starts a node and returns once it decides, or has waited for its cluster for long. Its probes answer from the first.
+    /// Starts a node, and returns once it can decide or its wait for the cluster times out. Probes answer from the
+    /// start.
     ///
     /// # Errors
     /// When the address is taken, the directory is in use or cannot be recovered, or a part does not start.
@@ -293,15 +294,16 @@ impl Node {
         self.console_url.as_deref()
     }
 
-    /// Returns if it turns out that the node must not go on, with why.
+    /// Resolves with the reason if the node turns out to be unable to continue.
     pub async fn refused(&mut self) -> anyhow::Error {
         self.pending_key.refused().await
     }
 
-    /// Hands over what it leads, takes no new connections, finishes the calls under way and the retries for sites, then closes the log.
+    /// Stops gracefully: hands over leaderships, stops accepting, finishes open calls and the retries for sites, and
+    /// closes the log.
     ///
     /// # Errors
-    /// When the server or the log did not end well.
+    /// When the server or the log fails to shut down.
     pub async fn stop(self) -> anyhow::Result<()> {
         self.handle.step_down().await;
         let until = Instant::now() + DRAIN_MAX;
@@ -329,7 +331,7 @@ impl Node {
     }
 }
 
-/// Brings the cluster's part of this node up, and what answers for it.
+/// Starts the node's cluster layer, and the HTTP interface on top of it.
 async fn recover(
     composition: Composition,
     (address, console_url): (SocketAddr, Option<String>),

@@ -5,10 +5,11 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::limits::{CONNECTIONS_MAX, FILES_KEPT, FILES_MIN};
 
-/// Has as many as this process may have, and returns how many connections of clients there is room for beside the log and the other nodes.
+/// Raises the limit on open files to its maximum, and returns the number of client connections that fit beside the log
+/// and the peers.
 ///
 /// # Errors
-/// When a node cannot do with what it may have.
+/// When the limit is too low to run a node.
 pub(crate) fn room_for_clients() -> anyhow::Result<usize> {
     let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
     // Where the system does not let it, what it has is what counts.

@@ -17,23 +17,23 @@ pub const DEV_KEY: &str = "proffer-dev-key";
 /// The tenant that a new node starts with.
 const DEV_TENANT: &str = "default";
 
-/// The key that lets somebody into a node that starts.
+/// The API key that a starting node makes sure is accepted.
 #[derive(Debug)]
 pub enum FirstKey {
-    /// [`DEV_KEY`], which everybody knows.
+    /// The publicly known [`DEV_KEY`].
     Dev,
-    /// An administrator's, beside those that the cluster knows.
+    /// An administrator's key, which is added to the cluster's keys.
     Admin(KeyText),
-    /// None: those that the cluster knows stay as they are.
+    /// No new key. The cluster's keys stay as they are.
     Kept,
 }
 
-/// A node's [`FirstKey`] on its way into the catalog.
+/// A node's [`FirstKey`] while it is being written to the catalog.
 #[derive(Debug)]
 pub struct PendingFirstKey(Option<oneshot::Receiver<anyhow::Error>>);
 
 impl FirstKey {
-    /// Returns true if everybody is let in with it; `None`: the cluster may be open or not.
+    /// Returns whether the cluster is expected to accept the development key; `None` if either state is acceptable.
     pub fn is_open(&self) -> Option<bool> {
         match self {
             FirstKey::Dev => Some(true),
@@ -45,11 +45,11 @@ impl FirstKey {
 }
 
 impl PendingFirstKey {
-    /// Ensures that `first` is accepted, and that [`DEV_KEY`] is rejected if `first` is a different key. While the catalog cannot be written, the
-    /// node keeps running and this step keeps retrying.
+    /// Ensures that `first` is accepted, and that [`DEV_KEY`] is rejected if `first` is a different key. While the
+    /// catalog cannot be written, the node keeps running and this step keeps retrying.
     ///
     /// # Errors
-    /// The cluster lets others in than the node was told.
+    /// When the cluster's keys contradict the node's options.
     pub async fn begin(handle: Handle, first: FirstKey) -> anyhow::Result<Self> {
         let (refuse, mut refused) = oneshot::channel();
         tokio::spawn(async move {
@@ -71,7 +71,7 @@ impl PendingFirstKey {
         }
     }
 
-    /// Returns if the cluster turns out to let others in than the node was told.
+    /// Resolves with an error if the cluster's keys turn out to contradict the node's options.
     pub async fn refused(&mut self) -> anyhow::Error {
         match &mut self.0 {
             Some(refused) => match refused.await {
@@ -160,7 +160,7 @@ fn open_to_everybody() -> anyhow::Error {
     )
 }
 
-/// Another node may have done the same in the meantime.
+/// Treats a change as done if another node has made it in the meantime.
 fn accept_known(changed: Result<Changed, Error>) -> Result<(), Error> {
     match changed {
         Ok(_) | Err(Error::Refused(Refusal::NotFound(_) | Refusal::Conflict { .. })) => Ok(()),

@@ -8,19 +8,19 @@ use proffer_api::auth::jwt::Issuer;
 /// An identity provider whose tokens are accepted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Jwks {
-    /// Its keys, as a JSON Web Key Set.
+    /// File with the provider's keys, as a JSON Web Key Set.
     pub file: PathBuf,
     /// The provider's issuer name.
     pub issuer: String,
-    /// The audience that its tokens must name.
+    /// The audience that tokens must name.
     pub audience: String,
 }
 
 impl Jwks {
-    /// Reads the keys.
+    /// Reads the provider's keys.
     ///
     /// # Errors
-    /// No token could be checked with them.
+    /// When the file has no key that can verify a token.
     pub fn read(&self) -> anyhow::Result<Issuer> {
         let file = self.file.display();
         let keys = std::fs::read(&self.file).with_context(|| format!("cannot read {file}"))?;

@@ -1,93 +1,93 @@
-//! Every limit of the process around a node.
+//! The limits and timeouts of the process and the command line.
 
 use std::time::Duration;
 
-/// Time that a client may take for its TLS handshake, then to send the head of a request, from the moment the connection is open or the answer before it is
-/// written, and to read any of an answer: so long may a connection be idle.
+/// Timeout for each step of a client: the TLS handshake, sending the head of a request, and reading from a response. It
+/// is also the idle timeout of a connection.
 pub const CLIENT_TIMEOUT: Duration = Duration::from_secs(30);
-/// Time between two looks at whether certificates, or the keys of an identity provider, have changed.
+/// Interval between checks for changed certificates or identity provider keys.
 pub const CERTIFICATES_POLL: Duration = Duration::from_secs(10);
-/// Such looks until what is about to expire is said again: a day's.
+/// Number of certificate checks between two expiry warnings, which comes to one day.
 pub const CERTIFICATES_REMIND: u32 = 8_640;
-/// Days that a certificate has to last for nothing to be said.
+/// A certificate that expires in fewer days than this causes a warning.
 pub const CERTIFICATE_DAYS_MIN: i64 = 21;
-/// Time that a node that connects may take to show its certificate: who dials waits no longer for the whole connection.
+/// Timeout for the TLS handshake of an incoming peer. The dialing side waits no longer than this to connect.
 pub const PEER_HANDSHAKE_TIMEOUT: Duration = Duration::from_millis(500);
-/// Such nodes at a time; further ones are closed. No address gets them all.
+/// Maximum number of concurrent peer handshakes. Further connections are closed, and no single address may take all.
 pub const PEER_HANDSHAKES_MAX: usize = 256;
-/// Connections of clients at a time; further ones are closed.
+/// Maximum number of client connections. Further ones are closed.
 pub const CONNECTIONS_MAX: usize = 10_000;
-/// The same at the address for operators, if that is another.
+/// Maximum number of connections to the operators' address, if it is separate.
 pub const OPERATOR_CONNECTIONS_MAX: usize = 128;
-/// Open files and connections that are left to the log, to other nodes and to operators.
+/// Number of file descriptors reserved for the log, other nodes and operators.
 pub const FILES_KEPT: usize = 512;
-/// The least that a process must be allowed to have.
+/// Lowest limit on open files with which a node starts.
 pub const FILES_MIN: usize = 1_024;
-/// Pause before the log says again that connections are refused.
+/// Minimum interval between log messages about refused connections.
 pub const REFUSED_REMIND: Duration = Duration::from_secs(60);
-/// Pause after the system would not accept a connection: it has no more descriptors, or no memory.
+/// Pause after `accept` fails for lack of file descriptors or memory.
 pub const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// Longest wait for calls under way when the node stops.
 pub const DRAIN_MAX: Duration = Duration::from_secs(10);
-/// Longest wait of a node that starts for everything in its cluster to be led: then it serves what is.
+/// Maximum wait at startup for every Raft group to have a leader. After it, the node serves the groups that have one.
 pub const SETTLE_MAX: Duration = Duration::from_secs(15);
 /// Longest wait for the first tenant and key to be written.
 pub const ADMIT_MAX: Duration = Duration::from_secs(10);
-/// Pause before that is tried again.
+/// Pause between attempts to write the first tenant and key.
 pub const ADMIT_PAUSE: Duration = Duration::from_millis(100);
-/// Maximum number of attempts to take a backup whose parts turn out inconsistent, and the pause between attempts.
+/// Maximum number of attempts to take a consistent backup.
 pub const BACKUP_TRIES: usize = 5;
-/// See [`BACKUP_TRIES`].
+/// Pause between attempts to take a backup.
 pub const BACKUP_PAUSE: Duration = Duration::from_secs(2);
-/// Longest wait of the command line for an answer: a node takes a minute at most, and then says what became of the call.
+/// The command line's timeout for an answer. It exceeds the minute after which a node reports a timeout itself.
 pub const ANSWER_MAX: Duration = Duration::from_secs(65);
-/// The same for an import, which a node may throttle for ten minutes.
+/// The command line's timeout for an import, which a node may throttle for ten minutes.
 pub const IMPORT_ANSWER_MAX: Duration = Duration::from_secs(605);
-/// Nodes of a cluster on one machine.
+/// Maximum number of nodes in a local demo cluster.
 pub const CLUSTER_NODES_MAX: u16 = 9;
-/// Longest time for such a node to start, and for all of them to be whole.
+/// Maximum time for a local node to start, and for a local cluster to become healthy.
 pub const CLUSTER_READY_MAX: Duration = Duration::from_secs(60);
-/// Longest time for such a node to stop when asked to.
+/// Maximum time for a local node to stop before it is killed.
 pub const CLUSTER_STOP_MAX: Duration = Duration::from_secs(15);
-/// Pause between two looks at how it stands.
+/// Interval between status checks of a local cluster.
 pub const CLUSTER_POLL: Duration = Duration::from_millis(100);
-/// Longest that sample data waits for a cluster that asks for patience.
+/// Maximum time for which the loading of sample data retries a call.
 pub const LOAD_PATIENCE: Duration = Duration::from_secs(15);
-/// Pause before it asks again.
+/// Pause between retries while sample data is loaded.
 pub const LOAD_PAUSE: Duration = Duration::from_millis(100);
-/// Requests a second that `bench` can be asked for.
+/// Maximum rate of `proffer bench`, in requests per second.
 pub const BENCH_RATE_MAX: u64 = 1_000_000;
-/// Offers of a node that it starts.
+/// Maximum number of offers in a node that `proffer bench` starts.
 pub const BENCH_OFFERS_MAX: u64 = 1_000_000;
-/// Seconds of each of its runs.
+/// Maximum duration of one run of `proffer bench`, in seconds.
 pub const BENCH_SECONDS_MAX: u64 = 3_600;
-/// Its connections at full load; there are four times as many at half load.
+/// Maximum number of clients of `proffer bench` at full load. Half load uses four times as many.
 pub const BENCH_CLIENTS_MAX: u64 = 1_000;
-/// Customers whose leader a bench remembers.
+/// Maximum number of customers whose leader `proffer bench` remembers.
 pub const BENCH_LEADERS_MAX: u64 = 1_000_000;
-/// Spans that wait to be sent to a collector; more are lost.
+/// Maximum number of spans that wait for export. Further spans are dropped.
 pub const SPANS_WAITING_MAX: usize = 4_096;
-/// Pause between two batches of them.
+/// Pause between two batches of exported spans.
 pub const SPANS_PAUSE: Duration = Duration::from_millis(500);
-/// Longest time to send a batch, tries again included.
+/// Timeout for exporting a batch of spans, including retries.
 pub const SPANS_SEND_MAX: Duration = Duration::from_secs(10);
-/// Longest time to send the last when the node ends.
+/// Timeout for exporting the remaining spans when the node stops.
 pub const SPANS_FLUSH_MAX: Duration = Duration::from_secs(3);
-/// Pause before the log says again how many were lost.
+/// Minimum interval between log messages about dropped spans.
 pub const SPANS_LOST_REMIND: Duration = Duration::from_secs(60);
-/// Largest answer of a collector that is read.
+/// Maximum size of a collector's response, in bytes.
 pub const SPANS_ANSWER_BYTES_MAX: usize = 64 * 1024;
 /// Time between two measurements of memory.
 pub const MEMORY_POLL: Duration = Duration::from_millis(250);
 /// The nice value of background threads. Beside a busy ordinary thread, one gets a tenth of a processor.
 pub const BACKGROUND_NICENESS: i32 = 10;
-/// Bytes of the head of a request. A connection buffers no more before its caller is known.
+/// Maximum size of a request's head, in bytes. A connection buffers no more before its caller is authenticated.
 pub const HEAD_BYTES_MAX: usize = 32 * 1024;
-/// Zeros that are written ahead of the log's end at a time, in bytes.
+/// Number of zero bytes that are written ahead of the log's end at a time.
 pub const PADDING_BYTES: usize = 256 * 1024;
-/// Different visitors of a demo. After so many, they come again.
+/// Number of distinct visitors in a demo. After that, the same visitors return.
 pub const DEMO_VISITORS: usize = 20_000;
-/// Visits that a demo makes without a pause, to fill the console's screens.
+/// Number of visits that a demo makes without a pause, to fill the console's screens.
 pub const DEMO_FIRST_VISITS: usize = 1_000;
-/// Pause between the later visits.
+/// Pause between a demo's visits after the initial burst.
 pub const DEMO_VISIT_PAUSE: Duration = Duration::from_millis(500);

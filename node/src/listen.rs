@@ -69,7 +69,7 @@ impl Responder for Router {
 /// The set of endpoints that an address serves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ListenerRole {
-    /// Everything. With `--admin`, this is the operators' address.
+    /// All endpoints. With `--admin`, this is the operators' address.
     Whole,
     /// Only the endpoints for channels and authors.
     Clients,
@@ -93,7 +93,7 @@ impl<N: Responder> StartupSwitch<N> {
         StartupSwitch { starting: Arc::new(starting), node: Arc::new(OnceLock::new()) }
     }
 
-    /// From now on the node answers.
+    /// Passes all further requests to `node`.
     pub(crate) fn open(&self, node: N) {
         // There is one node behind it, and it opens once.
         let _ = self.node.set(node);
@@ -110,7 +110,7 @@ impl<N: Responder> StartupSwitch<N> {
     }
 }
 
-/// A node as one of its addresses shows it.
+/// The service at one address of a node, limited to the endpoints of that address's role.
 #[derive(Clone)]
 pub(crate) struct ListenerService<N> {
     switch: StartupSwitch<N>,
@@ -240,7 +240,7 @@ where
     Ok(watcher.watch(connection).await?)
 }
 
-/// Finds what a proxy might read otherwise than this node (RFC 9112, 3.2 and 6.1).
+/// Returns a problem if a proxy might parse the request differently from this node (RFC 9112, 3.2 and 6.1).
 fn ambiguity(request: &Request) -> Option<Box<Problem>> {
     let hosts = request.headers().get_all(header::HOST).iter().count();
     if hosts > 1 || hosts == 0 && request.version() != Version::HTTP_10 {
@@ -252,7 +252,7 @@ fn ambiguity(request: &Request) -> Option<Box<Problem>> {
     (!is_plain).then(|| Problem::invalid("/headers/Transfer-Encoding", "must be chunked, once").into())
 }
 
-/// Tells browsers to keep to TLS for a year.
+/// A responder that adds an HSTS header, which tells browsers to use TLS for a year.
 #[derive(Clone)]
 struct Secure<A>(A);
 
@@ -273,7 +273,7 @@ struct ClientListener {
 }
 
 impl ClientListener {
-    /// The next connection for which there is a place.
+    /// Accepts the next connection for which a slot is free.
     async fn next(&mut self) -> (TcpStream, Client, Connected) {
         loop {
             match self.listener.accept().await {

@@ -19,7 +19,7 @@ pub enum LogFormat {
     Json,
 }
 
-/// Logs from now on. `PROFFER_LOG` says what: a list of levels, by module where they differ.
+/// Starts logging. `PROFFER_LOG` sets the levels, optionally by module.
 ///
 /// # Panics
 /// If it is called twice.
@@ -27,7 +27,7 @@ pub fn start(format: LogFormat) {
     registry().with(lines(format, std::io::stderr)).with(filter()).init();
 }
 
-/// The same, and `spans` sees what it wants to, whatever the log says.
+/// Starts logging with an extra layer for spans, which the log's levels do not filter.
 ///
 /// # Panics
 /// If it is called twice, or after [`start`].
@@ -54,7 +54,7 @@ fn parse_filter(wanted: &str) -> Result<Targets, LevelParseError> {
     })
 }
 
-/// Writes what happens, and the spans in which it does.
+/// Returns the layer that writes each event, with its enclosing spans, to `writer`.
 fn lines<S, W>(format: LogFormat, writer: W) -> Box<dyn Layer<S> + Send + Sync>
 where
     S: Subscriber + for<'a> LookupSpan<'a>,

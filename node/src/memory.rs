@@ -7,7 +7,8 @@ use proffer_cluster::Handle;
 
 use crate::limits::MEMORY_POLL;
 
-/// Keeps the node's gauge up to date. Without a `limit` in bytes, it is that of the control group or the machine. It ends where there is no `/proc`.
+/// Keeps the node's memory gauge up to date. `limit` is in bytes, and defaults to that of the control group or the
+/// machine. Returns if there is no `/proc`.
 pub(crate) async fn watch(handle: Handle, limit: Option<u64>) {
     let Some(limit) = limit.or_else(system_limit) else { return };
     loop {

@@ -20,17 +20,17 @@ use crate::limits::{CLUSTER_POLL, CLUSTER_READY_MAX, CLUSTER_STOP_MAX};
 /// A node in a process of its own.
 #[derive(Debug)]
 pub struct NodeProcess {
-    /// Its process.
+    /// The node's process.
     pub process: Process,
-    /// A client of it.
+    /// An HTTP client for the node.
     pub client: Client,
 }
 
 impl NodeProcess {
-    /// Starts the `number`th node at its addresses for clients and for peers. Its data and its log lie in `directory`.
+    /// Starts node `number` at its client and peer addresses, with its data and log in `directory`.
     ///
     /// # Errors
-    /// When it does not start.
+    /// When the node does not start.
     pub async fn start(
         number: u16,
         addresses: [SocketAddr; 2],
@@ -65,10 +65,11 @@ pub async fn stop_all(mut nodes: Vec<NodeProcess>) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Addresses on loopback for clients and for other nodes, `count` each: from `first` up and a hundred above, or any free ones if it is 0.
+/// Returns a client and a peer address on loopback for each of `count` nodes. Client ports count up from `first`, and
+/// peer ports are 100 higher. If `first` is 0, any free ports are used.
 ///
 /// # Errors
-/// When there are none.
+/// When the ports are not available.
 pub async fn addresses(first: u16, count: u16) -> anyhow::Result<Vec<[SocketAddr; 2]>> {
     let local = |port: u16| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
     if first > 0 {
@@ -84,11 +85,11 @@ pub async fn addresses(first: u16, count: u16) -> anyhow::Result<Vec<[SocketAddr
     Ok(drawn.chunks_exact(2).map(|pair| [pair[0], pair[1]]).collect())
 }
 
-/// Waits until a cluster of so many nodes is whole: all of them up, every group led, and as many to spare as there can be. Answers
-/// with its status.
+/// Waits until the cluster has `nodes` nodes, all up, with a leader for every group and a node to spare if it has at
+/// least three. Returns the cluster's status.
 ///
 /// # Errors
-/// When it is not in time.
+/// When that takes longer than `patience`.
 pub async fn wait_whole(client: &Client, nodes: usize, patience: Duration) -> anyhow::Result<Value> {
     let deadline = Instant::now() + patience;
     loop {

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use anyhow::Context;
 
-/// Warns if every local user has access to `path`. A group may: that is how containers get their secrets.
+/// Warns if every local user has access to `path`. Group access is allowed, because containers mount secrets that way.
 pub(crate) fn warn_if_public(path: &Path) {
     if path.metadata().is_ok_and(|metadata| metadata.permissions().mode() & 0o007 != 0) {
         tracing::warn!("every local user has access to {0}: run `chmod go= {0}`", path.display());

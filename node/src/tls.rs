@@ -22,17 +22,17 @@ use yasna::tags::{TAG_SEQUENCE, TAG_UTCTIME};
 use crate::adapters::clock::SystemClock;
 use crate::limits::{CERTIFICATE_DAYS_MIN, CERTIFICATES_POLL, CERTIFICATES_REMIND};
 
-/// PEM files with a certificate, with those between it and its authority after it, and with its key.
+/// The PEM files of a certificate chain and its private key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Pair {
-    /// The certificates.
+    /// File with the certificate, followed by any intermediate certificates.
     pub certificate: PathBuf,
-    /// The key of the first.
+    /// File with the certificate's private key.
     pub key: PathBuf,
 }
 
 impl Pair {
-    /// Reads both, and warns if the certificate does not last much longer.
+    /// Reads the chain and the key, and warns if the certificate expires soon.
     fn read(&self) -> anyhow::Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>)> {
         let key = PrivateKeyDer::from_pem_file(&self.key);
         let key = key.with_context(|| format!("no private key can be read from {}", self.key.display()))?;
@@ -48,7 +48,7 @@ impl Pair {
     /// Checks that the certificate has not expired.
     ///
     /// # Errors
-    /// It has, or cannot be read.
+    /// When it has expired, or cannot be read.
     pub fn check(&self) -> anyhow::Result<()> {
         let file = self.certificate.display();
         for certificate in certificates(&self.certificate)? {
@@ -84,18 +84,18 @@ impl Pair {
 /// The certificate that a node presents to other nodes, and the authority that must have signed theirs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeerFiles {
-    /// Shown on both sides of a connection.
+    /// The certificate and key that the node presents, both as a client and as a server.
     pub pair: Pair,
-    /// Certificates of the authority that signs for this cluster's nodes, and for nobody else.
+    /// File with the certificates of the authority that signs only this cluster's nodes.
     pub authority: PathBuf,
 }
 
-/// Both sides of connections between nodes.
+/// The TLS configurations for connections between nodes.
 #[derive(Clone, Debug)]
 pub struct PeerTls {
-    /// For those that others make.
+    /// The configuration for incoming connections.
     pub accepts: Arc<ServerConfig>,
-    /// For those that this node makes.
+    /// The configuration for outgoing connections.
     pub dials: Arc<ClientConfig>,
 }
 
@@ -103,7 +103,7 @@ impl PeerFiles {
     /// Reads the TLS configuration that the node at `host` uses with other nodes.
     ///
     /// # Errors
-    /// As [`Pair::for_clients`], or others would not accept it: it has expired, or is of another authority or host.
+    /// As [`Pair::for_clients`], or when the certificate has expired, or has another authority or host.
     pub fn read(&self, host: &ServerName<'_>) -> anyhow::Result<PeerTls> {
         let (chain, key) = self.pair.read()?;
         let roots = Arc::new(authorities(&self.authority)?);
@@ -123,7 +123,7 @@ impl PeerFiles {
         Ok(PeerTls { accepts: Arc::new(accepts), dials: Arc::new(dials) })
     }
 
-    /// All of them.
+    /// Returns the paths of all the files.
     pub fn all(&self) -> Vec<PathBuf> {
         vec![self.pair.certificate.clone(), self.pair.key.clone(), self.authority.clone()]
     }
@@ -132,7 +132,7 @@ impl PeerFiles {
 /// Checks that a client that trusts `roots` accepts this chain as the certificate of `host`.
 ///
 /// # Errors
-/// Why not.
+/// The reason why the client would reject the chain.
 pub fn check_signed(
     chain: &[CertificateDer<'_>],
     roots: &Arc<RootCertStore>,
@@ -161,10 +161,11 @@ pub fn trusting(authority: Option<&Path>) -> anyhow::Result<ClientConfig> {
     Ok(config.with_root_certificates(roots).with_no_client_auth())
 }
 
-/// Loads `files` with `read`, and reloads them whenever the content of one changes. While the files are unusable, the previous value is kept.
+/// Loads `files` with `read`, and reloads them whenever the content of one changes. While the files are unusable, the
+/// previous value is kept.
 ///
 /// # Errors
-/// Those of `read`, the first time.
+/// When the first `read` fails.
 pub fn follow<T: Send + Sync + 'static>(
     files: Vec<PathBuf>,
     read: impl Fn() -> anyhow::Result<T> + Send + 'static,

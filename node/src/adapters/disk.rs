@@ -1,4 +1,4 @@
-//! A directory of the file system as a disk.
+//! The disk port, implemented on a directory of the file system.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions, TryLockError};
@@ -13,10 +13,10 @@ use proffer_cluster::ports::disk::{Disk, DiskError, check_name};
 use crate::limits::PADDING_BYTES;
 use crate::secrets::warn_if_public;
 
-/// Held locked while a process uses the directory. Its name is no legal file name of a [`Disk`], so it is never listed.
+/// Name of the file that a process locks while it uses the directory. A [`Disk`] never lists this name.
 const LOCK_NAME: &str = ".lock";
 
-/// A directory that this process has for itself.
+/// A directory that this process has locked for its exclusive use.
 #[derive(Debug)]
 pub struct FileDisk {
     path: PathBuf,
@@ -27,7 +27,7 @@ pub struct FileDisk {
     _lock: File,
 }
 
-/// A file and where it ends. Callers order the calls that change one file.
+/// An open file and its length. Callers must serialize the calls that change one file.
 #[derive(Debug)]
 struct OpenFile {
     file: File,
@@ -53,7 +53,8 @@ impl OpenFile {
         Ok(())
     }
 
-    /// Writes zeros ahead, unless some are left. `fallocate` would not do: the first write to each of its blocks changes metadata too.
+    /// Writes zeros past the end of the file, unless padding is left. `fallocate` is no substitute: the first write to
+    /// each of its blocks changes metadata too.
     fn pad(&self) {
         let len = self.len();
         if len >= self.padded_len.load(Ordering::SeqCst) {
@@ -69,10 +70,10 @@ impl OpenFile {
 /// The reason why a directory cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenDiskError {
-    /// Another process has it.
+    /// Another process has locked the directory.
     #[error("{} is in use by another process: stop the node that runs on it, or give another directory", .0.display())]
     InUse(PathBuf),
-    /// The file system said no.
+    /// A file system call failed.
     #[error("cannot use {} as a data directory: {error}", .path.display())]
     Io {
         /// The directory.
@@ -121,7 +122,8 @@ impl FileDisk {
     }
 }
 
-/// Creates a directory and the ones above it, each synced into its parent: a log in a directory that is lost is lost.
+/// Creates a directory and its missing parents, and syncs each into its parent, so that a crash cannot lose the log's
+/// directory.
 fn make_durably(path: &Path) -> io::Result<()> {
     if path.is_dir() {
         return Ok(());

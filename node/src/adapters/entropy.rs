@@ -2,7 +2,7 @@
 
 use proffer_cluster::ports::entropy::Entropy;
 
-/// `getrandom`: fit for ids and secrets.
+/// Random bytes from `getrandom`, suitable for ids and secrets.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct SystemEntropy;
 
@@ -13,7 +13,8 @@ impl Entropy for SystemEntropy {
         getrandom::fill(bytes).expect("the operating system gives random bytes");
     }
 
-    /// Every decision and request id needs one. The thread's cryptographic generator, which the system seeds, saves a system call each.
+    /// Returns a random number from the thread's cryptographic generator. Every decision and request id needs one, so
+    /// this avoids a system call.
     fn u64(&self) -> u64 {
         rand::random()
     }

@@ -1,4 +1,4 @@
-//! The end of the process.
+//! Ends the process after a fatal error.
 
 use proffer_cluster::ports::fatal::Fatal;
 

@@ -1,4 +1,4 @@
-//! The world as it is: the real sides of the ports of `cluster`.
+//! The real implementations of the ports of `cluster`: clock, disk, network and others.
 
 pub mod clock;
 pub mod disk;

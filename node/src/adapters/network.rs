@@ -9,7 +9,7 @@ use tokio::net::{TcpListener, TcpStream};
 
 /// Plain TCP without Nagle's delay. Addresses are `host:port`.
 ///
-/// It does not know who is on the other side: use it where the network is trusted.
+/// Peers are not authenticated, so use it only on a trusted network.
 #[derive(Debug)]
 pub struct TcpNetwork {
     listener: TcpListener,
@@ -24,10 +24,10 @@ impl TcpNetwork {
         Ok(TcpNetwork { listener: TcpListener::bind(address).await? })
     }
 
-    /// Returns the listening address, with the assigned port if an arbitrary port was requested.
+    /// Returns the listening address, with the assigned port if any port was requested.
     ///
     /// # Errors
-    /// The system does not say.
+    /// When the system call fails.
     pub fn address(&self) -> io::Result<SocketAddr> {
         self.listener.local_addr()
     }

@@ -1,4 +1,4 @@
-//! Threads for work that must not run on the async ones.
+//! Threads for work that must not block the async runtime.
 
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -30,7 +30,7 @@ impl Job {
 pub struct Threads {
     log: mpsc::Sender<Job>,
     bulk: Handle,
-    /// Threads of low priority. It is `None` only while this is dropped.
+    /// The runtime of low priority. `None` only during `drop`.
     background: Option<Runtime>,
 }
 
@@ -42,7 +42,7 @@ impl Drop for Threads {
     }
 }
 
-/// Only Linux has a priority for each thread. A refusal costs fairness, and nothing else.
+/// Lowers the priority of the current thread, on Linux only. A failure affects only fairness.
 fn lower_priority() {
     if cfg!(target_os = "linux") {
         let _ = rustix::process::setpriority_process(None, BACKGROUND_NICENESS);

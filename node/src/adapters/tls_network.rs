@@ -1,4 +1,4 @@
-//! TLS between nodes: both sides show a certificate of the cluster's own authority, for the address that they say is theirs.
+//! TLS between nodes. Each side presents a certificate for its own address, signed by the cluster's authority.
 
 use std::io;
 use std::net::SocketAddr;
@@ -31,10 +31,10 @@ pub struct TlsNetwork {
 }
 
 impl TlsNetwork {
-    /// Listens at `address`. Each connection takes the certificates that there are when it begins.
+    /// Listens at `address`. Each connection uses the certificates that are current when it opens.
     ///
     /// # Errors
-    /// The address cannot be listened at.
+    /// When the address cannot be bound.
     pub async fn listen(address: SocketAddr, certificates: Arc<ArcSwap<PeerTls>>) -> io::Result<Self> {
         let listener = TcpListener::bind(address).await?;
         let address = listener.local_addr()?;
@@ -78,7 +78,7 @@ impl Network for TlsNetwork {
     }
 }
 
-/// Shakes hands with many at once, so that one that is slow does not keep the others waiting.
+/// Accepts connections and runs their TLS handshakes concurrently, so that a slow peer delays no other.
 async fn accept(listener: TcpListener, certificates: Arc<ArcSwap<PeerTls>>, callers: mpsc::Sender<io::Result<Caller>>) {
     let mut shaking = JoinSet::new();
     let (places, refusals) = (Arc::new(Connections::new(PEER_HANDSHAKES_MAX)), Arc::new(RefusalLog::default()));
@@ -130,10 +130,10 @@ fn proof(shown: CertificateDer<'static>) -> Proof {
     })
 }
 
-/// The host of an address `host:port`.
+/// Returns the host of a `host:port` address.
 ///
 /// # Errors
-/// It is none.
+/// When the address has no valid host.
 pub fn host_of(address: &str) -> io::Result<ServerName<'static>> {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
     let named = ServerName::try_from(host.to_owned());

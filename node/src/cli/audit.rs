@@ -1,4 +1,4 @@
-//! `proffer audit …`: the trail of changes as a file, and whether it is whole.
+//! `proffer audit …`: exports the audit trail and verifies exports.
 
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
@@ -49,7 +49,7 @@ enum AuditCommand {
 /// Runs the command.
 ///
 /// # Errors
-/// When the node refuses, or the export is not whole.
+/// When the node refuses, or the export fails verification.
 pub async fn run(args: AuditArgs) -> anyhow::Result<()> {
     match args.command {
         AuditCommand::Export { after } => export(&Client::new(args.target)?, after).await,

@@ -1,4 +1,4 @@
-//! `proffer backup …`: everything that a cluster holds in one file, and another cluster out of it.
+//! `proffer backup …`: backs up a cluster to one file, and restores such a file as a new cluster.
 
 use std::fmt::Write as _;
 use std::fs::{self, File, OpenOptions};
@@ -64,7 +64,7 @@ enum BackupCommand {
 /// Runs the command.
 ///
 /// # Errors
-/// When the cluster cannot be backed up, or the file is no whole backup.
+/// When the cluster cannot be backed up, or the file is not a complete backup.
 pub async fn run(args: BackupArgs) -> anyhow::Result<()> {
     let said = match args.command {
         BackupCommand::Create { file } => summary(&create(&Client::new(args.target)?, &file).await?),
@@ -85,7 +85,7 @@ pub async fn run(args: BackupArgs) -> anyhow::Result<()> {
     Ok(writeln!(std::io::stdout().lock(), "{said}")?)
 }
 
-/// A download beside the file that it is to become. Dropping it removes what a failure has left.
+/// A temporary file next to its destination. Dropping it removes what a failed download has left.
 pub(super) struct Part(pub(super) PathBuf);
 
 impl Part {
@@ -101,7 +101,7 @@ impl Drop for Part {
     }
 }
 
-/// It gets its name once it is known to be whole. One that leaders changed under is taken again.
+/// Downloads a backup, and renames it to `file` once it is verified. Retries if the backup is inconsistent.
 async fn create(client: &Client, file: &Path) -> anyhow::Result<Contents> {
     ensure!(!file.exists(), "{} is there already", file.display());
     ensure!(file.file_name().is_some(), "{} names no file", file.display());
@@ -134,7 +134,7 @@ async fn download(client: &Client, path: &str, file: &Path) -> anyhow::Result<()
     Ok(to.sync_all()?)
 }
 
-/// Adds the cluster's erasures to a file. A restored cluster does not know all that older backups need.
+/// Merges the cluster's erasures into a file. A restored cluster lacks some erasures that older backups need.
 async fn save_erasures(client: &Client, file: &Path) -> anyhow::Result<String> {
     let (earlier, part) = (file.exists().then(|| read_erasures(file)).transpose()?, Part::of(file));
     download(client, "/cluster/erasures", &part.0).await?;
@@ -149,7 +149,7 @@ async fn save_erasures(client: &Client, file: &Path) -> anyhow::Result<String> {
     Ok(format!("{} erasures up to {}", list.erasures.len(), document.listed_at))
 }
 
-/// Returns the list in a file, parsed and as it is written.
+/// Reads a file of erasures. Returns the list both parsed and in its written form.
 fn read_erasures(file: &Path) -> anyhow::Result<(ErasureList, Erasures)> {
     let bytes = fs::read(file).with_context(|| format!("cannot read {}", file.display()))?;
     let read = serde_json::from_slice::<Erasures>(&bytes).ok().and_then(|read| Some((read.parse()?, read)));

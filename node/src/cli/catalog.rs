@@ -1,4 +1,4 @@
-//! `proffer catalog …`: what is authored as one file, for those who keep it under version control.
+//! `proffer catalog …`: exports and applies the authored catalog as one file, for version control.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write as _;
@@ -150,7 +150,7 @@ struct Diff {
     tried: ImportedCatalog,
 }
 
-/// Lets the node try the file, and prints the differences.
+/// Imports the file as a dry run, and prints the differences.
 async fn diff(client: &Client, file: &Path, catalog: &Catalog, (prune, publish): (bool, bool)) -> anyhow::Result<Diff> {
     let path = format!("/import?replace=true&dryRun=true&publish={publish}");
     let tried = client.post(&path, &serde_json::to_value(catalog)?).await;
@@ -172,7 +172,7 @@ async fn diff(client: &Client, file: &Path, catalog: &Catalog, (prune, publish):
     Ok(Diff { changes, gone, tried })
 }
 
-/// Fails if an entity can be deleted only by force. Found later, the offer would stay live after its rules have gone.
+/// Fails if an entity can be deleted only by force. Failing later would leave an offer live without its rules.
 async fn check_deletions(client: &Client, gone: &[Missing]) -> anyhow::Result<()> {
     let mut refused = String::new();
     for Missing { path, name, .. } in gone.iter().filter(|missing| missing.may_have_history) {
@@ -201,7 +201,7 @@ fn warn(answer: &ImportedCatalog) {
     }
 }
 
-/// The faults of a refused file, each with its place.
+/// Adds the faults of a refused file to the error, each with its kind and line.
 fn with_line_faults(file: &Path, error: anyhow::Error) -> anyhow::Error {
     let Some(problem) = error.downcast_ref::<Problem>() else { return error };
     let faults = problem.line_faults();
@@ -215,11 +215,11 @@ fn with_line_faults(file: &Path, error: anyhow::Error) -> anyhow::Error {
     anyhow::anyhow!("nothing was written:{}", faults.collect::<String>())
 }
 
-/// Something that the file does not have.
+/// An entity that is in the node's catalog but not in the file.
 struct Missing {
     path: String,
     name: String,
-    /// The line that pauses it, if it is live and rules may bind it.
+    /// An import line that pauses the entity, if it is live and rules may apply to it.
     pause: Option<(EntityKind, Map<String, Value>)>,
     /// True for the kinds that customers can see or opt out of.
     may_have_history: bool,

@@ -20,7 +20,7 @@ use crate::tls::{authorities, check_signed};
 
 /// File names of the certificate authority's certificate and key.
 const AUTHORITY: [&str; 2] = ["ca.pem", "ca-key.pem"];
-/// Days that it signs for.
+/// Validity of the authority's certificate, in days.
 const AUTHORITY_DAYS: u16 = 3_650;
 /// Additional names of every node, for clients on the node's own machine.
 const ITSELF: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
@@ -48,10 +48,10 @@ enum CertsCommand {
     },
 }
 
-/// Runs the command, and says what was made.
+/// Runs the command, and lists the files that it wrote.
 ///
 /// # Errors
-/// When a file is there already or cannot be written, or a name is none.
+/// When a file already exists or cannot be written, or a name is invalid.
 pub fn run(args: CertsArgs) -> anyhow::Result<()> {
     let CertsCommand::Init { out, days, nodes } = args.command;
     let made = make(&out, &nodes, days)?;
@@ -62,7 +62,8 @@ pub fn run(args: CertsArgs) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Makes a certificate and a key for each of `nodes`, and the authority that signs them if `directory` has none; gives the files made.
+/// Writes a certificate and a key for each of `nodes`, and a new authority if `directory` has none. Returns the paths
+/// of the new files.
 ///
 /// # Errors
 /// As [`run`].
@@ -102,7 +103,7 @@ pub fn make(directory: &Path, nodes: &[String], days: u16) -> anyhow::Result<Vec
     Ok(made)
 }
 
-/// The names of a node, and the files for its certificate and key, which are not there yet: looked at before anything is made.
+/// Returns a node's host names and the paths of its certificate and key. Fails if one of the files exists.
 fn named(directory: &Path, node: &str) -> anyhow::Result<(Vec<String>, [PathBuf; 2])> {
     let hosts: Vec<String> = node.split(',').map(|host| host.trim().to_owned()).collect();
     for host in &hosts {
@@ -125,7 +126,7 @@ fn authority() -> anyhow::Result<CertificateParams> {
     Ok(params)
 }
 
-/// From yesterday, for clocks that are behind.
+/// Sets the validity period of a certificate. It starts yesterday, to allow for clocks that are behind.
 fn lasting(params: &mut CertificateParams, days: u16) -> anyhow::Result<()> {
     let day = |days: i64| {
         let day = Timestamp::now().to_zoned_datetime(TimeZone::UTC).checked_add(days.days())?;
@@ -135,7 +136,7 @@ fn lasting(params: &mut CertificateParams, days: u16) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Writes a file that nobody else reads, unless there is one.
+/// Creates a file that only its owner may read, and adds it to `made`. Fails if the file exists.
 fn write(file: &Path, text: &str, made: &mut Vec<PathBuf>) -> anyhow::Result<()> {
     let opened = OpenOptions::new().write(true).create_new(true).mode(0o600).open(file);
     let mut opened = opened.with_context(|| format!("cannot write {}", file.display()))?;

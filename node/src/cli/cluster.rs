@@ -1,4 +1,4 @@
-//! `proffer cluster …`: what operators ask of a cluster and have it do, over HTTP through any of its nodes.
+//! `proffer cluster …`: inspects and operates a cluster over HTTP, through any of its nodes.
 
 use std::fmt::Write as _;
 use std::io::Write as _;
@@ -18,7 +18,7 @@ use tokio::time::{sleep, timeout};
 use crate::cli::table::{cell, new_table};
 use crate::client::{Client, Problem, Target, typed};
 
-/// The pages for an operator whose cluster lacks a leader.
+/// A pointer to the documentation for an operator whose cluster lacks a leader.
 const RUNBOOKS: &str =
     "see docs/operations/runbooks.md, and docs/operations/recovery.md if a majority of nodes is lost";
 
@@ -120,7 +120,7 @@ enum ClusterCommand {
     },
 }
 
-/// `n3` or `3`, as `n3`.
+/// Parses a node name, `n3` or `3`, and returns it as `n3`.
 fn node_id(text: &str) -> Result<String, String> {
     match text.strip_prefix('n').unwrap_or(text).parse::<u64>() {
         Ok(number) if number > 0 => Ok(format!("n{number}")),
@@ -139,7 +139,7 @@ fn shard_id(text: &str) -> Result<String, String> {
 }
 
 impl ClusterCommand {
-    /// Method, path and body of the call.
+    /// Returns the method, path and body of the command's HTTP call.
     fn call(&self) -> anyhow::Result<(Method, String, Value)> {
         let change = |path: String, body: Value| Ok((Method::POST, path, body));
         let none = || json!({});

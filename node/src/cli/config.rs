@@ -1,7 +1,7 @@
-//! The sources of a node's options, in order of precedence: the command line, the environment, a file, and the defaults.
+//! The sources of a node's options, in order of precedence: command line, environment, file and defaults.
 //!
-//! There is one definition of them, [`ServeArgs`]. The environment has each as `PROFFER_` and its name, a file as a member with its name
-//! (docs/adr/0030).
+//! [`ServeArgs`] defines each option once. Its environment variable is `PROFFER_` and its name, and its key in the file
+//! is its name (docs/adr/0030).
 
 use std::ffi::OsString;
 use std::io::Write as _;
@@ -18,10 +18,10 @@ use crate::cli::table::new_table;
 
 /// Prefix of environment variable names.
 const PREFIX: &str = "PROFFER_";
-/// The option that names the file.
+/// Name of the option that gives the configuration file.
 const FILE: &str = "config";
 
-/// Options that say the contrary of each other.
+/// Pairs of options that contradict each other.
 const CONTRARY: [(&str, &str); 4] =
     [("data", "ephemeral"), ("join", "bootstrap"), ("join", "shards"), ("dev", "admin-key-file")];
 
@@ -62,7 +62,7 @@ pub fn run(args: ConfigArgs, matches: &ArgMatches) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Name, value and origin of each option.
+/// Returns the name, value and source of each option.
 fn options(matches: &ArgMatches, file: Option<&Path>) -> Vec<[String; 3]> {
     let in_file = file.map(|file| read(file).unwrap_or_default()).unwrap_or_default();
     let serve = with_layers(Cli::command(), &in_file);
@@ -81,10 +81,10 @@ fn options(matches: &ArgMatches, file: Option<&Path>) -> Vec<[String; 3]> {
     serve.get_arguments().filter_map(option).collect()
 }
 
-/// Reads the command line, with environment and file under a node's options.
+/// Parses the command line. A node's options fall back to the environment, then to the configuration file.
 ///
 /// # Errors
-/// What is wrong, for whoever typed it; also that somebody asked for help.
+/// A usage error to show to the user, or a request for help.
 pub fn parse(arguments: Vec<OsString>) -> Result<(Cli, ArgMatches), clap::Error> {
     let read_with = |file: &Table| with_layers(Cli::command(), file).try_get_matches_from(&arguments);
     let mut matches = read_with(&Table::new())?;
@@ -115,7 +115,7 @@ fn innermost(matches: &ArgMatches) -> &ArgMatches {
     matches.subcommand().map_or(matches, |(_, inner)| innermost(inner))
 }
 
-/// The options of a file by their names, each known and of a kind that can be written down in words.
+/// Reads a configuration file. Fails on an unknown option, or on a value that no command line could express.
 fn read(file: &Path) -> Result<Table, String> {
     let at = |why: &dyn std::fmt::Display| format!("{}: {why}", file.display());
     let text = std::fs::read_to_string(file).map_err(|error| at(&error))?;
@@ -151,7 +151,7 @@ fn words(value: &Value) -> Option<String> {
     }
 }
 
-/// The commands that take a node's options, with the layers below the command line.
+/// Adds the environment and the file as fallbacks to the commands that take a node's options.
 fn with_layers(command: Command, file: &Table) -> Command {
     let layer = |arg: Arg| match arg.get_long().map(str::to_owned) {
         Some(name) if name != "help" => {
@@ -172,14 +172,14 @@ fn variable(option: &str) -> String {
     format!("{PREFIX}{}", option.replace('-', "_").to_uppercase())
 }
 
-/// The environment variables that give options to a node.
+/// Returns the names of the environment variables that set a node's options.
 pub fn variables() -> Vec<String> {
     let command = Cli::command();
     let serve = command.find_subcommand("serve").expect("it is a command");
     serve.get_arguments().filter_map(Arg::get_long).map(variable).collect()
 }
 
-/// Has a node that is started here go by its arguments alone.
+/// Removes the variables that set options from the environment of `command`, so that only its arguments count.
 pub fn without_variables(command: &mut std::process::Command) {
     for variable in variables() {
         command.env_remove(variable);

@@ -65,7 +65,7 @@ impl DecideArgs {
         !self.simulate && self.at.is_none() && self.why.is_none()
     }
 
-    /// Path and query of the call for `--why`.
+    /// Returns the path and query of the call for `--why`.
     fn why_not(&self) -> anyhow::Result<String> {
         anyhow::ensure!(
             self.placements.len() + self.activities.len() <= 1,
@@ -85,7 +85,7 @@ impl DecideArgs {
         Ok(format!("/why-not?{}", query.join("&")))
     }
 
-    /// Path and body of the call.
+    /// Returns the path and body of the decision request.
     fn call(&self) -> (&'static str, Value) {
         let mut body = Map::new();
         body.insert("customerId".into(), json!(self.customer));

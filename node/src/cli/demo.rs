@@ -1,4 +1,4 @@
-//! `proffer demo`: a node with sample data, its decisions explained on the screen, and then still there to be asked.
+//! `proffer demo`: starts a node with sample data, explains some decisions, and keeps serving.
 
 use std::io::Write;
 use std::net::SocketAddr;
@@ -40,7 +40,7 @@ enum Data {
 
 /// Seed of the generated members.
 const SEED: u64 = 7;
-/// Rows of the log that the demo replays: all.
+/// Number of log rows that the demo replays, which is all of them.
 const ROWS: usize = 10_000;
 
 /// Runs the command.
@@ -84,7 +84,7 @@ pub(super) fn invite(url: &str) -> std::io::Result<()> {
     writeln!(std::io::stdout(), "Or open the console:\n{url}{}#/demo", proffer_console::PATH)
 }
 
-/// The members of a file. Faults name the file and the line.
+/// Reads the members of the rewards program from a file. Errors name the file and the line.
 fn read_members(file: &Path) -> anyhow::Result<Vec<Value>> {
     let lines = std::fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))?;
     let numbered = lines.lines().zip(1..).filter(|(line, _)| !line.trim().is_empty());

@@ -1,4 +1,4 @@
-//! `proffer demo-cluster`: a cluster of real processes with sample data, and then still there to be asked, and to lose nodes.
+//! `proffer demo-cluster`: starts a cluster of processes with sample data, and keeps it running for experiments.
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -57,7 +57,7 @@ pub async fn run(args: DemoClusterArgs) -> anyhow::Result<()> {
     shown
 }
 
-/// Starts the nodes, loads the sample data through the last of them, and says how to go on.
+/// Starts the nodes, loads the sample data through the last one, and prints commands to try.
 async fn show(args: &DemoClusterArgs, directory: &Path, nodes: &mut Vec<NodeProcess>) -> anyhow::Result<()> {
     let addresses = addresses(args.port, args.nodes).await?;
     // A node would name its own options, which this command does not have.
@@ -102,7 +102,7 @@ async fn show(args: &DemoClusterArgs, directory: &Path, nodes: &mut Vec<NodeProc
     Ok(demo::invite(nodes[0].url())?)
 }
 
-/// Says of each node that ends; returns when none is left.
+/// Reports each node that exits. Fails when no node is left.
 async fn watch(nodes: &mut Vec<NodeProcess>) -> anyhow::Result<()> {
     while !nodes.is_empty() {
         let mut left = Vec::new();

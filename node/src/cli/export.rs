@@ -47,7 +47,7 @@ pub async fn run(ExportArgs { command: ExportCommand::OptOuts { file }, target }
     Ok(writeln!(std::io::stdout(), "{}: opt-outs written: {count}", file.display())?)
 }
 
-/// Returns the number of lines.
+/// Writes all opt-outs as NDJSON, and returns the number of lines.
 async fn write_opt_outs(client: &Client, to: impl Write) -> anyhow::Result<u64> {
     let (mut to, mut count) = (BufWriter::new(to), 0);
     for_each(client, "/opt-outs", |Opaque(line)| {

@@ -1,4 +1,4 @@
-//! `proffer keys …`: who is let in, over HTTP through any node of the cluster.
+//! `proffer keys …`: manages API keys over HTTP, through any node of the cluster.
 
 use std::io::Write as _;
 
@@ -75,7 +75,7 @@ fn roles() -> PossibleValuesParser {
 }
 
 impl KeysCommand {
-    /// Method, path and body of the call; `None` if no node is asked.
+    /// Returns the method, path and body of the command's HTTP call; `None` if the command works offline.
     fn call(&self) -> Option<(Method, String, Value)> {
         let all = "/api/v1/api-keys";
         Some(match self {
@@ -97,7 +97,7 @@ impl KeysCommand {
     }
 }
 
-/// Runs the command. What is printed of a new key is the key alone, so that it can go straight to where it is kept.
+/// Runs the command. A new key is printed alone, so that it can be piped into a secret store.
 ///
 /// # Errors
 /// When the node refuses or cannot be reached.

@@ -1,4 +1,4 @@
-//! `proffer completions` and `proffer man`: what a package brings beside the binary.
+//! `proffer completions` and `proffer man`: the shell completions and man pages that packages ship.
 
 use std::io::Write;
 use std::path::Path;
@@ -9,10 +9,10 @@ use clap_complete::Shell;
 
 use crate::cli::Cli;
 
-/// Prints a shell's completions.
+/// Prints a shell's completion script.
 ///
 /// # Errors
-/// When nobody reads them.
+/// When standard output cannot be written.
 pub fn print_completions(shell: Shell) -> anyhow::Result<()> {
     let mut written = Vec::new();
     clap_complete::generate(shell, &mut Cli::command(), "proffer", &mut written);

@@ -1,4 +1,4 @@
-//! The command line: one file a command.
+//! The command line, with one module for each command.
 
 use std::path::PathBuf;
 

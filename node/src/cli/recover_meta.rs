@@ -1,4 +1,4 @@
-//! `proffer recover-meta`: one disk is all that is left of a cluster.
+//! `proffer recover-meta`: rebuilds a cluster from the disk of its last remaining node.
 
 use std::io::Write as _;
 use std::path::PathBuf;
@@ -22,7 +22,7 @@ pub struct RecoverMetaArgs {
 /// Runs the command.
 ///
 /// # Errors
-/// When it is refused, or the disk cannot be read.
+/// When the recovery is refused, or the disk cannot be read.
 pub async fn run(args: RecoverMetaArgs) -> anyhow::Result<()> {
     let words = compose::begin_alone(args.data, args.accept_loss).await?;
     writeln!(std::io::stdout().lock(), "{words}").context("cannot write the answer")

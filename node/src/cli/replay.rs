@@ -1,4 +1,4 @@
-//! `proffer replay`: decides again what a trace holds, and says whether it comes to the same.
+//! `proffer replay`: repeats the decision in a trace, and reports whether the result is the same.
 
 use std::io::{Read, Write};
 use std::path::PathBuf;
@@ -18,7 +18,8 @@ pub struct ReplayArgs {
     target: Target,
 }
 
-/// The trace in a text: itself, or in an answer's `meta.trace.record`, or in what `GET /traces/{id}` says.
+/// Extracts a trace from a text: a bare trace, a decision with `meta.trace.record`, or the answer of `GET
+/// /traces/{id}`.
 fn trace_in(text: &str) -> Option<String> {
     let Ok(value) = serde_json::from_str::<Value>(text) else { return Some(text.trim().to_owned()) };
     let found = value.pointer("/meta/trace/record").or_else(|| value.get("trace")).unwrap_or(&value);
@@ -28,7 +29,7 @@ fn trace_in(text: &str) -> Option<String> {
 /// Runs the command.
 ///
 /// # Errors
-/// When there is no such trace, the node refuses or cannot be reached, or the decision comes to something else.
+/// When there is no such trace, the node refuses or cannot be reached, or the replay gives another result.
 pub async fn run(args: ReplayArgs) -> anyhow::Result<()> {
     let client = Client::new(args.target.clone())?;
     let path = PathBuf::from(&args.trace);

@@ -202,7 +202,7 @@ impl From<TimingArg> for Timing {
     }
 }
 
-/// A node's port for others lies so far above that of its HTTP interface.
+/// Default distance from a node's HTTP port to its peer port.
 const PEER_PORT_OFFSET: u16 = 100;
 
 impl ServeArgs {
@@ -256,7 +256,7 @@ impl ServeArgs {
         }
     }
 
-    /// The port 100 above, on the same address; with port 0 any free one.
+    /// Returns the peer address: `--peer`, or the HTTP address with its port raised by 100. Port 0 stays 0.
     fn peer(&self) -> anyhow::Result<SocketAddr> {
         let port = match (self.peer, self.listen.port()) {
             (Some(peer), _) => return Ok(peer),
@@ -269,7 +269,7 @@ impl ServeArgs {
         Ok(SocketAddr::new(self.listen.ip(), port))
     }
 
-    /// Refuses to speak openly where others listen, unless that is asked for.
+    /// Refuses to listen without TLS on an address that is not loopback, unless `--plain` or `--dev` is given.
     fn check_privacy(&self, peer: SocketAddr) -> anyhow::Result<()> {
         let clients = (&self.tls_cert, "--tls-cert FILE and --tls-key FILE");
         let nodes = (&self.peer_cert, "--peer-cert FILE, --peer-key FILE and --peer-ca FILE");
@@ -345,10 +345,10 @@ impl ServeArgs {
         })
     }
 
-    /// Looks for what keeps a node from starting with these options.
+    /// Checks that a node can start with these options.
     ///
     /// # Errors
-    /// The first of it.
+    /// The first problem found.
     pub fn check(&self) -> anyhow::Result<()> {
         let composition = self.composition()?;
         composition.certificate.as_ref().map(Pair::check).transpose()?;
@@ -362,7 +362,7 @@ impl ServeArgs {
     }
 }
 
-/// An address with a port that can be dialed.
+/// Parses a `host:port` address that other nodes can connect to.
 fn host_and_port(text: &str) -> Result<String, String> {
     let (host, port) = text.rsplit_once(':').ok_or("must be HOST:PORT")?;
     let is_bare_ipv6 = host.contains(':') && !host.starts_with('[');
@@ -397,7 +397,7 @@ pub async fn run(args: &ServeArgs) -> anyhow::Result<()> {
     refused.map_or(Ok(()), Err)
 }
 
-/// Says where the node listens, and loudly that it is open if it is.
+/// Prints the node's addresses, and a warning if it accepts the development key.
 pub fn announce(node: &Node, dev: bool) -> anyhow::Result<()> {
     if dev {
         eprintln!("development mode: anyone who reaches this port has all rights with the API key {DEV_KEY}");
@@ -410,7 +410,7 @@ pub fn announce(node: &Node, dev: bool) -> anyhow::Result<()> {
     Ok(out.flush()?)
 }
 
-/// Resolves at SIGINT or SIGTERM, also at one that comes before it is awaited.
+/// Resolves at SIGINT or SIGTERM, even if the signal arrives before the future is awaited.
 pub fn stop_signal() -> impl Future<Output = anyhow::Result<()>> {
     let signals = [SignalKind::interrupt(), SignalKind::terminate()].map(signal);
     async move {

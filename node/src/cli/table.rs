@@ -1,4 +1,4 @@
-//! Answers as tables for people.
+//! Renders answers as tables for people.
 
 use std::collections::BTreeMap;
 use std::fmt::{Display, Write};
@@ -9,7 +9,7 @@ use proffer_engine::model::offer::Offer;
 
 use crate::client::{Client, record};
 
-/// An empty table.
+/// Returns an empty table with this header.
 pub fn new_table(header: &[&str]) -> Table {
     let mut table = Table::new();
     table.load_style(presets::UTF8_BORDERS_ONLY).set_content_arrangement(ContentArrangement::Dynamic);
@@ -17,7 +17,7 @@ pub fn new_table(header: &[&str]) -> Table {
     table
 }
 
-/// Most columns of a decision's tables.
+/// Maximum width of a decision's tables, in characters.
 const WIDTH_MAX: u16 = 100;
 
 /// Wraps a table to the terminal, and to [`WIDTH_MAX`] columns at most. Columns without any value are hidden.
@@ -48,7 +48,7 @@ fn modifier(factor: Number) -> String {
     if factor == Number(1.0) { String::new() } else { number(factor) }
 }
 
-/// Most removed offers whose names are looked up for a table.
+/// Maximum number of removed offers whose names are looked up for a table.
 const NAMES_MAX: usize = 100;
 
 /// Renders a decision with its explanation: the funnel, one row per proposition, and why other offers are absent.

@@ -8,9 +8,9 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::{create, load_profiles, retrying};
 use crate::client::Client;
 
-/// Members that `proffer demo` loads.
+/// Number of members that `proffer demo` loads.
 pub const DEMO_MEMBERS: usize = 1_000;
-/// Age that programs of this kind record for "not told".
+/// The age that such rewards programs record when a member gives none.
 const AGE_UNKNOWN: u64 = 118;
 
 struct Sample {
@@ -40,12 +40,12 @@ const OFFERS: [Sample; 10] = [
     Sample { name: "New shop in your quarter", product_type: "informational", channels: &["email", "mobile", "social"], reward: 0, difficulty: 0, days: 3, priority: 30, business_value: 20 },
 ];
 
-/// One draw of a stream: a function of (seed, member, purpose), never of the order of draws.
+/// Returns a pseudorandom number that depends only on the seed, the member and the purpose.
 pub(super) fn draw(seed: u64, member: usize, purpose: &str) -> u64 {
     xxh3_64_with_seed(format!("{purpose} {member}").as_bytes(), seed)
 }
 
-/// Member `number` as a profile: one in eight has told neither age nor income.
+/// Generates the profile of member `number`. One member in eight has no age and no income.
 pub fn member(seed: u64, number: usize) -> Value {
     let is_known = !draw(seed, number, "told").is_multiple_of(8);
     let age = 18 + (draw(seed, number, "age a") % 42) + (draw(seed, number, "age b") % 42);
@@ -66,7 +66,7 @@ pub fn member(seed: u64, number: usize) -> Value {
     })
 }
 
-/// A member as the teaching data set of such programs records one: a line with id, age, gender, income, became_member_on.
+/// Converts a JSON line with `id`, `age`, `gender`, `income` and `became_member_on` into a member's profile.
 ///
 /// # Errors
 /// When the line is not such an object.
@@ -187,7 +187,7 @@ pub async fn load(client: &Client, members: &[Value]) -> anyhow::Result<()> {
     load_profiles(client, members).await
 }
 
-/// The body that asks for the best offers on `channel`.
+/// Returns the request body for a customer's best offers on `channel`.
 pub fn request(customer: &str, channel: &str) -> Value {
     json!({"customerId": customer, "channel": channel, "decisionFlowKey": "rewards"})
 }

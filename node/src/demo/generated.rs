@@ -1,5 +1,5 @@
-//! A generated catalog of any size for measuring: offers in categories, each with a creative, rules that tell customers apart,
-//! profile caps on every tenth. The same number gives the same catalog.
+//! A generated catalog of any size for benchmarks: offers in categories, each with a creative, rules on customer
+//! attributes, and a profile cap on every tenth offer. The same size always gives the same catalog.
 
 use hyper::Method;
 use serde_json::{Value, json};
@@ -7,10 +7,10 @@ use serde_json::{Value, json};
 use super::{create, load_profiles};
 use crate::client::Client;
 
-/// Customers: `member-0` and so on, as the default body of `proffer bench` asks.
+/// Number of customers. Their ids are `member-0` and so on, as in the default body of `proffer bench`.
 const MEMBERS: usize = 1_000;
 const CATEGORIES: usize = 20;
-/// Entities written in one call.
+/// Number of entities written in one call.
 const CHUNK: usize = 2_000;
 
 /// Spreads consecutive numbers over `0..most`.

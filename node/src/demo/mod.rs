@@ -1,4 +1,4 @@
-//! Sample catalogs and what is shown with them. Each loads through the public HTTP interface, as any operator would.
+//! Sample catalogs for the demos. Each is loaded through the public HTTP API.
 
 use anyhow::Context;
 use hyper::Method;
@@ -15,8 +15,8 @@ pub mod open_bandit;
 pub mod shop;
 pub mod visitors;
 
-/// Creates an entity and returns its id. Of one that may have been created already it is looked for first: a cluster that is
-/// finding its leaders answers so.
+/// Creates an entity and returns its id. After an attempt with an unknown outcome, which is common during elections, it
+/// looks for the entity before it tries again.
 async fn create(client: &Client, collection: &str, body: Value) -> anyhow::Result<String> {
     let mut is_in_doubt = false;
     let create = async || {
@@ -30,14 +30,14 @@ async fn create(client: &Client, collection: &str, body: Value) -> anyhow::Resul
     retrying(create).await.with_context(|| format!("creating {collection} {body}"))
 }
 
-/// The id of the entity that has the body's name.
+/// Returns the id of the entity that has the same name as `body`.
 async fn find(client: &Client, collection: &str, body: &Value) -> anyhow::Result<Option<String>> {
     let page: PageOf<Opaque> = typed(&client.get(&format!("/{collection}?limit=1000")).await?)?;
     let found = page.items.iter().map(|Opaque(entity)| entity).find(|entity| entity["name"] == body["name"]);
     Ok(found.and_then(|entity| entity["id"].as_str()).map(str::to_owned))
 }
 
-/// Asks until the node does not ask for patience any more, within bounds.
+/// Repeats a call while its error is retryable, for [`LOAD_PATIENCE`] at most.
 async fn retrying<T>(mut ask: impl AsyncFnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
     let deadline = Instant::now() + LOAD_PATIENCE;
     loop {

@@ -1,9 +1,9 @@
 //! Open Bandit, men's campaign: 34 real items as offers, 10,000 logged visits replayed over HTTP (data and license:
 //! `node/data/open-bandit-men`).
 //!
-//! The log says which item *another* policy showed; we decide for ourselves and record an impression of what we proposed at
-//! the logged position, and the logged click only where our proposition is the logged item. So the number of matches is
-//! all that can be read off; a click rate would be none of ours.
+//! The log records the items that *another* policy showed. The replay makes its own decisions, records an impression at
+//! the logged position, and records the logged click only if it proposed the logged item. So only the number of matches
+//! is meaningful, not a click rate.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,13 +16,14 @@ use crate::client::{Client, typed};
 const ITEMS: &str = include_str!("../../data/open-bandit-men/items.csv");
 const ROWS: &str = include_str!("../../data/open-bandit-men/random.csv");
 
-/// The flow, with the name requests give it.
+/// Key of the decision flow.
 const FLOW: &str = "open-bandit";
 /// The three positions of the page.
 const POSITIONS: [&str; 3] = ["left", "center", "right"];
-/// Impressions of one item one visitor may have in a day.
+/// Maximum number of impressions of one item for one visitor in a day.
 pub const DAILY_CAP: usize = 20;
-/// Visits that share one customer: users are only known by hashed features, so their visits are split into so many a customer.
+/// Number of visits assigned to one customer. The log knows users only by hashed features, so their visits are split
+/// into customers of this size.
 const VISITS_PER_CUSTOMER: usize = 50;
 
 /// One logged visit.
@@ -38,13 +39,13 @@ struct Visit {
 /// The counts from a replay.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Replayed {
-    /// Rows replayed.
+    /// Number of rows replayed.
     pub rows: usize,
-    /// Rows whose item we proposed at its position.
+    /// Number of rows whose logged item was proposed at the logged position.
     pub matches: usize,
-    /// Clicks recorded for those.
+    /// Number of clicks recorded for matching rows.
     pub clicks: usize,
-    /// Propositions answered.
+    /// Total number of propositions in the answers.
     pub propositions: usize,
 }
 
@@ -138,12 +139,12 @@ pub async fn load(client: &Client) -> anyhow::Result<()> {
     load_profiles(client, &profiles.into_values().collect::<Vec<_>>()).await
 }
 
-/// The body that asks for all three positions.
+/// Returns the request body for all three positions.
 pub fn request(customer: &str) -> Value {
     json!({"customerId": customer, "channel": "web", "decisionFlowKey": FLOW, "placements": POSITIONS})
 }
 
-/// A customer of the log, for a first look.
+/// Returns the first customer of the log.
 ///
 /// # Errors
 /// When the embedded data cannot be read.

@@ -1,5 +1,5 @@
-//! The way of spans to a collector. It may be slow, or gone: what does not fit into the queue is lost, counted, and said in the log now and
-//! then; no call waits.
+//! Exports spans to a collector. No call waits for the collector: spans that do not fit into the queue are dropped,
+//! counted, and reported in the log.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -27,7 +27,7 @@ use crate::limits::{
     SPANS_ANSWER_BYTES_MAX, SPANS_FLUSH_MAX, SPANS_LOST_REMIND, SPANS_PAUSE, SPANS_SEND_MAX, SPANS_WAITING_MAX,
 };
 
-/// Tells a collector of spans, until it is told to finish or dropped.
+/// Sends spans to a collector until it is finished or dropped.
 #[derive(Debug)]
 pub struct OtlpExporter {
     finish: oneshot::Sender<()>,
@@ -35,7 +35,7 @@ pub struct OtlpExporter {
 }
 
 impl OtlpExporter {
-    /// Sends what still waits, if the collector takes it soon.
+    /// Sends the remaining spans, within a timeout.
     pub async fn finish(self) {
         // It ends by itself in no other way.
         let _ = self.finish.send(());
@@ -45,7 +45,7 @@ impl OtlpExporter {
     }
 }
 
-/// Tells the collector at `traces` of all spans that the tracer ends.
+/// Starts the export to the collector at `traces`. Returns the tracer whose spans are exported, and the exporter.
 pub(super) fn start(traces: &Uri) -> anyhow::Result<(SdkTracer, OtlpExporter)> {
     let exporter = SpanExporter::builder().with_http().with_http_client(Connections(client::http(None)?));
     let mut exporter = exporter.with_endpoint(traces.to_string()).build()?;
@@ -111,7 +111,7 @@ impl SpanProcessor for Queue {
     }
 }
 
-/// To the collector.
+/// The HTTP client for the collector.
 #[derive(Debug)]
 struct Connections(Http);
 

@@ -1,9 +1,8 @@
-//! Single calls, followed through the cluster: each is a tree of spans, over all nodes that have a part in it, in the format of OpenTelemetry
-//! (docs/adr/0037).
+//! Distributed tracing with OpenTelemetry: a sampled call becomes a tree of spans across nodes (docs/adr/0037).
 //!
-//! Invariant: a span says which route, node and stage, how long, and what status; nothing that a client sent but its W3C Trace Context.
+//! Invariant: a span has the route, node, stage, duration and status, and no client data but the W3C Trace Context.
 //!
-//! Map: here is which calls are followed and how one node continues what another began, `exporter` the way to the collector.
+//! This module samples calls and propagates their context between nodes. `exporter` sends the spans to the collector.
 
 pub mod exporter;
 
@@ -37,7 +36,7 @@ use crate::adapters::entropy::SystemEntropy;
 use crate::log::{self, LogFormat};
 use crate::spans::exporter::OtlpExporter;
 
-/// Options of a node whose calls are followed.
+/// The tracing options of a node.
 #[derive(Debug, clap::Args)]
 pub struct SpansArgs {
     /// OpenTelemetry collector that receives the spans of calls, by OTLP over HTTP: `http://127.0.0.1:4318`.
@@ -49,7 +48,7 @@ pub struct SpansArgs {
 }
 
 impl SpansArgs {
-    /// Follows calls if there is somebody to be told.
+    /// Returns the sampler of calls, if a collector is configured.
     pub fn following(&self) -> Option<Arc<dyn Spans>> {
         self.otlp.as_ref().map(|_| Arc::new(Following { share: self.otlp_sample }) as Arc<dyn Spans>)
     }
@@ -67,20 +66,20 @@ fn share(text: &str) -> Result<f64, String> {
     share.ok_or_else(|| "must be a number from 0 to 1".to_owned())
 }
 
-/// Logs from now on, and tells the collector at `traces` of spans.
+/// Starts logging, and exports spans to the collector at `traces`.
 ///
 /// # Errors
-/// There is no way to speak to it.
+/// When the exporter cannot be created.
 ///
 /// # Panics
-/// If something logs already.
+/// If logging has already started.
 pub fn start(format: LogFormat, traces: &Uri) -> anyhow::Result<OtlpExporter> {
     let (tracer, exporter) = exporter::start(traces)?;
     log::start_with(format, layer(tracer));
     Ok(exporter)
 }
 
-/// Makes spans for `tracer`.
+/// Returns the layer that passes spans to `tracer`.
 fn layer<S, T>(tracer: T) -> impl Layer<S>
 where
     S: Subscriber + for<'a> LookupSpan<'a>,
@@ -104,10 +103,10 @@ where
     )
 }
 
-/// Name of the spans that others begin under.
+/// Name of a request's root span.
 const REQUEST: &str = "request";
 
-/// Follows calls that somebody follows already, and a share of the others.
+/// The sampler. It traces the calls that a client already traces, and a share of the others.
 #[derive(Clone, Copy, Debug)]
 struct Following {
     /// The share to sample among calls that are not traced yet.
@@ -145,7 +144,7 @@ impl SpanPropagator for Following {
 }
 
 impl Following {
-    /// The span of a request, if it is followed.
+    /// Returns the span of a request, if the request is sampled.
     fn span(self, node: u64, request: &Request) -> Option<Span> {
         let before = TraceContextPropagator::new().extract(&HeaderExtractor(request.headers()));
         let is_followed = match before.span().span_context() {

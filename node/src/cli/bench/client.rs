@@ -24,7 +24,7 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    /// Connects.
+    /// Opens a connection to the target.
     pub(crate) async fn open(target: &Target) -> anyhow::Result<Self> {
         let authority = target.url.strip_prefix("http://").context("bench speaks plain http://")?;
         let authority = authority.trim_end_matches('/').to_owned();
@@ -67,9 +67,9 @@ pub(crate) struct Nodes {
     targets: Vec<Target>,
     /// The id of the node that last answered at each target.
     ids: Vec<AtomicU64>,
-    /// The id of each customer's leader, by the customer's number. Customers beyond the limit share places.
+    /// The id of each customer's leader, indexed by customer number. Customers beyond the limit share entries.
     leaders: Vec<AtomicU64>,
-    /// Clients so far. They take the targets in turn.
+    /// Number of clients opened so far. Clients are assigned to the targets round-robin.
     clients: AtomicUsize,
 }
 
@@ -105,25 +105,25 @@ impl Nodes {
     }
 }
 
-/// The node at which a client asks.
+/// The rule by which a client picks the node for a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Asking {
-    /// Always its own, as behind a load balancer.
+    /// Always the client's assigned node, as behind a load balancer.
     #[cfg(feature = "dev-benches")]
     AnyNode,
-    /// The customer's leader if that is known, and else its own.
+    /// The customer's leader if it is known, otherwise the client's assigned node.
     Leader,
 }
 
-/// A client that makes one call at a time. It learns leaders from its answers, also if it does not ask there.
+/// A client that makes one call at a time. It learns the customers' leaders from the answers.
 pub(crate) struct Caller {
     nodes: Arc<Nodes>,
     pub(crate) asking: Asking,
-    /// The index of its own target.
+    /// Index of the client's assigned target.
     own: usize,
-    /// A connection to each target that it has asked.
+    /// One connection for each target that the client has called.
     connections: Vec<Option<Connection>>,
-    /// Calls that the asked node has answered as their leader.
+    /// Number of calls that went directly to the customer's leader.
     pub(crate) at_leader: u64,
 }
 

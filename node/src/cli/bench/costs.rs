@@ -9,7 +9,7 @@ const PROCESSOR_SECONDS: &str = "process_cpu_seconds_total";
 
 /// The metrics of some nodes at one time.
 pub(crate) struct Scrape {
-    /// The page of each node, or the reason why they cannot be read. A bench runs without them.
+    /// The `/metrics` page of each node, or the reason why the pages cannot be read. A bench also runs without them.
     pages: Result<Vec<String>, String>,
     at: Instant,
 }

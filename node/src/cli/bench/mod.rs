@@ -83,7 +83,7 @@ struct Measured {
     latency_us: Histogram<u64>,
 }
 
-/// Highest latency the histogram tells apart.
+/// Highest latency that the histogram records, in microseconds.
 const LATENCY_US_MAX: u64 = 60_000_000;
 
 fn histogram() -> Histogram<u64> {
@@ -91,14 +91,14 @@ fn histogram() -> Histogram<u64> {
 }
 
 impl Measured {
-    /// With the requests that clients would have sent while they waited, had they gone on at their usual pace.
+    /// Corrects for coordinated omission: adds the requests that stalled clients would have sent at their usual pace.
     fn corrected(self, clients: usize) -> Measured {
         let pace_us = clients as f64 * 1e6 / self.rate.max(1.0);
         Measured { latency_us: self.latency_us.clone_correct(pace_us.max(1.0) as u64), ..self }
     }
 }
 
-/// Runs the command: full load on ceiling and node, then half of what the node reached on both, as one table.
+/// Runs the command: full load on the ceiling and the node, then half of the node's rate on both.
 ///
 /// # Errors
 /// When the node cannot be reached or refuses the body.
@@ -169,11 +169,11 @@ async fn measure(args: BenchArgs) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Everything measured: ceiling and node each.
+/// The results of all runs. Each pair has the ceiling's result, then the node's.
 struct Runs {
     full: [Measured; 2],
     half: [Measured; 2],
-    /// Requests a second asked for at half load.
+    /// Target rate at half load, in requests per second.
     rate: u64,
 }
 
@@ -274,7 +274,7 @@ fn body(args: &BenchArgs, number: u64) -> Vec<u8> {
     args.body.replace("{n}", &(number % args.customers.max(1)).to_string()).into_bytes()
 }
 
-/// Every client asks again as soon as it is answered: finds the highest rate.
+/// Measures the highest rate: each client sends its next request as soon as it has an answer.
 async fn closed_loop(nodes: &Arc<Nodes>, args: &BenchArgs, seconds: u64) -> anyhow::Result<Measured> {
     let numbers = Arc::new(AtomicU64::new(0));
     run_workers(nodes, args, args.clients, move |begin| {
@@ -284,7 +284,7 @@ async fn closed_loop(nodes: &Arc<Nodes>, args: &BenchArgs, seconds: u64) -> anyh
     .await
 }
 
-/// Requests start on schedule; latency counts from the schedule.
+/// Measures latency at a fixed rate. Latency counts from the scheduled start of each request.
 async fn open_loop(nodes: &Arc<Nodes>, args: &BenchArgs, rate: u64) -> anyhow::Result<Measured> {
     let total = rate * args.seconds;
     let next = Arc::new(AtomicU64::new(0));
@@ -296,7 +296,7 @@ async fn open_loop(nodes: &Arc<Nodes>, args: &BenchArgs, rate: u64) -> anyhow::R
     .await
 }
 
-/// `workers` connections that each ask `schedule` for their next request (number and start) until it gives none.
+/// Runs `workers` clients. Each takes the number and start time of its next request from `schedule`, until `None`.
 async fn run_workers(
     nodes: &Arc<Nodes>,
     args: &BenchArgs,

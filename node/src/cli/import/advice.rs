@@ -1,8 +1,8 @@
-//! Refusals that end with the command that would work.
+//! Errors about ambiguous tables, which suggest the command line that would work.
 
 use std::fmt;
 
-/// Most questions that are printed for one file. The command answers all.
+/// Maximum number of questions printed for one file. The suggested command answers all of them.
 const PRINTED_MAX: usize = 8;
 
 /// An option with its value, if it takes one. It prints so that it can be pasted into a shell.
@@ -21,11 +21,11 @@ impl fmt::Display for Flag {
     }
 }
 
-/// Something about a table that the options must settle.
+/// An ambiguity in a table that the user must settle with options.
 #[derive(Debug)]
 pub(super) struct Question {
     pub message: String,
-    /// The options that settle it in the way that the message names first. Empty if the user must correct something.
+    /// The options for the first choice that the message names. Empty if the user must correct something.
     pub answer: Vec<Flag>,
 }
 

@@ -16,7 +16,7 @@ use super::cell::Type;
 use super::kind::Kind;
 use crate::client::{Client, Problem};
 
-/// The tenant's declarations that bear on one kind.
+/// The tenant's schemas and attributes that apply to one kind of import.
 #[derive(Default)]
 pub(super) struct Tenant {
     /// All customer schemas for profiles, the one schema for rows. Empty if the key may not read schemas.
@@ -28,21 +28,21 @@ pub(super) struct Tenant {
 /// The meaning of a column.
 #[derive(Clone, Default)]
 pub(super) struct Declared {
-    /// The members that lead to its value in a line.
+    /// The path of member names to the column's value in a JSON line.
     pub path: Vec<String>,
-    /// The types that it is said to have, each with the reason. The first has precedence.
+    /// The types declared for the column, each with its source. The first has precedence.
     pub claims: Vec<(Type, String)>,
     /// The type of a list's items, where that is declared.
     pub items: Option<Type>,
     /// True if the node takes no other type.
     pub is_fixed: bool,
-    /// True if it identifies a customer or a row.
+    /// True if the column identifies a customer or a row.
     pub is_key: bool,
     /// True if an empty cell is a fault.
     pub is_required: bool,
     /// True for an entity's status, which a column such as `Published` gives as a boolean.
     pub is_status: bool,
-    /// The attribute that the tenant has in another spelling, if this one is new.
+    /// For a new attribute: an existing attribute whose name differs only in case or separators.
     pub twin: Option<String>,
 }
 
@@ -58,7 +58,7 @@ impl Declared {
 }
 
 impl Tenant {
-    /// Asks the node, and adds what the `earlier` files of the command will have written.
+    /// Fetches the declarations for `kind`, and adds those that the `earlier` files of the command will write.
     pub async fn fetch(client: &Client, kind: &Kind, earlier: &Tenant) -> anyhow::Result<Tenant> {
         let mut tenant = Tenant::default();
         match kind {

@@ -1,15 +1,15 @@
-//! The bad lines of the files.
+//! Collects and prints the faults of the imported lines.
 
 use std::fmt;
 use std::io::IsTerminal;
 
 use crate::cli::import::source::input::Part;
 
-/// Most faults printed for a file that is refused whole.
+/// Maximum number of faults printed for a file that is refused as a whole.
 const PRINTED_MAX: usize = 50;
 
 pub(super) struct Faults {
-    /// For each part, a flag by line number.
+    /// For each part, whether each line is bad, indexed by line number.
     is_bad: Vec<Vec<bool>>,
     /// Part, line and message of the faults that wait to be printed.
     pending: Vec<(usize, usize, String)>,

@@ -37,7 +37,8 @@ pub(super) fn value(cell: &str) -> Cow<'_, str> {
     strip(cell).unwrap_or(Cow::Borrowed(cell))
 }
 
-/// Returns the cell without its guard, where an apostrophe before letters is one too: in ids, and beside guarded cells.
+/// Returns the cell without its guard, and treats an apostrophe before letters as a guard too. Used for ids, and for
+/// columns that have other guarded cells.
 pub(super) fn code(cell: &str) -> Cow<'_, str> {
     let unmarked = || cell.strip_prefix('\'').filter(|rest| !is_elision(rest) && !rest.ends_with('\'')).unwrap_or(cell);
     strip(cell).unwrap_or_else(|| unmarked().into())

@@ -1,4 +1,4 @@
-//! The kinds of lines.
+//! The kinds of data that can be imported.
 
 use std::fmt;
 
@@ -32,7 +32,7 @@ impl Kind {
         }
     }
 
-    /// Returns the place in the order of writing: each kind comes after those that it may refer to.
+    /// Returns the kind's position in the write order. Each kind comes after the kinds that it may refer to.
     pub fn place(&self) -> usize {
         match self {
             Kind::Entity(kind) => kind.place(),
@@ -47,7 +47,7 @@ impl Kind {
         matches!(self, Kind::Entity(EntityKind::Rule | EntityKind::Policy | EntityKind::Guardrail | EntityKind::Flow))
     }
 
-    /// Returns the path that takes lines of this kind.
+    /// Returns the API path that imports lines of this kind.
     pub fn path(&self) -> String {
         match self {
             Kind::Rows(schema) => format!("/schemas/{}/rows", segment(schema)),

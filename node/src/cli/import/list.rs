@@ -2,7 +2,7 @@
 
 use super::survey::Sample;
 
-/// The marks between items. A column uses the first that any of its cells has.
+/// The separators of list items. A column uses the first one that occurs in any of its cells.
 pub(super) const MARKS: [char; 3] = ['|', ';', ','];
 
 /// Words in the names of columns that hold lists.
@@ -12,8 +12,8 @@ const LIST_WORDS: &str =
 const PROSE_WORDS: &str = "address street city location place name company title position description desc note notes comment \
     comments message text body content headline subject reason agent url expression formula";
 
-/// Returns the items of a list in brackets or quotes: `"a","b"`, `['a', 'b']`, `('a',)`, `[a, b]` or `{a,"b c"}`.
-/// Each comes with true if it is in quotes.
+/// Returns the items of a list in brackets or quotes: `"a","b"`, `['a', 'b']`, `('a',)`, `[a, b]` or `{a,"b c"}`. Each
+/// item has a flag that is true if it was quoted.
 pub(super) fn parse_enclosed(cell: &str) -> Option<Vec<(String, bool)>> {
     let inside = |open, close| cell.strip_prefix(open)?.strip_suffix(close);
     let bracketed = inside('[', ']').or_else(|| inside('{', '}'));
@@ -63,15 +63,15 @@ pub(super) fn is_piped(cell: &str) -> bool {
 /// The degree to which a cell resembles a list.
 #[derive(Clone, Copy)]
 enum Sign {
-    /// `a|b`, `"a","b"`, `{a,b}`
+    /// Explicit list notation: `a|b`, `"a","b"`, `{a,b}`.
     Notation,
-    /// `vip,new`, `vip, new`
+    /// Tags with commas between them: `vip,new`, `vip, new`.
     Tags,
-    /// `"vip"`, `{vip}`
+    /// A single item in quotes or braces: `"vip"`, `{vip}`.
     OneEnclosed,
-    /// `Gold, Silver`, but also `Paris, France`
+    /// Words that may or may not be a list: `Gold, Silver`, but also `Paris, France`.
     Words,
-    /// `12 Main St, Springfield`
+    /// Text whose commas are punctuation: `12 Main St, Springfield`.
     Prose,
 }
 
@@ -91,7 +91,7 @@ pub(super) struct Signs {
 }
 
 impl Signs {
-    /// Notes a cell. Numbers and dates are no signs, although they may have a comma.
+    /// Records how much a cell resembles a list. Numbers and dates do not count, although they may contain a comma.
     pub fn add(&mut self, cell: &str, is_number_or_date: bool, sample: impl Fn() -> Sample) {
         if !cell.contains(MARKS) && !cell.starts_with(['"', '\'', '[', '{']) {
             return;
@@ -113,12 +113,12 @@ impl Signs {
         first.get_or_insert_with(sample);
     }
 
-    /// Returns the mark between the items of this column's lists.
+    /// Returns the separator of this column's list items.
     pub fn mark(&self) -> char {
         MARKS.into_iter().zip(self.marks).find(|(_, occurs)| *occurs).map_or('|', |(mark, _)| mark)
     }
 
-    /// Judges a column that has these names and `filled` cells.
+    /// Estimates whether a column holds lists, from its names and its number of non-empty cells.
     pub fn suspicion(&self, names: [&str; 2], filled: usize) -> Option<Suspicion<'_>> {
         let [notation, tags, enclosed, words, prose] = &self.found;
         if names_list(names) {
@@ -135,7 +135,7 @@ impl Signs {
     }
 }
 
-/// Judges a cell without brackets and quotes.
+/// Returns how much a cell without brackets or quotes resembles a list.
 fn sign_of_plain(cell: &str) -> Option<Sign> {
     if is_piped(cell) || cell.starts_with('[') && cell.ends_with(']') && cell.contains(',') {
         return Some(Sign::Notation);

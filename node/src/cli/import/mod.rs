@@ -146,7 +146,7 @@ fn keep_rejected(path: &Path, source: &Source, parts: &[Part], upload: &Upload) 
     Ok(())
 }
 
-/// `text` as one segment of a path.
+/// Percent-encodes `text` as one segment of a URL path.
 pub(crate) fn segment(text: &str) -> String {
     let unreserved = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~".contains(&byte);
     text.bytes()

@@ -55,7 +55,7 @@ pub(super) struct Options {
     pub encoding: Option<&'static Encoding>,
 }
 
-/// A `--where`.
+/// The row filter of one `--where` option.
 #[derive(Clone, Debug)]
 pub(super) struct Condition {
     pub column: String,
@@ -72,7 +72,7 @@ impl Condition {
     }
 }
 
-/// A value for one column, or for all.
+/// The value of an option, for one column or for all columns.
 #[derive(Clone, Debug)]
 pub(super) struct Setting<T> {
     column: Option<String>,

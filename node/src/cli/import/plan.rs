@@ -14,10 +14,10 @@ use crate::cli::import::source::records::Header;
 
 /// Other tools' names for the column of customer ids, the likeliest first.
 const ID_NAMES: [&str; 8] = ["userid", "externalid", "contactid", "customer", "id", "emailaddress", "email", "mail"];
-/// Most rounds of questions. An answer can raise another question: a column that is renamed gets a type.
+/// Maximum number of rounds of questions. An answer can raise a new question, such as the type of a renamed column.
 const ROUNDS_MAX: usize = 5;
 
-/// A table that has been read once.
+/// A CSV table after the first pass, which surveys its columns.
 pub(super) struct Table<'a> {
     pub header: &'a Header,
     pub surveys: &'a [Survey],
@@ -38,7 +38,7 @@ pub(super) struct Mapped<'a> {
     pub index: usize,
     pub name: &'a str,
     pub target: &'a str,
-    /// True if an option names the target.
+    /// True if an option names the field that the column is imported as.
     is_explicit: bool,
 }
 
@@ -148,7 +148,7 @@ impl Table<'_> {
         mapped
     }
 
-    /// Asks for the column that identifies a customer or an entity, and about rows that continue the one above.
+    /// Raises questions about the column that identifies a customer or an entity, and about continuation rows.
     fn ask_for_identity(&self, columns: &[(&Mapped, &Declared)], options: &Options) -> Option<Question> {
         let names = &self.header.names;
         let giving =

@@ -6,7 +6,7 @@ use super::declared::plain;
 use super::quoted_few;
 use super::survey::Survey;
 
-/// Parts of the names of columns in which yes means "opted out". They are looked for first.
+/// Substrings of column names in which yes means "opted out". They are checked first.
 const NAMES_OF_OUT: [&str; 12] = [
     "unsub",
     "optout",
@@ -21,7 +21,7 @@ const NAMES_OF_OUT: [&str; 12] = [
     "abgemeldet",
     "désabonn",
 ];
-/// Parts of the names of columns in which yes means "subscribed".
+/// Substrings of column names in which yes means "subscribed".
 const NAMES_OF_IN: [&str; 10] =
     ["subscri", "optin", "optedin", "consent", "accept", "allow", "permission", "marketing", "newsletter", "mailable"];
 /// Cells that mean "subscribed" in any column.
@@ -41,7 +41,7 @@ const CELLS_OF_IN: [&str; 10] = [
 const CELLS_OF_OUT: [&str; 9] =
     ["unsubscribed", "unsubscribe", "unsub", "optout", "optedout", "denied", "revoked", "abgemeldet", "désabonné"];
 
-/// The statement of one column about consent.
+/// What the cells of one column say about consent.
 pub(super) struct Consents<'a> {
     name: &'a str,
     survey: &'a Survey,

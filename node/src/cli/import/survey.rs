@@ -14,9 +14,9 @@ use crate::cli::import::cell::date::{DateOrder, WrittenDate};
 use crate::cli::import::cell::number::{self, Decimal};
 use crate::cli::import::source::records::Header;
 
-/// Repeats are looked for among so many ids. That bounds the memory.
+/// Maximum number of ids that are checked for duplicates. It bounds the memory.
 const IDS_MAX: usize = 1_000_000;
-/// A column with more different cells than this holds no booleans.
+/// Maximum number of distinct values in a column of booleans.
 const VALUES_MAX: usize = 8;
 
 /// A cell that serves as an example.
@@ -36,7 +36,7 @@ pub(super) fn shorten(cell: &str) -> String {
     cell.char_indices().nth(40).map_or_else(|| cell.to_owned(), |(end, _)| format!("{}…", &cell[..end]))
 }
 
-/// The first cell that proves each notation, and under `None` the first that could be either.
+/// The first cell that proves each notation of a column. The entry for `None` is the first ambiguous cell.
 pub(super) struct Evidence<T>(Vec<(Option<T>, Sample)>);
 
 impl<T: Copy + PartialEq> Evidence<T> {
@@ -66,7 +66,7 @@ pub(super) struct Survey {
     pub order: Evidence<DateOrder>,
     /// The first customer id that an earlier row has too, if this is the column of ids.
     pub repeated: Option<Sample>,
-    /// True if this is the column of ids, and all are known to differ.
+    /// True if this is the column of ids, and no id occurs twice.
     pub is_distinct: bool,
     /// The number of runs of equal cells, if this is the first column.
     pub runs: usize,

@@ -15,14 +15,14 @@ use super::kind::Kind;
 use crate::cli::import::source::input::{Line, Lines, Part};
 use crate::client::{Client, LineFault, Problem, typed};
 
-/// A call takes lines until it has so many bytes or lines. Small calls keep the node's memory low.
+/// Size at which a call takes no more lines, in bytes. Small calls keep the node's memory low.
 const CHUNK_BYTES: usize = 1024 * 1024;
 const CHUNK_LINES: usize = 2_500;
-/// Calls in flight where their order does not matter. The node parses one while it writes another, and keeps places for other clients.
+/// Maximum number of concurrent calls, where order does not matter. The node parses one while it writes another.
 const CALLS_MAX: usize = 2;
-/// Most bytes of linked lines that are checked in one call; below the node's limit for bulk bodies.
+/// Maximum bytes of interdependent lines that are checked in one call. It is below the node's limit for bulk bodies.
 const LINKED_BYTES_MAX: usize = 30 * 1024 * 1024;
-/// Most bytes of a file of opt-outs or rows that is checked with the entities of the other files.
+/// Maximum size, in bytes, of a file of opt-outs or rows that is checked together with the entities of other files.
 const REFERRING_BYTES_MAX: usize = 4 * CHUNK_BYTES;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -38,7 +38,7 @@ type Loaded = (usize, Vec<Line>);
 
 pub(super) struct Upload<'a> {
     client: &'a Client,
-    /// Sorted by kind.
+    /// The parts of all files, sorted by kind.
     parts: &'a [Part<'a>],
     replace: bool,
     pub faults: Faults,

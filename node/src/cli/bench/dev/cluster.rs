@@ -1,7 +1,8 @@
-//! `proffer bench cluster`: three real nodes on loopback with synced logs, and clients that ask all of them.
+//! `proffer bench cluster`: three real nodes on loopback with synced logs, and clients that call all of them.
 //!
-//! The ceiling is the smallest write that takes the same road (a profile of one attribute: HTTP, perhaps another node, the shard's log on
-//! two disks); what a decision that takes costs more is the ratio. How long this machine's disk takes to sync stands beside it.
+//! The baseline is the smallest write on the same path: a profile with one attribute, through HTTP, perhaps another
+//! node, and the shard's log on two disks. Decisions that reserve units are reported as a share of that rate. The
+//! output also shows the sync latency of this machine's disk.
 
 use std::fmt;
 use std::fs::OpenOptions;
@@ -33,12 +34,12 @@ use crate::processes::{NodeProcess, addresses, stop_all, wait_whole};
 
 const NODES: u16 = 3;
 const CUSTOMERS: u64 = 20_000;
-/// Number of those customers that are read. They have been written beforehand, however slow the machine is.
+/// Number of customers whose profiles are read. Even a slow machine has written this many before the reads begin.
 const READ: u64 = 500;
 const CATALOG_WRITES: usize = 100;
-/// Units of the pool whose last ones are raced for.
+/// Size of the global cap whose last units the clients compete for.
 const POOL: u64 = 100;
-/// Leaders killed, one after the other.
+/// Number of leaders that are killed, one at a time.
 const FAILOVERS: usize = 9;
 /// Interval between checks of whether a customer of a dead leader is served again.
 const ASK_AGAIN: Duration = Duration::from_millis(5);
@@ -49,9 +50,9 @@ const SYNCS: usize = 200;
 /// The operation that a client repeats on its connection.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Operation {
-    /// A profile of one attribute.
+    /// Writes a profile with one attribute.
     Put,
-    /// The same profile is read: no log has a part in it.
+    /// Reads a profile, which does not involve the log.
     Get,
     /// A recommend that reserves a unit.
     Take,
@@ -150,7 +151,7 @@ fn syncs(directory: &Path) -> anyhow::Result<Histogram<u64>> {
     Ok(latency)
 }
 
-/// All clients do the same for some seconds. They are spread over the nodes.
+/// Runs one operation on all clients for `seconds`, and returns the measurements.
 async fn drive(load: &Load, operation: Operation, asking: Asking, seconds: u64) -> anyhow::Result<Row> {
     let numbers = Arc::new(AtomicU64::new(0));
     let before = Scrape::of(load.nodes.targets()).await;
@@ -217,7 +218,7 @@ async fn perform(caller: &mut Caller, operation: Operation, number: u64) -> anyh
     Ok(caller.send(customer, Method::POST, "/respond", body.to_string().into_bytes()).await?.is_some())
 }
 
-/// A decision of one offer, if it was made.
+/// Requests a decision for one offer. Returns `None` if the node refuses.
 async fn take(caller: &mut Caller, customer: u64) -> anyhow::Result<Option<Value>> {
     let body = json!({"customerId": customer_id(customer), "channel": "taking", "limit": 1}).to_string().into_bytes();
     let answer = caller.send(customer, Method::POST, "/recommend", body).await?;
@@ -229,7 +230,7 @@ fn is_of(answer: &Answer<'_>, offer: &str) -> bool {
     propositions(answer).first().is_some_and(|first| first.offer_name == offer)
 }
 
-/// One offer is changed again and again; each answer says that every node decides by it.
+/// Measures repeated updates of one offer. Each update waits until it is in force on every node.
 async fn catalog_writes(client: &Client, offer: &str) -> anyhow::Result<Row> {
     let (mut latency_us, begun) = (histogram(), Instant::now());
     for number in 0..CATALOG_WRITES {
@@ -248,7 +249,7 @@ async fn catalog_writes(client: &Client, offer: &str) -> anyhow::Result<Row> {
     })
 }
 
-/// All clients want the units of one small pool, in all shards, until every one is taken.
+/// Measures how long all clients take to use up one small global cap, across all shards.
 async fn last_units(client: &Client, load: &Load) -> anyhow::Result<String> {
     let cap = json!({"scope": "global", "limit": POOL, "reservationSeconds": 2 * RACE_MAX.as_secs()});
     let body = json!({"name": "scarce", "status": "active", "priority": 100, "businessValue": 100, "caps": [cap]});
@@ -288,7 +289,7 @@ async fn last_units(client: &Client, load: &Load) -> anyhow::Result<String> {
     ))
 }
 
-/// Again and again the node is killed that leads a customer's shard; how long it takes until another serves the customer.
+/// Repeatedly kills the leader of a customer's shard, and measures the time until another node serves the customer.
 async fn failovers(
     nodes: &mut Vec<NodeProcess>,
     addresses: &[[SocketAddr; 2]],

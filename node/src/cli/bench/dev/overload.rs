@@ -1,9 +1,10 @@
-//! `proffer bench overload`: what a node still does while far more is asked of it than it can.
+//! `proffer bench overload`: measures how much a node still serves under far more load than it can handle.
 //!
-//! Each call is a page of thirty placements with five offers each, so that a tenfold load can be made here at all. The node has a processor to itself. First
-//! clients ask again as soon as they are answered: that finds the peak. Then calls start on schedule, whether or not earlier ones are back, at
-//! twice that rate; later at ten times the peak. What counts is what comes back in time: *goodput*. Customers who have seen more cost more, and
-//! machines change their pace: the peak is found anew before and after each overload, and the middle one of several rounds is what is said.
+//! The node has one processor to itself. Each call fills a page of thirty placements with five offers each, which is
+//! expensive enough for this machine to generate a tenfold load. A closed loop first finds the peak rate. Calls then
+//! start on a fixed schedule, at two and at ten times the peak. The result is *goodput*: the rate of answers that
+//! arrive in time. Customers get more expensive as their history grows, so the peak is measured again around each
+//! overload, and the median of several rounds is reported.
 
 use std::fmt;
 use std::io::Write;
@@ -24,24 +25,24 @@ use crate::cli::bench::client::Connection;
 use crate::cli::bench::{OwnNode, histogram};
 use crate::client::{Client, Target};
 
-/// Placements of a page.
+/// Number of placements on a page.
 const TILES: usize = 30;
-/// Offers in each.
+/// Number of offers in each placement.
 const OFFERS: usize = 5;
-/// Clients that find the peak.
+/// Number of clients that measure the peak rate.
 const CLIENTS: usize = 32;
-/// After this nobody waits for an answer any more.
+/// Timeout of a call.
 const PATIENCE: Duration = Duration::from_millis(500);
-/// A call for which no connection was free for so long is not made: its client has given up.
+/// Maximum wait for a free connection. After it, the call is dropped and counts as unsent.
 const SLIP: Duration = Duration::from_millis(20);
 /// The overloads, each as a multiple of the peak rate and a number of connections. A connection pauses after a rejected call, so more connections
 /// mean that more calls are made and rejected.
 const OVERLOADS: [(u64, usize); 3] = [(2, 256), (10, 256), (10, 800)];
 /// Number of rounds for each overload.
 const ROUNDS: usize = 5;
-/// The load after an overload, in percent of the peak: as much as is served under good conditions.
+/// The load that tests recovery after an overload, in percent of the peak rate.
 const AFTERWARDS: u64 = 70;
-/// Maximum time after an overload until that load must be fully answered again.
+/// Maximum time after an overload until the recovery load must be fully answered.
 const RECOVERY_MAX: Duration = Duration::from_secs(30);
 
 /// The results of the calls of one run.
@@ -49,9 +50,9 @@ struct Outcome {
     seconds: f64,
     good: u64,
     refused: u64,
-    /// Unanswered in time, or not at all.
+    /// Number of calls that timed out or failed.
     late: u64,
-    /// Never made.
+    /// Number of calls that were dropped for lack of a free connection.
     unsent: u64,
     /// Latency of the good calls, in microseconds.
     latency_us: Histogram<u64>,
@@ -78,10 +79,10 @@ impl fmt::Display for Outcome {
     }
 }
 
-/// Runs the command on a node of its own with so many offers.
+/// Starts a node with `offers` offers, and runs the benchmark on it.
 ///
 /// # Errors
-/// The node does not start, or refuses what it is given.
+/// When the node does not start, or refuses the catalog.
 pub(super) async fn run(offers: usize, seconds: u64) -> anyhow::Result<()> {
     let node = OwnNode::start(offers).await?;
     let body = page(&Client::new(node.target.clone())?).await?;
@@ -139,7 +140,7 @@ fn keep_apart(node: &OwnNode) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Authors a page, and gives the call that asks for it.
+/// Creates the activities of a page, and returns the body template that requests it.
 async fn page(client: &Client) -> anyhow::Result<String> {
     let keys: Vec<String> = (0..TILES).map(|number| format!("tile-{number}")).collect();
     let activity = |key: &String| json!({"name": key, "key": key, "collectionId": "everything", "placementId": "tile", "fallbackOfferId": "fallback"});
@@ -164,8 +165,8 @@ fn on_schedule(rate: u64) -> impl Fn(u64, Instant) -> Instant + Clone + Send + '
     move |number, begun| begun + Duration::from_nanos(number * 1_000_000_000 / rate)
 }
 
-/// `connections` that each take the next call when they have their answer, for so many seconds. `start` says when a call is due, by its number and
-/// the beginning: latency counts from there.
+/// Sends calls over `connections` connections for `seconds`. `start` returns the due time of a call, given its number
+/// and the start of the run. Latency counts from the due time.
 async fn drive(
     target: &Target,
     body: &str,

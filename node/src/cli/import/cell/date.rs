@@ -13,7 +13,7 @@ pub(crate) enum DateOrder {
 
 /// A cell that has the form of a date. The day need not exist.
 pub(crate) struct WrittenDate<'a> {
-    /// The year, if it has four digits.
+    /// The year, if it is written with four digits.
     year: Option<i16>,
     is_year_first: bool,
     /// Day and month, in the order of the cell.
@@ -42,12 +42,12 @@ impl<'a> WrittenDate<'a> {
         is_date.then(|| WrittenDate { year: year.parse().ok().filter(|_| !has_short_year), is_year_first, pair, time })
     }
 
-    /// Returns true if the two orders read the cell differently.
+    /// Returns true if day-first and month-first order give different dates.
     pub fn needs_order(&self) -> bool {
         !self.is_year_first && self.pair.0 != self.pair.1
     }
 
-    /// Returns the only order that can read a cell which needs one.
+    /// Returns the only order of day and month in which an otherwise ambiguous date is valid.
     pub fn order(&self) -> Option<DateOrder> {
         match self.pair {
             (13.., _) => Some(DateOrder::Dmy),

@@ -1,4 +1,4 @@
-//! The types of cells, and their JSON.
+//! The types of CSV cells, and their conversion to JSON.
 
 pub(super) mod date;
 pub(super) mod number;
@@ -11,7 +11,7 @@ use super::{guard, list};
 use crate::cli::import::cell::date::{DateOrder, WrittenDate};
 use crate::cli::import::cell::number::{DIGITS_MAX, Decimal};
 
-/// The cell that removes a value.
+/// The cell text that removes a value.
 pub(super) const NULL: &str = "null";
 
 /// The words that spreadsheets save for true and false, in their languages.
@@ -34,7 +34,7 @@ const BOOLEANS: [(&str, &str); 14] = [
 /// The cells that a failed formula leaves, without the `!` or `?` at their end.
 const ERRORS: [&str; 12] =
     ["#N/A", "#NV", "#N/D", "#REF", "#BEZUG", "#VALUE", "#WERT", "#VALEUR", "#DIV/0", "#NAME", "#NUM", "#ZAHL"];
-/// The words that are booleans only in a column of that type.
+/// Words such as yes and no, which are read as booleans only in a boolean column.
 const ANSWERS: [(&str, &str); 7] =
     [("yes", "no"), ("y", "n"), ("1", "0"), ("t", "f"), ("ja", "nein"), ("oui", "non"), ("sí", "no")];
 
@@ -51,7 +51,7 @@ pub(super) enum Type {
 }
 
 impl Type {
-    /// Returns the type that a filled cell has by itself.
+    /// Infers the type of a non-empty cell from its text alone.
     pub fn of(cell: &str) -> Type {
         let is_number = || {
             let is_code = cell.contains(['e', 'E']) || (cell.len() > DIGITS_MAX && number::is_digits(cell));
@@ -106,7 +106,7 @@ pub(super) struct Conversion {
     pub to: Type,
     /// The type of a list's items.
     pub items: Type,
-    /// The mark between a list's items.
+    /// The separator between a list's items.
     pub mark: char,
     pub decimal: Decimal,
     pub order: DateOrder,

@@ -2,10 +2,10 @@
 
 use std::borrow::Cow;
 
-/// A 64-bit float keeps every number of so many digits.
+/// Number of decimal digits that a 64-bit float always preserves.
 pub(crate) const DIGITS_MAX: usize = 15;
 
-/// The mark before the fraction. The other one groups thousands.
+/// The decimal separator. The other character groups thousands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Decimal {
     Point,
@@ -16,7 +16,7 @@ pub(crate) fn is_digits(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit())
 }
 
-/// Returns the cell as a JSON number, unless it is none or would lose a digit. A leading zero counts as a digit.
+/// Returns the cell as a JSON number; `None` if it is not a number or would lose a digit, even a leading zero.
 pub(crate) fn parse(cell: &str, decimal: Decimal) -> Option<Cow<'_, str>> {
     let (mark, group) = match decimal {
         Decimal::Point => ('.', ','),
@@ -50,7 +50,7 @@ fn is_kept(number: &str) -> bool {
         || significant(&format!("{read:.*e}", written.len().max(1) - 1)) == written
 }
 
-/// Returns the digits of a number between the zeros around them.
+/// Returns the digits of a number without leading and trailing zeros.
 fn significant(number: &str) -> String {
     let mantissa = number.split(['e', 'E']).next().unwrap_or_default();
     let digits: String = mantissa.chars().filter(char::is_ascii_digit).collect();

@@ -24,7 +24,7 @@ use crate::client::Client;
 pub(crate) struct Line {
     /// The line in the file, or the place in a JSON list, from 1.
     pub number: usize,
-    /// The JSON, or the faults that prevent it.
+    /// The line as JSON, or the faults that prevent its conversion.
     pub json: Result<Vec<u8>, Vec<String>>,
 }
 
@@ -35,10 +35,10 @@ pub(crate) struct Input<'a> {
     pub client: &'a Client,
     pub options: &'a Options,
     pub prints_columns: bool,
-    /// True if one of them is a table of profiles.
+    /// True if one of the files is a table of profiles.
     pub has_profiles: bool,
     pub parts: Vec<Part<'a>>,
-    /// The schemas and attributes that those parts will write.
+    /// The schemas and attributes that the parts added so far will write.
     pub earlier: Tenant,
 }
 
@@ -49,7 +49,7 @@ pub(crate) struct Part<'a> {
     pub content: Content<'a>,
     /// True if a line's validity may depend on other lines of the file.
     pub is_linked: bool,
-    /// True if each line is known to be another profile's. Then the order of writes does not matter.
+    /// True if each line is known to be for a different profile, so that the order of writes does not matter.
     pub has_distinct_customers: bool,
 }
 

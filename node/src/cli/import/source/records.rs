@@ -14,7 +14,7 @@ use crate::cli::import::source::Reader;
 use crate::cli::import::{guard, quoted, quoted_few};
 
 const SEPARATORS: [u8; 4] = *b",;\t|";
-/// Most bytes of a record. It bounds the memory that an unclosed quote takes.
+/// Maximum size of a record, in bytes. It bounds the memory that an unclosed quote takes.
 const RECORD_BYTES_MAX: usize = 4 * 1024 * 1024;
 const QUOTE_REMEDY: &str = "put the whole cell in quotes, and write a quote inside it twice";
 
@@ -25,7 +25,7 @@ pub(crate) struct Header {
     pub names: Vec<String>,
     /// The values of `--set`. They follow the cells of every record.
     pub constants: Vec<String>,
-    /// The column of `--group-by`.
+    /// Index of the column that `--group-by` names.
     pub group: Option<usize>,
     /// Each `--where` with its column.
     conditions: Vec<(usize, Condition)>,
@@ -78,7 +78,7 @@ impl Header {
         Ok(Header { separator: records.separator, names, raw, line: records.lines, ..Header::default() })
     }
 
-    /// Takes the options that bear on reading records.
+    /// Applies the options that affect how records are read.
     pub fn apply(&mut self, options: &Options) -> anyhow::Result<()> {
         let find = |column: &String| self.names.iter().position(|name| name == column);
         for condition in &options.conditions {
@@ -189,7 +189,7 @@ pub(crate) struct Records {
     pub line: usize,
     /// The current record as written.
     pub raw: Vec<u8>,
-    /// Its cells without quotes, one after the other.
+    /// The unquoted cells of the current record, concatenated.
     text: Vec<u8>,
     ends: Vec<usize>,
     has_stray_quote: bool,
