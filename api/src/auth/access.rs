@@ -120,7 +120,7 @@ pub struct Route {
 
 impl Route {
     /// Sets the summary.
-    pub(crate) const fn says(mut self, summary: &'static str) -> Route {
+    pub(crate) const fn summary(mut self, summary: &'static str) -> Route {
         self.contract.summary = summary;
         self
     }
@@ -154,7 +154,7 @@ impl Route {
     }
 
     /// Sets the request body.
-    pub(crate) const fn takes(mut self, takes: Takes) -> Route {
+    pub(crate) const fn request(mut self, takes: Takes) -> Route {
         self.contract.takes = takes;
         self
     }
@@ -166,7 +166,7 @@ impl Route {
     }
 
     /// Sets the response to status 200 with the JSON of `T`.
-    pub(crate) const fn tells<T: JsonSchema>(self) -> Route {
+    pub(crate) const fn response<T: JsonSchema>(self) -> Route {
         self.answers(&[200], Content::Json(schema_of::<T>))
     }
 }

@@ -51,7 +51,7 @@ pub async fn scrape(ctx: Arc<RequestContext>) -> HandlerResult {
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes.on(
         Route { works_without_lease: true, ..route("GET", "/metrics", MONITOR) }
-            .says("What this node counts, in Prometheus' format")
+            .summary("What this node counts, in Prometheus' format")
             .answers(&[200], Content::Text),
         scrape,
     )

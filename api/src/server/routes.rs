@@ -50,11 +50,11 @@ fn document_routes(routes: Routes) -> Routes {
     let open = |path| route("GET", path, Access::Open);
     routes
         .open(
-            open("/api/v1/openapi.json").says("This document").answers(&[200], Content::Read(Value::shape)),
+            open("/api/v1/openapi.json").summary("This document").answers(&[200], Content::Read(Value::shape)),
             serve_document,
         )
         .open(
-            open("/api/v1/docs").says("This document, for people").answers(&[200], Content::Page),
+            open("/api/v1/docs").summary("This document, for people").answers(&[200], Content::Page),
             openapi::serve_page,
         )
 }

@@ -19,20 +19,20 @@ use crate::wire::value::Json;
 pub(super) fn serve(routes: Routes) -> Routes {
     let (quotas, content) = ("/cluster/tenants/{tenant}/quotas", Content::Read(Quotas::shape));
     routes
-        .on(route("GET", "/api/v1/quotas", TENANT).says("The tenant's quotas").answers(&[200], content), get)
-        .on(route("GET", "/api/v1/usage", TENANT).says("The tenant's use of each table").tells::<Usage>(), usage)
-        .on(route("GET", quotas, MONITOR).says("A tenant's quotas").answers(&[200], content), get)
+        .on(route("GET", "/api/v1/quotas", TENANT).summary("The tenant's quotas").answers(&[200], content), get)
+        .on(route("GET", "/api/v1/usage", TENANT).summary("The tenant's use of each table").response::<Usage>(), usage)
+        .on(route("GET", quotas, MONITOR).summary("A tenant's quotas").answers(&[200], content), get)
         .on(
             write("PUT", quotas, OPERATE)
-                .says("Replaces the quotas given; null puts back a default")
-                .takes(Takes::Members(Quotas::shape))
+                .summary("Replaces the quotas given; null puts back a default")
+                .request(Takes::Members(Quotas::shape))
                 .answers(&[200], content),
             put,
         )
         .on(
             route("GET", "/cluster/tenants/{tenant}/usage", MONITOR)
-                .says("A tenant's use of each table")
-                .tells::<Usage>(),
+                .summary("A tenant's use of each table")
+                .response::<Usage>(),
             usage,
         )
 }

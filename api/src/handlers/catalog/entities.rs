@@ -43,33 +43,33 @@ const LISTED: [&str; 5] = ["status", "categoryId", "tags", "limit", "cursor"];
 
 /// A page of a kind.
 pub const fn listed(route: Route, kind: EntityKind) -> Route {
-    route.says("Those there are, oldest first").answers(&[200], Content::Entities(kind))
+    route.summary("Those there are, oldest first").answers(&[200], Content::Entities(kind))
 }
 
 /// One of a kind.
 pub const fn found(route: Route, kind: EntityKind) -> Route {
-    route.says("One of them").answers(&[200], Content::Entity(kind))
+    route.summary("One of them").answers(&[200], Content::Entity(kind))
 }
 
 /// Makes one.
 pub const fn created(route: Route, kind: EntityKind) -> Route {
-    route.says("Makes one").takes(Takes::Entity(kind)).answers(&[201], Content::Entity(kind))
+    route.summary("Makes one").request(Takes::Entity(kind)).answers(&[201], Content::Entity(kind))
 }
 
 /// Changes one.
 pub const fn updated(route: Route, kind: EntityKind) -> Route {
-    let route = route.takes(Takes::Changes(kind));
+    let route = route.request(Takes::Changes(kind));
     if matches!(kind, EntityKind::Offer) {
         let what =
             "Changes the members given; null puts back a default; 202: a limit was lowered below what is used already";
-        return route.says(what).answers(&[200, 202], Content::Entity(kind));
+        return route.summary(what).answers(&[200, 202], Content::Entity(kind));
     }
-    route.says("Changes the members given; null puts back a default").answers(&[200], Content::Entity(kind))
+    route.summary("Changes the members given; null puts back a default").answers(&[200], Content::Entity(kind))
 }
 
 /// Removes one.
 pub const fn deleted(route: Route) -> Route {
-    route.says("Removes one").query(&["force", "dryRun"])
+    route.summary("Removes one").query(&["force", "dryRun"])
 }
 
 async fn create(ctx: Arc<RequestContext>, kind: EntityKind) -> HandlerResult {

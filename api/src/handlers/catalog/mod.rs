@@ -45,75 +45,75 @@ pub(crate) fn content_routes(routes: Routes) -> Routes {
     routes
         .on(
             bulk("POST", "/api/v1/schemas/{id}/rows", LOAD)
-                .says("Writes rows of a schema, all or none")
+                .summary("Writes rows of a schema, all or none")
                 .query(&["dryRun", "replace"])
-                .takes(Takes::Lines)
-                .tells::<rows::Stored>(),
+                .request(Takes::Lines)
+                .response::<rows::Stored>(),
             rows::put,
         )
         .on(
-            write("DELETE", "/api/v1/schemas/{id}/rows", WRITE).says("Removes all rows of a reference schema"),
+            write("DELETE", "/api/v1/schemas/{id}/rows", WRITE).summary("Removes all rows of a reference schema"),
             rows::delete_all,
         )
         .on(
             route("GET", "/api/v1/schemas/{id}/rows/{name}", READ)
-                .says("One row of a reference schema")
+                .summary("One row of a reference schema")
                 .answers(&[200], Content::Read(NamedValues::shape)),
             rows::get,
         )
-        .on(write("DELETE", "/api/v1/schemas/{id}/rows/{name}", WRITE).says("Removes one of them"), rows::delete)
+        .on(write("DELETE", "/api/v1/schemas/{id}/rows/{name}", WRITE).summary("Removes one of them"), rows::delete)
         .on(
             write("POST", "/api/v1/decision-flows/publish", WRITE)
-                .says("Makes a flow's draft its next version")
-                .takes(Takes::Whole(flows::Publish::shape))
+                .summary("Makes a flow's draft its next version")
+                .request(Takes::Whole(flows::Publish::shape))
                 .answers(&[200], Content::Entity(flow)),
             flows::publish_named,
         )
         .on(
             write("POST", "/api/v1/decision-flows/{id}/publish", WRITE)
-                .says("Makes a flow's draft its next version")
+                .summary("Makes a flow's draft its next version")
                 .answers(&[200], Content::Entity(flow)),
             flows::publish,
         )
         .on(
             route("GET", "/api/v1/decision-flows/{id}/versions", READ)
-                .says("The versions of a flow, oldest first")
-                .tells::<flows::Versions<'_>>(),
+                .summary("The versions of a flow, oldest first")
+                .response::<flows::Versions<'_>>(),
             flows::versions,
         )
         .on(
             route("GET", "/api/v1/decision-flows/{id}/diff", READ)
-                .says("What differs between two versions of a flow")
+                .summary("What differs between two versions of a flow")
                 .query(&["from", "to"])
                 .needs(&["from", "to"])
-                .tells::<flow_diff::Diff<'_>>(),
+                .response::<flow_diff::Diff<'_>>(),
             flow_diff::diff,
         )
         .on(
             write("POST", "/api/v1/decision-flows/{id}/rollback", WRITE)
-                .says("Makes an earlier version of a flow its newest")
-                .takes(Takes::Whole(flows::RollBack::shape))
+                .summary("Makes an earlier version of a flow its newest")
+                .request(Takes::Whole(flows::RollBack::shape))
                 .answers(&[200], Content::Entity(flow)),
             flows::roll_back,
         )
         .on(
             route("GET", "/api/v1/settings", READ)
-                .says("The tenant's settings")
+                .summary("The tenant's settings")
                 .answers(&[200], Content::Revised(Settings::shape)),
             settings::get,
         )
         .on(
             Route { conditional: true, ..write("PUT", "/api/v1/settings", ADMIN) }
-                .says("Replaces the settings given; null puts back a default")
-                .takes(Takes::Members(Settings::shape))
+                .summary("Replaces the settings given; null puts back a default")
+                .request(Takes::Members(Settings::shape))
                 .answers(&[200], Content::Revised(Settings::shape)),
             settings::put,
         )
         .on(
             route("GET", "/api/v1/tags", READ)
-                .says("The tags that offers carry")
+                .summary("The tags that offers carry")
                 .query(&["limit", "cursor"])
-                .tells::<settings::Tags<'_>>(),
+                .response::<settings::Tags<'_>>(),
             settings::tags,
         )
 }
@@ -123,18 +123,18 @@ pub(crate) fn import_routes(routes: Routes) -> Routes {
     routes
         .on(
             Route { writes_catalog: true, ..bulk("POST", "/api/v1/import", LOAD) }
-                .says("Writes entities of several kinds, all or none")
+                .summary("Writes entities of several kinds, all or none")
                 .query(&["dryRun", "replace", "publish"])
-                .takes(Takes::Catalog)
-                .tells::<import::ImportedCatalog>(),
+                .request(Takes::Catalog)
+                .response::<import::ImportedCatalog>(),
             import::import_catalog,
         )
         .on(
             Route { writes_catalog: true, ..bulk("POST", "/api/v1/import/{kind}", LOAD) }
-                .says("Writes entities of a kind, profiles or opt-outs, all or none")
+                .summary("Writes entities of a kind, profiles or opt-outs, all or none")
                 .query(&["dryRun", "replace"])
-                .takes(Takes::Lines)
-                .tells::<import::Imported>(),
+                .request(Takes::Lines)
+                .response::<import::Imported>(),
             import::import,
         )
 }

@@ -19,83 +19,86 @@ pub(crate) fn routes(routes: Routes) -> Routes {
     routes
         .on(
             customer("GET", "/api/v1/profiles/{customerId}", CUSTOMERS)
-                .says("What is known of a customer")
-                .tells::<profiles::Profile<'_>>(),
+                .summary("What is known of a customer")
+                .response::<profiles::Profile<'_>>(),
             profiles::get,
         )
         .on(
             customer("PUT", "/api/v1/profiles/{customerId}", CHANNEL)
-                .says("Replaces the parts given of what is known")
-                .takes(Takes::Whole(PutProfile::shape))
-                .tells::<profiles::Profile<'_>>(),
+                .summary("Replaces the parts given of what is known")
+                .request(Takes::Whole(PutProfile::shape))
+                .response::<profiles::Profile<'_>>(),
             profiles::put,
         )
         .on(
             customer("PATCH", "/api/v1/profiles/{customerId}", CHANNEL)
-                .says("Changes the attributes and segments given, as a JSON Merge Patch")
+                .summary("Changes the attributes and segments given, as a JSON Merge Patch")
                 .keyed()
-                .takes(Takes::Whole(PatchProfile::shape))
-                .tells::<profiles::Profile<'_>>(),
+                .request(Takes::Whole(PatchProfile::shape))
+                .response::<profiles::Profile<'_>>(),
             profiles::patch,
         )
-        .on(Route { access: CUSTOMERS, ..preferences::route("GET") }.says("A customer's opt-outs"), preferences::get)
+        .on(Route { access: CUSTOMERS, ..preferences::route("GET") }.summary("A customer's opt-outs"), preferences::get)
         .on(
             preferences::route("PUT")
-                .says("Replaces a customer's opt-outs")
+                .summary("Replaces a customer's opt-outs")
                 .keyed()
-                .takes(Takes::Whole(PutPreferences::shape)),
+                .request(Takes::Whole(PutPreferences::shape)),
             preferences::put,
         )
         .on(
             preferences::route("PATCH")
-                .says("Adds some opt-outs and lifts others")
+                .summary("Adds some opt-outs and lifts others")
                 .keyed()
-                .takes(Takes::Whole(PatchPreferences::shape)),
+                .request(Takes::Whole(PatchPreferences::shape)),
             preferences::patch,
         )
         .on(
             bulk("GET", "/api/v1/opt-outs", CUSTOMERS)
-                .says("List all opt-outs")
+                .summary("List all opt-outs")
                 .query(&["cursor"])
-                .tells::<preferences::OptOutPage>(),
+                .response::<preferences::OptOutPage>(),
             preferences::list,
         )
         .on(
             bulk("GET", "/api/v1/attributes", TENANT)
-                .says("The attributes that profiles have, with their types")
+                .summary("The attributes that profiles have, with their types")
                 .query(&["cursor"])
-                .tells::<attributes::Attributes>(),
+                .response::<attributes::Attributes>(),
             attributes::list,
         )
-        .on(customer("DELETE", "/api/v1/profiles/{customerId}", CHANNEL).says("Forgets a customer"), profiles::delete)
+        .on(
+            customer("DELETE", "/api/v1/profiles/{customerId}", CHANNEL).summary("Forgets a customer"),
+            profiles::delete,
+        )
         .on(
             customer("DELETE", "/api/v1/profiles/{customerId}/opt-outs", CHANNEL)
-                .says("Forgets what a customer opted out of")
+                .summary("Forgets what a customer opted out of")
                 .keyed(),
             preferences::clear,
         )
         .on(
-            route("DELETE", "/api/v1/profiles/{customerId}/traces", CHANNEL).says("Forgets a customer's traces"),
+            route("DELETE", "/api/v1/profiles/{customerId}/traces", CHANNEL).summary("Forgets a customer's traces"),
             profiles::forget_traces,
         )
         .on(
             customer("GET", "/api/v1/profiles/{customerId}/export", CUSTOMERS)
-                .says("Everything that is stored of a customer")
-                .tells::<export::Export<'_>>(),
+                .summary("Everything that is stored of a customer")
+                .response::<export::Export<'_>>(),
             export::export,
         )
         .on(
             customer("POST", "/api/v1/profiles/{customerId}/merge", CHANNEL)
-                .says("Makes two profiles of one person one")
-                .takes(Takes::Whole(MergeProfile::shape))
-                .tells::<profiles::Profile<'_>>(),
+                .summary("Makes two profiles of one person one")
+                .request(Takes::Whole(MergeProfile::shape))
+                .response::<profiles::Profile<'_>>(),
             profiles::merge,
         )
         .on(
             customer("POST", "/api/v1/sites/{id}/customer-tokens", CHANNEL)
-                .says("Issues the token by which a site's page proves who its customer is")
-                .takes(Takes::Whole(NewCustomerToken::shape))
-                .tells::<tokens::IssuedCustomerToken>(),
+                .summary("Issues the token by which a site's page proves who its customer is")
+                .request(Takes::Whole(NewCustomerToken::shape))
+                .response::<tokens::IssuedCustomerToken>(),
             tokens::issue,
         )
 }

@@ -70,7 +70,7 @@ pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
 
 /// The route of one method.
 pub const fn route(method: &'static str) -> Route {
-    access::customer(method, "/api/v1/profiles/{customerId}/preferences", CHANNEL).tells::<Preferences<'static>>()
+    access::customer(method, "/api/v1/profiles/{customerId}/preferences", CHANNEL).response::<Preferences<'static>>()
 }
 
 /// `GET`. An unknown customer has opted out of nothing.

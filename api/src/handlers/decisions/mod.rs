@@ -30,16 +30,16 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         .on(
             customer("POST", "/api/v1/adobe/decisions", CHANNEL)
                 .keyed()
-                .says("The same as /decisions, in the words of Adobe's API")
-                .takes(Takes::Whole(AdobeRequest::shape))
-                .tells::<AdobeAnswer<'_>>(),
+                .summary("The same as /decisions, in the words of Adobe's API")
+                .request(Takes::Whole(AdobeRequest::shape))
+                .response::<AdobeAnswer<'_>>(),
             adobe::decisions,
         )
         .on(
             route("POST", "/api/v1/batch-decisions", BATCH)
                 .reading_customers()
-                .says("Decides for a segment or everybody")
-                .takes(Takes::Whole(BatchDecisions::shape))
+                .summary("Decides for a segment or everybody")
+                .request(Takes::Whole(BatchDecisions::shape))
                 .answers(&[200], Content::Lines(batch::line_schema))
                 .keyed(),
             batch::decide,
@@ -48,76 +48,78 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         .on(
             customer("GET", "/api/v1/why-not", READ)
                 .reading_customers()
-                .says("Why a customer is not offered something")
+                .summary("Why a customer is not offered something")
                 .query(&why_not::ASKED)
                 .needs(&["customerId", "offerId"])
-                .tells::<why_not::WhyNot<'_>>(),
+                .response::<why_not::WhyNot<'_>>(),
             why_not::why_not,
         )
         .on(
             customer("POST", "/api/v1/why-not", READ)
                 .reading_customers()
-                .says("The same for a whole request, with its context and assumed attributes")
+                .summary("The same for a whole request, with its context and assumed attributes")
                 .query(&["offerId"])
                 .needs(&["offerId"])
-                .takes(Takes::Whole(Recommend::shape))
-                .tells::<why_not::WhyNot<'_>>(),
+                .request(Takes::Whole(Recommend::shape))
+                .response::<why_not::WhyNot<'_>>(),
             why_not::why_not_for_body,
         )
         .on(
             bulk("POST", "/api/v1/replay", READ)
                 .reading_customers()
-                .says("Decides again what a trace holds, and says whether it comes to the same")
-                .takes(Takes::Whole(traces::Replay::shape))
-                .tells::<traces::Replayed<'_>>(),
+                .summary("Decides again what a trace holds, and says whether it comes to the same")
+                .request(Takes::Whole(traces::Replay::shape))
+                .response::<traces::Replayed<'_>>(),
             traces::replay,
         )
         .on(
             bulk("POST", "/api/v1/what-if", READ)
                 .reading_customers()
-                .says("What decisions would be after changes that are not made")
-                .takes(Takes::Whole(what_if::WhatIf::shape))
+                .summary("What decisions would be after changes that are not made")
+                .request(Takes::Whole(what_if::WhatIf::shape))
                 .answers(&[200], Content::JsonOrLines(schema_of::<what_if::Report>, what_if::line_schema)),
             what_if::what_if,
         )
         .on(
             bulk("POST", "/api/v1/forecast", READ)
                 .reading_customers()
-                .says("What each offer will deliver as budgets and caps run down, with or without changes")
-                .takes(Takes::Whole(what_if::forecast::ForecastRequest::shape))
+                .summary("What each offer will deliver as budgets and caps run down, with or without changes")
+                .request(Takes::Whole(what_if::forecast::ForecastRequest::shape))
                 .answers(&[200], Content::Lines(what_if::forecast::line_schema)),
             what_if::forecast::forecast,
         )
         .on(
             route("GET", "/api/v1/traces", CUSTOMERS)
-                .says("The newest traces of all nodes")
-                .tells::<traces::List<'_>>(),
+                .summary("The newest traces of all nodes")
+                .response::<traces::List<'_>>(),
             traces::list,
         )
         .on(
-            route("GET", "/api/v1/traces/{id}", CUSTOMERS).says("One of them, whole").tells::<traces::Entry<'_>>(),
+            route("GET", "/api/v1/traces/{id}", CUSTOMERS)
+                .summary("One of them, whole")
+                .response::<traces::Entry<'_>>(),
             traces::get,
         )
         .on(
             customer("POST", "/api/v1/respond", CHANNEL)
-                .says("Says what a customer did with an offer")
-                .takes(Takes::Whole(Respond::shape))
-                .tells::<respond::RespondAnswer>()
+                .summary("Says what a customer did with an offer")
+                .request(Takes::Whole(Respond::shape))
+                .response::<respond::RespondAnswer>()
                 .keyed(),
             respond::respond,
         )
         .on(
             customer("POST", "/api/v1/release", CHANNEL)
-                .says("Gives back units of propositions that were not shown")
-                .takes(Takes::Whole(Release::shape))
-                .tells::<respond::Released>(),
+                .summary("Gives back units of propositions that were not shown")
+                .request(Takes::Whole(Release::shape))
+                .response::<respond::Released>(),
             respond::release,
         )
         .on(
             customer("POST", "/api/v1/events", CHANNEL)
-                .says("Says that something happened to a customer, for metrics to count")
-                .takes(Takes::Whole(Event::shape))
-                .tells::<events::EventAnswer>()
+                .summary("Says that something happened to a customer, for metrics to count")
+                .request(Takes::Whole(Event::shape))
+                .response::<events::EventAnswer>()
                 .keyed(),
             events::event,
         )

@@ -31,17 +31,17 @@ pub(super) const REPLAYED: HeaderName = HeaderName::from_static("idempotent-repl
 
 /// The route of [`recommend`].
 pub const RECOMMEND: Route = deciding(customer("POST", "/api/v1/recommend", CHANNEL).keyed())
-    .says("Decides for slots that placements name, or for a list, and takes units of caps");
+    .summary("Decides for slots that placements name, or for a list, and takes units of caps");
 /// The route of [`decisions`].
 pub const DECISIONS: Route = deciding(customer("POST", "/api/v1/decisions", CHANNEL).keyed())
-    .says("Decides for slots that activities name, and takes units of caps");
+    .summary("Decides for slots that activities name, and takes units of caps");
 /// The route of [`simulate`].
 pub const SIMULATE: Route = deciding(customer("POST", "/api/v1/simulate", READ))
     .query(&["explain", "debug", "trace", "anonymous"])
-    .says("Decides as the other two would, and takes and records nothing");
+    .summary("Decides as the other two would, and takes and records nothing");
 
 const fn deciding(route: Route) -> Route {
-    route.query(&["explain", "debug", "trace"]).takes(Takes::Whole(Recommend::shape)).tells::<Answer<'static>>()
+    route.query(&["explain", "debug", "trace"]).request(Takes::Whole(Recommend::shape)).response::<Answer<'static>>()
 }
 
 /// `POST /api/v1/recommend`.

@@ -20,70 +20,70 @@ pub(crate) fn routes(routes: Routes) -> Routes {
     routes
         .on(
             route("GET", "/api/v1/offers/{id}/budget", READ)
-                .says("The units of an offer's global caps, and where they are")
+                .summary("The units of an offer's global caps, and where they are")
                 .query(&["consistency"])
-                .tells::<budget::Budget<'_>>(),
+                .response::<budget::Budget<'_>>(),
             budget::get,
         )
         .on(
             bulk("GET", "/api/v1/budgets", READ)
-                .says("Paced and exhausted budgets, worst first, and how well yesterday's were spent")
+                .summary("Paced and exhausted budgets, worst first, and how well yesterday's were spent")
                 .query(&["limit"])
-                .tells::<budgets::Budgets<'_>>(),
+                .response::<budgets::Budgets<'_>>(),
             budgets::list,
         )
         .on(
             route("GET", "/api/v1/offers/{id}/propensity", READ)
-                .says("How likely customers are to take an offer, and what that was learned from")
-                .tells::<propensity::Estimate<'_>>(),
+                .summary("How likely customers are to take an offer, and what that was learned from")
+                .response::<propensity::Estimate<'_>>(),
             propensity::get,
         )
         .on(
             route("GET", "/api/v1/evidence", READ)
-                .says("List the evidence for learning, by source and day")
+                .summary("List the evidence for learning, by source and day")
                 .query(&["offerId"])
-                .tells::<evidence::EvidencePeriods<'_>>(),
+                .response::<evidence::EvidencePeriods<'_>>(),
             evidence::list,
         )
         .on(
             route("GET", "/api/v1/experiments/{key}/results", READ)
-                .says("What an experiment has changed, with how sure that is")
+                .summary("What an experiment has changed, with how sure that is")
                 .query(&["offerId", "outcome", "model", "source"])
-                .tells::<experiments::Results<'_>>(),
+                .response::<experiments::Results<'_>>(),
             experiments::results,
         )
         .on(
             route("GET", "/api/v1/algorithm-models/{id}/uplift", READ)
-                .says("What offers change in customers, by kinds of customer")
+                .summary("What offers change in customers, by kinds of customer")
                 .query(&["offerId", "limit", "cursor"])
-                .tells::<uplift::Answer<'_>>(),
+                .response::<uplift::Answer<'_>>(),
             uplift::get,
         )
         .on(
             route("GET", "/api/v1/algorithm-models/{id}/learned", READ)
-                .says("What a model that learns knows of each offer")
+                .summary("What a model that learns knows of each offer")
                 .query(&["offerId", "limit", "cursor"])
-                .tells::<learned::Answer<'_>>(),
+                .response::<learned::Answer<'_>>(),
             learned::get,
         )
         .on(
             route("GET", "/api/v1/offers/{id}/delivery", READ)
-                .says("How often an offer is proposed, why it is not, and how long its budgets last")
-                .tells::<delivery::Delivery<'_>>(),
+                .summary("How often an offer is proposed, why it is not, and how long its budgets last")
+                .response::<delivery::Delivery<'_>>(),
             delivery::get,
         )
         .on(
             bulk("GET", "/api/v1/troubles", READ)
-                .says("Offers that are stopped or never proposed, and budgets that end early or late")
+                .summary("Offers that are stopped or never proposed, and budgets that end early or late")
                 .query(&["limit"])
-                .tells::<troubles::Troubles<'_>>(),
+                .response::<troubles::Troubles<'_>>(),
             troubles::list,
         )
         .on(
             route("GET", "/api/v1/offer-search", READ)
-                .says("Finds offers by a part of their name")
+                .summary("Finds offers by a part of their name")
                 .query(&["text", "excluded", "limit"])
-                .tells::<search::FoundOffers<'_>>(),
+                .response::<search::FoundOffers<'_>>(),
             search::offers,
         )
 }
