@@ -26,8 +26,6 @@
 pub mod admission;
 pub mod auth;
 pub mod context;
-#[cfg(test)]
-mod fuzz;
 mod gate;
 mod handlers;
 pub mod ids;
@@ -39,6 +37,8 @@ pub mod response;
 pub mod server;
 mod sites;
 pub mod spans;
+#[cfg(test)]
+mod tests;
 pub mod tokens;
 pub mod wire;
 

@@ -1,0 +1,3 @@
+//! Tests that span the modules of this crate.
+
+mod fuzz;
