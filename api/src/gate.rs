@@ -22,6 +22,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 pub(crate) use self::caller::admit;
 use crate::auth::access::{self, Access, LOAD, MONITOR, Route, Takes, WRITE, Weight};
+use crate::auth::tags::Tag;
 use crate::context::app::App;
 use crate::context::fairness;
 use crate::context::request::{HandlerResult, QueryParams, RequestContext, discard, read_body, tenant_view};
@@ -52,12 +53,24 @@ pub struct Routes {
     pub declared: Vec<Route>,
     /// The routes about customers whose path has no parameter. They take most calls, and need no router.
     pub(crate) hot: Vec<Arc<Gated>>,
+    /// The tag of the routes that are added next.
+    tag: Option<Tag>,
 }
 
 impl Routes {
     /// Creates an empty set of routes.
     pub fn new() -> Self {
-        Routes { router: Router::new(), declared: Vec::new(), hot: Vec::new() }
+        Routes { router: Router::new(), declared: Vec::new(), hot: Vec::new(), tag: None }
+    }
+
+    /// Puts the routes that follow into a section of the API reference.
+    pub fn tag(self, tag: Tag) -> Self {
+        Routes { tag: Some(tag), ..self }
+    }
+
+    fn declare(&mut self, mut route: Route) {
+        route.contract.tag = self.tag;
+        self.declared.push(route);
     }
 
     /// Serves `route` behind the gate.
@@ -74,7 +87,7 @@ impl Routes {
     /// Adds a route. It is not generic, so the gate is compiled once for all routes.
     fn add_gated(mut self, route: Route, handler: Box<Handler>) -> Self {
         let gated = Arc::new(Gated { route, index: RouteIndex(self.declared.len()), handler });
-        self.declared.push(route);
+        self.declare(route);
         if route.is_of_customer && !route.path.contains('{') {
             self.hot.push(Arc::clone(&gated));
         }
@@ -100,7 +113,7 @@ impl Routes {
         F: Future<Output = Result<Response, Problem>> + Send,
     {
         debug_assert!(route.access == Access::Open, "it asks for a key");
-        self.declared.push(route);
+        self.declare(route);
         let open = move |State(app): State<Arc<App>>, request: Request| {
             let handler = handler.clone();
             async move {

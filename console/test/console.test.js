@@ -138,7 +138,7 @@ test("the reference of the API breaks no policy", async () => {
   const policy = (await page.goto(`${origin}/api/v1/docs`)).headers()["content-security-policy"];
   assert.ok(policy.startsWith("default-src 'none'") && !policy.includes("unsafe"), policy);
   await page.getByText("/api/v1/troubles").click();
-  await sees(page, "For the roles viewer");
+  await sees(page, "Roles: viewer");
 });
 
 test("a wrong key is refused, and a right one is stored only on request", async () => {

@@ -5,6 +5,7 @@ use proffer_engine::fields::shape::Shape;
 use schemars::generate::SchemaGenerator;
 use schemars::{JsonSchema, Schema};
 
+use crate::auth::tags::Tag;
 use crate::problem::Problem;
 use crate::response::schema_of;
 
@@ -29,8 +30,12 @@ pub enum Weight {
 /// The public description of a route, for its callers.
 #[derive(Clone, Copy, Debug)]
 pub struct Contract {
-    /// One-sentence summary of the route.
+    /// The section of the API reference. `Routes::tag` sets it.
+    pub tag: Option<Tag>,
+    /// A short title, such as "Get a trace". The tag of an entity kind fills in `{one}` and `{many}`.
     pub summary: &'static str,
+    /// One to three sentences for API users, with the same placeholders as the title.
+    pub description: &'static str,
     /// Allowed query parameters; any other is rejected.
     pub query: &'static [&'static str],
     /// The query parameters that are required.
@@ -119,9 +124,15 @@ pub struct Route {
 }
 
 impl Route {
-    /// Sets the summary.
+    /// Sets the title.
     pub(crate) const fn summary(mut self, summary: &'static str) -> Route {
         self.contract.summary = summary;
+        self
+    }
+
+    /// Sets the description.
+    pub(crate) const fn description(mut self, description: &'static str) -> Route {
+        self.contract.description = description;
         self
     }
 
@@ -211,7 +222,9 @@ pub(crate) const fn route(method: &'static str, path: &'static str, access: Acce
         works_without_lease: false,
         writes_catalog: false,
         contract: Contract {
+            tag: None,
             summary: "",
+            description: "",
             query: &[],
             needs: &[],
             keyed: false,

@@ -3,3 +3,4 @@
 pub mod access;
 pub mod jwt;
 pub mod key;
+pub mod tags;

@@ -16,6 +16,7 @@ use prometheus_client::encoding::prometheus_text::{CONTENT_TYPE, encode};
 use prometheus_client::registry::Registry;
 
 use crate::auth::access::{Content, MONITOR, Route, route};
+use crate::auth::tags;
 use crate::context::app::App;
 use crate::context::request::{HandlerResult, RequestContext};
 use crate::gate::Routes;
@@ -49,9 +50,10 @@ pub async fn scrape(ctx: Arc<RequestContext>) -> HandlerResult {
 
 /// Adds `GET /metrics`.
 pub(crate) fn routes(routes: Routes) -> Routes {
-    routes.on(
+    routes.tag(tags::MONITORING).on(
         Route { works_without_lease: true, ..route("GET", "/metrics", MONITOR) }
-            .summary("What this node counts, in Prometheus' format")
+            .summary("Get metrics")
+            .description("Returns this node's metrics in the Prometheus text format.")
             .answers(&[200], Content::Text),
         scrape,
     )

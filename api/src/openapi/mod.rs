@@ -16,6 +16,7 @@ use serde_json::{Map, Value, json};
 use sha2::{Digest, Sha256};
 
 use crate::auth::access::{Access, Content, Route, Takes};
+use crate::auth::tags;
 use crate::context::app::App;
 use crate::context::request::QueryParams;
 use crate::handlers::admin::cluster::META;
@@ -26,40 +27,40 @@ use shapes::{Shapes, Use};
 
 /// Descriptions of the query parameters, shared by all routes that accept them.
 const QUERY: &[(&str, &str)] = &[
-    ("activity", "Key or id of the activity that is asked for."),
+    ("activity", "Key or id of the activity to decide for."),
     ("at", "Decide at this instant: ISO 8601, or `tomorrow-09:00`. Without an offset it is in the tenant's time zone."),
-    ("categoryId", "Only those of this category, by id or exact name."),
+    ("categoryId", "Returns only entities of this category, given by id or exact name."),
     ("channel", "Name of the channel."),
     ("channelId", "Id of the channel."),
-    ("consistency", "`linearizable`: wait for every shard instead of taking what each said last."),
+    ("consistency", "`linearizable` reads every shard now, instead of using its last report."),
     ("currency", "Becomes `context.currency`."),
-    ("cursor", "Go on after this: `nextCursor` of the page before."),
-    ("customerId", "Whom it is about."),
-    ("debug", "Say more of the slots."),
-    ("decisionFlowKey", "Flow to decide by."),
-    ("dryRun", "Check everything and write nothing."),
-    ("excluded", "Only offers with an emergency exclusion."),
-    ("explain", "Say why."),
-    ("force", "Also take what hangs on it."),
-    ("from", "A version's number, or `draft`."),
+    ("cursor", "The `nextCursor` of the previous page."),
+    ("customerId", "Id of the customer."),
+    ("debug", "Adds a funnel for each slot: the number of offers left after each stage."),
+    ("decisionFlowKey", "Key of the decision flow to use."),
+    ("dryRun", "Validates the request, and writes nothing."),
+    ("excluded", "Returns only offers with an emergency exclusion."),
+    ("explain", "Adds the reason why each removed offer was left out."),
+    ("force", "Deletes despite history, and removes the rules and policies scoped to the entity."),
+    ("from", "The version to compare from: a number, or `draft`."),
     ("id", "Id of the entity."),
-    ("limit", "Most items of the page."),
+    ("limit", "Maximum number of items to return."),
     ("locale", "Becomes `context.locale`."),
-    ("model", "Key of a champion and challenger: compare these arms."),
+    ("model", "Key of a `champion_challenger` model whose two arms to compare."),
     ("offerId", "Id or exact name of the offer."),
     ("outcome", "Key of the outcome that counts."),
     ("placement", "Key or id of the placement."),
     ("publish", "Publish the flows that the import changes."),
     ("replace", "Replace the parts that a line gives. By default they are merged."),
     ("source", "Only the customers whom this source enrolled: `known`, or a site for its anonymous callers."),
-    ("status", "Only those in this status."),
-    ("tags", "Only those with one of these tags, separated by commas."),
-    ("text", "An id, or a part of a name in any case."),
-    ("to", "A version's number, or `draft`."),
-    ("trace", "Keep what was read and decided."),
-    ("verbose", "Say why, to a caller with the role monitor or operator."),
+    ("status", "Returns only entities with this status."),
+    ("tags", "Returns only entities with one of these comma-separated tags."),
+    ("text", "An id, or a part of a name. Case is ignored in names."),
+    ("to", "The version to compare to: a number, or `draft`."),
+    ("trace", "Adds a trace, with which the decision can be replayed."),
+    ("verbose", "Adds the reasons why the node is not ready. Needs the role `monitor` or `operator`."),
     ("anonymous", "Decide for a customer without a profile. It needs no right to read customers."),
-    ("wait", "`all`: answer when the write is in force on every node."),
+    ("wait", "`all` delays the response until the write is in force on every node."),
 ];
 
 /// `GET /api/v1/docs`: the same for people, without anything from elsewhere.
@@ -111,20 +112,23 @@ pub(crate) fn describe(routes: &[Route]) -> Value {
     let answers: Vec<Option<Value>> =
         routes.iter().zip(written).map(|(route, written)| answer(route, written, &mut shapes)).collect();
     let mut paths: Map<String, Value> = Map::new();
-    for (route, answer) in routes.iter().zip(answers) {
+    for (order, (route, answer)) in routes.iter().zip(answers).enumerate() {
         let item = paths.entry(route.path).or_insert_with(|| json!({}));
-        item[route.method.to_lowercase()] = operation(route, answer, &mut shapes);
+        item[route.method.to_lowercase()] = operation(route, order, answer, &mut shapes);
     }
+    let tags: Vec<Value> =
+        tags::all().map(|tag| json!({"name": tag.name(), "description": tag.description()})).collect();
     json!({
         "openapi": "3.1.0",
         "info": {
             "title": "Proffer",
             "version": env!("CARGO_PKG_VERSION"),
-            "description": "The best offer for this customer, here, now. Any node answers any call. One that is cut off from the catalog's leader may tell no more of an entity that it was told to write than its `id` and `revision`.",
+            "description": "The best offer for this customer, here, now. Any node answers any call. A node that is cut off from the catalog's leader may answer a write with only the entity's `id` and `revision`.",
             "license": {"name": "Apache-2.0", "identifier": "Apache-2.0"},
         },
         "servers": [{"url": "/"}],
         "security": [{"apiKey": []}, {"jwt": []}],
+        "tags": tags,
         "paths": paths,
         "components": {
             "schemas": shapes.into_components(),
@@ -145,7 +149,7 @@ pub(crate) fn describe(routes: &[Route]) -> Value {
                 "node": {"description": "The node that answers. It comes with `Proffer-Leader`.", "schema": named_by("node")},
             },
             "responses": {"problem": {
-                "description": "Why not (RFC 9457). `outcome` says whether the call took effect, `retryable` whether the same one may succeed later.",
+                "description": "An error (RFC 9457). `outcome` says whether the call took effect, and `retryable` whether a retry may succeed.",
                 "content": {"application/problem+json": {"schema": problem}},
             }},
         },
@@ -184,26 +188,29 @@ fn json_of(schema: Value) -> Value {
     json!({"application/json": {"schema": schema}})
 }
 
-fn operation(route: &Route, answer: Option<Value>, shapes: &mut Shapes) -> Value {
+/// Describes a route. JSON members are sorted by name, so `x-order` keeps the order in which routes are declared.
+fn operation(route: &Route, order: usize, answer: Option<Value>, shapes: &mut Shapes) -> Value {
     let Route { method, path, access, contract, .. } = *route;
     let segments: Vec<&str> = path.split('/').filter(|part| !["", "api", "v1"].contains(part)).collect();
     let words = segments.iter().flat_map(|part| part.split(|c: char| !c.is_ascii_alphanumeric()));
     let name = words.fold(method.to_lowercase(), |name, word| name + &capitalized(word));
+    let tag = contract.tag.expect("every route is declared under a tag");
+    let mut description = tag.fill(contract.description);
+    if route.reads_customers {
+        description += "\n\nA viewer or editor also needs the role `customer-reader`.";
+    }
     let mut operation = json!({
         "operationId": name,
-        "summary": contract.summary,
-        "tags": [segments.first().copied().unwrap_or("api")],
+        "summary": tag.fill(contract.summary),
+        "description": description,
+        "tags": [tag.name()],
+        "x-order": order,
         "parameters": parameters(route),
         "responses": {"default": {"$ref": "#/components/responses/problem"}},
     });
     match access {
         Access::Open => operation["security"] = json!([]),
-        Access::Roles(roles) => {
-            operation["x-roles"] = roles.iter().map(|role| role.as_str()).collect();
-            if route.reads_customers {
-                operation["description"] = "A viewer or editor also needs the role customer-reader.".into();
-            }
-        }
+        Access::Roles(roles) => operation["x-roles"] = roles.iter().map(|role| role.as_str()).collect(),
     }
     for status in contract.statuses {
         let reason = StatusCode::from_u16(*status).ok().and_then(|status| status.canonical_reason());
@@ -258,13 +265,13 @@ fn parameters(route: &Route) -> Vec<Value> {
         let revision = json!({"type": "string", "pattern": r#"^("?[0-9]{1,15}"?|\*)$"#});
         header(
             "If-Match",
-            "The revision that `ETag` gave: the write is refused if somebody else was faster.",
+            "The revision from `ETag`. The write is refused if the revision has changed since.",
             revision,
         );
     }
     if route.contract.keyed {
         let key = json!({"type": "string", "pattern": format!(r"^[\t -~]{{1,{IDEMPOTENCY_KEY_BYTES_MAX}}}$")});
-        header("Idempotency-Key", "The same key gives the same answer, and takes nothing twice.", key);
+        header("Idempotency-Key", "Makes retries safe: calls with the same key take effect once.", key);
     }
     parameters
 }
@@ -340,10 +347,44 @@ mod tests {
         assert_eq!(names.len(), routes().len());
     }
 
+    /// Returns the operations by tag, in the order of `/api/v1/docs`.
+    fn sections() -> Vec<Vec<&'static Value>> {
+        let paths = document()["paths"].as_object().unwrap().values();
+        let mut operations: Vec<&Value> = paths.flat_map(|item| item.as_object().unwrap().values()).collect();
+        operations.sort_by_key(|operation| operation["x-order"].as_u64().unwrap());
+        let section = |tag: &Value| -> Vec<&'static Value> {
+            operations.iter().copied().filter(|operation| operation["tags"] == json!([tag["name"]])).collect()
+        };
+        document()["tags"].as_array().unwrap().iter().map(section).collect()
+    }
+
+    #[test]
+    fn every_operation_has_a_unique_short_title_a_description_and_a_declared_tag() {
+        let sections = sections();
+        assert!(sections.iter().all(|section| !section.is_empty()), "a tag has no operation");
+        let mut titles = BTreeSet::new();
+        for operation in sections.concat() {
+            let [title, description] = ["summary", "description"].map(|member| operation[member].as_str().unwrap());
+            assert!(titles.insert(title), "two operations have the title {title:?}");
+            assert!(title.starts_with(char::is_uppercase) && title.len() <= 45 && !title.ends_with('.'), "{title:?}");
+            let paragraph = description.lines().next().unwrap_or_default();
+            assert!(paragraph.ends_with('.') && paragraph.split(". ").count() <= 3, "{title}: {description:?}");
+            assert!(!title.contains('{') && !description.contains('{'), "{title} has an unfilled placeholder");
+        }
+        assert_eq!(titles.len(), routes().len(), "an operation's tag is not declared");
+        for title in ["List contact policies", "List sub-categories", "Get an offer", "Create a decision flow"] {
+            assert!(titles.contains(title), "{title}");
+        }
+    }
+
+    #[test]
+    fn the_reference_starts_with_recommend() {
+        assert_eq!(sections()[0][0]["operationId"], "postRecommend");
+    }
+
     #[test]
     fn what_a_query_may_have_is_explained() {
         for route in routes() {
-            assert!(route.contract.summary.len() > 5, "{}", route.path);
             assert!(route.contract.needs.iter().all(|name| route.contract.query.contains(name)), "{}", route.path);
             for name in route.contract.query {
                 assert!(QUERY.iter().any(|(known, _)| known == name), "{name} of {}", route.path);

@@ -8,6 +8,7 @@ use proffer_engine::fields::record::Field;
 use proffer_engine::value::Value;
 
 use crate::auth::access::{Access, Content, Route, route};
+use crate::auth::tags;
 use crate::context::app::App;
 use crate::context::request::QueryParams;
 use crate::gate::Routes;
@@ -49,12 +50,19 @@ pub fn document() -> &'static serde_json::Value {
 fn document_routes(routes: Routes) -> Routes {
     let open = |path| route("GET", path, Access::Open);
     routes
+        .tag(tags::REFERENCE)
         .open(
-            open("/api/v1/openapi.json").summary("This document").answers(&[200], Content::Read(Value::shape)),
+            open("/api/v1/openapi.json")
+                .summary("Get the OpenAPI document")
+                .description("Returns this reference as OpenAPI 3.1, for code generators and other tools.")
+                .answers(&[200], Content::Read(Value::shape)),
             serve_document,
         )
         .open(
-            open("/api/v1/docs").summary("This document, for people").answers(&[200], Content::Page),
+            open("/api/v1/docs")
+                .summary("Get the reference page")
+                .description("Returns this reference as a self-contained web page.")
+                .answers(&[200], Content::Page),
             openapi::serve_page,
         )
 }

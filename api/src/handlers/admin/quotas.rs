@@ -10,6 +10,7 @@ use proffer_engine::keys::TenantId;
 use proffer_engine::model::settings::quotas::{Quotas, TableUse};
 
 use crate::auth::access::{Content, MONITOR, OPERATE, TENANT, Takes, route, write};
+use crate::auth::tags;
 use crate::context::request::{HandlerResult, RequestContext};
 use crate::gate::Routes;
 use crate::problem::Problem;
@@ -19,19 +20,41 @@ use crate::wire::value::Json;
 pub(super) fn serve(routes: Routes) -> Routes {
     let (quotas, content) = ("/cluster/tenants/{tenant}/quotas", Content::Read(Quotas::shape));
     routes
-        .on(route("GET", "/api/v1/quotas", TENANT).summary("The tenant's quotas").answers(&[200], content), get)
-        .on(route("GET", "/api/v1/usage", TENANT).summary("The tenant's use of each table").response::<Usage>(), usage)
-        .on(route("GET", quotas, MONITOR).summary("A tenant's quotas").answers(&[200], content), get)
+        .tag(tags::SETTINGS)
+        .on(
+            route("GET", "/api/v1/quotas", TENANT)
+                .summary("Get your quotas")
+                .description("Returns the quotas that an operator has set for your tenant, or their defaults.")
+                .answers(&[200], content),
+            get,
+        )
+        .on(
+            route("GET", "/api/v1/usage", TENANT)
+                .summary("Get your usage")
+                .description("Returns how much of each limited table your tenant uses.")
+                .response::<Usage>(),
+            usage,
+        )
+        .tag(tags::TENANTS)
+        .on(
+            route("GET", quotas, MONITOR)
+                .summary("Get a tenant's quotas")
+                .description("Returns the quotas of any tenant, including the defaults.")
+                .answers(&[200], content),
+            get,
+        )
         .on(
             write("PUT", quotas, OPERATE)
-                .summary("Replaces the quotas given; null puts back a default")
+                .summary("Update a tenant's quotas")
+                .description("Replaces the quotas that you send. `null` resets a quota to its default.")
                 .request(Takes::Members(Quotas::shape))
                 .answers(&[200], content),
             put,
         )
         .on(
             route("GET", "/cluster/tenants/{tenant}/usage", MONITOR)
-                .summary("A tenant's use of each table")
+                .summary("Get a tenant's usage")
+                .description("Returns how much of each limited table the tenant uses.")
                 .response::<Usage>(),
             usage,
         )

@@ -13,6 +13,7 @@ use proffer_engine::profile::command::OptOut;
 use proffer_engine::value::Value;
 
 use crate::auth::access::{self, Content, READ, Route, Takes, WRITE, route, write};
+use crate::auth::tags;
 use crate::context::request::{HandlerResult, RequestContext};
 use crate::gate::Routes;
 use crate::handlers::pages::limit;
@@ -28,12 +29,11 @@ pub fn serve(routes: Routes, kind: EntityKind, all: &'static str, one: &'static 
     let writers = if kind == EntityKind::Site { access::ADMIN } else { WRITE };
     let updating = |path| updated(Route { access: writers, ..access::update(path) }, kind);
     routes
+        .tag(tags::entities(kind))
         .on(listed(route("GET", all, READ), kind).query(&LISTED), move |ctx| list(ctx, kind))
         .on(created(write("POST", all, writers), kind), move |ctx| create(ctx, kind))
-        .on(updating(all), move |ctx| update(ctx, kind))
-        .on(deleted(write("DELETE", all, writers)).query(&["id", "force", "dryRun"]).needs(&["id"]), move |ctx| {
-            delete_named(ctx, kind)
-        })
+        .on(id_in_body(updating(all)), move |ctx| update(ctx, kind))
+        .on(id_in_query(deleted(write("DELETE", all, writers))), move |ctx| delete_named(ctx, kind))
         .on(found(route("GET", one, READ), kind), move |ctx| get(ctx, kind))
         .on(updating(one), move |ctx| update(ctx, kind))
         .on(deleted(write("DELETE", one, writers)), move |ctx| delete(ctx, kind))
@@ -43,33 +43,61 @@ const LISTED: [&str; 5] = ["status", "categoryId", "tags", "limit", "cursor"];
 
 /// A page of a kind.
 pub const fn listed(route: Route, kind: EntityKind) -> Route {
-    route.summary("Those there are, oldest first").answers(&[200], Content::Entities(kind))
+    route
+        .summary("List {many}")
+        .description("Returns a page of {many}, oldest first. Pass `nextCursor` as `cursor` for the next page.")
+        .answers(&[200], Content::Entities(kind))
 }
 
 /// One of a kind.
 pub const fn found(route: Route, kind: EntityKind) -> Route {
-    route.summary("One of them").answers(&[200], Content::Entity(kind))
+    route
+        .summary("Get {one}")
+        .description("Returns {one} by id or name. The `ETag` header holds its revision.")
+        .answers(&[200], Content::Entity(kind))
 }
 
 /// Makes one.
 pub const fn created(route: Route, kind: EntityKind) -> Route {
-    route.summary("Makes one").request(Takes::Entity(kind)).answers(&[201], Content::Entity(kind))
+    route
+        .summary("Create {one}")
+        .description("Creates {one}, and returns it with its new id and revision.")
+        .request(Takes::Entity(kind))
+        .answers(&[201], Content::Entity(kind))
 }
 
 /// Changes one.
 pub const fn updated(route: Route, kind: EntityKind) -> Route {
-    let route = route.request(Takes::Changes(kind));
+    let route = route.summary("Update {one}").request(Takes::Changes(kind));
     if matches!(kind, EntityKind::Offer) {
-        let what =
-            "Changes the members given; null puts back a default; 202: a limit was lowered below what is used already";
-        return route.summary(what).answers(&[200, 202], Content::Entity(kind));
+        let description = "Changes the members that you send. `null` resets a member to its default. \
+                           Returns 202 if you lowered a limit below the amount that is already in use.";
+        return route.description(description).answers(&[200, 202], Content::Entity(kind));
     }
-    route.summary("Changes the members given; null puts back a default").answers(&[200], Content::Entity(kind))
+    route
+        .description("Changes the members that you send. `null` resets a member to its default.")
+        .answers(&[200], Content::Entity(kind))
+}
+
+/// Turns an update route into its variant without an id in the path.
+pub const fn id_in_body(update: Route) -> Route {
+    update.summary("Update {one} (id in body)")
+}
+
+/// Turns a delete route into its variant without an id in the path.
+pub const fn id_in_query(delete: Route) -> Route {
+    delete.summary("Delete {one} (id in query)").query(&["id", "force", "dryRun"]).needs(&["id"])
 }
 
 /// Removes one.
 pub const fn deleted(route: Route) -> Route {
-    route.summary("Removes one").query(&["force", "dryRun"])
+    route
+        .summary("Delete {one}")
+        .description(
+            "Deletes {one}. Returns 409 if something still depends on it. `force=true` also removes the rules and \
+             policies that are scoped to it.",
+        )
+        .query(&["force", "dryRun"])
 }
 
 async fn create(ctx: Arc<RequestContext>, kind: EntityKind) -> HandlerResult {

@@ -17,8 +17,9 @@ use proffer_engine::fields::record::Field;
 use proffer_engine::model::settings::Settings;
 
 use crate::auth::access::{ADMIN, Content, KINDS, LOAD, READ, Route, Takes, WRITE, bulk, route, update, write};
+use crate::auth::tags;
 use crate::gate::Routes;
-use crate::handlers::catalog::entities::{created, deleted, found, listed, updated};
+use crate::handlers::catalog::entities::{created, deleted, found, id_in_body, id_in_query, listed, updated};
 use crate::wire::field::NamedValues;
 
 /// Adds the routes that list, read and write entities.
@@ -27,13 +28,11 @@ pub(crate) fn entity_routes(routes: Routes) -> Routes {
     let below = EntityKind::SubCategory;
     let (subs, sub) = ("/api/v1/categories/{id}/sub-categories", "/api/v1/categories/{id}/sub-categories/{subId}");
     routes
+        .tag(tags::entities(below))
         .on(listed(route("GET", subs, READ), below).query(&["status", "limit", "cursor"]), sub_categories::list)
         .on(created(write("POST", subs, WRITE), below), sub_categories::create)
-        .on(updated(update(subs), below), sub_categories::update)
-        .on(
-            deleted(write("DELETE", subs, WRITE)).query(&["id", "force", "dryRun"]).needs(&["id"]),
-            sub_categories::delete,
-        )
+        .on(id_in_body(updated(update(subs), below)), sub_categories::update)
+        .on(id_in_query(deleted(write("DELETE", subs, WRITE))), sub_categories::delete)
         .on(found(route("GET", sub, READ), below), sub_categories::get)
         .on(updated(update(sub), below), sub_categories::update)
         .on(deleted(write("DELETE", sub, WRITE)), sub_categories::delete)
@@ -43,47 +42,65 @@ pub(crate) fn entity_routes(routes: Routes) -> Routes {
 pub(crate) fn content_routes(routes: Routes) -> Routes {
     let flow = EntityKind::Flow;
     routes
+        .tag(tags::entities(EntityKind::Schema))
         .on(
             bulk("POST", "/api/v1/schemas/{id}/rows", LOAD)
-                .summary("Writes rows of a schema, all or none")
+                .summary("Write rows")
+                .description(
+                    "Adds or changes rows of a schema, one for each line of NDJSON. If a line is invalid, nothing is \
+                     written.",
+                )
                 .query(&["dryRun", "replace"])
                 .request(Takes::Lines)
                 .response::<rows::Stored>(),
             rows::put,
         )
         .on(
-            write("DELETE", "/api/v1/schemas/{id}/rows", WRITE).summary("Removes all rows of a reference schema"),
+            write("DELETE", "/api/v1/schemas/{id}/rows", WRITE)
+                .summary("Delete all reference rows")
+                .description("Deletes every row of a reference schema, and keeps the schema."),
             rows::delete_all,
         )
         .on(
             route("GET", "/api/v1/schemas/{id}/rows/{name}", READ)
-                .summary("One row of a reference schema")
+                .summary("Get a reference row")
+                .description("Returns the row whose unique field has the value `name`.")
                 .answers(&[200], Content::Read(NamedValues::shape)),
             rows::get,
         )
-        .on(write("DELETE", "/api/v1/schemas/{id}/rows/{name}", WRITE).summary("Removes one of them"), rows::delete)
+        .on(
+            write("DELETE", "/api/v1/schemas/{id}/rows/{name}", WRITE)
+                .summary("Delete a reference row")
+                .description("Deletes the row whose unique field has the value `name`."),
+            rows::delete,
+        )
+        .tag(tags::entities(flow))
         .on(
             write("POST", "/api/v1/decision-flows/publish", WRITE)
-                .summary("Makes a flow's draft its next version")
+                .summary("Publish a decision flow (id in body)")
+                .description("Publishes the draft of the flow that the body names as its next version.")
                 .request(Takes::Whole(flows::Publish::shape))
                 .answers(&[200], Content::Entity(flow)),
             flows::publish_named,
         )
         .on(
             write("POST", "/api/v1/decision-flows/{id}/publish", WRITE)
-                .summary("Makes a flow's draft its next version")
+                .summary("Publish a decision flow")
+                .description("Publishes the flow's draft as its next version, which decisions then use.")
                 .answers(&[200], Content::Entity(flow)),
             flows::publish,
         )
         .on(
             route("GET", "/api/v1/decision-flows/{id}/versions", READ)
-                .summary("The versions of a flow, oldest first")
+                .summary("List a flow's versions")
+                .description("Returns the published versions of the flow, oldest first.")
                 .response::<flows::Versions<'_>>(),
             flows::versions,
         )
         .on(
             route("GET", "/api/v1/decision-flows/{id}/diff", READ)
-                .summary("What differs between two versions of a flow")
+                .summary("Compare two flow versions")
+                .description("Lists the differences between two versions, or between a version and the draft.")
                 .query(&["from", "to"])
                 .needs(&["from", "to"])
                 .response::<flow_diff::Diff<'_>>(),
@@ -91,27 +108,33 @@ pub(crate) fn content_routes(routes: Routes) -> Routes {
         )
         .on(
             write("POST", "/api/v1/decision-flows/{id}/rollback", WRITE)
-                .summary("Makes an earlier version of a flow its newest")
+                .summary("Roll back a decision flow")
+                .description("Publishes an earlier version again as the newest. The draft does not change.")
                 .request(Takes::Whole(flows::RollBack::shape))
                 .answers(&[200], Content::Entity(flow)),
             flows::roll_back,
         )
+        .tag(tags::SETTINGS)
         .on(
             route("GET", "/api/v1/settings", READ)
-                .summary("The tenant's settings")
+                .summary("Get the settings")
+                .description("Returns your tenant's settings, such as its time zone and reporting currency.")
                 .answers(&[200], Content::Revised(Settings::shape)),
             settings::get,
         )
         .on(
             Route { conditional: true, ..write("PUT", "/api/v1/settings", ADMIN) }
-                .summary("Replaces the settings given; null puts back a default")
+                .summary("Update the settings")
+                .description("Replaces the settings that you send. `null` resets a setting to its default.")
                 .request(Takes::Members(Settings::shape))
                 .answers(&[200], Content::Revised(Settings::shape)),
             settings::put,
         )
+        .tag(tags::entities(EntityKind::Offer))
         .on(
             route("GET", "/api/v1/tags", READ)
-                .summary("The tags that offers carry")
+                .summary("List offer tags")
+                .description("Returns the tags that offers have, sorted by name.")
                 .query(&["limit", "cursor"])
                 .response::<settings::Tags<'_>>(),
             settings::tags,
@@ -121,9 +144,14 @@ pub(crate) fn content_routes(routes: Routes) -> Routes {
 /// Adds the routes of imports.
 pub(crate) fn import_routes(routes: Routes) -> Routes {
     routes
+        .tag(tags::IMPORTS)
         .on(
             Route { writes_catalog: true, ..bulk("POST", "/api/v1/import", LOAD) }
-                .summary("Writes entities of several kinds, all or none")
+                .summary("Import a catalog")
+                .description(
+                    "Creates or updates entities, profiles and rows from one object of lists by kind, which may refer \
+                     to each other. All lines are validated before the first write.",
+                )
                 .query(&["dryRun", "replace", "publish"])
                 .request(Takes::Catalog)
                 .response::<import::ImportedCatalog>(),
@@ -131,7 +159,11 @@ pub(crate) fn import_routes(routes: Routes) -> Routes {
         )
         .on(
             Route { writes_catalog: true, ..bulk("POST", "/api/v1/import/{kind}", LOAD) }
-                .summary("Writes entities of a kind, profiles or opt-outs, all or none")
+                .summary("Import one kind of data")
+                .description(
+                    "Creates or updates entities of one kind, profiles or opt-outs from NDJSON. All lines are \
+                     validated before the first write.",
+                )
                 .query(&["dryRun", "replace"])
                 .request(Takes::Lines)
                 .response::<import::Imported>(),

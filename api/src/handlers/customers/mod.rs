@@ -6,9 +6,11 @@ pub(super) mod preferences;
 pub(crate) mod profiles;
 mod tokens;
 
+use proffer_engine::catalog::EntityKind;
 use proffer_engine::fields::record::Field;
 
 use crate::auth::access::{CHANNEL, CUSTOMERS, Route, TENANT, Takes, bulk, customer, route};
+use crate::auth::tags;
 use crate::gate::Routes;
 use crate::wire::profile::{
     MergeProfile, NewCustomerToken, PatchPreferences, PatchProfile, PutPreferences, PutProfile,
@@ -17,38 +19,53 @@ use crate::wire::profile::{
 /// Adds the routes of this folder.
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes
+        .tag(tags::PROFILES)
         .on(
             customer("GET", "/api/v1/profiles/{customerId}", CUSTOMERS)
-                .summary("What is known of a customer")
+                .summary("Get a profile")
+                .description("Returns a customer's stored data, such as attributes, segments and metrics.")
                 .response::<profiles::Profile<'_>>(),
             profiles::get,
         )
         .on(
             customer("PUT", "/api/v1/profiles/{customerId}", CHANNEL)
-                .summary("Replaces the parts given of what is known")
+                .summary("Create or replace a profile")
+                .description(
+                    "Replaces the customer's attributes, segments or both. A part that you omit stays as it is. Use \
+                     `PATCH` for writes that you retry.",
+                )
                 .request(Takes::Whole(PutProfile::shape))
                 .response::<profiles::Profile<'_>>(),
             profiles::put,
         )
         .on(
             customer("PATCH", "/api/v1/profiles/{customerId}", CHANNEL)
-                .summary("Changes the attributes and segments given, as a JSON Merge Patch")
+                .summary("Update a profile")
+                .description("Changes single attributes and segments, as a JSON Merge Patch (RFC 7396).")
                 .keyed()
                 .request(Takes::Whole(PatchProfile::shape))
                 .response::<profiles::Profile<'_>>(),
             profiles::patch,
         )
-        .on(Route { access: CUSTOMERS, ..preferences::route("GET") }.summary("A customer's opt-outs"), preferences::get)
+        .tag(tags::OPT_OUTS)
+        .on(
+            Route { access: CUSTOMERS, ..preferences::route("GET") }
+                .summary("Get a customer's opt-outs")
+                .description("Returns the customer's opt-outs. An unknown customer has none."),
+            preferences::get,
+        )
         .on(
             preferences::route("PUT")
-                .summary("Replaces a customer's opt-outs")
+                .summary("Replace a customer's opt-outs")
+                .description("Stores the opt-outs that you send, and lifts all others.")
                 .keyed()
                 .request(Takes::Whole(PutPreferences::shape)),
             preferences::put,
         )
         .on(
             preferences::route("PATCH")
-                .summary("Adds some opt-outs and lifts others")
+                .summary("Update a customer's opt-outs")
+                .description("Adds the opt-outs in `optOut`, and lifts those in `optIn`.")
                 .keyed()
                 .request(Takes::Whole(PatchPreferences::shape)),
             preferences::patch,
@@ -56,47 +73,64 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         .on(
             bulk("GET", "/api/v1/opt-outs", CUSTOMERS)
                 .summary("List all opt-outs")
+                .description("Exports all opt-outs in pages. A page can be empty although more pages follow.")
                 .query(&["cursor"])
                 .response::<preferences::OptOutPage>(),
             preferences::list,
         )
+        .tag(tags::PROFILES)
         .on(
             bulk("GET", "/api/v1/attributes", TENANT)
-                .summary("The attributes that profiles have, with their types")
+                .summary("List profile attributes")
+                .description("Reads every profile, and returns the attribute names in use with their types.")
                 .query(&["cursor"])
                 .response::<attributes::Attributes>(),
             attributes::list,
         )
         .on(
-            customer("DELETE", "/api/v1/profiles/{customerId}", CHANNEL).summary("Forgets a customer"),
+            customer("DELETE", "/api/v1/profiles/{customerId}", CHANNEL)
+                .summary("Delete a profile")
+                .description("Erases the customer's profile and traces, and releases their reservations."),
             profiles::delete,
         )
+        .tag(tags::OPT_OUTS)
         .on(
             customer("DELETE", "/api/v1/profiles/{customerId}/opt-outs", CHANNEL)
-                .summary("Forgets what a customer opted out of")
+                .summary("Delete a customer's opt-outs")
+                .description("Lifts all opt-outs of the customer, and keeps the rest of the profile.")
                 .keyed(),
             preferences::clear,
         )
+        .tag(tags::PROFILES)
         .on(
-            route("DELETE", "/api/v1/profiles/{customerId}/traces", CHANNEL).summary("Forgets a customer's traces"),
+            route("DELETE", "/api/v1/profiles/{customerId}/traces", CHANNEL)
+                .summary("Delete a customer's traces")
+                .description("Deletes the customer's traces on every reachable node, and keeps the profile."),
             profiles::forget_traces,
         )
         .on(
             customer("GET", "/api/v1/profiles/{customerId}/export", CUSTOMERS)
-                .summary("Everything that is stored of a customer")
+                .summary("Export a profile")
+                .description("Returns everything that is stored about the customer, in one document.")
                 .response::<export::Export<'_>>(),
             export::export,
         )
         .on(
             customer("POST", "/api/v1/profiles/{customerId}/merge", CHANNEL)
-                .summary("Makes two profiles of one person one")
+                .summary("Merge two profiles")
+                .description(
+                    "Merges the profile `from` into this one, for example after a visitor signs in. The old id stays \
+                     an alias for 30 days.",
+                )
                 .request(Takes::Whole(MergeProfile::shape))
                 .response::<profiles::Profile<'_>>(),
             profiles::merge,
         )
+        .tag(tags::entities(EntityKind::Site))
         .on(
             customer("POST", "/api/v1/sites/{id}/customer-tokens", CHANNEL)
-                .summary("Issues the token by which a site's page proves who its customer is")
+                .summary("Create a customer token")
+                .description("Issues a token with which a page of the site proves who has signed in.")
                 .request(Takes::Whole(NewCustomerToken::shape))
                 .response::<tokens::IssuedCustomerToken>(),
             tokens::issue,

@@ -30,15 +30,20 @@ use crate::wire::resolve::{Slots, instant, resolve};
 pub(super) const REPLAYED: HeaderName = HeaderName::from_static("idempotent-replayed");
 
 /// The route of [`recommend`].
-pub const RECOMMEND: Route = deciding(customer("POST", "/api/v1/recommend", CHANNEL).keyed())
-    .summary("Decides for slots that placements name, or for a list, and takes units of caps");
+pub const RECOMMEND: Route =
+    deciding(customer("POST", "/api/v1/recommend", CHANNEL).keyed()).summary("Recommend offers").description(
+        "Returns the best offers for a customer, as a ranked list or for the placements that you name, and reserves \
+         units of their caps. Pass the `recommendationId` to `/respond` to report outcomes.",
+    );
 /// The route of [`decisions`].
 pub const DECISIONS: Route = deciding(customer("POST", "/api/v1/decisions", CHANNEL).keyed())
-    .summary("Decides for slots that activities name, and takes units of caps");
+    .summary("Decide for activities")
+    .description("Works like `/recommend`, but fills the slots of the activities that you name.");
 /// The route of [`simulate`].
 pub const SIMULATE: Route = deciding(customer("POST", "/api/v1/simulate", READ))
     .query(&["explain", "debug", "trace", "anonymous"])
-    .summary("Decides as the other two would, and takes and records nothing");
+    .summary("Simulate a decision")
+    .description("Decides like `/recommend` or `/decisions`, but reserves and records nothing.");
 
 const fn deciding(route: Route) -> Route {
     route.query(&["explain", "debug", "trace"]).request(Takes::Whole(Recommend::shape)).response::<Answer<'static>>()

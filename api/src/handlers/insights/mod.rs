@@ -13,75 +13,93 @@ mod troubles;
 mod uplift;
 
 use crate::auth::access::{READ, bulk, route};
+use crate::auth::tags;
 use crate::gate::Routes;
 
 /// Adds the routes of this folder.
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes
+        .tag(tags::REPORTS)
         .on(
             route("GET", "/api/v1/offers/{id}/budget", READ)
-                .summary("The units of an offer's global caps, and where they are")
+                .summary("Get an offer's budget")
+                .description("Returns the free, reserved and spent units of each of the offer's global caps.")
                 .query(&["consistency"])
                 .response::<budget::Budget<'_>>(),
             budget::get,
         )
         .on(
             bulk("GET", "/api/v1/budgets", READ)
-                .summary("Paced and exhausted budgets, worst first, and how well yesterday's were spent")
+                .summary("List budgets")
+                .description("Returns the paced and the exhausted budgets, worst first, and yesterday's results.")
                 .query(&["limit"])
                 .response::<budgets::Budgets<'_>>(),
             budgets::list,
         )
         .on(
             route("GET", "/api/v1/offers/{id}/propensity", READ)
-                .summary("How likely customers are to take an offer, and what that was learned from")
+                .summary("Get an offer's propensity")
+                .description("Returns the estimated rate of positive outcomes, and the counts behind it.")
                 .response::<propensity::Estimate<'_>>(),
             propensity::get,
         )
         .on(
             route("GET", "/api/v1/evidence", READ)
-                .summary("List the evidence for learning, by source and day")
+                .summary("List learning evidence")
+                .description("Returns the impressions and positive outcomes for learning, by source and day.")
                 .query(&["offerId"])
                 .response::<evidence::EvidencePeriods<'_>>(),
             evidence::list,
         )
         .on(
             route("GET", "/api/v1/experiments/{key}/results", READ)
-                .summary("What an experiment has changed, with how sure that is")
+                .summary("Get an experiment's results")
+                .description(
+                    "Compares the conversion rate and revenue of treated and held-out customers, with confidence \
+                     intervals. With `model`, it compares a challenger with its champion.",
+                )
                 .query(&["offerId", "outcome", "model", "source"])
                 .response::<experiments::Results<'_>>(),
             experiments::results,
         )
         .on(
             route("GET", "/api/v1/algorithm-models/{id}/uplift", READ)
-                .summary("What offers change in customers, by kinds of customer")
+                .summary("Get a model's uplift estimates")
+                .description("Returns the estimated effect of each offer, overall and by group of customers.")
                 .query(&["offerId", "limit", "cursor"])
                 .response::<uplift::Answer<'_>>(),
             uplift::get,
         )
         .on(
             route("GET", "/api/v1/algorithm-models/{id}/learned", READ)
-                .summary("What a model that learns knows of each offer")
+                .summary("Get a model's learned values")
+                .description("Returns what an online learner or a calibrated model has learned about each offer.")
                 .query(&["offerId", "limit", "cursor"])
                 .response::<learned::Answer<'_>>(),
             learned::get,
         )
         .on(
             route("GET", "/api/v1/offers/{id}/delivery", READ)
-                .summary("How often an offer is proposed, why it is not, and how long its budgets last")
+                .summary("Get an offer's delivery")
+                .description(
+                    "Estimates how often the offer was proposed in the last hour, day and week, why it was left out, \
+                     and how long its budgets will last.",
+                )
                 .response::<delivery::Delivery<'_>>(),
             delivery::get,
         )
         .on(
             bulk("GET", "/api/v1/troubles", READ)
-                .summary("Offers that are stopped or never proposed, and budgets that end early or late")
+                .summary("List delivery problems")
+                .description("Returns stopped or never proposed offers, and budgets that end early or late.")
                 .query(&["limit"])
                 .response::<troubles::Troubles<'_>>(),
             troubles::list,
         )
         .on(
             route("GET", "/api/v1/offer-search", READ)
-                .summary("Finds offers by a part of their name")
+                .summary("Search offers")
+                .description("Finds offers by id or by a part of their name. Exact matches come first.")
                 .query(&["text", "excluded", "limit"])
                 .response::<search::FoundOffers<'_>>(),
             search::offers,
