@@ -1,5 +1,5 @@
-//! Routes with their gate: every handler stands behind authentication, its declared roles, the wait for a catalog revision
-//! and a time limit.
+//! The gate in front of every handler. It authenticates the caller, checks roles, waits for the requested catalog
+//! revision, and enforces a time limit.
 
 mod caller;
 
@@ -45,7 +45,7 @@ type PathParams = Option<Vec<(String, String)>>;
 /// Headers that may appear only once. Given two, a proxy and this node might trust different ones.
 const SINGLE_HEADERS: [&str; 4] = ["X-API-Key", "Authorization", "X-Tenant-Id", "Idempotency-Key"];
 
-/// Collects routes.
+/// A builder that collects routes with their handlers.
 #[derive(Debug)]
 pub struct Routes {
     router: Router<Arc<App>>,
@@ -76,7 +76,7 @@ impl Routes {
     /// Serves `route` behind the gate.
     ///
     /// # Panics
-    /// If it is served already.
+    /// If the route is already served.
     pub fn on<F>(self, route: Route, handler: impl Fn(Arc<RequestContext>) -> F + Send + Sync + 'static) -> Self
     where
         F: Future<Output = HandlerResult> + Send + 'static,
@@ -103,7 +103,7 @@ impl Routes {
     /// Serves an open route without the gate.
     ///
     /// # Panics
-    /// If it is served already.
+    /// If the route is already served.
     pub fn open<F>(
         mut self,
         route: Route,
@@ -138,7 +138,7 @@ impl Routes {
         self
     }
 
-    /// The router, with a problem for whatever else is asked.
+    /// Returns the router. It answers unknown paths and methods with a problem document.
     pub fn finish(self) -> Router<Arc<App>> {
         self.router
             .fallback(|State(app): State<Arc<App>>, request: Request| async move {
@@ -276,14 +276,14 @@ fn finish(route: &Route, answered: Result<Response, Problem>) -> Response {
     response
 }
 
-/// The answer to a request that no route takes, or is to take.
+/// Discards the body of a request that is refused before any route handles it, and returns `problem`.
 pub async fn unwanted(app: &App, request: Request, problem: Problem) -> Problem {
     let (parts, mut body) = request.into_parts();
     discard(app, waits_to_be_asked(&parts), &mut body).await;
     problem
 }
 
-/// Returns true if the client sends its body only when it is read.
+/// Returns true if the client waits for `100 Continue` before it sends its body.
 pub(crate) fn waits_to_be_asked(parts: &Parts) -> bool {
     parts.headers.contains_key(header::EXPECT)
 }
@@ -389,12 +389,12 @@ fn is_for_operators(route: &Route) -> bool {
     route.path.starts_with("/cluster/")
 }
 
-/// The revision that a write made.
+/// Returns the catalog revision in the response to a write.
 fn revision_of(written: &Response) -> Option<Revision> {
     written.headers().get(CATALOG_REVISION)?.to_str().ok()?.parse().ok().map(Revision)
 }
 
-/// Waits until what was written is in force wherever decisions are made.
+/// Waits until `revision` is in force on every node that makes decisions.
 pub async fn wait_everywhere(
     app: &App,
     tenant: Option<&TenantId>,
@@ -420,8 +420,8 @@ fn least_revision(headers: &HeaderMap) -> Result<Option<Revision>, Problem> {
     revision.map(Some).ok_or_else(fault)
 }
 
-/// Returns true before the node has any catalog, as after a restart without a majority.
-/// It can check no key then, and its reasons name no tenant, so it tells them to anybody.
+/// Returns true while the node has no catalog, as after a restart without a majority. The node cannot check keys then,
+/// so it shows anybody why it is not ready. Those reasons name no tenant.
 pub(crate) fn knows_no_keys(handle: &Handle) -> bool {
     handle.revision().0 == 0
 }

@@ -1,4 +1,4 @@
-//! Ids that this node makes: of entities, and of requests that bring none.
+//! Generates the ids of entities, and of requests that have none.
 
 use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use proffer_cluster::ports::entropy::Entropy;
@@ -9,7 +9,7 @@ use crate::limits::REQUEST_ID_BYTES_MAX;
 /// Digits of Crockford's base 32.
 pub const DIGITS: &[u8; 32] = b"0123456789abcdefghjkmnpqrstvwxyz";
 
-/// A new id: `prefix`, 48 bits of time, 80 bits of chance, in Crockford's base 32. Ids made later sort later.
+/// Returns a new id: `prefix`, then 48 bits of time and 80 random bits in Crockford's base 32. Ids sort by time.
 pub fn entity_id(prefix: &str, now: Timestamp, entropy: &dyn Entropy) -> String {
     let mut chance = [0; 16];
     entropy.fill(&mut chance[6..]);
@@ -37,7 +37,7 @@ fn is_sane(id: &[u8]) -> bool {
     (1..=REQUEST_ID_BYTES_MAX).contains(&id.len()) && id.iter().all(u8::is_ascii_graphic)
 }
 
-/// Names a request in logs and to its client.
+/// The header whose id identifies a request in the logs and to its client.
 pub const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 
 #[cfg(test)]

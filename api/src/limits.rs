@@ -1,87 +1,88 @@
-//! Every limit of the HTTP interface, named. Limits that a tenant can set are settings, those of authored text lie in `engine`.
+//! The limits of the HTTP interface. Limits that a tenant can change are settings, and the engine limits authored text.
 
 use std::time::Duration;
 
-/// Largest body of an ordinary request.
+/// Maximum body size of an ordinary request.
 pub const BODY_BYTES_MAX: usize = 1024 * 1024;
-/// Bytes of a body that nobody wants which are read all the same: a client that is still writing would lose the answer.
+/// Maximum bytes of an unwanted body that are read and dropped, so that a client that is still writing gets the
+/// response.
 pub const DISCARD_BYTES_MAX: usize = 2 * BULK_BODY_BYTES_MAX;
-/// Time that this may take.
+/// Time limit for reading and dropping an unwanted body.
 pub const DISCARD_TIMEOUT: Duration = Duration::from_secs(1);
-/// The same with the pauses below.
+/// Time limit for dropping an unwanted body, including the pauses of [`DISCARD_TIME_PER_MIB`].
 pub const PACED_DISCARD_TIMEOUT: Duration = Duration::from_secs(10);
-/// Pause for each MiB of such a body from the second on, while the node serves customers. All such bodies take turns.
+/// Pause for each MiB of an unwanted body after the first, while the node serves customers. Such bodies take turns.
 pub const DISCARD_TIME_PER_MIB: Duration = Duration::from_millis(20);
-/// Deepest nesting of a body that holds a whole catalog: its lines lie in a list in an object.
+/// Maximum nesting depth of a catalog import, which wraps each entity in a list inside an object.
 pub const CATALOG_DEPTH_MAX: usize = JSON_DEPTH_MAX + 2;
 /// Largest body of a bulk request: rows of a schema, an import.
 pub const BULK_BODY_BYTES_MAX: usize = 32 * 1024 * 1024;
-/// One client may have so many times as many connections as there are places left.
+/// One client may hold this many times as many connections as are still free.
 pub const CONNECTIONS_OF_ONE: usize = 9;
 /// Number of concurrent customer calls that a node admits, however busy its processors are.
 pub const CALLS_AT_ONCE: usize = 64;
-/// While more are open, it is looked this often whether calls wait for a processor.
+/// Interval at which the scheduling delay is measured while more than [`CALLS_AT_ONCE`] calls are open.
 pub const LOAD_POLL: Duration = Duration::from_millis(5);
 /// Scheduling delay above which calls count as waiting for a processor. The node then admits fewer calls.
 pub const LATE: Duration = Duration::from_millis(15);
 /// The delay must stay above [`LATE`] for this long first, as in CoDel (RFC 8289).
 pub const LATE_FOR: Duration = Duration::from_millis(100);
-/// For this long after an overload, the first such delay counts.
+/// For this long after an overload, a single delay above [`LATE`] is enough to lower the limit again.
 pub const OVERLOAD_MEMORY: Duration = Duration::from_millis(1_600);
 /// Suggested retry delay when a node is overloaded.
 pub const BUSY_RETRY_AFTER_MS: u64 = 200;
 /// Delay of the next call on the connection of a client that an overloaded node has just rejected.
 pub const BUSY_PAUSE: Duration = Duration::from_millis(BUSY_RETRY_AFTER_MS);
-/// Bulk requests that are read, tried or written at a time: each holds its body and what was made of it, and an import a copy of
-/// the catalog's tables.
+/// Maximum number of bulk requests that a node processes at a time. Each holds its parsed body in memory, and an import
+/// also holds a copy of the catalog's tables.
 pub const BULK_REQUESTS_MAX: usize = 4;
-/// Batches of decisions on one node at a time.
+/// Maximum number of concurrent batches on a node.
 pub const BATCHES_MAX: usize = 8;
 /// Maximum number of concurrent batches of one tenant on a node.
 pub const BATCHES_PER_TENANT: usize = BATCHES_MAX / 2;
-/// Bulk requests of one tenant on a node, those that still send their body included.
+/// Maximum number of one tenant's bulk requests on a node, including those that are still uploading.
 pub const UPLOADS_PER_TENANT: usize = 4;
-/// Ordinary calls of one tenant on a node. Each [`SMALL_BODY_BYTES`] of a body count as one more.
+/// Maximum number of one tenant's open ordinary calls on a node. Each [`SMALL_BODY_BYTES`] of body count as one more.
 pub const OPEN_CALLS_PER_TENANT: usize = 4_096;
-/// A larger body is parsed and answered at low priority, and throttled beside busy tenants.
+/// A request body above this size is handled at low priority, and throttled while other tenants are busy.
 pub const SMALL_BODY_BYTES: usize = 16 * 1024;
-/// Bytes of one tenant's large answers that wait for their clients on a node. The answer that reaches it may overshoot it.
+/// Maximum bytes of one tenant's large responses that wait for their clients on a node. The last one may overshoot.
 pub const UNREAD_BYTES_PER_TENANT: usize = 256 * 1024 * 1024;
-/// A larger answer counts toward that. A larger line of a stream waits for its client alone.
+/// A response above this size counts toward [`UNREAD_BYTES_PER_TENANT`]. A stream buffers only one line this large.
 pub const SMALL_ANSWER_BYTES: usize = 64 * 1024;
-/// Calls of a tenant that work at full priority while another tenant is active. Most of them wait for a commit.
+/// Number of a tenant's calls per processor that run at full priority while another tenant is active.
 pub const FOREGROUND_CALLS_PER_PROCESSOR: usize = 16;
-/// Further ones that work at low priority.
+/// Number of a tenant's further calls per processor that run at low priority.
 pub const OVERFLOW_CALLS_PER_PROCESSOR: usize = 32;
-/// Calls of a tenant with a large body, or about no customer, that work at a time while another tenant is active.
+/// Maximum number of a tenant's concurrent heavy calls (large, or not about a customer) while another tenant is active.
 pub const HEAVY_CALLS_PER_TENANT: usize = 2;
 /// Time between two catalog writes of a tenant while another tenant is active.
 pub const EDIT_PAUSE: Duration = Duration::from_millis(25);
 /// Processor time that an import may take between two pauses while another tenant is active.
 pub const COMPUTATION_SLICE: Duration = Duration::from_micros(500);
-/// Memory that the values of one bulk body may take once they are parsed.
+/// Maximum memory that the parsed values of one bulk body may take.
 pub const PARSED_BYTES_MAX: usize = 128 * 1024 * 1024;
-/// The same for a whole catalog, which an editor or admin sends in one call.
+/// Maximum memory that the parsed values of a whole catalog may take, when an editor or admin imports one.
 pub const PARSED_CATALOG_BYTES_MAX: usize = 4 * PARSED_BYTES_MAX;
-/// Decisions of one batch that are under way at a time: little of what a shard takes.
+/// Number of concurrent decisions of one batch. It is far below a shard's capacity.
 pub const BATCH_IN_FLIGHT: usize = 8;
-/// The same where each copies what it reads: dry runs and explanations.
+/// Number of concurrent decisions of a batch of dry runs or explanations, which copy the data that they read.
 pub const BATCH_COPIES_IN_FLIGHT: usize = 2;
-/// After so many customers a batch tells how far it is.
+/// Number of customers between two progress lines of a batch.
 pub const BATCH_LINES_PROGRESS: u64 = 1_000;
-/// Lines of a batch that wait for its client.
+/// Maximum number of a batch's lines that are buffered for its client.
 pub const BATCH_LINES_WAITING: usize = 64;
-/// A batch whose client takes no line for so long ends.
+/// A batch ends if its client reads no line for this long.
 pub const BATCH_STALLED: Duration = Duration::from_secs(30);
 /// Maximum number of attempts for one customer of a batch while no node answers or accepts more calls.
 pub const BATCH_TRIES: u32 = 6;
-/// Delay before the second attempt. It doubles for each further attempt.
+/// Delay before a batch's second attempt for a customer. It doubles for each further attempt.
 pub const BATCH_RETRY: Duration = Duration::from_millis(100);
-/// A batch in which so many customers in a row cannot be decided for, all tries included, ends.
+/// A batch ends after this many consecutive customers for whom all attempts failed.
 pub const BATCH_UNAVAILABLE_MAX: u32 = 16;
 /// Suggested retry delay when a node has no capacity for a bulk request.
 pub const BULK_RETRY_AFTER_MS: u64 = 1_000;
-/// Wait of the next call on the connection of a refused bulk request.
+/// Delay of the next call on a connection whose bulk request was refused.
 pub const BULK_BUSY_PAUSE: Duration = Duration::from_millis(BULK_RETRY_AFTER_MS);
 /// Deepest nesting of lists and objects in a body.
 pub const JSON_DEPTH_MAX: usize = 32;
@@ -99,45 +100,45 @@ pub const LOST_RETRY_AFTER_MS: u64 = 100;
 pub const READ_BACK_TIMEOUT: Duration = Duration::from_millis(200);
 /// Suggested retry delay when a node is recovering.
 pub const STARTING_RETRY_AFTER_MS: u64 = 1_000;
-/// Longest time from when a token was issued to when it expires: nothing else takes it back.
+/// Maximum lifetime of a JWT. A token cannot be revoked, so it must expire soon.
 pub const JWT_SECONDS_MAX: f64 = 86_400.0;
 /// Maximum clock skew between the token issuer and the cluster.
 pub const JWT_LEEWAY_SECONDS: f64 = 30.0;
-/// Longest time that the secrets before a rotation may go on working.
+/// Maximum time for which an API key's earlier secrets stay valid after a rotation.
 pub const OVERLAP_SECONDS_MAX: u32 = 30 * 86_400;
-/// Time that the body of a bulk request may take, and the whole of one that only reads.
+/// Time limit for uploading a bulk body, and for the whole of a bulk request that only reads.
 pub const BULK_TIMEOUT: Duration = Duration::from_secs(60);
-/// Time that an import may take. Beside busy tenants, most of it is pauses.
+/// Time limit of an import. While other tenants are busy, the import spends most of it in pauses.
 pub const IMPORT_TIMEOUT: Duration = Duration::from_secs(600);
 /// Longest `customerId`, in bytes.
 pub const CUSTOMER_ID_BYTES_MAX: usize = 256;
 /// Largest `limit` of an answer or a slot.
 pub const PROPOSITIONS_LIMIT_MAX: u32 = 50;
-/// Most propositions that one answer can hold over all its slots: so many fit into a `recommendationId`.
+/// Maximum number of propositions in one answer, over all its slots. More would not fit into a `recommendationId`.
 pub const PROPOSITIONS_MAX: u32 = 150;
 /// Most slots that one request in Adobe's shape may name.
 pub const PROPOSITION_REQUESTS_MAX: usize = 30;
-/// Largest `xdm:itemCount` of one.
+/// Maximum `xdm:itemCount` of one slot in an Adobe request.
 pub const ADOBE_ITEMS_MAX: u32 = 30;
 /// Longest `recommendationId`, in characters.
 pub const RECOMMENDATION_ID_BYTES_MAX: usize = 8 * 1024;
 /// Longest idempotency key, in bytes.
 pub const IDEMPOTENCY_KEY_BYTES_MAX: usize = 256;
-/// Most attributes, and as many context values, in one request or profile.
+/// Maximum number of attributes in one request or profile. Context values have the same limit.
 pub const ATTRIBUTES_MAX: usize = 1_000;
 /// Most segments in one request or profile.
 pub const SEGMENTS_MAX: usize = 1_000;
-/// Most offers, and as many creatives, that a request may exclude.
+/// Maximum number of offers that a request may exclude. Creatives have the same limit.
 pub const EXCLUDES_MAX: usize = 1_000;
 /// Longest name of an attribute, segment, session and the like, in bytes.
 pub const NAME_BYTES_MAX: usize = 256;
 /// Longest request id taken from a client, in bytes.
 pub const REQUEST_ID_BYTES_MAX: usize = 128;
-/// Items in a page of a list unless asked for otherwise.
+/// Default number of items in a page of a list.
 pub const PAGE_DEFAULT: usize = 100;
 /// Most items in a page of a list.
 pub const PAGE_MAX: usize = 1_000;
-/// Most bad lines of a bulk body that are listed.
+/// Maximum number of invalid lines that the error of a bulk request lists.
 pub const BAD_LINES_MAX: usize = 100;
 /// Most lines in a bulk body.
 pub const BULK_LINES_MAX: usize = 500_000;
@@ -146,85 +147,86 @@ pub const TIMESTAMP_AHEAD_MS_MAX: i64 = 5 * 60 * 1_000;
 /// Largest `conversionValue`, either side of 0, before and after its conversion to the reporting currency.
 pub const CONVERSION_VALUE_MAX: f64 = 1e9;
 
-/// An offer is a trouble once so many sampled decisions could have proposed it, and no decision did.
+/// Number of sampled decisions that could have proposed an offer before it is reported as never proposed.
 pub const NEVER_PROPOSED_SAMPLES_MIN: u32 = 50;
-/// Entries of the audit trail that are answered at once.
+/// Maximum number of entries in a page of the audit trail.
 pub const AUDIT_PAGE_MAX: u64 = 1_000;
-/// Changes that are tried out at once.
+/// Maximum number of changes in one what-if.
 pub const WHAT_IF_CHANGES_MAX: usize = 100;
-/// Offers of which it is told how often they would be proposed, and as many caps of which it is told what would be taken.
+/// Maximum number of offers that a what-if report lists. Caps have the same limit.
 pub const WHAT_IF_OFFERS_MAX: usize = 200;
-/// Customers that a sample has unless asked for otherwise.
+/// Default number of customers in a what-if sample.
 pub const WHAT_IF_PROFILES: u32 = 1_000;
-/// Most that it can have.
+/// Maximum number of customers in a what-if sample.
 pub const WHAT_IF_PROFILES_MAX: u32 = 100_000;
-/// After so many of them it is told how far it is.
+/// Number of customers between two progress lines of a what-if.
 pub const WHAT_IF_PROFILES_PROGRESS: u64 = 200;
-/// Decisions that are made again at a time, off the threads that answer.
+/// Number of traces that a what-if compares in one piece of background work.
 pub const WHAT_IF_TRACES_AT_ONCE: usize = 32;
 /// Most days that a forecast looks ahead.
 pub const FORECAST_DAYS_MAX: i64 = 92;
-/// Most decisions a day that it assumes.
+/// Maximum number of decisions a day that a forecast may assume.
 pub const FORECAST_DECISIONS_MAX: u64 = 100_000_000_000;
-/// Most reasons, and most displaced offers, that it lists for one offer.
+/// Maximum number of loss reasons, and of displaced offers, that a forecast lists for one offer.
 pub const FORECAST_REASONS_MAX: usize = 5;
-/// It reports progress, and ends if its client is gone, after this much processor time.
+/// Processor time after which a forecast reports progress and checks that its client is still connected.
 pub const FORECAST_SLICE: Duration = Duration::from_millis(250);
-/// The same after this many simulated decisions.
+/// Number of simulated decisions after which a forecast reports progress and checks for its client.
 pub const FORECAST_SLICE_VISITS: usize = 5_000;
-/// Once in so many calls those clients are forgotten that have all of their rate back.
+/// Number of calls between two sweeps that remove idle clients from the rate limiter.
 pub const RATES_FORGET_EVERY: usize = 4_096;
 /// Maximum number of changes of each kind that a dry run of an import lists.
 pub const IMPORT_CHANGES_MAX: usize = 1_000;
 
-/// Warnings about the lines of one kind that an import lists.
+/// Maximum number of warnings that an import lists for each kind.
 pub const WARNINGS_MAX: usize = 100;
 /// Time that an answer waits for the shards to check names, types and values. A shard that takes longer is left out.
 pub const WARNING_TIMEOUT: Duration = Duration::from_millis(250);
-/// Bytes of one value that an explanation shows.
+/// Maximum size of a value that an explanation shows.
 pub const COMPARED_BYTES_MAX: usize = 512;
-/// Entities of one write that are tried on the largest input.
+/// Maximum number of entities of one write that are checked against a decision's work budget.
 pub const STRESSED_MAX: usize = 100;
 /// Node ids whose names are rendered once, for headers. The name of a higher id is rendered for each answer.
 pub const NODE_NAMES_KEPT: u64 = 1_024;
 
-/// Body of a call to a site. A browser's beacon has at most 64 KiB.
+/// Maximum body size of a call to a site. A browser's beacon has at most 64 KiB.
 pub const SITE_BODY_BYTES_MAX: usize = 128 * 1024;
-/// Events of one alloy call. Alloy itself sends one.
+/// Maximum number of events in one call of Adobe's Web SDK (alloy), which itself sends one.
 pub const SITE_EVENTS_MAX: usize = 10;
-/// Identities of one alloy event that are read.
+/// Maximum number of identities that are read from one alloy event.
 pub const IDENTITIES_MAX: usize = 20;
-/// Length of a customer token or an event token.
+/// Maximum length of a customer token or an event token.
 pub const SITE_TOKEN_BYTES_MAX: usize = 8 * 1024;
-/// Length of a `Host` that addresses in an answer repeat: a domain name and a port.
+/// Maximum length of a `Host` header that is repeated in a response's URLs: a domain name and a port.
 pub const HOST_BYTES_MAX: usize = 253 + 6;
-/// Length of a click's target.
+/// Maximum length of the URL that a click redirects to.
 pub const CLICK_TARGET_BYTES_MAX: usize = 2 * 1024;
-/// Life of a customer token, unless its request says otherwise.
+/// Default lifetime of a customer token.
 pub const CUSTOMER_TOKEN_SECONDS: u32 = 86_400;
-/// The longest life of a customer token.
+/// Maximum lifetime of a customer token.
 pub const CUSTOMER_TOKEN_SECONDS_MAX: u32 = 30 * 86_400;
-/// Outcomes that an address may report for each decision that it may ask for.
+/// An address's rate limit for outcomes, as a multiple of its rate limit for decisions.
 pub const OUTCOMES_PER_DECISION: u32 = 10;
-/// Merges an hour that the pages of one customer may try.
+/// Maximum number of sign-in merges per hour that one customer's pages may attempt.
 pub const SIGN_INS_PER_HOUR: u32 = 20;
-/// Opt-outs of new visitors an hour that one address may store.
+/// Maximum number of opt-outs of new visitors per hour from one address.
 pub const CONSENTS_PER_HOUR_PER_ADDRESS: u32 = 600;
-/// The same for a whole site.
+/// Maximum number of opt-outs of new visitors per hour for a whole site.
 pub const CONSENTS_PER_HOUR: u32 = 36_000;
 /// Time for which a node retries the outcomes of a site's call.
 pub const OUTCOME_PATIENCE: Duration = Duration::from_secs(30);
-/// Pause between two such tries.
+/// Pause between two attempts to store the outcomes of a site's call.
 pub const OUTCOME_RETRY_PAUSE: Duration = Duration::from_millis(250);
 /// Time for which a node retries an opt-out of a site's call.
 pub const OPT_OUT_PATIENCE: Duration = Duration::from_secs(600);
 /// Pause between two tries of an opt-out.
 pub const OPT_OUT_RETRY_PAUSE: Duration = Duration::from_secs(1);
-/// Calls of one tenant whose outcomes a node retries at a time. Opt-outs have as many places of their own.
+/// Maximum number of one tenant's calls whose outcomes a node retries at a time. Opt-outs have an equal, separate
+/// limit.
 pub const RETRYING_CALLS_PER_TENANT: usize = 4_096;
-/// Visitors of one tenant that a node admits as evidence in a day.
+/// Maximum number of one tenant's visitors per day that a node counts as learning evidence.
 pub const EVIDENCE_VISITORS_MAX: usize = 900_000;
-/// Rates of addresses and customers that a node tracks for all sites. Beyond that, only a site's own limits apply to a new one.
+/// Maximum number of callers whose rates a node tracks for all sites. Further callers have only their site's limits.
 pub const SITE_RATES_MAX: usize = 1 << 20;
 /// Units of a global cap that a caller of a site may take, however small its share is.
 pub const SHARE_UNITS_MIN: u64 = 5;

@@ -11,40 +11,40 @@ use proffer_engine::fields::fault::Fault;
 use proffer_engine::profile::apply::refunds::OrderError;
 use serde::Serialize;
 
-/// The reason why a request was not answered as asked.
+/// The reason why a request failed.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Problem {
     /// The body is not JSON, or breaks a limit of its shape.
     Malformed {
-        /// Line of the body, from 1.
+        /// The line of the error in the body, counted from 1.
         line: usize,
-        /// Column of that line, from 1.
+        /// The column of the error in its line, counted from 1.
         column: usize,
         /// Description of the error at that position.
         message: String,
     },
-    /// Body, query or header say something that cannot be: every fault found.
+    /// The body, the query or a header is invalid. Holds every fault that was found.
     Invalid(Vec<Fault>),
-    /// Lines of a bulk body are wrong; nothing was stored.
+    /// Some lines of a bulk body are invalid, so nothing was stored.
     InvalidLines {
-        /// The first of them.
+        /// The first of the invalid lines.
         lines: Vec<BadLine>,
         /// Total number of invalid lines.
         count: usize,
     },
-    /// No API key that lets anybody in: why.
+    /// The request has no valid API key or token. Holds the reason.
     Unauthenticated(&'static str),
-    /// The key may not do this.
+    /// The caller's roles do not allow the request.
     Forbidden(String),
     /// No such route or entity.
     NotFound(String),
     /// The route exists, but not with this method.
     MethodNotAllowed,
-    /// Well formed, but it clashes with what is stored.
+    /// The request is valid, but conflicts with the stored state.
     Conflict {
-        /// The clash.
+        /// Description of the conflict.
         message: String,
-        /// Every clash, where members are to blame.
+        /// The members of the body that cause the conflict, if any.
         faults: Vec<Fault>,
     },
     /// A table of the tenant is full, and waiting makes no room.
@@ -55,11 +55,11 @@ pub enum Problem {
     KeyReused,
     /// The `recommendationId` has expired; nothing was recorded.
     Expired,
-    /// The entity has another revision than `If-Match` says.
+    /// The entity's revision differs from the one in `If-Match`.
     RevisionMismatch(String),
     /// The body is larger than the route takes.
     TooLarge {
-        /// Most bytes it takes.
+        /// The route's maximum body size, in bytes.
         limit: usize,
     },
     /// The body is of a type the route does not take.
@@ -67,23 +67,23 @@ pub enum Problem {
         /// The accepted media types.
         accepted: &'static str,
     },
-    /// Too much is waiting.
+    /// The node is overloaded, or the caller exceeded a limit.
     Busy {
         /// Description of the resource that is full.
         message: String,
-        /// Milliseconds after which a retry is worth it.
+        /// Suggested delay before a retry, in milliseconds.
         retry_after_ms: u64,
     },
-    /// The node cannot do it now.
+    /// The node temporarily cannot handle the request.
     Unavailable {
-        /// The reason.
+        /// The reason why the node is unavailable.
         message: String,
-        /// Milliseconds after which a retry is worth it.
+        /// Suggested delay before a retry, in milliseconds.
         retry_after_ms: u64,
         /// Says if the call may have taken effect.
         outcome: Outcome,
     },
-    /// A bulk write was not applied wholly.
+    /// Only a part of a bulk write was applied.
     Partial {
         /// The cause, which determines status and retryability.
         cause: Box<Problem>,
@@ -96,30 +96,30 @@ pub enum Problem {
     },
     /// The time for the request ran out.
     Timeout,
-    /// It was answered, with more than one node sends another.
+    /// The response is too large to be sent from one node to another.
     AnswerTooLarge,
-    /// A fault of this program.
+    /// A bug in Proffer.
     Internal,
 }
 
-/// A line of a bulk body with what is wrong with it.
+/// An invalid line of a bulk body, with its errors.
 #[derive(Clone, Debug, PartialEq, schemars::JsonSchema, Serialize)]
 pub struct BadLine {
-    /// In a body of several kinds: which.
+    /// The line's kind, if the body has several kinds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub kind: Option<String>,
-    /// From 1.
+    /// The line number, counted from 1.
     pub line: usize,
     /// The errors in the line.
     pub errors: Vec<FaultDocument>,
 }
 
-/// A fault as problem documents write it.
+/// One validation error, with its location in the request.
 #[derive(Clone, Debug, PartialEq, schemars::JsonSchema, Serialize)]
 pub struct FaultDocument {
     /// JSON pointer (RFC 6901) into the body; for query and headers into `/query` and `/headers`.
     pub pointer: String,
-    /// A sentence.
+    /// A sentence that describes the error.
     pub detail: String,
 }
 
@@ -130,12 +130,12 @@ impl From<Fault> for FaultDocument {
 }
 
 impl Problem {
-    /// One fault at `pointer`.
+    /// Builds a validation problem with a single fault at `pointer`.
     pub fn invalid(pointer: &str, message: impl Into<String>) -> Self {
         Problem::Invalid(vec![Fault { pointer: pointer.to_owned(), message: message.into() }])
     }
 
-    /// An entity or thing that is not there.
+    /// Builds a 404 for a missing entity or route.
     pub fn not_found(what: impl std::fmt::Display) -> Self {
         Problem::NotFound(format!("{what} does not exist"))
     }
@@ -151,7 +151,7 @@ impl Problem {
         vec![Fault { pointer: String::new(), message: detail }]
     }
 
-    /// The HTTP status.
+    /// Returns the problem's HTTP status.
     pub fn status(&self) -> StatusCode {
         match self {
             Problem::Malformed { .. } | Problem::Invalid(_) | Problem::InvalidLines { .. } => StatusCode::BAD_REQUEST,
@@ -199,7 +199,7 @@ impl Problem {
         }
     }
 
-    /// The sentence that belongs to the type.
+    /// Returns the `title`, which is the same for all problems of one type.
     pub fn title(&self) -> &'static str {
         match self {
             Problem::Malformed { .. } => "The body is not well-formed JSON.",
@@ -293,7 +293,7 @@ impl Problem {
         }
     }
 
-    /// Milliseconds after which the same request may succeed; `None` if it will not.
+    /// Returns the suggested delay before a retry, in milliseconds; `None` if a retry cannot succeed.
     pub fn retry_after_ms(&self) -> Option<u64> {
         match self {
             Problem::Busy { retry_after_ms, .. } | Problem::Unavailable { retry_after_ms, .. } => Some(*retry_after_ms),
@@ -376,7 +376,7 @@ impl Problem {
     }
 }
 
-/// The members of a problem document.
+/// An error response, as a problem document (RFC 9457).
 #[derive(schemars::JsonSchema, Serialize)]
 #[schemars(rename = "Problem")]
 pub struct Document {

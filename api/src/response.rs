@@ -1,4 +1,4 @@
-//! Builds responses, and names what they carry beside a body.
+//! Builds responses, and defines their headers and extensions.
 
 use std::time::Duration;
 
@@ -12,12 +12,12 @@ use serde::Serialize;
 
 use crate::ids::REQUEST_ID;
 
-/// Room for a decision with a few propositions, so that its buffer need not grow.
+/// Initial size of a response buffer. It fits a decision with a few propositions.
 const USUAL_ANSWER_BYTES: usize = 2_048;
-/// Room for the headers that the gate and the interface add to such an answer.
+/// Initial capacity of a response's header map. It fits the headers that the gate and the interface add.
 const USUAL_ANSWER_HEADERS: usize = 8;
 
-/// A JSON response.
+/// Builds a JSON response.
 pub(crate) fn json(status: StatusCode, body: &impl Serialize) -> Response {
     let mut bytes = Vec::with_capacity(USUAL_ANSWER_BYTES);
     serde_json::to_writer(&mut bytes, body).expect("answers can be written");
@@ -28,7 +28,7 @@ pub(crate) fn json(status: StatusCode, body: &impl Serialize) -> Response {
     response
 }
 
-/// 204.
+/// Builds an empty response with status 204.
 pub(crate) fn no_content() -> Response {
     let mut response = Response::new(Body::empty());
     *response.status_mut() = StatusCode::NO_CONTENT;
@@ -42,19 +42,19 @@ pub(crate) fn add_common_headers(response: &mut Response, request_id: HeaderValu
     headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
 }
 
-/// Says which revision holds what was written.
+/// Adds the header with the catalog revision that contains a write.
 pub(crate) fn at_revision(mut response: Response, revision: Revision) -> Response {
     response.headers_mut().insert(CATALOG_REVISION, HeaderValue::from(revision.0));
     response
 }
 
-/// The catalog revision in force when the request was answered, or the one that a write made.
+/// The header with the catalog revision that a write made, or else the one in force for the response.
 pub const CATALOG_REVISION: HeaderName = HeaderName::from_static("x-catalog-revision");
 
-/// The node that leads the shard of the call's customer. A call at that node saves a hop.
+/// The header that names the leader of the customer's shard. Calling that node saves a hop.
 pub const LEADER: HeaderName = HeaderName::from_static("proffer-leader");
 
-/// The node that answers. With it, a client learns which of its URLs reaches a [`LEADER`].
+/// The header that names the answering node. From it, a client learns which of its URLs reaches a [`LEADER`].
 pub const NODE: HeaderName = HeaderName::from_static("proffer-node");
 
 /// A response extension for the owner of the client's connection: the next call on that connection must wait this long.

@@ -10,14 +10,15 @@ use proffer_cluster::types::metrics::Counter;
 use crate::admission::rates::{MACHINE_BITS, network};
 use crate::limits::CONNECTIONS_OF_ONE;
 
-/// The places that there are. One client may have [`CONNECTIONS_OF_ONE`] times as many as are free, which is most of them where it is
-/// the only one, as a proxy is; what is left to others shrinks with each such client, and does not end. (The dynamic threshold of Choudhury and
-/// Hahne, "Dynamic queue length thresholds for shared-memory packet switches", 1998.)
+/// The node's connection limit, shared fairly between clients.
+///
+/// One client may hold [`CONNECTIONS_OF_ONE`] times as many connections as are still free. So a lone proxy gets most of
+/// them, and some always remain for others (Choudhury and Hahne, "Dynamic queue length thresholds", 1998).
 #[derive(Debug, Default)]
 pub struct Connections {
     most: usize,
     open: Mutex<Open>,
-    /// Connections that found no place.
+    /// Number of connections refused because of the limit.
     pub refused: Counter,
 }
 
@@ -27,7 +28,7 @@ struct Open {
     by_network: HashMap<u128, usize>,
 }
 
-/// A connection's place, until it is dropped.
+/// A permit for one open connection. Dropping it frees the connection's slot.
 #[derive(Debug)]
 pub struct Connected {
     to: Arc<Connections>,
@@ -40,7 +41,7 @@ impl Connections {
         Connections { most, ..Connections::default() }
     }
 
-    /// A place for a connection from `address`; `None`: it has too many, or there is none. O(1).
+    /// Admits a connection from `address`. Returns `None` if that client or the node is at its limit. O(1).
     pub fn take(self: &Arc<Self>, address: IpAddr) -> Option<Connected> {
         let network = network(address, MACHINE_BITS);
         let mut open = self.open();
@@ -55,7 +56,7 @@ impl Connections {
         Some(Connected { to: Arc::clone(self), network })
     }
 
-    /// Returns the most that there may be.
+    /// Returns the maximum number of open connections.
     pub fn limit(&self) -> usize {
         self.most
     }

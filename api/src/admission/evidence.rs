@@ -1,4 +1,5 @@
-//! The visitors that are evidence today, by address (docs/adr/0056). The table is in this node's memory only, and holds hashes.
+//! Limits how many visitors of one IP address count as learning evidence each day (docs/adr/0056). The table holds only
+//! hashes, in this node's memory.
 
 use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasher, Hash, RandomState};
@@ -8,18 +9,18 @@ use proffer_engine::time::Day;
 
 use crate::limits::EVIDENCE_VISITORS_MAX;
 
-/// Admits the first visitors of each address and day as evidence.
+/// The daily quota of visitors per IP address whose decisions count as learning evidence.
 #[derive(Debug, Default)]
 pub struct EvidenceQuota {
     /// The current day, and its visitors by tenant number.
     today: Mutex<(Day, HashMap<u32, Admitted>)>,
-    /// Drawn when the node starts, so nobody can aim at another caller's entry.
+    /// Seeded randomly at startup, so that nobody can force a collision with another caller's entry.
     hasher: RandomState,
 }
 
 #[derive(Debug, Default)]
 struct Admitted {
-    /// Pairs of address and visitor.
+    /// Hashes of the admitted pairs of address and visitor.
     visitors: HashSet<u64>,
     /// The number of visitors of each address.
     addresses: HashMap<u64, u32>,

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep_until};
 use crate::limits::{BUSY_RETRY_AFTER_MS, CALLS_AT_ONCE, LATE, LATE_FOR, LOAD_POLL, OVERLOAD_MEMORY};
 use crate::problem::Problem;
 
-/// More than there are connections.
+/// A concurrency limit so high that it is never reached.
 const ANY: usize = 1 << 20;
 
 /// Limits the number of calls that the node takes on at a time.
@@ -23,11 +23,11 @@ pub struct Load {
     is_watched: AtomicBool,
     /// The last time that the limit was lowered.
     lowered_at: Mutex<Option<Instant>>,
-    /// Calls that were refused.
+    /// Number of calls refused because of overload.
     pub shed: Counter,
 }
 
-/// A call that was taken on, until it is answered.
+/// A permit that an admitted call holds until it is answered.
 #[derive(Debug)]
 pub struct LoadPermit(Arc<Load>);
 
@@ -38,10 +38,10 @@ impl Drop for LoadPermit {
 }
 
 impl Load {
-    /// Takes a call on.
+    /// Admits a call.
     ///
     /// # Errors
-    /// [`Problem::Busy`] if the node has more to do than it can.
+    /// [`Problem::Busy`] if the node is overloaded.
     pub fn take(self: &Arc<Self>) -> Result<LoadPermit, Problem> {
         let open = self.open.fetch_add(1, Ordering::Relaxed);
         let place = LoadPermit(Arc::clone(self));

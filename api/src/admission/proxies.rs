@@ -11,7 +11,7 @@ const FORWARDED_FOR: &str = "x-forwarded-for";
 /// Parses a network such as `10.0.0.0/8`, or a single address.
 ///
 /// # Errors
-/// A sentence, if it is neither, or is the whole internet.
+/// A message if the text is neither, or if the network covers the whole internet.
 pub fn parse_network(text: &str) -> Result<IpNet, &'static str> {
     let network = text.trim().parse().or_else(|_| text.trim().parse::<IpAddr>().map(IpNet::from));
     match network {
@@ -23,14 +23,14 @@ pub fn parse_network(text: &str) -> Result<IpNet, &'static str> {
     }
 }
 
-/// The sign that a proxy is set up wrongly. All visitors behind that proxy count as one address.
+/// A sign of a misconfigured proxy. All visitors behind that proxy count as one address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProxyFault {
     /// A private address that is not trusted sends `X-Forwarded-For`.
     Undeclared,
     /// A public address that is not trusted sends `X-Forwarded-For`. Any stranger can do that.
     Foreign,
-    /// A trusted proxy names no visitor.
+    /// A trusted proxy sends no visitor address in `X-Forwarded-For`.
     Silent,
 }
 
@@ -67,7 +67,7 @@ pub fn visitor_address(trusted: &[IpNet], peer: IpAddr, headers: &HeaderMap) -> 
     visitor.map_or((peer, Some(ProxyFault::Silent)), |visitor| (visitor, None))
 }
 
-/// Some proxies add the port.
+/// Parses one address of `X-Forwarded-For`, with or without a port.
 fn parse_entry(entry: &[u8]) -> Option<IpAddr> {
     let entry = str::from_utf8(entry).ok()?.trim();
     let address: Option<IpAddr> = entry.parse().ok().or_else(|| Some(entry.parse::<SocketAddr>().ok()?.ip()));

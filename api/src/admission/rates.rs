@@ -25,12 +25,12 @@ use crate::problem::Problem;
 const LEFT: HeaderName = HeaderName::from_static("ratelimit");
 const POLICY: HeaderName = HeaderName::from_static("ratelimit-policy");
 
-/// Calls a second that are taken from one client, on average and at once; `None`: however many come.
+/// Limits on each client's calls per second, as both average rate and burst size. `None` means no limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Rates {
-    /// From one address; of IPv6 from one network of 64 bits, which one machine may have for itself.
+    /// The limit per IPv4 address or IPv6 /64 network.
     pub by_address: Option<NonZeroU32>,
-    /// With one key, or with tokens that name one caller.
+    /// The limit per API key or JWT subject.
     pub by_key: Option<NonZeroU32>,
 }
 
@@ -41,7 +41,7 @@ pub struct Client(pub IpAddr);
 /// Counts the calls of each client.
 pub struct Throttle {
     limits: Vec<Limit>,
-    /// Drawn when the node starts: nobody can choose a key that counts for another's.
+    /// Seeded randomly at startup, so that nobody can choose a key that collides with another client's.
     hasher: RandomState,
     /// The issuer whose tokens are accepted.
     issuer: Option<Arc<ArcSwap<Issuer>>>,
@@ -52,7 +52,7 @@ pub struct Throttle {
 pub struct Counted {
     /// Rate limit headers for the response, if there are any limits.
     pub headers: Vec<(HeaderName, HeaderValue)>,
-    /// [`Problem::Busy`] if there were too many: the call is to be answered with that and no more.
+    /// [`Problem::Busy`] if the client exceeded its rate. The call must then be refused with this problem.
     pub refused: Option<Problem>,
 }
 
@@ -92,7 +92,7 @@ impl By {
     }
 }
 
-/// The prefix of an IPv6 address that one machine may have for itself.
+/// Length of the IPv6 prefix that counts as one client, because one machine may own all of it.
 pub(crate) const MACHINE_BITS: u32 = 64;
 
 /// Returns an IPv4 address, or the first `bits` of an IPv6 address.
@@ -104,7 +104,7 @@ pub(crate) fn network(address: IpAddr, bits: u32) -> u128 {
 }
 
 impl Throttle {
-    /// With these limits, by this clock.
+    /// Creates a throttle that enforces the given rates.
     pub fn new(rates: Rates, clock: &Arc<dyn Clock>, issuer: Option<Arc<ArcSwap<Issuer>>>) -> Self {
         let limit = |(by, most): (By, Option<NonZeroU32>)| {
             let (most, clock) = (most?, Boottime(Arc::clone(clock)));
@@ -130,7 +130,7 @@ impl Throttle {
         }
     }
 
-    /// Counts a call; but not probes.
+    /// Counts a call against its client's rate limits. Health probes are exempt.
     pub fn count(&self, request: &Request) -> Counted {
         if ["/livez", "/readyz"].contains(&request.uri().path()) {
             return Counted::default();

@@ -29,7 +29,7 @@ const REPEAT_WINDOW: Duration = Duration::from_secs(600);
 #[derive(Debug, Default)]
 pub struct Shares {
     tables: Mutex<BTreeMap<u32, Arc<Mutex<Table>>>>,
-    /// Drawn when the node starts. The tables hold only hashes of addresses.
+    /// Hashes the callers' addresses for the tables. It is seeded randomly at startup.
     hasher: RandomState,
 }
 
@@ -40,14 +40,14 @@ struct Table {
     added: usize,
 }
 
-/// One address, one signed-in customer, or all anonymous callers of one site.
+/// The cap units used by one address, one signed-in customer, or all anonymous callers of one site.
 #[derive(Debug, Default)]
 struct Holder {
     /// The units taken, in batches that each have an expiry time.
     counts: BTreeMap<(OfferKey, CapKey, Bound), Vec<(Timestamp, u64)>>,
     /// The number of decisions in flight.
     in_flight: u64,
-    /// The number of decisions in flight that spare each cap.
+    /// For each cap, the number of decisions in flight that may take none of its units.
     sparing: BTreeMap<CapKey, u64>,
     /// True for a site. The catalog bounds the number of sites, so they are never evicted.
     is_site: bool,
@@ -112,7 +112,8 @@ impl Shares {
 }
 
 impl Share {
-    /// Begins a decision. O(the holder's counts), or O(global caps) with [`SHARE_UNITS_MIN`] of its decisions in flight.
+    /// Registers a decision in flight, and finds the caps that it may not use. O(the holder's counts), or O(global
+    /// caps) with [`SHARE_UNITS_MIN`] of the holder's decisions in flight.
     pub fn claim(self, view: &TenantView, now: Timestamp) -> Claim {
         let mut table = lock(&self.table);
         let holder = table.holder(&self, now);

@@ -1,6 +1,6 @@
-//! The rates of sites and their callers on this node, and the counts of what became of their calls (docs/reference/sites.md).
+//! Rate limits of sites and their callers on this node, and counters of their calls' results (docs/reference/sites.md).
 //!
-//! `governor` does not fit here: each site has rates of its own, which change at run time, and a place can be given back.
+//! `governor` does not fit here: each site has its own rates, which change at run time, and a use can be given back.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, Hash, RandomState};
@@ -12,12 +12,12 @@ use tokio::time::Instant;
 
 use crate::limits::SITE_RATES_MAX;
 
-/// Parts of the table, each with its own lock.
+/// Number of separately locked parts of the rate table.
 const PARTS: usize = 64;
-/// The least time between two sweeps of a part.
+/// Minimum interval between two sweeps of one part of the rate table.
 const SWEEP_PAUSE: Duration = Duration::from_secs(10);
 
-/// So many uses in a period, on average and at once. A count of 0 is no limit.
+/// A rate limit: a number of uses per period, which is also the burst size. A count of 0 means no limit.
 #[derive(Clone, Copy, Debug)]
 pub struct Rate {
     count: u32,
@@ -25,7 +25,7 @@ pub struct Rate {
 }
 
 impl Rate {
-    /// `count` uses in each `period`.
+    /// Creates a limit of `count` uses per `period`.
     pub const fn new(count: u32, period: Duration) -> Self {
         Rate { count, period }
     }
@@ -35,7 +35,7 @@ impl Rate {
 #[derive(Debug)]
 pub struct SiteRates {
     parts: [Mutex<Part>; PARTS],
-    /// Drawn when the node starts, so nobody can aim at another caller's entry.
+    /// Seeded randomly at startup, so that nobody can force a collision with another caller's entry.
     hasher: RandomState,
 }
 
@@ -60,9 +60,9 @@ impl Default for SiteRates {
 }
 
 impl SiteRates {
-    /// Counts one use by `user`; `None` if it exceeds `rate`. O(1), except for a sweep.
+    /// Counts one use by `user`. Returns `None` if the use exceeds `rate`. O(1), except for a sweep.
     ///
-    /// A full table does not track a new user, unless it `is_kept`. Only users whose number is bounded may be.
+    /// A full table tracks a new user only if `is_kept` is set. Set it only for users whose number is bounded.
     pub fn take(&self, user: impl Hash, rate: Rate, is_kept: bool) -> Option<Use> {
         if rate.count == 0 {
             return Some(Use { entry: 0, cost: Duration::ZERO });
@@ -84,7 +84,7 @@ impl SiteRates {
         Some(Use { entry, cost })
     }
 
-    /// Undoes a use.
+    /// Gives a counted use back to its rate limit.
     pub fn give_back(&self, Use { entry, cost }: Use) {
         if !cost.is_zero()
             && let Some(fits_at) = self.part(entry).fits_at.get_mut(&entry)
@@ -98,18 +98,18 @@ impl SiteRates {
     }
 }
 
-/// The reason why a site's decision gave less than it could have.
+/// The reason why a site's decision returned fewer or worse offers than it could have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Degraded {
     /// The caller has used its share of a global cap, so that cap's offer was left out.
     AddressShare,
-    /// The same for the share of all the site's anonymous callers.
+    /// The site's anonymous callers have together used their share of a global cap, so its offer was left out.
     SiteShare,
-    /// It exceeded a limit on calls, and got the fallback offers.
+    /// The call exceeded a rate limit, and got the fallback offers.
     Rate,
-    /// A table or the memory has no room for anonymous callers. It got the fallback offers.
+    /// A table or the memory has no room for anonymous callers, so the call got the fallback offers.
     Room,
-    /// The cluster did not decide. It got the fallback offers.
+    /// The cluster failed to decide, so the call got the fallback offers.
     Failure,
     /// The caller is a bot, so offers with caps were left out and nothing was recorded.
     Bot,
@@ -120,7 +120,7 @@ impl Degraded {
     pub const ALL: [Degraded; 6] =
         [Degraded::AddressShare, Degraded::SiteShare, Degraded::Rate, Degraded::Room, Degraded::Failure, Degraded::Bot];
 
-    /// Returns the word for headers and metrics.
+    /// Returns the reason's name in headers and metrics.
     pub fn as_str(self) -> &'static str {
         match self {
             Degraded::AddressShare => "address_share",
@@ -133,7 +133,7 @@ impl Degraded {
     }
 }
 
-/// A sign that a page, a site or a proxy is set up wrongly. A stranger can cause each of them too.
+/// A sign that a page, a site or a proxy is misconfigured. A stranger can also cause each of these faults.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
     /// A call was answered with an error.
@@ -150,7 +150,7 @@ impl Fault {
     /// All faults, in the order of their numbers.
     pub const ALL: [Fault; 4] = [Fault::Error, Fault::UnknownSlot, Fault::CustomerToken, Fault::Proxy];
 
-    /// Returns the word for metrics.
+    /// Returns the fault's label in metrics.
     pub fn as_str(self) -> &'static str {
         match self {
             Fault::Error => "error",
@@ -166,7 +166,7 @@ impl Fault {
 pub struct Pending(Arc<()>);
 
 impl Pending {
-    /// Returns the number of clones.
+    /// Returns the number of writes under way.
     pub fn count(&self) -> usize {
         Arc::strong_count(&self.0) - 1
     }
@@ -175,15 +175,15 @@ impl Pending {
 /// Counters of the decisions, outcomes, opt-outs and faults of sites.
 #[derive(Debug, Default)]
 pub struct SiteMeters {
-    /// Decisions that nothing held back.
+    /// Number of decisions that were not degraded.
     pub decided: Counter,
-    /// The other decisions, by [`Degraded`].
+    /// Numbers of degraded decisions, indexed by [`Degraded`].
     pub degraded: [Counter; Degraded::ALL.len()],
-    /// Decisions that are no evidence, because their address has brought its share of visitors.
+    /// Decisions excluded from learning because their address exceeded its daily quota of visitors.
     pub excess: Counter,
     /// Outcomes that a shard has stored, now or before.
     pub recorded: Counter,
-    /// Notifications with a forged, foreign or expired token, with an outcome that their caller may not report, beyond a share of a cap, or from a bot.
+    /// Ignored outcome reports: those with a bad token or a forbidden outcome, beyond a cap's share, or from a bot.
     pub ignored: Counter,
     /// Valid outcomes that exceeded a rate, or that no shard took in time.
     pub lost: Counter,
@@ -197,7 +197,7 @@ pub struct SiteMeters {
     pub opt_outs_lost: Counter,
     /// Opt-outs that the node is retrying.
     pub pending_opt_outs: Pending,
-    /// Signs of a wrong set-up, by [`Fault`].
+    /// Counts of misconfiguration signs, indexed by [`Fault`].
     pub faults: [Counter; Fault::ALL.len()],
 }
 

@@ -12,18 +12,18 @@ use crate::response::schema_of;
 /// The authorization that a route requires of its caller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Access {
-    /// Nothing: no key, no tenant.
+    /// Anybody may call the route, without a key or a tenant.
     Open,
-    /// A key that has one of these roles.
+    /// The caller needs one of these roles.
     Roles(&'static [Role]),
 }
 
 /// The body size limit and time limit of a route.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Weight {
-    /// A body up to 1 MiB, the ordinary time limit.
+    /// Allows a body of up to 1 MiB, and has the ordinary time limit.
     Ordinary,
-    /// A body up to 32 MiB and a longer time.
+    /// Allows a body of up to 32 MiB, and has a longer time limit.
     Bulk,
 }
 
@@ -40,32 +40,32 @@ pub struct Contract {
     pub query: &'static [&'static str],
     /// The query parameters that are required.
     pub needs: &'static [&'static str],
-    /// True if it honors `Idempotency-Key`, as those do that take units.
+    /// True if the route honors the `Idempotency-Key` header.
     pub keyed: bool,
     /// The request body.
     pub takes: Takes,
     /// The response body, except for problems.
     pub answers: Content,
-    /// With which status.
+    /// The status codes of responses that are not problem documents.
     pub statuses: &'static [u16],
 }
 
 /// The content of a request body.
 #[derive(Clone, Copy, Debug)]
 pub enum Takes {
-    /// There is none.
+    /// The request has no body.
     Nothing,
-    /// An object.
+    /// A required JSON object of this shape.
     Whole(fn() -> Shape),
-    /// The same, if there is a body.
+    /// An optional JSON object of this shape.
     Options(fn() -> Shape),
-    /// The members of an object that change.
+    /// A partial object of this shape, with only the members to change.
     Members(fn() -> Shape),
-    /// An entity without what the system adds.
+    /// A new entity of this kind, without the members that the server assigns.
     Entity(EntityKind),
-    /// The members of an entity that change.
+    /// A partial entity of this kind, with only the members to change.
     Changes(EntityKind),
-    /// An object a line.
+    /// NDJSON: one JSON object per line.
     Lines,
     /// An object with a list of entities for each kind.
     Catalog,
@@ -74,50 +74,50 @@ pub enum Takes {
 /// The content of a response body.
 #[derive(Clone, Copy, Debug)]
 pub enum Content {
-    /// There is none.
+    /// The response has no body.
     Nothing,
-    /// The JSON that a type serializes to.
+    /// One JSON document with this schema.
     Json(fn(&mut SchemaGenerator) -> Schema),
-    /// The same, a line each.
+    /// NDJSON in which each line has this schema.
     Lines(fn(&mut SchemaGenerator) -> Schema),
-    /// One, or, for what takes long, many lines.
+    /// One JSON document with the first schema or, for long work, NDJSON with the second.
     JsonOrLines(fn(&mut SchemaGenerator) -> Schema, fn(&mut SchemaGenerator) -> Schema),
-    /// A shape that could be read back as input.
+    /// An object of a shape that is also valid as a request body.
     Read(fn() -> Shape),
-    /// The same with the revision that it is of.
+    /// An object of this shape, plus its `revision`.
     Revised(fn() -> Shape),
     /// An entity of this kind.
     Entity(EntityKind),
-    /// A page of them.
+    /// A page of entities of this kind.
     Entities(EntityKind),
-    /// Plain text.
+    /// A plain text body.
     Text,
-    /// A file.
+    /// A binary download.
     File,
-    /// A page for people.
+    /// An HTML page.
     Page,
 }
 
-/// One route.
+/// The declaration of a route: its method, path, access rule, limits and documentation.
 #[derive(Clone, Copy, Debug)]
 pub struct Route {
-    /// Method.
+    /// The HTTP method, in upper case.
     pub method: &'static str,
     /// Path pattern, as axum writes it.
     pub path: &'static str,
     /// The callers that may use the route.
     pub access: Access,
-    /// Its answer depends on stored profiles, so the caller also needs a role that reads customers.
+    /// True if the response depends on stored profiles, so that the caller also needs a role that reads customers.
     pub reads_customers: bool,
     /// Body size limit and time limit.
     pub weight: Weight,
-    /// True if it honors `If-Match`. Others refuse the header: one that is ignored guards nothing.
+    /// True if the route honors `If-Match`. Other routes refuse the header, because ignoring it would be unsafe.
     pub conditional: bool,
     /// True if each call is about one customer. Such calls count toward the node's load and the tenant's rate.
     pub is_of_customer: bool,
     /// True if the route is also answered without a catalog lease. Callers are then authenticated against the last known state.
     pub works_without_lease: bool,
-    /// True if it writes the catalog: `?wait=all` is answered when the write is in force on every node.
+    /// True if the route writes the catalog. It then accepts `?wait=all`, which waits for every node.
     pub writes_catalog: bool,
     /// The public description of the route.
     pub contract: Contract,
@@ -148,17 +148,17 @@ impl Route {
         self
     }
 
-    /// Returns false for the routes of operators.
+    /// Returns true if the route belongs to a tenant's API, below `/api/`.
     pub(crate) fn is_of_tenant(&self) -> bool {
         self.path.starts_with("/api/")
     }
 
-    /// See [`Route::reads_customers`].
+    /// Marks the route as one whose response depends on stored profiles.
     pub(crate) const fn reading_customers(self) -> Route {
         Route { reads_customers: true, ..self }
     }
 
-    /// It honors `Idempotency-Key`.
+    /// Marks the route as one that honors `Idempotency-Key`.
     pub(crate) const fn keyed(mut self) -> Route {
         self.contract.keyed = true;
         self
@@ -182,34 +182,34 @@ impl Route {
     }
 }
 
-/// Deciding and answering.
+/// Roles that may request decisions and report outcomes.
 pub(crate) const CHANNEL: Access = Access::Roles(&[Role::Channel, Role::Admin]);
-/// Reading what is authored.
+/// Roles that may read the catalog.
 pub(crate) const READ: Access = Access::Roles(&[Role::Viewer, Role::Editor, Role::Admin]);
-/// Everybody who works with the tenant's data.
+/// All roles that work with a tenant's data.
 pub(crate) const TENANT: Access = Access::Roles(&[Role::Channel, Role::Viewer, Role::Editor, Role::Admin]);
-/// Writing what is authored (mandatory offers need more: the catalog says so).
+/// Roles that may write the catalog. The catalog itself demands more for mandatory offers.
 pub(crate) const WRITE: Access = Access::Roles(&[Role::Editor, Role::Admin]);
-/// Writing rows and profiles in bulk.
+/// Roles that may write rows and profiles in bulk.
 pub(crate) const LOAD: Access = Access::Roles(&[Role::Channel, Role::Editor, Role::Admin]);
-/// Deciding for many, which lists customers: what is done for each asks for roles of its own.
+/// Roles that may start a batch. Each decision of the batch also checks the roles of its own route.
 pub(crate) const BATCH: Access = Access::Roles(&[Role::Channel, Role::Editor, Role::Admin]);
-/// Reading what is stored of customers.
+/// Roles that may read stored customer data.
 pub(crate) const CUSTOMERS: Access = Access::Roles(&[Role::Channel, Role::Admin, Role::CustomerReader]);
-/// The tenant as a whole, and who is let in.
+/// Roles that may change a tenant's settings and API keys.
 pub(crate) const ADMIN: Access = Access::Roles(&[Role::Admin]);
-/// The cluster, which is of no tenant.
+/// Roles that may operate the cluster.
 pub(crate) const OPERATE: Access = Access::Roles(&[Role::Operator]);
-/// Metrics and status. They hold nothing of a customer.
+/// Roles that may read metrics and the cluster's status, which hold no customer data.
 pub(crate) const MONITOR: Access = Access::Roles(&[Role::Monitor, Role::Operator]);
 
-/// People who run offers or the cluster. A channel's key is not among them: it learns no address of a node.
+/// Roles of people who manage offers or the cluster. `channel` is left out so that it learns no node addresses.
 pub(crate) const STAFF: Access =
     Access::Roles(&[Role::Viewer, Role::Editor, Role::Admin, Role::Operator, Role::Monitor]);
-/// Every key.
+/// Allows any authenticated caller.
 pub(crate) const ANY_ROLE: Access = Access::Roles(Role::ALL);
 
-/// A route with the defaults.
+/// Declares a route with ordinary limits, no request body and an empty response.
 pub(crate) const fn route(method: &'static str, path: &'static str, access: Access) -> Route {
     Route {
         method,
@@ -235,22 +235,22 @@ pub(crate) const fn route(method: &'static str, path: &'static str, access: Acce
     }
 }
 
-/// A write of what is authored.
+/// Declares a route that writes the catalog.
 pub(crate) const fn write(method: &'static str, path: &'static str, access: Access) -> Route {
     Route { writes_catalog: true, ..route(method, path, access) }
 }
 
-/// A call about one customer.
+/// Declares a route whose calls are each about one customer.
 pub(crate) const fn customer(method: &'static str, path: &'static str, access: Access) -> Route {
     Route { is_of_customer: true, ..route(method, path, access) }
 }
 
-/// An update that honors `If-Match`.
+/// Declares a catalog update that honors `If-Match`.
 pub(crate) const fn update(path: &'static str) -> Route {
     Route { conditional: true, ..write("PUT", path, WRITE) }
 }
 
-/// One with a large body.
+/// Declares a route with the larger body and time limits of bulk calls.
 pub(crate) const fn bulk(method: &'static str, path: &'static str, access: Access) -> Route {
     Route { weight: Weight::Bulk, ..route(method, path, access) }
 }
@@ -263,8 +263,8 @@ pub fn allows(access: Access, roles: &[Role]) -> bool {
     }
 }
 
-/// Refuses an import of profiles or their rows by a caller who may not read customers.
-/// A refused line tells of the stored profile: its size, or the id it was merged into.
+/// Refuses an import of profiles or their rows by a caller who may not read customers. The error of a refused line can
+/// reveal a stored profile's size, or the id that it was merged into.
 pub(crate) fn check_imports_customers(roles: &[Role]) -> Result<(), Problem> {
     let message = "importing customers' data needs the role customer-reader too";
     check_reads_customers(roles).map_err(|_forbidden| Problem::Forbidden(message.to_owned()))

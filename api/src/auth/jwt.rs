@@ -18,7 +18,7 @@ use crate::problem::Problem;
 /// The issuer that signs tokens, and the audience that it signs them for.
 #[derive(Debug)]
 pub struct Issuer {
-    /// Its keys by their ids, each with what a token must be that it signed. The algorithm is the key's: what a token says of that is not asked.
+    /// The issuer's public keys by id, each with its validation rules. The key sets the algorithm, never the token.
     keys: BTreeMap<String, (DecodingKey, Validation)>,
 }
 
@@ -35,10 +35,10 @@ struct Claims {
 }
 
 impl Issuer {
-    /// The one with this name (`iss`) and these keys (a JSON Web Key Set), as far as its tokens are for `audience`.
+    /// Creates an issuer from its name (`iss`) and its JSON Web Key Set. It accepts only tokens for `audience`.
     ///
     /// # Errors
-    /// Why no token could be checked with them.
+    /// A message if the key set cannot verify any token.
     pub fn read(keys: &[u8], name: &str, audience: &str) -> Result<Self, String> {
         let set: JwkSet = serde_json::from_slice(keys).map_err(|error| format!("no JSON Web Key Set: {error}"))?;
         let mut known = BTreeMap::new();
@@ -62,10 +62,11 @@ impl Issuer {
         Ok(Issuer { keys: known })
     }
 
-    /// Returns the identity that `token` names, if the token is valid at `now` in cluster time. Does not check that the tenant exists.
+    /// Returns the identity that `token` names, if the token is valid at `now` in cluster time. Does not check that the
+    /// tenant exists.
     ///
     /// # Errors
-    /// Why it does not.
+    /// The reason why the token is not valid.
     pub fn identity(&self, token: &str, now: Timestamp) -> Result<Identity, Problem> {
         let unreadable = "the token is none that is signed with RS256, ES256 or EdDSA";
         let header = decode_header(token).map_err(|_| Problem::Unauthenticated(unreadable))?;
@@ -135,7 +136,7 @@ impl Claims {
     }
 }
 
-/// The token that a caller shows.
+/// Returns the bearer token of the `Authorization` header.
 pub fn shown(headers: &HeaderMap) -> Option<&str> {
     let (scheme, token) = headers.get(header::AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
     scheme.eq_ignore_ascii_case("bearer").then_some(token)

@@ -1,4 +1,4 @@
-//! API keys as their holders have them (docs/adr/0027): `pfr_<id>_<secret><checksum>`. Of the secret the cluster keeps a MAC.
+//! The text of API keys (docs/adr/0027): `pfr_<id>_<secret><checksum>`. The cluster stores only a MAC of the secret.
 
 use siphasher::sip128::{Hasher128, SipHasher13};
 use std::hash::Hasher;
@@ -17,11 +17,11 @@ use crate::ids::{DIGITS, entity_id};
 const HEADER: HeaderName = HeaderName::from_static("x-api-key");
 /// The prefix that scanners for leaked secrets look for.
 const PREFIX: &str = "pfr_";
-/// Five random bits each.
+/// Number of base-32 digits in a secret. Each holds five random bits.
 const SECRET_DIGITS: usize = 32;
-/// Number of digits needed to hold 32 bits.
+/// Number of base-32 digits in the 32-bit checksum.
 const CHECKSUM_DIGITS: usize = 7;
-/// Keeps what is derived from the cluster's secret apart from all else that is.
+/// Domain separator for deriving the pepper from the cluster's secret.
 const PEPPER_CONTEXT: &[u8] = b"proffer api keys v1";
 const DIGEST_CONTEXT: &[u8] = b"proffer idempotency keys v1";
 
@@ -33,12 +33,12 @@ pub struct KeyText {
 }
 
 impl KeyText {
-    /// A key of a new id.
+    /// Generates a key with a random id and secret.
     pub fn draw(now: Timestamp, entropy: &dyn Entropy) -> Self {
         Self::draw_for(&entity_id("", now, entropy), entropy)
     }
 
-    /// Another one of the key with this id.
+    /// Generates a new secret for the key with this id.
     pub fn draw_for(id: &str, entropy: &dyn Entropy) -> Self {
         let mut secret = [0; SECRET_DIGITS];
         entropy.fill(&mut secret);
@@ -47,7 +47,7 @@ impl KeyText {
         KeyText { id: id.to_owned(), text: format!("{body}{}", checksum(&body)) }
     }
 
-    /// Reads a key; `None` if it is none, or not whole.
+    /// Parses a key. Returns `None` if the text is malformed or its checksum is wrong.
     pub fn read(text: &str) -> Option<Self> {
         let (body, given) = text.split_at_checked(text.len().checked_sub(CHECKSUM_DIGITS)?)?;
         let (id, secret) = body.strip_prefix(PREFIX)?.rsplit_once('_')?;
@@ -55,12 +55,12 @@ impl KeyText {
         is_whole.then(|| KeyText { id: id.to_owned(), text: text.to_owned() })
     }
 
-    /// The public part.
+    /// Returns the key's id, which is not secret.
     pub fn id(&self) -> &str {
         &self.id
     }
 
-    /// All of it.
+    /// Returns the whole key, including its secret.
     pub fn as_str(&self) -> &str {
         &self.text
     }
@@ -77,12 +77,12 @@ fn checksum(body: &str) -> String {
     (0..CHECKSUM_DIGITS).rev().map(|place| char::from(DIGITS[(sum >> (place * 5)) as usize & 31])).collect()
 }
 
-/// Returns true if this was a key before it was cut short or changed.
+/// Returns true if `given` has the prefix of an API key, but is truncated or altered.
 pub fn is_damaged(given: &[u8]) -> bool {
     given.starts_with(PREFIX.as_bytes()) && str::from_utf8(given).ok().and_then(KeyText::read).is_none()
 }
 
-/// A key that comes as a bearer token, as programs send it that know no other way, goes on as if it had come in `X-API-Key`.
+/// Moves an API key from `Authorization: Bearer` to `X-API-Key`, for clients that can only send bearer tokens.
 pub fn take_bearer(headers: &mut HeaderMap) {
     if headers.contains_key(HEADER) || headers.get_all(header::AUTHORIZATION).iter().count() != 1 {
         return;

@@ -33,7 +33,7 @@ pub struct App {
     pub(crate) site_rates: SiteRates,
     /// The units of global caps that the callers of sites have taken.
     pub(crate) shares: Shares,
-    /// The anonymous visitors that are evidence today.
+    /// The anonymous visitors that count as learning evidence today.
     pub(crate) evidence_quota: EvidenceQuota,
     /// Counts of the calls to sites.
     pub(crate) site_meters: SiteMeters,
@@ -63,7 +63,7 @@ impl App {
         }
     }
 
-    /// Returns a tenant's use of the tables that each node has for itself.
+    /// Returns a tenant's use of the limits that each node enforces separately.
     pub(crate) fn usage(&self, tenant: &TenantId) -> impl Iterator<Item = TableUse> {
         self.fairness.usage(tenant).into_iter().chain([self.handle.traces().usage(tenant)])
     }

@@ -29,15 +29,15 @@ pub struct CertificateExpiries {
 /// Configuration of [`crate::interface()`].
 #[derive(Clone)]
 pub struct Config {
-    /// Time of commands and of the expiry of ids.
+    /// The clock that timestamps commands and expires ids.
     pub clock: Arc<dyn Clock>,
-    /// Ids of new entities and of requests.
+    /// The source of randomness for entity ids and request ids.
     pub entropy: Arc<dyn Entropy>,
     /// Runs the long work of bulk requests.
     pub offload: Arc<dyn Offload>,
-    /// A runtime of low priority for heavy calls. Without one, all calls run on their caller's.
+    /// A low-priority runtime for heavy calls. Without it, every call runs on the runtime that received it.
     pub background: Option<tokio::runtime::Handle>,
-    /// Sign `recommendationId`s; the same on every node, or one node does not accept what another one proposed.
+    /// The keys that sign `recommendationId`s. All nodes need the same keys to accept each other's ids.
     pub token_keys: TokenKeys,
     /// Time an ordinary request may take.
     pub request_timeout: Duration,
@@ -51,14 +51,14 @@ pub struct Config {
     pub has_tls: bool,
     /// The task that reloads the certificates keeps these times current.
     pub certificate_expiries: Arc<CertificateExpiries>,
-    /// Has calls followed, if somebody wants that.
+    /// Creates distributed tracing spans for calls. `None` turns that off.
     pub spans: Option<Arc<dyn Spans>>,
     /// The issuer whose tokens are also accepted; the same on every node. The task that tracks its keys swaps in new ones.
     pub issuer: Option<Arc<ArcSwap<Issuer>>>,
 }
 
 impl Config {
-    /// The defaults around what has none.
+    /// Creates a configuration from the required parts, with defaults for the rest.
     pub fn new(
         clock: Arc<dyn Clock>,
         entropy: Arc<dyn Entropy>,

@@ -38,7 +38,7 @@ use crate::limits::{
 };
 use crate::problem::Problem;
 
-/// A number of places that calls hold.
+/// A semaphore that limits the number of concurrent calls.
 #[derive(Debug)]
 pub struct Pool {
     free: Arc<Semaphore>,
@@ -50,7 +50,7 @@ impl Pool {
         Pool { free: Arc::new(Semaphore::new(size)), size }
     }
 
-    /// Returns the number of places that are held.
+    /// Returns the number of permits in use.
     pub fn used(&self) -> usize {
         self.size - self.free.available_permits()
     }
@@ -64,31 +64,31 @@ impl Pool {
     }
 }
 
-/// The places of one tenant.
+/// One tenant's concurrency limits on this node.
 #[derive(Debug)]
 struct Share {
-    /// Ordinary calls, from their head to their answer. A large body takes several.
+    /// Permits for ordinary calls, held from the request headers to the response. A large body takes several.
     open: Pool,
-    /// Bulk calls, from their head to their answer.
+    /// Permits for bulk calls, held from the request headers to the response.
     uploads: Pool,
-    /// Bulk calls whose body has arrived.
+    /// Permits for the tenant's bulk calls whose body has arrived.
     bulk: Pool,
     throttled_bulk: Arc<Queue<()>>,
     batches: Pool,
-    /// Calls to sites whose outcomes the node retries by itself.
+    /// Permits for site calls whose outcomes the node retries in the background.
     retrying: Pool,
-    /// Opt-outs from sites that the node retries by itself.
+    /// Permits for site opt-outs that the node retries in the background.
     retrying_opt_outs: Pool,
-    /// Calls at full priority, beside another tenant.
+    /// Permits for calls that run at full priority while another tenant is active.
     foreground: Pool,
-    /// Further calls, at low priority.
+    /// Permits for calls beyond `foreground`, which run at low priority.
     overflow: Pool,
-    /// Calls that always run at low priority.
+    /// Permits for heavy calls, which always run at low priority.
     heavy: Pool,
     /// Paces catalog writes. Admins have their own, so that they can revoke the key of a flooding editor.
     edits: [Pool; 2],
     unread: Unread,
-    /// The same for callers without a key. They must not fill that of the others.
+    /// Unread response bytes of callers without a key, kept apart so that they cannot crowd out callers with one.
     unread_by_pages: Unread,
     throttle: OnceLock<Arc<Throttle>>,
     /// The calls so far fit into `callsPerSecond` at this time (the generic cell rate algorithm).
@@ -96,9 +96,10 @@ struct Share {
 }
 
 impl Share {
-    /// Counts a call against the quota `callsPerSecond`. A second's worth may come at once. Returns the wait for the next if it is refused.
+    /// Counts a call against the quota `callsPerSecond`, which allows a burst of one second's calls. Returns the time
+    /// to wait if the call is refused.
     ///
-    /// An anonymous call passes only while half of that second is unused. Callers with a key so come first.
+    /// An anonymous call passes only while half of the burst is unused, so callers with a key come first.
     fn count_against(&self, rate: u32, is_anonymous: bool) -> Result<(), Duration> {
         let (second, now) = (Duration::from_secs(1), Instant::now());
         let mut fits_at = self.rate_fits_at.lock().unwrap_or_else(PoisonError::into_inner);
@@ -114,41 +115,41 @@ impl Share {
     }
 }
 
-/// The places of a node.
+/// The concurrency limits of a node, and of each tenant on it.
 #[derive(Debug)]
 pub struct Fairness {
     shares: RwLock<BTreeMap<TenantId, Arc<Share>>>,
     processors: usize,
-    /// Bulk calls of tenants whose body has arrived.
+    /// Permits for all tenants' bulk calls whose body has arrived.
     pub bulk: Pool,
-    /// Batches and samples.
+    /// Permits for batches, including those that sample customers for a what-if.
     pub batches: Pool,
-    /// Long calls of operators. No tenant can take these.
+    /// Permits for long calls of operators. No tenant can take these.
     operators: Pool,
-    /// Large bodies that are read only to be dropped take turns.
+    /// Serializes the reading of large request bodies that are discarded.
     discards: Queue<()>,
-    /// Bulk calls that were refused.
+    /// Number of refused bulk calls.
     pub bulk_shed: Counter,
-    /// Batches that were refused.
+    /// Number of refused batches.
     pub batches_shed: Counter,
-    /// Other calls that were refused for their tenant's share.
+    /// Number of other calls refused because their tenant exceeded its share.
     pub tenant_shed: Counter,
 }
 
-/// The places that one call holds. Work that outlives its caller keeps them.
+/// The permits that one call holds. Work that outlives its caller keeps them.
 #[derive(Debug)]
 pub struct Ticket {
     share: Arc<Share>,
-    /// Dropped before the places, so that the next call finds the pause.
+    /// The throttle's permit. It is dropped before the others, so that the next call sees the throttle's pause.
     _permit: Option<Permit>,
-    /// The turn of a call that had to queue.
+    /// The queue lock of a call that had to wait for its turn.
     turn: Option<OwnedMutexGuard<()>>,
     places: Vec<OwnedSemaphorePermit>,
     _open: Option<OwnedSemaphorePermit>,
     _load: Option<load::LoadPermit>,
-    /// The call runs at low priority.
+    /// True if the call runs at low priority.
     pub is_background: bool,
-    /// The call pays for its processor time.
+    /// True if the call's processor time is charged to its tenant.
     is_metered: bool,
 }
 
@@ -158,7 +159,7 @@ impl Ticket {
         self.is_background || self.turn.is_some()
     }
 
-    /// Returns a meter if the call pays for its processor time.
+    /// Returns a meter if the call's processor time is charged to its tenant.
     pub fn meter(&self, app: &App) -> Option<Meter> {
         let throttle = Arc::clone(self.share.throttle.get().filter(|_| self.is_metered)?);
         Some(Meter { throttle, clock: Arc::clone(&app.config.clock) })
@@ -187,7 +188,7 @@ fn busy(shed: &Counter, what: &str) -> Problem {
 }
 
 impl Fairness {
-    /// The places of a node with so many processors.
+    /// Creates the limits for a node with the given number of processors.
     pub fn new(processors: usize) -> Self {
         let (shares, discards, bulk_shed, batches_shed, tenant_shed) = Default::default();
         let [bulk, batches, operators] = [BULK_REQUESTS_MAX, BATCHES_MAX, BULK_REQUESTS_MAX].map(Pool::new);
@@ -220,7 +221,7 @@ impl Fairness {
         )
     }
 
-    /// Returns a tenant's use of the places that refuse when they are full.
+    /// Returns a tenant's use of the limits that refuse calls when they are reached.
     pub fn usage(&self, tenant: &TenantId) -> [TableUse; 4] {
         let share = self.share(tenant);
         let [open, uploads, batches] =
@@ -248,7 +249,7 @@ impl Fairness {
         Response::from_parts(parts, Body::from(held))
     }
 
-    /// Admits a call before its body is read. A slow client holds only places of its own tenant.
+    /// Admits a call before its body is read. A slow client holds only permits of its own tenant.
     pub fn admit(&self, tenant: &TenantId, route: &Route, headers: &HeaderMap) -> Result<Ticket, Problem> {
         let share = self.share(tenant);
         let open = match route.weight {
@@ -357,7 +358,7 @@ impl Fairness {
         })
     }
 
-    /// Waits for the time of one MiB of an unwanted body. Refused uploads thus cost little, however many there are.
+    /// Pauses for one MiB of a discarded body. So refused uploads cost little, however many there are.
     pub async fn pace_discard(&self) {
         let _turn = self.discards.lock().await;
         sleep(DISCARD_TIME_PER_MIB).await;
@@ -372,22 +373,22 @@ impl Fairness {
         })
     }
 
-    /// Takes the place of a call whose outcomes the node retries by itself.
+    /// Takes a permit to retry a site call's outcomes in the background.
     pub fn admit_retries(&self, tenant: &TenantId) -> Option<impl Send + use<>> {
         self.share(tenant).retrying.try_take(1)
     }
 
-    /// Takes the place of an opt-out that the node retries by itself.
+    /// Takes a permit to retry an opt-out in the background.
     pub fn admit_opt_out_retries(&self, tenant: &TenantId) -> Option<impl Send + use<>> {
         self.share(tenant).retrying_opt_outs.try_take(1)
     }
 
-    /// Takes the place of a backup.
+    /// Takes a permit to stream a backup.
     pub fn admit_backup(&self) -> Result<impl Send + use<>, Problem> {
         self.operators.try_take(1).ok_or_else(|| busy(&self.batches_shed, "backups"))
     }
 
-    /// Takes the places of a batch or a sample.
+    /// Takes the tenant's and the node's permits to run a batch.
     pub fn admit_batch(&self, tenant: &TenantId) -> Result<impl Send + use<>, Problem> {
         self.share(tenant)
             .batches
@@ -397,7 +398,7 @@ impl Fairness {
     }
 }
 
-/// Runs `work` on another runtime. It ends when this is dropped, and its panic is the caller's.
+/// Runs `work` on another runtime. Dropping the future cancels the work, and a panic propagates to the caller.
 pub async fn run_on<T: Send + 'static>(
     runtime: &Handle,
     work: impl Future<Output = Result<T, Problem>> + Send + 'static,

@@ -35,7 +35,7 @@ pub type HandlerResult = Result<Response, Problem>;
 /// One admitted request.
 #[derive(Clone, Debug)]
 pub struct RequestContext {
-    /// The application.
+    /// The state that all handlers share.
     pub app: Arc<App>,
     /// The caller's identity.
     pub identity: Arc<Identity>,
@@ -43,21 +43,21 @@ pub struct RequestContext {
     pub view: Arc<TenantView>,
     /// Time when the caller stops waiting.
     pub deadline: Instant,
-    /// Parameters of the path, decoded.
+    /// The decoded path parameters.
     pub path: Vec<(String, String)>,
-    /// Parameters of the query, decoded.
+    /// The decoded query parameters.
     pub query: QueryParams,
-    /// Headers.
+    /// The request headers.
     pub headers: HeaderMap,
-    /// The whole body, within its limit.
+    /// The complete request body.
     pub body: Bytes,
-    /// The places that the call holds, left when the last of it is dropped.
+    /// The call's concurrency permits. They are released when the last clone is dropped.
     pub ticket: Option<Arc<Ticket>>,
     /// The customer that the call names, once its handler has read the id.
     pub customer: OnceLock<CustomerId>,
 }
 
-/// Parameters of a query.
+/// The decoded query parameters of a request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct QueryParams(BTreeMap<String, String>);
 
@@ -85,7 +85,7 @@ impl QueryParams {
     /// Refuses parameters that are not in `known`.
     ///
     /// # Errors
-    /// One fault each.
+    /// [`Problem::Invalid`], with one fault for each unknown parameter.
     pub fn only(&self, known: &[&str]) -> Result<(), Problem> {
         let mut faults = Faults::new();
         faults.within("query", |faults| {
@@ -96,20 +96,20 @@ impl QueryParams {
         if faults.is_empty() { Ok(()) } else { Err(Problem::Invalid(faults.into_vec())) }
     }
 
-    /// The parameter `name`.
+    /// Returns the value of the parameter `name`.
     pub fn get(&self, name: &str) -> Option<&str> {
         self.0.get(name).map(String::as_str)
     }
 
-    /// Takes the parameter `name` out.
+    /// Removes the parameter `name`, and returns its value.
     pub fn take(&mut self, name: &str) -> Option<String> {
         self.0.remove(name)
     }
 
-    /// The flag `name`: absent is false, present alone is true.
+    /// Returns the boolean parameter `name`. It is false if absent, and true if present without a value.
     ///
     /// # Errors
-    /// Anything but `true`, `false`, `1`, `0` or nothing.
+    /// The value is not `true`, `false`, `1`, `0` or empty.
     pub fn flag(&self, name: &str) -> Result<bool, Problem> {
         match self.get(name) {
             None | Some("false" | "0") => Ok(false),
@@ -119,16 +119,16 @@ impl QueryParams {
     }
 }
 
-/// The catalog in force of the caller's tenant.
+/// Returns the current catalog of the caller's tenant.
 ///
 /// # Errors
-/// The tenant is gone.
+/// The tenant does not exist.
 pub fn tenant_view(app: &App, identity: &Identity) -> Result<Arc<TenantView>, Problem> {
     app.handle.tenant(&identity.tenant).ok_or_else(|| Problem::Forbidden("the tenant is gone".to_owned()))
 }
 
 impl RequestContext {
-    /// The cluster.
+    /// Returns the handle to the cluster.
     pub fn handle(&self) -> &Handle {
         &self.app.handle
     }
@@ -143,7 +143,8 @@ impl RequestContext {
         self.customer.get_or_init(|| customer.clone());
     }
 
-    /// Names this node and the leader of the noted customer in an answer's headers. It follows no merge, so it tells nothing of a profile.
+    /// Adds the headers that name this node and the leader of the noted customer's shard. It follows no merge, so the
+    /// headers reveal nothing about a profile.
     pub fn name_leader(&self, headers: &mut HeaderMap) {
         let Some(customer) = self.customer.get() else { return };
         let own = self.handle().node();
@@ -161,20 +162,20 @@ impl RequestContext {
         CallKey { key: self.app.pepper.digest(self.tenant(), named, key.key), ..key }
     }
 
-    /// The same request, of the same caller, under the catalog of now.
+    /// Returns a copy of this request that uses the tenant's current catalog.
     ///
     /// # Errors
-    /// The tenant is gone.
+    /// The tenant no longer exists.
     pub fn renewed(&self) -> Result<RequestContext, Problem> {
         Ok(RequestContext { view: tenant_view(&self.app, &self.identity)?, ..self.clone() })
     }
 
-    /// A parameter of the path.
+    /// Returns the path parameter `name`.
     pub fn param(&self, name: &str) -> &str {
         self.path.iter().find(|(known, _)| known == name).map_or("", |(_, value)| value)
     }
 
-    /// The clock's time.
+    /// Returns the current time of the node's clock.
     pub fn now(&self) -> Timestamp {
         self.app.config.clock.wall()
     }
@@ -184,12 +185,12 @@ impl RequestContext {
         SiteCipher { keys: &self.app.config.token_keys, tenant: self.tenant(), site_id }
     }
 
-    /// A catalog command of this caller.
+    /// Builds a catalog command for the caller's tenant, with the caller as its actor.
     pub fn command(&self, op: Op) -> Command {
         self.command_for(self.tenant(), op)
     }
 
-    /// The same for any tenant: operators have those of others.
+    /// Builds a catalog command for any tenant. Operators use it to change other tenants.
     pub fn command_for(&self, tenant: &TenantId, op: Op) -> Command {
         // Cluster time, by which keys expire; the lease that it comes with was there when the call came.
         let at = self.handle().time().unwrap_or_else(|_| self.now());
@@ -202,26 +203,26 @@ impl RequestContext {
         Command::V1(CommandV1 { actor: Actor { key: None, ..command.actor }, ..command })
     }
 
-    /// The caller, as changes name it.
+    /// Returns the caller as the actor of a catalog change.
     pub fn actor(&self) -> Actor {
         let Identity { tenant, key, name, roles, .. } = &*self.identity;
         let key = key.as_ref().map(|id| (tenant.clone(), id.clone()));
         Actor { name: name.clone(), admin: roles.contains(&Role::Admin), key }
     }
 
-    /// The whole body, checked for its type.
+    /// Returns the request body after checking its content type.
     ///
     /// # Errors
-    /// 415.
+    /// 415 if the content type is not accepted.
     pub fn bytes(&self, accepted: Accepted) -> Result<&[u8], Problem> {
         accepted.check(&self.headers)?;
         Ok(&self.body)
     }
 
-    /// The body as a JSON value.
+    /// Parses the request body as JSON.
     ///
     /// # Errors
-    /// As [`RequestContext::bytes`], and malformed JSON.
+    /// Those of [`RequestContext::bytes`], and 400 for malformed JSON.
     pub fn json(&self) -> Result<Value, Problem> {
         value::read(self.bytes(Accepted::Json)?)
     }
@@ -243,8 +244,8 @@ pub async fn read_body(headers: &HeaderMap, body: &mut Body, limit: usize) -> Re
     }
 }
 
-/// Reads what is left of a body that is not wanted, within bounds: closing a connection on a client that is still writing
-/// would take the answer from it. One that waits to be asked for its body is not asked.
+/// Reads and drops the rest of an unwanted body, within limits. A client that is still writing when its connection
+/// closes would lose the response. A client that waits for `100 Continue` is not asked for its body.
 pub async fn discard(app: &App, waits_to_be_asked: bool, body: &mut Body) {
     if waits_to_be_asked || body.is_end_stream() {
         return;
@@ -268,10 +269,10 @@ pub async fn discard(app: &App, waits_to_be_asked: bool, body: &mut Body) {
     }
 }
 
-/// Reads a typed body, all faults at once.
+/// Converts a JSON body to a `T`.
 ///
 /// # Errors
-/// [`Problem::Invalid`].
+/// [`Problem::Invalid`], with all faults of the body.
 pub fn typed<T: Field>(value: &Value) -> Result<T, Problem> {
     let mut faults = Faults::new();
     match T::read(value, &mut faults) {
@@ -285,7 +286,7 @@ pub fn typed<T: Field>(value: &Value) -> Result<T, Problem> {
 pub enum Accepted {
     /// One JSON document.
     Json,
-    /// JSON objects, one a line.
+    /// NDJSON: one JSON object per line.
     Lines,
 }
 

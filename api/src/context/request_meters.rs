@@ -1,4 +1,4 @@
-//! Requests of clients, as they were answered.
+//! Counts and durations of client requests, by route and status.
 
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
@@ -35,7 +35,7 @@ const STATUSES: [StatusCode; 19] = [
 #[derive(Clone, Copy, Debug)]
 pub struct RouteIndex(pub usize);
 
-/// Answers by route.
+/// The response counts and durations of each route.
 #[derive(Debug)]
 pub struct Requests(Box<[(&'static Route, Answers)]>);
 
@@ -52,7 +52,7 @@ impl Requests {
         Requests(routes.iter().map(|route| (route, Answers::default())).collect())
     }
 
-    /// One was answered.
+    /// Records the status and duration of one response.
     pub fn note(&self, RouteIndex(place): RouteIndex, status: StatusCode, took: Duration) {
         let (_, answers) = &self.0[place];
         answers.took.note(took);
@@ -79,10 +79,10 @@ impl Requests {
 /// The metrics that this layer records itself.
 #[derive(Debug)]
 pub struct Meters {
-    /// Requests of clients.
+    /// Counts and durations of client requests.
     pub requests: Requests,
 
-    /// Handlers that panicked; `/readyz?verbose` shows it too.
+    /// Number of handler panics. `/readyz?verbose` also shows it.
     pub panics: Counter,
     /// Unix time in seconds at which the node last sent a backup to its end, or 0.
     pub backup_time: AtomicU64,

@@ -13,21 +13,21 @@ use crate::limits::UNREAD_BYTES_PER_TENANT;
 pub struct Unread(Arc<AtomicUsize>);
 
 impl Unread {
-    /// Counts `bytes` until the last part of the result is dropped. Returns `None` if the limit was reached before.
+    /// Counts `bytes` as unread until the returned buffer is dropped. Returns `None` if the limit is already reached.
     pub fn hold(&self, bytes: Bytes) -> Option<Bytes> {
         let before = self.0.fetch_add(bytes.len(), Ordering::Relaxed);
         let held = Held { bytes, total: Arc::clone(&self.0) };
         (before < UNREAD_BYTES_PER_TENANT).then(|| Bytes::from_owner(held))
     }
 
-    /// Returns the use and the limit.
+    /// Returns the number of unread bytes, and their limit.
     pub fn usage(&self) -> TableUse {
         let used = self.0.load(Ordering::Relaxed) as u64;
         TableUse { table: "unreadBytes", used, limit: UNREAD_BYTES_PER_TENANT as u64 }
     }
 }
 
-/// An answer that is counted in `total`.
+/// A response body whose size counts toward `total` until it is dropped.
 struct Held {
     bytes: Bytes,
     total: Arc<AtomicUsize>,

@@ -1,4 +1,4 @@
-//! Answers that are streamed as they come: a line of JSON each, or the parts of a file.
+//! Streamed responses: NDJSON lines, or the chunks of a file.
 
 use std::convert::Infallible;
 use std::future::Future;
@@ -17,18 +17,18 @@ use tokio::time::timeout;
 use crate::limits::{BATCH_LINES_WAITING, BATCH_STALLED, SMALL_ANSWER_BYTES};
 use crate::problem::Document;
 
-/// A source of lines.
+/// A source of the lines of a streamed response.
 pub(super) trait Lines: Send + 'static {
-    /// The next one; `None` after the last. What is under way ends when this is dropped.
+    /// Returns the next line; `None` after the last. Dropping the source cancels its work.
     fn next(&mut self) -> impl Future<Output = Option<Bytes>> + Send;
 }
 
-/// Answers with `lines`, to their end or until nobody takes them. `place` is held until the last line is taken or the client is gone.
+/// Streams `lines` as NDJSON. `place` is held until the client has read the last line or is gone.
 pub(super) fn stream(lines: impl Lines, place: impl Send + 'static) -> Response {
     stream_as("application/x-ndjson", lines, place)
 }
 
-/// The same, of another type than lines of JSON.
+/// Streams `lines` like [`stream`], with another content type.
 pub(super) fn stream_as(content_type: &'static str, lines: impl Lines, place: impl Send + 'static) -> Response {
     let (sender, receiver) = mpsc::channel(BATCH_LINES_WAITING);
     tokio::spawn(drive(lines, sender));
@@ -58,14 +58,14 @@ async fn drive(mut lines: impl Lines, sender: mpsc::Sender<Bytes>) {
     }
 }
 
-/// A line of its own.
+/// Serializes a value as one NDJSON line.
 pub(super) fn line(word: &impl Serialize) -> Bytes {
     let mut bytes = serde_json::to_vec(word).expect("words can be written");
     bytes.push(b'\n');
     bytes.into()
 }
 
-/// A line of this type with JSON that is written already.
+/// Builds an NDJSON line of the given type around JSON that is already serialized.
 pub(super) fn line_with(kind: &str, customer: Option<&CustomerId>, member: &str, written: &[u8]) -> Bytes {
     let customer = customer.map(|customer| serde_json::to_string(&*customer.0).expect("text can be written"));
     let customer = customer.map_or(String::new(), |customer| format!(r#","customerId":{customer}"#));

@@ -1,4 +1,4 @@
-//! `?limit&cursor`: some at a time; with `offerId` of what a model has learned of offers.
+//! Pagination with `?limit&cursor`. Lists by offer also accept the filter `offerId`.
 
 use proffer_engine::catalog::TenantCatalog;
 use proffer_engine::catalog::tables::table::Resolved;
@@ -9,10 +9,10 @@ use crate::context::request::RequestContext;
 use crate::limits::{PAGE_DEFAULT, PAGE_MAX};
 use crate::problem::Problem;
 
-/// Returns the maximum number of items requested.
+/// Returns the page size that `?limit` asks for, or the default.
 ///
 /// # Errors
-/// None, or too many.
+/// The limit is not a whole number from 1 to [`PAGE_MAX`].
 pub fn limit(ctx: &RequestContext) -> Result<usize, Problem> {
     match ctx.query.get("limit").map(str::parse) {
         None => Ok(PAGE_DEFAULT),
@@ -29,10 +29,10 @@ pub struct Page {
 }
 
 impl Page {
-    /// As the query says.
+    /// Reads `offerId`, `cursor` and `limit` from the query.
     ///
     /// # Errors
-    /// It has another member, or one that means nothing.
+    /// A parameter names no offer, or the limit is invalid.
     pub fn read(ctx: &RequestContext) -> Result<Self, Problem> {
         let offer = |member: &str| {
             let name = ctx.query.get(member);

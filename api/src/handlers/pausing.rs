@@ -24,7 +24,7 @@ pub(super) async fn run_with_pauses<T: Send + 'static>(
     run_for(&ctx.app, &ctx.view, move |pause| work(&own, pause)).await
 }
 
-/// The same for work that outlasts its request, and so must not keep the request's place.
+/// Like [`run_with_pauses`], for work that outlasts its request and so must not hold the request's permits.
 ///
 /// # Errors
 /// As [`run_with_pauses`].

@@ -19,7 +19,7 @@ use crate::context::request::RequestContext;
 use crate::limits::{STRESSED_MAX, WARNING_TIMEOUT, WARNINGS_MAX};
 use crate::wire::value::Json;
 
-/// Values of one attribute that a warning lists.
+/// Maximum number of an attribute's values that a warning lists.
 const VALUES_LISTED: usize = 5;
 
 /// Returns a warning for each of `names` that neither a schema nor a profile has. There is none if a shard is slow to answer.

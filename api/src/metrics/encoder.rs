@@ -1,4 +1,4 @@
-//! Families of metrics, written one after the other.
+//! Writes Prometheus metric families, one after the other.
 
 use std::fmt::Error;
 use std::time::Duration;
@@ -7,21 +7,21 @@ use proffer_cluster::types::metrics::Spread;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 
-/// Writes families. A family is there, with its help, also while it has no row.
+/// Writes metric families. A family and its help text appear even if it has no samples.
 pub struct MetricsEncoder<'a>(DescriptorEncoder<'a>);
 
 impl<'a> MetricsEncoder<'a> {
-    /// One that writes to `encoder`.
+    /// Wraps the Prometheus `encoder`.
     pub fn new(encoder: DescriptorEncoder<'a>) -> Self {
         MetricsEncoder(encoder)
     }
 
-    /// One number that goes up and down.
+    /// Writes a gauge without labels.
     pub fn gauge(&mut self, name: &str, help: &str, value: u64) -> Result<(), Error> {
         self.0.encode_descriptor(name, help, None, MetricType::Gauge)?.encode_gauge(&value)
     }
 
-    /// The same, by labels.
+    /// Writes a gauge with one sample for each label set.
     pub fn gauges<L: EncodeLabelSet>(
         &mut self,
         name: &str,
@@ -37,12 +37,12 @@ impl<'a> MetricsEncoder<'a> {
         milliseconds.map_or(Ok(()), |milliseconds| row.encode_gauge(&(milliseconds as f64 / 1_000.0)))
     }
 
-    /// A number that only grows. Its name ends in `_total`, which is added here.
+    /// Writes a counter without labels. The suffix `_total` is added to its name.
     pub fn counter(&mut self, name: &str, help: &str, value: u64) -> Result<(), Error> {
         count(&mut self.0.encode_descriptor(name, help, None, MetricType::Counter)?, value)
     }
 
-    /// The same, by labels.
+    /// Writes a counter with one sample for each label set.
     pub fn counters<L: EncodeLabelSet>(
         &mut self,
         name: &str,
@@ -63,7 +63,7 @@ impl<'a> MetricsEncoder<'a> {
         spread_out(&mut self.0.encode_descriptor(name, help, None, MetricType::Histogram)?, spread)
     }
 
-    /// The same, by labels.
+    /// Writes one histogram of durations for each label set.
     pub fn durations<L: EncodeLabelSet>(
         &mut self,
         name: &str,

@@ -21,7 +21,7 @@ use crate::handlers::admin::cluster::{META, spare_nodes};
 use crate::wire::answer::empty_reason;
 use crate::wire::node::NodeName;
 
-/// Writes all there are.
+/// Writes all metrics of the node.
 pub fn write(encoder: &mut MetricsEncoder<'_>, app: &App, gauges: &Gauges) -> Result<(), Error> {
     node(encoder, app, gauges)?;
     maintenance(encoder, app, gauges)?;
@@ -242,7 +242,7 @@ fn replicas(encoder: &mut MetricsEncoder<'_>, replicas: &[ReplicaGauges]) -> Res
     encoder.gauges("proffer_raft_snapshot_index", "Index of the last entry in the replica's newest snapshot.", rows)
 }
 
-/// As `/cluster/shards` names it.
+/// Returns a Raft group's label, which is its name in `/cluster/shards`.
 fn group_name(group: Group) -> String {
     match group {
         Group::Meta => META.to_owned(),

@@ -1,5 +1,5 @@
-//! `GET /metrics`: what operators watch, in Prometheus' text format. What each is for stands in `docs/reference/metrics.md`, which a test holds to
-//! this.
+//! `GET /metrics`: the node's metrics in the Prometheus text format. `docs/reference/metrics.md` describes each metric,
+//! and a test keeps that page in sync.
 
 mod encoder;
 mod families;

@@ -1,5 +1,5 @@
-//! The interface as an OpenAPI 3.1 document: made from the routes, from the declarations that read bodies and from the types that write answers,
-//! so that it says what the node does (docs/adr/0032).
+//! Generates the OpenAPI 3.1 document from the routes, the declarations of request bodies and the response types, so
+//! that it always matches the code (docs/adr/0032).
 
 mod shapes;
 
@@ -63,7 +63,7 @@ const QUERY: &[(&str, &str)] = &[
     ("wait", "`all` delays the response until the write is in force on every node."),
 ];
 
-/// `GET /api/v1/docs`: the same for people, without anything from elsewhere.
+/// `GET /api/v1/docs`: a self-contained web page that renders the OpenAPI document.
 pub async fn serve_page(_: Arc<App>, _: QueryParams) -> Result<Response, Problem> {
     const PAGE: &str = include_str!("page.html");
     let hash_of = |tag: &str| {

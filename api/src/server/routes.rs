@@ -40,7 +40,7 @@ pub fn routes() -> &'static [Route] {
     &ROUTES
 }
 
-/// Returns the OpenAPI document. It is made once.
+/// Returns the OpenAPI document, which is generated on first use.
 pub fn document() -> &'static serde_json::Value {
     static DOCUMENT: LazyLock<serde_json::Value> = LazyLock::new(|| openapi::describe(routes()));
     &DOCUMENT

@@ -19,11 +19,11 @@ use crate::problem::Problem;
 use crate::response::add_common_headers;
 use crate::sites;
 
-/// Answers for a node until its [`crate::interface()`] can.
+/// Answers requests while a node starts, until [`crate::interface()`] takes over.
 pub struct Starting {
     /// The source of request ids.
     entropy: Arc<dyn Entropy>,
-    /// The cluster, once this node has found its place in it.
+    /// The handle to the cluster, once this node has joined it.
     handle: OnceLock<Handle>,
 }
 
@@ -39,13 +39,13 @@ impl Starting {
         Starting { entropy, handle: OnceLock::new() }
     }
 
-    /// From now on `/readyz?verbose` says what the cluster misses.
+    /// Supplies the cluster's handle, so that `/readyz?verbose` can say what the cluster is waiting for.
     pub fn know(&self, handle: Handle) {
         // A node has one, and learns of it once.
         let _ = self.handle.set(handle);
     }
 
-    /// `/livez` with 200, `/readyz` with 503 and why, everything else with a problem.
+    /// Answers `/livez` with 200, `/readyz` with 503 and the reasons, and any other request with a problem.
     pub fn answer(&self, request: &Request) -> Response {
         let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
         let response = match request.uri().path() {

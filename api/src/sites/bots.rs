@@ -4,10 +4,10 @@
 
 use axum::http::{HeaderMap, header};
 
-/// Bytes of `User-Agent` that are read.
+/// Maximum number of bytes of `User-Agent` that are inspected.
 const AGENT_BYTES_MAX: usize = 512;
 
-/// Names whose words alone could also be those of a phone or a browser.
+/// Bot names that must match as a whole, because their single words also occur in the names of phones or browsers.
 const NAMES: [&[u8]; 5] = [b"yeti/", b"google-safety", b"chatgpt-user", b"claude-user", b"perplexity-user"];
 
 /// Returns true if the `User-Agent` is that of a bot. O(length), without an allocation.

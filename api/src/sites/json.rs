@@ -9,12 +9,12 @@ use proffer_engine::value::Value;
 use crate::limits::NAME_BYTES_MAX;
 use crate::wire::field::{is_placeholder, is_short};
 
-/// Accessors that take a value of the wrong type for a missing one.
+/// JSON accessors that treat a value of the wrong type as missing.
 pub(super) trait Lenient {
     /// Returns the member `name`, or null.
     fn at(&self, name: &str) -> &Value;
 
-    /// Returns the items of a list, or none.
+    /// Returns the items of a list. Any other value has no items.
     fn items(&self) -> &[Value];
 
     /// Returns a text that is not empty, or a whole number as text.
@@ -86,7 +86,7 @@ fn add_facts<'a>(
     }
 }
 
-/// Returns the members of an object, or none.
+/// Returns the members of an object. Any other value has no members.
 pub(super) fn members(value: &Value) -> impl Iterator<Item = (&str, &Value)> {
     value.as_map().into_iter().flatten().map(|(name, value)| (&**name, value))
 }

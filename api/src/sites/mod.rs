@@ -45,10 +45,10 @@ use crate::problem::Problem;
 use crate::response::{Pause, no_content};
 use crate::wire::value;
 
-/// The route as which the tenant's share counts every call here, and whose roles a server's key needs.
+/// The route that site calls count as in their tenant's share of the node. A server's key needs this route's roles.
 const ROUTE: Route = customer("POST", "/api/v1/decisions", CHANNEL);
 
-/// Says why an answer has less than it could have had.
+/// The header that gives the reason why a response is degraded.
 const DEGRADED: HeaderName = HeaderName::from_static("proffer-degraded");
 
 /// Returns true if [`answer`] serves `path`.
@@ -158,7 +158,7 @@ fn preflight(asked: &HeaderMap) -> Response {
     response
 }
 
-/// Takes a call to its endpoint. Clears `origin` if that may not read the answer.
+/// Checks a call, and passes it to its endpoint. Clears `origin` if that origin may not read the response.
 async fn pass(app: &Arc<App>, parts: Parts, body: &mut Body, origin: &mut Option<HeaderValue>) -> HandlerResult {
     let (deadline, path) = (Instant::now() + app.config.request_timeout, parts.uri.path());
     let query = QueryParams::read(&parts.uri)?;
@@ -280,7 +280,7 @@ async fn key_holder(
     }
 }
 
-/// Takes the call's places in its tenant's share of the node, as the gate of the other routes does.
+/// Takes the call's permits from its tenant's share of the node, as the gate of the other routes does.
 async fn take_share(ctx: &mut RequestContext) -> Result<(), Problem> {
     let mut ticket = ctx.app.fairness.admit(ctx.tenant(), &ROUTE, &ctx.headers)?;
     ctx.app.fairness.schedule(&mut ticket, &ROUTE, ctx).await?;

@@ -1,4 +1,4 @@
-//! Decides for a page. It always has an answer: what is refused or fails gets the fallback offers.
+//! Makes decisions for web pages. A call that is refused or fails gets the fallback offers instead of an error.
 
 use std::sync::Arc;
 
@@ -31,9 +31,9 @@ pub(super) type ActivityRow = Entity<ActivityKey, Activity>;
 /// A page's request, with its names resolved.
 pub(super) struct Question<'a> {
     pub(super) person: &'a Person,
-    /// The visitor's id that the call has beside the person's, if any.
+    /// The browser's visitor id, if the call has one in addition to the person's id.
     pub(super) browser: Option<&'a str>,
-    /// Each activity with the most offers that it may give.
+    /// The requested activities, each with its maximum number of offers.
     pub(super) slots: Vec<(ActivityKey, u32)>,
     pub(super) context: Vec<(Arc<str>, Value)>,
     /// The id that the SDK keeps when it retries.
@@ -73,7 +73,7 @@ pub(super) struct Offers {
     view: Arc<TenantView>,
     /// `None` if no shard has decided.
     pub(super) decided: Option<Decided>,
-    /// Stand in for a decision.
+    /// The fallback offers that are returned when there is no decision.
     fallbacks: Vec<Proposition>,
     /// The site's `allowActiveHtml`.
     allows_active_html: bool,
@@ -114,7 +114,7 @@ impl Visit {
         });
     }
 
-    /// Decides. Slots that do not [fit](Visit::fit) stay empty.
+    /// Decides for a page's request. Slots that do not [fit](Visit::fit) stay empty.
     pub(super) async fn decide(&self, mut question: Question<'_>) -> Offers {
         self.fit(&mut question.slots);
         if question.slots.is_empty() || self.site.body.status != Status::Active {

@@ -28,7 +28,7 @@ pub(super) struct Notice {
 struct Report {
     request: RespondRequest,
     key: CallKey,
-    /// The revision that knows its offer.
+    /// The catalog revision that a node needs in order to know the outcome's offer.
     revision: Revision,
     trust: Trust,
     is_excess: bool,

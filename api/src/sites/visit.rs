@@ -26,7 +26,7 @@ use crate::limits::{
 use crate::problem::Problem;
 use crate::tokens::site::{CustomerToken, Sealed, SiteCipher};
 
-/// The longest id of a visitor that its profile id holds as it is.
+/// Maximum length of a visitor id that is used unchanged in the visitor's profile id.
 const VISITOR_ID_BYTES_MAX: usize = CUSTOMER_ID_BYTES_MAX - VISITOR.len() - SITE_KEY_BYTES_MAX - 1;
 /// The prefix of an IPv6 address that providers give one household (RFC 6177).
 pub(super) const HOUSEHOLD_BITS: u32 = 56;
@@ -45,16 +45,16 @@ pub(super) struct Visit {
     pub(super) address: Option<IpAddr>,
     /// True if no person makes the call: it is a bot's, a prefetch or a `HEAD`. It stores and counts nothing.
     pub(super) is_bot: bool,
-    /// An error if the call exceeds a rate of its site, or the tenant's share of the node.
+    /// An error if the call exceeds a rate limit of its site, or the tenant's share of the node.
     pub(super) admitted: Result<(), Problem>,
-    /// The first reason why the answer has less than it could have had.
+    /// The first reason why the response is degraded.
     pub(super) degraded: OnceLock<Degraded>,
 }
 
 /// The person that a call is about.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Person {
-    /// The id of their profile.
+    /// The id of the person's profile.
     pub(super) customer: CustomerId,
     pub(super) proof: Proof,
 }
@@ -69,11 +69,11 @@ impl Person {
 /// The proof that a caller has given of who the person is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Proof {
-    /// None. The profile is one of the site's own visitors.
+    /// No proof. The profile belongs to one of the site's anonymous visitors.
     Visitor,
-    /// None, but the site has `trustClaimedIds`.
+    /// No proof, but the site accepts the claimed id because it has `trustClaimedIds`.
     Claimed,
-    /// A customer token.
+    /// The caller presented a valid customer token.
     Signed { has_profile_access: bool },
     /// The caller is a server with an API key.
     Key,
@@ -86,7 +86,7 @@ impl Proof {
     }
 }
 
-/// A thing that a site and its callers may use only so often.
+/// An action that is rate-limited for a site and its callers.
 #[derive(Clone, Copy, Debug, Hash)]
 pub(super) enum Limited {
     Calls,
@@ -113,7 +113,7 @@ impl Visit {
         }
     }
 
-    /// Returns true if a decision for `person` is no evidence, because the address has brought its share of anonymous visitors today.
+    /// Returns true if a decision for `person` is excluded from learning by the address's daily quota of visitors.
     pub(super) fn is_excess(&self, person: &Person) -> bool {
         if !person.proof.is_anonymous() || self.is_bot {
             return false;
@@ -287,7 +287,7 @@ impl Visit {
         }
     }
 
-    /// Counts and logs a sign of a wrong set-up.
+    /// Counts and logs a sign of misconfiguration.
     pub(super) fn note(&self, fault: Fault, message: Arguments<'_>) {
         self.ctx.app.site_meters.faults[fault as usize].add(1);
         self.warn(fault.as_str(), message);

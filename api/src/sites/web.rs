@@ -23,7 +23,7 @@ use crate::sites::visit::Visit;
 use crate::wire::answer::Content;
 use crate::wire::field::{Limit, Name, is_placeholder};
 
-/// The last part of the path.
+/// The endpoint that the last segment of the path names.
 #[derive(Clone, Copy)]
 pub(super) enum Action {
     Decide,
@@ -45,23 +45,23 @@ record! {
     pub struct Decide {
         /// The slots to fill: names, or objects with a limit.
         pub slots: Vec<AnySlot> => "slots",
-        /// The id from an earlier answer.
+        /// The visitor id that an earlier response returned.
         pub visitor: Option<Name> => "visitor" = None,
         /// A customer token, or an id that the page claims.
         pub customer: Option<String> => "customer" = None,
-        /// `context.*`.
+        /// Values that rules read as `context.*`.
         pub context: Value => "context" = Value::Null,
-        /// A retry with the same id takes no second unit.
+        /// An idempotency key: a retry with the same id reserves no second cap unit.
         pub request_id: Option<Name> => "requestId" = None,
     }
 }
 
 record! {
-    /// One slot.
+    /// A slot of the page that should be filled with offers.
     pub struct Slot {
-        /// Its scope, or its activity's key.
+        /// The slot's scope, or the key of its activity.
         pub name: String => "name",
-        /// The most offers in it.
+        /// Maximum number of offers in the slot.
         pub limit: Limit => "limit" = Limit(1),
     }
 }
@@ -96,11 +96,11 @@ record! {
 }
 
 record! {
-    /// One outcome.
+    /// An outcome that a page reports for one offer.
     pub struct Event {
         /// The offer's token.
         pub token: String => "token",
-        /// The thing that happened.
+        /// The type of the outcome.
         pub outcome: Outcome => "outcome",
     }
 }
@@ -110,9 +110,9 @@ choice! {
     pub enum Outcome {
         /// The offer was seen.
         Impression => "impression",
-        /// It was clicked.
+        /// The offer was clicked.
         Click => "click",
-        /// It was closed.
+        /// The offer was dismissed.
         Dismiss => "dismiss",
     }
 }

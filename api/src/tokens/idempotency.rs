@@ -10,13 +10,13 @@ use crate::problem::Problem;
 use crate::wire::field::Name;
 use crate::wire::value::Json;
 
-/// Member of a body that may carry the key; not part of what the key stands for.
+/// The body member that may carry the idempotency key. It is left out of the body's hash.
 pub const MEMBER: &str = "idempotencyKey";
 
-/// The key in the header `Idempotency-Key`.
+/// Returns the key in the `Idempotency-Key` header, if there is one.
 ///
 /// # Errors
-/// One that is empty, too long or no text.
+/// The key is empty, too long or not text.
 pub fn header(headers: &HeaderMap) -> Result<Option<&str>, Problem> {
     let Some(given) = headers.get("idempotency-key") else { return Ok(None) };
     match given.to_str() {
@@ -28,10 +28,10 @@ pub fn header(headers: &HeaderMap) -> Result<Option<&str>, Problem> {
     }
 }
 
-/// The key of a call that needs one: in the header, or in the body.
+/// Returns the idempotency key of a call that requires one, from the header or the body.
 ///
 /// # Errors
-/// None, a bad one, or two that differ.
+/// The key is missing or invalid, or the header and the body differ.
 pub fn required(headers: &HeaderMap, member: Option<&Name>) -> Result<String, Problem> {
     let pointer = "/idempotencyKey";
     match (header(headers)?, member) {
@@ -44,7 +44,8 @@ pub fn required(headers: &HeaderMap, member: Option<&Name>) -> Result<String, Pr
     }
 }
 
-/// Hashes of `key` (within `route`, so that routes do not share keys) and of the canonical `body`: members in name order.
+/// Hashes an idempotency key with its `route`, so that routes share no keys, and `body` with its members sorted by
+/// name.
 pub fn call_key(route: &str, key: &str, body: &Value) -> CallKey {
     let canonical = match body {
         Value::Map(members) if members.contains_key(MEMBER) => {

@@ -1,5 +1,5 @@
-//! `recommendationId`: what was decided, in the hands of the client. A decision that takes nothing need not be
-//! stored, because its id says all that an outcome needs; the MAC says that it was us who decided it.
+//! The `recommendationId`: a signed record of a decision, which the client keeps. It holds everything that an outcome
+//! needs, so a decision that reserves nothing need not be stored.
 //!
 //! Layout before base64url: format (1 byte), key id (4, big endian), [`Token`] by `engine::codec`, MAC (16).
 //! Browsers see ids. So the tenant is only part of the MAC, and the hash of the customer is keyed.
@@ -34,47 +34,47 @@ pub struct Token {
     pub tenant: TenantId,
     /// [`customer_hash`] of the decision's customer.
     pub customer: u128,
-    /// The decision, as the shard knows it.
+    /// The decision's id in its shard.
     pub decision: DecisionId,
     /// Cluster time of the decision.
     pub at: Timestamp,
-    /// First instant at which outcomes are no longer taken.
+    /// Expiry time of the id. Later outcomes are refused.
     pub expires_at: Timestamp,
-    /// Catalog revision.
+    /// The catalog revision that the decision used.
     pub revision: Revision,
-    /// Flow and version; `None` for the base flow.
+    /// The flow that decided and its version; `None` for the base flow.
     pub flow: Option<(FlowKey, u32)>,
-    /// The experiment's arm.
+    /// The customer's arm in the flow's experiment.
     pub arm: TokenArm,
-    /// By rank from 1.
+    /// The propositions, in the order of their ranks.
     pub propositions: Vec<TokenProposition>,
     /// The offers that were withheld.
     pub ghosts: Vec<Ghost>,
-    /// The customer, as online learners and calibrated models saw them.
+    /// The customer's feature bins, as online learners and calibrated models saw them.
     pub feature_bins: Vec<FeatureBins>,
 }
 
-/// Place in the flow's experiment.
+/// A customer's arm in a flow's experiment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum TokenArm {
-    /// The flow runs none.
+    /// The flow runs no experiment.
     None,
-    /// Got what was decided.
+    /// The customer got the offers that the decision chose.
     Treated,
-    /// Held out.
+    /// The customer is in the holdout.
     Control,
 }
 
-/// One proposition.
+/// A proposed offer, as a token records it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct TokenProposition {
-    /// The offer.
+    /// The proposed offer.
     pub offer: OfferKey,
-    /// Its content, or NONE.
+    /// The offer's creative, or `NONE`.
     pub creative: CreativeKey,
-    /// Channel, or NONE.
+    /// The proposition's channel, or `NONE`.
     pub channel: ChannelKey,
-    /// Placement, or NONE.
+    /// The proposition's placement, or `NONE`.
     pub placement: PlacementKey,
     /// The way the offer entered the decision.
     pub kind: PropositionKind,
@@ -86,7 +86,7 @@ impl From<&Proposition> for TokenProposition {
     }
 }
 
-/// Stored form: an id must be readable for its whole life, also by the next releases.
+/// The versioned encoding of a token. Later releases must be able to read an id until it expires.
 #[derive(Encode, Decode)]
 enum Stored {
     V1(Token),
@@ -95,15 +95,15 @@ enum Stored {
 /// The reason why an id is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refused {
-    /// Not made here, made for someone else, or altered.
+    /// The id was altered, or issued by another cluster or for another customer.
     #[error("is not a recommendationId of this customer")]
     Foreign,
-    /// Its time has passed.
+    /// The id has expired.
     #[error("has expired")]
     Expired,
 }
 
-/// A secret that signs ids.
+/// A secret key that signs recommendation ids.
 #[derive(Clone)]
 pub struct TokenKey {
     pub(super) id: u32,
@@ -114,7 +114,7 @@ pub struct TokenKey {
 }
 
 impl TokenKey {
-    /// The key with this id; ids tell the keys of a rotation apart.
+    /// Creates a key from its secret. `id` distinguishes it from other keys during a rotation.
     pub fn new(id: u32, secret: &[u8; 32]) -> Self {
         let mac = Hmac::<Sha256>::new_from_slice(secret).expect("HMAC takes keys of any length");
         let key = mac.clone().chain_update(b"customer pseudonyms").finalize().into_bytes();
@@ -150,7 +150,7 @@ impl std::fmt::Debug for TokenKey {
     }
 }
 
-/// The keys in force: one signs, all verify. Rotation puts a new one in front and keeps the old one for
+/// The signing keys: the current key signs, and all keys verify. After a rotation, the old key stays for
 /// `outcomeWindowDays`.
 #[derive(Clone, Debug)]
 pub struct TokenKeys {
@@ -159,12 +159,12 @@ pub struct TokenKeys {
 }
 
 impl TokenKeys {
-    /// `current` signs; it and `previous` verify.
+    /// Creates a key set in which `current` signs, and both `current` and `previous` verify.
     pub fn new(current: TokenKey, previous: Vec<TokenKey>) -> Self {
         TokenKeys { current, previous }
     }
 
-    /// The id of `token`, at most [`RECOMMENDATION_ID_BYTES_MAX`] long for as many propositions as one answer can hold.
+    /// Encodes and signs `token` as a recommendation id of at most [`RECOMMENDATION_ID_BYTES_MAX`] bytes.
     pub fn seal(&self, token: Token) -> String {
         let mut bytes = Vec::with_capacity(256);
         bytes.push(FORMAT);
@@ -175,7 +175,7 @@ impl TokenKeys {
         URL_SAFE_NO_PAD.encode(bytes)
     }
 
-    /// `bytes` with what says that we wrote them: key id before, MAC after.
+    /// Signs `bytes`: prepends the key id and appends the MAC.
     pub fn seal_bytes(&self, bytes: &[u8]) -> Vec<u8> {
         let mut sealed = self.current.id.to_be_bytes().to_vec();
         sealed.extend(bytes);
@@ -183,7 +183,7 @@ impl TokenKeys {
         sealed
     }
 
-    /// The bytes of what [`TokenKeys::seal_bytes`] wrote; `None` for anything else.
+    /// Verifies the output of [`TokenKeys::seal_bytes`], and returns its payload; `None` if it is not authentic.
     pub fn open_bytes<'a>(&self, sealed: &'a [u8]) -> Option<&'a [u8]> {
         let (signed, signature) = sealed.split_at_checked(sealed.len().checked_sub(MAC_BYTES)?)?;
         let (key_id, bytes) = signed.split_at_checked(size_of::<u32>())?;
@@ -195,7 +195,7 @@ impl TokenKeys {
     /// Decodes `id`, if it was issued here for this customer and has not expired at `now`.
     ///
     /// # Errors
-    /// Says nothing of what is wrong with a foreign id.
+    /// The id is foreign or expired. The error does not reveal what is wrong with a foreign id.
     pub fn open(&self, id: &str, tenant: &TenantId, customer: &CustomerId, now: Timestamp) -> Result<Token, Refused> {
         let ((key, token), customer) = (self.verified(id, tenant).ok_or(Refused::Foreign)?, customer_hash(customer));
         if token.customer != key.pseudonym(customer, token.decision) {
@@ -208,7 +208,7 @@ impl TokenKeys {
         }
     }
 
-    /// Returns true if we made `id`, for whomever of this tenant.
+    /// Returns true if this cluster issued `id` to any customer of the tenant.
     pub fn is_ours(&self, id: &str, tenant: &TenantId) -> bool {
         self.verified(id, tenant).is_some()
     }

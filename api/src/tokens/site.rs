@@ -32,15 +32,15 @@ pub trait Sealed: Encode + Decode<()> {
 /// Proof from the site's server that the page belongs to a customer.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct CustomerToken {
-    /// The customer.
+    /// The customer whom the token identifies.
     pub customer: CustomerId,
-    /// The first instant at which it proves nothing.
+    /// Expiry time of the token.
     pub expires_at: Timestamp,
     /// True if the page may also read, change and erase the profile.
     pub has_profile_access: bool,
-    /// The id of the API key that asked for it. Revoking that key ends the token.
+    /// The id of the API key that requested the token. Revoking that key invalidates the token.
     pub issuer: Option<String>,
-    /// The site's `tokenVersion` at that time.
+    /// The site's `tokenVersion` when the token was issued.
     pub version: u32,
 }
 
@@ -66,25 +66,25 @@ impl Sealed for EventToken {
 /// The decision of an [`EventToken`].
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct TokenDecision {
-    /// The profile that it was made for.
+    /// The customer that the decision was made for.
     pub customer: CustomerId,
     /// The proof of identity that the caller showed.
     pub trust: Trust,
-    /// True if the caller's address had brought its share of evidence.
+    /// True if the decision is excluded from learning, because its address exceeded the daily quota of visitors.
     pub is_excess: bool,
-    /// True if it only claimed to be a known customer.
+    /// True if the caller claimed a known customer's id without proof.
     pub is_claimed: bool,
-    /// The decision, as the shard knows it.
+    /// The decision's id in its shard.
     pub id: DecisionId,
     /// Cluster time of the decision.
     pub at: Timestamp,
-    /// The first instant at which outcomes no longer count.
+    /// Expiry time of the token. Later outcomes do not count.
     pub expires_at: Timestamp,
-    /// Catalog revision.
+    /// The catalog revision that the decision used.
     pub revision: Revision,
     /// True if the customer was held out.
     pub is_control: bool,
-    /// The customer, as online learners saw them.
+    /// The customer's feature bins, as online learners saw them.
     pub feature_bins: Vec<FeatureBins>,
 }
 
@@ -100,7 +100,7 @@ pub struct SiteCipher<'a> {
 }
 
 impl SiteCipher<'_> {
-    /// Returns a token. Two tokens of the same content cannot be linked.
+    /// Encrypts a token. Two tokens of the same content cannot be linked.
     pub fn seal<T: Sealed>(self, content: &T, entropy: &dyn Entropy) -> String {
         let key = &self.keys.current;
         let random = random_bits(entropy).to_le_bytes();

@@ -1,6 +1,6 @@
-//! Traces in the hands of clients.
+//! Signs the traces that are given to clients, so that only authentic traces are replayed.
 //!
-//! Layout before base64url: format (1 byte), [`Trace`] by `engine`, MAC: a trace is replayed only where it is known to be one.
+//! Layout before base64url: format (1 byte), [`Trace`] by `engine`, MAC.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -10,12 +10,12 @@ use crate::tokens::recommendation::TokenKeys;
 
 const FORMAT: u8 = 1;
 
-/// Returns the text of an encoded trace.
+/// Signs an encoded trace, and returns it as text.
 pub fn seal(keys: &TokenKeys, record: &[u8]) -> String {
     URL_SAFE_NO_PAD.encode(keys.seal_bytes(&[&[FORMAT], record].concat()))
 }
 
-/// The trace of a text; `None` for one that no node of this cluster made.
+/// Verifies and decodes a signed trace; `None` if this cluster did not sign it.
 pub fn open(keys: &TokenKeys, text: &str) -> Option<Trace> {
     let bytes = URL_SAFE_NO_PAD.decode(text.trim()).ok()?;
     let (format, trace) = keys.open_bytes(&bytes)?.split_first()?;

@@ -16,9 +16,9 @@ use crate::wire::field::{Customer, Facts, Name};
 use crate::wire::value::Number;
 
 record! {
-    /// A client's decision request.
+    /// A decision request in the format of Adobe's decisioning API.
     pub struct AdobeRequest {
-        /// Slots in answer order: 1 to 30.
+        /// The 1 to 30 slots to fill, in the order of the response.
         pub proposition_requests: Vec<PropositionRequest> => "xdm:propositionRequests",
         /// The profile to decide for: exactly one.
         pub profiles: Vec<AdobeProfile> => "xdm:profiles",
@@ -26,7 +26,7 @@ record! {
         pub allow_duplicates: AllowDuplicates => "xdm:allowDuplicatePropositions" = AllowDuplicates::default(),
         /// Controls which details of the propositions are returned.
         pub response_format: ResponseFormat => "xdm:responseFormat" = ResponseFormat::default(),
-        /// Take and record nothing.
+        /// Simulates the decision: nothing is reserved or recorded.
         pub dry_run: bool => "xdm:dryRun" = false,
         /// Selects the view of a profile to merge. Proffer has only one view, so the value is accepted and ignored.
         pub merge_policy: Option<Value> => "xdm:mergePolicy" = None,
@@ -34,25 +34,25 @@ record! {
 }
 
 record! {
-    /// One slot.
+    /// A slot to fill: an activity in a placement.
     pub struct PropositionRequest {
         /// The activity, by id or key.
         pub activity_id: Name => "xdm:activityId",
         /// The activity's placement, by id or key.
         pub placement_id: Name => "xdm:placementId",
-        /// Most propositions in it.
+        /// Maximum number of offers in the slot.
         pub item_count: ItemCount => "xdm:itemCount" = ItemCount(1),
     }
 }
 
 record! {
-    /// One customer, and what is known of them now.
+    /// The customer to decide for, with the context of the request.
     pub struct AdobeProfile {
-        /// Their identities by namespace.
+        /// The customer's identities, by namespace.
         pub identity_map: BTreeMap<String, Vec<Identity>> => "xdm:identityMap",
-        /// Names this request: a repetition with the same body is answered the same and takes nothing again.
+        /// An idempotency key: a retry with the same id and body gets the same response, and reserves nothing more.
         pub decision_request_id: Option<Name> => "xdm:decisionRequestId" = None,
-        /// `context.*`, in parts.
+        /// Values that rules read as `context.*`, in one or more parts.
         pub context_data: Vec<ContextData> => "xdm:contextData" = Vec::new(),
     }
 }
@@ -60,19 +60,19 @@ record! {
 record! {
     /// A customer's id in a namespace.
     pub struct Identity {
-        /// The id.
+        /// The customer's id.
         pub id: Customer => "xdm:id",
-        /// The one to use of several.
+        /// Marks the identity to use if there are several.
         pub primary: bool => "xdm:primary" = false,
     }
 }
 
 record! {
-    /// A part of the context.
+    /// A part of the request's context.
     pub struct ContextData {
         /// The type of the data, for the client's own use.
         pub kind: Option<Name> => "@type" = None,
-        /// Named values; `xdm:` before a name is left out.
+        /// The context values by name. The prefix `xdm:` is removed from names.
         pub data: Facts => "xdm:data",
     }
 }
@@ -81,9 +81,9 @@ record! {
     /// Controls where the same offer may appear twice.
     #[derive(Default)]
     pub struct AllowDuplicates {
-        /// In slots of different activities.
+        /// Allows the same offer in slots of different activities.
         pub across_activities: bool => "xdm:acrossActivities" = false,
-        /// In slots of different placements.
+        /// Allows the same offer in slots of different placements.
         pub across_placements: bool => "xdm:acrossPlacements" = false,
     }
 }
@@ -91,9 +91,9 @@ record! {
 record! {
     /// Controls which details of the propositions are returned.
     pub struct ResponseFormat {
-        /// With the content.
+        /// Includes the content of each offer's creative.
         pub include_content: bool => "xdm:includeContent" = true,
-        /// And what more of which thing.
+        /// Selects additional metadata of activities, offers and placements.
         pub include_metadata: Metadata => "xdm:includeMetadata" = Metadata::default(),
     }
 }
@@ -114,7 +114,7 @@ record! {
 choice! {
     /// Metadata that can be returned for an activity.
     pub enum ActivityDetail {
-        /// Its name.
+        /// The activity's name.
         Name => "name",
     }
 }
@@ -122,9 +122,9 @@ choice! {
 choice! {
     /// Metadata that can be returned for an offer.
     pub enum OptionDetail {
-        /// Its name.
+        /// The offer's name.
         Name => "name",
-        /// Its custom fields.
+        /// The offer's custom fields.
         Characteristics => "characteristics",
     }
 }
@@ -132,9 +132,9 @@ choice! {
 choice! {
     /// Metadata that can be returned for a placement.
     pub enum PlacementDetail {
-        /// Its name.
+        /// The placement's name.
         Name => "name",
-        /// The name of its channel.
+        /// The name of the placement's channel.
         Channel => "channel",
     }
 }
@@ -168,7 +168,8 @@ impl Default for ResponseFormat {
 }
 
 impl AllowDuplicates {
-    /// The same in our words. An activity has one placement: slots of different placements are of different activities as well.
+    /// Converts the flags to the engine's setting. An activity has one placement, so slots of different placements also
+    /// have different activities.
     pub fn duplicates(&self) -> Duplicates {
         match (self.across_activities, self.across_placements) {
             (false, _) => Duplicates::Never,
@@ -179,7 +180,7 @@ impl AllowDuplicates {
 }
 
 impl AdobeRequest {
-    /// Notes what a whole request must have beyond what its parts must.
+    /// Checks the constraints that span the request's members, and adds violations to `faults`.
     pub fn check(&self, faults: &mut Faults) {
         if !(1..=PROPOSITION_REQUESTS_MAX).contains(&self.proposition_requests.len()) {
             let message = format!("must have 1 to {PROPOSITION_REQUESTS_MAX} items");
@@ -193,13 +194,13 @@ impl AdobeRequest {
 }
 
 impl AdobeProfile {
-    /// The customer: the only primary identity, else the first of the first namespace in the order of names.
+    /// Returns the customer id: the only primary identity, or else the first one of the alphabetically first namespace.
     pub fn customer(&self) -> Option<&Customer> {
         let all = || self.identity_map.values().flatten();
         all().find(|identity| identity.primary).or_else(|| all().next()).map(|identity| &identity.id)
     }
 
-    /// `context.*`.
+    /// Returns the values that rules read as `context.*`.
     pub fn context(&self) -> BTreeMap<&str, &Value> {
         let all = self.context_data.iter().flat_map(|part| &part.data.0);
         all.map(|(name, value)| (name.strip_prefix("xdm:").unwrap_or(name), value)).collect()
@@ -218,13 +219,13 @@ impl AdobeProfile {
     }
 }
 
-/// A whole answer.
+/// A decision in the format of Adobe's decisioning API.
 #[derive(Debug, schemars::JsonSchema, Serialize)]
 pub struct AdobeAnswer<'a> {
     /// The id that Proffer calls `recommendationId`; null in a dry run.
     #[serde(rename = "xdm:propositionId")]
     pub proposition_id: Option<&'a str>,
-    /// One per request, in its order.
+    /// One entry for each requested slot, in the order of the request.
     #[serde(rename = "xdm:propositions")]
     pub propositions: Vec<AdobeProposition<'a>>,
     /// Time of the decision, in milliseconds since 1970.
@@ -241,33 +242,33 @@ pub struct AdobeAnswer<'a> {
 /// The content of one slot: options, or the fallback.
 #[derive(Debug, schemars::JsonSchema, Serialize)]
 pub struct AdobeProposition<'a> {
-    /// The activity.
+    /// The slot's activity.
     #[serde(rename = "xdm:activity")]
     pub activity: Thing<'a>,
-    /// The placement.
+    /// The slot's placement.
     #[serde(rename = "xdm:placement")]
     pub placement: Thing<'a>,
-    /// Best first; empty if even the fallback may not be shown.
+    /// The chosen offers, best first. Empty if not even the fallback offer may be shown.
     #[serde(rename = "xdm:options", skip_serializing_if = "Option::is_none")]
     pub options: Option<Vec<Chosen<'a>>>,
-    /// Stands in for what nobody qualifies for.
+    /// The activity's fallback offer, if the customer qualifies for no other.
     #[serde(rename = "xdm:fallback", skip_serializing_if = "Option::is_none")]
     pub fallback: Option<Chosen<'a>>,
 }
 
-/// A thing of the catalog, and what was asked for of it.
+/// An activity, placement or offer, with the requested metadata.
 #[derive(Debug, schemars::JsonSchema, Serialize)]
 pub struct Thing<'a> {
-    /// Its id.
+    /// The entity's id.
     #[serde(rename = "xdm:id")]
     pub id: &'a str,
-    /// Its revision.
+    /// The entity's revision.
     #[serde(rename = "repo:etag")]
     pub etag: u64,
-    /// Its name.
+    /// The entity's name, if requested.
     #[serde(rename = "xdm:name", skip_serializing_if = "Option::is_none")]
     pub name: Option<&'a str>,
-    /// A placement's channel.
+    /// The name of a placement's channel, if requested.
     #[serde(rename = "xdm:channel", skip_serializing_if = "Option::is_none")]
     pub channel: Option<&'a str>,
 }
@@ -275,13 +276,13 @@ pub struct Thing<'a> {
 /// An offer that was chosen.
 #[derive(Debug, schemars::JsonSchema, Serialize)]
 pub struct Chosen<'a> {
-    /// The offer.
+    /// The offer's id and metadata.
     #[serde(flatten)]
     pub offer: Thing<'a>,
-    /// Content type of its creative.
+    /// The content type of the offer's creative.
     #[serde(rename = "@type", skip_serializing_if = "Option::is_none")]
     pub content_type: Option<&'a str>,
-    /// Its content.
+    /// The content of the offer's creative.
     #[serde(rename = "xdm:content", skip_serializing_if = "Option::is_none")]
     pub content: Option<Content<'a>>,
     /// The rank that identifies this offer in `respond`.
@@ -290,7 +291,7 @@ pub struct Chosen<'a> {
     /// The offer's score. Omitted for a fallback.
     #[serde(rename = "xdm:score", skip_serializing_if = "Option::is_none")]
     pub score: Option<Number>,
-    /// Its custom fields.
+    /// The offer's custom fields, if requested.
     #[serde(rename = "xdm:characteristics", skip_serializing_if = "Option::is_none")]
     pub characteristics: Option<BTreeMap<&'a str, crate::wire::value::Json<'a>>>,
 }

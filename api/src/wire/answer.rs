@@ -1,5 +1,5 @@
-//! The answer of `recommend`, `decisions` and `simulate`: keys of a decision turned into the words of the catalog it was
-//! decided under, borrowed from there.
+//! The response of `recommend`, `decisions` and `simulate`. It resolves a decision's keys to ids and names, which it
+//! borrows from the catalog that the decision used.
 
 use std::borrow::Cow;
 
@@ -23,28 +23,28 @@ use crate::wire::comparison::Compared;
 use crate::wire::pacing::PacingEntry;
 use crate::wire::value::{Computed, Json, Number, looks_like, round_score, round_significant};
 
-/// A whole answer.
+/// The result of a decision.
 #[derive(Debug, schemars::JsonSchema, serde::Serialize)]
 #[schemars(rename = "RecommendAnswer")]
 #[serde(rename_all = "camelCase")]
 pub struct Answer<'a> {
-    /// The `recommendationId` again; null in a simulation.
+    /// The same value as `recommendationId`; null in a simulation.
     pub interaction_id: Option<&'a str>,
-    /// Names this decision in `respond`, `release` and `supersedes`.
+    /// The decision's id, for `respond`, `release` and `supersedes`.
     pub recommendation_id: Option<&'a str>,
-    /// As asked.
+    /// The customer id of the request.
     pub customer_id: &'a str,
     /// Key of the flow that decided; null for the base flow.
     pub decision_flow_key: Option<&'a str>,
-    /// Published version of it; 0 for the base flow.
+    /// The published version of the flow that decided; 0 for the base flow.
     pub decision_flow_version: u32,
     /// Name of the request's channel.
     pub channel: Option<&'a str>,
-    /// Length of `decisions`.
+    /// The number of entries in `decisions`.
     pub count: usize,
-    /// In slot order.
+    /// The proposed offers, in the order of their slots.
     pub decisions: Vec<Entry<'a>>,
-    /// One per slot, when slots were named.
+    /// The result of each slot, if the request named slots.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub slots: Option<Vec<SlotEntry<'a>>>,
     /// Details of how the decision was made.
@@ -54,17 +54,17 @@ pub struct Answer<'a> {
     pub explanation: Option<RemovedList<'a>>,
 }
 
-/// One proposition, at the length the flow asks for.
+/// A proposed offer, in the flow's `responseFormat`.
 #[derive(Debug, schemars::JsonSchema, serde::Serialize)]
 #[serde(untagged)]
 pub enum Entry<'a> {
-    /// `responseFormat: compact`.
+    /// The entry of a flow with `responseFormat: compact`.
     Compact(CompactEntry<'a>),
-    /// `responseFormat: standard`.
+    /// The entry of a flow with `responseFormat: standard`.
     Standard(Box<StandardEntry<'a>>),
 }
 
-/// Ids, score and rank.
+/// A proposed offer with only its ids, score and rank.
 #[derive(Debug, schemars::JsonSchema, serde::Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct CompactEntry<'a> {
@@ -75,7 +75,7 @@ pub struct CompactEntry<'a> {
     placement_id: Option<&'a str>,
 }
 
-/// Everything.
+/// A proposed offer with all its details.
 #[derive(Debug, schemars::JsonSchema, serde::Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct StandardEntry<'a> {
@@ -114,9 +114,9 @@ struct CreativeEntry<'a> {
 /// Content of a creative.
 #[derive(Debug)]
 pub enum Content<'a> {
-    /// As it was authored.
+    /// The content as it was authored.
     Authored(&'a Value),
-    /// With what it names filled in.
+    /// The content with its placeholders filled in.
     Filled(Value),
 }
 
@@ -141,7 +141,7 @@ impl Serialize for Content<'_> {
     }
 }
 
-/// Computed fields by name, null where they could not be computed.
+/// The offer's computed fields by name. A field that could not be computed is null.
 #[derive(Debug)]
 struct Personalization<'a>(Vec<(&'a str, &'a Value)>);
 
@@ -173,9 +173,9 @@ struct RankingScores<'a> {
     relevance: Number,
     impact: Number,
     emphasis: Number,
-    /// 1 + t.
+    /// The uplift factor of the score.
     uplift: Number,
-    /// The offer's effect.
+    /// The estimated effect of the offer on the customer's outcome rate.
     tau: Number,
     #[serde(rename = "match")]
     matching: Number,
@@ -188,7 +188,7 @@ struct RankingScores<'a> {
     pacing: Option<PacingEntry<'a>>,
 }
 
-/// The score that this customer would get from the model that scores other customers.
+/// The propensity from the champion or challenger model that was not chosen for this customer.
 #[derive(Debug, schemars::JsonSchema, serde::Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Shadow<'a> {
@@ -249,35 +249,35 @@ pub struct Meta<'a> {
     /// Number of offers left after each step.
     #[serde(flatten)]
     pub funnel: FunnelEntry,
-    /// A model could not score.
+    /// True if a model could not score.
     pub degraded_scoring: bool,
     /// The reason why nothing is proposed, for requests that named no slots.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub empty: Option<&'static str>,
-    /// Held out.
+    /// True if the customer is in the holdout of an experiment.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub control_group: Option<bool>,
-    /// The experiment's arm.
+    /// The experiment that the customer takes part in, with the customer's arm.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub experiment: Option<Experiment<'a>>,
-    /// An offer was passed over for want of units.
+    /// True if an offer was skipped because one of its global caps had no unit available.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub budget_limited: bool,
     /// The reason why the response is degraded.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub degraded: Option<&'static str>,
-    /// A repeated answer left out offers that may not be shown now.
+    /// True if the response to a retry omits offers that may no longer be shown.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub excluded: bool,
     /// The omitted offers, with the reasons.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub withdrawn: Vec<RemovedEntry<'a>>,
-    /// With `trace`.
+    /// The decision's trace. Returned with `trace`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub trace: Option<Trace>,
 }
 
-/// A customer's place in an experiment.
+/// An experiment, and the customer's arm in it.
 #[derive(Debug, schemars::JsonSchema, serde::Serialize)]
 pub struct Experiment<'a> {
     key: &'a str,
@@ -298,20 +298,20 @@ pub struct Trace {
     pub seed: String,
     /// Time of the decision.
     pub decided_at: String,
-    /// Catalog revision.
+    /// The catalog revision that the decision used.
     pub revision: u64,
     /// The id for requesting the trace from a node that keeps it.
     pub id: String,
-    /// All that was read, to decide it again: `POST /replay`. Null of a repeated answer, and where it is too large to carry.
+    /// The decision's signed inputs, for `POST /replay`. Null in the response to a retry, or if they are too large.
     pub record: Option<String>,
 }
 
-/// Offers that are not in the answer.
+/// The offers that the decision removed.
 #[derive(Debug, schemars::JsonSchema, serde::Serialize)]
 pub struct RemovedList<'a> {
-    /// The offers, each with its reason.
+    /// The removed offers, each with its reason.
     pub removed: Vec<RemovedEntry<'a>>,
-    /// Attribute names that no profile has.
+    /// Warnings about attribute names that no profile has.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
 }
@@ -322,36 +322,36 @@ pub struct RemovedList<'a> {
 pub struct RemovedEntry<'a> {
     offer_id: &'a str,
     offer_name: &'a str,
-    /// The first stage that removed it.
+    /// The first stage of the decision that removed the offer.
     pub stage: &'static str,
-    /// The id of the rule, policy or guardrail.
+    /// The id of the rule, policy or guardrail that removed the offer.
     pub rule_id: Option<&'a str>,
-    /// The name of the rule, policy or cap, else a phrase.
+    /// The name of the responsible rule, policy or cap, or else a short explanation.
     pub detail: Cow<'a, str>,
     /// The values that were compared, for the first 100 offers.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub compared: Vec<Compared<'a>>,
-    /// The numbers behind the stage `paced`.
+    /// The pacing figures of an offer that the stage `paced` removed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pacing: Option<PacingEntry<'a>>,
 }
 
-/// Puts the catalog's words to a decision's keys.
+/// Renders a decision's keys as the ids and names of the catalog.
 #[derive(Clone, Copy, Debug)]
 pub struct Words<'a> {
-    /// The catalog it was decided under.
+    /// The catalog that the decision used.
     pub catalog: &'a TenantCatalog,
-    /// Ids, scores and ranks only.
+    /// True if entries have only ids, scores and ranks.
     pub compact: bool,
 }
 
 impl<'a> Words<'a> {
-    /// Name of a channel.
+    /// Returns the name of a channel.
     pub fn channel(self, channel: ChannelKey) -> Option<&'a str> {
         self.catalog.channels().get(channel).map(|channel| channel.body.name.as_str())
     }
 
-    /// One proposition; `None` if the offer was deleted since (only a repeated answer can name such a one).
+    /// Renders a proposition; `None` if its offer was deleted since, which only happens in the response to a retry.
     pub fn entry(
         self,
         rank: usize,
@@ -423,7 +423,7 @@ impl<'a> Words<'a> {
         Personalization(chosen.computed.iter().filter_map(named).collect())
     }
 
-    /// One slot.
+    /// Renders the result of one slot.
     pub fn slot(self, slot: SlotRequest, outcome: SlotOutcome, funnel: Option<Funnel>) -> SlotEntry<'a> {
         let (placement, activity) = match slot.target {
             SlotTarget::Placement(key) => {
@@ -478,7 +478,7 @@ impl<'a> Words<'a> {
         })
     }
 
-    /// One removed offer; `None` if it was deleted since.
+    /// Renders a removed offer; `None` if the offer was deleted since the decision.
     pub fn removed_entry(self, removed: &Removed) -> Option<RemovedEntry<'a>> {
         let offer = self.catalog.offers().get(removed.offer)?;
         let (stage, rule_id, detail): (_, Option<&'a str>, Cow<'a, str>) = match removed.reason {
@@ -576,7 +576,7 @@ fn properties(chosen: &Proposition) -> Option<Computed<'_>> {
     set.map(|(_, properties)| Computed(properties))
 }
 
-/// The wire word.
+/// Returns the API's name for the reason why a result is empty.
 pub fn empty_reason(reason: EmptyReason) -> &'static str {
     match reason {
         EmptyReason::NoCandidate => "no_candidate",

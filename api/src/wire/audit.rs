@@ -17,63 +17,63 @@ use sha2::Sha256;
 use crate::limits::JSON_DEPTH_MAX;
 use crate::wire::value;
 
-/// Keeps the key that signs apart from all else that is derived from the cluster's secret.
+/// Domain separator for deriving the audit signing key from the cluster's secret.
 const SIGNING_CONTEXT: &[u8] = b"proffer audit trail v1";
 
 record! {
-    /// One change.
+    /// One change in the audit trail.
     pub struct AuditEntry {
-        /// From 1, without gaps.
+        /// The entry's sequence number, counted from 1 without gaps.
         pub number: u64 => "number",
-        /// The catalog revision that it made.
+        /// The catalog revision that the change created.
         pub revision: u64 => "revision",
         /// Time of the change.
         pub at: WrittenTime => "at",
-        /// Name of the API key, `jwt:` followed by a token's subject, or a part of the system.
+        /// The author: an API key's name, `jwt:` followed by a token's subject, or a part of the system.
         pub actor: String => "actor",
-        /// Id of the key.
+        /// The id of the author's API key.
         pub key_id: Option<String> => "keyId" = None,
         /// The action performed.
         pub action: Action => "action",
-        /// To what: the kind as paths call it.
+        /// The kind of the changed entity, as it appears in paths.
         pub kind: String => "kind",
-        /// Its id.
+        /// The id of the changed entity.
         pub id: String => "id",
-        /// Other entities that changed with it, as `kind/id`.
+        /// Other entities that the same change affected, as `kind/id`.
         pub also: Vec<String> => "also" = Vec::new(),
-        /// The members that are other ones now, as they were.
+        /// The previous values of the changed members.
         pub before: Value => "before" = Value::Null,
-        /// The same as they are.
+        /// The new values of the changed members.
         pub after: Value => "after" = Value::Null,
-        /// Hash of the entry before; zeros for the first.
+        /// The hash of the previous entry; zeros for the first entry.
         pub previous: Hex<32> => "previous",
-        /// SHA-256 of all of it, `previous` included.
+        /// The SHA-256 hash of this entry, including `previous`.
         pub hash: Hex<32> => "hash",
     }
 }
 
 record! {
-    /// The last entry, signed. Keep it to verify later that nothing before it was changed.
+    /// The signed hash of the newest audit entry. Keep it to verify later that no earlier entry was changed.
     pub struct SignedHead {
         /// The tenant that owns the audit trail.
         pub tenant: String => "tenant",
         /// Number of the last entry; 0 if there is none.
         pub number: u64 => "number",
-        /// Its hash.
+        /// The hash of the last entry.
         pub hash: Hex<32> => "hash",
         /// Time of signing.
         pub at: WrittenTime => "at",
         /// The cluster's ed25519 key.
         pub public_key: Hex<32> => "publicKey",
-        /// Its signature of the members above, a line each.
+        /// The cluster's signature of `tenant`, `number`, `hash` and `at`, each on its own line.
         pub signature: Hex<64> => "signature",
     }
 }
 
 record! {
-    /// Some entries, oldest first.
+    /// A page of the audit trail.
     pub struct AuditPage {
-        /// The entries.
+        /// The page's entries, oldest first.
         pub items: Vec<AuditEntry> => "items",
         /// Cursor of the next page; null on the last page.
         pub next_cursor: Option<String> => "nextCursor" = None,
@@ -180,18 +180,18 @@ impl AuditEntry {
 /// The unbroken part of a trail that was verified.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Verified {
-    /// Number of its first entry.
+    /// The number of the first verified entry.
     pub first: u64,
-    /// Number of its last.
+    /// The number of the last verified entry.
     pub last: u64,
-    /// Hash of that.
+    /// The hash of the last verified entry.
     pub hash: Hex<32>,
 }
 
-/// Verifies an export, an entry a line: that each is what was sealed, and that none is missing between the first and the last.
+/// Verifies an exported audit trail, one entry per line: no entry is altered, and none is missing in between.
 ///
 /// # Errors
-/// Number of the first line at which that is not so, from 1, and why.
+/// The number of the first bad line, counted from 1, and the reason.
 pub fn verify<'a>(lines: impl Iterator<Item = &'a [u8]>) -> Result<Option<Verified>, (usize, String)> {
     let mut verified: Option<Verified> = None;
     for (line, number) in lines.zip(1..) {
@@ -216,7 +216,7 @@ pub fn verify<'a>(lines: impl Iterator<Item = &'a [u8]>) -> Result<Option<Verifi
     Ok(verified)
 }
 
-/// Signs heads: the same key on every node of a cluster.
+/// Signs the heads of audit trails. Every node of a cluster has the same key.
 pub struct HeadSigner(SigningKey);
 
 impl HeadSigner {
@@ -226,7 +226,7 @@ impl HeadSigner {
         HeadSigner(SigningKey::from_bytes(&mac.chain_update(SIGNING_CONTEXT).finalize().into_bytes().into()))
     }
 
-    /// The head of a tenant's trail as it is `at` this time.
+    /// Returns the signed head of a tenant's audit trail, with `at` as the time of signing.
     pub fn sign(&self, tenant: &TenantId, (number, hash): (u64, [u8; 32]), at: Timestamp) -> SignedHead {
         let public_key = Hex(self.0.verifying_key().to_bytes());
         let (hash, at) = (Hex(hash), WrittenTime(at));
@@ -242,7 +242,7 @@ impl SignedHead {
         format!("{tenant}\n{number}\n{hash}\n{}\n", iso(at.0))
     }
 
-    /// Returns true if the holder of its key signed it.
+    /// Returns true if the signature is valid for the head's own public key.
     pub fn is_genuine(&self) -> bool {
         let signature = Signature::from_bytes(&self.signature.0);
         let key = VerifyingKey::from_bytes(&self.public_key.0);

@@ -7,7 +7,7 @@ use serde::Serialize;
 use crate::wire::field::Name;
 
 record! {
-    /// Decisions for many customers.
+    /// A request to decide for many customers.
     pub struct BatchDecisions {
         /// Selects the customers in this segment. If omitted, all customers.
         pub segment: Option<Name> => "segment" = None,
@@ -15,42 +15,42 @@ record! {
         pub include_visitors: bool => "includeVisitors" = false,
         /// The request to make for each customer: the body of `recommend` or `decisions` without `customerId`.
         pub request: Value => "request",
-        /// Take and record nothing.
+        /// Simulates the decisions: nothing is reserved or recorded.
         pub dry_run: bool => "dryRun" = false,
     }
 }
 
-/// Lines that are about the whole batch.
+/// A status line in the response stream of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, schemars::JsonSchema, Serialize)]
 #[serde(tag = "type", rename_all = "camelCase", rename_all_fields = "camelCase")]
 pub enum Word<'a> {
-    /// The first.
+    /// The first line of a batch.
     Begin {
-        /// As an `Idempotency-Key` it makes a repetition give the same answers and take nothing again.
+        /// The batch's id. Send it as `Idempotency-Key` to repeat the batch without reserving anything twice.
         batch_id: &'a str,
     },
-    /// One now and then.
+    /// A periodic progress report.
     Progress {
         /// Number of customers processed.
         profiles: u64,
-        /// For how many of them it was decided.
+        /// Number of customers who got a decision so far.
         decided: u64,
-        /// For how many not.
+        /// Number of customers whose decision failed so far.
         failed: u64,
         /// Fraction of all shards processed, from 0 to 1.
         share: f64,
     },
-    /// The last one, when everybody was answered for.
+    /// The last line of a complete batch.
     Done {
-        /// See above.
+        /// Total number of customers processed.
         profiles: u64,
-        /// See above.
+        /// Total number of customers who got a decision.
         decided: u64,
-        /// See above.
+        /// Total number of customers whose decision failed.
         failed: u64,
         /// Elapsed time in seconds.
         seconds: f64,
-        /// Customers a second.
+        /// Average number of customers processed per second.
         profiles_per_second: f64,
     },
 }

@@ -12,23 +12,23 @@ use crate::wire::value::Json;
 /// One test of the rule, filter, guardrail or policy that removed an offer.
 #[derive(Debug, schemars::JsonSchema, serde::Serialize)]
 pub struct Compared<'a> {
-    /// The test: `customer.age gte 18`.
+    /// The tested condition, such as `customer.age gte 18`.
     condition: String,
-    /// Its result; null is unknown.
+    /// The condition's result; null means unknown.
     result: Option<bool>,
-    /// The values that it read.
+    /// The values that the condition read.
     inputs: Vec<ComparedInput<'a>>,
-    /// All of this in a sentence.
+    /// The condition, its inputs and its result in one sentence.
     pub detail: String,
 }
 
 #[derive(Debug, schemars::JsonSchema, serde::Serialize)]
 struct ComparedInput<'a> {
     name: String,
-    /// One of text, date, number, boolean, list, object, missing.
+    /// The value's type: text, date, number, boolean, list, object or missing.
     #[serde(rename = "type")]
     of_type: &'static str,
-    /// Left out if it is large.
+    /// The value that was read. Omitted if it is large.
     #[serde(skip_serializing_if = "Option::is_none")]
     value: Option<Json<'a>>,
 }

@@ -11,7 +11,7 @@ use proffer_engine::time::Timestamp;
 pub struct Erasures {
     /// Identifies the key of the hashes. A restored cluster keeps it.
     pub key_id: String,
-    /// The time of the list. Later erasures are not in it.
+    /// The time at which the list was made. It lacks later erasures.
     pub listed_at: String,
     items: Vec<ErasedCustomer>,
 }

@@ -12,19 +12,20 @@ record! {
         pub customer_id: Customer => "customerId",
         /// The event type: a name that metrics match on.
         pub event_type: Name => "type",
-        /// Its number: money, minutes, items. With an `orderId`, a negative value refunds that order.
+        /// The event's amount, such as money, minutes or items. With an `orderId`, a negative value refunds that order.
         pub value: Option<f64> => "value" = None,
-        /// The offer it is about, by id or exact name.
+        /// The offer that the event is about, by id or exact name.
         pub offer_id: Option<Name> => "offerId" = None,
-        /// The channel it happened on, by name.
+        /// The event's channel, by name.
         pub channel: Option<Name> => "channel" = None,
-        /// The channel, by id or exact name.
+        /// The event's channel, by id or exact name.
         pub channel_id: Option<Name> => "channelId" = None,
-        /// More about it, for filters and groups.
+        /// Properties of the event, by which metrics can filter and group.
         pub properties: Facts => "properties" = Facts::default(),
-        /// Counts once under this key; the header `Idempotency-Key` says the same.
+        /// A key under which the event counts only once. The `Idempotency-Key` header is an alternative.
         pub idempotency_key: Option<Name> => "idempotencyKey" = None,
-        /// The order that this reports. It counts once in each experiment and metric, however often it is reported.
+        /// The id of the reported order. An order counts once in each experiment and metric, however often it is
+        /// reported.
         pub order_id: Option<Name> => "orderId" = None,
         /// Identifies a refund of the order, so that the refund counts once. Without a value, it cancels the rest of the order.
         pub refund_id: Option<Name> => "refundId" = None,

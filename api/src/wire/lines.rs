@@ -10,20 +10,20 @@ use crate::wire::value;
 /// A line that is a JSON object.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Line {
-    /// From 1.
+    /// The line number, counted from 1.
     pub number: usize,
     /// The content of the line.
     pub value: Value,
 }
 
 impl Line {
-    /// Its members.
+    /// Returns the members of the line's object.
     pub fn members(&self) -> &Members {
         self.value.as_map().expect("lines are objects")
     }
 }
 
-/// Bad lines found so far.
+/// Collects the invalid lines of a bulk body.
 #[derive(Debug, Default)]
 pub struct BadLines {
     kind: Option<String>,
@@ -37,7 +37,7 @@ impl BadLines {
         self.kind = Some(kind.to_owned());
     }
 
-    /// Adds a line with what is wrong with it.
+    /// Records an invalid line with its faults.
     pub fn add(&mut self, line: usize, faults: Vec<Fault>) {
         self.count += 1;
         if self.listed.len() < BAD_LINES_MAX {
@@ -57,13 +57,13 @@ impl BadLines {
         None
     }
 
-    /// Returns the lines to be listed.
+    /// Returns the invalid lines that an error response lists.
     pub fn into_listed(mut self) -> Vec<BadLine> {
         self.listed.sort_by(|a, b| (&a.kind, a.line).cmp(&(&b.kind, b.line)));
         self.listed
     }
 
-    /// Fine if no line is bad.
+    /// Succeeds if no invalid line was recorded.
     ///
     /// # Errors
     /// [`Problem::InvalidLines`].

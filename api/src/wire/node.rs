@@ -12,12 +12,12 @@ use proffer_engine::value::Value;
 use crate::limits::NODE_NAMES_KEPT;
 use crate::wire::value::looks_like;
 
-/// A node as clients write it: `n3`.
+/// The name of a node in the API, such as `n3`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct NodeName(pub u64);
 
 impl NodeName {
-    /// Reads a name.
+    /// Parses a node name such as `n3`.
     pub fn parse(text: &str) -> Option<NodeName> {
         let number = text.strip_prefix('n')?;
         let is_plain = !number.starts_with('0') && number.bytes().all(|digit| digit.is_ascii_digit());
@@ -69,7 +69,7 @@ impl Field for NodeName {
     }
 }
 
-/// The fault of a text that is no node's name.
+/// The error message for an invalid node name.
 pub(crate) const NO_NODE: &str = "must be a node's id, like n3";
 
 #[cfg(test)]

@@ -13,11 +13,11 @@ use crate::wire::profile::OptOutScope;
 pub struct ExportedLine {
     /// The id of a customer, a visitor or an alias.
     pub(crate) customer_id: String,
-    /// `all`, `channel`, `category` or `offer`.
+    /// The opt-out's scope: `all`, `channel`, `category` or `offer`.
     pub(crate) scope: String,
     /// The id of the channel, category or offer.
     pub(crate) id: Option<String>,
-    /// The tenant.
+    /// The tenant that the opt-out was exported from.
     pub(crate) exported_from: String,
     /// The time of the export.
     pub(crate) exported_at: String,

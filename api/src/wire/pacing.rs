@@ -7,10 +7,10 @@ use proffer_engine::profile::command::decision::PacedScore;
 
 use crate::wire::value::{Number, about, round_score};
 
-/// A worth has no more decimals than this.
+/// Maximum number of decimals shown for the worth of a budget unit.
 const DECIMALS_MAX: usize = 10;
 
-/// The score that ranks is `before − unitWorth`.
+/// The effect of pacing on an offer's score. The offer is ranked by `before − unitWorth`.
 #[derive(Debug, schemars::JsonSchema, serde::Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct PacingEntry<'a> {
@@ -20,12 +20,12 @@ pub struct PacingEntry<'a> {
     before: Number,
     /// The worth of one unit of each paced cap, together. Null while the budget is too far ahead of its plan.
     unit_worth: Option<Number>,
-    /// The same in one sentence.
+    /// The effect of pacing in one sentence.
     pub summary: String,
 }
 
 impl<'a> PacingEntry<'a> {
-    /// Puts the numbers of one offer into words.
+    /// Describes the effect of pacing on one offer.
     pub fn new(catalog: &'a TenantCatalog, offer: OfferKey, paced: PacedScore) -> Self {
         let (before, worth) = (paced.before, (paced.unit_worth != Worth::HELD).then(|| paced.unit_worth.score()));
         PacingEntry {
@@ -40,7 +40,7 @@ impl<'a> PacingEntry<'a> {
     }
 }
 
-/// Writes three numbers with equal decimals, and so many that the subtraction reads right.
+/// Formats the three numbers of a subtraction with enough decimals that the printed result is correct.
 fn subtraction(before: f64, worth: f64) -> String {
     let least = if before.max(worth) < 10.0 { 2 } else { 0 };
     let shown = |number: f64, decimals: usize| format!("{number:.decimals$}").parse().unwrap_or(number);

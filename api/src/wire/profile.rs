@@ -1,25 +1,25 @@
-//! Profiles: what is put and what is read.
+//! Request bodies for profiles, opt-outs and customer tokens.
 
 use proffer_engine::{choice, record};
 
 use crate::wire::field::{Customer, Name, NamedValues, Names};
 
 record! {
-    /// Replaces the parts that are given; null empties them.
+    /// The parts of a profile to replace. An omitted part stays unchanged, and null empties a part.
     pub struct PutProfile {
-        /// `customer.*`.
+        /// The customer's attributes, which rules read as `customer.*`.
         pub attributes: Option<NamedValues> => "attributes" = None,
-        /// Segments.
+        /// The segments that the customer belongs to.
         pub segments: Option<Names> => "segments" = None,
-        /// May repeat the path's.
+        /// Optional. If given, it must equal the customer id in the path.
         pub customer_id: Option<Customer> => "customerId" = None,
     }
 }
 
 record! {
-    /// Adds a profile to another.
+    /// A request to merge another profile into this one.
     pub struct MergeProfile {
-        /// The id that the customer went by before.
+        /// The id of the profile to merge in, such as a visitor's id before sign-in.
         pub from: Customer => "from",
     }
 }
@@ -35,21 +35,21 @@ record! {
         pub add_segments: Names => "addSegments" = Names::default(),
         /// Segments to remove.
         pub remove_segments: Names => "removeSegments" = Names::default(),
-        /// May repeat the path's.
+        /// Optional. If given, it must equal the customer id in the path.
         pub customer_id: Option<Customer> => "customerId" = None,
     }
 }
 
 choice! {
-    /// The reach of an opt-out.
+    /// The scope of an opt-out.
     pub enum OptOutScope {
-        /// Everything.
+        /// Opts out of all offers on all channels.
         All => "all",
-        /// One channel.
+        /// Opts out of one channel.
         Channel => "channel",
-        /// The offers of one category.
+        /// Opts out of the offers of one category.
         Category => "category",
-        /// One offer.
+        /// Opts out of one offer.
         Offer => "offer",
     }
 }
@@ -57,7 +57,7 @@ choice! {
 record! {
     /// One opt-out: `{"scope": "channel", "id": "email"}`.
     pub struct Preference {
-        /// Its reach.
+        /// The scope of the opt-out.
         pub scope: OptOutScope => "scope",
         /// The channel, category or offer, by id or name.
         pub id: Option<Name> => "id" = None,
@@ -67,7 +67,7 @@ record! {
 record! {
     /// All opt-outs of a customer.
     pub struct PutPreferences {
-        /// They replace those that are stored.
+        /// The opt-outs that replace the stored ones.
         pub opt_outs: Vec<Preference> => "optOuts",
     }
 }
@@ -85,9 +85,9 @@ record! {
 record! {
     /// One line of an import of opt-outs.
     pub struct OptOutLine {
-        /// The customer.
+        /// The id of the customer who opted out.
         pub customer_id: Customer => "customerId",
-        /// Its reach.
+        /// The scope of the opt-out.
         pub scope: OptOutScope => "scope" = OptOutScope::All,
         /// The channel, category or offer, by id or name.
         pub id: Option<Name> => "id" = None,

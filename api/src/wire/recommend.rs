@@ -11,7 +11,7 @@ use proffer_engine::value::Value;
 use crate::wire::field::{Customer, Facts, Limit, Name, NamedValues, Names};
 
 record! {
-    /// A channel's decision request. All three routes share this shape; each route checks which slots it accepts.
+    /// A decision request. `recommend` accepts placements as slots, `decisions` activities, and `simulate` either.
     pub struct Recommend {
         /// The customer to decide for.
         pub customer_id: Customer => "customerId",
@@ -19,21 +19,21 @@ record! {
         pub channel: Option<Name> => "channel" = None,
         /// The channel, by id.
         pub channel_id: Option<Name> => "channelId" = None,
-        /// One slot.
+        /// A single placement to fill.
         pub placement: Option<PlacementSlot> => "placement" = None,
-        /// Slots in answer order.
+        /// The placements to fill, in the order of the response.
         pub placements: Vec<PlacementSlot> => "placements" = Vec::new(),
-        /// Slots in answer order.
+        /// The activities to fill, in the order of the response.
         pub activities: Vec<ActivitySlot> => "activities" = Vec::new(),
-        /// Flow to decide by.
+        /// Key of the decision flow to use.
         pub decision_flow_key: Option<Name> => "decisionFlowKey" = None,
-        /// Most propositions in the answer.
+        /// Maximum number of offers in the response.
         pub limit: Option<Limit> => "limit" = None,
-        /// `attributes.*`.
+        /// Values of this request, which rules read as `attributes.*`.
         pub attributes: Facts => "attributes" = Facts::default(),
-        /// `context.*`.
+        /// The context of this request, which rules read as `context.*`.
         pub context: Facts => "context" = Facts::default(),
-        /// United with the profile's.
+        /// Segments that apply to this request in addition to those of the profile.
         pub segments: Names => "segments" = Names::default(),
         /// Offers not to propose, by id or exact name.
         pub exclude_offers: Names => "excludeOffers" = Names::default(),
@@ -41,15 +41,15 @@ record! {
         pub exclude_creatives: Names => "excludeCreatives" = Names::default(),
         /// The channel's session; becomes `context.sessionId`.
         pub session_id: Option<Name> => "sessionId" = None,
-        /// Becomes `context.locale`.
+        /// The customer's locale, which rules read as `context.locale`.
         pub locale: Option<Name> => "locale" = None,
-        /// Becomes `context.currency`.
+        /// The customer's currency, which rules read as `context.currency`.
         pub currency: Option<Name> => "currency" = None,
-        /// One offer may fill several slots.
+        /// Allows one offer to fill several slots.
         pub allow_duplicates: bool => "allowDuplicates" = false,
         /// Controls how slots share offers. If null, the flow's setting applies.
         pub arbitration: Option<Arbitration> => "arbitration" = None,
-        /// An earlier `recommendationId` whose unshown units are given back.
+        /// The `recommendationId` of an earlier decision. The units that it reserved for unshown offers are released.
         pub supersedes: Option<String> => "supersedes" = None,
         /// Names one page view or visit. For 30 minutes, no two calls of a customer with this key get the same offer.
         pub page_key: Option<Name> => "pageKey" = None,
@@ -57,11 +57,11 @@ record! {
         pub at: Option<Name> => "at" = None,
         /// For `simulate` only: decide as if the profile had these attributes. Null removes one. The stored profile does not change.
         pub assume: NamedValues => "assume" = NamedValues::default(),
-        /// Say why.
+        /// Adds the reason why each removed offer was left out.
         pub explain: bool => "explain" = false,
-        /// Say more of the slots.
+        /// Adds a funnel for each slot: the number of offers left after each stage.
         pub debug: bool => "debug" = false,
-        /// Keep a trace.
+        /// Adds a trace, with which the decision can be replayed.
         pub trace: bool => "trace" = false,
     }
 }
@@ -76,18 +76,18 @@ impl Recommend {
 /// A slot named by a placement: `"hero"` or `{"placement": "hero", "limit": 2}`.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct PlacementSlot {
-    /// Key or id.
+    /// The placement's key or id.
     pub name: Name,
-    /// Most propositions in it; 1 unless given.
+    /// Maximum number of offers in the slot. Defaults to 1.
     pub limit: Option<Limit>,
 }
 
 /// A slot named by an activity: `"hero"` or `{"activity": "hero", "limit": 2}`.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct ActivitySlot {
-    /// Key or id.
+    /// The activity's key or id.
     pub name: Name,
-    /// Most propositions in it; 1 unless given.
+    /// Maximum number of offers in the slot. Defaults to 1.
     pub limit: Option<Limit>,
 }
 

@@ -1,4 +1,4 @@
-//! Names of a request turned into keys of the catalog, every unknown one reported.
+//! Resolves the names in a request to catalog keys, and reports every unknown name.
 
 use std::sync::Arc;
 
@@ -20,18 +20,18 @@ use crate::wire::recommend::Recommend;
 /// The kinds of slots that a route accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Slots {
-    /// `placement` and `placements`.
+    /// The route accepts `placement` and `placements`.
     Placements,
-    /// `activities`, at least one.
+    /// The route requires at least one entry in `activities`.
     Activities,
-    /// Either.
+    /// The route accepts placements or activities.
     Any,
 }
 
-/// The request that `body` asks for under `view`.
+/// Converts `body` to the engine's decision request, with names resolved under `view`.
 ///
 /// # Errors
-/// [`Problem::Invalid`] with every unknown name, every slot the route does not take, every limit broken.
+/// [`Problem::Invalid`] with every unknown name, unsupported slot and exceeded limit.
 pub fn resolve(body: &Recommend, slots: Slots, view: &TenantView) -> Result<Request, Problem> {
     let mut faults = Faults::new();
     let request = Resolver { catalog: &view.catalog, faults: &mut faults }.request(body, slots, view);
@@ -67,7 +67,7 @@ pub fn id_of(catalog: &TenantCatalog, kind: EntityKind, reference: &str) -> Resu
     }
 }
 
-/// The channel that a body names, by name, by id or both.
+/// Resolves the channel that a body names by name, by id or both.
 pub fn channel(
     catalog: &TenantCatalog,
     name: Option<&Name>,
@@ -85,7 +85,7 @@ pub fn channel(
     }
 }
 
-/// The thing that `member` of a body names by id or exact name.
+/// Resolves the entity that `member` of a body names by id or exact name.
 pub fn find<K: TableKey, T>(
     table: &Table<K, T>,
     member: &str,
@@ -188,7 +188,7 @@ impl Resolver<'_> {
         targets
     }
 
-    /// The checks of a whole answer's size.
+    /// Checks that the requested slots and limits fit into one response.
     fn check_size(&mut self, targets: &[SlotRequest], limit: Option<Limit>) {
         let member = match targets.first().map(|slot| slot.target) {
             Some(SlotTarget::Activity(_)) => "activities",
@@ -221,7 +221,8 @@ impl Resolver<'_> {
         self.catalog.placement(channel?, &name.0).map(|placement| placement.key)
     }
 
-    /// By key or id in the request's channel; without one by id, or by a key that only one channel has.
+    /// Resolves a placement by key or id in the request's channel. Without a channel, a key must be unique in the
+    /// tenant.
     fn placement(&mut self, name: &Name, channel: Option<ChannelKey>) -> Option<PlacementKey> {
         if let Some(found) = self.known_placement(name, channel) {
             return Some(found);
@@ -284,7 +285,7 @@ fn slot_request(target: SlotTarget, limit: Option<Limit>) -> SlotRequest {
     SlotRequest { target, limit: limit.map_or(1, |limit| limit.0) }
 }
 
-/// `context.*`: what the body says of itself steps in where the channel gave no such value.
+/// Returns the values of `context.*`. The body's `sessionId`, `locale` and `currency` fill in missing ones.
 fn context(body: &Recommend) -> Vec<(Arc<str>, Value)> {
     let mut context = body.context.0.clone();
     for (name, value) in [("sessionId", &body.session_id), ("locale", &body.locale), ("currency", &body.currency)] {

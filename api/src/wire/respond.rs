@@ -11,7 +11,7 @@ record! {
     pub struct Respond {
         /// The customer who responded.
         pub customer_id: Customer => "customerId",
-        /// The decision that proposed it.
+        /// The id of the decision that proposed the offer.
         pub recommendation_id: Option<String> => "recommendationId" = None,
         /// Rank of the proposition in that decision, from 1.
         pub rank: Option<u16> => "rank" = None,
@@ -19,27 +19,28 @@ record! {
         pub offer_id: Option<Name> => "offerId" = None,
         /// The creative, by id or exact name.
         pub creative_id: Option<Name> => "creativeId" = None,
-        /// Outcome key.
+        /// The key of the outcome, such as `impression`, `click` or `conversion`.
         pub outcome: Name => "outcome",
-        /// Counts once under this key; the header `Idempotency-Key` says the same.
+        /// A key under which the outcome counts only once. The `Idempotency-Key` header is an alternative.
         pub idempotency_key: Option<Name> => "idempotencyKey" = None,
         /// Money or value of a conversion. A negative value refunds the order `orderId`.
         pub conversion_value: Option<f64> => "conversionValue" = None,
-        /// The order that this reports. It counts once in each experiment and metric, however often it is reported.
+        /// The id of the reported order. An order counts once in each experiment and metric, however often it is
+        /// reported.
         pub order_id: Option<Name> => "orderId" = None,
         /// Identifies a refund of the order, so that the refund counts once. Without a value, it cancels the rest of the order.
         pub refund_id: Option<Name> => "refundId" = None,
         /// The currency of the value, such as `JPY`. The default is the tenant's reporting currency, or for a refund the order's currency.
         pub currency: Option<Currency> => "currency" = None,
-        /// Time of the outcome. It is only stored.
+        /// The client's time of the outcome. It is stored, but counts and windows use the time of arrival.
         pub timestamp: Option<String> => "timestamp" = None,
-        /// Free details; `scope` of an opt-out.
+        /// Free-form details of the outcome. For an opt-out, `scope` sets what the customer opts out of.
         pub outcome_details: Option<Value> => "outcomeDetails" = None,
     }
 }
 
 record! {
-    /// Units to give back.
+    /// A request to release the cap units that a decision reserved.
     pub struct Release {
         /// The customer of the decision.
         pub customer_id: Customer => "customerId",

@@ -1,5 +1,5 @@
-//! JSON ↔ [`Value`]: the reader refuses what a value cannot hold (numbers beyond f64, whole ones that would lose digits, members named
-//! twice, nesting beyond the limit) with line and column; the writer prints whole numbers without a fraction.
+//! Converts between JSON and [`Value`]. The reader refuses, with line and column, numbers that an `f64` cannot hold,
+//! duplicate members and too deep nesting. The writer prints whole numbers without a fraction.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -61,7 +61,7 @@ fn malformed(error: &serde_json::Error) -> Problem {
     Problem::Malformed { line, column, message: message.to_owned() }
 }
 
-/// Reads a value with so many levels of lists and objects left.
+/// Deserializes a JSON value within a remaining nesting depth.
 #[derive(Clone, Copy)]
 struct Nested {
     left: usize,
@@ -138,7 +138,8 @@ impl<'de> Visitor<'de> for Nested {
     }
 }
 
-/// A whole number, if an f64 is that number: an account's 17 digits must not become another account's.
+/// Converts an integer to an `f64` only if that is exact. Rounding a 17-digit account number would name another
+/// account.
 fn whole<E: serde::de::Error>(number: i128) -> Result<Value, E> {
     let held = number as f64;
     if held as i128 == number {
@@ -170,11 +171,11 @@ impl Visitor<'_> for Name {
     }
 }
 
-/// Writes a [`Value`] as JSON, numbers as they are.
+/// Serializes a [`Value`] as JSON, without rounding its numbers.
 #[derive(Clone, Copy, Debug)]
 pub struct Json<'a>(pub &'a Value);
 
-/// Says how types look that write themselves.
+/// Implements `JsonSchema` for types with a hand-written `Serialize`.
 macro_rules! looks_like {
     ($($ty:ty => $schema:tt),+ $(,)?) => {$(
         impl schemars::JsonSchema for $ty {
@@ -249,7 +250,7 @@ fn write<S: Serializer>(value: &Value, rounded: fn(f64) -> f64, serializer: S) -
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Number(pub f64);
 
-/// Whole numbers up to here are exact in an `f64` and print as integers.
+/// The largest whole number up to which an `f64` is exact. Numbers up to it print as integers.
 const WHOLE_MAX: f64 = 9_007_199_254_740_992.0;
 
 impl Serialize for Number {
@@ -263,7 +264,7 @@ impl Serialize for Number {
     }
 }
 
-/// `score` at 6 decimals, halves away from zero.
+/// Rounds `score` to 6 decimals, with halves away from zero.
 pub fn round_score(score: f64) -> f64 {
     let scaled = score * 1e6;
     if scaled.abs() < WHOLE_MAX { scaled.round() / 1e6 } else { score }

@@ -1,4 +1,4 @@
-//! `/api-keys`: who is let in (docs/adr/0027). A key is told once, by the call that makes it.
+//! `/api-keys`: creates, rotates and revokes API keys (docs/adr/0027). A secret is returned only when it is issued.
 
 use std::sync::Arc;
 
@@ -20,19 +20,19 @@ use crate::problem::Problem;
 use crate::response::{at_revision, json, no_content};
 
 record! {
-    /// Body of a new key.
+    /// A request to create an API key.
     pub struct Create {
         /// Name of the key, as shown in lists.
         pub name: String => "name",
         /// Roles granted to the key.
         pub roles: Vec<Role> => "roles",
-        /// The first instant at which it lets nobody in.
+        /// Expiry time of the key.
         pub expires_at: Option<Moment> => "expiresAt" = None,
     }
 }
 
 record! {
-    /// Body of `rotate`.
+    /// A request to give an API key a new secret.
     pub struct Rotate {
         /// Number of seconds for which the previous secrets remain valid.
         pub overlap_seconds: u32 => "overlapSeconds" = 86_400,
@@ -41,7 +41,7 @@ record! {
     }
 }
 
-/// A key as lists show it.
+/// An API key, without its secret.
 #[derive(schemars::JsonSchema, serde::Serialize)]
 #[schemars(rename = "ApiKey")]
 #[serde(rename_all = "camelCase")]
@@ -53,7 +53,7 @@ pub(super) struct Listed<'a> {
     /// Time when the key's newest secret was created.
     rotated_at: String,
     expires_at: Option<String>,
-    /// Until when any of the secrets before works.
+    /// The time at which the last of the key's earlier secrets expires.
     earlier_until: Option<String>,
 }
 
@@ -77,7 +77,7 @@ pub(super) struct List<'a> {
     items: Vec<Listed<'a>>,
 }
 
-/// The one answer that holds a whole key.
+/// An API key with its secret. The secret cannot be retrieved again.
 #[derive(schemars::JsonSchema, serde::Serialize)]
 pub(super) struct IssuedKey<'a> {
     id: &'a str,
@@ -105,7 +105,7 @@ pub async fn create(ctx: Arc<RequestContext>) -> HandlerResult {
     create_for(&ctx, ctx.tenant(), Role::ALL).await
 }
 
-/// Makes a key of a tenant, with some of these roles.
+/// Creates an API key for `tenant`. The request may ask only for the given roles.
 pub async fn create_for(ctx: &RequestContext, tenant: &TenantId, allowed: &[Role]) -> HandlerResult {
     let body: Create = typed(&ctx.json()?)?;
     check_rights(ctx, &body.roles)?;
@@ -132,7 +132,7 @@ pub async fn create_for(ctx: &RequestContext, tenant: &TenantId, allowed: &[Role
     Ok(tell(StatusCode::CREATED, &key, changed.revision))
 }
 
-/// `POST /api/v1/api-keys/{id}/rotate`: another secret, and an end to those before.
+/// `POST /api/v1/api-keys/{id}/rotate`: issues a new secret, and lets the earlier ones expire.
 pub async fn rotate(ctx: Arc<RequestContext>) -> HandlerResult {
     let body = if ctx.body.is_empty() { Value::Map(Arc::default()) } else { ctx.json()? };
     let body: Rotate = typed(&body)?;
@@ -151,7 +151,7 @@ pub async fn rotate(ctx: Arc<RequestContext>) -> HandlerResult {
     Ok(tell(StatusCode::OK, &key, changed.revision))
 }
 
-/// `DELETE /api/v1/api-keys/{id}`: answered when it lets nobody in any more, at any node.
+/// `DELETE /api/v1/api-keys/{id}`: responds once no node accepts the key any more.
 pub async fn revoke(ctx: Arc<RequestContext>) -> HandlerResult {
     let op = Op::RevokeApiKey { id: changeable(&ctx)? };
     let changed = ctx.handle().change(ctx.command(op), ctx.deadline).await?;
@@ -164,13 +164,13 @@ pub(super) fn authored(ctx: &RequestContext, tenant: &TenantId) -> Result<Arc<Te
     ctx.handle().authored(tenant).ok_or_else(|| Problem::not_found(format!("tenant {tenant}")))
 }
 
-/// The key that the path names.
+/// Returns the API key that the path names.
 fn known<'a>(ctx: &RequestContext, catalog: &'a TenantCatalog) -> Result<&'a ApiKey, Problem> {
     let id = ctx.param("id");
     catalog.api_key(id).ok_or_else(|| Problem::not_found(format!("API key {id:?}")))
 }
 
-/// The same for who wants to change it.
+/// Returns the API key that the path names, if the caller may change it.
 fn changeable(ctx: &RequestContext) -> Result<String, Problem> {
     let catalog = authored(ctx, ctx.tenant())?;
     let key = known(ctx, &catalog)?;
@@ -178,7 +178,7 @@ fn changeable(ctx: &RequestContext) -> Result<String, Problem> {
     Ok(key.id.clone())
 }
 
-/// Operators have power over all tenants: who is one is not for the administrators of a tenant to say.
+/// Checks that the caller may manage a key with these roles. A tenant's admin must not create or change operators.
 fn check_rights(ctx: &RequestContext, roles: &[Role]) -> Result<(), Problem> {
     if allows(MONITOR, roles) && !ctx.identity.roles.contains(&Role::Operator) {
         return Err(Problem::Forbidden(

@@ -1,4 +1,4 @@
-//! `GET /audit`: who changed what of the tenant, when, and what it was before.
+//! `GET /audit`: the trail of changes to a tenant's catalog, with their authors and previous values.
 
 use std::sync::Arc;
 

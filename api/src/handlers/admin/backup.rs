@@ -14,7 +14,7 @@ use crate::handlers::lines::{Lines, stream_as};
 use crate::response::json;
 use crate::wire::erasures::Erasures;
 
-/// `GET /cluster/backup`. It is whole if it ends as it says: `proffer backup verify` tells.
+/// `GET /cluster/backup`: streams the backup. `proffer backup verify` checks that the file is complete.
 pub async fn take(ctx: Arc<RequestContext>) -> HandlerResult {
     let place = ctx.app.fairness.admit_backup()?;
     let backup = ctx.handle().back_up().await?;

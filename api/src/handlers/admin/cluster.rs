@@ -1,4 +1,4 @@
-//! `/cluster/…`: nodes, groups, and what operators do to them.
+//! `/cluster/…`: the state of nodes and Raft groups, and the operations on them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use crate::wire::node::{NO_NODE, NodeName};
 #[serde(rename_all = "camelCase")]
 pub(super) struct Status {
     cluster: String,
-    /// The node that says all this.
+    /// The node that produced this response.
     node: NodeName,
     is_ready: bool,
     reasons: Vec<String>,
@@ -83,7 +83,7 @@ struct Shard {
     term: u64,
     voters: Vec<NodeName>,
     learners: Vec<NodeName>,
-    /// Voters that get a new replica in place of one that was given up.
+    /// Voting nodes whose abandoned replica is being replaced with a new one.
     renewing: Vec<NodeName>,
     /// The number of log entries that each replica lacks, by node; null for a replica that does not answer. Empty if the leader does not answer.
     lag: BTreeMap<String, Option<u64>>,
@@ -108,7 +108,7 @@ pub(super) enum ShardName {
     Meta(&'static str),
 }
 
-/// The catalog's group, as clients write it.
+/// The API's name for the Raft group that holds the catalog.
 pub const META: &str = "meta";
 
 #[derive(schemars::JsonSchema, serde::Serialize)]
@@ -193,15 +193,15 @@ pub(super) struct Done {
 }
 
 record! {
-    /// Body of `remove`.
+    /// Options for removing a node.
     pub struct Remove {
-        /// Shards may have fewer replicas than now.
+        /// Allows the removal even if shards then have fewer replicas.
         pub reduce_redundancy: bool => "reduceRedundancy" = false,
     }
 }
 
 record! {
-    /// Body of `recover`.
+    /// Options for recovering a shard.
     pub struct Recover {
         /// Accepts that data held only by the lost replicas may be lost.
         pub accept_loss: bool => "acceptLoss" = false,
@@ -209,7 +209,7 @@ record! {
 }
 
 record! {
-    /// Body of `transfer`.
+    /// A request to transfer a shard's leadership.
     pub struct Transfer {
         /// The node that should become leader.
         pub node: NodeName => "node",
@@ -243,7 +243,7 @@ pub async fn shards(ctx: Arc<RequestContext>) -> HandlerResult {
     Ok(json(StatusCode::OK, &Shards { shards, pending }))
 }
 
-/// `GET /cluster/locate?customerId=`: of the caller's tenant.
+/// `GET /cluster/locate?customerId=`: finds the shard of a customer of the caller's tenant.
 pub async fn locate(ctx: Arc<RequestContext>) -> HandlerResult {
     let customer_id = ctx.query.get("customerId");
     let customer_id = customer_id.ok_or_else(|| Problem::invalid("/query/customerId", "is required"))?;

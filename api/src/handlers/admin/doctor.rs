@@ -1,4 +1,4 @@
-//! `GET /cluster/doctor`: whether the cluster is well.
+//! `GET /cluster/doctor`: a health check of the whole cluster.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ pub(super) struct Diagnosis {
     /// The problems found, one sentence each.
     findings: Vec<String>,
     nodes: Vec<Node>,
-    /// Each with its replicas after one entry of its log.
+    /// The shards, each with the states of its replicas at one common log entry.
     shards: Vec<Shard>,
 }
 
@@ -28,7 +28,7 @@ pub(super) struct Diagnosis {
 struct Node {
     node: NodeName,
     answers: bool,
-    /// Milliseconds by which its clock is ahead of cluster time.
+    /// Milliseconds by which the node's clock is ahead of cluster time.
     clock_ahead_ms: Option<i64>,
     disk_free_bytes: Option<u64>,
 }
@@ -47,7 +47,7 @@ struct Replica {
     node: NodeName,
     /// Hash of the replica's entire state. Null if the replica did not reach the log entry in time.
     state_hash: Option<String>,
-    /// True if most hold something else.
+    /// True if the replica's state differs from that of most other replicas.
     deviates: bool,
 }
 
@@ -82,7 +82,7 @@ impl From<Comparison> for Shard {
     }
 }
 
-/// `GET /cluster/doctor`. One at a time is enough for anybody, and is what bulk requests are limited to: each node encodes all it holds.
+/// `GET /cluster/doctor`. It counts as a bulk request, because each node encodes all of its data for the check.
 pub async fn diagnose(ctx: Arc<RequestContext>) -> HandlerResult {
     let deadline = ctx.deadline.checked_sub(LAST_WORD).unwrap_or(ctx.deadline);
     let diagnosis = ctx.handle().diagnose(deadline).await;

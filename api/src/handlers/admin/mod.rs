@@ -19,7 +19,7 @@ use crate::response::schema_of;
 use crate::wire::audit::{AuditPage, SignedHead};
 use crate::wire::erasures::Erasures;
 
-/// Adds the probes.
+/// Adds the liveness and readiness probes.
 pub(crate) fn probe_routes(routes: Routes) -> Routes {
     let open = |path| route("GET", path, Access::Open);
     routes

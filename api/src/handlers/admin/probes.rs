@@ -21,7 +21,7 @@ pub(super) struct Health {
 
 #[derive(schemars::JsonSchema, serde::Serialize)]
 #[serde(rename_all = "camelCase")]
-/// With `?verbose`.
+/// Details of the node's readiness. Returned with `?verbose`.
 pub struct Details {
     reasons: Vec<String>,
     remarks: Vec<String>,
@@ -45,17 +45,17 @@ pub fn health(code: StatusCode, status: &'static str, details: Option<Details>) 
     json(code, &Health { status, details })
 }
 
-/// The process answers.
+/// Builds the response of a successful liveness probe.
 pub fn alive() -> Response {
     health(StatusCode::OK, "live", None)
 }
 
-/// The process answers.
+/// `GET /livez`: always 200.
 pub async fn live(_: Arc<App>, _: QueryParams) -> Result<Response, Problem> {
     Ok(alive())
 }
 
-/// The node decides: 200, else 503. `?verbose` says why not.
+/// `GET /readyz`: 200 if the node can decide, else 503. `?verbose` adds the reasons.
 pub async fn ready(app: Arc<App>, query: QueryParams) -> Result<Response, Problem> {
     let status = app.handle.status();
     let (code, word) = match status.ready {

@@ -68,7 +68,7 @@ struct Usage {
 #[derive(schemars::JsonSchema, serde::Serialize)]
 struct UsedTable {
     table: &'static str,
-    /// For a table that shards divide: the use of the fullest shard, times the number of shards.
+    /// The amount in use. For a sharded table, it is the use of the fullest shard times the number of shards.
     used: u64,
     limit: u64,
 }

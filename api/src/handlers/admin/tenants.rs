@@ -1,4 +1,4 @@
-//! `/cluster/tenants`: operators make tenants, let the first administrator of each in, and shut out a thief.
+//! `/cluster/tenants`: operators create tenants, issue their first admin key, and revoke stolen admin keys.
 
 use std::sync::Arc;
 
@@ -14,9 +14,9 @@ use crate::handlers::admin::cluster::caller;
 use crate::response::{at_revision, json, no_content};
 
 record! {
-    /// Body of a new tenant.
+    /// A request to create a tenant.
     pub struct Create {
-        /// Its name, for ever.
+        /// The tenant's name. It cannot be changed later.
         pub tenant: String => "tenant",
     }
 }
@@ -60,7 +60,8 @@ pub async fn create(ctx: Arc<RequestContext>) -> HandlerResult {
     Ok(at_revision(json(StatusCode::CREATED, &Created { tenant: &tenant }), changed.revision))
 }
 
-/// `POST /cluster/tenants/{tenant}/api-keys`: other operators' keys, and those of a tenant that has no administrator yet, or lost all.
+/// `POST /cluster/tenants/{tenant}/api-keys`: creates an operator or monitor key, or any key if the tenant has no
+/// admin.
 pub async fn create_key(ctx: Arc<RequestContext>) -> HandlerResult {
     let tenant = TenantId::new(ctx.param("tenant"));
     let now = ctx.handle().time()?;

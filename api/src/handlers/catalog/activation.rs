@@ -22,7 +22,7 @@ pub(super) struct Activation<'a> {
 }
 
 impl<'a> Activation<'a> {
-    /// `after` is the catalog as the whole import leaves it. O(rules + policies).
+    /// Compares two catalogs, where `after` is the result of the whole import. O(rules + policies).
     pub fn new(ctx: &'a RequestContext, after: &'a TenantCatalog) -> Self {
         let mut rescoped = BTreeSet::new();
         for (one, other) in [(&*ctx.view.catalog, after), (after, &*ctx.view.catalog)] {

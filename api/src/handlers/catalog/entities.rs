@@ -24,7 +24,7 @@ use crate::response::{at_revision, json, no_content};
 use crate::wire::resolve::id_of;
 use crate::wire::value::Json;
 
-/// The seven routes of a kind.
+/// Adds the seven routes of an entity kind. `all` is the path of the list, and `one` the path of a single entity.
 pub fn serve(routes: Routes, kind: EntityKind, all: &'static str, one: &'static str) -> Routes {
     let writers = if kind == EntityKind::Site { access::ADMIN } else { WRITE };
     let updating = |path| updated(Route { access: writers, ..access::update(path) }, kind);
@@ -41,7 +41,7 @@ pub fn serve(routes: Routes, kind: EntityKind, all: &'static str, one: &'static 
 
 const LISTED: [&str; 5] = ["status", "categoryId", "tags", "limit", "cursor"];
 
-/// A page of a kind.
+/// Describes the route that lists entities of `kind`.
 pub const fn listed(route: Route, kind: EntityKind) -> Route {
     route
         .summary("List {many}")
@@ -49,7 +49,7 @@ pub const fn listed(route: Route, kind: EntityKind) -> Route {
         .answers(&[200], Content::Entities(kind))
 }
 
-/// One of a kind.
+/// Describes the route that returns one entity of `kind`.
 pub const fn found(route: Route, kind: EntityKind) -> Route {
     route
         .summary("Get {one}")
@@ -57,7 +57,7 @@ pub const fn found(route: Route, kind: EntityKind) -> Route {
         .answers(&[200], Content::Entity(kind))
 }
 
-/// Makes one.
+/// Describes the route that creates an entity of `kind`.
 pub const fn created(route: Route, kind: EntityKind) -> Route {
     route
         .summary("Create {one}")
@@ -66,7 +66,7 @@ pub const fn created(route: Route, kind: EntityKind) -> Route {
         .answers(&[201], Content::Entity(kind))
 }
 
-/// Changes one.
+/// Describes the route that updates an entity of `kind`.
 pub const fn updated(route: Route, kind: EntityKind) -> Route {
     let route = route.summary("Update {one}").request(Takes::Changes(kind));
     if matches!(kind, EntityKind::Offer) {
@@ -89,7 +89,7 @@ pub const fn id_in_query(delete: Route) -> Route {
     delete.summary("Delete {one} (id in query)").query(&["id", "force", "dryRun"]).needs(&["id"])
 }
 
-/// Removes one.
+/// Describes the route that deletes an entity.
 pub const fn deleted(route: Route) -> Route {
     route
         .summary("Delete {one}")
@@ -159,7 +159,7 @@ async fn list(ctx: Arc<RequestContext>, kind: EntityKind) -> HandlerResult {
     page(&ctx, kind, ctx.query.get("categoryId"))
 }
 
-/// A page of a list.
+/// Responds with the page of entities that the query asks for.
 pub fn page(ctx: &RequestContext, kind: EntityKind, category: Option<&str>) -> HandlerResult {
     let status = match ctx.query.get("status") {
         None => None,
@@ -189,7 +189,7 @@ struct List<'a> {
     next_cursor: Option<String>,
 }
 
-/// Makes a change and answers with the entity as it is then.
+/// Applies a catalog change, and responds with the changed entity.
 pub async fn change(ctx: &RequestContext, kind: EntityKind, status: StatusCode, op: Op) -> HandlerResult {
     let sent =
         if let Op::Create { body, .. } | Op::Update { patch: body, .. } = &op { body.clone() } else { Value::Null };
@@ -208,8 +208,8 @@ pub async fn change(ctx: &RequestContext, kind: EntityKind, status: StatusCode, 
     Ok(describe_changed(&changed, in_force, entity, status))
 }
 
-/// The answer to a change that was made, whatever has become of the entity since: it may be deleted again. Of a node that is cut off from the catalog's
-/// leader the entity is as it was *before*: that would be no answer.
+/// Builds the response to a committed change. It holds only `id` and `revision` if the entity was deleted since, or if
+/// this node has not applied the change yet.
 fn describe_changed(changed: &Changed, in_force: Revision, entity: Option<Value>, status: StatusCode) -> Response {
     let entity = entity.filter(|_| in_force >= changed.revision).unwrap_or_else(|| {
         let revision = Value::Number(changed.revision.0 as f64);
@@ -224,8 +224,8 @@ fn describe_changed(changed: &Changed, in_force: Revision, entity: Option<Value>
     at_revision(entity_response(status, &entity), changed.revision)
 }
 
-/// The entity with what the write says beside it: `overBy`, of a lowered limit that shards still hold more of (accepted, in
-/// force when they have given back); `newCaps`, the keys of caps that do not count all earlier uses.
+/// Adds the notices of a write to its entity: `overBy`, the amount by which shards still exceed a lowered limit, and
+/// `newCaps`, the keys of caps that do not count all earlier uses.
 fn with_news(entity: Value, news: impl Iterator<Item = (String, Value)>) -> Value {
     let mut news = news.peekable();
     if news.peek().is_none() {
@@ -235,12 +235,12 @@ fn with_news(entity: Value, news: impl Iterator<Item = (String, Value)>) -> Valu
     Value::map(members.map(|(name, value)| (name.to_string(), value.clone())).chain(news))
 }
 
-/// No such entity.
+/// Returns the 404 for an entity that does not exist.
 pub fn unknown(kind: EntityKind, id: &str) -> Problem {
     Problem::not_found(format!("{} {id:?}", kind.noun()))
 }
 
-/// An entity with the tag that guards its updates.
+/// Responds with an entity, and its revision as the `ETag`.
 pub fn entity_response(status: StatusCode, entity: &Value) -> Response {
     let mut response = json(status, &Json(entity));
     let revision = entity.as_map().and_then(|members| members.get("revision")?.as_number());
@@ -251,7 +251,7 @@ pub fn entity_response(status: StatusCode, entity: &Value) -> Response {
     response
 }
 
-/// The id of a write: in the path, the body, or both if they agree.
+/// Returns the id of the entity to update, from the path or the body. If both have one, they must agree.
 pub fn id_of_write(path: &str, body: &Value) -> Result<String, Problem> {
     let member = body.as_map().and_then(|members| members.get("id"));
     match (path, member) {
@@ -263,7 +263,7 @@ pub fn id_of_write(path: &str, body: &Value) -> Result<String, Problem> {
     }
 }
 
-/// The revision that `If-Match` asks for; `*` asks for none.
+/// Returns the revision that `If-Match` requires; `None` if the header is absent or `*`.
 pub fn if_match(headers: &HeaderMap) -> Result<Option<Revision>, Problem> {
     let Some(given) = headers.get(header::IF_MATCH) else { return Ok(None) };
     let text = given.to_str().unwrap_or("").trim();

@@ -14,7 +14,7 @@ use crate::problem::Problem;
 use crate::response::json;
 use crate::wire::value::Json;
 
-/// The differences, listed by location.
+/// The differences between two versions of a flow.
 #[derive(schemars::JsonSchema, serde::Serialize)]
 pub(super) struct Diff<'a> {
     from: &'a str,
@@ -22,7 +22,7 @@ pub(super) struct Diff<'a> {
     changes: Vec<Change<'a>>,
 }
 
-/// One place. Items of a list that have ids, as nodes do, are compared by id, and the pointer names it.
+/// One difference. List items with ids, such as nodes, are matched by id, and the pointer then holds that id.
 #[derive(schemars::JsonSchema, serde::Serialize)]
 #[schemars(rename = "FlowChange")]
 struct Change<'a> {
@@ -33,7 +33,7 @@ struct Change<'a> {
     after: Option<Json<'a>>,
 }
 
-/// `GET /decision-flows/{id}/diff?from&to`: each a version's number or `draft`.
+/// `GET /decision-flows/{id}/diff?from&to`. Each parameter is a version number or `draft`.
 pub async fn diff(ctx: Arc<RequestContext>) -> HandlerResult {
     let catalog = &*ctx.view.catalog;
     let id = ctx.param("id");
@@ -53,7 +53,7 @@ pub async fn diff(ctx: Arc<RequestContext>) -> HandlerResult {
     Ok(json(StatusCode::OK, &Diff { from, to, changes }))
 }
 
-/// A version as it was written, or the draft.
+/// Returns the configuration of a flow's published version, or of its draft.
 fn config<'a>(catalog: &'a TenantCatalog, flow: FlowKey, which: &str) -> Option<&'a Value> {
     if which == "draft" {
         return catalog.flows().get(flow).map(|row| &row.body.draft_config);

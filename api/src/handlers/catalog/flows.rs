@@ -14,7 +14,7 @@ use crate::wire::resolve::id_of;
 use crate::wire::value::Json;
 
 record! {
-    /// Body of `publish` without an id in the path.
+    /// A request to publish a flow's draft.
     pub struct Publish {
         /// Id, key or name of the flow.
         pub id: Name => "id",
@@ -22,7 +22,7 @@ record! {
 }
 
 record! {
-    /// Body of `rollback`.
+    /// A request to roll a flow back to an earlier version.
     pub struct RollBack {
         /// Number of the version to return to.
         pub version: u32 => "version",

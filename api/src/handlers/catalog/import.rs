@@ -1,6 +1,7 @@
-//! `POST /import` and `POST /import/{kind}`: entities, profiles and rows in bulk. All of it is tried on a copy of the catalog
-//! before the first write, kind by kind in the order in which they refer to each other; a line whose id or name exists updates
-//! it, so that a rerun is harmless.
+//! `POST /import` and `POST /import/{kind}`: bulk writes of entities, profiles and rows.
+//!
+//! An import first runs on a copy of the catalog, kind by kind in dependency order. A line whose id or name exists
+//! updates that entity, so repeating an import is harmless.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -35,18 +36,18 @@ use crate::wire::value::{self, Json};
 
 const AUTHORS: Access = Access::Roles(&[Role::Editor, Role::Admin]);
 
-/// The kind of data that lines contain.
+/// The kind of data in the lines of an import.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Kind {
     Entity(EntityKind),
     Profiles,
     OptOuts,
-    /// Rows of the schema of this id or name.
+    /// Rows of the schema with this id or name.
     Rows(String),
 }
 
 impl Kind {
-    /// `offers`, `profiles`, `rows:customer`.
+    /// Parses the name of a kind, such as `offers`, `profiles` or `rows:customer`.
     fn parse(word: &str) -> Option<Kind> {
         match word.strip_prefix("rows:") {
             Some("") => None,
@@ -57,7 +58,7 @@ impl Kind {
         }
     }
 
-    /// Place in the order of writing.
+    /// Returns the kind's position in the order in which an import writes.
     fn place(&self) -> usize {
         match self {
             Kind::Entity(kind) => kind.place(),
@@ -67,7 +68,7 @@ impl Kind {
     }
 }
 
-/// Lines of one kind.
+/// The lines of an import that have the same kind.
 pub(crate) struct Batch {
     pub(crate) name: String,
     kind: Kind,
@@ -81,14 +82,14 @@ pub(super) struct Imported {
     dry_run: bool,
     lines: usize,
     created: usize,
-    /// Lines of what was there.
+    /// Number of lines that matched something that already exists.
     updated: usize,
     /// Number of the updated lines that change nothing. They are not written.
     unchanged: usize,
     /// Dry runs only: the changes that the other lines would make. If there are very many, only the first are listed.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     changes: Vec<Change>,
-    /// Things that are valid, and likely not what was meant.
+    /// Warnings about lines that are valid, but likely mistakes.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<String>,
     /// The attributes and segments that the lines read.
@@ -105,9 +106,9 @@ pub(super) struct Imported {
 struct Change {
     line: usize,
     id: String,
-    /// The members that would be other ones, as they are; null of what does not exist.
+    /// The current values of the members that would change. Null if the entity does not exist yet.
     before: serde_json::Value,
-    /// The same as they would be.
+    /// The new values of the members that would change.
     after: serde_json::Value,
 }
 
@@ -172,7 +173,7 @@ fn check_role<'a>(ctx: &RequestContext, kinds: impl IntoIterator<Item = &'a Kind
     Ok(())
 }
 
-/// The batches of a body, in the order of writing.
+/// Splits the body of `POST /import` into batches, in the order in which they are written.
 pub(crate) fn read_catalog(body: &[u8], bad: &mut BadLines) -> Result<Vec<Batch>, Problem> {
     let body = value::read_nested(body, CATALOG_DEPTH_MAX)?;
     let Value::Map(members) = &body else {
@@ -219,13 +220,13 @@ fn read_items(items: &[Value], bad: &mut BadLines) -> Vec<Line> {
 enum Writes {
     Entities(Vec<Command>),
     Profiles(Vec<(CustomerId, ProfilePatch)>),
-    /// Resolved again when they are written, because what they name may just have been made.
+    /// Opt-outs. Their names are resolved again on write, because the import may just have created those entities.
     OptOuts,
     /// Rows of this schema. They are checked again on write, because the schema may just have been created.
     Rows(String),
 }
 
-/// The way locations in the body are named.
+/// Determines whether errors locate a line by its number alone, or by kind and number.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Naming {
     Lines,
@@ -237,12 +238,12 @@ struct Plan {
     batches: Vec<(Batch, Writes)>,
     imported: Vec<Imported>,
     naming: Naming,
-    /// Nothing of it is to be written: what it would change is told instead.
+    /// True if the import only reports its changes, and writes nothing.
     dry_run: bool,
 }
 
 impl Plan {
-    /// Tries all of it.
+    /// Plans an import by running all its batches on a copy of the catalog.
     fn of(
         ctx: &RequestContext,
         batches: Vec<Batch>,
@@ -310,7 +311,7 @@ impl Plan {
         self.batches.append(&mut last);
     }
 
-    /// Writes it, unless it was only to be tried.
+    /// Performs the planned writes, unless the import is a dry run.
     async fn carry_out(self, ctx: &RequestContext) -> Result<(Vec<Imported>, Revision), Problem> {
         let (mut imported, revision) = self.write(ctx).await?;
         let found = join_all(imported.iter().map(|kind| warnings::of_reads(ctx, &kind.reads))).await;
@@ -358,19 +359,19 @@ impl Plan {
     }
 }
 
-/// A fault of a whole line.
+/// Builds a fault that concerns a whole line instead of one member.
 pub fn whole(message: &str) -> Fault {
     Fault { pointer: String::new(), message: message.to_owned() }
 }
 
-/// A copy of the tenant's catalog that takes every line first: what refers to an earlier line finds it there.
+/// A copy of the tenant's catalog to which each line is applied first, so that later lines can refer to earlier ones.
 struct DryRun<'a> {
     ctx: &'a RequestContext,
     catalog: Catalog,
     revision: Revision,
     /// Maximum number of changes reported per kind.
     changes_listed: usize,
-    /// Parts that a line gives are replaced, not merged.
+    /// True if the objects in a line replace the stored ones instead of being merged with them.
     replace: bool,
     /// True if the import also publishes the flows that it changes.
     publish: bool,
@@ -388,7 +389,7 @@ impl<'a> DryRun<'a> {
         self.catalog.tenant(self.ctx.tenant()).expect("the copy is of this tenant")
     }
 
-    /// Returns true if a line is of a model that names others: it comes after them.
+    /// Returns true if the line is a `champion_challenger` model, which must be written after the models that it names.
     fn leaves_scoring(&self, line: &Line) -> bool {
         let text = |member: &str| line.members().get(member).and_then(|value| value.as_text());
         if let Some(word) = text("modelType") {
@@ -447,7 +448,7 @@ impl<'a> DryRun<'a> {
         commands
     }
 
-    /// One command a line: an update of what has the line's id or name, else a create.
+    /// Plans one command per line: an update if an entity has the line's id or name, and otherwise a creation.
     fn plan_entities(&mut self, kind: EntityKind, lines: &mut Vec<Line>, bad: &mut BadLines) -> (Vec<Command>, Tried) {
         let mut commands = Vec::with_capacity(lines.len());
         let mut tried = Tried::default();
@@ -529,7 +530,7 @@ impl Change {
     }
 }
 
-/// Returns true if it holds more than the members that each write changes.
+/// Returns true if `members` has more than `revision` and `updatedAt`, which every write changes.
 fn tells_news(members: &Value) -> bool {
     members.as_map().is_some_and(|members| members.keys().any(|name| !["revision", "updatedAt"].contains(&&**name)))
 }

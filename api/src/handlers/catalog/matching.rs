@@ -13,7 +13,7 @@ pub fn check_spelling(catalog: &TenantCatalog, kind: EntityKind, member: &str, n
     Some(Fault { pointer: format!("/{member}"), message })
 }
 
-/// The id of the entity that a line means: by id, else by name (flows: by key).
+/// Returns the id of the existing entity that an import line matches: by id, or else by name (for flows, by key).
 pub fn existing(
     catalog: &TenantCatalog,
     kind: EntityKind,

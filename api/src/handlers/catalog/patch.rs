@@ -30,7 +30,7 @@ pub(super) fn patch_of(tenant: &TenantCatalog, kind: EntityKind, id: &str, line:
     as_copy(&Value::map(line.members().iter().map(|(name, sent)| (name, value_of(name, sent)))))
 }
 
-/// Adds a read-only member. The catalog then takes even the shortest line for a copy of the entity, which undoes no revocation.
+/// Marks a patch as a copy of the entity by adding a read-only member. The catalog never lets a copy undo a revocation.
 pub(super) fn as_copy(line: &Value) -> Value {
     line.merge_patch(&Value::map([("updatedAt", Value::Bool(true))]))
 }

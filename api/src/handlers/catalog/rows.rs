@@ -1,5 +1,5 @@
-//! Rows of schemas: `POST /schemas/{id}/rows`, NDJSON, one row a line, all of them validated before the first is stored. Those of a
-//! customer schema go to their customers' profiles, those of a reference schema to every node.
+//! `/schemas/{id}/rows`: reads and writes the rows of schemas. All lines are validated before the first is stored. Rows
+//! of a customer schema go to the customers' profiles, and rows of a reference schema go to every node.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,7 +28,7 @@ use crate::wire::field::{PLACEHOLDER_ID, is_placeholder};
 use crate::wire::lines::{self, BadLines, Line};
 use crate::wire::value::Json;
 
-/// Reference rows decide for all customers: who writes them authors.
+/// Roles that may write reference rows. These rows affect all customers, so they need an author's role.
 const AUTHORS: Access = Access::Roles(&[Role::Editor, Role::Admin]);
 
 #[derive(schemars::JsonSchema, serde::Serialize)]
@@ -38,11 +38,11 @@ pub(super) struct Stored {
     dry_run: bool,
 }
 
-/// Rows that were found good.
+/// Validated rows that are ready to be written.
 pub enum Rows {
-    /// One of each customer.
+    /// Rows of a customer schema, one per customer.
     OfCustomers(SchemaKey, Vec<CustomerRow>),
-    /// Shared by all.
+    /// Rows of a reference schema, which all customers share.
     Shared(SharedRows),
 }
 
@@ -50,12 +50,13 @@ pub enum Rows {
 pub struct SharedRows {
     /// The schema's id.
     schema: String,
-    /// Its fields.
+    /// The names of the schema's fields.
     columns: Vec<String>,
     rows: Vec<ReferenceRow>,
 }
 
-/// `POST /api/v1/schemas/{id}/rows?dryRun&replace`. A line changes the columns that it gives; visible to the next decision on any node once answered.
+/// `POST /api/v1/schemas/{id}/rows?dryRun&replace`. Each line changes only the columns that it has. After the response,
+/// decisions on every node read the new values.
 pub async fn put(ctx: Arc<RequestContext>) -> HandlerResult {
     let dry_run = ctx.query.flag("dryRun")?;
     let schema = schema(&ctx, &ctx.view.catalog, ctx.param("id"))?;
@@ -83,7 +84,7 @@ pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
     Ok(json(StatusCode::OK, &Json(&Value::map(columns))))
 }
 
-/// `DELETE /api/v1/schemas/{id}/rows/{name}`: no decision reads the row once answered.
+/// `DELETE /api/v1/schemas/{id}/rows/{name}`. After the response, no decision reads the row.
 pub async fn delete(ctx: Arc<RequestContext>) -> HandlerResult {
     let name = ctx.param("name").to_owned();
     delete_rows(&ctx, Some(name)).await
@@ -107,7 +108,7 @@ fn find(catalog: &TenantCatalog, id: &str) -> Result<Arc<Entity<SchemaKey, Schem
     schema.cloned().ok_or_else(|| entities::unknown(EntityKind::Schema, id))
 }
 
-/// The schema of this id or name, if the caller may write its rows.
+/// Returns the schema with this id or name, if the caller may write its rows.
 pub fn schema(
     ctx: &RequestContext,
     catalog: &TenantCatalog,
@@ -123,10 +124,10 @@ pub fn schema(
     Ok(schema)
 }
 
-/// The rows on `lines`; what is wrong with any of them goes to `bad`.
+/// Validates `lines` as rows, and adds the invalid lines to `bad`.
 ///
 /// # Errors
-/// If a reference schema cannot take so many.
+/// A reference schema would exceed its limits.
 pub fn check(
     catalog: &TenantCatalog,
     schema: &Entity<SchemaKey, Schema>,
@@ -196,7 +197,7 @@ fn completed<'l>(
     Value::Map(Arc::clone(row))
 }
 
-/// Writes what was found good on `lines`, and waits until the next decision on any node reads it. How many.
+/// Writes validated rows, and waits until decisions on every node read them. Returns the number of rows.
 pub async fn write(ctx: &RequestContext, rows: Rows, kind: Option<&str>, lines: &[Line]) -> Result<usize, Problem> {
     match rows {
         Rows::OfCustomers(schema, rows) => {

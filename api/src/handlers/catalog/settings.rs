@@ -35,7 +35,7 @@ pub async fn put(ctx: Arc<RequestContext>) -> HandlerResult {
 #[serde(rename_all = "camelCase")]
 pub(super) struct Tags<'a> {
     items: Vec<Tag<'a>>,
-    /// The last of them, if more follow.
+    /// Cursor of the next page; null on the last page.
     next_cursor: Option<&'a str>,
 }
 

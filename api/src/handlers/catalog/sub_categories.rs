@@ -13,7 +13,7 @@ use crate::problem::Problem;
 
 const KIND: EntityKind = EntityKind::SubCategory;
 
-/// The parent named by the path.
+/// Returns the id of the category that the path names.
 fn parent(ctx: &RequestContext) -> Result<String, Problem> {
     let id = ctx.param("id");
     match ctx.view.catalog.categories().by_id(id) {
@@ -30,20 +30,20 @@ fn child(ctx: &RequestContext, parent: &str, reference: &str) -> Result<String, 
     found.map(|row| row.id.clone()).ok_or_else(|| unknown(KIND, reference))
 }
 
-/// `GET` all of a category.
+/// Lists the sub-categories of a category.
 pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
     let parent = parent(&ctx)?;
     page(&ctx, KIND, Some(&parent))
 }
 
-/// `GET` one.
+/// Returns one sub-category.
 pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
     let id = &child(&ctx, &parent(&ctx)?, ctx.param("subId"))?;
     let entity = ctx.view.catalog.get(KIND, id).ok_or_else(|| unknown(KIND, id))?;
     Ok(entity_response(StatusCode::OK, &entity))
 }
 
-/// `POST`: the path names the parent.
+/// Creates a sub-category in the category that the path names.
 pub async fn create(ctx: Arc<RequestContext>) -> HandlerResult {
     let parent = parent(&ctx)?;
     let body = below(&parent, ctx.json()?)?;
@@ -51,7 +51,7 @@ pub async fn create(ctx: Arc<RequestContext>) -> HandlerResult {
     change(&ctx, KIND, StatusCode::CREATED, Op::Create { kind: KIND, id, body }).await
 }
 
-/// `PUT`: it stays where it is.
+/// Updates a sub-category. It cannot move to another category.
 pub async fn update(ctx: Arc<RequestContext>) -> HandlerResult {
     let parent = parent(&ctx)?;
     let patch = below(&parent, ctx.json()?)?;
@@ -64,7 +64,7 @@ pub async fn update(ctx: Arc<RequestContext>) -> HandlerResult {
     change(&ctx, KIND, StatusCode::OK, Op::Update { kind: KIND, id, patch, expected }).await
 }
 
-/// `DELETE /{subId}` or `?id=`.
+/// Deletes the sub-category that the path or `?id=` names.
 pub async fn delete(ctx: Arc<RequestContext>) -> HandlerResult {
     let parent = parent(&ctx)?;
     let id = match ctx.param("subId") {
@@ -75,7 +75,7 @@ pub async fn delete(ctx: Arc<RequestContext>) -> HandlerResult {
     delete_one(&ctx, KIND, id).await
 }
 
-/// The body with its parent; one that names another parent is refused.
+/// Adds the parent category to a body. Refuses a body that names another category.
 fn below(parent: &str, body: Value) -> Result<Value, Problem> {
     let Some(members) = body.as_map() else {
         return Err(Problem::invalid("", format!("must be an object, not {}", body.kind())));

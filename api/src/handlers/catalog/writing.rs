@@ -10,7 +10,7 @@ use crate::problem::Problem;
 use crate::wire::lines::{BadLines, Line};
 use crate::wire::opt_outs::parse_time;
 
-/// Writes what was tried. Somebody else may have written in between: then a line may be refused, and those after it are not.
+/// Writes the planned entities. A concurrent write may make a line fail; the lines after it are still written.
 pub(super) async fn write_entities(
     ctx: &RequestContext,
     commands: Vec<Command>,

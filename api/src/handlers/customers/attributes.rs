@@ -18,7 +18,7 @@ pub(super) struct Attributes {
 #[derive(schemars::JsonSchema, serde::Serialize)]
 struct Attribute {
     name: String,
-    /// Numbers of profiles, by type: text, date, number, boolean, list, object.
+    /// Number of profiles that have the attribute, by type: text, date, number, boolean, list or object.
     types: BTreeMap<&'static str, u64>,
 }
 

@@ -16,7 +16,7 @@ use crate::wire::profile::{
     MergeProfile, NewCustomerToken, PatchPreferences, PatchProfile, PutPreferences, PutProfile,
 };
 
-/// Adds the routes of this folder.
+/// Adds the routes of profiles, opt-outs and customer tokens.
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes
         .tag(tags::PROFILES)

@@ -1,4 +1,4 @@
-//! `/profiles/{customerId}/preferences` and `/opt-outs`: opt-outs as data.
+//! `/profiles/{customerId}/preferences` and `/opt-outs`: reads and writes the opt-outs of customers.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -68,29 +68,29 @@ pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
     Ok(json(StatusCode::OK, &OptOutPage { items: items.collect(), next_cursor: next.map(Listing::cursor) }))
 }
 
-/// The route of one method.
+/// Declares the route of `/profiles/{customerId}/preferences` for `method`.
 pub const fn route(method: &'static str) -> Route {
     access::customer(method, "/api/v1/profiles/{customerId}/preferences", CHANNEL).response::<Preferences<'static>>()
 }
 
-/// `GET`. An unknown customer has opted out of nothing.
+/// Returns a customer's opt-outs. An unknown customer has none.
 pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
     Ok(describe(&ctx.handle().find_profile(ctx.tenant(), &customer(&ctx)?, ctx.deadline).await?))
 }
 
-/// `PUT`.
+/// Replaces a customer's opt-outs.
 pub async fn put(ctx: Arc<RequestContext>) -> HandlerResult {
     let [add] = read_lists::<PutPreferences, 1>(&ctx, ["optOuts"])?;
     write(&ctx, SetPatch { clear: true, remove: Vec::new(), add }).await
 }
 
-/// `PATCH`.
+/// Adds and lifts single opt-outs of a customer.
 pub async fn patch(ctx: Arc<RequestContext>) -> HandlerResult {
     let [add, remove] = read_lists::<PatchPreferences, 2>(&ctx, ["optOut", "optIn"])?;
     write(&ctx, SetPatch { clear: false, remove, add }).await
 }
 
-/// `DELETE …/opt-outs`: lifts all of them.
+/// Lifts all opt-outs of a customer.
 pub async fn clear(ctx: Arc<RequestContext>) -> HandlerResult {
     let patch = ProfilePatch { opt_outs: SetPatch { clear: true, ..SetPatch::default() }, ..ProfilePatch::default() };
     patch_once(&ctx, &written_customer(&ctx)?, patch, || Ok(Value::Null)).await?;
@@ -103,7 +103,7 @@ async fn write(ctx: &RequestContext, opt_outs: SetPatch<OptOut>) -> HandlerResul
     Ok(describe(&found))
 }
 
-/// Leaves out opt-outs of what was deleted, so that the answer can be sent back.
+/// Responds with a profile's opt-outs. It omits those of deleted entities, so that the body is valid for a `PUT`.
 fn describe(found: &Found) -> Response {
     let interactions = found.profile.iter().flat_map(|profile| &profile.interactions);
     let stored = interactions.flat_map(|interactions| &interactions.opt_outs);

@@ -1,4 +1,4 @@
-//! `/profiles/{customerId}`.
+//! `/profiles/{customerId}`: reads, writes, merges and deletes profiles.
 
 use axum::http::StatusCode;
 use axum::response::Response;
@@ -31,7 +31,7 @@ use crate::wire::field::{Names, PLACEHOLDER_ID, is_placeholder};
 use crate::wire::profile::{MergeProfile, PatchProfile, PutProfile};
 use crate::wire::value::{Json, looks_like};
 
-/// Returns the customer of the path.
+/// Returns the customer id in the path.
 pub(super) fn customer(ctx: &RequestContext) -> Result<CustomerId, Problem> {
     let id = ctx.param("customerId");
     if !(1..=CUSTOMER_ID_BYTES_MAX).contains(&id.len()) {
@@ -43,13 +43,13 @@ pub(super) fn customer(ctx: &RequestContext) -> Result<CustomerId, Problem> {
     Ok(customer)
 }
 
-/// Returns the customer of the path, for a call that stores something under the id. That refuses a placeholder.
+/// Returns the customer id in the path for a write. Refuses placeholder ids such as `undefined`.
 pub(super) fn written_customer(ctx: &RequestContext) -> Result<CustomerId, Problem> {
     let customer = customer(ctx)?;
     if is_placeholder(&customer.0) { Err(Problem::invalid("/path/customerId", PLACEHOLDER_ID)) } else { Ok(customer) }
 }
 
-/// `PUT`: the parts given are replaced whole.
+/// Replaces the parts of a profile that the body has.
 pub async fn put(ctx: Arc<RequestContext>) -> HandlerResult {
     let customer = written_customer(&ctx)?;
     let value = ctx.json()?;
@@ -68,7 +68,7 @@ pub async fn put(ctx: Arc<RequestContext>) -> HandlerResult {
     })
 }
 
-/// A profile of which only what was written is known to be there.
+/// Builds a profile from a write alone, for when the stored profile cannot be read back.
 fn alone(write: &ProfileWrite) -> ProfileView {
     let attributes = write.attributes.iter().flatten();
     ProfileView {
@@ -78,7 +78,7 @@ fn alone(write: &ProfileWrite) -> ProfileView {
     }
 }
 
-/// The parts of a profile that a write gave: all that can be said of one that cannot be read back.
+/// The response to a write whose profile cannot be read back: only the parts that the request had.
 #[derive(schemars::JsonSchema, serde::Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Given<'a> {
@@ -100,7 +100,7 @@ impl<'a> Given<'a> {
     }
 }
 
-/// A member that is null empties its part; one that is absent leaves it alone.
+/// Converts a body to a profile write. A null member empties its part, and an absent member leaves it unchanged.
 fn profile_write(
     ctx: &RequestContext,
     customer: CustomerId,
@@ -138,7 +138,7 @@ fn check_parts(ctx: &RequestContext, attributes: &[(String, Value)], segments: &
     }
 }
 
-/// `PATCH`.
+/// Applies a JSON Merge Patch to a profile.
 pub async fn patch(ctx: Arc<RequestContext>) -> HandlerResult {
     let (customer, mut faults) = (written_customer(&ctx)?, Faults::new());
     let (named, patch) = read_patch(&ctx, &ctx.json()?, Replaces::Segments, &mut faults).unwrap_or_default();
@@ -185,11 +185,11 @@ pub(super) async fn patch_and_read(
 /// The parts of a profile that a patch replaces whole, if it gives them.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Replaces {
-    /// An import.
+    /// An import merges both attributes and segments.
     Nothing,
-    /// `PATCH`: a merge patch replaces lists.
+    /// A `PATCH` replaces the segments, because a merge patch replaces lists.
     Segments,
-    /// An import with `replace`.
+    /// An import with `replace` replaces both attributes and segments.
     Both,
 }
 
@@ -232,7 +232,7 @@ pub fn read_patch(
 pub const TOO_LARGE: &str = "is larger than 64 KiB as stored";
 const _: () = assert!(ATTRIBUTE_BYTES == 64 * 1024, "the sentence above says so");
 
-/// `GET`.
+/// Returns a customer's profile.
 pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
     read(&ctx).await
 }
@@ -245,13 +245,13 @@ async fn read(ctx: &RequestContext) -> HandlerResult {
     Ok(describe(ctx, found))
 }
 
-/// `DELETE`: the profile with everything it owns. Harmless when repeated.
+/// Deletes a profile with all its data. It is safe to repeat.
 pub async fn delete(ctx: Arc<RequestContext>) -> HandlerResult {
     ctx.handle().delete_profile(ctx.tenant(), &customer(&ctx)?, Call::until(ctx.deadline)).await?;
     Ok(no_content())
 }
 
-/// `DELETE …/traces`: those of the customer and of the ids merged into it, on every reachable node.
+/// Deletes the traces of a customer and of the ids merged into that customer, on every reachable node.
 pub async fn forget_traces(ctx: Arc<RequestContext>) -> HandlerResult {
     let named = CustomerId::new(ctx.param("customerId"));
     let found = ctx.handle().find_profile(ctx.tenant(), &named, ctx.deadline).await?;
@@ -262,7 +262,7 @@ pub async fn forget_traces(ctx: Arc<RequestContext>) -> HandlerResult {
     Ok(no_content())
 }
 
-/// `POST …/merge`: what is known of the customer `from` is this one's from now on.
+/// Merges the profile `from` into the profile that the path names.
 pub async fn merge(ctx: Arc<RequestContext>) -> HandlerResult {
     let customer = written_customer(&ctx)?;
     let body: MergeProfile = typed(&ctx.json()?)?;
@@ -352,7 +352,7 @@ pub(super) struct OptOutEntry<'a> {
     pub(super) id: Option<&'a str>,
 }
 
-/// Named values as an object.
+/// Serializes named values as a JSON object.
 pub(super) struct Values<'a>(pub(super) &'a [(Arc<str>, Value)]);
 
 impl Serialize for Values<'_> {
@@ -367,7 +367,7 @@ impl Serialize for Values<'_> {
     }
 }
 
-/// Rows by the name of their schema.
+/// A customer's rows, by schema name.
 pub(super) struct Rows<'a>(Vec<(&'a str, Values<'a>)>);
 
 impl Serialize for Rows<'_> {

@@ -21,7 +21,7 @@ pub(super) struct IssuedCustomerToken {
     expires_at: String,
 }
 
-/// Issues a token. Nothing is stored.
+/// Issues a customer token. Nothing is stored.
 pub(super) async fn issue(ctx: Arc<RequestContext>) -> HandlerResult {
     let (id, catalog) = (ctx.param("id"), &ctx.view.catalog);
     let site = catalog.sites().by_id(id).or_else(|| catalog.site(id));

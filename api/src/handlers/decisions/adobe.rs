@@ -63,7 +63,7 @@ pub async fn decisions(ctx: Arc<RequestContext>) -> HandlerResult {
     Ok(answer)
 }
 
-/// The decision that is asked for.
+/// Converts an Adobe request to the engine's decision request.
 fn request(ctx: &RequestContext, body: &AdobeRequest, customer: CustomerId) -> Result<Request, Problem> {
     let mut faults = Faults::new();
     let slots = faults.within("xdm:propositionRequests", |faults| slots(&ctx.view.catalog, body, faults));
@@ -148,7 +148,7 @@ fn thing<'a, K, T>(entity: &'a Entity<K, T>, name: impl Fn(&'a T) -> &'a String,
     }
 }
 
-/// One offer; `None` if it was deleted since.
+/// Renders one proposed offer; `None` if the offer was deleted since the decision.
 fn chosen<'a>(
     body: &AdobeRequest,
     catalog: &'a TenantCatalog,

@@ -35,7 +35,7 @@ pub(super) fn line_schema(generator: &mut SchemaGenerator) -> Schema {
     lines::line_schema(&own, generator)
 }
 
-/// A batch under way.
+/// A running batch, as a source of response lines.
 struct Batch {
     id: String,
     batch_run: BatchRun,

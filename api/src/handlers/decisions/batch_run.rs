@@ -29,17 +29,17 @@ use crate::wire::value::Json;
 /// The customers of a batch and the request to make for each.
 pub(super) struct BatchSpec {
     ctx: Arc<RequestContext>,
-    /// Tells the calls of one batch run from those of another.
+    /// The batch's id, which keeps its decisions apart from those of other batches.
     id: String,
     segment: Option<Arc<str>>,
     include_visitors: bool,
     request: Members,
-    /// The route of one decision.
+    /// The route whose roles each decision of the batch requires.
     route: &'static Route,
     slots: Slots,
     /// Number of concurrent decisions.
     in_flight: usize,
-    /// For how many customers it is decided at most; `None`: all.
+    /// Maximum number of customers to decide for; `None` means all.
     most: Option<u64>,
 }
 
@@ -47,17 +47,17 @@ pub(super) struct BatchSpec {
 pub(super) struct Wanted<'a> {
     /// The body of `recommend` or `decisions`, without `customerId`.
     pub(super) request: &'a Value,
-    /// The location of that member in the body.
+    /// The JSON pointer to `request` in the batch's body, for error messages.
     pub(super) pointer: &'a str,
-    /// Take and record nothing.
+    /// True if the decisions reserve and record nothing.
     pub(super) dry_run: bool,
 }
 
 impl BatchSpec {
-    /// Everybody, or those in a segment, if what is wanted of them can be answered.
+    /// Describes a batch for all customers, or for those in one segment.
     ///
     /// # Errors
-    /// It cannot, or the caller may not ask for it.
+    /// The request is invalid, or the caller may not make it.
     pub(super) fn new(
         ctx: &RequestContext,
         id: String,
@@ -109,7 +109,7 @@ impl BatchSpec {
         Ok(spec)
     }
 
-    /// At most so many of them, who are as good as drawn, and the same each time; each decision with its trace.
+    /// Limits the batch to a repeatable, effectively random sample of `most` customers, and traces each decision.
     pub(super) fn sampled(mut self, most: u64) -> Self {
         self.most = Some(most);
         self.request.insert(Arc::from("trace"), Value::Bool(true));
@@ -122,7 +122,7 @@ impl BatchSpec {
         Value::Map(Arc::new(body))
     }
 
-    /// The call that decides for one customer. Who asked may have lost the right to since it began.
+    /// Builds the call for one customer. It checks the caller's rights again, which may have been revoked.
     fn call(&self, customer: &CustomerId) -> Result<RequestContext, Problem> {
         let key = xxh3_128(format!("{}\0{}", self.id, customer.0).as_bytes());
         let key = HeaderValue::try_from(format!("batch-{key:032x}")).expect("it is hexadecimal");
@@ -148,7 +148,7 @@ impl BatchSpec {
         timeout_at(deadline, answered).await.unwrap_or(Err(Problem::Timeout))
     }
 
-    /// Decides for one customer; again, if that may help.
+    /// Decides for one customer, and retries after temporary failures.
     async fn decide(self: Arc<Self>, customer: CustomerId) -> (CustomerId, Fate) {
         let _permit = self.ctx.handle().throttle(self.ctx.tenant()).acquire(Work::Batch).await;
         let mut tries = 1;
@@ -179,7 +179,7 @@ impl BatchSpec {
         }
     }
 
-    /// Some customers, and where to go on.
+    /// Returns the next page of customers, and the cursor of the page after it.
     async fn list(&self, at: Listing) -> Result<(Vec<CustomerId>, Option<Listing>), Problem> {
         let mut tries = 1;
         loop {
@@ -202,7 +202,7 @@ impl BatchSpec {
     }
 }
 
-/// The faults of a request as those of the body that it is in.
+/// Prefixes the pointers of a nested request's faults with `pointer`.
 fn within(pointer: &str, problem: Problem) -> Problem {
     if let Problem::Invalid(faults) = problem {
         let within = |fault: Fault| Fault { pointer: format!("{pointer}{}", fault.pointer), ..fault };
@@ -218,16 +218,16 @@ enum Fate {
     Failed(Bytes),
     /// No node answered, or the node accepted no more calls.
     Unavailable(Bytes),
-    /// Nor will it be otherwise with any other.
+    /// A failure that would repeat for every other customer, so the batch must end.
     Barred(Problem),
 }
 
 /// The progress of a batch run.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Progress {
-    /// For how many customers it was decided.
+    /// Number of customers who got a decision.
     pub(super) decided: u64,
-    /// For how many not.
+    /// Number of customers whose decision failed.
     pub(super) failed: u64,
     /// Fraction of the total work that has been started, from 0 to 1.
     pub(super) share: f64,
@@ -235,19 +235,19 @@ pub(super) struct Progress {
 
 /// The next step of a batch run.
 pub(super) enum Step {
-    /// Now and then.
+    /// A periodic progress report.
     Progress(Progress),
     /// The body of one customer's answer.
     Decided(CustomerId, Bytes),
-    /// The problem in the place of one; of nobody that is known, if this program panicked.
+    /// The problem document of a failed decision. The customer is `None` after a panic.
     Failed(Option<CustomerId>, Bytes),
-    /// The last one: the others were not, or not all, decided for.
+    /// The last step of a batch that ended early.
     BrokenOff(Problem),
-    /// The last one, when everybody was answered for.
+    /// The last step of a complete batch.
     Done(Progress),
 }
 
-/// A batch run in progress. What is under way ends when it is dropped.
+/// A batch run in progress. Dropping it cancels the decisions in flight.
 pub(super) struct BatchRun {
     spec: Arc<BatchSpec>,
     /// Cursors of the customer listings. Shards are listed in turn, so that none has more load than the others.
@@ -258,9 +258,9 @@ pub(super) struct BatchRun {
     begun: u64,
     decided: u64,
     failed: u64,
-    /// Failed because nobody answered, in a row.
+    /// Number of consecutive customers whose decision failed because no node answered.
     unavailable: u32,
-    /// After how many customers it is told how far it is.
+    /// Number of customers between two progress reports.
     stride: u64,
     /// Number of customers answered at the last progress report.
     reported: u64,
@@ -287,7 +287,7 @@ impl BatchRun {
         }
     }
 
-    /// The next step; `None` after the last.
+    /// Returns the next step of the run; `None` after the last.
     pub(super) async fn next(&mut self) -> Option<Step> {
         if self.is_over {
             return None;

@@ -1,4 +1,4 @@
-//! `POST /events`.
+//! `POST /events`: records customer events for behavioral metrics.
 
 use std::sync::Arc;
 

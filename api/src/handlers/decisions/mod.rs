@@ -23,7 +23,7 @@ use crate::wire::event::Event;
 use crate::wire::recommend::Recommend;
 use crate::wire::respond::{Release, Respond};
 
-/// Adds the routes of this folder.
+/// Adds the routes of decisions, explanations and outcomes.
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes
         .tag(tags::DECISIONS)

@@ -26,7 +26,7 @@ use crate::wire::answer::{Answer, Meta, RemovedList, Trace, Words, empty_reason}
 use crate::wire::recommend::Recommend;
 use crate::wire::resolve::{Slots, instant, resolve};
 
-/// Says that an answer is the first one to its idempotency key again. Not a member of the body: that has the first one's bytes.
+/// The header that marks a response as a replay for its idempotency key. The body must stay identical to the first.
 pub(super) const REPLAYED: HeaderName = HeaderName::from_static("idempotent-replayed");
 
 /// The route of [`recommend`].
@@ -59,7 +59,7 @@ pub fn decisions(ctx: Arc<RequestContext>) -> impl Future<Output = HandlerResult
     answer(ctx, Slots::Activities, false)
 }
 
-/// `POST /api/v1/simulate`: the same, but nothing is taken or recorded, and the answer cannot be responded to.
+/// `POST /api/v1/simulate`: a dry run that reserves and records nothing, and has no `recommendationId`.
 pub fn simulate(ctx: Arc<RequestContext>) -> impl Future<Output = HandlerResult> {
     answer(ctx, Slots::Any, true)
 }
@@ -114,7 +114,7 @@ pub(super) async fn answer(ctx: Arc<RequestContext>, slots: Slots, dry_run: bool
     Ok(answer)
 }
 
-/// The body; if it cannot be read, every fault of it, names that do not exist in what can be read included.
+/// Parses the body. On failure it reports all faults, including unknown names in the parts that can be parsed.
 pub(super) fn read(value: &Value, slots: Slots, ctx: &RequestContext) -> Result<Recommend, Problem> {
     let mut faults = match (typed(value), value.as_map()) {
         (Err(Problem::Invalid(faults)), Some(_)) => faults,
@@ -138,7 +138,7 @@ pub(super) fn read(value: &Value, slots: Slots, ctx: &RequestContext) -> Result<
     Err(Problem::Invalid(faults))
 }
 
-/// The funnel of each slot as if it were asked for alone, for `debug`.
+/// Returns the funnel of each slot as if it were requested alone, for `debug`.
 async fn slot_funnels(
     ctx: &RequestContext,
     body: &Recommend,
@@ -154,7 +154,7 @@ async fn slot_funnels(
     Ok(funnels)
 }
 
-/// The `recommendationId` of a decision for `customer`.
+/// Returns the signed `recommendationId` of a decision for `customer`.
 pub(super) fn seal(ctx: &RequestContext, decided: &Decided, customer: &CustomerId) -> String {
     let decision = &decided.decision;
     let window = decided.view.catalog.outcome_window_ms();

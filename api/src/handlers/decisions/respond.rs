@@ -73,7 +73,7 @@ pub async fn respond(ctx: Arc<RequestContext>) -> HandlerResult {
     Ok(json(StatusCode::OK, &answer))
 }
 
-/// The item that was shown.
+/// The offer, creative and place that an outcome is about.
 #[derive(Clone, Copy)]
 struct Shown {
     proposition: Option<(DecisionId, u16)>,
@@ -82,7 +82,7 @@ struct Shown {
     channel: ChannelKey,
     placement: PlacementKey,
     evidence: bool,
-    /// It was withheld from a held-out customer.
+    /// True if the offer was withheld from a customer in a holdout.
     withheld: bool,
 }
 
@@ -153,11 +153,11 @@ fn outcome(
     })
 }
 
-/// Decodes the id of a decision that was made for this customer. The decision may have been made under the customer id in the call, the current id,
-/// or an id that was merged into the current one.
+/// Decodes a `recommendationId` of this customer. The decision may have been made under the customer id in the call,
+/// the current id, or an id that was merged into the current one.
 ///
 /// # Errors
-/// It is another's, or has expired.
+/// The id belongs to another customer, or has expired.
 pub(super) async fn open(
     ctx: &RequestContext,
     pointer: &str,
@@ -183,7 +183,7 @@ pub(super) async fn open(
     }
 }
 
-/// Offer and creative that the body names, if it does.
+/// The offer and the creative that an outcome's body names, if any.
 #[derive(Clone, Copy)]
 struct Named {
     offer: Option<OfferKey>,
@@ -216,7 +216,7 @@ fn number<K>(resolved: Resolved<K>, number: impl FnOnce(K) -> u32) -> Option<u32
     }
 }
 
-/// The proposition of `token` that the body names by rank, offer or creative; or the ghost.
+/// Finds the proposition of `token` that the body names by rank, offer or creative. It may be a withheld offer.
 fn proposed(token: &Token, rank: Option<u16>, named: Named, faults: &mut Faults) -> Option<Shown> {
     let at = |rank: u16| token.propositions.get(usize::from(rank).checked_sub(1)?).map(|found| (rank, *found));
     let fits = |offer: OfferKey, creative: CreativeKey| {
@@ -268,7 +268,7 @@ fn proposed(token: &Token, rank: Option<u16>, named: Named, faults: &mut Faults)
     None
 }
 
-/// An outcome that names no decision: what it is about comes from the catalog.
+/// Resolves the offer of an outcome without a `recommendationId` from the catalog.
 fn unproposed(catalog: &TenantCatalog, body: &Respond, named: Named, faults: &mut Faults) -> Option<Shown> {
     if body.rank.is_some() {
         faults.add_at("rank", "needs a recommendationId");

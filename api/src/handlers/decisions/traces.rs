@@ -1,4 +1,4 @@
-//! `POST /replay`, `GET /traces`: decisions again, from what they read.
+//! `GET /traces` and `POST /replay`: lists traced decisions, and repeats them from their recorded inputs.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -22,9 +22,9 @@ use crate::wire::answer::{Words, empty_reason};
 use crate::wire::node::NodeName;
 
 record! {
-    /// A trace to decide again.
+    /// A request to replay a traced decision.
     pub struct Replay {
-        /// As an answer, or `GET /traces/{id}`, gave it.
+        /// The signed trace, from `meta.trace.record` of a decision or from `GET /traces/{id}`.
         pub trace: String => "trace",
     }
 }
@@ -38,7 +38,7 @@ pub(super) struct Replayed<'a> {
     seed: String,
     revision: u64,
     offers: Vec<&'a str>,
-    /// XXH3-128 of the decision's bytes.
+    /// XXH3-128 hash of the recorded decision.
     recorded: String,
     replayed: String,
     difference: Option<Difference>,
@@ -52,7 +52,7 @@ struct Difference {
     replayed: String,
 }
 
-/// `POST /api/v1/replay`: decides again what a trace holds, under the catalog of then.
+/// `POST /api/v1/replay`: repeats a traced decision under the catalog revision that it used.
 pub async fn replay(ctx: Arc<RequestContext>) -> HandlerResult {
     let body: Replay = typed(&ctx.json()?)?;
     let foreign = || Problem::invalid("/trace", "is no trace that this cluster made");
@@ -134,7 +134,7 @@ struct ListedTrace<'a> {
     /// The reason why the answer, or one of its slots, is empty.
     empty: Option<&'static str>,
     budget_limited: bool,
-    /// A model could not score, or the decision kept losing units to others.
+    /// True if a model could not score, or if the decision kept losing cap units to concurrent decisions.
     degraded: bool,
 }
 
@@ -178,7 +178,7 @@ pub(super) struct List<'a> {
     unreachable_nodes: Vec<NodeName>,
 }
 
-/// `GET /api/v1/traces`: the newest of all nodes, newest first.
+/// `GET /api/v1/traces`: lists the newest traces of all nodes, newest first.
 pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
     let Gathered { answers, unreachable } = ctx.handle().list_traces(ctx.tenant(), ctx.deadline).await;
     let mut all: Vec<_> =

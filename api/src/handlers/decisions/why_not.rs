@@ -42,7 +42,7 @@ pub(super) const ASKED: [&str; 10] = [
 /// The query parameters that give place and time, like the members of a request body.
 const WHERE: [&str; 7] = ["at", "channel", "channelId", "placement", "decisionFlowKey", "locale", "currency"];
 
-/// The answer.
+/// The explanation of why a customer does or does not get an offer.
 #[derive(Debug, schemars::JsonSchema, serde::Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct WhyNot<'a> {
@@ -50,18 +50,18 @@ pub(super) struct WhyNot<'a> {
     offer_id: &'a str,
     decision_flow_key: Option<&'a str>,
     decision_flow_version: u32,
-    /// True if a recommend would answer with it now.
+    /// True if a real decision would propose the offer.
     proposed: bool,
-    /// Each time that it would.
+    /// The propositions of the offer, if it is proposed.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     decisions: Vec<Entry<'a>>,
-    /// The first thing that keeps it from being proposed.
+    /// The first reason that keeps the offer from being proposed.
     removed: Option<RemovedEntry<'a>>,
     /// The instant of the decision, in the tenant's time zone.
     at: String,
-    /// The answer in sentences.
+    /// The explanation in plain sentences.
     summary: Vec<String>,
-    /// Attribute names that no profile has.
+    /// Warnings about attribute names that no profile has.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<String>,
     meta: FunnelEntry,
@@ -91,7 +91,7 @@ async fn answer(ctx: &RequestContext, request: Result<(Request, Recommend), Prob
     Ok(write(&decided, &body, offer, warnings))
 }
 
-/// The body of the recommend that is asked about.
+/// Builds the decision request that the query parameters describe.
 fn body(ctx: &RequestContext) -> Result<Recommend, Problem> {
     let given = |name: &'static str| Some((name, Value::text(ctx.query.get(name)?)));
     let mut members: Vec<(&str, Value)> = WHERE.into_iter().chain(["customerId"]).filter_map(given).collect();
@@ -102,7 +102,7 @@ fn body(ctx: &RequestContext) -> Result<Recommend, Problem> {
     typed(&Value::map(members)).map_err(of_query)
 }
 
-/// The offer that is asked about.
+/// Resolves the `offerId` parameter.
 fn offer(ctx: &RequestContext) -> Result<OfferKey, Problem> {
     let named = ctx.query.get("offerId");
     let offer = named.map(|named| ctx.view.catalog.offers().resolve(&Ref(named.to_owned())));
@@ -116,7 +116,7 @@ fn offer(ctx: &RequestContext) -> Result<OfferKey, Problem> {
     }
 }
 
-/// Both, or what is wrong with either.
+/// Combines two results. If both are invalid, the error lists the faults of both.
 fn both<A, B>(one: Result<A, Problem>, other: Result<B, Problem>) -> Result<(A, B), Problem> {
     match (one, other) {
         (Ok(one), Ok(other)) => Ok((one, other)),
@@ -128,7 +128,7 @@ fn both<A, B>(one: Result<A, Problem>, other: Result<B, Problem>) -> Result<(A, 
     }
 }
 
-/// Faults of the body that stands for the query, with pointers into the query.
+/// Rewrites the faults of the request that was built from the query, so that they point to query parameters.
 fn of_query(problem: Problem) -> Problem {
     let Problem::Invalid(faults) = problem else { return problem };
     let moved = faults.into_iter().map(|fault| Fault {
@@ -267,7 +267,7 @@ fn because(catalog: &TenantCatalog, key: OfferKey, reason: RemovalReason, detail
     })
 }
 
-/// For example `3 impressions a week`.
+/// Describes a cap in words, such as `3 impressions a week`.
 fn describe_cap(cap: &CapDefinition) -> String {
     let per = match cap.per {
         CapPer::Lifetime => "in all",
@@ -280,7 +280,7 @@ fn describe_cap(cap: &CapDefinition) -> String {
     format!("{times} {}{} {per}", cap.count_on.as_str(), if times == 1 { "" } else { "s" })
 }
 
-/// For example `from 2026-12-01, on Sat/Sun, 09:00 to 17:00`.
+/// Describes a schedule in words, such as `from 2026-12-01, on Sat/Sun, 09:00 to 17:00`.
 fn describe_schedule(schedule: &Schedule) -> String {
     const DAYS: [&str; 7] = ["Sun", "Mon", "Tue", "Wed", "Thu", "Fri", "Sat"];
     let days: Vec<&str> = schedule.days_of_week.iter().map(|day| DAYS[usize::from(day % 7)]).collect();

@@ -25,7 +25,7 @@ pub(super) struct Budget<'a> {
     /// The current account of the first global cap. Absent if there is none.
     #[serde(flatten)]
     first: Option<Account<'a>>,
-    /// Every global cap in every period that is open.
+    /// One account for each global cap and open period.
     accounts: Vec<Account<'a>>,
 }
 
@@ -37,7 +37,7 @@ struct Account<'a> {
     key: &'a str,
     count_on: &'a str,
     enforcement: &'static str,
-    /// Money is in currency units, everything else in counts.
+    /// The unit of the amounts. Money is in currency units, and everything else is a count.
     unit: &'static str,
     ordinal: u32,
     from: Option<String>,
@@ -49,7 +49,7 @@ struct Account<'a> {
     reserved: Number,
     spent: Number,
     shards: Vec<Shard>,
-    /// Absent unless the cap is paced and its offer runs in this period.
+    /// The cap's pacing. Absent unless the cap is paced and its offer runs in this period.
     #[serde(skip_serializing_if = "Option::is_none")]
     pacing: Option<AccountPacing>,
 }
@@ -61,7 +61,7 @@ struct Shard {
     shard: u16,
     free: Number,
     reserved: Number,
-    /// Net of refunds. Negative if the shard has refunded orders that a merge brought from another shard.
+    /// The shard's spending, net of refunds. Negative if it refunded orders that a merge brought from another shard.
     spent: Number,
     as_of: String,
 }

@@ -1,4 +1,4 @@
-//! `GET /budgets`: the paced and the exhausted budgets, and yesterday's certificate.
+//! `GET /budgets`: the paced and the exhausted budgets, and how well yesterday's budgets were spent.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,9 +27,9 @@ pub(super) struct Budgets<'a> {
     items: Vec<BudgetEntry<'a>>,
     /// The number of all paced and exhausted budgets of active offers.
     total: usize,
-    /// Null if yesterday had no paced budget, or none of its decisions was a sample.
+    /// How well yesterday's paced budgets were spent. Null without a paced budget or a sampled decision.
     yesterday: Option<Certificate>,
-    /// Nodes that did not answer. The certificate leaves their decisions out.
+    /// Nodes that did not answer. `yesterday` leaves out their decisions.
     unreachable_nodes: Vec<NodeName>,
 }
 
@@ -40,20 +40,20 @@ struct BudgetEntry<'a> {
     offer_id: &'a str,
     offer_name: &'a str,
     key: &'a str,
-    /// Money is in currency units, everything else in counts.
+    /// The unit of the amounts. Money is in currency units, and everything else is a count.
     unit: &'static str,
     limit: Number,
-    /// Reserved and spent.
+    /// The amount that is reserved or spent.
     used: Number,
     state: BudgetState,
-    /// Absent for a budget that is not paced.
+    /// The expected course of the budget. Absent if the budget is not paced.
     #[serde(flatten)]
     outlook: Option<Outlook>,
-    /// The state in one sentence.
+    /// The budget's state in one sentence.
     summary: String,
 }
 
-/// The state of a budget. The worst comes first.
+/// The state of a budget. The values are ordered from worst to best.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, schemars::JsonSchema, serde::Serialize)]
 #[serde(rename_all = "camelCase")]
 enum BudgetState {
@@ -74,16 +74,16 @@ impl BudgetState {
     }
 }
 
-/// The prospects of a paced budget.
+/// The expected course of a paced budget.
 #[derive(Clone, schemars::JsonSchema, serde::Serialize)]
 #[schemars(rename = "BudgetOutlook")]
 #[serde(rename_all = "camelCase")]
 struct Outlook {
-    /// `value` or `even`.
+    /// The pacing mode: `value` or `even`.
     pacing: &'static str,
     /// The amount that the plan allows by now.
     planned: Number,
-    /// The score that one more counted action would bring. Decisions subtract it.
+    /// The score that one more unit of the budget would earn. Decisions subtract it from the offer's score.
     unit_worth: Number,
     /// The time at which the last unit went, or goes at the recent pace. Null if some will be left over.
     lasts_until: Option<String>,
@@ -98,7 +98,7 @@ struct Outlook {
 #[serde(rename_all = "camelCase")]
 pub(super) struct AccountPacing {
     state: BudgetState,
-    /// Reserved and spent, by the shards' last reports.
+    /// The amount that is reserved or spent, according to the shards' last reports.
     used: Number,
     #[serde(flatten)]
     outlook: Outlook,
@@ -113,12 +113,12 @@ struct PacingPoint {
     planned: Number,
 }
 
-/// Yesterday's earnings beside the most that anybody could have earned with the paced budgets. Amounts are sums of scores.
+/// Yesterday's earnings, compared with the best possible use of the paced budgets. Amounts are sums of scores.
 #[derive(schemars::JsonSchema, serde::Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Certificate {
     decisions: u64,
-    /// The decisions that were ranked again.
+    /// The number of sampled decisions that the comparison is based on.
     samples: u64,
     earned: Number,
     at_most: Number,
@@ -126,7 +126,7 @@ struct Certificate {
     plus_minus: Number,
     /// `earned / atMost`.
     share: Number,
-    /// True if the bound is loose, so that the true share may be much higher.
+    /// True if `atMost` is a loose bound, so that the true share may be much higher than `share`.
     at_least: bool,
     summary: String,
 }
@@ -136,7 +136,7 @@ pub(super) fn amount(cap: &CapDefinition, units: u64) -> Number {
     Number(if cap.origin == CapOrigin::BudgetDaily { units as f64 / 1e6 } else { units as f64 })
 }
 
-/// The same, rounded down to what whole actions cost.
+/// Returns an amount of a cap for display, rounded down to the cost of whole actions.
 fn whole_actions(cap: &CapDefinition, units: u64) -> Number {
     amount(cap, units / cap.cost * cap.cost)
 }
@@ -156,7 +156,7 @@ impl Outlook {
 }
 
 impl AccountPacing {
-    /// Returns `None` unless the offer runs in the account's period, and that has begun.
+    /// Describes an account's pacing. Returns `None` unless its period has begun and the offer runs in it.
     pub(super) fn new(cap: &CapDefinition, pacer: &Pacer, now: Timestamp) -> Option<Self> {
         let point = |(at, used)| PacingPoint {
             at: iso(at),

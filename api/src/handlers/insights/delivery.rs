@@ -26,7 +26,7 @@ use crate::wire::value::{Number, round_significant};
 pub(super) struct Delivery<'a> {
     offer_id: &'a str,
     offer_name: &'a str,
-    /// The last decision that proposed it. This is exact, but a node forgets it after a week, or when it stops.
+    /// The exact time of the offer's last proposition. A node forgets it after a week, or when the node stops.
     last_proposed_at: Option<String>,
     hour: DeliveryWindow,
     day: DeliveryWindow,
@@ -36,21 +36,21 @@ pub(super) struct Delivery<'a> {
     unreachable_nodes: Vec<NodeName>,
 }
 
-/// The decisions of a stretch of time. All numbers but `sample` are estimates from the sample.
+/// An offer's delivery in a window of time. All numbers except `sample` are estimates from the sample.
 #[derive(schemars::JsonSchema, serde::Serialize)]
 #[serde(rename_all = "camelCase")]
 struct DeliveryWindow {
     /// The time of the first sampled decision.
     since: Option<String>,
-    /// The number of sampled decisions that knew the offer.
+    /// The number of sampled decisions made while the offer existed.
     sample: u32,
-    /// The decisions that knew the offer.
+    /// The number of decisions made while the offer existed.
     decisions: u64,
-    /// Those in which it was a candidate: active, in the inventory, and with a creative.
+    /// The number of decisions in which the offer was a candidate: active, in the inventory, and with a creative.
     candidate: u64,
-    /// Those that proposed it.
+    /// The number of decisions that proposed the offer.
     proposed: u64,
-    /// The reasons of the others, most frequent first.
+    /// The reasons why the other decisions did not propose the offer, most frequent first.
     reasons: Vec<DeliveryReason>,
     /// The propositions in each bucket of time, oldest first. The last bucket is not over.
     series: Vec<DeliveryBucket>,
@@ -60,16 +60,16 @@ struct DeliveryWindow {
 #[derive(schemars::JsonSchema, serde::Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct DeliveryReason {
-    /// A stage of `explain`, `holdout` or `other`.
+    /// The stage that removed the offer, as in `explain`, or else `holdout` or `other`.
     stage: &'static str,
     rule_id: Option<String>,
-    /// The name of the rule, policy or cap, else a phrase.
+    /// The name of the responsible rule, policy or cap, or else a short explanation.
     detail: String,
-    /// False if it kept the offer from becoming a candidate.
+    /// False if this reason kept the offer from becoming a candidate.
     is_candidate: bool,
     sample: u32,
     decisions: u64,
-    /// Its share of the decisions that knew the offer, from 0 to 1.
+    /// The share of the window's decisions that had this reason, from 0 to 1.
     share: Number,
 }
 
@@ -145,7 +145,7 @@ fn describe(
     }
 }
 
-/// Adds up the counts of some fates.
+/// Adds up the decision counts of the selected results of an offer.
 pub(super) fn sum(counts: &[((OfferKey, Fate), Count)], wanted: impl Fn(Fate) -> bool) -> Count {
     let mut sum = Count::default();
     counts.iter().filter(|((_, fate), _)| wanted(*fate)).for_each(|(_, count)| sum += *count);

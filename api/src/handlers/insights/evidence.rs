@@ -13,7 +13,7 @@ use crate::wire::value::Number;
 
 #[derive(schemars::JsonSchema, serde::Serialize)]
 pub(super) struct EvidencePeriods<'a> {
-    /// Newest first.
+    /// The periods of evidence, newest first.
     items: Vec<EvidencePeriod<'a>>,
 }
 
@@ -21,11 +21,11 @@ pub(super) struct EvidencePeriods<'a> {
 #[derive(schemars::JsonSchema, serde::Serialize)]
 #[serde(rename_all = "camelCase")]
 struct EvidencePeriod<'a> {
-    /// The first day, in UTC.
+    /// The first day of the period, in UTC.
     from: String,
-    /// The last day.
+    /// The last day of the period, in UTC.
     to: String,
-    /// False for callers with a key or a customer token.
+    /// True for evidence from anonymous visitors, and false for callers with a key or a customer token.
     anonymous: bool,
     /// The site of anonymous evidence; null if the site was deleted.
     site_id: Option<&'a str>,

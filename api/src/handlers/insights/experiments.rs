@@ -1,4 +1,4 @@
-//! `GET /experiments/{key}/results`: what came of treated and of held-out customers; or of the treated by the model that scores them.
+//! `GET /experiments/{key}/results`: compares treated with held-out customers, or a challenger model with its champion.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -28,25 +28,25 @@ use crate::problem::Problem;
 use crate::response::json;
 use crate::wire::value::{Number, round_significant};
 
-/// Note on how to interpret p.
+/// The note that explains the fixed-sample p-value.
 const FIXED_SAMPLE: &str = "p holds for one look at a sample whose size was fixed before; who looks again and again, and stops when it is small, \
                             is misled more often than p says. Then read sequential";
-/// And of the one beside it.
+/// The note that explains the sequential p-value.
 const ANY_TIME: &str =
     "valid however often you look: without a real difference, p ever falls to 0.05 in at most 5 % of experiments";
-/// Note for when control is shown nothing and every positive outcome counts.
+/// The note for results in which the control arm is shown nothing and every positive outcome counts.
 const SHOWN: &str = "no_offers shows nothing to control, and whoever is shown nothing cannot click, share or save, which all counts: ask for an \
                      outcome that both arms can have, such as ?outcome=conversion";
-/// Note for when windows count that the first decision did not open.
+/// The note for results that include outcomes of offers first proposed after enrollment.
 const LATER: &str = "outcomes of offers that were first proposed later count too, and what is proposed later follows from the treatment: the \
                      difference may be biased. offerId compares only customers who began with that offer, by what came of it";
 
-/// Note for when two models are compared.
+/// The note for a comparison of two models.
 const BY_MODEL: &str = "only treated customers are compared, and only those whom this champion or challenger scored when they were enrolled. To \
                         include customers who were enrolled earlier, start again with another experiment.key";
-/// And one offer is asked about.
+/// The note for a comparison of two models that is limited to one offer.
 const BY_MODEL_AND_OFFER: &str = "the models propose different offers: who began with this one are others with each";
-/// Number of phases that the note on a changed share names.
+/// Maximum number of phases that the note on a changed holdout share names.
 const PHASES_NAMED: usize = 5;
 /// Number of phases that a response lists. The statistics use all.
 const PHASES_LISTED: usize = 100;
@@ -55,19 +55,19 @@ const PHASES_LISTED: usize = 100;
 #[serde(rename_all = "camelCase")]
 pub(super) struct Results<'a> {
     experiment_key: &'a str,
-    /// Flows that run it, or are published with it turned off.
+    /// The flows that run the experiment, or are published with it turned off.
     flows: Vec<Flow<'a>>,
-    /// The offer that customers were enrolled with; null: any.
+    /// Limits the results to customers who were enrolled with this offer. Null means any offer.
     offer_id: Option<&'a str>,
-    /// The outcome that counts; null: any positive one.
+    /// The outcome that counts as a conversion. Null means any positive outcome.
     outcome: Option<&'a str>,
     /// The model whose challenger and champion are compared. If null, treatment and control are compared.
     #[serde(skip_serializing_if = "Option::is_none")]
     model: Option<Split<'a>>,
-    /// True if every shard is in it.
+    /// True if the results include every shard.
     complete: bool,
     unreachable_shards: Vec<u16>,
-    /// Counts are totals. Rates and averages weight the phases equally in both arms.
+    /// The results of both arms. Counts are totals. Rates and averages weight the phases equally in both arms.
     arms: Arms,
     /// One entry for each share under which customers were enrolled, oldest first. A current share without customers comes last.
     /// Lists only the last 100.
@@ -92,23 +92,23 @@ struct Flow<'a> {
     window_days: u32,
 }
 
-/// The customers who were enrolled under one share.
+/// The results of one phase: the customers who were enrolled under the same holdout or challenger share.
 #[derive(schemars::JsonSchema, serde::Serialize)]
 #[schemars(rename = "ExperimentPhase")]
 #[serde(rename_all = "camelCase")]
 struct PhaseResult {
     /// The holdout's share, or with `model` the challenger's, from 0 to 100.
     percent: Number,
-    /// Null without customers.
+    /// The time of the phase's first enrollment. Null if the phase has no customers.
     first_enrolled_at: Option<String>,
-    /// Null without customers.
+    /// The time of the phase's last enrollment. Null if the phase has no customers.
     last_enrolled_at: Option<String>,
     /// The phase's part in the overall result, from 0 to 1. It is 0 while an arm is empty.
     weight: Number,
     arms: Arms,
 }
 
-/// Two models, and who is left to which.
+/// A champion model and its challenger, with the challenger's percentage of customers.
 #[derive(schemars::JsonSchema, serde::Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Split<'a> {
@@ -131,11 +131,11 @@ struct Arm {
     customers: u64,
     converted: u64,
     rate: Option<Number>,
-    /// Wilson, 95 %.
+    /// The 95 % Wilson confidence interval of the conversion rate.
     rate_interval: Option<Ends>,
     revenue: Number,
     revenue_per_customer: Option<Number>,
-    /// Found in the other arm later; counted here.
+    /// Number of customers who were later found in the other arm. They still count in this arm.
     moved: u64,
 }
 
@@ -176,18 +176,18 @@ struct Sequential {
 #[serde(rename_all = "camelCase")]
 struct Difference {
     value: Number,
-    /// Welch, 95 %; null where nothing varies or an arm has fewer than two customers.
+    /// The 95 % Welch confidence interval. Null if the values do not vary, or an arm has fewer than two customers.
     interval: Option<Ends>,
     degrees_of_freedom: Option<Number>,
 }
 
-/// The part of an experiment that the call asks about, as the call names it.
+/// The query's selection of an experiment's results.
 #[derive(Default)]
 struct Wanted<'a> {
     offer: Option<&'a str>,
     outcome: Option<&'a str>,
     model: Option<Split<'a>>,
-    /// The shares that are in force.
+    /// The phases that new customers are currently enrolled in.
     current: BTreeSet<Phase>,
 }
 
@@ -267,7 +267,7 @@ fn outcome_of(catalog: &TenantCatalog, word: &str) -> Result<OutcomeKey, Problem
     }
 }
 
-/// The two models that this one leaves customers to.
+/// Resolves the `champion_challenger` model with this key to its champion and its challenger.
 fn split_by<'a>(catalog: &'a TenantCatalog, key: &str) -> Result<(Contest, Split<'a>), Problem> {
     let invalid = |why: &str| Problem::invalid("/query/model", format!("{key:?} {why}"));
     let row = catalog.model_by_key(key).ok_or_else(|| invalid("does not exist"))?;

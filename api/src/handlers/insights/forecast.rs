@@ -15,12 +15,12 @@ use crate::wire::value::Number;
 
 /// A budget ends early if it lasts for less than this share of its time, and late if less than this share of it is spent by then.
 const ON_PACE: f64 = 0.8;
-/// A pace is known after this share of the time or of the budget.
+/// A budget's pace is judged only after this share of its time or its amount is used.
 const EVIDENT: f64 = 0.05;
-/// Fewer counted events than this predict no end.
+/// Minimum number of counted events for predicting when a budget runs out.
 const EVENTS_MIN: u64 = 10;
 
-/// One global cap in its current period.
+/// The forecast of one global cap in its current period.
 #[derive(Debug, schemars::JsonSchema, serde::Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Forecast {
@@ -38,7 +38,7 @@ pub(super) struct Forecast {
     pub(super) pace: Pace,
 }
 
-/// The verdict on a budget.
+/// A budget's rate of spending, compared with the time that it should last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, schemars::JsonSchema, serde::Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) enum Pace {
@@ -109,7 +109,7 @@ struct Progress {
     span: Span,
     /// The offer's last change. It may have been activated, or got this budget, as late as that.
     changed_at: Timestamp,
-    /// False if an average says nothing, as in the first day of an offer that runs only in the morning.
+    /// False if the average pace is misleading, as on the first day of an offer that runs only in the morning.
     has_average: bool,
     /// True if the budget is meant to be used up. A daily limit that is not reached is no trouble.
     is_goal: bool,
@@ -137,7 +137,8 @@ impl Progress {
         (is_running && is_predictable).then(|| self.span.from.plus_ms(lasts_ms as i64))
     }
 
-    /// The true start lies between `span.from` and `changed_at`. A budget is early or late only if it is so for every such start.
+    /// Judges a budget's pace. Its true start lies between `span.from` and `changed_at`, so it is early or late only if
+    /// that holds for every such start.
     fn pace(&self, now: Timestamp) -> Pace {
         let (used, runs_out_at) = (self.spent as f64 / self.limit as f64, self.runs_out_at(now));
         let is_early = |at: Timestamp| match self.span.until {

@@ -24,7 +24,7 @@ pub(super) struct Answer<'a> {
     model_id: &'a str,
     /// Number of new offer groups that can still be counted, across all of the tenant's learners.
     room_left: usize,
-    /// Number of times shown, summed over all offers.
+    /// Number of impressions, summed over all offers.
     shown: u64,
     positive: u64,
     offers: Vec<OfOffer<'a>>,
@@ -39,13 +39,14 @@ struct OfOffer<'a> {
     offer_name: &'a str,
     shown: u64,
     positive: u64,
-    /// P without the model.
+    /// The offer's propensity without the model.
     propensity: Number,
     weights: Weights,
     groups: Vec<OfGroup>,
 }
 
-/// The weights that are added to the log-odds of the offer's `propensity`. A calibrated model adds `everybody` to those of its own value.
+/// The weights that the model adds to the log-odds of the offer's `propensity`. A calibrated model instead adds
+/// `everybody` to the log-odds of its own prediction.
 #[derive(schemars::JsonSchema, serde::Serialize)]
 #[schemars(rename = "LearnedWeights")]
 struct Weights {
@@ -56,7 +57,7 @@ struct Weights {
 
 #[derive(schemars::JsonSchema, serde::Serialize)]
 struct OfGroup {
-    /// By feature: which bin, from 0; null: none of them.
+    /// The group's bin for each feature, counted from 0. Null means that the value is in no bin.
     bins: Vec<Option<u8>>,
     shown: u64,
     positive: u64,
@@ -130,7 +131,7 @@ pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
     Ok(json(StatusCode::OK, &answer))
 }
 
-/// Returns an online learner's weights and groups for one offer. `whole` is the offer's P without the model.
+/// Returns an online learner's weights and groups for one offer. `whole` is the propensity without the model.
 fn of_learner(
     model: &OnlineLearner,
     whole: f64,

@@ -16,7 +16,7 @@ use crate::auth::access::{READ, bulk, route};
 use crate::auth::tags;
 use crate::gate::Routes;
 
-/// Adds the routes of this folder.
+/// Adds the routes of reports.
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes
         .tag(tags::REPORTS)

@@ -1,4 +1,4 @@
-//! `GET /offers/{id}/propensity`: P of an offer as decisions on this node read it now, and what it is made of.
+//! `GET /offers/{id}/propensity`: an offer's propensity as decisions on this node now read it, with its evidence.
 
 use std::sync::Arc;
 
@@ -18,16 +18,16 @@ pub(super) struct Estimate<'a> {
     offer_id: &'a str,
     propensity: Number,
     propensity_source: &'static str,
-    /// The offer's own.
+    /// The evidence of the offer itself.
     offer: Evidence,
-    /// Its category's, if it has one.
+    /// The evidence of the offer's category, if the offer has one.
     #[serde(skip_serializing_if = "Option::is_none")]
     category: Option<Evidence>,
-    /// All offers'.
+    /// The evidence of all offers together.
     global: Evidence,
 }
 
-/// Propositions that were shown, and those of them that came to something.
+/// The number of propositions that were shown, and the number of those with a positive outcome.
 #[derive(schemars::JsonSchema, serde::Serialize)]
 struct Evidence {
     shown: u64,

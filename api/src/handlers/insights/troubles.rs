@@ -24,9 +24,9 @@ use crate::wire::node::NodeName;
 #[derive(schemars::JsonSchema, serde::Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Troubles<'a> {
-    /// The first `limit` troubles, in the order of their kinds.
+    /// The first `limit` delivery problems, sorted by kind.
     items: Vec<Trouble<'a>>,
-    /// The number of all troubles.
+    /// The total number of delivery problems.
     total: usize,
     /// Nodes that did not answer. While there is one, no offer counts as never proposed.
     unreachable_nodes: Vec<NodeName>,
@@ -38,7 +38,7 @@ struct Trouble<'a> {
     kind: TroubleKind,
     offer_id: &'a str,
     offer_name: &'a str,
-    /// The budget, for the kinds that concern one.
+    /// The affected budget, if the problem concerns one.
     budget: Option<Forecast>,
     /// The most frequent reason of the last day, for an offer that no decision proposed.
     reason: Option<DeliveryReason>,
@@ -110,9 +110,9 @@ fn troubles_of(
         .chain(forecasts(view, offer, accounts, now).into_iter().filter_map(of_budget))
 }
 
-/// The last day of all nodes.
+/// The delivery statistics of the last day, over all nodes.
 struct LastDay {
-    /// `None` if a node's decisions are missing, or there were none.
+    /// The sampled decisions; `None` if there were none, or if a node did not answer.
     samples: Option<Bucket>,
     proposed: BTreeSet<OfferKey>,
 }
@@ -132,7 +132,7 @@ impl LastDay {
         self.samples.as_ref().map_or(&[], |samples| samples.of(offer))
     }
 
-    /// Tells an offer that never reached the ranking from one that always lost it.
+    /// Classifies an offer that was never proposed: it either never reached the ranking, or always lost there.
     fn never_proposed(&self, offer: OfferKey) -> Option<TroubleKind> {
         let counts = self.counts(offer);
         if self.proposed.contains(&offer) || sum(counts, is_running).samples < NEVER_PROPOSED_SAMPLES_MIN {

@@ -21,7 +21,7 @@ pub(super) struct Answer<'a> {
     model_id: &'a str,
     learner: &'static str,
     outcome: &'a str,
-    /// Each arm of an offer, and of a stratum, needs so many before there is an estimate.
+    /// Minimum number of customers that each arm of an offer or stratum needs for an estimate.
     least_customers: u64,
     /// Number of new offer strata that can still be counted, across all of the tenant's models.
     room_left: usize,
@@ -44,7 +44,7 @@ struct OfOffer<'a> {
 
 #[derive(schemars::JsonSchema, serde::Serialize)]
 struct OfStratum {
-    /// By feature: which bin, from 0; null: none of them.
+    /// The stratum's bin for each feature, counted from 0. Null means that the value is in no bin.
     bins: Vec<Option<usize>>,
     #[serde(flatten)]
     estimate: Estimate,
@@ -53,7 +53,7 @@ struct OfStratum {
 #[derive(schemars::JsonSchema, serde::Serialize)]
 #[schemars(rename = "UpliftEstimate")]
 struct Estimate {
-    /// Null while there is none: decisions then read 0.
+    /// The estimated effect on the outcome rate. Null while there is no estimate; decisions then use 0.
     tau: Option<Number>,
     interval: Option<Ends>,
     bucket: &'static str,
@@ -73,7 +73,8 @@ struct Ends {
 struct Arm {
     customers: u64,
     converted: u64,
-    /// Weighted so that both arms have the same mix of holdout shares. Under one share, it is `converted` / `customers`.
+    /// The arm's conversion rate, weighted so that both arms have the same mix of holdout shares. With only one share,
+    /// it is `converted` / `customers`.
     rate: Option<Number>,
 }
 

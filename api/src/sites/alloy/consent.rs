@@ -1,4 +1,4 @@
-//! `setConsent`, in the three standards that alloy passes on.
+//! Handles `setConsent` of Adobe's Web SDK (alloy), in the three consent standards that it passes on.
 
 use proffer_engine::value::Value;
 

@@ -1,4 +1,4 @@
-//! The browser's ECID and cookies, and the person that an `identityMap` names.
+//! Identifies a caller of Adobe's Web SDK by its cookies, its Experience Cloud ID (ECID) and its `identityMap`.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -38,7 +38,7 @@ pub(super) struct Browser<'a> {
     visit: &'a Visit,
     body: &'a Value,
     pub(super) ecid: Arc<str>,
-    /// False if the ECID is new.
+    /// False if the ECID was generated for this call.
     pub(super) is_known: bool,
     has_cookie: bool,
 }
@@ -107,7 +107,8 @@ pub(super) fn cookie_name(visit: &Visit, name: &str) -> String {
     ["kndctr_", &visit.site.body.org_id.as_deref().unwrap_or_default().replace('@', "_"), "_", name].concat()
 }
 
-/// The cookies are in the body if the node is on another domain than the page, and in the header otherwise.
+/// Returns a cookie's value. Cookies are in the body if the node is on another domain than the page, else in the
+/// header.
 fn cookie<'a>(visit: &'a Visit, body: &'a Value, name: &str) -> Option<Cow<'a, str>> {
     let name = cookie_name(visit, name);
     let entries = body.at("meta").at("state").at("entries").items().iter();
@@ -131,7 +132,7 @@ pub(super) fn decode_base64(text: &str) -> Option<Vec<u8>> {
     URL_SAFE_NO_PAD.decode(text.trim_end_matches('=').replace('+', "-").replace('/', "_")).ok()
 }
 
-/// Returns 38 digits: two numbers below 2⁶³ of 19 digits each, as Adobe's older libraries expect.
+/// Generates an ECID of 38 digits: two numbers below 2⁶³ of 19 digits each, as Adobe's older libraries expect.
 fn new_ecid(bits: u128) -> String {
     format!("{:019}{:019}", (bits >> 65) as u64, bits as u64 >> 1)
 }

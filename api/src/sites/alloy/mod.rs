@@ -21,16 +21,16 @@ use crate::sites::offers::{Offers, Question};
 use crate::sites::visit::Visit;
 use crate::wire::field::is_placeholder;
 
-/// The end of the path.
+/// The Web SDK endpoint that the end of the path names.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Action {
-    /// Events, with an answer.
+    /// Receives events, and responds with decisions.
     Interact,
     /// Events of a page that is closing. Nobody reads the answer, so nothing is decided.
     Collect,
-    /// `getIdentity`.
+    /// The SDK's `getIdentity` command.
     Acquire,
-    /// `setConsent`.
+    /// The SDK's `setConsent` command.
     SetConsent,
 }
 
@@ -53,12 +53,12 @@ impl Action {
 struct Answer<'a> {
     request_id: Option<&'a str>,
     handle: Vec<Handle<'a>>,
-    /// Alloy logs these in its debug mode.
+    /// Warnings, which alloy logs in its debug mode.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<Warning>,
 }
 
-/// One part of an answer.
+/// One entry in the `handle` list of a Web SDK response.
 #[derive(Serialize)]
 #[serde(tag = "type", rename_all_fields = "camelCase")]
 enum Handle<'a> {

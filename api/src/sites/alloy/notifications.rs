@@ -17,7 +17,7 @@ const OUTCOMES: [(OutcomeKey, &str, &str); 3] = [
     (DISMISS, "dismiss", "decisioning.propositionDismiss"),
 ];
 
-/// Returns the notices in an event's `xdm`.
+/// Returns the outcome reports in an event's `xdm`.
 pub(super) fn read(visit: &Visit, xdm: &Value) -> Vec<Notice> {
     let decisioning = xdm.at("_experience").at("decisioning");
     if decisioning.is_null() {

@@ -26,7 +26,7 @@ pub(super) struct Scopes<'a> {
 }
 
 struct Asked<'a> {
-    /// As the page wrote it.
+    /// The scope as the page wrote it.
     scope: &'a str,
     activity: &'a ActivityRow,
     /// The page's own ids of the activity and its placement, if its scope holds them.
@@ -35,14 +35,14 @@ struct Asked<'a> {
     shape: Shape<'a>,
 }
 
-/// The form of an item. It depends on who shows the offer.
+/// The format of a proposition's item, which depends on the code that renders the offer.
 #[derive(Clone, Copy)]
 enum Shape<'a> {
-    /// A page that was written for Offer Decisioning reads it.
+    /// An item for pages that were written for Adobe's Offer Decisioning.
     Offer,
-    /// The page reads it, or passes it to `applyPropositions`.
+    /// Content that the page renders itself, or passes to `applyPropositions`.
     Content,
-    /// Alloy puts it into the element with this selector.
+    /// Content that alloy inserts into the element with this selector.
     DomAction(&'a str),
 }
 
@@ -196,7 +196,8 @@ struct Entry<'a> {
 }
 
 impl Entry<'_> {
-    /// Returns the item that makes alloy report clicks on what it has rendered of this one. Version 2.19 reports none without it.
+    /// Returns an extra item that makes alloy report clicks on this rendered item. Version 2.19 reports none without
+    /// it.
     fn click_listener(&self) -> Option<Self> {
         let Body::DomAction { selector, .. } = self.data.body else { return None };
         let data = Data { body: Body::DomAction { r#type: "click", selector, content: None }, ..self.data };

@@ -34,7 +34,7 @@ fn has_purposes(field: u64) -> bool {
 
 /// The parts of a TC string that bear on offers.
 struct Choices {
-    /// In deciseconds since 1970.
+    /// The time of the string's last update, in deciseconds since 1970.
     updated: u64,
     purposes: u64,
     consented: Vendors,

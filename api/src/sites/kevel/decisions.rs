@@ -1,4 +1,4 @@
-//! `POST /api/v2`: placements in, ads out.
+//! `POST /api/v2`: Kevel's decision endpoint, which fills placements with ads.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ use crate::wire::answer::Words;
 use crate::wire::resolve::channel_of_activity;
 use crate::wire::value::Json;
 
-/// Kevel's limit of `count`.
+/// Kevel's maximum for a placement's `count`.
 const COUNT_MAX: u32 = 20;
 
 /// Neighboring placements that one decision fills, because the catalog reads the same context in all of them.
@@ -34,7 +34,7 @@ struct Group {
     slots: Vec<(ActivityKey, u32)>,
 }
 
-/// The numbers of a placement's group, and of its slot in that group.
+/// The index of a placement's group, and the index of its slot in that group.
 type Position = (usize, usize);
 
 pub(super) async fn decide(visit: &Visit, body: &Value) -> HandlerResult {
@@ -116,7 +116,7 @@ fn group(visit: &Visit, body: &Value) -> Result<(Vec<Group>, Vec<Option<Position
     Ok((groups, positions))
 }
 
-/// The beginning of the keys that Proffer makes for new users.
+/// The prefix of the user keys that Proffer generates for new users.
 pub(super) const NEW_USER: &str = "pfv_";
 
 /// Returns the activity of the slot that matches most of the placement's numbers. Of equal ones, the first wins.
@@ -136,7 +136,7 @@ fn activity_of(visit: &Visit, placement: &Value) -> Option<ActivityKey> {
     best.map(|(_, activity)| activity.key)
 }
 
-/// Returns the address below which the site's pixels are. A caller that forges its headers misleads only itself.
+/// Returns the base URL of the site's tracking pixels. A caller that forges its headers misleads only itself.
 fn pixel_base(visit: &Visit) -> String {
     let (site, headers) = (&visit.site.body, &visit.ctx.headers);
     let origin = site.public_url.clone().unwrap_or_else(|| {

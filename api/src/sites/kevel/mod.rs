@@ -21,7 +21,7 @@ use crate::wire::value;
 /// The header in which the SDK sends an API key to ask for an explanation.
 const EXPLAIN: &str = "x-adzerk-explain";
 
-/// The path, without a prefix `/kevel/{siteKey}`.
+/// The Kevel endpoint that the path names, after an optional prefix `/kevel/{siteKey}`.
 pub(super) enum Action {
     Decide,
     Pixel(Pixel),

@@ -33,12 +33,12 @@ impl Pixel {
     }
 }
 
-/// Returns the answer to an `<img>`.
+/// Returns the transparent GIF that answers a tracking pixel.
 pub(super) fn image() -> Response {
     ([(header::CONTENT_TYPE, "image/gif")], GIF).into_response()
 }
 
-/// Records the outcome. A click leads on even after its token has expired.
+/// Records a pixel's outcome. A click redirects to its target even if its token has expired.
 pub(super) async fn fire(visit: &Visit, pixel: Pixel) -> HandlerResult {
     if visit.is_bot && is_speculative_navigation(&visit.ctx.headers) {
         // The browser discards an error, and asks again at the real click.

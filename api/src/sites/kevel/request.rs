@@ -21,7 +21,8 @@ const OF_REQUEST: [&str; 6] = ["placements", "user", "blockedCreatives", "consen
 const OF_PLACEMENT: [&str; 9] =
     ["divName", "networkId", "siteId", "adTypes", "zoneIds", "count", "properties", "clickUrl", "eventIds"];
 
-/// The members of either that cannot narrow the choice. They ask for details, tune Kevel's auction or switch its filters off.
+/// Request and placement members that Proffer ignores. They only ask for details, tune Kevel's auction or disable
+/// filters.
 const WITHOUT_EFFECT: [&str; 10] = [
     "includePricingData",
     "includeMatchedPoints",

@@ -1,4 +1,4 @@
-//! Kevel's UserDB calls, on profiles.
+//! Implements Kevel's UserDB calls on top of profiles.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,7 @@ use crate::tokens::site::{CustomerToken, Sealed};
 use crate::wire::field::{PLACEHOLDER_ID, is_placeholder};
 use crate::wire::value::Json;
 
-/// The path after `/udb/{network}`.
+/// The UserDB call that the path names after `/udb/{network}`.
 pub(in crate::sites) enum UserCall {
     Read,
     Custom,
@@ -30,7 +30,7 @@ pub(in crate::sites) enum UserCall {
     Retarget(String),
     OptOut,
     Consent,
-    /// `ipOverride` and `matchUser`.
+    /// The calls `ipOverride` and `matchUser`, which Proffer does not support.
     Unsupported,
 }
 

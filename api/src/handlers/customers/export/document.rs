@@ -1,4 +1,4 @@
-//! The document itself, in the names of the API.
+//! The types of a profile's export document.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ pub(in crate::handlers::customers) struct Export<'a> {
     pub(super) segments: &'a [Arc<str>],
     pub(super) rows: Rows<'a>,
     pub(super) opt_outs: Vec<OptOutEntry<'a>>,
-    /// All that were ever counted, as contact policies count them.
+    /// Lifetime exposure counts, as contact policies use them.
     pub(super) contact_counts: Vec<Count<'a>>,
     pub(super) exposures: Vec<Shown<'a>>,
     /// Older exposures, of which only counts are kept.
@@ -37,11 +37,11 @@ pub(in crate::handlers::customers) struct Export<'a> {
     /// The series from which the metrics are computed.
     pub(super) metric_series: Vec<SeriesEntry<'a>>,
     pub(super) experiments: Vec<Experiment<'a>>,
-    /// Offers given under page keys.
+    /// Offers that were proposed under a `pageKey`.
     pub(super) page_offers: Vec<Mark<'a>>,
-    /// Marks of orders that were counted.
+    /// The orders that were counted, with their refunds.
     pub(super) orders: Vec<Order>,
-    /// Earlier ids that arms and variants are drawn by.
+    /// The customer's earlier ids that still determine experiment arms and creative variants.
     pub(super) bucketing_ids: Vec<&'a str>,
     /// Other ids of the same person.
     pub(super) merged: Vec<Merged<'a>>,
@@ -49,7 +49,7 @@ pub(in crate::handlers::customers) struct Export<'a> {
     pub(super) traces: Vec<TraceEntry<'a>>,
 }
 
-/// The item that was shown or is counted. Members that name nothing are omitted.
+/// The ids of the offer, creative and place that an entry is about. Members that do not apply are omitted.
 #[derive(Default, schemars::JsonSchema, serde::Serialize)]
 #[schemars(rename = "ExportedThing")]
 #[serde(rename_all = "camelCase")]
@@ -87,7 +87,7 @@ pub(super) struct Count<'a> {
     pub(super) times: u64,
 }
 
-/// The subject of a count.
+/// The scope and id of what is counted, such as a channel or a category.
 #[derive(schemars::JsonSchema, serde::Serialize)]
 pub(super) struct Of<'a> {
     pub(super) scope: &'static str,
@@ -99,7 +99,7 @@ pub(super) struct Of<'a> {
 pub(super) struct Earlier<'a> {
     pub(super) until: String,
     pub(super) counts: Vec<Count<'a>>,
-    /// Number of times that anything not listed counts as shown.
+    /// Upper bound of the exposure count of anything that `counts` does not list.
     pub(super) others_at_most: u32,
 }
 
@@ -107,12 +107,12 @@ pub(super) struct Earlier<'a> {
 #[serde(rename_all = "camelCase")]
 pub(super) struct Outcome<'a> {
     pub(super) at: String,
-    /// By the client's clock, where that said something else.
+    /// The time that the client reported, if it differs from `at`.
     pub(super) timestamp: Option<String>,
     pub(super) outcome: Option<&'a str>,
     #[serde(flatten)]
     pub(super) thing: Thing<'a>,
-    /// In the reporting currency. A refund is negative.
+    /// The outcome's value in the reporting currency. A refund is negative.
     pub(super) conversion_value: Option<Number>,
     /// The amount as it was sent, if its currency is known.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -187,7 +187,7 @@ pub(super) struct Decision<'a> {
     pub(super) at: String,
     pub(super) answerable_until: String,
     pub(super) outcomes: Vec<Answer<'a>>,
-    /// Ranks that held units which were given back.
+    /// Ranks of the propositions whose reserved units were released.
     pub(super) lapsed_ranks: BTreeSet<u16>,
 }
 
@@ -201,9 +201,9 @@ pub(super) struct Answer<'a> {
 #[derive(schemars::JsonSchema, serde::Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Key<'a> {
-    /// XXH3-128 of the key.
+    /// XXH3-128 hash of the idempotency key.
     pub(super) key_hash: String,
-    /// XXH3-64 of the body.
+    /// XXH3-64 hash of the request body.
     pub(super) body_hash: String,
     pub(super) until: String,
     /// The offers that a retry of the decision is answered with.
@@ -237,7 +237,7 @@ pub(super) struct TallyEntry {
 #[schemars(rename = "ExportedExperiment")]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Experiment<'a> {
-    /// Null if no flow was published with it.
+    /// The experiment's key. Null if no flow was published with the experiment.
     pub(super) experiment_key: Option<&'a str>,
     pub(super) arm: &'static str,
     pub(super) moved: bool,
@@ -253,11 +253,11 @@ pub(super) struct Experiment<'a> {
 #[schemars(rename = "ExportedSide")]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Side<'a> {
-    /// Null if the model was deleted.
+    /// The model's id. Null if the model was deleted.
     pub(super) model_id: Option<&'a str>,
     pub(super) champion_id: Option<&'a str>,
     pub(super) challenger_id: Option<&'a str>,
-    /// `champion` or `challenger`.
+    /// The customer's arm: `champion` or `challenger`.
     pub(super) arm: &'static str,
     pub(super) moved: bool,
     /// The challenger's share at enrollment, from 0 to 100.
@@ -294,11 +294,11 @@ pub(super) struct TraceEntry<'a> {
     pub(super) id: &'a str,
     pub(super) decided_at: String,
     pub(super) revision: u64,
-    /// Null beyond what one document holds: `GET /traces/{id}` has it.
+    /// The signed trace. Null if the export has no room for it; use `GET /traces/{id}` then.
     pub(super) trace: Option<String>,
 }
 
-/// A hash of a key that is remembered for some time.
+/// An amount in the currency in which it was reported.
 #[derive(schemars::JsonSchema, serde::Serialize)]
 #[schemars(rename = "OriginalAmount")]
 pub(super) struct Original {
@@ -311,7 +311,7 @@ pub(super) struct Original {
 pub(super) struct Order {
     /// A hash of the `orderId`.
     pub(super) hash: String,
-    /// In the reporting currency, before refunds.
+    /// The order's value in the reporting currency, before refunds.
     pub(super) value: Option<Number>,
     /// The amount as it was sent, if its currency is known.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -1,6 +1,6 @@
-//! `GET /profiles/{customerId}/export`: everything that is stored of one person, in one document.
+//! `GET /profiles/{customerId}/export`: everything that is stored about one person, in one document.
 //!
-//! Where the catalog no longer has something, null stands for its id: a shard stores numbers, and nothing else knows what they meant.
+//! The id of a deleted entity is null, because shards store only numeric keys, which the catalog must resolve.
 
 mod document;
 
@@ -64,7 +64,8 @@ struct Names<'a> {
 }
 
 impl<'a> Names<'a> {
-    /// O(offers) if the profile has used a cap, O(versions of flows) if it takes part in an experiment.
+    /// Builds the lookup tables for one profile. O(offers) if the profile has used a cap, and O(flow versions) if it
+    /// takes part in an experiment.
     fn of(catalog: &'a TenantCatalog, profile: &ProfileView) -> Self {
         let mut names = Names { catalog, caps: BTreeMap::new(), experiments: BTreeMap::new() };
         let Some(interactions) = &profile.interactions else { return names };

@@ -30,29 +30,29 @@ use crate::tokens::traces;
 use crate::wire::field::Name;
 
 record! {
-    /// A what-if request.
+    /// A request to compare decisions with and without changes to the catalog.
     pub struct WhatIf {
-        /// Traces as answers carry them; without any, those that this node keeps.
+        /// Signed traces of the decisions to compare. Defaults to the traces that this node keeps.
         pub traces: Vec<String> => "traces" = Vec::new(),
-        /// In their place: customers as they are today.
+        /// A sample of current customers to decide for instead of traces.
         pub profiles: Option<Sample> => "profiles" = None,
         /// The changes to simulate, in this order.
         pub changes: Vec<Change> => "changes" = Vec::new(),
-        /// The flow that would decide, whichever does.
+        /// Key of the flow to use with the changes, whichever flow the original request named.
         pub decision_flow_key: Option<Name> => "decisionFlowKey" = None,
     }
 }
 
 record! {
-    /// One write that is not made.
+    /// A catalog change to simulate. It is not stored.
     pub struct Change {
-        /// Kind of entity, as in its route.
+        /// The entity's kind as it appears in paths, such as `offers`.
         pub kind: String => "kind",
         /// Id of the entity. Omit it for a new entity.
         pub id: Option<String> => "id" = None,
-        /// The members to set, or the whole body of a new one.
+        /// The members to change, or the whole body of a new entity.
         pub set: Value => "set" = Value::Null,
-        /// It would be gone, with what hangs on it.
+        /// Simulates a forced deletion of the entity.
         pub delete: bool => "delete" = false,
         /// Flows only: simulates publishing the flow's draft.
         pub publish: bool => "publish" = false,
@@ -84,7 +84,7 @@ pub async fn what_if(ctx: Arc<RequestContext>) -> HandlerResult {
     Ok(json(StatusCode::OK, &report.await??))
 }
 
-/// Does what takes long where it holds nobody up.
+/// Runs long work off the threads that answer requests.
 async fn offloaded<T: Send + 'static>(app: &App, work: impl FnOnce() -> T + Send + 'static) -> Result<T, Problem> {
     offload::call(&*app.config.offload, Pool::Background, work).await.map_err(|lost| {
         tracing::error!(%lost, "a what-if comparison failed");

@@ -54,7 +54,7 @@ impl From<&Totals> for Sums {
     }
 }
 
-/// Number of times an offer is proposed.
+/// The number of times that an offer is proposed, before and after the changes.
 #[derive(schemars::JsonSchema, serde::Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Moved {
@@ -109,7 +109,7 @@ impl CapMoved {
     }
 }
 
-/// The global caps of an offer that anything is taken of, by the key that stays with them through every edit.
+/// Returns the offer's global caps that the decisions consume, by their stable keys.
 fn caps_of(offer: OfferKey, id: &str, sides: [(&TenantCatalog, &Totals); 2]) -> Vec<CapMoved> {
     let mut taken: BTreeMap<&str, (&'static str, [f64; 2])> = BTreeMap::new();
     for (side, (catalog, totals)) in sides.into_iter().enumerate() {

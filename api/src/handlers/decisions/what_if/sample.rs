@@ -25,13 +25,13 @@ use crate::wire::batch::Word;
 use crate::wire::field::Name;
 
 record! {
-    /// Customers to decide for.
+    /// A sample of customers, and the request to make for each.
     pub struct Sample {
         /// Selects the customers in this segment. If omitted, all customers.
         pub segment: Option<Name> => "segment" = None,
         /// Also selects the visitors of sites.
         pub include_visitors: bool => "includeVisitors" = false,
-        /// At most so many of them.
+        /// Maximum number of customers in the sample.
         pub limit: u32 => "limit" = WHAT_IF_PROFILES,
         /// The request to make for each customer, as in `batch-decisions`.
         pub request: Value => "request",
@@ -39,7 +39,7 @@ record! {
 }
 
 impl Sample {
-    /// The customers, if what is asked of them can be answered and they are at most `most`.
+    /// Validates the sample, whose limit may be at most `most`, and returns the batch that draws it.
     pub(super) fn spec(&self, ctx: &RequestContext, most: u32) -> Result<BatchSpec, Problem> {
         if !(1..=most).contains(&self.limit) {
             let message = format!("must be from 1 to {most}");
@@ -52,10 +52,10 @@ impl Sample {
     }
 }
 
-/// Streams what is found of `spec`.
+/// Streams the what-if comparison for the customers of `spec`.
 ///
 /// # Errors
-/// Too many such calls are under way.
+/// Too many batches are running.
 pub(super) fn answer(ctx: &Arc<RequestContext>, spec: BatchSpec, variant: Variant) -> Result<Response, Problem> {
     let place = ctx.app.fairness.admit_batch(ctx.tenant())?;
     let sampling = Sampling {
@@ -73,7 +73,7 @@ struct Sampling {
     app: Arc<App>,
     variant: Arc<Variant>,
     batch_run: BatchRun,
-    /// Decisions that are not compared yet.
+    /// Traces of the decisions that are not compared yet.
     waiting: Vec<Trace>,
     found: Comparison,
     is_over: bool,
@@ -85,7 +85,7 @@ pub(in crate::handlers::decisions) fn line_schema(generator: &mut SchemaGenerato
     lines::line_schema(&own, generator)
 }
 
-/// The last line.
+/// The last line of the stream, with the report.
 #[derive(schemars::JsonSchema, Serialize)]
 struct Last<'a> {
     r#type: &'static str,
@@ -111,7 +111,7 @@ impl Lines for Sampling {
 }
 
 impl Sampling {
-    /// To the next line.
+    /// Runs the batch until there is a line to send, and returns that line.
     async fn go_on(&mut self) -> Result<Option<Bytes>, Problem> {
         while let Some(step) = self.batch_run.next().await {
             match step {
@@ -136,7 +136,7 @@ impl Sampling {
         Ok(None)
     }
 
-    /// Makes the decisions that wait again.
+    /// Decides the waiting traces with and without the changes, and adds the results to the comparison.
     async fn compare(&mut self) -> Result<(), Problem> {
         let (traces, variant) = (std::mem::take(&mut self.waiting), Arc::clone(&self.variant));
         let mut found = std::mem::take(&mut self.found);
@@ -149,7 +149,7 @@ impl Sampling {
     }
 }
 
-/// The trace in the answer of a dry run.
+/// Extracts the signed trace from the response body of a dry run.
 pub(super) fn trace_in(answer: &[u8]) -> Option<String> {
     #[derive(Deserialize)]
     struct Answer {

@@ -1,4 +1,4 @@
-//! A changed catalog beside the one in force. Nothing of it is written.
+//! A temporary copy of the catalog with simulated changes.
 
 use std::sync::Arc;
 
@@ -19,15 +19,15 @@ pub(super) struct Variant {
     /// The catalog with the changes applied.
     changed: TenantCatalog,
     snapshot: Snapshot,
-    /// The flow that would decide, whatever a request names.
+    /// The flow that decides under the changed catalog, whichever flow a request names.
     flow: Option<FlowKey>,
 }
 
 impl Variant {
-    /// Makes the changes to a copy. O(catalog).
+    /// Applies the changes to a copy of the catalog. O(catalog).
     ///
     /// # Errors
-    /// As the writes would be refused; or there is no such flow then, or it decides nothing.
+    /// A change is invalid, or the requested flow does not exist or cannot decide after the changes.
     pub(super) fn new(ctx: &RequestContext, ops: Vec<Op>, flow: Option<&str>) -> Result<Self, Problem> {
         let view = Arc::clone(&ctx.view);
         let mut variant = Catalog::of_tenant(ctx.tenant().clone(), TenantCatalog::clone(&view.catalog));
@@ -49,7 +49,7 @@ impl Variant {
         ]
     }
 
-    /// Adds what these decisions would be to `found`. O(decisions).
+    /// Decides each trace under both catalogs, and adds the results to `found`. O(decisions).
     pub(super) fn compare(&self, traces: &[Trace], found: &mut Comparison) {
         let [before, after] = self.both();
         traces.iter().for_each(|trace| found.add(trace, before, after));

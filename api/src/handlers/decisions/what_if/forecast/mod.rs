@@ -38,13 +38,13 @@ use crate::wire::field::Name;
 record! {
     /// A request for a forecast.
     pub struct ForecastRequest {
-        /// The end: a date, which is included, a time, or `today` or `tomorrow`.
+        /// The end of the forecast: a date (inclusive), a time, `today` or `tomorrow`.
         pub until: Name => "until",
         /// The changes to simulate, as in `what-if`.
         pub changes: Vec<Change> => "changes" = Vec::new(),
-        /// Traces as answers carry them; without any, those that this node keeps.
+        /// Signed traces of the decisions to simulate. Defaults to the traces that this node keeps.
         pub traces: Vec<String> => "traces" = Vec::new(),
-        /// In their place: customers as they are today.
+        /// A sample of current customers to simulate instead of traces.
         pub profiles: Option<Sample> => "profiles" = None,
         /// The number of decisions a day. Default: yesterday's.
         pub decisions_per_day: Option<u64> => "decisionsPerDay" = None,
@@ -57,7 +57,7 @@ record! {
 #[derive(schemars::JsonSchema, serde::Serialize)]
 struct ForecastProgress {
     r#type: &'static str,
-    /// `sampling`, `forecasting` or `checking`.
+    /// The current stage: `sampling`, `forecasting` or `checking`.
     stage: &'static str,
     /// The customers sampled so far, or the number of the day under way.
     done: u64,
@@ -194,10 +194,10 @@ impl Setting {
 }
 
 enum Stage {
-    /// The decisions to make again are collected, with the batch that still brings some.
+    /// Collects the traces to simulate. It holds the batch that produces them while that runs.
     Sampling(Option<Box<BatchRun>>, Vec<Trace>),
     Forecasting(Box<Forecast>),
-    /// The complete forecast, and that of yesterday, which is under way.
+    /// Checks the method by forecasting yesterday. It holds the finished forecast and yesterday's.
     Checking(Box<[Forecast; 2]>),
     Over,
 }

@@ -1,4 +1,4 @@
-//! The last line of a forecast.
+//! The report that ends the response stream of a forecast.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,11 +22,11 @@ pub(super) struct ForecastReport {
     /// The dates on the tenant's calendar. The first is today, from now on.
     days: Vec<String>,
     assumptions: Assumptions,
-    /// The offers that the changes move most come first, then those that are delivered most.
+    /// The forecast of each offer, sorted by the effect of the changes and then by delivery, largest first.
     offers: Vec<OfferForecast>,
-    /// The number of all offers, also those that are not listed.
+    /// The total number of offers, including those that are not listed.
     total: usize,
-    /// Null unless every node has counted all of yesterday.
+    /// The accuracy of the same method for yesterday. Null unless every node has counted all of yesterday.
     yesterday: Option<Accuracy>,
 }
 
@@ -35,7 +35,7 @@ pub(super) struct ForecastReport {
 #[serde(rename_all = "camelCase")]
 struct Assumptions {
     decisions_per_day: u64,
-    /// The recorded decisions that stand for all.
+    /// The number of recorded decisions that the forecast is based on.
     sample: usize,
     returning_percent: Number,
     /// The number of real decisions that one simulated decision stands for.
@@ -47,15 +47,15 @@ struct Assumptions {
 struct OfferForecast {
     offer_id: String,
     offer_name: String,
-    /// Its propositions, with the changes.
+    /// The predicted number of times that the offer is proposed, with the changes applied.
     delivered: u64,
     delivered_by_day: Vec<u64>,
     delivered_without_changes: u64,
-    /// The first time that one of its global caps has no unit left.
+    /// The first time that one of the offer's global caps has no unit left.
     exhausted_at: Option<String>,
-    /// The most frequent reasons of the decisions that do not propose it.
+    /// The most frequent reasons why decisions do not propose the offer.
     lost: Vec<Loss>,
-    /// The offers whose places it takes through the changes.
+    /// The offers that this offer displaces because of the changes.
     taken_from: Vec<Taken>,
     yesterday: Option<Accuracy>,
 }
@@ -77,14 +77,14 @@ struct Taken {
     propositions: u64,
 }
 
-/// The same method applied to yesterday, beside the real count.
+/// A forecast of yesterday, compared with yesterday's real delivery.
 #[derive(schemars::JsonSchema, serde::Serialize)]
 #[schemars(rename = "ForecastAccuracy")]
 #[serde(rename_all = "camelCase")]
 struct Accuracy {
     forecast: u64,
     delivered: u64,
-    /// The sum of each offer's distance between the two, as a percentage of `delivered`. Null if that is 0.
+    /// The sum of the offers' absolute forecast errors, as a percentage of `delivered`. Null if `delivered` is 0.
     off_percent: Option<Number>,
 }
 
@@ -106,7 +106,7 @@ impl Accuracy {
 }
 
 impl ForecastReport {
-    /// `check` is the complete forecast of yesterday. O(offers · log).
+    /// Builds the report of a forecast. `check` is the finished forecast of yesterday. O(offers · log).
     pub(super) fn new(setting: &Setting, forecast: &Forecast, check: Option<&Forecast>) -> Self {
         let (demand, calendar) = (forecast.demand(), setting.variant.both()[1].snapshot.calendar());
         let keys: BTreeSet<OfferKey> = forecast.in_force().keys().chain(forecast.changed().keys()).copied().collect();
