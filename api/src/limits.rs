@@ -112,11 +112,11 @@ pub const BULK_TIMEOUT: Duration = Duration::from_secs(60);
 pub const IMPORT_TIMEOUT: Duration = Duration::from_secs(600);
 /// Longest `customerId`, in bytes.
 pub const CUSTOMER_ID_BYTES_MAX: usize = 256;
-/// Largest `limit` of an answer or a slot.
+/// Maximum `limit` of a decision or of one slot.
 pub const PROPOSITIONS_LIMIT_MAX: u32 = 50;
 /// Maximum number of propositions in one answer, over all its slots. More would not fit into a `recommendationId`.
 pub const PROPOSITIONS_MAX: u32 = 150;
-/// Most slots that one request in Adobe's shape may name.
+/// Maximum number of slots in one Adobe request.
 pub const PROPOSITION_REQUESTS_MAX: usize = 30;
 /// Maximum `xdm:itemCount` of one slot in an Adobe request.
 pub const ADOBE_ITEMS_MAX: u32 = 30;
@@ -136,7 +136,7 @@ pub const NAME_BYTES_MAX: usize = 256;
 pub const REQUEST_ID_BYTES_MAX: usize = 128;
 /// Default number of items in a page of a list.
 pub const PAGE_DEFAULT: usize = 100;
-/// Most items in a page of a list.
+/// Maximum number of items in a page of a list.
 pub const PAGE_MAX: usize = 1_000;
 /// Maximum number of invalid lines that the error of a bulk request lists.
 pub const BAD_LINES_MAX: usize = 100;

@@ -1,4 +1,4 @@
-//! Problem documents (RFC 9457): everything that can go wrong on the HTTP interface, in one enum with total functions.
+//! Problem documents (RFC 9457). One enum lists every error of the HTTP interface.
 //!
 //! Invariant: no response with a status of 400 or more leaves this crate without a problem document.
 

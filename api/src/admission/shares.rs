@@ -53,14 +53,14 @@ struct Holder {
     is_site: bool,
 }
 
-/// One of the limits that a cap puts on a holder.
+/// One of the limits that a global cap puts on a caller's share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Bound {
-    /// The counted events in the cap's own window.
+    /// Limits the counted events in the cap's own window.
     Period,
-    /// The counted events in a short stretch of a paced cap's plan.
+    /// Limits the counted events in a short stretch of a paced cap's plan.
     Pace,
-    /// The open reservations of a strict cap on clicks or conversions.
+    /// Limits the open reservations of a strict cap on clicks or conversions.
     Reserved,
 }
 
@@ -78,7 +78,7 @@ impl Bound {
     }
 }
 
-/// A holder's share of the global caps of one tenant.
+/// The share of one tenant's global caps that a caller or a site may use.
 #[derive(Clone, Debug)]
 pub struct Share {
     table: Arc<Mutex<Table>>,

@@ -49,7 +49,7 @@ pub struct Config {
     pub trusted_proxies: Vec<IpNet>,
     /// True if the node speaks TLS to its clients.
     pub has_tls: bool,
-    /// The task that reloads the certificates keeps these times current.
+    /// The expiry times of the TLS certificates. The task that reloads the certificates updates them.
     pub certificate_expiries: Arc<CertificateExpiries>,
     /// Creates distributed tracing spans for calls. `None` turns that off.
     pub spans: Option<Arc<dyn Spans>>,

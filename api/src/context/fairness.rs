@@ -1,7 +1,7 @@
-//! Divides a node between tenants (docs/reference/limits.md).
+//! Divides a node's capacity between tenants (docs/reference/limits.md).
 //!
-//! A tenant that is alone gets everything. Beside another, it runs a few calls at a time at full priority. The rest of its calls
-//! get the processor time that is left, and its costly calls are throttled.
+//! A tenant that is alone may use all of it. While another tenant is active, only a few of its calls run at full
+//! priority. The rest get the processor time that is left, and costly calls are throttled.
 
 use std::collections::BTreeMap;
 use std::future::Future;

@@ -149,7 +149,7 @@ pub fn of_category(tenant: &TenantCatalog, name: &str) -> Option<String> {
         .then(|| format!("the category {name:?} is new and has no rules; name it in categoryId to refuse unknown ones"))
 }
 
-/// Warns of an imported line that took an entity away from its offer or scope. `before` holds the members that changed.
+/// Warns if an import line moves an entity to another offer or scope. `before` holds the members that changed.
 pub fn of_move(kind: EntityKind, name: &str, before: &Value) -> Option<String> {
     let before = before.as_map()?;
     let member =

@@ -28,7 +28,7 @@ use crate::wire::resolve::{channel_of_activity, for_activities};
 /// The activity of a slot, as the catalog holds it.
 pub(super) type ActivityRow = Entity<ActivityKey, Activity>;
 
-/// A page's request, with its names resolved.
+/// A page's request for offers, with its names resolved.
 pub(super) struct Question<'a> {
     pub(super) person: &'a Person,
     /// The browser's visitor id, if the call has one in addition to the person's id.
@@ -38,7 +38,7 @@ pub(super) struct Question<'a> {
     pub(super) context: Vec<(Arc<str>, Value)>,
     /// The id that the SDK keeps when it retries.
     pub(super) request_id: Option<&'a str>,
-    /// The number of earlier questions in the same call.
+    /// The number of earlier decision requests in the same call.
     pub(super) place: usize,
     /// The answers for other slots of the same page. Their offers are not repeated, and count for contact policies.
     pub(super) beside: &'a [Offers],
@@ -75,7 +75,7 @@ pub(super) struct Offers {
     pub(super) decided: Option<Decided>,
     /// The fallback offers that are returned when there is no decision.
     fallbacks: Vec<Proposition>,
-    /// The site's `allowActiveHtml`.
+    /// The site's setting `allowActiveHtml`: whether it serves creatives with active HTML.
     allows_active_html: bool,
     decision: Option<TokenDecision>,
 }

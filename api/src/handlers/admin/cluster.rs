@@ -322,7 +322,8 @@ fn operation_response(done: Result<String, String>) -> HandlerResult {
     }
 }
 
-/// Returns the number of arbitrary nodes that the cluster can lose now while every group keeps a majority. A node that cannot write is lost already.
+/// Returns how many nodes may fail now while every Raft group keeps a majority. A node that cannot write counts as
+/// failed.
 pub fn spare_nodes(report: &ClusterReport) -> usize {
     let is_up = |node: &&u64| report.nodes.iter().any(|known| known.node == **node && known.is_up && known.can_write);
     let spare = |group: &GroupReport| {

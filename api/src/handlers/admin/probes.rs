@@ -1,4 +1,4 @@
-//! `/livez` and `/readyz`.
+//! The liveness and readiness probes: `/livez` and `/readyz`.
 
 use std::sync::Arc;
 

@@ -11,7 +11,7 @@ use crate::handlers::pages::limit;
 use crate::handlers::warnings;
 use crate::response::{at_revision, json};
 
-/// `GET /settings`.
+/// `GET /settings`: returns the tenant's settings.
 pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
     Ok(entity_response(StatusCode::OK, &ctx.view.catalog.settings_value()))
 }

@@ -124,7 +124,7 @@ struct Certificate {
     at_most: Number,
     /// Half the width of a 95 % interval around `atMost`.
     plus_minus: Number,
-    /// `earned / atMost`.
+    /// The share of the best possible earnings that was reached: `earned / atMost`.
     share: Number,
     /// True if `atMost` is a loose bound, so that the true share may be much higher than `share`.
     at_least: bool,

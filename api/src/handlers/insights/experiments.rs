@@ -69,8 +69,8 @@ pub(super) struct Results<'a> {
     unreachable_shards: Vec<u16>,
     /// The results of both arms. Counts are totals. Rates and averages weight the phases equally in both arms.
     arms: Arms,
-    /// One entry for each share under which customers were enrolled, oldest first. A current share without customers comes last.
-    /// Lists only the last 100.
+    /// The last 100 phases, oldest first: one for each share under which customers were enrolled. A current share
+    /// without customers comes last.
     phases: Vec<PhaseResult>,
     lift: Lift,
     test: Option<Test>,

@@ -8,7 +8,7 @@ use crate::sites::alloy::tcf;
 use crate::sites::json::Lenient;
 use crate::sites::visit::{Proof, Visit};
 
-/// The consent cookie lives 180 days, as Adobe's does.
+/// Lifetime of the consent cookie: 180 days, as at Adobe.
 const CONSENT_SECONDS: u32 = 180 * 86_400;
 const IN: &str = "general=in";
 const OUT: &str = "general=out";
@@ -47,7 +47,8 @@ pub(super) async fn set(visit: &Visit, browser: &Browser<'_>, body: &Value) -> R
     Ok(Cookie { key: cookie_name(visit, "consent"), value, max_age: CONSENT_SECONDS })
 }
 
-/// Returns true if one choice allows offers; `None` if it is about something else, such as email. An unknown value allows nothing.
+/// Returns true if a consent choice allows offers; `None` if the choice is about something else, such as email. An
+/// unknown value allows nothing.
 fn consents(choice: &Value, vendor: Option<u32>) -> Option<bool> {
     let value = choice.at("value");
     if choice.at("standard").as_text() == Some("IAB TCF") {

@@ -21,7 +21,7 @@ pub(super) const ECID: &str = "ECID";
 const ECID_FIELD: u8 = 0x0a;
 /// The longest ECID whose length takes one byte in protobuf. Adobe's have 38 digits.
 const ECID_BYTES_MAX: usize = 127;
-/// The identity cookie lives 395 days, as Adobe's does.
+/// Lifetime of the identity cookie: 395 days, as at Adobe.
 const IDENTITY_SECONDS: u32 = 395 * 86_400;
 
 /// A cookie for alloy to write.

@@ -100,7 +100,8 @@ impl Vendors {
     }
 }
 
-/// A segment in base64url. It need not end with a whole byte, so it is read by letters of six bits.
+/// A bit reader for one base64url segment of a TC string. It reads six bits per letter, because a segment need not end
+/// with a whole byte.
 struct Bits<'a> {
     letters: &'a [u8],
     position: usize,

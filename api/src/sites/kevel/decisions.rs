@@ -155,7 +155,8 @@ fn pixel_base(visit: &Visit) -> String {
     format!("{origin}/kevel/{}", site.site_key)
 }
 
-/// Returns one of Kevel's decisions. Its ids are Proffer's keys plus one: the SDKs need whole numbers, and pages take 0 for none.
+/// Renders an offer as a Kevel ad. The ad's ids are Proffer's keys plus one, because the SDKs need whole numbers and
+/// pages treat 0 as no ad.
 fn ad(visit: &Visit, offers: &Offers, item: &Item<'_>, placement: &Value, base: &str) -> serde_json::Value {
     let token = visit.seal(offers, std::slice::from_ref(item), click_target(visit, item, placement));
     let wanted = placement.at("eventIds").items();
