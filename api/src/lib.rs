@@ -28,8 +28,6 @@ pub mod admission;
 pub mod answers;
 pub mod auth;
 pub mod context;
-#[cfg(test)]
-mod fuzz;
 mod gate;
 mod handlers;
 pub mod ids;
@@ -41,6 +39,8 @@ pub mod response;
 pub mod server;
 mod sites;
 pub mod spans;
+#[cfg(test)]
+mod tests;
 pub mod tokens;
 pub mod wire;
 

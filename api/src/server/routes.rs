@@ -8,6 +8,7 @@ use proffer_engine::fields::record::Field;
 use proffer_engine::value::Value;
 
 use crate::auth::access::{Access, Content, Route, route};
+use crate::auth::tags;
 use crate::context::app::App;
 use crate::context::request::QueryParams;
 use crate::gate::Routes;
@@ -39,7 +40,7 @@ pub fn routes() -> &'static [Route] {
     &ROUTES
 }
 
-/// Returns the OpenAPI document. It is made once.
+/// Returns the OpenAPI document, which is generated on first use.
 pub fn document() -> &'static serde_json::Value {
     static DOCUMENT: LazyLock<serde_json::Value> = LazyLock::new(|| openapi::describe(routes()));
     &DOCUMENT
@@ -49,12 +50,19 @@ pub fn document() -> &'static serde_json::Value {
 fn document_routes(routes: Routes) -> Routes {
     let open = |path| route("GET", path, Access::Open);
     routes
+        .tag(tags::REFERENCE)
         .open(
-            open("/api/v1/openapi.json").says("This document").answers(&[200], Content::Read(Value::shape)),
+            open("/api/v1/openapi.json")
+                .summary("Get the OpenAPI document")
+                .description("Returns this reference as OpenAPI 3.1, for code generators and other tools.")
+                .answers(&[200], Content::Read(Value::shape)),
             serve_document,
         )
         .open(
-            open("/api/v1/docs").says("This document, for people").answers(&[200], Content::Page),
+            open("/api/v1/docs")
+                .summary("Get the reference page")
+                .description("Returns this reference as a self-contained web page.")
+                .answers(&[200], Content::Page),
             openapi::serve_page,
         )
 }

@@ -1,4 +1,4 @@
-//! `/cluster/…`: nodes, groups, and what operators do to them.
+//! `/cluster/…`: the state of nodes and Raft groups, and the operations on them.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -25,7 +25,7 @@ use crate::wire::node::{NO_NODE, NodeName};
 pub struct Status {
     /// Id of the cluster.
     pub cluster: String,
-    /// The node that says all this.
+    /// The node that produced this response.
     pub node: NodeName,
     /// True if this node is ready to serve.
     pub is_ready: bool,
@@ -111,7 +111,7 @@ pub struct Shard {
     pub voters: Vec<NodeName>,
     /// Nodes that replicate the log without a vote.
     pub learners: Vec<NodeName>,
-    /// Voters that get a new replica in place of one that was given up.
+    /// Voting nodes whose abandoned replica is being replaced with a new one.
     renewing: Vec<NodeName>,
     /// The number of log entries that each replica lacks, by node; null for a replica that does not answer. Empty if the leader does not answer.
     pub lag: BTreeMap<String, Option<u64>>,
@@ -152,7 +152,7 @@ impl fmt::Display for ShardName {
     }
 }
 
-/// The catalog's group, as clients write it.
+/// The API's name for the Raft group that holds the catalog.
 pub const META: &str = "meta";
 
 /// The membership that a group is moving to.
@@ -246,15 +246,15 @@ pub struct Done {
 }
 
 record! {
-    /// Body of `remove`.
+    /// Options for removing a node.
     pub struct Remove {
-        /// Shards may have fewer replicas than now.
+        /// Allows the removal even if shards then have fewer replicas.
         pub reduce_redundancy: bool => "reduceRedundancy" = false,
     }
 }
 
 record! {
-    /// Body of `recover`.
+    /// Options for recovering a shard.
     pub struct Recover {
         /// Accepts that data held only by the lost replicas may be lost.
         pub accept_loss: bool => "acceptLoss" = false,
@@ -262,7 +262,7 @@ record! {
 }
 
 record! {
-    /// Body of `transfer`.
+    /// A request to transfer a shard's leadership.
     pub struct Transfer {
         /// The node that should become leader.
         pub node: NodeName => "node",
@@ -296,7 +296,7 @@ pub async fn shards(ctx: Arc<RequestContext>) -> HandlerResult {
     Ok(json(StatusCode::OK, &Shards { shards, pending }))
 }
 
-/// `GET /cluster/locate?customerId=`: of the caller's tenant.
+/// `GET /cluster/locate?customerId=`: finds the shard of a customer of the caller's tenant.
 pub async fn locate(ctx: Arc<RequestContext>) -> HandlerResult {
     let customer_id = ctx.query.get("customerId");
     let customer_id = customer_id.ok_or_else(|| Problem::invalid("/query/customerId", "is required"))?;
@@ -375,7 +375,8 @@ fn operation_response(done: Result<String, String>) -> HandlerResult {
     }
 }
 
-/// Returns the number of arbitrary nodes that the cluster can lose now while every group keeps a majority. A node that cannot write is lost already.
+/// Returns how many nodes may fail now while every Raft group keeps a majority. A node that cannot write counts as
+/// failed.
 pub fn spare_nodes(report: &ClusterReport) -> usize {
     let is_up = |node: &&u64| report.nodes.iter().any(|known| known.node == **node && known.is_up && known.can_write);
     let spare = |group: &GroupReport| {

@@ -11,7 +11,7 @@ use crate::handlers::pages::limit;
 use crate::handlers::warnings;
 use crate::response::{at_revision, json};
 
-/// `GET /settings`.
+/// `GET /settings`: returns the tenant's settings.
 pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
     Ok(entity_response(StatusCode::OK, &ctx.view.catalog.settings_value()))
 }
@@ -35,7 +35,7 @@ pub async fn put(ctx: Arc<RequestContext>) -> HandlerResult {
 #[serde(rename_all = "camelCase")]
 pub(super) struct Tags<'a> {
     items: Vec<Tag<'a>>,
-    /// The last of them, if more follow.
+    /// Cursor of the next page; null on the last page.
     next_cursor: Option<&'a str>,
 }
 

@@ -19,7 +19,7 @@ pub(super) struct Attributes(PageOf<Attribute>);
 pub struct Attribute {
     /// Name of the attribute.
     pub name: String,
-    /// Numbers of profiles, by type: text, date, number, boolean, list, object.
+    /// Number of profiles that have the attribute, by type: text, date, number, boolean, list or object.
     pub types: BTreeMap<Cow<'static, str>, u64>,
 }
 

@@ -34,7 +34,7 @@ fn has_purposes(field: u64) -> bool {
 
 /// The parts of a TC string that bear on offers.
 struct Choices {
-    /// In deciseconds since 1970.
+    /// The time of the string's last update, in deciseconds since 1970.
     updated: u64,
     purposes: u64,
     consented: Vendors,
@@ -100,7 +100,8 @@ impl Vendors {
     }
 }
 
-/// A segment in base64url. It need not end with a whole byte, so it is read by letters of six bits.
+/// A bit reader for one base64url segment of a TC string. It reads six bits per letter, because a segment need not end
+/// with a whole byte.
 struct Bits<'a> {
     letters: &'a [u8],
     position: usize,
