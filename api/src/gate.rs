@@ -1,5 +1,5 @@
-//! Routes with their gate: every handler stands behind authentication, its declared roles, the wait for a catalog revision
-//! and a time limit.
+//! The gate in front of every handler. It authenticates the caller, checks roles, waits for the requested catalog
+//! revision, and enforces a time limit.
 
 mod caller;
 
@@ -22,6 +22,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 pub(crate) use self::caller::admit;
 use crate::auth::access::{self, Access, LOAD, MONITOR, Route, Takes, WRITE, Weight};
+use crate::auth::tags::Tag;
 use crate::context::app::App;
 use crate::context::fairness;
 use crate::context::request::{HandlerResult, QueryParams, RequestContext, discard, read_body, tenant_view};
@@ -44,7 +45,7 @@ type PathParams = Option<Vec<(String, String)>>;
 /// Headers that may appear only once. Given two, a proxy and this node might trust different ones.
 const SINGLE_HEADERS: [&str; 4] = ["X-API-Key", "Authorization", "X-Tenant-Id", "Idempotency-Key"];
 
-/// Collects routes.
+/// A builder that collects routes with their handlers.
 #[derive(Debug)]
 pub struct Routes {
     router: Router<Arc<App>>,
@@ -52,18 +53,30 @@ pub struct Routes {
     pub declared: Vec<Route>,
     /// The routes about customers whose path has no parameter. They take most calls, and need no router.
     pub(crate) hot: Vec<Arc<Gated>>,
+    /// The tag of the routes that are added next.
+    tag: Option<Tag>,
 }
 
 impl Routes {
     /// Creates an empty set of routes.
     pub fn new() -> Self {
-        Routes { router: Router::new(), declared: Vec::new(), hot: Vec::new() }
+        Routes { router: Router::new(), declared: Vec::new(), hot: Vec::new(), tag: None }
+    }
+
+    /// Puts the routes that follow into a section of the API reference.
+    pub fn tag(self, tag: Tag) -> Self {
+        Routes { tag: Some(tag), ..self }
+    }
+
+    fn declare(&mut self, mut route: Route) {
+        route.contract.tag = self.tag;
+        self.declared.push(route);
     }
 
     /// Serves `route` behind the gate.
     ///
     /// # Panics
-    /// If it is served already.
+    /// If the route is already served.
     pub fn on<F>(self, route: Route, handler: impl Fn(Arc<RequestContext>) -> F + Send + Sync + 'static) -> Self
     where
         F: Future<Output = HandlerResult> + Send + 'static,
@@ -74,7 +87,7 @@ impl Routes {
     /// Adds a route. It is not generic, so the gate is compiled once for all routes.
     fn add_gated(mut self, route: Route, handler: Box<Handler>) -> Self {
         let gated = Arc::new(Gated { route, index: RouteIndex(self.declared.len()), handler });
-        self.declared.push(route);
+        self.declare(route);
         if route.is_of_customer && !route.path.contains('{') {
             self.hot.push(Arc::clone(&gated));
         }
@@ -90,7 +103,7 @@ impl Routes {
     /// Serves an open route without the gate.
     ///
     /// # Panics
-    /// If it is served already.
+    /// If the route is already served.
     pub fn open<F>(
         mut self,
         route: Route,
@@ -100,7 +113,7 @@ impl Routes {
         F: Future<Output = Result<Response, Problem>> + Send,
     {
         debug_assert!(route.access == Access::Open, "it asks for a key");
-        self.declared.push(route);
+        self.declare(route);
         let open = move |State(app): State<Arc<App>>, request: Request| {
             let handler = handler.clone();
             async move {
@@ -125,7 +138,7 @@ impl Routes {
         self
     }
 
-    /// The router, with a problem for whatever else is asked.
+    /// Returns the router. It answers unknown paths and methods with a problem document.
     pub fn finish(self) -> Router<Arc<App>> {
         self.router
             .fallback(|State(app): State<Arc<App>>, request: Request| async move {
@@ -263,14 +276,14 @@ fn finish(route: &Route, answered: Result<Response, Problem>) -> Response {
     response
 }
 
-/// The answer to a request that no route takes, or is to take.
+/// Discards the body of a request that is refused before any route handles it, and returns `problem`.
 pub async fn unwanted(app: &App, request: Request, problem: Problem) -> Problem {
     let (parts, mut body) = request.into_parts();
     discard(app, waits_to_be_asked(&parts), &mut body).await;
     problem
 }
 
-/// Returns true if the client sends its body only when it is read.
+/// Returns true if the client waits for `100 Continue` before it sends its body.
 pub(crate) fn waits_to_be_asked(parts: &Parts) -> bool {
     parts.headers.contains_key(header::EXPECT)
 }
@@ -376,12 +389,12 @@ fn is_for_operators(route: &Route) -> bool {
     route.path.starts_with("/cluster/")
 }
 
-/// The revision that a write made.
+/// Returns the catalog revision in the response to a write.
 fn revision_of(written: &Response) -> Option<Revision> {
     written.headers().get(CATALOG_REVISION)?.to_str().ok()?.parse().ok().map(Revision)
 }
 
-/// Waits until what was written is in force wherever decisions are made.
+/// Waits until `revision` is in force on every node that makes decisions.
 pub async fn wait_everywhere(
     app: &App,
     tenant: Option<&TenantId>,
@@ -407,8 +420,8 @@ fn least_revision(headers: &HeaderMap) -> Result<Option<Revision>, Problem> {
     revision.map(Some).ok_or_else(fault)
 }
 
-/// Returns true before the node has any catalog, as after a restart without a majority.
-/// It can check no key then, and its reasons name no tenant, so it tells them to anybody.
+/// Returns true while the node has no catalog, as after a restart without a majority. The node cannot check keys then,
+/// so it shows anybody why it is not ready. Those reasons name no tenant.
 pub(crate) fn knows_no_keys(handle: &Handle) -> bool {
     handle.revision().0 == 0
 }

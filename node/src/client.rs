@@ -13,8 +13,12 @@ use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
-use proffer_api::wire::value;
+use proffer_api::answers::{BadLine, Document, FaultDocument};
+use proffer_api::wire::value::{self, ANSWER_DEPTH_MAX};
+use proffer_engine::fields::fault::Faults;
+use proffer_engine::fields::record::Record;
 use rustls::CertificateError;
+use serde::Deserialize;
 use serde_json::Value;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -22,6 +26,8 @@ use crate::first_key::DEV_KEY;
 use crate::limits::{ANSWER_MAX, IMPORT_ANSWER_MAX};
 use crate::secrets::read_key;
 use crate::tls::trusting;
+
+const UNEXPECTED_ANSWER: &str = "the answer has an unexpected form (does the node run another version?)";
 
 /// The address of a node and the credentials for it.
 #[derive(Clone, Debug, clap::Args)]
@@ -51,13 +57,13 @@ pub struct Target {
 }
 
 impl Target {
-    /// A node that was started with `--dev`.
+    /// Returns the target for a node that was started with `--dev`.
     pub fn dev(url: String) -> Self {
         Target { url, key: DEV_KEY.to_owned(), key_file: None, tenant: None, ca: None }
     }
 }
 
-/// Speaks HTTP, with TLS or without.
+/// An HTTP client, with or without TLS.
 pub(crate) type Http = legacy::Client<HttpsConnector<HttpConnector>, Full<Bytes>>;
 
 /// Creates a connection pool for servers with a certificate from this authority. By default it accepts the authorities that the system trusts.
@@ -81,23 +87,35 @@ pub struct Client {
     target: Target,
 }
 
-/// An answer that was no success: status and, where the body was one, the problem document.
+/// An answer with an error status.
 #[derive(Debug, thiserror::Error)]
-#[error("{status}: {}", .problem["detail"].as_str().or(.problem["title"].as_str()).unwrap_or("no problem document"))]
+#[error("{status}: {}", self.document().map_or("no problem document".to_owned(), |document| document.detail))]
 pub struct Problem {
     /// HTTP status.
     pub status: StatusCode,
-    /// RFC 9457 document, or null.
+    /// The body, usually an RFC 9457 document. Null if the body is not JSON.
     pub problem: Value,
 }
 
-/// Reads an answer. Where `serde_json` refuses a document that the node wrote, the node's own parser reads it.
+/// Parses an answer. Where `serde_json` refuses a document that the node wrote, the node's own parser reads it.
 fn read_json(bytes: &[u8]) -> anyhow::Result<Value> {
-    const DEPTH_MAX: usize = 128;
     serde_json::from_slice(bytes).or_else(|error| {
-        let read = value::read_nested(bytes, DEPTH_MAX).map_err(|_| error)?;
+        let read = value::read_nested(bytes, ANSWER_DEPTH_MAX).map_err(|_| error)?;
         Ok(serde_json::to_value(value::Json(&read))?)
     })
+}
+
+/// Reads an answer as one of the types in [`proffer_api::answers`].
+pub(crate) fn typed<'a, T: Deserialize<'a>>(answer: &'a Value) -> anyhow::Result<T> {
+    T::deserialize(answer).context(UNEXPECTED_ANSWER)
+}
+
+/// Reads an answer as the record that wrote it. Other members, such as an entity's `id` and `revision`, are ignored.
+pub(crate) fn record<T: Record>(answer: &Value) -> anyhow::Result<T> {
+    let mut members = answer.as_object().context(UNEXPECTED_ANSWER)?.clone();
+    members.retain(|name, _| T::MEMBERS.contains(&name.as_str()));
+    let value = value::read_nested(&serde_json::to_vec(&members)?, ANSWER_DEPTH_MAX).ok();
+    value.and_then(|value| T::read(&value, &mut Faults::new())).context(UNEXPECTED_ANSWER)
 }
 
 impl Problem {
@@ -105,31 +123,39 @@ impl Problem {
         Problem { status, problem: serde_json::from_slice(body).unwrap_or(Value::Null) }
     }
 
+    /// Returns the problem document, if the body is one.
+    pub fn document(&self) -> Option<Document> {
+        typed(&self.problem).ok()
+    }
+
     /// Returns true if the same call may succeed later.
     pub fn is_retryable(&self) -> bool {
-        self.problem["retryable"] == true
+        self.document().is_some_and(|document| document.retryable)
     }
 
-    /// Returns true if the call may have taken effect all the same.
+    /// Returns true if the call may have taken effect despite the error.
     pub fn is_in_doubt(&self) -> bool {
-        self.problem["outcome"] == "unknown"
+        self.document().is_some_and(|document| document.outcome == "unknown")
     }
 
-    /// The faults of one body, each as `pointer: detail`.
+    /// Returns the faults of the request, each as `pointer: detail`.
     pub fn faults(&self) -> Vec<String> {
-        listed(&self.problem["errors"])
+        self.document().into_iter().flat_map(|document| document.errors).map(describe).collect()
     }
 
-    /// The faults of a bulk body by line.
+    /// Returns the faults in the lines of a bulk body.
     pub fn line_faults(&self) -> Vec<LineFault> {
-        let lines = self.problem["lines"].as_array().into_iter().flatten();
-        lines
-            .flat_map(|bad| {
-                let line = bad["line"].as_u64().unwrap_or(1) as usize;
-                let kind = bad["kind"].as_str().map(str::to_owned);
-                listed(&bad["errors"]).into_iter().map(move |fault| LineFault { kind: kind.clone(), line, fault })
-            })
-            .collect()
+        let faults = |BadLine { kind, line, errors }| {
+            errors.into_iter().map(move |fault| LineFault { kind: kind.clone(), line, fault: describe(fault) })
+        };
+        self.document().into_iter().flat_map(|document| document.lines).flat_map(faults).collect()
+    }
+}
+
+#[cfg(test)]
+impl From<proffer_api::problem::Problem> for Problem {
+    fn from(problem: proffer_api::problem::Problem) -> Self {
+        Problem { status: problem.status(), problem: serde_json::json!(problem.document()) }
     }
 }
 
@@ -138,19 +164,14 @@ impl Problem {
 pub struct LineFault {
     /// The kind of the line, if the body contains several kinds.
     pub kind: Option<String>,
-    /// From 1.
+    /// Line number, from 1.
     pub line: usize,
-    /// As `pointer: detail`.
+    /// The fault, as `pointer: detail`.
     pub fault: String,
 }
 
-fn listed(errors: &Value) -> Vec<String> {
-    let one = |fault: &Value| {
-        let pointer = fault["pointer"].as_str().unwrap_or_default();
-        let detail = fault["detail"].as_str().unwrap_or_default();
-        if pointer.is_empty() { detail.to_owned() } else { format!("{pointer}: {detail}") }
-    };
-    errors.as_array().into_iter().flatten().map(one).collect()
+fn describe(FaultDocument { pointer, detail }: FaultDocument) -> String {
+    if pointer.is_empty() { detail } else { format!("{pointer}: {detail}") }
 }
 
 /// Adds the likely remedy to the error of a call that got no answer.
@@ -182,10 +203,10 @@ fn tls_hint(error: &(dyn Error + 'static)) -> Option<&'static str> {
 }
 
 impl Client {
-    /// A client for `target`; connects lazily.
+    /// Creates a client for `target`. It connects on the first call.
     ///
     /// # Errors
-    /// The URL has no scheme, or the authority's file has no certificate.
+    /// When the URL has no scheme, or the authority's file has no certificate.
     pub fn new(mut target: Target) -> anyhow::Result<Self> {
         anyhow::ensure!(target.url.contains("://"), "--url {} needs http:// or https:// before it", target.url);
         if let Some(file) = target.key_file.take() {
@@ -194,7 +215,7 @@ impl Client {
         Ok(Client { http: http(target.ca.as_deref())?, target })
     }
 
-    /// Returns the error of an answer that was no success.
+    /// Converts an answer with an error status into an error.
     fn refused(&self, status: StatusCode, body: &[u8]) -> anyhow::Error {
         let error = anyhow::Error::new(Problem::read(status, body));
         if status == StatusCode::UNAUTHORIZED && self.target.key == DEV_KEY {
@@ -232,7 +253,7 @@ impl Client {
         self.send(Method::GET, path, "application/json", Vec::new(), &[]).await
     }
 
-    /// A call with a JSON body (null: none) to a path from the root.
+    /// Sends a JSON body, or none if `body` is null, to an absolute path.
     ///
     /// # Errors
     /// As [`Client::post`].
@@ -241,7 +262,7 @@ impl Client {
         self.send_to(method, path, "application/json", body, &[]).await
     }
 
-    /// One call under `/api/v1` with every part given.
+    /// Sends a request under `/api/v1` with a raw body and extra headers.
     ///
     /// # Errors
     /// As [`Client::post`].
@@ -256,10 +277,10 @@ impl Client {
         self.send_to(method, &format!("/api/v1{path}"), content_type, body, headers).await
     }
 
-    /// Writes what a path from the root answers to a file, as it comes.
+    /// Streams the body of a `GET` of an absolute path to `to`.
     ///
     /// # Errors
-    /// As [`Client::post`]; the file cannot be written.
+    /// As [`Client::post`], or when `to` cannot be written.
     pub async fn download(&self, path: &str, to: &mut impl Write) -> anyhow::Result<()> {
         let (url, request) = self.request(Method::GET, path);
         let request = request.body(Full::default()).with_context(|| format!("{url} cannot be asked for"))?;
@@ -326,7 +347,7 @@ impl Client {
     /// Waits until the node answers `/readyz` with 200.
     ///
     /// # Errors
-    /// When it has not within `patience`.
+    /// When the node is not ready within `patience`.
     pub async fn wait_ready(&self, patience: Duration) -> anyhow::Result<()> {
         let url = format!("{}/readyz", self.target.url.trim_end_matches('/'));
         let uri: hyper::Uri = url.parse().with_context(|| format!("{url} is no URL"))?;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use hyper::Method;
+use proffer_api::answers::cluster::Status;
 use proffer_launcher::{Entrance, Process, cluster_node};
 use rustix::process::Signal;
 use serde_json::Value;
@@ -13,23 +14,23 @@ use tokio::net::TcpListener;
 use tokio::time::{Instant, sleep};
 
 use crate::cli::config::without_variables;
-use crate::client::{Client, Target};
+use crate::client::{Client, Target, typed};
 use crate::limits::{CLUSTER_POLL, CLUSTER_READY_MAX, CLUSTER_STOP_MAX};
 
 /// A node in a process of its own.
 #[derive(Debug)]
 pub struct NodeProcess {
-    /// Its process.
+    /// The node's process.
     pub process: Process,
-    /// A client of it.
+    /// An HTTP client for the node.
     pub client: Client,
 }
 
 impl NodeProcess {
-    /// Starts the `number`th node at its addresses for clients and for peers. Its data and its log lie in `directory`.
+    /// Starts node `number` at its client and peer addresses, with its data and log in `directory`.
     ///
     /// # Errors
-    /// When it does not start.
+    /// When the node does not start.
     pub async fn start(
         number: u16,
         addresses: [SocketAddr; 2],
@@ -64,10 +65,11 @@ pub async fn stop_all(mut nodes: Vec<NodeProcess>) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Addresses on loopback for clients and for other nodes, `count` each: from `first` up and a hundred above, or any free ones if it is 0.
+/// Returns a client and a peer address on loopback for each of `count` nodes. Client ports count up from `first`, and
+/// peer ports are 100 higher. If `first` is 0, any free ports are used.
 ///
 /// # Errors
-/// When there are none.
+/// When the ports are not available.
 pub async fn addresses(first: u16, count: u16) -> anyhow::Result<Vec<[SocketAddr; 2]>> {
     let local = |port: u16| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
     if first > 0 {
@@ -83,17 +85,17 @@ pub async fn addresses(first: u16, count: u16) -> anyhow::Result<Vec<[SocketAddr
     Ok(drawn.chunks_exact(2).map(|pair| [pair[0], pair[1]]).collect())
 }
 
-/// Waits until a cluster of so many nodes is whole: all of them up, every group led, and as many to spare as there can be. Answers
-/// with its status.
+/// Waits until the cluster has `nodes` nodes, all up, with a leader for every group and a node to spare if it has at
+/// least three. Returns the cluster's status.
 ///
 /// # Errors
-/// When it is not in time.
+/// When that takes longer than `patience`.
 pub async fn wait_whole(client: &Client, nodes: usize, patience: Duration) -> anyhow::Result<Value> {
     let deadline = Instant::now() + patience;
     loop {
         let status = client.call(Method::GET, "/cluster/status", &Value::Null).await;
         if let Ok(status) = &status
-            && is_whole(status, nodes)
+            && is_whole(&typed(status)?, nodes)
         {
             return Ok(status.clone());
         }
@@ -107,10 +109,9 @@ pub async fn wait_whole(client: &Client, nodes: usize, patience: Duration) -> an
     }
 }
 
-fn is_whole(status: &Value, nodes: usize) -> bool {
-    let listed = status["nodes"].as_array().map_or(&[][..], Vec::as_slice);
-    let up = listed.iter().filter(|node| node["isUp"] == true).count();
-    status["isReady"] == true && listed.len() == nodes && up == nodes && (nodes < 3 || status["redundancy"] != "none")
+fn is_whole(status: &Status, nodes: usize) -> bool {
+    let are_all_up = status.nodes.len() == nodes && status.nodes.iter().all(|node| node.is_up);
+    status.is_ready && are_all_up && (nodes < 3 || status.redundancy != "none")
 }
 
 #[cfg(test)]
@@ -131,8 +132,14 @@ mod tests {
     #[test]
     fn a_cluster_is_whole_when_all_are_up_and_one_may_be_lost() {
         let status = |up: &[bool], redundancy: &str, ready: bool| {
-            let nodes: Vec<_> = up.iter().map(|up| json!({"isUp": up})).collect();
-            json!({"isReady": ready, "redundancy": redundancy, "nodes": nodes})
+            let node = |up| {
+                json!({"node": "n1", "peerAddress": "", "httpAddress": "", "zone": "", "standing": "up",
+                "isUp": up, "canWrite": true, "leads": 0, "replicas": 0})
+            };
+            let nodes: Vec<_> = up.iter().map(node).collect();
+            typed::<Status>(&json!({"cluster": "", "node": "n1", "isReady": ready, "reasons": [], "catalogRevision": 0,
+                "shards": 1, "redundancy": redundancy, "nodes": nodes}))
+            .unwrap()
         };
         assert!(is_whole(&status(&[true; 3], "one node", true), 3));
         assert!(is_whole(&status(&[true; 2], "none", true), 2));
@@ -141,9 +148,9 @@ mod tests {
             status(&[true; 3], "one node", false),
             status(&[true, true, false], "one node", true),
             status(&[true; 2], "one node", true),
-            json!({}),
+            status(&[], "none", false),
         ] {
-            assert!(!is_whole(&bad, 3), "{bad}");
+            assert!(!is_whole(&bad, 3), "{}", json!(bad));
         }
     }
 }

@@ -19,7 +19,7 @@ use crate::context::request::RequestContext;
 use crate::limits::{STRESSED_MAX, WARNING_TIMEOUT, WARNINGS_MAX};
 use crate::wire::value::Json;
 
-/// Values of one attribute that a warning lists.
+/// Maximum number of an attribute's values that a warning lists.
 const VALUES_LISTED: usize = 5;
 
 /// Returns a warning for each of `names` that neither a schema nor a profile has. There is none if a shard is slow to answer.
@@ -149,7 +149,7 @@ pub fn of_category(tenant: &TenantCatalog, name: &str) -> Option<String> {
         .then(|| format!("the category {name:?} is new and has no rules; name it in categoryId to refuse unknown ones"))
 }
 
-/// Warns of an imported line that took an entity away from its offer or scope. `before` holds the members that changed.
+/// Warns if an import line moves an entity to another offer or scope. `before` holds the members that changed.
 pub fn of_move(kind: EntityKind, name: &str, before: &Value) -> Option<String> {
     let before = before.as_map()?;
     let member =

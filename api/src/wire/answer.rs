@@ -1,5 +1,5 @@
-//! The answer of `recommend`, `decisions` and `simulate`: keys of a decision turned into the words of the catalog it was
-//! decided under, borrowed from there.
+//! The response of `recommend`, `decisions` and `simulate`. It resolves a decision's keys to ids and names, which it
+//! borrows from the catalog that the decision used.
 
 use std::borrow::Cow;
 
@@ -23,28 +23,28 @@ use crate::wire::comparison::Compared;
 use crate::wire::pacing::PacingEntry;
 use crate::wire::value::{Computed, Json, Number, looks_like, round_score, round_significant};
 
-/// A whole answer.
-#[derive(Debug, schemars::JsonSchema, serde::Serialize)]
+/// The result of a decision.
+#[derive(Debug, schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 #[schemars(rename = "RecommendAnswer")]
 #[serde(rename_all = "camelCase")]
 pub struct Answer<'a> {
-    /// The `recommendationId` again; null in a simulation.
+    /// The same value as `recommendationId`; null in a simulation.
     pub interaction_id: Option<&'a str>,
-    /// Names this decision in `respond`, `release` and `supersedes`.
+    /// The decision's id, for `respond`, `release` and `supersedes`.
     pub recommendation_id: Option<&'a str>,
-    /// As asked.
+    /// The customer id of the request.
     pub customer_id: &'a str,
     /// Key of the flow that decided; null for the base flow.
     pub decision_flow_key: Option<&'a str>,
-    /// Published version of it; 0 for the base flow.
+    /// The published version of the flow that decided; 0 for the base flow.
     pub decision_flow_version: u32,
     /// Name of the request's channel.
     pub channel: Option<&'a str>,
-    /// Length of `decisions`.
+    /// The number of entries in `decisions`.
     pub count: usize,
-    /// In slot order.
+    /// The proposed offers, in the order of their slots.
     pub decisions: Vec<Entry<'a>>,
-    /// One per slot, when slots were named.
+    /// The result of each slot, if the request named slots.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub slots: Option<Vec<SlotEntry<'a>>>,
     /// Details of how the decision was made.
@@ -54,54 +54,70 @@ pub struct Answer<'a> {
     pub explanation: Option<RemovedList<'a>>,
 }
 
-/// One proposition, at the length the flow asks for.
-#[derive(Debug, schemars::JsonSchema, serde::Serialize)]
+/// A proposed offer, in the flow's `responseFormat`.
+#[derive(Debug, schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 #[serde(untagged)]
 pub enum Entry<'a> {
-    /// `responseFormat: compact`.
-    Compact(CompactEntry<'a>),
-    /// `responseFormat: standard`.
+    /// The entry of a flow with `responseFormat: compact`.
+    Compact(#[serde(borrow)] CompactEntry<'a>),
+    /// The entry of a flow with `responseFormat: standard`.
     Standard(Box<StandardEntry<'a>>),
 }
 
-/// Ids, score and rank.
-#[derive(Debug, schemars::JsonSchema, serde::Serialize)]
-#[serde(rename_all = "camelCase")]
+/// A proposed offer with only its ids, score and rank.
+#[derive(Debug, schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
+// A standard entry has all these members too, and must not be read as a compact one.
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[schemars(!deny_unknown_fields)]
 pub struct CompactEntry<'a> {
     offer_id: &'a str,
-    score: Number,
-    rank: usize,
+    /// Score of the offer.
+    pub score: Number,
+    /// Position in the answer, from 1.
+    pub rank: usize,
     creative_id: Option<&'a str>,
     placement_id: Option<&'a str>,
 }
 
-/// Everything.
-#[derive(Debug, schemars::JsonSchema, serde::Serialize)]
+/// A proposed offer with all its details.
+#[derive(Debug, schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct StandardEntry<'a> {
-    offer_id: &'a str,
-    offer_name: &'a str,
-    score: Number,
-    rank: usize,
+    /// Id of the offer.
+    pub offer_id: &'a str,
+    /// Name of the offer.
+    pub offer_name: &'a str,
+    /// Score of the offer.
+    pub score: Number,
+    /// Position in the answer, from 1.
+    pub rank: usize,
     priority: u8,
+    #[serde(skip_deserializing)]
+    #[schemars(!skip_deserializing)]
     personalization: Personalization<'a>,
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none", skip_deserializing)]
+    #[schemars(!skip_deserializing)]
     properties: Option<Computed<'a>>,
     creative_id: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none", skip_deserializing)]
+    #[schemars(!skip_deserializing)]
     creative: Option<CreativeEntry<'a>>,
     placement_id: Option<&'a str>,
+    /// Key of the placement.
     #[serde(skip_serializing_if = "Option::is_none")]
-    placement: Option<&'a str>,
+    pub placement: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     activity: Option<&'a str>,
     short_desc: &'a str,
-    mandatory: bool,
-    fallback: bool,
+    /// True if the offer is proposed because it is mandatory.
+    pub mandatory: bool,
+    /// True if the offer is a fallback.
+    pub fallback: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     expires_at: Option<String>,
+    /// The factors of the score. Returned with `explain`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    explanation: Option<EntryExplanation<'a>>,
+    pub explanation: Option<EntryExplanation<'a>>,
 }
 
 #[derive(Debug, schemars::JsonSchema, serde::Serialize)]
@@ -114,9 +130,9 @@ struct CreativeEntry<'a> {
 /// Content of a creative.
 #[derive(Debug)]
 pub enum Content<'a> {
-    /// As it was authored.
+    /// The content as it was authored.
     Authored(&'a Value),
-    /// With what it names filled in.
+    /// The content with its placeholders filled in.
     Filled(Value),
 }
 
@@ -141,8 +157,8 @@ impl Serialize for Content<'_> {
     }
 }
 
-/// Computed fields by name, null where they could not be computed.
-#[derive(Debug)]
+/// The offer's computed fields by name. A field that could not be computed is null.
+#[derive(Debug, Default)]
 struct Personalization<'a>(Vec<(&'a str, &'a Value)>);
 
 impl Serialize for Personalization<'_> {
@@ -155,48 +171,60 @@ impl Serialize for Personalization<'_> {
     }
 }
 
-#[derive(Debug, schemars::JsonSchema, serde::Serialize)]
+/// The explanation of one proposition.
+#[derive(Debug, schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct EntryExplanation<'a> {
-    ranking_scores: RankingScores<'a>,
+pub struct EntryExplanation<'a> {
+    /// The factors of the score.
+    #[serde(borrow)]
+    pub ranking_scores: RankingScores<'a>,
 }
 
-#[derive(Debug, schemars::JsonSchema, serde::Serialize)]
+/// The factors of a score.
+#[derive(Debug, schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct RankingScores<'a> {
-    propensity: Number,
-    propensity_source: &'static str,
+pub struct RankingScores<'a> {
+    /// Estimated probability that the customer responds.
+    pub propensity: Number,
+    propensity_source: &'a str,
     #[serde(skip_serializing_if = "Option::is_none")]
     model: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     shadow: Option<Shadow<'a>>,
-    relevance: Number,
-    impact: Number,
-    emphasis: Number,
-    /// 1 + t.
+    /// Relevance of the offer to the request.
+    pub relevance: Number,
+    /// Factor for the offer's business value.
+    pub impact: Number,
+    /// Factor for the offer's priority.
+    pub emphasis: Number,
+    /// The uplift factor of the score.
     uplift: Number,
-    /// The offer's effect.
+    /// The estimated effect of the offer on the customer's outcome rate.
     tau: Number,
+    /// Multiplier for how well the offer matches the customer.
     #[serde(rename = "match")]
-    matching: Number,
-    fatigue: Number,
-    boost: Number,
+    pub matching: Number,
+    /// Multiplier for earlier exposures to the offer.
+    pub fatigue: Number,
+    /// Multiplier from boosts.
+    pub boost: Number,
     weights: Weights,
     #[serde(skip_serializing_if = "Option::is_none")]
     optimized: Option<Number>,
+    /// The effect of a paced budget on the score.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pacing: Option<PacingEntry<'a>>,
+    pub pacing: Option<PacingEntry<'a>>,
 }
 
-/// The score that this customer would get from the model that scores other customers.
-#[derive(Debug, schemars::JsonSchema, serde::Serialize)]
+/// The propensity from the champion or challenger model that was not chosen for this customer.
+#[derive(Debug, schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Shadow<'a> {
     model: &'a str,
     propensity: Number,
 }
 
-#[derive(Debug, schemars::JsonSchema, serde::Serialize)]
+#[derive(Debug, schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Weights {
     propensity: Number,
@@ -207,7 +235,7 @@ struct Weights {
 }
 
 /// The result for one slot.
-#[derive(Debug, schemars::JsonSchema, serde::Serialize)]
+#[derive(Debug, schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct SlotEntry<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -216,19 +244,23 @@ pub struct SlotEntry<'a> {
     activity: Option<&'a str>,
     count: u32,
     fallback: bool,
-    empty: Option<&'static str>,
+    empty: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     funnel: Option<FunnelEntry>,
 }
 
 /// Number of offers left after each step.
-#[derive(Clone, Copy, Debug, schemars::JsonSchema, serde::Serialize)]
+#[derive(Clone, Copy, Debug, schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct FunnelEntry {
-    total_candidates: u32,
-    after_qualification: u32,
-    after_suppression: u32,
-    after_contact_policy: u32,
+    /// Offers that were considered.
+    pub total_candidates: u32,
+    /// Offers left after qualification.
+    pub after_qualification: u32,
+    /// Offers left after suppression.
+    pub after_suppression: u32,
+    /// Offers left after contact policies.
+    pub after_contact_policy: u32,
 }
 
 impl From<Funnel> for FunnelEntry {
@@ -243,45 +275,45 @@ impl From<Funnel> for FunnelEntry {
 }
 
 /// Details of how the decision was made.
-#[derive(Debug, schemars::JsonSchema, serde::Serialize)]
+#[derive(Debug, schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Meta<'a> {
     /// Number of offers left after each step.
     #[serde(flatten)]
     pub funnel: FunnelEntry,
-    /// A model could not score.
+    /// True if a model could not score.
     pub degraded_scoring: bool,
     /// The reason why nothing is proposed, for requests that named no slots.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub empty: Option<&'static str>,
-    /// Held out.
+    pub empty: Option<&'a str>,
+    /// True if the customer is in the holdout of an experiment.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub control_group: Option<bool>,
-    /// The experiment's arm.
+    /// The experiment that the customer takes part in, with the customer's arm.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub experiment: Option<Experiment<'a>>,
-    /// An offer was passed over for want of units.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    /// True if an offer was skipped because one of its global caps had no unit available.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub budget_limited: bool,
     /// The reason why the response is degraded.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub degraded: Option<&'static str>,
-    /// A repeated answer left out offers that may not be shown now.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub degraded: Option<&'a str>,
+    /// True if the response to a retry omits offers that may no longer be shown.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub excluded: bool,
     /// The omitted offers, with the reasons.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub withdrawn: Vec<RemovedEntry<'a>>,
-    /// With `trace`.
+    /// The decision's trace. Returned with `trace`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub trace: Option<Trace>,
 }
 
-/// A customer's place in an experiment.
-#[derive(Debug, schemars::JsonSchema, serde::Serialize)]
+/// An experiment, and the customer's arm in it.
+#[derive(Debug, schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 pub struct Experiment<'a> {
     key: &'a str,
-    arm: &'static str,
+    arm: &'a str,
 }
 
 impl<'a> From<&'a Arm> for Experiment<'a> {
@@ -291,67 +323,70 @@ impl<'a> From<&'a Arm> for Experiment<'a> {
 }
 
 /// The data that makes a decision repeatable: the same catalog, profile, request, instant and seed give the same bytes.
-#[derive(Debug, schemars::JsonSchema, serde::Serialize)]
+#[derive(Debug, schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Trace {
     /// Seed of the random draws, as 16 hex digits.
     pub seed: String,
     /// Time of the decision.
     pub decided_at: String,
-    /// Catalog revision.
+    /// The catalog revision that the decision used.
     pub revision: u64,
     /// The id for requesting the trace from a node that keeps it.
     pub id: String,
-    /// All that was read, to decide it again: `POST /replay`. Null of a repeated answer, and where it is too large to carry.
+    /// The decision's signed inputs, for `POST /replay`. Null in the response to a retry, or if they are too large.
     pub record: Option<String>,
 }
 
-/// Offers that are not in the answer.
-#[derive(Debug, schemars::JsonSchema, serde::Serialize)]
+/// The offers that the decision removed.
+#[derive(Debug, schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 pub struct RemovedList<'a> {
-    /// The offers, each with its reason.
+    /// The removed offers, each with its reason.
+    #[serde(borrow)]
     pub removed: Vec<RemovedEntry<'a>>,
-    /// Attribute names that no profile has.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
+    /// Warnings about attribute names that no profile has.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
 }
 
 /// The reason why an offer is not in the response.
-#[derive(Debug, schemars::JsonSchema, serde::Serialize)]
+#[derive(Debug, schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct RemovedEntry<'a> {
-    offer_id: &'a str,
+    /// Id of the offer.
+    pub offer_id: &'a str,
     offer_name: &'a str,
-    /// The first stage that removed it.
-    pub stage: &'static str,
-    /// The id of the rule, policy or guardrail.
+    /// The first stage of the decision that removed the offer.
+    pub stage: &'a str,
+    /// The id of the rule, policy or guardrail that removed the offer.
     pub rule_id: Option<&'a str>,
-    /// The name of the rule, policy or cap, else a phrase.
+    /// The name of the responsible rule, policy or cap, or else a short explanation.
     pub detail: Cow<'a, str>,
     /// The values that were compared, for the first 100 offers.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[serde(skip_serializing_if = "Vec::is_empty", skip_deserializing)]
+    #[schemars(!skip_deserializing)]
     pub compared: Vec<Compared<'a>>,
-    /// The numbers behind the stage `paced`.
+    /// The pacing figures of an offer that the stage `paced` removed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pacing: Option<PacingEntry<'a>>,
 }
 
-/// Puts the catalog's words to a decision's keys.
+/// Renders a decision's keys as the ids and names of the catalog.
 #[derive(Clone, Copy, Debug)]
 pub struct Words<'a> {
-    /// The catalog it was decided under.
+    /// The catalog that the decision used.
     pub catalog: &'a TenantCatalog,
-    /// Ids, scores and ranks only.
+    /// True if entries have only ids, scores and ranks.
     pub compact: bool,
 }
 
 impl<'a> Words<'a> {
-    /// Name of a channel.
+    /// Returns the name of a channel.
     pub fn channel(self, channel: ChannelKey) -> Option<&'a str> {
         self.catalog.channels().get(channel).map(|channel| channel.body.name.as_str())
     }
 
-    /// One proposition; `None` if the offer was deleted since (only a repeated answer can name such a one).
+    /// Renders a proposition; `None` if its offer was deleted since, which only happens in the response to a retry.
     pub fn entry(
         self,
         rank: usize,
@@ -423,7 +458,7 @@ impl<'a> Words<'a> {
         Personalization(chosen.computed.iter().filter_map(named).collect())
     }
 
-    /// One slot.
+    /// Renders the result of one slot.
     pub fn slot(self, slot: SlotRequest, outcome: SlotOutcome, funnel: Option<Funnel>) -> SlotEntry<'a> {
         let (placement, activity) = match slot.target {
             SlotTarget::Placement(key) => {
@@ -478,7 +513,7 @@ impl<'a> Words<'a> {
         })
     }
 
-    /// One removed offer; `None` if it was deleted since.
+    /// Renders a removed offer; `None` if the offer was deleted since the decision.
     pub fn removed_entry(self, removed: &Removed) -> Option<RemovedEntry<'a>> {
         let offer = self.catalog.offers().get(removed.offer)?;
         let (stage, rule_id, detail): (_, Option<&'a str>, Cow<'a, str>) = match removed.reason {
@@ -576,7 +611,7 @@ fn properties(chosen: &Proposition) -> Option<Computed<'_>> {
     set.map(|(_, properties)| Computed(properties))
 }
 
-/// The wire word.
+/// Returns the API's name for the reason why a result is empty.
 pub fn empty_reason(reason: EmptyReason) -> &'static str {
     match reason {
         EmptyReason::NoCandidate => "no_candidate",

@@ -12,12 +12,12 @@ use proffer_engine::value::Value;
 use crate::limits::NODE_NAMES_KEPT;
 use crate::wire::value::looks_like;
 
-/// A node as clients write it: `n3`.
+/// The name of a node in the API, such as `n3`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct NodeName(pub u64);
 
 impl NodeName {
-    /// Reads a name.
+    /// Parses a node name such as `n3`.
     pub fn parse(text: &str) -> Option<NodeName> {
         let number = text.strip_prefix('n')?;
         let is_plain = !number.starts_with('0') && number.bytes().all(|digit| digit.is_ascii_digit());
@@ -51,6 +51,12 @@ impl serde::Serialize for NodeName {
     }
 }
 
+impl<'de> serde::Deserialize<'de> for NodeName {
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        NodeName::parse(&String::deserialize(deserializer)?).ok_or_else(|| serde::de::Error::custom(NO_NODE))
+    }
+}
+
 impl Field for NodeName {
     fn read(value: &Value, faults: &mut Faults) -> Option<Self> {
         let name = value.as_text().and_then(NodeName::parse);
@@ -69,7 +75,7 @@ impl Field for NodeName {
     }
 }
 
-/// The fault of a text that is no node's name.
+/// The error message for an invalid node name.
 pub(crate) const NO_NODE: &str = "must be a node's id, like n3";
 
 #[cfg(test)]

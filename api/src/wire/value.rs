@@ -1,5 +1,5 @@
-//! JSON ↔ [`Value`]: the reader refuses what a value cannot hold (numbers beyond f64, whole ones that would lose digits, members named
-//! twice, nesting beyond the limit) with line and column; the writer prints whole numbers without a fraction.
+//! Converts between JSON and [`Value`]. The reader refuses, with line and column, numbers that an `f64` cannot hold,
+//! duplicate members and too deep nesting. The writer prints whole numbers without a fraction.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -33,6 +33,21 @@ pub fn read_nested(bytes: &[u8], levels: usize) -> Result<Value, Problem> {
     read.map_err(|error| malformed(&error))
 }
 
+/// Maximum nesting of an answer, which wraps the documents that clients have sent.
+pub const ANSWER_DEPTH_MAX: usize = 128;
+
+/// A part of an answer that a client passes on as JSON, such as an entity of any kind.
+///
+/// Unlike `serde_json::Value`, it can be read whatever the names of its members are: `serde_json` reserves some.
+#[derive(Debug, serde::Deserialize)]
+pub struct Opaque(#[serde(deserialize_with = "read_opaque")] pub serde_json::Value);
+
+/// Reads the content of an [`Opaque`].
+pub(crate) fn read_opaque<'de, D: Deserializer<'de>>(deserializer: D) -> Result<serde_json::Value, D::Error> {
+    let value = Nested { left: ANSWER_DEPTH_MAX, most: ANSWER_DEPTH_MAX }.deserialize(deserializer)?;
+    serde_json::to_value(Json(&value)).map_err(D::Error::custom)
+}
+
 /// Estimates the memory that the values in JSON take once they are parsed, beside their texts. O(bytes), without allocating.
 pub fn parsed_bytes(json: &[u8]) -> usize {
     /// One node of a B-tree, which holds up to 11 members.
@@ -61,7 +76,7 @@ fn malformed(error: &serde_json::Error) -> Problem {
     Problem::Malformed { line, column, message: message.to_owned() }
 }
 
-/// Reads a value with so many levels of lists and objects left.
+/// Deserializes a JSON value within a remaining nesting depth.
 #[derive(Clone, Copy)]
 struct Nested {
     left: usize,
@@ -138,7 +153,8 @@ impl<'de> Visitor<'de> for Nested {
     }
 }
 
-/// A whole number, if an f64 is that number: an account's 17 digits must not become another account's.
+/// Converts an integer to an `f64` only if that is exact. Rounding a 17-digit account number would name another
+/// account.
 fn whole<E: serde::de::Error>(number: i128) -> Result<Value, E> {
     let held = number as f64;
     if held as i128 == number {
@@ -170,11 +186,11 @@ impl Visitor<'_> for Name {
     }
 }
 
-/// Writes a [`Value`] as JSON, numbers as they are.
+/// Serializes a [`Value`] as JSON, without rounding its numbers.
 #[derive(Clone, Copy, Debug)]
 pub struct Json<'a>(pub &'a Value);
 
-/// Says how types look that write themselves.
+/// Implements `JsonSchema` for types with a hand-written `Serialize`.
 macro_rules! looks_like {
     ($($ty:ty => $schema:tt),+ $(,)?) => {$(
         impl schemars::JsonSchema for $ty {
@@ -246,10 +262,10 @@ fn write<S: Serializer>(value: &Value, rounded: fn(f64) -> f64, serializer: S) -
 }
 
 /// A number that prints without a fraction when it is whole.
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Copy, Debug, PartialEq, serde::Deserialize)]
 pub struct Number(pub f64);
 
-/// Whole numbers up to here are exact in an `f64` and print as integers.
+/// The largest whole number up to which an `f64` is exact. Numbers up to it print as integers.
 const WHOLE_MAX: f64 = 9_007_199_254_740_992.0;
 
 impl Serialize for Number {
@@ -263,7 +279,7 @@ impl Serialize for Number {
     }
 }
 
-/// `score` at 6 decimals, halves away from zero.
+/// Rounds `score` to 6 decimals, with halves away from zero.
 pub fn round_score(score: f64) -> f64 {
     let scaled = score * 1e6;
     if scaled.abs() < WHOLE_MAX { scaled.round() / 1e6 } else { score }

@@ -1,4 +1,4 @@
-//! `proffer demo`: a node with sample data, its decisions explained on the screen, and then still there to be asked.
+//! `proffer demo`: starts a node with sample data, explains some decisions, and keeps serving.
 
 use std::io::Write;
 use std::net::SocketAddr;
@@ -10,7 +10,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::Value;
 
 use crate::cli::{serve, table};
-use crate::client::{Client, Target};
+use crate::client::{Client, Target, typed};
 use crate::compose::{Composition, Node};
 use crate::demo::{coffee, open_bandit, shop, visitors};
 use crate::first_key::DEV_KEY;
@@ -40,7 +40,7 @@ enum Data {
 
 /// Seed of the generated members.
 const SEED: u64 = 7;
-/// Rows of the log that the demo replays: all.
+/// Number of log rows that the demo replays, which is all of them.
 const ROWS: usize = 10_000;
 
 /// Runs the command.
@@ -84,7 +84,7 @@ pub(super) fn invite(url: &str) -> std::io::Result<()> {
     writeln!(std::io::stdout(), "Or open the console:\n{url}{}#/demo", proffer_console::PATH)
 }
 
-/// The members of a file. Faults name the file and the line.
+/// Reads the members of the rewards program from a file. Errors name the file and the line.
 fn read_members(file: &Path) -> anyhow::Result<Vec<Value>> {
     let lines = std::fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))?;
     let numbered = lines.lines().zip(1..).filter(|(line, _)| !line.trim().is_empty());
@@ -106,7 +106,7 @@ async fn show_rewards(client: &Client, members: Option<Vec<Value>>) -> anyhow::R
         let customer = member["customerId"].as_str().context("a member has an id")?;
         let answer = client.post("/recommend?explain=true", &coffee::request(customer, channel)).await?;
         writeln!(out, "{} on {channel}:\n{}", customer, member["attributes"])?;
-        writeln!(out, "{}", table::decision(client, &answer).await)?;
+        writeln!(out, "{}", table::decision(client, &typed(&answer)?).await)?;
     }
     let customer = members.first().and_then(|member| member["customerId"].as_str()).context("there are members")?;
     let url = &client.target().url;
@@ -121,7 +121,7 @@ async fn show_open_bandit(client: &Client) -> anyhow::Result<String> {
     open_bandit::load(client).await?;
     let customer = open_bandit::first_customer()?;
     let answer = client.post("/recommend?explain=true", &open_bandit::request(&customer)).await?;
-    writeln!(std::io::stdout(), "{}", table::decision(client, &answer).await)?;
+    writeln!(std::io::stdout(), "{}", table::decision(client, &typed(&answer)?).await)?;
     let progress = ProgressBar::new(ROWS as u64)
         .with_style(ProgressStyle::with_template("replaying visits {bar:30} {pos}/{len} {per_sec}")?);
     let replayed = open_bandit::replay(client, ROWS, |rows| progress.set_position(rows as u64)).await?;

@@ -1,11 +1,12 @@
-//! Sample catalogs and what is shown with them. Each loads through the public HTTP interface, as any operator would.
+//! Sample catalogs for the demos. Each is loaded through the public HTTP API.
 
 use anyhow::Context;
 use hyper::Method;
+use proffer_api::answers::{Answer, Entry, Opaque, PageOf, StandardEntry};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use crate::client::{Client, Problem};
+use crate::client::{Client, Problem, typed};
 use crate::limits::{LOAD_PATIENCE, LOAD_PAUSE};
 
 pub mod coffee;
@@ -14,8 +15,8 @@ pub mod open_bandit;
 pub mod shop;
 pub mod visitors;
 
-/// Creates an entity and returns its id. Of one that may have been created already it is looked for first: a cluster that is
-/// finding its leaders answers so.
+/// Creates an entity and returns its id. After an attempt with an unknown outcome, which is common during elections, it
+/// looks for the entity before it tries again.
 async fn create(client: &Client, collection: &str, body: Value) -> anyhow::Result<String> {
     let mut is_in_doubt = false;
     let create = async || {
@@ -29,14 +30,14 @@ async fn create(client: &Client, collection: &str, body: Value) -> anyhow::Resul
     retrying(create).await.with_context(|| format!("creating {collection} {body}"))
 }
 
-/// The id of the entity that has the body's name.
+/// Returns the id of the entity that has the same name as `body`.
 async fn find(client: &Client, collection: &str, body: &Value) -> anyhow::Result<Option<String>> {
-    let page = client.get(&format!("/{collection}?limit=1000")).await?;
-    let found = page["items"].as_array().into_iter().flatten().find(|entity| entity["name"] == body["name"]);
+    let page: PageOf<Opaque> = typed(&client.get(&format!("/{collection}?limit=1000")).await?)?;
+    let found = page.items.iter().map(|Opaque(entity)| entity).find(|entity| entity["name"] == body["name"]);
     Ok(found.and_then(|entity| entity["id"].as_str()).map(str::to_owned))
 }
 
-/// Asks until the node does not ask for patience any more, within bounds.
+/// Repeats a call while its error is retryable, for [`LOAD_PATIENCE`] at most.
 async fn retrying<T>(mut ask: impl AsyncFnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
     let deadline = Instant::now() + LOAD_PATIENCE;
     loop {
@@ -67,18 +68,23 @@ async fn load_profiles(client: &Client, profiles: &[Value]) -> anyhow::Result<()
     Ok(())
 }
 
+/// Returns the propositions of an answer. No sample flow asks for the compact format.
+pub(crate) fn propositions<'a>(answer: &'a Answer<'_>) -> Vec<&'a StandardEntry<'a>> {
+    let standard = answer.decisions.iter().filter_map(|entry| match entry {
+        Entry::Standard(entry) => Some(&**entry),
+        Entry::Compact(_) => None,
+    });
+    standard.collect()
+}
+
 /// Records an outcome for one proposition of an answer.
-async fn respond(client: &Client, answer: &Value, rank: &Value, outcome: &str, key: &str) -> anyhow::Result<Value> {
-    client
-        .post(
-            "/respond",
-            &json!({
-                "customerId": answer["customerId"],
-                "recommendationId": answer["recommendationId"],
-                "rank": rank,
-                "outcome": outcome,
-                "idempotencyKey": key,
-            }),
-        )
-        .await
+async fn respond(client: &Client, answer: &Answer<'_>, rank: usize, outcome: &str, key: &str) -> anyhow::Result<Value> {
+    let body = json!({
+        "customerId": answer.customer_id,
+        "recommendationId": answer.recommendation_id,
+        "rank": rank,
+        "outcome": outcome,
+        "idempotencyKey": key,
+    });
+    client.post("/respond", &body).await
 }

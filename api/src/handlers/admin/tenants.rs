@@ -1,4 +1,4 @@
-//! `/cluster/tenants`: operators make tenants, let the first administrator of each in, and shut out a thief.
+//! `/cluster/tenants`: operators create tenants, issue their first admin key, and revoke stolen admin keys.
 
 use std::sync::Arc;
 
@@ -14,26 +14,32 @@ use crate::handlers::admin::cluster::caller;
 use crate::response::{at_revision, json, no_content};
 
 record! {
-    /// Body of a new tenant.
+    /// A request to create a tenant.
     pub struct Create {
-        /// Its name, for ever.
+        /// The tenant's name. It cannot be changed later.
         pub tenant: String => "tenant",
     }
 }
 
-#[derive(schemars::JsonSchema, serde::Serialize)]
+/// The tenants of the cluster.
+#[derive(schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 #[schemars(rename = "Tenants")]
-pub(super) struct List {
-    items: Vec<Listed>,
+pub struct List {
+    /// All tenants.
+    pub items: Vec<Listed>,
 }
 
-#[derive(schemars::JsonSchema, serde::Serialize)]
+/// A tenant.
+#[derive(schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 #[schemars(rename = "Tenant")]
 #[serde(rename_all = "camelCase")]
-struct Listed {
-    tenant: String,
-    created_at: String,
-    api_keys: usize,
+pub struct Listed {
+    /// Name of the tenant.
+    pub tenant: String,
+    /// Creation time of the tenant.
+    pub created_at: String,
+    /// Number of the tenant's API keys.
+    pub api_keys: usize,
 }
 
 #[derive(schemars::JsonSchema, serde::Serialize)]
@@ -60,7 +66,8 @@ pub async fn create(ctx: Arc<RequestContext>) -> HandlerResult {
     Ok(at_revision(json(StatusCode::CREATED, &Created { tenant: &tenant }), changed.revision))
 }
 
-/// `POST /cluster/tenants/{tenant}/api-keys`: other operators' keys, and those of a tenant that has no administrator yet, or lost all.
+/// `POST /cluster/tenants/{tenant}/api-keys`: creates an operator or monitor key, or any key if the tenant has no
+/// admin.
 pub async fn create_key(ctx: Arc<RequestContext>) -> HandlerResult {
     let tenant = TenantId::new(ctx.param("tenant"));
     let now = ctx.handle().time()?;

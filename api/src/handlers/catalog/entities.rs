@@ -13,9 +13,10 @@ use proffer_engine::profile::command::OptOut;
 use proffer_engine::value::Value;
 
 use crate::auth::access::{self, Content, READ, Route, Takes, WRITE, route, write};
+use crate::auth::tags;
 use crate::context::request::{HandlerResult, RequestContext};
 use crate::gate::Routes;
-use crate::handlers::pages::limit;
+use crate::handlers::pages::{PageOf, limit};
 use crate::handlers::warnings;
 use crate::ids::entity_id;
 use crate::problem::Problem;
@@ -23,17 +24,16 @@ use crate::response::{at_revision, json, no_content};
 use crate::wire::resolve::id_of;
 use crate::wire::value::Json;
 
-/// The seven routes of a kind.
+/// Adds the seven routes of an entity kind. `all` is the path of the list, and `one` the path of a single entity.
 pub fn serve(routes: Routes, kind: EntityKind, all: &'static str, one: &'static str) -> Routes {
     let writers = if kind == EntityKind::Site { access::ADMIN } else { WRITE };
     let updating = |path| updated(Route { access: writers, ..access::update(path) }, kind);
     routes
+        .tag(tags::entities(kind))
         .on(listed(route("GET", all, READ), kind).query(&LISTED), move |ctx| list(ctx, kind))
         .on(created(write("POST", all, writers), kind), move |ctx| create(ctx, kind))
-        .on(updating(all), move |ctx| update(ctx, kind))
-        .on(deleted(write("DELETE", all, writers)).query(&["id", "force", "dryRun"]).needs(&["id"]), move |ctx| {
-            delete_named(ctx, kind)
-        })
+        .on(id_in_body(updating(all)), move |ctx| update(ctx, kind))
+        .on(id_in_query(deleted(write("DELETE", all, writers))), move |ctx| delete_named(ctx, kind))
         .on(found(route("GET", one, READ), kind), move |ctx| get(ctx, kind))
         .on(updating(one), move |ctx| update(ctx, kind))
         .on(deleted(write("DELETE", one, writers)), move |ctx| delete(ctx, kind))
@@ -41,35 +41,63 @@ pub fn serve(routes: Routes, kind: EntityKind, all: &'static str, one: &'static 
 
 const LISTED: [&str; 5] = ["status", "categoryId", "tags", "limit", "cursor"];
 
-/// A page of a kind.
+/// Describes the route that lists entities of `kind`.
 pub const fn listed(route: Route, kind: EntityKind) -> Route {
-    route.says("Those there are, oldest first").answers(&[200], Content::Entities(kind))
+    route
+        .summary("List {many}")
+        .description("Returns a page of {many}, oldest first. Pass `nextCursor` as `cursor` for the next page.")
+        .answers(&[200], Content::Entities(kind))
 }
 
-/// One of a kind.
+/// Describes the route that returns one entity of `kind`.
 pub const fn found(route: Route, kind: EntityKind) -> Route {
-    route.says("One of them").answers(&[200], Content::Entity(kind))
+    route
+        .summary("Get {one}")
+        .description("Returns {one} by id or name. The `ETag` header holds its revision.")
+        .answers(&[200], Content::Entity(kind))
 }
 
-/// Makes one.
+/// Describes the route that creates an entity of `kind`.
 pub const fn created(route: Route, kind: EntityKind) -> Route {
-    route.says("Makes one").takes(Takes::Entity(kind)).answers(&[201], Content::Entity(kind))
+    route
+        .summary("Create {one}")
+        .description("Creates {one}, and returns it with its new id and revision.")
+        .request(Takes::Entity(kind))
+        .answers(&[201], Content::Entity(kind))
 }
 
-/// Changes one.
+/// Describes the route that updates an entity of `kind`.
 pub const fn updated(route: Route, kind: EntityKind) -> Route {
-    let route = route.takes(Takes::Changes(kind));
+    let route = route.summary("Update {one}").request(Takes::Changes(kind));
     if matches!(kind, EntityKind::Offer) {
-        let what =
-            "Changes the members given; null puts back a default; 202: a limit was lowered below what is used already";
-        return route.says(what).answers(&[200, 202], Content::Entity(kind));
+        let description = "Changes the members that you send. `null` resets a member to its default. \
+                           Returns 202 if you lowered a limit below the amount that is already in use.";
+        return route.description(description).answers(&[200, 202], Content::Entity(kind));
     }
-    route.says("Changes the members given; null puts back a default").answers(&[200], Content::Entity(kind))
+    route
+        .description("Changes the members that you send. `null` resets a member to its default.")
+        .answers(&[200], Content::Entity(kind))
 }
 
-/// Removes one.
+/// Turns an update route into its variant without an id in the path.
+pub const fn id_in_body(update: Route) -> Route {
+    update.summary("Update {one} (id in body)")
+}
+
+/// Turns a delete route into its variant without an id in the path.
+pub const fn id_in_query(delete: Route) -> Route {
+    delete.summary("Delete {one} (id in query)").query(&["id", "force", "dryRun"]).needs(&["id"])
+}
+
+/// Describes the route that deletes an entity.
 pub const fn deleted(route: Route) -> Route {
-    route.says("Removes one").query(&["force", "dryRun"])
+    route
+        .summary("Delete {one}")
+        .description(
+            "Deletes {one}. Returns 409 if something still depends on it. `force=true` also removes the rules and \
+             policies that are scoped to it.",
+        )
+        .query(&["force", "dryRun"])
 }
 
 async fn create(ctx: Arc<RequestContext>, kind: EntityKind) -> HandlerResult {
@@ -131,7 +159,7 @@ async fn list(ctx: Arc<RequestContext>, kind: EntityKind) -> HandlerResult {
     page(&ctx, kind, ctx.query.get("categoryId"))
 }
 
-/// A page of a list.
+/// Responds with the page of entities that the query asks for.
 pub fn page(ctx: &RequestContext, kind: EntityKind, category: Option<&str>) -> HandlerResult {
     let status = match ctx.query.get("status") {
         None => None,
@@ -150,18 +178,11 @@ pub fn page(ctx: &RequestContext, kind: EntityKind, category: Option<&str>) -> H
     };
     let page = ctx.view.catalog.list(kind, &filter);
     let page = page.map_err(|bad| Problem::invalid("/query/cursor", bad.to_string()))?;
-    let answer = List { items: page.items.iter().map(Json).collect(), next_cursor: page.next_cursor };
+    let answer = PageOf { items: page.items.iter().map(Json).collect(), next_cursor: page.next_cursor };
     Ok(json(StatusCode::OK, &answer))
 }
 
-#[derive(schemars::JsonSchema, serde::Serialize)]
-#[serde(rename_all = "camelCase")]
-struct List<'a> {
-    items: Vec<Json<'a>>,
-    next_cursor: Option<String>,
-}
-
-/// Makes a change and answers with the entity as it is then.
+/// Applies a catalog change, and responds with the changed entity.
 pub async fn change(ctx: &RequestContext, kind: EntityKind, status: StatusCode, op: Op) -> HandlerResult {
     let sent =
         if let Op::Create { body, .. } | Op::Update { patch: body, .. } = &op { body.clone() } else { Value::Null };
@@ -180,8 +201,8 @@ pub async fn change(ctx: &RequestContext, kind: EntityKind, status: StatusCode, 
     Ok(describe_changed(&changed, in_force, entity, status))
 }
 
-/// The answer to a change that was made, whatever has become of the entity since: it may be deleted again. Of a node that is cut off from the catalog's
-/// leader the entity is as it was *before*: that would be no answer.
+/// Builds the response to a committed change. It holds only `id` and `revision` if the entity was deleted since, or if
+/// this node has not applied the change yet.
 fn describe_changed(changed: &Changed, in_force: Revision, entity: Option<Value>, status: StatusCode) -> Response {
     let entity = entity.filter(|_| in_force >= changed.revision).unwrap_or_else(|| {
         let revision = Value::Number(changed.revision.0 as f64);
@@ -196,8 +217,8 @@ fn describe_changed(changed: &Changed, in_force: Revision, entity: Option<Value>
     at_revision(entity_response(status, &entity), changed.revision)
 }
 
-/// The entity with what the write says beside it: `overBy`, of a lowered limit that shards still hold more of (accepted, in
-/// force when they have given back); `newCaps`, the keys of caps that do not count all earlier uses.
+/// Adds the notices of a write to its entity: `overBy`, the amount by which shards still exceed a lowered limit, and
+/// `newCaps`, the keys of caps that do not count all earlier uses.
 fn with_news(entity: Value, news: impl Iterator<Item = (String, Value)>) -> Value {
     let mut news = news.peekable();
     if news.peek().is_none() {
@@ -207,12 +228,12 @@ fn with_news(entity: Value, news: impl Iterator<Item = (String, Value)>) -> Valu
     Value::map(members.map(|(name, value)| (name.to_string(), value.clone())).chain(news))
 }
 
-/// No such entity.
+/// Returns the 404 for an entity that does not exist.
 pub fn unknown(kind: EntityKind, id: &str) -> Problem {
     Problem::not_found(format!("{} {id:?}", kind.noun()))
 }
 
-/// An entity with the tag that guards its updates.
+/// Responds with an entity, and its revision as the `ETag`.
 pub fn entity_response(status: StatusCode, entity: &Value) -> Response {
     let mut response = json(status, &Json(entity));
     let revision = entity.as_map().and_then(|members| members.get("revision")?.as_number());
@@ -223,7 +244,7 @@ pub fn entity_response(status: StatusCode, entity: &Value) -> Response {
     response
 }
 
-/// The id of a write: in the path, the body, or both if they agree.
+/// Returns the id of the entity to update, from the path or the body. If both have one, they must agree.
 pub fn id_of_write(path: &str, body: &Value) -> Result<String, Problem> {
     let member = body.as_map().and_then(|members| members.get("id"));
     match (path, member) {
@@ -235,7 +256,7 @@ pub fn id_of_write(path: &str, body: &Value) -> Result<String, Problem> {
     }
 }
 
-/// The revision that `If-Match` asks for; `*` asks for none.
+/// Returns the revision that `If-Match` requires; `None` if the header is absent or `*`.
 pub fn if_match(headers: &HeaderMap) -> Result<Option<Revision>, Problem> {
     let Some(given) = headers.get(header::IF_MATCH) else { return Ok(None) };
     let text = given.to_str().unwrap_or("").trim();

@@ -1,101 +1,138 @@
 //! Profiles of customers, their opt-outs, merges and exports.
 
-mod attributes;
+pub(crate) mod attributes;
 mod export;
 pub(super) mod preferences;
 pub(crate) mod profiles;
 mod tokens;
 
+use proffer_engine::catalog::EntityKind;
 use proffer_engine::fields::record::Field;
 
 use crate::auth::access::{CHANNEL, CUSTOMERS, Route, TENANT, Takes, bulk, customer, route};
+use crate::auth::tags;
 use crate::gate::Routes;
 use crate::wire::profile::{
     MergeProfile, NewCustomerToken, PatchPreferences, PatchProfile, PutPreferences, PutProfile,
 };
 
-/// Adds the routes of this folder.
+/// Adds the routes of profiles, opt-outs and customer tokens.
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes
+        .tag(tags::PROFILES)
         .on(
             customer("GET", "/api/v1/profiles/{customerId}", CUSTOMERS)
-                .says("What is known of a customer")
-                .tells::<profiles::Profile<'_>>(),
+                .summary("Get a profile")
+                .description("Returns a customer's stored data, such as attributes, segments and metrics.")
+                .response::<profiles::Profile<'_>>(),
             profiles::get,
         )
         .on(
             customer("PUT", "/api/v1/profiles/{customerId}", CHANNEL)
-                .says("Replaces the parts given of what is known")
-                .takes(Takes::Whole(PutProfile::shape))
-                .tells::<profiles::Profile<'_>>(),
+                .summary("Create or replace a profile")
+                .description(
+                    "Replaces the customer's attributes, segments or both. A part that you omit stays as it is. Use \
+                     `PATCH` for writes that you retry.",
+                )
+                .request(Takes::Whole(PutProfile::shape))
+                .response::<profiles::Profile<'_>>(),
             profiles::put,
         )
         .on(
             customer("PATCH", "/api/v1/profiles/{customerId}", CHANNEL)
-                .says("Changes the attributes and segments given, as a JSON Merge Patch")
+                .summary("Update a profile")
+                .description("Changes single attributes and segments, as a JSON Merge Patch (RFC 7396).")
                 .keyed()
-                .takes(Takes::Whole(PatchProfile::shape))
-                .tells::<profiles::Profile<'_>>(),
+                .request(Takes::Whole(PatchProfile::shape))
+                .response::<profiles::Profile<'_>>(),
             profiles::patch,
         )
-        .on(Route { access: CUSTOMERS, ..preferences::route("GET") }.says("A customer's opt-outs"), preferences::get)
+        .tag(tags::OPT_OUTS)
+        .on(
+            Route { access: CUSTOMERS, ..preferences::route("GET") }
+                .summary("Get a customer's opt-outs")
+                .description("Returns the customer's opt-outs. An unknown customer has none."),
+            preferences::get,
+        )
         .on(
             preferences::route("PUT")
-                .says("Replaces a customer's opt-outs")
+                .summary("Replace a customer's opt-outs")
+                .description("Stores the opt-outs that you send, and lifts all others.")
                 .keyed()
-                .takes(Takes::Whole(PutPreferences::shape)),
+                .request(Takes::Whole(PutPreferences::shape)),
             preferences::put,
         )
         .on(
             preferences::route("PATCH")
-                .says("Adds some opt-outs and lifts others")
+                .summary("Update a customer's opt-outs")
+                .description("Adds the opt-outs in `optOut`, and lifts those in `optIn`.")
                 .keyed()
-                .takes(Takes::Whole(PatchPreferences::shape)),
+                .request(Takes::Whole(PatchPreferences::shape)),
             preferences::patch,
         )
         .on(
             bulk("GET", "/api/v1/opt-outs", CUSTOMERS)
-                .says("List all opt-outs")
+                .summary("List all opt-outs")
+                .description("Exports all opt-outs in pages. A page can be empty although more pages follow.")
                 .query(&["cursor"])
-                .tells::<preferences::OptOutPage>(),
+                .response::<preferences::OptOutPage>(),
             preferences::list,
         )
+        .tag(tags::PROFILES)
         .on(
             bulk("GET", "/api/v1/attributes", TENANT)
-                .says("The attributes that profiles have, with their types")
+                .summary("List profile attributes")
+                .description("Reads every profile, and returns the attribute names in use with their types.")
                 .query(&["cursor"])
-                .tells::<attributes::Attributes>(),
+                .response::<attributes::Attributes>(),
             attributes::list,
         )
-        .on(customer("DELETE", "/api/v1/profiles/{customerId}", CHANNEL).says("Forgets a customer"), profiles::delete)
+        .on(
+            customer("DELETE", "/api/v1/profiles/{customerId}", CHANNEL)
+                .summary("Delete a profile")
+                .description("Erases the customer's profile and traces, and releases their reservations."),
+            profiles::delete,
+        )
+        .tag(tags::OPT_OUTS)
         .on(
             customer("DELETE", "/api/v1/profiles/{customerId}/opt-outs", CHANNEL)
-                .says("Forgets what a customer opted out of")
+                .summary("Delete a customer's opt-outs")
+                .description("Lifts all opt-outs of the customer, and keeps the rest of the profile.")
                 .keyed(),
             preferences::clear,
         )
+        .tag(tags::PROFILES)
         .on(
-            route("DELETE", "/api/v1/profiles/{customerId}/traces", CHANNEL).says("Forgets a customer's traces"),
+            route("DELETE", "/api/v1/profiles/{customerId}/traces", CHANNEL)
+                .summary("Delete a customer's traces")
+                .description("Deletes the customer's traces on every reachable node, and keeps the profile."),
             profiles::forget_traces,
         )
         .on(
             customer("GET", "/api/v1/profiles/{customerId}/export", CUSTOMERS)
-                .says("Everything that is stored of a customer")
-                .tells::<export::Export<'_>>(),
+                .summary("Export a profile")
+                .description("Returns everything that is stored about the customer, in one document.")
+                .response::<export::Export<'_>>(),
             export::export,
         )
         .on(
             customer("POST", "/api/v1/profiles/{customerId}/merge", CHANNEL)
-                .says("Makes two profiles of one person one")
-                .takes(Takes::Whole(MergeProfile::shape))
-                .tells::<profiles::Profile<'_>>(),
+                .summary("Merge two profiles")
+                .description(
+                    "Merges the profile `from` into this one, for example after a visitor signs in. The old id stays \
+                     an alias for 30 days.",
+                )
+                .request(Takes::Whole(MergeProfile::shape))
+                .response::<profiles::Profile<'_>>(),
             profiles::merge,
         )
+        .tag(tags::entities(EntityKind::Site))
         .on(
             customer("POST", "/api/v1/sites/{id}/customer-tokens", CHANNEL)
-                .says("Issues the token by which a site's page proves who its customer is")
-                .takes(Takes::Whole(NewCustomerToken::shape))
-                .tells::<tokens::IssuedCustomerToken>(),
+                .summary("Create a customer token")
+                .description("Issues a token with which a page of the site proves who has signed in.")
+                .request(Takes::Whole(NewCustomerToken::shape))
+                .response::<tokens::IssuedCustomerToken>(),
             tokens::issue,
         )
 }

@@ -1,4 +1,4 @@
-//! `/profiles/{customerId}/preferences` and `/opt-outs`: opt-outs as data.
+//! `/profiles/{customerId}/preferences` and `/opt-outs`: reads and writes the opt-outs of customers.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,6 +20,7 @@ use crate::context::request::{HandlerResult, RequestContext, typed};
 use crate::handlers::customers::profiles::{
     OptOutEntry, customer, describe_opt_out, patch_and_read, patch_once, written_customer,
 };
+use crate::handlers::pages::PageOf;
 use crate::limits::EXCLUDES_MAX;
 use crate::problem::Problem;
 use crate::response::{json, no_content};
@@ -36,11 +37,7 @@ struct Preferences<'a> {
 
 /// A page of a tenant's opt-outs. It may be empty although more pages follow.
 #[derive(schemars::JsonSchema, serde::Serialize)]
-#[serde(rename_all = "camelCase")]
-pub(super) struct OptOutPage {
-    items: Vec<ExportedLine>,
-    next_cursor: Option<String>,
-}
+pub(super) struct OptOutPage(PageOf<ExportedLine>);
 
 /// `GET /opt-outs`. Leaves out opt-outs of deleted entities, which an import would refuse.
 pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
@@ -65,32 +62,32 @@ pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
             exported_at: exported_at.clone(),
         })
     });
-    Ok(json(StatusCode::OK, &OptOutPage { items: items.collect(), next_cursor: next.map(Listing::cursor) }))
+    Ok(json(StatusCode::OK, &OptOutPage(PageOf { items: items.collect(), next_cursor: next.map(Listing::cursor) })))
 }
 
-/// The route of one method.
+/// Declares the route of `/profiles/{customerId}/preferences` for `method`.
 pub const fn route(method: &'static str) -> Route {
-    access::customer(method, "/api/v1/profiles/{customerId}/preferences", CHANNEL).tells::<Preferences<'static>>()
+    access::customer(method, "/api/v1/profiles/{customerId}/preferences", CHANNEL).response::<Preferences<'static>>()
 }
 
-/// `GET`. An unknown customer has opted out of nothing.
+/// Returns a customer's opt-outs. An unknown customer has none.
 pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
     Ok(describe(&ctx.handle().find_profile(ctx.tenant(), &customer(&ctx)?, ctx.deadline).await?))
 }
 
-/// `PUT`.
+/// Replaces a customer's opt-outs.
 pub async fn put(ctx: Arc<RequestContext>) -> HandlerResult {
     let [add] = read_lists::<PutPreferences, 1>(&ctx, ["optOuts"])?;
     write(&ctx, SetPatch { clear: true, remove: Vec::new(), add }).await
 }
 
-/// `PATCH`.
+/// Adds and lifts single opt-outs of a customer.
 pub async fn patch(ctx: Arc<RequestContext>) -> HandlerResult {
     let [add, remove] = read_lists::<PatchPreferences, 2>(&ctx, ["optOut", "optIn"])?;
     write(&ctx, SetPatch { clear: false, remove, add }).await
 }
 
-/// `DELETE …/opt-outs`: lifts all of them.
+/// Lifts all opt-outs of a customer.
 pub async fn clear(ctx: Arc<RequestContext>) -> HandlerResult {
     let patch = ProfilePatch { opt_outs: SetPatch { clear: true, ..SetPatch::default() }, ..ProfilePatch::default() };
     patch_once(&ctx, &written_customer(&ctx)?, patch, || Ok(Value::Null)).await?;
@@ -103,7 +100,7 @@ async fn write(ctx: &RequestContext, opt_outs: SetPatch<OptOut>) -> HandlerResul
     Ok(describe(&found))
 }
 
-/// Leaves out opt-outs of what was deleted, so that the answer can be sent back.
+/// Responds with a profile's opt-outs. It omits those of deleted entities, so that the body is valid for a `PUT`.
 fn describe(found: &Found) -> Response {
     let interactions = found.profile.iter().flat_map(|profile| &profile.interactions);
     let stored = interactions.flat_map(|interactions| &interactions.opt_outs);

@@ -1,4 +1,4 @@
-//! `POST /replay`, `GET /traces`: decisions again, from what they read.
+//! `GET /traces` and `POST /replay`: lists traced decisions, and repeats them from their recorded inputs.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -22,37 +22,48 @@ use crate::wire::answer::{Words, empty_reason};
 use crate::wire::node::NodeName;
 
 record! {
-    /// A trace to decide again.
+    /// A request to replay a traced decision.
     pub struct Replay {
-        /// As an answer, or `GET /traces/{id}`, gave it.
+        /// The signed trace, from `meta.trace.record` of a decision or from `GET /traces/{id}`.
         pub trace: String => "trace",
     }
 }
 
-#[derive(schemars::JsonSchema, serde::Serialize)]
+/// The result of replaying a decision.
+#[derive(schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Replayed<'a> {
-    same: bool,
-    customer_id: &'a str,
-    decided_at: String,
+pub struct Replayed<'a> {
+    /// True if the replay gave the same bytes as the recorded decision.
+    pub same: bool,
+    /// Id of the customer.
+    pub customer_id: &'a str,
+    /// Time of the recorded decision.
+    pub decided_at: String,
     seed: String,
-    revision: u64,
+    /// Catalog revision of the recorded decision.
+    pub revision: u64,
     offers: Vec<&'a str>,
-    /// XXH3-128 of the decision's bytes.
-    recorded: String,
-    replayed: String,
-    difference: Option<Difference>,
+    /// XXH3-128 hash of the recorded decision.
+    pub recorded: String,
+    /// XXH3-128 of the replayed decision's bytes.
+    pub replayed: String,
+    /// The first difference; null if there is none.
+    pub difference: Option<Difference>,
 }
 
-#[derive(schemars::JsonSchema, serde::Serialize)]
+/// A place where a replayed decision differs from the recorded one.
+#[derive(schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 #[schemars(rename = "ReplayedDifference")]
-struct Difference {
-    path: String,
-    recorded: String,
-    replayed: String,
+pub struct Difference {
+    /// Path of the value that differs.
+    pub path: String,
+    /// The value in the recorded decision.
+    pub recorded: String,
+    /// The value in the replayed decision.
+    pub replayed: String,
 }
 
-/// `POST /api/v1/replay`: decides again what a trace holds, under the catalog of then.
+/// `POST /api/v1/replay`: repeats a traced decision under the catalog revision that it used.
 pub async fn replay(ctx: Arc<RequestContext>) -> HandlerResult {
     let body: Replay = typed(&ctx.json()?)?;
     let foreign = || Problem::invalid("/trace", "is no trace that this cluster made");
@@ -101,16 +112,17 @@ pub async fn replay(ctx: Arc<RequestContext>) -> HandlerResult {
     Ok(json(StatusCode::OK, &answer))
 }
 
-#[derive(schemars::JsonSchema, serde::Serialize)]
+/// A trace that a node keeps.
+#[derive(schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 #[schemars(rename = "KeptTrace")]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Entry<'a> {
+pub struct Entry<'a> {
     id: &'a str,
     customer_id: &'a str,
     decided_at: String,
     revision: u64,
     /// The signed record, for `replay` and `what-if`.
-    trace: String,
+    pub trace: String,
 }
 
 /// A traced decision in brief. Names are those of the current catalog, and null for what was deleted since.
@@ -134,7 +146,7 @@ struct ListedTrace<'a> {
     /// The reason why the answer, or one of its slots, is empty.
     empty: Option<&'static str>,
     budget_limited: bool,
-    /// A model could not score, or the decision kept losing units to others.
+    /// True if a model could not score, or if the decision kept losing cap units to concurrent decisions.
     degraded: bool,
 }
 
@@ -178,7 +190,7 @@ pub(super) struct List<'a> {
     unreachable_nodes: Vec<NodeName>,
 }
 
-/// `GET /api/v1/traces`: the newest of all nodes, newest first.
+/// `GET /api/v1/traces`: lists the newest traces of all nodes, newest first.
 pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
     let Gathered { answers, unreachable } = ctx.handle().list_traces(ctx.tenant(), ctx.deadline).await;
     let mut all: Vec<_> =

@@ -1,5 +1,6 @@
-//! `GET /budgets`: the paced and the exhausted budgets, and yesterday's certificate.
+//! `GET /budgets`: the paced and the exhausted budgets, and how well yesterday's budgets were spent.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -20,43 +21,50 @@ use crate::response::json;
 use crate::wire::node::NodeName;
 use crate::wire::value::{Number, about, round_score, round_significant};
 
-#[derive(schemars::JsonSchema, serde::Serialize)]
+/// The paced and the exhausted budgets of a tenant.
+#[derive(schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Budgets<'a> {
+pub struct Budgets<'a> {
     /// The first `limit` budgets, worst first.
-    items: Vec<BudgetEntry<'a>>,
+    #[serde(borrow)]
+    pub items: Vec<BudgetEntry<'a>>,
     /// The number of all paced and exhausted budgets of active offers.
-    total: usize,
-    /// Null if yesterday had no paced budget, or none of its decisions was a sample.
-    yesterday: Option<Certificate>,
-    /// Nodes that did not answer. The certificate leaves their decisions out.
-    unreachable_nodes: Vec<NodeName>,
+    pub total: usize,
+    /// How well yesterday's paced budgets were spent. Null without a paced budget or a sampled decision.
+    pub yesterday: Option<Certificate>,
+    /// Nodes that did not answer. `yesterday` leaves out their decisions.
+    pub unreachable_nodes: Vec<NodeName>,
 }
 
 /// One global cap in its current period.
-#[derive(schemars::JsonSchema, serde::Serialize)]
+#[derive(schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct BudgetEntry<'a> {
+pub struct BudgetEntry<'a> {
     offer_id: &'a str,
-    offer_name: &'a str,
-    key: &'a str,
-    /// Money is in currency units, everything else in counts.
-    unit: &'static str,
-    limit: Number,
-    /// Reserved and spent.
-    used: Number,
-    state: BudgetState,
-    /// Absent for a budget that is not paced.
+    /// Name of the offer.
+    pub offer_name: &'a str,
+    /// Key of the cap.
+    pub key: &'a str,
+    /// The unit of the amounts. Money is in currency units, and everything else is a count.
+    unit: &'a str,
+    /// The amount that the period allows.
+    pub limit: Number,
+    /// The amount that is reserved or spent.
+    pub used: Number,
+    /// How spending compares with the plan.
+    pub state: BudgetState,
+    /// The expected course of the budget. Absent if the budget is not paced.
     #[serde(flatten)]
-    outlook: Option<Outlook>,
-    /// The state in one sentence.
-    summary: String,
+    pub outlook: Option<Outlook>,
+    /// The budget's state in one sentence.
+    pub summary: String,
 }
 
-/// The state of a budget. The worst comes first.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, schemars::JsonSchema, serde::Serialize)]
+/// The state of a budget. The values are ordered from worst to best.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "camelCase")]
-enum BudgetState {
+#[expect(missing_docs, reason = "with documented variants, the schema would no longer be a plain enum")]
+pub enum BudgetState {
     EndsEarly,
     Exhausted,
     StaysUnused,
@@ -74,16 +82,16 @@ impl BudgetState {
     }
 }
 
-/// The prospects of a paced budget.
-#[derive(Clone, schemars::JsonSchema, serde::Serialize)]
+/// The expected course of a paced budget.
+#[derive(Clone, schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 #[schemars(rename = "BudgetOutlook")]
 #[serde(rename_all = "camelCase")]
-struct Outlook {
-    /// `value` or `even`.
-    pacing: &'static str,
+pub struct Outlook {
+    /// The pacing mode: `value` or `even`.
+    pacing: Cow<'static, str>,
     /// The amount that the plan allows by now.
-    planned: Number,
-    /// The score that one more counted action would bring. Decisions subtract it.
+    pub planned: Number,
+    /// The score that one more unit of the budget would earn. Decisions subtract it from the offer's score.
     unit_worth: Number,
     /// The time at which the last unit went, or goes at the recent pace. Null if some will be left over.
     lasts_until: Option<String>,
@@ -98,7 +106,7 @@ struct Outlook {
 #[serde(rename_all = "camelCase")]
 pub(super) struct AccountPacing {
     state: BudgetState,
-    /// Reserved and spent, by the shards' last reports.
+    /// The amount that is reserved or spent, according to the shards' last reports.
     used: Number,
     #[serde(flatten)]
     outlook: Outlook,
@@ -113,22 +121,23 @@ struct PacingPoint {
     planned: Number,
 }
 
-/// Yesterday's earnings beside the most that anybody could have earned with the paced budgets. Amounts are sums of scores.
-#[derive(schemars::JsonSchema, serde::Serialize)]
+/// Yesterday's earnings, compared with the best possible use of the paced budgets. Amounts are sums of scores.
+#[derive(schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Certificate {
+pub struct Certificate {
     decisions: u64,
-    /// The decisions that were ranked again.
+    /// The number of sampled decisions that the comparison is based on.
     samples: u64,
     earned: Number,
     at_most: Number,
     /// Half the width of a 95 % interval around `atMost`.
     plus_minus: Number,
-    /// `earned / atMost`.
+    /// The share of the best possible earnings that was reached: `earned / atMost`.
     share: Number,
-    /// True if the bound is loose, so that the true share may be much higher.
+    /// True if `atMost` is a loose bound, so that the true share may be much higher than `share`.
     at_least: bool,
-    summary: String,
+    /// The comparison in words.
+    pub summary: String,
 }
 
 /// Returns an amount of a cap as it is shown: money in currency units.
@@ -136,7 +145,7 @@ pub(super) fn amount(cap: &CapDefinition, units: u64) -> Number {
     Number(if cap.origin == CapOrigin::BudgetDaily { units as f64 / 1e6 } else { units as f64 })
 }
 
-/// The same, rounded down to what whole actions cost.
+/// Returns an amount of a cap for display, rounded down to the cost of whole actions.
 fn whole_actions(cap: &CapDefinition, units: u64) -> Number {
     amount(cap, units / cap.cost * cap.cost)
 }
@@ -145,7 +154,7 @@ impl Outlook {
     fn new(cap: &CapDefinition, pacer: &Pacer, now: Timestamp) -> Self {
         let outlook = pacer.outlook(now);
         Outlook {
-            pacing: cap.pacing.as_str(),
+            pacing: cap.pacing.as_str().into(),
             planned: whole_actions(cap, outlook.planned),
             unit_worth: Number(round_score(outlook.worth.score())),
             lasts_until: outlook.lasts_until.map(iso),
@@ -156,7 +165,7 @@ impl Outlook {
 }
 
 impl AccountPacing {
-    /// Returns `None` unless the offer runs in the account's period, and that has begun.
+    /// Describes an account's pacing. Returns `None` unless its period has begun and the offer runs in it.
     pub(super) fn new(cap: &CapDefinition, pacer: &Pacer, now: Timestamp) -> Option<Self> {
         let point = |(at, used)| PacingPoint {
             at: iso(at),

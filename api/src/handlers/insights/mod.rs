@@ -1,7 +1,7 @@
 //! Delivery, troubles, budgets, learned propensities, uplift and the results of experiments.
 
 pub mod budget;
-mod budgets;
+pub(crate) mod budgets;
 mod delivery;
 mod evidence;
 mod experiments;
@@ -13,77 +13,95 @@ mod troubles;
 mod uplift;
 
 use crate::auth::access::{READ, bulk, route};
+use crate::auth::tags;
 use crate::gate::Routes;
 
-/// Adds the routes of this folder.
+/// Adds the routes of reports.
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes
+        .tag(tags::REPORTS)
         .on(
             route("GET", "/api/v1/offers/{id}/budget", READ)
-                .says("The units of an offer's global caps, and where they are")
+                .summary("Get an offer's budget")
+                .description("Returns the free, reserved and spent units of each of the offer's global caps.")
                 .query(&["consistency"])
-                .tells::<budget::Budget<'_>>(),
+                .response::<budget::Budget<'_>>(),
             budget::get,
         )
         .on(
             bulk("GET", "/api/v1/budgets", READ)
-                .says("Paced and exhausted budgets, worst first, and how well yesterday's were spent")
+                .summary("List budgets")
+                .description("Returns the paced and the exhausted budgets, worst first, and yesterday's results.")
                 .query(&["limit"])
-                .tells::<budgets::Budgets<'_>>(),
+                .response::<budgets::Budgets<'_>>(),
             budgets::list,
         )
         .on(
             route("GET", "/api/v1/offers/{id}/propensity", READ)
-                .says("How likely customers are to take an offer, and what that was learned from")
-                .tells::<propensity::Estimate<'_>>(),
+                .summary("Get an offer's propensity")
+                .description("Returns the estimated rate of positive outcomes, and the counts behind it.")
+                .response::<propensity::Estimate<'_>>(),
             propensity::get,
         )
         .on(
             route("GET", "/api/v1/evidence", READ)
-                .says("List the evidence for learning, by source and day")
+                .summary("List learning evidence")
+                .description("Returns the impressions and positive outcomes for learning, by source and day.")
                 .query(&["offerId"])
-                .tells::<evidence::EvidencePeriods<'_>>(),
+                .response::<evidence::EvidencePeriods<'_>>(),
             evidence::list,
         )
         .on(
             route("GET", "/api/v1/experiments/{key}/results", READ)
-                .says("What an experiment has changed, with how sure that is")
+                .summary("Get an experiment's results")
+                .description(
+                    "Compares the conversion rate and revenue of treated and held-out customers, with confidence \
+                     intervals. With `model`, it compares a challenger with its champion.",
+                )
                 .query(&["offerId", "outcome", "model", "source"])
-                .tells::<experiments::Results<'_>>(),
+                .response::<experiments::Results<'_>>(),
             experiments::results,
         )
         .on(
             route("GET", "/api/v1/algorithm-models/{id}/uplift", READ)
-                .says("What offers change in customers, by kinds of customer")
+                .summary("Get a model's uplift estimates")
+                .description("Returns the estimated effect of each offer, overall and by group of customers.")
                 .query(&["offerId", "limit", "cursor"])
-                .tells::<uplift::Answer<'_>>(),
+                .response::<uplift::Answer<'_>>(),
             uplift::get,
         )
         .on(
             route("GET", "/api/v1/algorithm-models/{id}/learned", READ)
-                .says("What a model that learns knows of each offer")
+                .summary("Get a model's learned values")
+                .description("Returns what an online learner or a calibrated model has learned about each offer.")
                 .query(&["offerId", "limit", "cursor"])
-                .tells::<learned::Answer<'_>>(),
+                .response::<learned::Answer<'_>>(),
             learned::get,
         )
         .on(
             route("GET", "/api/v1/offers/{id}/delivery", READ)
-                .says("How often an offer is proposed, why it is not, and how long its budgets last")
-                .tells::<delivery::Delivery<'_>>(),
+                .summary("Get an offer's delivery")
+                .description(
+                    "Estimates how often the offer was proposed in the last hour, day and week, why it was left out, \
+                     and how long its budgets will last.",
+                )
+                .response::<delivery::Delivery<'_>>(),
             delivery::get,
         )
         .on(
             bulk("GET", "/api/v1/troubles", READ)
-                .says("Offers that are stopped or never proposed, and budgets that end early or late")
+                .summary("List delivery problems")
+                .description("Returns stopped or never proposed offers, and budgets that end early or late.")
                 .query(&["limit"])
-                .tells::<troubles::Troubles<'_>>(),
+                .response::<troubles::Troubles<'_>>(),
             troubles::list,
         )
         .on(
             route("GET", "/api/v1/offer-search", READ)
-                .says("Finds offers by a part of their name")
+                .summary("Search offers")
+                .description("Finds offers by id or by a part of their name. Exact matches come first.")
                 .query(&["text", "excluded", "limit"])
-                .tells::<search::FoundOffers<'_>>(),
+                .response::<search::FoundOffers<'_>>(),
             search::offers,
         )
 }

@@ -3,10 +3,11 @@
 use std::io::{BufRead, Read, Write};
 
 use anyhow::{anyhow, bail, ensure};
+use proffer_api::answers::Attribute;
 use proffer_api::limits::{BULK_BODY_BYTES_MAX, CATALOG_DEPTH_MAX};
 use proffer_api::wire::value;
 use proffer_engine::catalog::EntityKind;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::records::{Header, Records};
 use crate::cli::import::columns::{self, Column};
@@ -23,7 +24,7 @@ use crate::client::Client;
 pub(crate) struct Line {
     /// The line in the file, or the place in a JSON list, from 1.
     pub number: usize,
-    /// The JSON, or the faults that prevent it.
+    /// The line as JSON, or the faults that prevent its conversion.
     pub json: Result<Vec<u8>, Vec<String>>,
 }
 
@@ -34,10 +35,10 @@ pub(crate) struct Input<'a> {
     pub client: &'a Client,
     pub options: &'a Options,
     pub prints_columns: bool,
-    /// True if one of them is a table of profiles.
+    /// True if one of the files is a table of profiles.
     pub has_profiles: bool,
     pub parts: Vec<Part<'a>>,
-    /// The schemas and attributes that those parts will write.
+    /// The schemas and attributes that the parts added so far will write.
     pub earlier: Tenant,
 }
 
@@ -48,7 +49,7 @@ pub(crate) struct Part<'a> {
     pub content: Content<'a>,
     /// True if a line's validity may depend on other lines of the file.
     pub is_linked: bool,
-    /// True if each line is known to be another profile's. Then the order of writes does not matter.
+    /// True if each line is known to be for a different profile, so that the order of writes does not matter.
     pub has_distinct_customers: bool,
 }
 
@@ -119,9 +120,8 @@ impl<'a> Input<'a> {
                 if let ([_, name], Kind::Profiles, filled @ 1..) =
                     (&column.declared.path[..], &kind, surveys[column.index].filled())
                 {
-                    self.earlier
-                        .attributes
-                        .push(json!({"name": name, "types": {column.conversion.to.to_string(): filled}}));
+                    let types = [(column.conversion.to.to_string().into(), filled as u64)].into();
+                    self.earlier.attributes.push(Attribute { name: name.clone(), types });
                 }
                 if let Some(warning) = &column.warning {
                     eprintln!("{source}: warning: column {:?}: {warning}", column.name);
