@@ -10,7 +10,7 @@ const WHAT_IF_TIMEOUT_MS = 120_000;
 /** The offers and the budgets of a prediction that are listed: those that move most. */
 const MOVES_LISTED = 20;
 
-/** @typedef {{version: number, publishedAt: string, draftConfig: unknown}} Version */
+/** @typedef {{version: number, publishedAt: string, draftConfig: Record<string, unknown>}} Version */
 
 /** Refuses to go on while the editor holds text that the node has not seen. */
 function checkSaved() {
@@ -142,7 +142,7 @@ async function flowPage(view, id, out, reload) {
       warnings?.map((warning) => p(warning)),
     );
   };
-  /** @type {(draftConfig: unknown, done: string) => Promise<Child>} */
+  /** @type {(draftConfig: Record<string, unknown> | undefined, done: string) => Promise<Child>} */
   const saveDraft = (draftConfig, done) =>
     report(call("put", "/api/v1/decision-flows/{id}", { ...write, headers: { "If-Match": `"${flow.revision}"` }, body: { draftConfig } }), done);
   const publish = async () => {

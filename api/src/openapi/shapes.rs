@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use proffer_engine::catalog::EntityKind;
-use proffer_engine::fields::shape::{Declaration, Shape};
+use proffer_engine::fields::shape::{Declaration, Member, Payload, Shape};
 use proffer_engine::limits::NAME_CHARS_MAX;
 use serde_json::{Map, Value, json};
 
@@ -26,16 +26,21 @@ pub struct Shapes {
     schemas: Map<String, Value>,
     /// Names of declared objects, by path and use.
     names: BTreeMap<(&'static str, Use), String>,
+    /// The named schemas of records with a tagged config. Each is split by type when the document is complete.
+    tagged: Vec<(String, Declaration, Use)>,
 }
 
 impl Shapes {
     /// Beside schemas that have their names already.
     pub fn beside(schemas: Map<String, Value>) -> Self {
-        Shapes { schemas, names: BTreeMap::new() }
+        Shapes { schemas, names: BTreeMap::new(), tagged: Vec::new() }
     }
 
     /// All of them by name.
-    pub fn into_components(self) -> Map<String, Value> {
+    pub fn into_components(mut self) -> Map<String, Value> {
+        while let Some((name, declaration, of)) = self.tagged.pop() {
+            self.split_by_type(&name, &declaration, of);
+        }
         self.schemas
     }
 
@@ -70,9 +75,10 @@ impl Shapes {
             Shape::List(item) => json!({"type": "array", "items": self.schema(item, of)}),
             Shape::Map(value) => json!({"type": "object", "additionalProperties": self.schema(value, of)}),
             Shape::Nullable(value) => nullable(self.schema(value, of)),
-            Shape::Either(shapes) => {
-                json!({"anyOf": shapes.iter().map(|one| self.schema(one, of)).collect::<Vec<_>>()})
-            }
+            Shape::Either(shapes) => match shapes.as_slice() {
+                [only] => self.schema(only, of),
+                _ => json!({"anyOf": shapes.iter().map(|one| self.schema(one, of)).collect::<Vec<_>>()}),
+            },
             Shape::Object(declaration) => self.object(declaration, of),
         }
     }
@@ -180,40 +186,23 @@ impl Shapes {
                 self.names.insert((declaration.path, of), name.clone());
                 let schema = self.members(declaration, of);
                 self.schemas.insert(name.clone(), schema);
+                // An update may send a config without its type word, so it stays one object.
+                if of != Use::Changed && (declaration.members)().iter().any(is_tagged) {
+                    self.tagged.push((name.clone(), *declaration, of));
+                }
                 name
             }
         };
-        json!({"$ref": format!("#/components/schemas/{name}")})
+        reference_to(&name)
     }
 
     fn members(&mut self, declaration: &Declaration, of: Use) -> Value {
         let (mut properties, mut required) = (Map::new(), Vec::new());
         for member in (declaration.members)() {
-            // Whatever a changed member holds is sent whole.
-            let mut schema = self.schema(&member.shape, if of == Use::Answered { of } else { Use::Sent });
-            if of == Use::Sent && member.default.is_none() && schema == json!({}) {
-                // Null stands for what was left out.
-                schema = json!({"not": {"type": "null"}});
-            }
-            let is_required = match of {
-                Use::Answered => true,
-                Use::Sent => member.default.is_none(),
-                Use::Changed => false,
-            };
-            if !is_required {
-                schema = nullable(schema);
-            }
-            if let (Use::Sent, Some(default)) = (of, &member.default) {
-                schema["default"] = json!(Json(default));
-            }
-            let meaning = meaning(member.docs);
-            if !meaning.is_empty() {
-                schema["description"] = json!(meaning);
-            }
-            if is_required {
+            if is_required(&member, of) {
                 required.push(member.name);
             }
-            properties.insert(member.name.to_owned(), schema);
+            properties.insert(member.name.to_owned(), self.member(&member, of));
         }
         let mut schema = json!({"type": "object", "properties": properties, "description": meaning(declaration.docs)});
         if !required.is_empty() {
@@ -223,6 +212,52 @@ impl Shapes {
             schema["additionalProperties"] = json!(false);
         }
         schema
+    }
+
+    /// Returns the schema of one member, with its default, title and description.
+    fn member(&mut self, member: &Member, of: Use) -> Value {
+        // An update sends the whole value of each member that it changes, but may send part of a policy's config.
+        let inner = if of == Use::Changed && !is_tagged(member) { Use::Sent } else { of };
+        let mut schema = self.schema(&described_shape(member, of), inner);
+        if of == Use::Sent && member.default.is_none() && schema == json!({}) {
+            // Null counts as omitted.
+            schema = json!({"not": {"type": "null"}});
+        }
+        if !is_required(member, of) {
+            schema = nullable(schema);
+        }
+        if let (Use::Sent, Some(default)) = (of, &member.default) {
+            schema["default"] = json!(Json(default));
+        }
+        schema["title"] = json!(title(member.name));
+        let meaning = meaning(member.docs);
+        if !meaning.is_empty() {
+            schema["description"] = json!(meaning);
+        }
+        schema
+    }
+
+    /// Replaces the schema `name` by a `oneOf` of one complete object per type, such as `CooldownContactPolicy`.
+    ///
+    /// The common members are repeated because the Python generator does not narrow a member that is declared both
+    /// beside a `oneOf` and inside it.
+    fn split_by_type(&mut self, name: &str, declaration: &Declaration, of: Use) {
+        let (common, mut cases) = (self.schemas[name].clone(), Vec::new());
+        for member in (declaration.members)() {
+            let Some(Payload::Tagged { tag, variants }) = &member.payload else { continue };
+            for variant in variants {
+                let config = Member { shape: Shape::Either(variant.forms.clone()), payload: None, ..member.clone() };
+                let mut case = common.clone();
+                case["title"] = json!(title(variant.word));
+                case["description"] = json!(meaning(variant.docs));
+                case["properties"][*tag]["enum"] = json!([variant.word]);
+                case["properties"][member.name] = self.member(&config, of);
+                let case_name = pascal_case(variant.word) + name;
+                cases.push(reference_to(&case_name));
+                self.schemas.insert(case_name, case);
+            }
+        }
+        self.schemas[name] = json!({"oneOf": cases, "description": common["description"]});
     }
 
     /// The type's name, with those of its modules before it until nobody else has it; what is sent of an answered type is named after that.
@@ -236,10 +271,64 @@ impl Shapes {
             if !self.schemas.contains_key(&name) {
                 break;
             }
-            name = module.split('_').map(capitalized).collect::<String>() + &name;
+            name = pascal_case(module) + &name;
         }
         name
     }
+}
+
+fn is_tagged(member: &Member) -> bool {
+    matches!(member.payload, Some(Payload::Tagged { .. }))
+}
+
+fn is_required(member: &Member, of: Use) -> bool {
+    match of {
+        Use::Answered => true,
+        Use::Sent => member.default.is_none(),
+        Use::Changed => false,
+    }
+}
+
+/// Returns the shape that the document gives a member: that of its payload, if it has one.
+fn described_shape(member: &Member, of: Use) -> Shape {
+    let any_object = Shape::Map(Box::new(Shape::Any));
+    match &member.payload {
+        None => member.shape.clone(),
+        Some(Payload::Tagged { variants, .. }) => {
+            Shape::Either(variants.iter().flat_map(|variant| variant.forms.clone()).collect())
+        }
+        // A draft is returned as it was written, so a response promises nothing about its members.
+        Some(Payload::Draft(_)) if of == Use::Answered => Shape::Nullable(Box::new(any_object)),
+        Some(Payload::Draft(complete)) => Shape::Either(vec![complete.clone(), any_object]),
+    }
+}
+
+fn reference_to(name: &str) -> Value {
+    json!({"$ref": format!("#/components/schemas/{name}")})
+}
+
+fn pascal_case(snake_case: &str) -> String {
+    snake_case.split('_').map(capitalized).collect()
+}
+
+/// Returns a form label for a member's name or a type word: "Max per day" for `maxPerDay`.
+fn title(name: &str) -> String {
+    let mut spaced = String::new();
+    for letter in name.chars() {
+        if letter.is_ascii_uppercase() {
+            spaced.push(' ');
+        }
+        spaced.push(letter.to_ascii_lowercase());
+    }
+    let words = spaced.split(|letter: char| !letter.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
+    let words = words.map(|word| match word {
+        "id" => "ID",
+        "ids" => "IDs",
+        "html" => "HTML",
+        "url" => "URL",
+        other => other,
+    });
+    capitalized(&words.collect::<Vec<_>>().join(" "))
 }
 
 /// Such a value, or null.
@@ -304,14 +393,14 @@ mod tests {
         assert_eq!(shapes.schema(&Thing::shape(), Use::Sent), refers_to("TestsThingInput"));
         assert_eq!(shapes.schema(&Thing::shape(), Use::Changed), refers_to("TestsThingUpdate"));
         let schemas = shapes.into_components();
-        let name = json!({"type": "string", "minLength": 1, "maxLength": 256, "description": "What it is called."});
+        let name = json!({"type": "string", "minLength": 1, "maxLength": 256, "title": "Name", "description": "What it is called."});
         let count = json!([{"type": "integer", "minimum": 0, "maximum": 255}, {"type": "null"}]);
         assert_eq!(
             schemas["TestsThing"],
             json!({"type": "object", "description": "One \"thing\".", "required": ["name", "inner", "count"], "properties": {
                 "name": name,
-                "inner": {"type": "array", "items": refers_to("TestsThing"), "description": "Things in it."},
-                "count": {"anyOf": count, "description": "How many."},
+                "inner": {"type": "array", "items": refers_to("TestsThing"), "title": "Inner", "description": "Things in it."},
+                "count": {"anyOf": count, "title": "Count", "description": "How many."},
             }})
         );
         let inner = json!([{"type": "array", "items": refers_to("TestsThingInput")}, {"type": "null"}]);
@@ -319,12 +408,18 @@ mod tests {
             schemas["TestsThingInput"],
             json!({"type": "object", "description": "One \"thing\".", "required": ["name"], "additionalProperties": false, "properties": {
                 "name": name,
-                "inner": {"anyOf": inner, "default": [], "description": "Things in it."},
-                "count": {"anyOf": count, "default": null, "description": "How many."},
+                "inner": {"anyOf": inner, "default": [], "title": "Inner", "description": "Things in it."},
+                "count": {"anyOf": count, "default": null, "title": "Count", "description": "How many."},
             }})
         );
         let update = &schemas["TestsThingUpdate"];
         assert_eq!((&update["required"], &update["properties"]["inner"]["anyOf"]), (&Value::Null, &inner));
+    }
+
+    #[test]
+    fn a_title_is_the_name_in_plain_words() {
+        let titles = ["maxPerDay", "frequency_cap", "offerIds"].map(title);
+        assert_eq!(titles, ["Max per day", "Frequency cap", "Offer IDs"]);
     }
 
     #[test]

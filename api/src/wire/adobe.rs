@@ -4,10 +4,8 @@ use std::collections::BTreeMap;
 
 use proffer_engine::decide::request::Duplicates;
 use proffer_engine::fields::fault::Faults;
-use proffer_engine::fields::record::Field;
-use proffer_engine::fields::shape::Shape;
 use proffer_engine::value::Value;
-use proffer_engine::{choice, record};
+use proffer_engine::{bounded, choice, record};
 use serde::Serialize;
 
 use crate::limits::{ADOBE_ITEMS_MAX, PROPOSITION_REQUESTS_MAX};
@@ -139,26 +137,9 @@ choice! {
     }
 }
 
-/// An `xdm:itemCount`: 1 to 30.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, bincode::Encode, bincode::Decode)]
-pub struct ItemCount(pub u32);
-
-impl Field for ItemCount {
-    fn read(value: &Value, faults: &mut Faults) -> Option<Self> {
-        let count = value.as_number().filter(|n| n.fract() == 0.0 && (1.0..=f64::from(ADOBE_ITEMS_MAX)).contains(n));
-        if count.is_none() {
-            faults.add(format!("must be a whole number from 1 to {ADOBE_ITEMS_MAX}"));
-        }
-        count.map(|n| ItemCount(n as u32))
-    }
-
-    fn write(&self) -> Value {
-        Value::Number(f64::from(self.0))
-    }
-
-    fn shape() -> Shape {
-        Shape::whole(1.0, ADOBE_ITEMS_MAX.into())
-    }
+bounded! {
+    /// An `xdm:itemCount`: 1 to 30.
+    pub struct ItemCount(u32): 1..=ADOBE_ITEMS_MAX;
 }
 
 impl Default for ResponseFormat {
@@ -297,6 +278,8 @@ pub struct Chosen<'a> {
 
 #[cfg(test)]
 mod tests {
+    use proffer_engine::fields::record::Field;
+
     use super::*;
     use crate::wire::value;
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bincode::{Decode, Encode};
 use percent_encoding::percent_decode_str;
+use proffer_engine::bounded;
 use proffer_engine::fields::fault::Faults;
 use proffer_engine::fields::record::Field;
 use proffer_engine::fields::shape::Shape;
@@ -12,7 +13,7 @@ use proffer_engine::value::Value;
 
 use crate::limits::{ATTRIBUTES_MAX, CUSTOMER_ID_BYTES_MAX, EXCLUDES_MAX, NAME_BYTES_MAX, PROPOSITIONS_LIMIT_MAX};
 
-fn bounded(value: &Value, most: usize, faults: &mut Faults) -> Option<Arc<str>> {
+fn read_text(value: &Value, most: usize, faults: &mut Faults) -> Option<Arc<str>> {
     let Value::Text(text) = value else {
         faults.add(format!("must be a string, not {}", value.kind()));
         return None;
@@ -30,7 +31,7 @@ pub struct Name(pub Arc<str>);
 
 impl Field for Name {
     fn read(value: &Value, faults: &mut Faults) -> Option<Self> {
-        bounded(value, NAME_BYTES_MAX, faults).map(Name)
+        read_text(value, NAME_BYTES_MAX, faults).map(Name)
     }
 
     fn write(&self) -> Value {
@@ -88,7 +89,7 @@ pub struct Customer(pub Arc<str>);
 
 impl Field for Customer {
     fn read(value: &Value, faults: &mut Faults) -> Option<Self> {
-        let id = bounded(value, CUSTOMER_ID_BYTES_MAX, faults)?;
+        let id = read_text(value, CUSTOMER_ID_BYTES_MAX, faults)?;
         if is_placeholder(&id) {
             faults.add(PLACEHOLDER_ID);
             return None;
@@ -105,30 +106,9 @@ impl Field for Customer {
     }
 }
 
-/// A `limit`: 1 to 50.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
-pub struct Limit(pub u32);
-
-impl Field for Limit {
-    fn read(value: &Value, faults: &mut Faults) -> Option<Self> {
-        match value.as_number() {
-            Some(n) if n.fract() == 0.0 && (1.0..=f64::from(PROPOSITIONS_LIMIT_MAX)).contains(&n) => {
-                Some(Limit(n as u32))
-            }
-            _ => {
-                faults.add(format!("must be a whole number from 1 to {PROPOSITIONS_LIMIT_MAX}"));
-                None
-            }
-        }
-    }
-
-    fn write(&self) -> Value {
-        Value::Number(f64::from(self.0))
-    }
-
-    fn shape() -> Shape {
-        Shape::whole(1.0, PROPOSITIONS_LIMIT_MAX.into())
-    }
+bounded! {
+    /// The maximum number of propositions to return, 1 to 50.
+    pub struct Limit(u32): 1..=PROPOSITIONS_LIMIT_MAX;
 }
 
 /// Up to 1,000 names.
@@ -153,7 +133,7 @@ impl Field for Names {
             {
                 names.push(Arc::clone(name));
             } else {
-                names.extend(faults.within(&index.to_string(), |faults| bounded(item, NAME_BYTES_MAX, faults)));
+                names.extend(faults.within(&index.to_string(), |faults| read_text(item, NAME_BYTES_MAX, faults)));
             }
         }
         (faults.count() == before).then_some(Names(names))

@@ -5,6 +5,10 @@ use std::sync::{LazyLock, Mutex};
 
 use boon::{Compiler, SchemaIndex, Schemas};
 use proffer_api::server::routes::document;
+use proffer_engine::model::algorithm::ModelType;
+use proffer_engine::model::flow::NodeType;
+use proffer_engine::model::policy::PolicyType;
+use proffer_engine::model::rule::RuleType;
 use serde_json::{Value, json};
 
 use crate::node::{Node, Reply};
@@ -46,6 +50,11 @@ fn close(schema: &mut Value) {
         Value::Array(items) => items.iter_mut().for_each(close),
         Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {}
     }
+}
+
+/// Follows `schema` to the named schema that it refers to, if it is a reference.
+fn resolved(schema: &'static Value) -> &'static Value {
+    schema["$ref"].as_str().map_or(schema, |name| document().pointer(&name[1..]).unwrap())
 }
 
 /// The operation that a call is, if the document has it.
@@ -127,6 +136,57 @@ async fn the_document_is_served_with_a_page_that_needs_nothing_from_elsewhere() 
     assert!(page.contains("openapi.json") && !page.contains("://"), "it links to elsewhere");
 }
 
+/// Returns the objects with declared members that `schema` allows, directly or in a list.
+fn objects(schema: &'static Value) -> Vec<&'static Value> {
+    let schema = resolved(schema);
+    if schema.get("properties").is_some() {
+        return vec![schema];
+    }
+    let choices = ["anyOf", "oneOf"].into_iter().filter_map(|keyword| schema[keyword].as_array()).flatten();
+    choices.chain(schema.get("items")).flat_map(objects).collect()
+}
+
+#[test]
+fn every_config_is_typed_and_each_of_its_fields_has_a_title_and_a_description() {
+    let is_explained =
+        |schema: &Value| ["title", "description"].iter().all(|key| schema[key].as_str().is_some_and(|t| !t.is_empty()));
+    let schemas = &document()["components"]["schemas"];
+    let mut open = Vec::new();
+    for (name, tag, words) in [
+        ("QualificationRule", "ruleType", RuleType::ALL.iter().map(|kind| kind.as_str()).collect::<Vec<_>>()),
+        ("ContactPolicy", "ruleType", PolicyType::ALL.iter().map(|kind| kind.as_str()).collect()),
+        ("AlgorithmModel", "modelType", ModelType::ALL.iter().map(|kind| kind.as_str()).collect()),
+        ("FlowNode", "type", NodeType::ALL.iter().map(|kind| kind.as_str()).collect()),
+    ] {
+        // Flow nodes are only described in requests, and are never updated one by one.
+        let uses: &[&str] = if name == "FlowNode" { &[""] } else { &["", "Input", "Update"] };
+        for suffix in uses {
+            let cases = objects(&schemas[format!("{name}{suffix}")]);
+            assert_eq!(cases.len(), if *suffix == "Update" { 1 } else { words.len() }, "{name}{suffix}");
+            for (case, word) in cases.into_iter().zip(&words) {
+                if *suffix != "Update" {
+                    assert_eq!(case["properties"][tag]["enum"], json!([word]), "{name}{suffix}");
+                    assert!(is_explained(case), "{word} of {name}{suffix} lacks a title or a description");
+                }
+                let configs = objects(&case["properties"]["config"]);
+                assert!(!configs.is_empty(), "the config of {word} in {name}{suffix} is untyped");
+                open.extend(configs);
+            }
+        }
+    }
+    let mut seen = Vec::new();
+    while let Some(config) = open.pop() {
+        if seen.contains(&config) {
+            continue;
+        }
+        seen.push(config);
+        for (name, field) in config["properties"].as_object().unwrap() {
+            assert!(is_explained(field), "{name} lacks a title or a description in {config}");
+            open.extend(objects(field));
+        }
+    }
+}
+
 #[tokio::test]
 async fn what_a_body_must_have_is_what_the_document_requires() {
     let node = Node::start().await;
@@ -136,6 +196,8 @@ async fn what_a_body_must_have_is_what_the_document_requires() {
             let schema = &operation["requestBody"]["content"]["application/json"]["schema"];
             let Some(name) = schema["$ref"].as_str() else { continue };
             let schema = document().pointer(&name[1..]).unwrap();
+            // All types of a tagged config require the same members.
+            let schema = schema["oneOf"].get(0).map_or(schema, resolved);
             let required: BTreeSet<String> = schema["required"]
                 .as_array()
                 .into_iter()

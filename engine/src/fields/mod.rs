@@ -4,3 +4,4 @@ pub mod fault;
 pub mod moment;
 pub mod record;
 pub mod shape;
+pub(crate) mod tagged;

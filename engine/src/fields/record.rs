@@ -1,12 +1,13 @@
-//! Records: authored objects as typed structs that read from and write to [`Value`] by one declaration.
+//! Records: structs that are read from a [`Value`], written to one and described by a single declaration.
 //!
-//! `record!` declares a struct once: field, type, wire name, default. From it come the struct, its reader (which collects
-//! *all* faults with their pointers, unknown members included) and its writer. `choice!` does the same for word enums.
+//! `record!` declares each field once, with its type, wire name and default. The reader that it generates collects
+//! *all* faults with their JSON pointers, including unknown members. `choice!` does the same for enums of words, and
+//! `bounded!` for whole numbers in a range.
 
 use std::collections::BTreeMap;
 
 use crate::fields::fault::Faults;
-use crate::fields::shape::Shape;
+use crate::fields::shape::{Declaration, Shape};
 use crate::value::{Members, Value};
 
 /// A type that can be read from and written to a [`Value`].
@@ -25,6 +26,9 @@ pub trait Field: Sized {
 pub trait Record: Field {
     /// Wire names of all members, in declaration order.
     const MEMBERS: &'static [&'static str];
+
+    /// Returns the record's name, documentation and members.
+    fn declaration() -> Declaration;
 }
 
 /// Reads member `name`; absent or null gives `default`, or a fault if there is none.
@@ -57,12 +61,14 @@ fn wrong_kind(expected: &str, value: &Value, faults: &mut Faults) {
     faults.add(format!("must be {expected}, not {}", value.kind()));
 }
 
-/// Declares a record: `pub name: Type => "wireName" [= default],`. Without a default the member is required. Exported, so
-/// that `api` reads its requests by the same declaration.
+/// Declares a record, one field per row: `pub name: Type => "wireName" [= default],`.
+///
+/// A member without a default is required. `Value as Config` keeps a member as written and describes it by
+/// `Config::payload()`. Doc comments become descriptions in the OpenAPI document, so write them for API users.
 #[macro_export]
 macro_rules! record {
     ($(#[$doc:meta])* pub struct $name:ident {
-        $($(#[$field_doc:meta])* pub $field:ident : $ty:ty => $wire:literal $(= $default:expr)?,)*
+        $($(#[$field_doc:meta])* pub $field:ident : $ty:ty $(as $payload:ty)? => $wire:literal $(= $default:expr)?,)*
     }) => {
         $(#[$doc])*
         #[derive(Clone, Debug, PartialEq, bincode::Encode, bincode::Decode)]
@@ -72,6 +78,21 @@ macro_rules! record {
 
         impl $crate::fields::record::Record for $name {
             const MEMBERS: &'static [&'static str] = &[$($wire),*];
+
+            fn declaration() -> $crate::fields::shape::Declaration {
+                $crate::fields::shape::Declaration {
+                    path: concat!(module_path!(), "::", stringify!($name)),
+                    docs: concat!($(stringify!($doc), "\n"),*),
+                    members: || vec![$($crate::fields::shape::Member {
+                        name: $wire,
+                        docs: concat!($(stringify!($field_doc), "\n"),*),
+                        shape: <$ty as $crate::fields::record::Field>::shape(),
+                        default: $crate::record!(@default $ty $(, $default)?)
+                            .map(|default: fn() -> $ty| $crate::fields::record::Field::write(&default())),
+                        payload: $crate::record!(@payload $($payload)?),
+                    }),*],
+                }
+            }
         }
 
         impl $crate::fields::record::Field for $name {
@@ -96,22 +117,14 @@ macro_rules! record {
             }
 
             fn shape() -> $crate::fields::shape::Shape {
-                $crate::fields::shape::Shape::Object($crate::fields::shape::Declaration {
-                    path: concat!(module_path!(), "::", stringify!($name)),
-                    docs: concat!($(stringify!($doc), "\n"),*),
-                    members: || vec![$($crate::fields::shape::Member {
-                        name: $wire,
-                        docs: concat!($(stringify!($field_doc), "\n"),*),
-                        shape: <$ty as $crate::fields::record::Field>::shape(),
-                        default: $crate::record!(@default $ty $(, $default)?)
-                            .map(|default: fn() -> $ty| $crate::fields::record::Field::write(&default())),
-                    }),*],
-                })
+                $crate::fields::shape::Shape::Object(<Self as $crate::fields::record::Record>::declaration())
             }
         }
     };
     (@default $ty:ty) => { None };
     (@default $ty:ty, $default:expr) => { Some((|| $default) as fn() -> $ty) };
+    (@payload) => { None };
+    (@payload $payload:ty) => { Some(<$payload>::payload()) };
 }
 pub(crate) use record;
 
@@ -158,6 +171,36 @@ macro_rules! choice {
     };
 }
 pub(crate) use choice;
+
+/// Declares a whole number with inclusive bounds: `pub struct Name(u32): 1..=MOST;`.
+#[macro_export]
+macro_rules! bounded {
+    ($(#[$doc:meta])* pub struct $name:ident($ty:ty): $least:literal..=$most:expr;) => {
+        $(#[$doc])*
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, bincode::Encode, bincode::Decode)]
+        pub struct $name(pub $ty);
+
+        impl $crate::fields::record::Field for $name {
+            fn read(value: &$crate::value::Value, faults: &mut $crate::fields::fault::Faults) -> Option<Self> {
+                let range = f64::from($least)..=f64::from($most);
+                let number = value.as_number().filter(|number| number.fract() == 0.0 && range.contains(number));
+                if number.is_none() {
+                    faults.add(format!("must be a whole number from {} to {}", range.start(), range.end()));
+                }
+                number.map(|number| $name(number as $ty))
+            }
+
+            fn write(&self) -> $crate::value::Value {
+                $crate::value::Value::Number(f64::from(self.0))
+            }
+
+            fn shape() -> $crate::fields::shape::Shape {
+                $crate::fields::shape::Shape::whole(f64::from($least), f64::from($most))
+            }
+        }
+    };
+}
+pub(crate) use bounded;
 
 impl Field for Value {
     fn read(value: &Value, _: &mut Faults) -> Option<Self> {

@@ -83,11 +83,38 @@ pub struct Member {
     pub shape: Shape,
     /// The value used if the member is absent; `None`: the member is required.
     pub default: Option<Value>,
+    /// The structure that a later check requires, if the member is first read as a plain value.
+    pub payload: Option<Payload>,
 }
 
 impl Member {
     /// One that must be there.
     pub const fn required(name: &'static str, shape: Shape) -> Member {
-        Member { name, docs: "", shape, default: None }
+        Member { name, docs: "", shape, default: None, payload: None }
     }
+}
+
+/// The structure of a member that its record keeps as a plain value, and that the catalog reads later.
+#[derive(Clone, Debug)]
+pub enum Payload {
+    /// A config whose fields depend on a type word in the same record.
+    Tagged {
+        /// Name of the member that holds the type word.
+        tag: &'static str,
+        /// The config of each type.
+        variants: Vec<Variant>,
+    },
+    /// Any object, stored as written. It must have this shape to be published.
+    Draft(Shape),
+}
+
+/// One type of a tagged config.
+#[derive(Clone, Debug)]
+pub struct Variant {
+    /// The type word, such as `frequency_cap`.
+    pub word: &'static str,
+    /// The type's doc attributes, as source text.
+    pub docs: &'static str,
+    /// The shapes that the config may have. Most types have one.
+    pub forms: Vec<Shape>,
 }

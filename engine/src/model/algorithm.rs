@@ -5,7 +5,8 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::codec;
 use crate::fields::fault::Faults;
-use crate::fields::record::{Field, choice, record};
+use crate::fields::record::{choice, record};
+use crate::fields::tagged::tagged;
 use crate::model::Status;
 use crate::value::Value;
 
@@ -24,29 +25,32 @@ record! {
         /// The method by which the model computes the propensity P.
         pub model_type: ModelType => "modelType",
         /// Its parameters.
-        pub config: Value => "config" = Value::map::<&str>([]),
+        pub config: Value as ModelConfig => "config" = Value::map::<&str>([]),
     }
 }
 
-choice! {
-    /// The method by which a model computes the propensity P.
-    pub enum ModelType {
-        /// Points for what features are.
-        Scorecard => "scorecard",
-        /// A weighted sum of features.
-        LogisticRegression => "logistic_regression",
-        /// Naive Bayes: uses how much likelier each feature is when the outcome is positive.
-        Bayesian => "bayesian",
-        /// A draw from what outcomes leave open.
-        ThompsonBandit => "thompson_bandit",
-        /// Uses the observed outcomes, and occasionally explores at random.
-        EpsilonGreedy => "epsilon_greedy",
-        /// Learns from the outcomes of similar customers.
-        OnlineLearner => "online_learner",
-        /// Two others: one scores some customers, the other the rest.
-        ChampionChallenger => "champion_challenger",
-        /// Says no P, but what an offer changes.
-        Uplift => "uplift",
+tagged! {
+    /// The method by which a model estimates propensity or uplift.
+    pub enum ModelType => "modelType";
+
+    /// The typed `config` of a model.
+    pub enum ModelConfig {
+        /// Adds up points for the customer's characteristics and converts the total to a propensity.
+        Scorecard(Scorecard) => "scorecard",
+        /// Computes the propensity from a weighted sum of features.
+        LogisticRegression(LogisticRegression) => "logistic_regression",
+        /// Naive Bayes: combines how much likelier each predictor's value is when the outcome is positive.
+        Bayesian(Bayesian) => "bayesian",
+        /// Draws each offer's propensity at random from the range that its outcomes so far make plausible.
+        ThompsonBandit(ThompsonBandit) => "thompson_bandit",
+        /// Uses each offer's observed outcomes, and explores at random in a share of the decisions.
+        EpsilonGreedy(EpsilonGreedy) => "epsilon_greedy",
+        /// Learns the propensity from the outcomes of similar customers.
+        OnlineLearner(OnlineLearner) => "online_learner",
+        /// Splits the customers between two other models to compare them.
+        ChampionChallenger(ChampionChallenger) => "champion_challenger",
+        /// Estimates how much an offer changes the chance of an outcome, instead of a propensity.
+        Uplift(UpliftModel) => "uplift",
     }
 }
 
@@ -281,56 +285,7 @@ pub fn strata(features: &[StratumFeature]) -> usize {
     features.iter().fold(1, |strata, feature| strata.saturating_mul(feature.bins.len() + 1))
 }
 
-/// The parameters of a model, by type.
-#[derive(Clone, Debug, PartialEq)]
-pub enum ModelConfig {
-    /// See there.
-    Scorecard(Scorecard),
-    /// See there.
-    LogisticRegression(LogisticRegression),
-    /// See there.
-    Bayesian(Bayesian),
-    /// See there.
-    ThompsonBandit(ThompsonBandit),
-    /// See there.
-    EpsilonGreedy(EpsilonGreedy),
-    /// See there.
-    ChampionChallenger(ChampionChallenger),
-    /// See there.
-    OnlineLearner(OnlineLearner),
-    /// See there.
-    Uplift(UpliftModel),
-}
-
 impl ModelConfig {
-    /// Reads the config of a type. `None` if it has faults.
-    pub fn read(model_type: ModelType, config: &Value, faults: &mut Faults) -> Option<Self> {
-        Some(match model_type {
-            ModelType::Scorecard => ModelConfig::Scorecard(Field::read(config, faults)?),
-            ModelType::LogisticRegression => ModelConfig::LogisticRegression(Field::read(config, faults)?),
-            ModelType::Bayesian => ModelConfig::Bayesian(Field::read(config, faults)?),
-            ModelType::ThompsonBandit => ModelConfig::ThompsonBandit(Field::read(config, faults)?),
-            ModelType::EpsilonGreedy => ModelConfig::EpsilonGreedy(Field::read(config, faults)?),
-            ModelType::ChampionChallenger => ModelConfig::ChampionChallenger(Field::read(config, faults)?),
-            ModelType::Uplift => ModelConfig::Uplift(Field::read(config, faults)?),
-            ModelType::OnlineLearner => ModelConfig::OnlineLearner(Field::read(config, faults)?),
-        })
-    }
-
-    /// With every default written out.
-    pub fn write(&self) -> Value {
-        match self {
-            ModelConfig::Scorecard(config) => config.write(),
-            ModelConfig::LogisticRegression(config) => config.write(),
-            ModelConfig::Bayesian(config) => config.write(),
-            ModelConfig::ThompsonBandit(config) => config.write(),
-            ModelConfig::EpsilonGreedy(config) => config.write(),
-            ModelConfig::ChampionChallenger(config) => config.write(),
-            ModelConfig::OnlineLearner(config) => config.write(),
-            ModelConfig::Uplift(config) => config.write(),
-        }
-    }
-
     /// The expressions of its features, in order; bandits have none.
     pub fn expressions(&self) -> Vec<&str> {
         match self {
@@ -353,16 +308,8 @@ impl ModelConfig {
 
     /// The models that it leaves scoring to, by key.
     pub fn members(&self) -> Option<[&str; 2]> {
-        match self {
-            ModelConfig::ChampionChallenger(config) => Some([&config.champion, &config.challenger]),
-            ModelConfig::Scorecard(_)
-            | ModelConfig::LogisticRegression(_)
-            | ModelConfig::Bayesian(_)
-            | ModelConfig::ThompsonBandit(_)
-            | ModelConfig::EpsilonGreedy(_)
-            | ModelConfig::OnlineLearner(_)
-            | ModelConfig::Uplift(_) => None,
-        }
+        let ModelConfig::ChampionChallenger(config) = self else { return None };
+        Some([&config.champion, &config.challenger])
     }
 }
 

@@ -32,7 +32,7 @@ pub mod settings;
 pub mod site;
 
 use crate::fields::fault::Faults;
-use crate::fields::record::{Field, choice};
+use crate::fields::record::{Field, bounded, choice};
 use crate::fields::shape::Shape;
 
 /// An authored body with what the system adds to it.
@@ -90,26 +90,7 @@ choice! {
     }
 }
 
-/// A number from 0 to 100 (whole): priorities, business values, weights.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
-pub struct Percent(pub u8);
-
-impl Field for Percent {
-    fn read(value: &Value, faults: &mut Faults) -> Option<Self> {
-        match value.as_number() {
-            Some(number) if number.fract() == 0.0 && (0.0..=100.0).contains(&number) => Some(Percent(number as u8)),
-            _ => {
-                faults.add("must be a whole number from 0 to 100");
-                None
-            }
-        }
-    }
-
-    fn write(&self) -> Value {
-        Value::Number(f64::from(self.0))
-    }
-
-    fn shape() -> Shape {
-        Shape::whole(0.0, 100.0)
-    }
+bounded! {
+    /// A whole number from 0 to 100, such as a priority, a business value or a weight.
+    pub struct Percent(u8): 0..=100;
 }

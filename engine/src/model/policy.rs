@@ -3,7 +3,8 @@
 use crate::expr::operator::Operator;
 use crate::expr::{Condition, Name};
 use crate::fields::moment::MinuteOfDay;
-use crate::fields::record::{Field, choice, record};
+use crate::fields::record::{choice, record};
+use crate::fields::tagged::tagged;
 use crate::model::offer::{CapWindow, Enforcement};
 use crate::model::rule::{Scope, ScopeKind, single_or_several};
 use crate::model::{Percent, Ref, Status};
@@ -27,7 +28,7 @@ record! {
         /// The type of limit.
         pub rule_type: PolicyType => "ruleType",
         /// Its parameters.
-        pub config: Value => "config" = Value::map::<&str>([]),
+        pub config: Value as PolicyConfig => "config" = Value::map::<&str>([]),
         /// Highest first; the first that blocks is the one named.
         pub priority: Percent => "priority" = Percent(50),
         /// True if mandatory offers pass it by; default false for frequency_cap and cross_channel_cap, else true.
@@ -35,63 +36,37 @@ record! {
     }
 }
 
-choice! {
-    /// The type of limit that a policy sets.
-    pub enum PolicyType {
-        /// Impressions per day, week, month, ever.
-        FrequencyCap => "frequency_cap",
-        /// Hours between impressions.
-        Cooldown => "cooldown",
-        /// Offers whose budget is used up.
-        BudgetExhausted => "budget_exhausted",
-        /// After certain outcomes.
-        OutcomeBased => "outcome_based",
-        /// Profiles in certain segments.
-        SegmentExclusion => "segment_exclusion",
-        /// Outside certain days and hours.
-        TimeWindow => "time_window",
-        /// After another offer of a set was shown.
-        MutualExclusion => "mutual_exclusion",
-        /// Each candidate's own impressions over all channels.
-        CrossChannelCap => "cross_channel_cap",
-        /// All impressions of the profile.
-        CustomerTotalCap => "customer_total_cap",
-        /// Lets its scope through whatever blocks.
-        AllowOverride => "allow_override",
-        /// After an offer of the same category was shown.
-        CategorySuppression => "category_suppression",
-        /// While a behavioral metric holds.
-        MetricCondition => "metric_condition",
-    }
-}
+tagged! {
+    /// The type of limit that a contact policy sets.
+    pub enum PolicyType => "ruleType";
 
-/// The typed `config` of a policy, by type.
-#[derive(Clone, Debug, PartialEq, bincode::Encode, bincode::Decode)]
-pub enum PolicyConfig {
-    /// See [`PolicyType::FrequencyCap`].
-    FrequencyCap(FrequencyCap),
-    /// See [`PolicyType::Cooldown`].
-    Cooldown(Cooldown),
-    /// See [`PolicyType::BudgetExhausted`].
-    BudgetExhausted(BudgetExhausted),
-    /// See [`PolicyType::OutcomeBased`].
-    OutcomeBased(OutcomeBased),
-    /// See [`PolicyType::SegmentExclusion`].
-    SegmentExclusion(SegmentExclusion),
-    /// See [`PolicyType::TimeWindow`].
-    TimeWindow(ContactWindow),
-    /// See [`PolicyType::MutualExclusion`].
-    MutualExclusion(MutualExclusion),
-    /// See [`PolicyType::CrossChannelCap`].
-    CrossChannelCap(CrossChannelCap),
-    /// See [`PolicyType::CustomerTotalCap`].
-    CustomerTotalCap(CustomerTotalCap),
-    /// See [`PolicyType::AllowOverride`].
-    AllowOverride(AllowOverride),
-    /// See [`PolicyType::CategorySuppression`].
-    CategorySuppression(CategorySuppression),
-    /// See [`PolicyType::MetricCondition`].
-    MetricCondition(PolicyMetric),
+    /// The typed `config` of a contact policy.
+    pub enum PolicyConfig {
+        /// Limits a customer's impressions within the policy's scope per day, week, month or lifetime.
+        FrequencyCap(FrequencyCap) => "frequency_cap",
+        /// Requires a pause after each impression within the policy's scope.
+        Cooldown(Cooldown) => "cooldown",
+        /// Blocks offers whose budget is used up. Budgets apply even without this policy.
+        BudgetExhausted(BudgetExhausted) => "budget_exhausted",
+        /// Blocks offers after an outcome such as a dismissal or a complaint.
+        OutcomeBased(OutcomeBased) => "outcome_based",
+        /// Blocks offers for customers in any of the listed segments.
+        SegmentExclusion(SegmentExclusion) => "segment_exclusion",
+        /// Allows contact only on certain weekdays and at certain hours.
+        TimeWindow(ContactWindow) => "time_window",
+        /// Blocks the other offers of a set after the customer has seen one of them.
+        MutualExclusion(MutualExclusion) => "mutual_exclusion",
+        /// Limits a customer's impressions of each offer across all channels.
+        CrossChannelCap(CrossChannelCap) => "cross_channel_cap",
+        /// Limits a customer's impressions across all offers and channels.
+        CustomerTotalCap(CustomerTotalCap) => "customer_total_cap",
+        /// Lifts all blocking policies within its scope. Caps, budgets and opt-outs still apply.
+        AllowOverride(AllowOverride) => "allow_override",
+        /// Blocks the other offers of a category after the customer has seen one of them.
+        CategorySuppression(CategorySuppression) => "category_suppression",
+        /// Blocks offers while one of the customer's behavioral metrics meets a condition.
+        MetricCondition(PolicyMetric) => "metric_condition",
+    }
 }
 
 record! {
@@ -260,44 +235,6 @@ impl PolicyMetric {
     /// Returns the name that is read, and the condition on it.
     pub fn condition(&self) -> (Name, Condition) {
         (Name::of_metric(&self.metric, self.group.as_deref()), Condition::new(self.operator, &self.value))
-    }
-}
-
-impl PolicyConfig {
-    /// Reads the config that `policy_type` calls for.
-    pub fn read(policy_type: PolicyType, config: &Value, faults: &mut crate::fields::fault::Faults) -> Option<Self> {
-        Some(match policy_type {
-            PolicyType::FrequencyCap => PolicyConfig::FrequencyCap(Field::read(config, faults)?),
-            PolicyType::Cooldown => PolicyConfig::Cooldown(Field::read(config, faults)?),
-            PolicyType::BudgetExhausted => PolicyConfig::BudgetExhausted(Field::read(config, faults)?),
-            PolicyType::OutcomeBased => PolicyConfig::OutcomeBased(Field::read(config, faults)?),
-            PolicyType::SegmentExclusion => PolicyConfig::SegmentExclusion(Field::read(config, faults)?),
-            PolicyType::TimeWindow => PolicyConfig::TimeWindow(Field::read(config, faults)?),
-            PolicyType::MutualExclusion => PolicyConfig::MutualExclusion(Field::read(config, faults)?),
-            PolicyType::CrossChannelCap => PolicyConfig::CrossChannelCap(Field::read(config, faults)?),
-            PolicyType::CustomerTotalCap => PolicyConfig::CustomerTotalCap(Field::read(config, faults)?),
-            PolicyType::AllowOverride => PolicyConfig::AllowOverride(Field::read(config, faults)?),
-            PolicyType::CategorySuppression => PolicyConfig::CategorySuppression(Field::read(config, faults)?),
-            PolicyType::MetricCondition => PolicyConfig::MetricCondition(Field::read(config, faults)?),
-        })
-    }
-
-    /// The config as a value, with every default filled in.
-    pub fn write(&self) -> Value {
-        match self {
-            PolicyConfig::FrequencyCap(config) => config.write(),
-            PolicyConfig::Cooldown(config) => config.write(),
-            PolicyConfig::BudgetExhausted(config) => config.write(),
-            PolicyConfig::OutcomeBased(config) => config.write(),
-            PolicyConfig::SegmentExclusion(config) => config.write(),
-            PolicyConfig::TimeWindow(config) => config.write(),
-            PolicyConfig::MutualExclusion(config) => config.write(),
-            PolicyConfig::CrossChannelCap(config) => config.write(),
-            PolicyConfig::CustomerTotalCap(config) => config.write(),
-            PolicyConfig::AllowOverride(config) => config.write(),
-            PolicyConfig::CategorySuppression(config) => config.write(),
-            PolicyConfig::MetricCondition(config) => config.write(),
-        }
     }
 }
 

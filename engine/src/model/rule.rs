@@ -2,7 +2,8 @@
 
 use crate::expr::operator::{OnMissing, Operator};
 use crate::expr::{Condition, Name, Namespace};
-use crate::fields::record::{Field, choice, record};
+use crate::fields::record::{choice, record};
+use crate::fields::tagged::tagged;
 use crate::model::{Ref, Status};
 use crate::value::Value;
 
@@ -27,7 +28,7 @@ record! {
         /// The type of test.
         pub rule_type: RuleType => "ruleType",
         /// Its parameters.
-        pub config: Value => "config",
+        pub config: Value as RuleConfig => "config",
         /// Order in explanations, 0–100, highest first.
         pub priority: crate::model::Percent => "priority" = crate::model::Percent(50),
     }
@@ -79,43 +80,27 @@ choice! {
     }
 }
 
-choice! {
+tagged! {
     /// The type of test that a rule performs.
-    pub enum RuleType {
-        /// All of `requiredSegments`.
-        SegmentRequired => "segment_required",
-        /// `attribute operator value`.
-        AttributeCondition => "attribute_condition",
-        /// A boolean expression.
-        Expression => "expression",
-        /// P ≥ `minPropensity`.
-        PropensityThreshold => "propensity_threshold",
-        /// At least `minDays` since the profile last received the offer.
-        RecencyCheck => "recency_check",
-        /// `metric operator value`.
-        MetricCondition => "metric_condition",
-        /// `field operator value` on the offer.
-        OfferAttribute => "offer_attribute",
-    }
-}
+    pub enum RuleType => "ruleType";
 
-/// The typed `config` of a rule, by rule type.
-#[derive(Clone, Debug, PartialEq, bincode::Encode, bincode::Decode)]
-pub enum RuleConfig {
-    /// See [`RuleType::SegmentRequired`].
-    SegmentRequired(SegmentRequired),
-    /// See [`RuleType::AttributeCondition`].
-    AttributeCondition(AttributeCondition),
-    /// See [`RuleType::Expression`].
-    Expression(ExpressionRule),
-    /// See [`RuleType::PropensityThreshold`].
-    PropensityThreshold(PropensityThreshold),
-    /// See [`RuleType::RecencyCheck`].
-    RecencyCheck(RecencyCheck),
-    /// See [`RuleType::MetricCondition`].
-    MetricCondition(MetricCondition),
-    /// See [`RuleType::OfferAttribute`].
-    OfferAttribute(OfferAttribute),
+    /// The typed `config` of a rule.
+    pub enum RuleConfig {
+        /// Passes if the customer is in all of the listed segments.
+        SegmentRequired(SegmentRequired) => "segment_required",
+        /// Compares an attribute of the customer or the request with a value.
+        AttributeCondition(AttributeCondition) => "attribute_condition",
+        /// Passes if an expression is true.
+        Expression(ExpressionRule) => "expression",
+        /// Passes if the customer is likely enough to respond to the offer.
+        PropensityThreshold(PropensityThreshold) => "propensity_threshold",
+        /// Passes if the customer has not seen the offer for a number of days.
+        RecencyCheck(RecencyCheck) => "recency_check",
+        /// Compares one of the customer's behavioral metrics with a value.
+        MetricCondition(MetricCondition) => "metric_condition",
+        /// Compares a field of the offer with a value.
+        OfferAttribute(OfferAttribute) => "offer_attribute",
+    }
 }
 
 record! {
@@ -250,32 +235,6 @@ impl MetricCondition {
 }
 
 impl RuleConfig {
-    /// Reads the config that `rule_type` calls for.
-    pub fn read(rule_type: RuleType, config: &Value, faults: &mut crate::fields::fault::Faults) -> Option<Self> {
-        Some(match rule_type {
-            RuleType::SegmentRequired => RuleConfig::SegmentRequired(Field::read(config, faults)?),
-            RuleType::AttributeCondition => RuleConfig::AttributeCondition(Field::read(config, faults)?),
-            RuleType::Expression => RuleConfig::Expression(Field::read(config, faults)?),
-            RuleType::PropensityThreshold => RuleConfig::PropensityThreshold(Field::read(config, faults)?),
-            RuleType::RecencyCheck => RuleConfig::RecencyCheck(Field::read(config, faults)?),
-            RuleType::MetricCondition => RuleConfig::MetricCondition(Field::read(config, faults)?),
-            RuleType::OfferAttribute => RuleConfig::OfferAttribute(Field::read(config, faults)?),
-        })
-    }
-
-    /// The config as a value, with every default filled in.
-    pub fn write(&self) -> Value {
-        match self {
-            RuleConfig::SegmentRequired(config) => config.write(),
-            RuleConfig::AttributeCondition(config) => config.write(),
-            RuleConfig::Expression(config) => config.write(),
-            RuleConfig::PropensityThreshold(config) => config.write(),
-            RuleConfig::RecencyCheck(config) => config.write(),
-            RuleConfig::MetricCondition(config) => config.write(),
-            RuleConfig::OfferAttribute(config) => config.write(),
-        }
-    }
-
     /// `config.multiplier`, by default 0.5.
     pub fn multiplier(&self) -> f64 {
         self.factors().0.unwrap_or(0.5)
@@ -307,14 +266,8 @@ impl QualificationRule {
 
     /// The stage that applies: the one given, else the rule type's default.
     pub fn effective_stage(&self) -> RuleStage {
-        self.stage.unwrap_or(match self.rule_type {
-            RuleType::PropensityThreshold | RuleType::RecencyCheck => RuleStage::Match,
-            RuleType::SegmentRequired
-            | RuleType::AttributeCondition
-            | RuleType::Expression
-            | RuleType::MetricCondition
-            | RuleType::OfferAttribute => RuleStage::Eligibility,
-        })
+        let is_soft = matches!(self.rule_type, RuleType::PropensityThreshold | RuleType::RecencyCheck);
+        self.stage.unwrap_or(if is_soft { RuleStage::Match } else { RuleStage::Eligibility })
     }
 }
 

@@ -61,23 +61,9 @@ impl FlowConfig {
 
     /// The keys of the flows that it calls.
     pub fn calls(&self) -> std::collections::BTreeSet<&str> {
-        let called = self.all_nodes().into_iter().filter_map(|node| match &node.node {
-            Node::CallFlow(call) => Some(call.flow_key.as_str()),
-            Node::Inventory(_)
-            | Node::MatchCreatives(_)
-            | Node::Enrich(_)
-            | Node::Qualify(_)
-            | Node::ContactPolicy(_)
-            | Node::Filter(_)
-            | Node::Conditional(_)
-            | Node::Score(_)
-            | Node::Rank(_)
-            | Node::Group(_)
-            | Node::Compute(_)
-            | Node::SetProperties(_)
-            | Node::Optimize(_)
-            | Node::ScoreByExpression(_)
-            | Node::Response(_) => None,
+        let called = self.all_nodes().into_iter().filter_map(|node| {
+            let Node::CallFlow(call) = &node.node else { return None };
+            Some(call.flow_key.as_str())
         });
         called.collect()
     }

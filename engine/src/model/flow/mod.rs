@@ -11,8 +11,9 @@ use bincode::{Decode, Encode};
 use crate::codec::Nesting;
 use crate::expr::{Name, Namespace};
 use crate::fields::fault::Faults;
-use crate::fields::record::{Field, choice, record};
-use crate::fields::shape::{Declaration, Member, Shape};
+use crate::fields::record::{Field, Record, choice, record};
+use crate::fields::shape::{Declaration, Payload, Shape};
+use crate::fields::tagged::tagged;
 use crate::model::filter::FilterGroup;
 use crate::model::flow::branch::{CallFlow, Conditional};
 use crate::model::flow::objective::Optimize;
@@ -33,7 +34,7 @@ record! {
         /// Publishing makes it active.
         pub status: Status => "status" = Status::Draft,
         /// The draft that the next publish releases. Its structure is checked at publish; on write, only its JSON shape is checked.
-        pub draft_config: Value => "draftConfig" = Value::Null,
+        pub draft_config: Value as FlowConfig => "draftConfig" = Value::Null,
     }
 }
 
@@ -59,6 +60,13 @@ record! {
         pub flow_config: FlowSettings => "flowConfig" = FlowSettings::default(),
         /// The pipeline, by phase and position.
         pub nodes: Vec<FlowNode> => "nodes",
+    }
+}
+
+impl FlowConfig {
+    /// Describes `draftConfig`.
+    fn payload() -> Payload {
+        Payload::Draft(Self::shape())
     }
 }
 
@@ -125,87 +133,61 @@ impl<Context> Decode<Context> for FlowNode {
 
 bincode::impl_borrow_decode!(FlowNode);
 
-/// The type of a node, with its typed config.
-#[derive(Clone, Debug, PartialEq, Encode, Decode)]
-pub enum Node {
-    /// Selects the candidate offers.
-    Inventory(Inventory),
-    /// Matches the candidates with creatives.
-    MatchCreatives(MatchCreatives),
-    /// Loads rows into `customer.*` (or another prefix).
-    Enrich(Enrich),
-    /// Qualification rules.
-    Qualify(Selection),
-    /// Contact policies.
-    ContactPolicy(Selection),
-    /// Scores.
-    Score(Box<Score>),
-    /// Best first.
-    Rank(Rank),
-    /// Computed fields.
-    Compute(Compute),
-    /// Shape of the answer.
-    Response(Response),
-    /// Conditions that offers must meet.
-    Filter(FilterGroup),
-    /// Allocates offers to the slots of a request.
-    Group(Group),
-    /// Some nodes or others.
-    Conditional(Conditional),
-    /// The nodes of another flow.
-    CallFlow(CallFlow),
-    /// Values beside each proposition.
-    SetProperties(SetProperties),
-    /// Aims weighed against each other.
-    Optimize(Optimize),
-    /// Scores by an expression; a `score` node too.
-    ScoreByExpression(Box<ExpressionScore>),
+tagged! {
+    /// The type of a flow node.
+    pub enum NodeType => "type";
+
+    /// The typed `config` of a flow node.
+    pub enum Node {
+        /// Selects the candidate offers.
+        Inventory(Inventory) => "inventory",
+        /// Finds a creative for each candidate offer.
+        MatchCreatives(MatchCreatives) => "match_creatives",
+        /// Loads schema rows, so that rules and expressions can read their columns.
+        Enrich(Enrich) => "enrich",
+        /// Applies qualification rules.
+        Qualify(Selection) => "qualify",
+        /// Applies contact policies.
+        ContactPolicy(Selection) => "contact_policy",
+        /// Scores the candidate offers by a built-in method or by an expression.
+        Score(Box<Score>) => "score" or ScoreByExpression(Box<ExpressionScore>) if is_by_expression,
+        /// Sorts the offers by score and keeps the best.
+        Rank(Rank) => "rank",
+        /// Evaluates the computed fields of the returned offers.
+        Compute(Compute) => "compute",
+        /// Sets the level of detail of the response.
+        Response(Response) => "response",
+        /// Removes the offers that do not meet its conditions.
+        Filter(FilterGroup) => "filter",
+        /// Assigns offers to the slots of a request.
+        Group(Group) => "group",
+        /// Runs different nodes depending on the customer and the request.
+        Conditional(Conditional) => "conditional",
+        /// Runs the nodes of another flow.
+        CallFlow(CallFlow) => "call_flow",
+        /// Adds computed values to each returned offer.
+        SetProperties(SetProperties) => "set_properties",
+        /// Replaces the score with a weighted sum of several objectives.
+        Optimize(Optimize) => "optimize",
+    }
 }
 
-/// `{type}` words, for reading and messages.
-const NODE_TYPES: &[(&str, Option<u8>)] = &[
-    ("inventory", Some(1)),
-    ("match_creatives", Some(1)),
-    ("enrich", Some(1)),
-    ("qualify", Some(1)),
-    ("contact_policy", Some(1)),
-    ("filter", Some(1)),
-    ("conditional", Some(1)),
-    ("call_flow", None),
-    ("score", Some(2)),
-    ("optimize", Some(2)),
-    ("rank", Some(2)),
-    ("group", Some(2)),
-    ("compute", Some(3)),
-    ("set_properties", Some(3)),
-    ("response", Some(3)),
-];
-
 impl Node {
-    /// The word on the wire.
+    /// Returns the node's type word, such as `match_creatives`.
     pub fn type_name(&self) -> &'static str {
-        match self {
-            Node::Inventory(_) => "inventory",
-            Node::MatchCreatives(_) => "match_creatives",
-            Node::Enrich(_) => "enrich",
-            Node::Qualify(_) => "qualify",
-            Node::ContactPolicy(_) => "contact_policy",
-            Node::Score(_) | Node::ScoreByExpression(_) => "score",
-            Node::Rank(_) => "rank",
-            Node::Compute(_) => "compute",
-            Node::Response(_) => "response",
-            Node::Filter(_) => "filter",
-            Node::Group(_) => "group",
-            Node::Conditional(_) => "conditional",
-            Node::CallFlow(_) => "call_flow",
-            Node::SetProperties(_) => "set_properties",
-            Node::Optimize(_) => "optimize",
-        }
+        self.kind().as_str()
     }
 
-    /// The phase its type belongs to; `None` for calls, which belong to any.
+    /// Returns the phase that the node's type belongs to, or `None` for `call_flow`, which fits any phase.
     pub fn phase(&self) -> Option<u8> {
-        NODE_TYPES.iter().find(|(name, _)| *name == self.type_name()).and_then(|(_, phase)| *phase)
+        use NodeType as T;
+        match self.kind() {
+            T::Inventory | T::MatchCreatives | T::Enrich => Some(1),
+            T::Qualify | T::ContactPolicy | T::Filter | T::Conditional => Some(1),
+            T::Score | T::Optimize | T::Rank | T::Group => Some(2),
+            T::Compute | T::SetProperties | T::Response => Some(3),
+            T::CallFlow => None,
+        }
     }
 }
 
@@ -221,110 +203,32 @@ record! {
         /// Order in the flow.
         pub position: u32 => "position",
         /// By type.
-        pub config: Value => "config" = Value::map::<&str>([]),
+        pub config: Value as Node => "config" = Value::map::<&str>([]),
     }
 }
 
 impl Field for FlowNode {
     fn read(value: &Value, faults: &mut Faults) -> Option<Self> {
         let raw = RawNode::read(value, faults)?;
-        let node = faults.within("config", |faults| {
-            Some(match raw.node_type.as_str() {
-                "inventory" => Node::Inventory(Field::read(&raw.config, faults)?),
-                "match_creatives" => Node::MatchCreatives(Field::read(&raw.config, faults)?),
-                "enrich" => Node::Enrich(Field::read(&raw.config, faults)?),
-                "qualify" => Node::Qualify(Field::read(&raw.config, faults)?),
-                "contact_policy" => Node::ContactPolicy(Field::read(&raw.config, faults)?),
-                "score" if is_by_expression(&raw.config) => {
-                    Node::ScoreByExpression(Box::new(Field::read(&raw.config, faults)?))
-                }
-                "score" => Node::Score(Box::new(Field::read(&raw.config, faults)?)),
-                "rank" => Node::Rank(Field::read(&raw.config, faults)?),
-                "compute" => Node::Compute(Field::read(&raw.config, faults)?),
-                "response" => Node::Response(Field::read(&raw.config, faults)?),
-                "filter" => Node::Filter(Field::read(&raw.config, faults)?),
-                "group" => Node::Group(Field::read(&raw.config, faults)?),
-                "conditional" => Node::Conditional(Field::read(&raw.config, faults)?),
-                "call_flow" => Node::CallFlow(Field::read(&raw.config, faults)?),
-                "set_properties" => Node::SetProperties(Field::read(&raw.config, faults)?),
-                "optimize" => Node::Optimize(Field::read(&raw.config, faults)?),
-                _ => return None,
-            })
-        });
-        if !NODE_TYPES.iter().any(|(name, _)| *name == raw.node_type) {
-            faults.add_at(
-                "type",
-                match raw.node_type.as_str() {
-                    "extension_point" => "extension_point is refused: flows run no code from outside".to_owned(),
-                    other => format!("node type {other:?} is not supported"),
-                },
-            );
-        }
-        Some(FlowNode { id: raw.id, phase: raw.phase, position: raw.position, node: node? })
+        let Some(kind) = NodeType::parse(&raw.node_type) else {
+            let message = match raw.node_type.as_str() {
+                "extension_point" => "extension_point is refused: flows run no code from outside".to_owned(),
+                other => format!("node type {other:?} is not supported"),
+            };
+            faults.add_at("type", message);
+            return None;
+        };
+        let node = faults.within("config", |faults| Node::read(kind, &raw.config, faults))?;
+        Some(FlowNode { id: raw.id, phase: raw.phase, position: raw.position, node })
     }
 
     fn write(&self) -> Value {
-        let config = match &self.node {
-            Node::Inventory(config) => config.write(),
-            Node::MatchCreatives(config) => config.write(),
-            Node::Enrich(config) => config.write(),
-            Node::Qualify(config) | Node::ContactPolicy(config) => config.write(),
-            Node::Score(config) => config.write(),
-            Node::Rank(config) => config.write(),
-            Node::Compute(config) => config.write(),
-            Node::Response(config) => config.write(),
-            Node::Filter(config) => config.write(),
-            Node::Group(config) => config.write(),
-            Node::Conditional(config) => config.write(),
-            Node::CallFlow(config) => config.write(),
-            Node::SetProperties(config) => config.write(),
-            Node::Optimize(config) => config.write(),
-            Node::ScoreByExpression(config) => config.write(),
-        };
-        Value::map([
-            ("id", Value::text(&self.id)),
-            ("type", Value::text(self.node.type_name())),
-            ("phase", Value::Number(f64::from(self.phase))),
-            ("position", Value::Number(f64::from(self.position))),
-            ("config", config),
-        ])
+        let (id, node_type) = (self.id.clone(), self.node.type_name().to_owned());
+        RawNode { id, node_type, phase: self.phase, position: self.position, config: self.node.write() }.write()
     }
 
     fn shape() -> Shape {
-        fn configs() -> Vec<Shape> {
-            vec![
-                Inventory::shape(),
-                MatchCreatives::shape(),
-                Enrich::shape(),
-                Selection::shape(),
-                Score::shape(),
-                ExpressionScore::shape(),
-                Rank::shape(),
-                Compute::shape(),
-                Response::shape(),
-                FilterGroup::shape(),
-                Group::shape(),
-                Conditional::shape(),
-                CallFlow::shape(),
-                SetProperties::shape(),
-                Optimize::shape(),
-            ]
-        }
-        let members = || {
-            let types = NODE_TYPES.iter().map(|(name, _)| *name).collect();
-            vec![
-                Member::required("id", String::shape()),
-                Member::required("type", Shape::Words(types)),
-                Member::required("phase", Shape::whole(1.0, 3.0)),
-                Member::required("position", u32::shape()),
-                Member {
-                    default: Some(Value::map::<&str>([])),
-                    ..Member::required("config", Shape::Either(configs()))
-                },
-            ]
-        };
-        let docs = "doc = \" A node of a flow; its type says what its config is.\"";
-        Shape::Object(Declaration { path: concat!(module_path!(), "::FlowNode"), docs, members })
+        Shape::Object(Declaration { path: concat!(module_path!(), "::FlowNode"), ..RawNode::declaration() })
     }
 }
 
