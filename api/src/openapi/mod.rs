@@ -1,5 +1,5 @@
-//! The interface as an OpenAPI 3.1 document: made from the routes, from the declarations that read bodies and from the types that write answers,
-//! so that it says what the node does (docs/adr/0032).
+//! Builds the OpenAPI 3.1 document from the routes, the request declarations and the response types, so that it cannot
+//! drift from the code (docs/adr/0032).
 
 mod shapes;
 
@@ -62,7 +62,7 @@ const QUERY: &[(&str, &str)] = &[
     ("wait", "`all`: answer when the write is in force on every node."),
 ];
 
-/// `GET /api/v1/docs`: the same for people, without anything from elsewhere.
+/// Serves `GET /api/v1/docs`, a self-contained page that displays the OpenAPI document.
 pub async fn serve_page(_: Arc<App>, _: QueryParams) -> Result<Response, Problem> {
     const PAGE: &str = include_str!("page.html");
     let hash_of = |tag: &str| {

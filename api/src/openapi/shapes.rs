@@ -1,4 +1,4 @@
-//! JSON Schemas of what is read, from the declarations that read it.
+//! Builds the JSON Schemas of records from their `record!` declarations.
 
 use std::collections::BTreeMap;
 
@@ -10,14 +10,14 @@ use serde_json::{Map, Value, json};
 use crate::openapi::capitalized;
 use crate::wire::value::Json;
 
-/// The purpose of a schema. One declaration describes the request body, the members that an update may change, and the response.
+/// The purpose of a schema. One declaration describes a response, a request body and an update.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Use {
-    /// An answer: every member is there.
+    /// A response, in which every member is present.
     Answered,
-    /// A body: a member that has a default may be left out, or null.
+    /// A request body, in which a member with a default may be omitted or null.
     Sent,
-    /// An update: any member may be left out, and null puts its default back.
+    /// An update, in which any member may be omitted, and null restores a member's default.
     Changed,
 }
 
@@ -31,12 +31,12 @@ pub struct Shapes {
 }
 
 impl Shapes {
-    /// Beside schemas that have their names already.
+    /// Starts from `schemas`, whose names are already taken.
     pub fn beside(schemas: Map<String, Value>) -> Self {
         Shapes { schemas, names: BTreeMap::new(), tagged: Vec::new() }
     }
 
-    /// All of them by name.
+    /// Returns all schemas by name.
     pub fn into_components(mut self) -> Map<String, Value> {
         while let Some((name, declaration, of)) = self.tagged.pop() {
             self.split_by_type(&name, &declaration, of);
@@ -44,7 +44,9 @@ impl Shapes {
         self.schemas
     }
 
-    /// The schema of a shape; objects are named and referred to. What is answered is to be asked for first: it has the plain names.
+    /// Returns the schema of a shape. Records become references to named schemas.
+    ///
+    /// Describe responses first: a record's first use gets its plain name.
     pub fn schema(&mut self, shape: &Shape, of: Use) -> Value {
         match shape {
             Shape::Any => json!({}),
@@ -83,14 +85,14 @@ impl Shapes {
         }
     }
 
-    /// The schema of an entity as it is answered: its body with what the system adds.
+    /// Returns the schema of an entity in a response: its body and the members that the system adds.
     pub fn entity(&mut self, kind: EntityKind) -> Value {
         let instant = json!({"type": "string", "format": "date-time"});
         let mut added = json!({
             "id": {"type": "string"},
             "createdAt": instant,
             "updatedAt": instant,
-            "revision": {"type": "integer", "description": "`ETag` says the same."},
+            "revision": {"type": "integer", "description": "The revision of the last change, as in the `ETag` header."},
             "warnings": warnings(),
         });
         match kind {
@@ -100,12 +102,15 @@ impl Shapes {
             EntityKind::Flow => {
                 added["decisionFlowVersion"] =
                     json!({"type": ["integer", "null"], "description": "The newest published version."});
-                added["publishedAt"] = json!({"anyOf": [instant, {"type": "null"}], "description": "When that was."});
+                added["publishedAt"] =
+                    json!({"anyOf": [instant, {"type": "null"}], "description": "Last publication time."});
             }
             EntityKind::Offer => {
-                let over_by = "After a write: shards still hold so many units more than a lowered limit allows, and are giving them back.";
+                let over_by =
+                    "After a write that lowers a limit: the number of units above it that shards are still returning.";
                 let new_caps = "After a write: keys of the caps that do not count all earlier uses.";
-                added["category"] = json!({"type": ["string", "null"], "description": "Its category's name."});
+                added["category"] =
+                    json!({"type": ["string", "null"], "description": "The name of the offer's category."});
                 added["overBy"] = json!({"type": "number", "description": over_by});
                 added["newCaps"] = json!({"type": "array", "items": {"type": "string"}, "description": new_caps});
             }
@@ -126,7 +131,7 @@ impl Shapes {
         self.with(&kind.shape(), added, &["overBy", "newCaps", "warnings"])
     }
 
-    /// The schema of what there is one of: with its revision.
+    /// Returns the response schema of a singleton, such as the settings, with its revision.
     pub fn revised(&mut self, shape: &Shape) -> Value {
         let mut added =
             json!({"revision": {"type": "integer"}, "updatedAt": {"type": "string", "format": "date-time"}});
@@ -134,7 +139,7 @@ impl Shapes {
         self.with(shape, added, &["revision", "updatedAt", "warnings"])
     }
 
-    /// The schema of an entity that is to be made. That it has a name is asked by the catalog, not by what reads the body.
+    /// Returns the schema of a request that creates an entity. Adds the limits on `name`, which the catalog checks.
     pub fn new_entity(&mut self, kind: EntityKind) -> Value {
         let reference = self.schema(&kind.shape(), Use::Sent);
         let schema = self.named(&reference);
@@ -142,22 +147,22 @@ impl Shapes {
         name["pattern"] = json!(r"\S");
         name["maxLength"] = json!(NAME_CHARS_MAX);
         if kind == EntityKind::SubCategory {
-            // The path says it.
+            // The path names the category.
             schema["required"] = json!(["name"]);
             schema["properties"]["categoryId"] = nullable(json!({"type": "string"}));
         }
         reference
     }
 
-    /// The schema of an update of an entity: whose path names none, that names it.
+    /// Returns the schema of a request that updates an entity. Adds `id`, for routes that have none in their path.
     pub fn changes(&mut self, kind: EntityKind) -> Value {
         let reference = self.schema(&kind.shape(), Use::Changed);
-        let id = json!({"type": "string", "description": "Which one, unless the path says it."});
+        let id = json!({"type": "string", "description": "The entity to update, if the path has no id."});
         self.named(&reference)["properties"]["id"] = id;
         reference
     }
 
-    /// The schema of an answered object that has more members than it declares; of these, `rare` ones may be missing.
+    /// Returns the response schema of `shape` with the members `added`. They are required unless listed in `rare`.
     fn with(&mut self, shape: &Shape, added: Value, rare: &[&str]) -> Value {
         let reference = self.schema(shape, Use::Answered);
         let schema = self.named(&reference);
@@ -181,7 +186,7 @@ impl Shapes {
             Some(name) => name.clone(),
             None => {
                 let name = self.free_name(declaration.path, of);
-                // Before its members, which may hold it again.
+                // Reserve the name first, because the members may refer back to this record.
                 self.schemas.insert(name.clone(), Value::Null);
                 self.names.insert((declaration.path, of), name.clone());
                 let schema = self.members(declaration, of);
@@ -260,7 +265,8 @@ impl Shapes {
         self.schemas[name] = json!({"oneOf": cases, "description": common["description"]});
     }
 
-    /// The type's name, with those of its modules before it until nobody else has it; what is sent of an answered type is named after that.
+    /// Returns an unused schema name: the type's name, prefixed with as many module names as needed. Requests for a
+    /// type that is also returned get the suffix `Input` or `Update`.
     fn free_name(&self, path: &'static str, of: Use) -> String {
         if let (Some(answered), Use::Sent | Use::Changed) = (self.names.get(&(path, Use::Answered)), of) {
             return answered.clone() + if of == Use::Sent { "Input" } else { "Update" };
@@ -331,7 +337,7 @@ fn title(name: &str) -> String {
     capitalized(&words.collect::<Vec<_>>().join(" "))
 }
 
-/// Such a value, or null.
+/// Returns a schema that also allows null.
 fn nullable(schema: Value) -> Value {
     if schema == json!({}) {
         return schema;
@@ -348,7 +354,7 @@ fn number(value: f64) -> Value {
     if value.fract() == 0.0 { json!(value as i64) } else { json!(value) }
 }
 
-/// The text of doc attributes as they stand in the source: `doc = r" Whose."`. Long ones have a line to themselves.
+/// Extracts the text from stringified doc attributes, such as `doc = r" The name."`, and joins the lines.
 fn meaning(docs: &str) -> String {
     let lines = docs.split("doc =").skip(1).filter_map(|attribute| {
         let text = attribute.get(attribute.find('"')? + 1..attribute.rfind('"')?)?;
@@ -360,7 +366,7 @@ fn meaning(docs: &str) -> String {
 }
 
 fn warnings() -> Value {
-    let description = "After a write: what is valid, and likely not what was meant.";
+    let description = "After a write: settings that are valid but probably unintended.";
     json!({"type": "array", "items": {"type": "string"}, "description": description})
 }
 

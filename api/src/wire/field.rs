@@ -1,4 +1,4 @@
-//! Bounded pieces of requests: each reads itself, with its range, so that one reading finds every fault.
+//! Request fields with size limits. Each checks its own limits when read, so one pass finds every fault.
 
 use std::sync::Arc;
 
@@ -25,7 +25,7 @@ fn read_text(value: &Value, most: usize, faults: &mut Faults) -> Option<Arc<str>
     Some(Arc::clone(text))
 }
 
-/// Text of 1 to 256 bytes: a name, a key, an id.
+/// A name, key or id of 1 to 256 bytes.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Name(pub Arc<str>);
 
@@ -43,7 +43,8 @@ impl Field for Name {
     }
 }
 
-/// The texts that programs, databases and spreadsheets write for a missing id. `0` is not among them: many tables count from it.
+/// The texts that programs, databases and spreadsheets write for a missing id. `0` is not listed, because many tables
+/// start counting at 0.
 const PLACEHOLDER_IDS: [&str; 21] = [
     "",
     "undefined",
@@ -111,7 +112,7 @@ bounded! {
     pub struct Limit(u32): 1..=PROPOSITIONS_LIMIT_MAX;
 }
 
-/// Up to 1,000 names.
+/// A list of up to 1,000 names.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Names(pub Vec<Arc<str>>);
 
@@ -185,7 +186,7 @@ impl Field for NamedValues {
     }
 }
 
-/// Named values that rules read for every offer, so their lists and texts are short.
+/// Named values that rules read for every offer. Their lists and texts have tighter size limits.
 #[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
 pub struct Facts(pub Vec<(Arc<str>, Value)>);
 

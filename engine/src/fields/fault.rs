@@ -23,32 +23,32 @@ impl fmt::Display for Fault {
     }
 }
 
-/// Collects faults while walking an input. Holds the pointer of the place being read.
+/// Collects faults while an input is read, and tracks the JSON pointer of the current position.
 #[derive(Debug, Default)]
 pub struct Faults {
     path: String,
     found: Vec<Fault>,
 }
 
-/// More faults than this in one input are not listed.
+/// The maximum number of faults reported for one input.
 pub const MAX_FAULTS: usize = 100;
-/// A pointer repeats at most so many characters of a member's name, so that an error is not larger than its cause.
+/// The maximum number of characters of a member's name in a pointer. It keeps errors for huge names small.
 const STEP_CHARS_MAX: usize = 256;
 
 impl Faults {
-    /// No faults yet, at the document's root.
+    /// Returns an empty collector, positioned at the document's root.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Adds a fault at the current place.
+    /// Adds a fault at the current position.
     pub fn add(&mut self, message: impl Into<String>) {
         if !self.is_full() {
             self.found.push(Fault { pointer: self.path.clone(), message: message.into() });
         }
     }
 
-    /// Adds a fault at member `name` of the current place.
+    /// Adds a fault at member `name` of the current position.
     pub fn add_at(&mut self, name: &str, message: impl Into<String>) {
         self.within(name, |faults| faults.add(message));
     }
@@ -60,7 +60,7 @@ impl Faults {
         }
     }
 
-    /// Runs `read` with the place moved to member (or index) `name`.
+    /// Runs `read` with the position moved to the member or list index `name`.
     pub fn within<T>(&mut self, name: &str, read: impl FnOnce(&mut Self) -> T) -> T {
         let length = self.path.len();
         self.descend(name);
@@ -91,12 +91,12 @@ impl Faults {
         self.found.len() >= MAX_FAULTS
     }
 
-    /// Returns true if none was found.
+    /// Returns true if no fault was found.
     pub fn is_empty(&self) -> bool {
         self.found.is_empty()
     }
 
-    /// The faults in the order found.
+    /// Returns the faults in the order found.
     pub fn into_vec(self) -> Vec<Fault> {
         self.found
     }

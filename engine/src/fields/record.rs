@@ -15,7 +15,7 @@ pub trait Field: Sized {
     /// Reads `value`, adding every fault found; `None` if there was any.
     fn read(value: &Value, faults: &mut Faults) -> Option<Self>;
 
-    /// The value that reads back as `self`.
+    /// Returns the value that reads back as `self`.
     fn write(&self) -> Value;
 
     /// Returns the shape of the values that can be read.
@@ -31,7 +31,7 @@ pub trait Record: Field {
     fn declaration() -> Declaration;
 }
 
-/// Reads member `name`; absent or null gives `default`, or a fault if there is none.
+/// Reads member `name`. If it is absent or null, returns `default`, or adds a fault if there is no default.
 pub fn read_member<T: Field>(
     members: &Members,
     name: &str,
@@ -137,15 +137,15 @@ macro_rules! choice {
         pub enum $name { $($(#[$variant_doc])* $variant,)+ }
 
         impl $name {
-            /// Every value, in declaration order.
+            /// All variants, in declaration order.
             pub const ALL: &'static [$name] = &[$($name::$variant),+];
 
-            /// The word on the wire.
+            /// Returns the word used in JSON.
             pub fn as_str(self) -> &'static str {
                 match self { $($name::$variant => $wire,)+ }
             }
 
-            /// The value of a word, if it is one.
+            /// Returns the variant for `word`, or `None` if the word is unknown.
             pub fn parse(word: &str) -> Option<Self> {
                 match word { $($wire => Some($name::$variant),)+ _ => None }
             }

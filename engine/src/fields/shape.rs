@@ -1,8 +1,8 @@
-//! The shapes of values on the wire, derived from the declarations that read them. They are used to describe the interface to its callers.
+//! Descriptions of the JSON values that fields accept. The OpenAPI document and CSV imports are built on them.
 
 use crate::value::Value;
 
-/// The values that a type reads, as far as that can be said of a value by itself.
+/// The JSON values that a type accepts, ignoring checks that depend on other values.
 #[derive(Clone, Debug)]
 pub enum Shape {
     /// Any JSON value.
@@ -11,31 +11,31 @@ pub enum Shape {
     Boolean,
     /// A number within these bounds.
     Number {
-        /// Smallest.
+        /// The smallest allowed number.
         least: f64,
-        /// Largest.
+        /// The largest allowed number.
         most: f64,
-        /// True if it has no fraction.
+        /// True if only whole numbers are allowed.
         is_whole: bool,
     },
-    /// Text.
+    /// A string.
     Text {
-        /// Shortest, in characters.
+        /// The minimum length in characters.
         least: usize,
-        /// Longest.
+        /// The maximum length in characters.
         most: usize,
-        /// A regular expression that it matches.
+        /// A regular expression that the string must match.
         pattern: Option<&'static str>,
     },
     /// One of these words.
     Words(Vec<&'static str>),
-    /// A list of such values.
+    /// A list whose items have this shape.
     List(Box<Shape>),
-    /// An object with names of any kind, and such values.
+    /// An object with arbitrary member names, whose values have this shape.
     Map(Box<Shape>),
-    /// Such a value or null.
+    /// A value of this shape, or null.
     Nullable(Box<Shape>),
-    /// Any of these.
+    /// A value of any one of these shapes.
     Either(Vec<Shape>),
     /// An object whose members are declared.
     Object(Declaration),
@@ -45,39 +45,39 @@ impl Shape {
     /// Any text.
     pub const TEXT: Shape = Shape::Text { least: 0, most: usize::MAX, pattern: None };
 
-    /// Text that matches.
+    /// Returns the shape of strings that match the regular expression `pattern`.
     pub const fn matching(pattern: &'static str) -> Shape {
         Shape::Text { least: 0, most: usize::MAX, pattern: Some(pattern) }
     }
 
-    /// A number with a fraction or without.
+    /// Returns the shape of numbers from `least` to `most`.
     pub const fn number(least: f64, most: f64) -> Shape {
         Shape::Number { least, most, is_whole: false }
     }
 
-    /// A whole number.
+    /// Returns the shape of whole numbers from `least` to `most`.
     pub const fn whole(least: f64, most: f64) -> Shape {
         Shape::Number { least, most, is_whole: true }
     }
 }
 
-/// An object whose members are declared.
+/// The name, documentation and members of a record type.
 #[derive(Clone, Copy, Debug)]
 pub struct Declaration {
     /// Module and name of the type.
     pub path: &'static str,
-    /// Its doc attributes, as they stand in the source.
+    /// The type's doc attributes, as source text.
     pub docs: &'static str,
-    /// Its members. A function, for objects may hold such objects again.
+    /// Returns the members. This is a function because records can be recursive.
     pub members: fn() -> Vec<Member>,
 }
 
-/// A declared member.
+/// A member of a record type.
 #[derive(Clone, Debug)]
 pub struct Member {
-    /// Name on the wire.
+    /// The member's name in JSON.
     pub name: &'static str,
-    /// Its doc attributes, as they stand in the source.
+    /// The member's doc attributes, as source text.
     pub docs: &'static str,
     /// The shape of the member's value.
     pub shape: Shape,
@@ -88,7 +88,7 @@ pub struct Member {
 }
 
 impl Member {
-    /// One that must be there.
+    /// Returns an undocumented member without a default.
     pub const fn required(name: &'static str, shape: Shape) -> Member {
         Member { name, docs: "", shape, default: None, payload: None }
     }

@@ -1,26 +1,26 @@
-//! Activities (decision scopes): collection + placement + fallback offer (+ flow).
+//! Activities (decision scopes), which combine a collection, a placement, a fallback offer and optionally a flow.
 
 use crate::fields::record::record;
 use crate::model::{Ref, Status};
 
 record! {
-    /// "Fill this slot".
+    /// A named slot that a request can ask to fill with an offer from a collection.
     pub struct Activity {
         /// Display name.
         pub name: String => "name",
-        /// Free text.
+        /// Notes for your team. Decisions do not use them.
         pub description: String => "description" = String::new(),
         /// An inactive activity's slot stays empty.
         pub status: Status => "status" = Status::Active,
-        /// The key that requests use; default: slug of the name; unique in the tenant.
+        /// The unique key by which requests refer to the activity. Default: derived from the name.
         pub key: Option<String> => "key" = None,
-        /// Offers that compete.
+        /// The collection whose offers compete for the slot.
         pub collection_id: Ref => "collectionId",
         /// The placement that the winning offer fills.
         pub placement_id: Ref => "placementId",
         /// The offer shown when no offer qualifies.
         pub fallback_offer_id: Ref => "fallbackOfferId",
-        /// Flow that decides, by key.
+        /// The key of the flow that decides for this activity.
         pub decision_flow_key: Option<String> => "decisionFlowKey" = None,
     }
 }

@@ -1,5 +1,5 @@
-//! Models: an offer's propensity as estimated outside (docs/adr/0021), its propensity by customer learned from outcomes (docs/adr/0026), and its
-//! uplift by customer (docs/adr/0024).
+//! Models that estimate propensity or uplift. Their parameters are imported (docs/adr/0021), learned from outcomes
+//! (docs/adr/0026) or learned from experiments (docs/adr/0024).
 
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -11,20 +11,21 @@ use crate::model::Status;
 use crate::value::Value;
 
 record! {
-    /// A model that P, or τ, comes from. `config` holds the members that its `model_type` names; the catalog reads it with
-    /// [`ModelConfig::read`] and stores it canonical.
+    /// A model that estimates how likely a customer is to respond to an offer (propensity), or how much the offer
+    /// changes that chance (uplift).
     pub struct AlgorithmModel {
         /// Display name, unique in the tenant.
         pub name: String => "name",
-        /// Free text.
+        /// Notes for your team. Decisions do not use them.
         pub description: String => "description" = String::new(),
-        /// One that is not active cannot score: P is then as without a model.
+        /// Only active models score. Otherwise the propensity is estimated as if there were no model.
         pub status: Status => "status" = Status::Active,
-        /// The key that flows and offers use; immutable; default: slug of the name; unique in the tenant.
+        /// The unique key by which flows and offers refer to the model. It cannot be changed. Default: derived from the
+        /// name.
         pub key: Option<String> => "key" = None,
-        /// The method by which the model computes the propensity P.
+        /// The type of model. It determines the fields of `config`.
         pub model_type: ModelType => "modelType",
-        /// Its parameters.
+        /// The model's parameters. Responses include every default.
         pub config: Value as ModelConfig => "config" = Value::map::<&str>([]),
     }
 }
@@ -55,59 +56,61 @@ tagged! {
 }
 
 record! {
-    /// `P = 1 / (1 + 2^((targetPoints − points) / pointsToDoubleOdds) / targetOdds)`.
+    /// The parameters of a `scorecard` model. The propensity is
+    /// `1 / (1 + 2^((targetPoints − points) / pointsToDoubleOdds) / targetOdds)`.
     pub struct Scorecard {
-        /// Points that every customer starts with.
+        /// The points that every customer starts with.
         pub base_points: f64 => "basePoints" = 0.0,
-        /// The characteristics that are scored.
+        /// The characteristics that add or subtract points.
         pub characteristics: Vec<Characteristic> => "characteristics",
-        /// Points that stand for the target odds.
+        /// The total of points at which the odds equal the target odds.
         pub target_points: f64 => "targetPoints" = 0.0,
-        /// Good to bad at the target points, > 0.
+        /// The odds of a positive outcome at the target points, such as 4 for 4 to 1. More than 0.
         pub target_odds: f64 => "targetOdds" = 1.0,
-        /// Number of additional points that double the odds; ≠ 0.
+        /// The number of additional points that double the odds. It must not be 0.
         pub points_to_double_odds: f64 => "pointsToDoubleOdds" = 20.0,
-        /// Shifts each offer's log-odds by the offer's observed outcomes.
+        /// Corrects each offer's propensity up or down to match the offer's observed outcomes.
         pub calibrate: bool => "calibrate" = false,
     }
 }
 
 record! {
-    /// One thing that a scorecard looks at.
+    /// A characteristic that a scorecard gives points for, such as age.
     pub struct Characteristic {
-        /// The expression that gives the value: a number, boolean or text.
+        /// The expression to evaluate, such as `customer.age`. Its result must be a number, a boolean or text.
         pub expression: String => "expression",
-        /// Bins that map values to points; they do not overlap.
+        /// The points for each range or list of values. Bins must not overlap.
         pub bins: Vec<PointBin> => "bins",
-        /// Points of a value in none of them.
+        /// The points for a value that is in no bin.
         pub otherwise: f64 => "otherwise" = 0.0,
-        /// Points where there is no value; without them the model then cannot score.
+        /// The points for a missing value. If omitted, the model cannot score when the value is missing.
         pub missing: Option<f64> => "missing" = None,
     }
 }
 
 record! {
-    /// Values with the same points: numbers from `from` up to below `to`, or those listed.
+    /// A range or a list of values that earn the same points.
     pub struct PointBin {
-        /// Least number.
+        /// The lowest number in the bin. Omit it for no lower bound.
         pub from: Option<f64> => "from" = None,
-        /// First number above.
+        /// The upper bound of the bin, which is not included. Omit it for no upper bound.
         pub to: Option<f64> => "to" = None,
-        /// Numbers, booleans, texts.
+        /// The numbers, booleans or texts in the bin, instead of a range.
         pub values: Vec<Value> => "values" = Vec::new(),
-        /// Points for a value in this bin.
+        /// The points for a value in this bin.
         pub points: f64 => "points",
     }
 }
 
 record! {
-    /// `P = 1 / (1 + e^−z)`, `z = intercept + Σ coefficient · (x − mean) / scale`.
+    /// The parameters of a `logistic_regression` model. The propensity is `1 / (1 + e^−z)`, where
+    /// `z = intercept + Σ coefficient · (x − mean) / scale`.
     pub struct LogisticRegression {
-        /// Log-odds where every term is 0.
+        /// The log-odds when every feature contributes 0.
         pub intercept: f64 => "intercept" = 0.0,
-        /// Its terms.
+        /// The terms of the regression.
         pub features: Vec<Feature> => "features",
-        /// Shifts each offer's log-odds by the offer's observed outcomes.
+        /// Corrects each offer's propensity up or down to match the offer's observed outcomes.
         pub calibrate: bool => "calibrate" = false,
     }
 }
@@ -115,57 +118,57 @@ record! {
 record! {
     /// One term of a regression.
     pub struct Feature {
-        /// x: a number, or a boolean that counts as 1 or 0.
+        /// The expression that gives the feature's value: a number, or a boolean that counts as 1 or 0.
         pub expression: String => "expression",
-        /// Its weight.
+        /// The weight of the feature.
         pub coefficient: f64 => "coefficient",
-        /// Taken from x.
+        /// The number subtracted from the value, to standardize it.
         pub mean: f64 => "mean" = 0.0,
-        /// Divides what is left, > 0.
+        /// The number that divides the value after the mean is subtracted. More than 0.
         pub scale: f64 => "scale" = 1.0,
-        /// x where there is none; without it the model then cannot score.
+        /// The number to use for a missing value. If omitted, the model cannot score when the value is missing.
         pub missing: Option<f64> => "missing" = None,
     }
 }
 
 record! {
-    /// Naive Bayes: `odds = prior / (1 − prior) · Π p(x | positive) / p(x | negative)`. A predictor without a value says nothing.
+    /// The parameters of a `bayesian` model. The odds are `prior / (1 − prior) · Π p(x | positive) / p(x | negative)`.
     pub struct Bayesian {
-        /// P before anything is known of the customer, above 0 and below 1.
+        /// The propensity before anything is known about the customer. More than 0 and less than 1.
         pub prior: f64 => "prior" = 0.5,
-        /// The predictors that the model evaluates.
+        /// The predictors that the model evaluates. A predictor without a value is skipped.
         pub predictors: Vec<Predictor> => "predictors",
-        /// Shifts each offer's log-odds by the offer's observed outcomes.
+        /// Corrects each offer's propensity up or down to match the offer's observed outcomes.
         pub calibrate: bool => "calibrate" = false,
     }
 }
 
 record! {
-    /// One thing that naive Bayes looks at: by bins, or as normally distributed.
+    /// An input of a naive Bayes model, described by bins or by normal distributions.
     pub struct Predictor {
         /// The expression that gives the predictor's value.
         pub expression: String => "expression",
-        /// Bins that map values to likelihoods; they do not overlap.
+        /// The likelihoods for each range or list of values. Bins must not overlap.
         pub bins: Vec<LikelihoodBin> => "bins" = Vec::new(),
-        /// Likelihoods of a value in none of the bins; without them it says nothing.
+        /// The likelihoods of a value that is in no bin. If omitted, the predictor is skipped for such a value.
         pub otherwise: Option<Likelihood> => "otherwise" = None,
-        /// In place of bins: how a number is distributed.
+        /// The normal distributions of a numeric value, instead of bins.
         pub gaussian: Option<Gaussian> => "gaussian" = None,
     }
 }
 
 record! {
-    /// Values that are alike: numbers from `from` up to below `to`, or those listed.
+    /// A range or a list of values that have the same likelihoods.
     pub struct LikelihoodBin {
-        /// Least number.
+        /// The lowest number in the bin. Omit it for no lower bound.
         pub from: Option<f64> => "from" = None,
-        /// First number above.
+        /// The upper bound of the bin, which is not included. Omit it for no upper bound.
         pub to: Option<f64> => "to" = None,
-        /// Numbers, booleans, texts.
+        /// The numbers, booleans or texts in the bin, instead of a range.
         pub values: Vec<Value> => "values" = Vec::new(),
-        /// Likelihood of these values where the outcome is positive, above 0, at most 1.
+        /// The likelihood of these values when the outcome is positive. More than 0, and at most 1.
         pub positive: f64 => "positive",
-        /// … where it is not.
+        /// The likelihood of these values when the outcome is not positive. More than 0, and at most 1.
         pub negative: f64 => "negative",
     }
 }
@@ -173,15 +176,15 @@ record! {
 record! {
     /// The likelihoods of a value, by outcome.
     pub struct Likelihood {
-        /// Likelihood when the outcome is positive, above 0, at most 1.
+        /// The likelihood when the outcome is positive. More than 0, and at most 1.
         pub positive: f64 => "positive",
-        /// Likelihood when the outcome is not positive.
+        /// The likelihood when the outcome is not positive. More than 0, and at most 1.
         pub negative: f64 => "negative",
     }
 }
 
 record! {
-    /// Two normal distributions.
+    /// The normal distributions of a predictor's value, by outcome.
     pub struct Gaussian {
         /// The distribution when the outcome is positive.
         pub positive: Normal => "positive",
@@ -193,79 +196,84 @@ record! {
 record! {
     /// A normal distribution.
     pub struct Normal {
-        /// Its mean.
+        /// The mean of the distribution.
         pub mean: f64 => "mean",
-        /// Its standard deviation, > 0.
+        /// The standard deviation of the distribution. More than 0.
         pub deviation: f64 => "deviation",
     }
 }
 
 record! {
-    /// P is drawn from `Beta(k + w·prior, n − k + w·(1 − prior))` for each decision and offer.
+    /// The parameters of a `thompson_bandit` model. For each decision and offer, the propensity is drawn from
+    /// `Beta(k + w·prior, n − k + w·(1 − prior))`: k of n propositions succeeded, and w is the prior weight.
     pub struct ThompsonBandit {
-        /// w: how many propositions' worth the prior counts, 0.1–1,000.
+        /// The weight of the initial estimate, as a number of propositions from 0.1 to 1,000. With a higher weight,
+        /// outcomes change the estimate more slowly.
         pub prior_weight: f64 => "priorWeight" = 10.0,
     }
 }
 
 record! {
-    /// A share of decisions knows nothing; the others go by what was learned.
+    /// The parameters of an `epsilon_greedy` model.
     pub struct EpsilonGreedy {
-        /// That share, 0–1.
+        /// The share of decisions that explore at random instead of using what was learned, from 0 to 1.
         pub epsilon: f64 => "epsilon" = 0.1,
     }
 }
 
 record! {
-    /// A share of customers is scored by another model than the rest, always the same ones.
+    /// The parameters of a `champion_challenger` model. Each customer is always scored by the same one of the two
+    /// models.
     pub struct ChampionChallenger {
-        /// The model, by key, that scores most.
+        /// The key of the established model. It scores all customers who are not assigned to the challenger.
         pub champion: String => "champion",
-        /// The one that scores the share, and of the rest only tells what it would say.
+        /// The key of the model under test. For the champion's customers, its estimate is only reported.
         pub challenger: String => "challenger",
-        /// That share, 0–100.
+        /// The percentage of customers that the challenger scores, from 0 to 100.
         pub percent: f64 => "percent" = 0.0,
     }
 }
 
 record! {
-    /// Learns P from what came of propositions, for customers who are alike (docs/adr/0026).
+    /// The parameters of an `online_learner` model.
     pub struct OnlineLearner {
-        /// The features that divide customers into groups.
+        /// The features that divide customers into groups. The model learns a propensity for each group and offer.
         pub features: Vec<StratumFeature> => "features",
     }
 }
 
 record! {
-    /// Learns τ from experiments, for customers who are alike (docs/adr/0024).
+    /// The parameters of an `uplift` model, which learns from experiments with a holdout.
     pub struct UpliftModel {
-        /// The method that estimates the uplift τ from the counts.
+        /// The estimation method. `t` compares treated and held-out customers directly. `x` suits a holdout that is
+        /// much smaller than the treated group.
         pub learner: Learner => "learner" = Learner::T,
-        /// The target outcome: any outcome but impressions.
+        /// The key of the outcome whose uplift is estimated. `impression` is not allowed.
         pub outcome: String => "outcome" = "conversion".to_owned(),
-        /// The features that divide customers into strata; none: all customers are in one stratum.
+        /// The features that divide customers into groups. Leave it empty for one estimate for all customers.
         pub features: Vec<StratumFeature> => "features" = Vec::new(),
     }
 }
 
 record! {
-    /// One thing that customers differ in.
+    /// A feature that divides customers into groups, such as age.
     pub struct StratumFeature {
-        /// An expression over customer and request that gives the value: a number, boolean or text.
+        /// An expression over the customer and the request. Its result must be a number, a boolean or text.
         pub expression: String => "expression",
-        /// Bins that group similar customers; they do not overlap. Customers in no bin or without a value form one more group.
+        /// The ranges or lists of values that form the groups. Bins must not overlap. Customers in no bin or without a
+        /// value form one more group.
         pub bins: Vec<StratumBin> => "bins",
     }
 }
 
 record! {
-    /// Values that are alike: numbers from `from` up to below `to`, or those listed.
+    /// A range or a list of values whose customers form one group.
     pub struct StratumBin {
-        /// Least number.
+        /// The lowest number in the bin. Omit it for no lower bound.
         pub from: Option<f64> => "from" = None,
-        /// First number above.
+        /// The upper bound of the bin, which is not included. Omit it for no upper bound.
         pub to: Option<f64> => "to" = None,
-        /// Numbers, booleans, texts.
+        /// The numbers, booleans or texts in the bin, instead of a range.
         pub values: Vec<Value> => "values" = Vec::new(),
     }
 }
@@ -275,7 +283,7 @@ choice! {
     pub enum Learner {
         /// The expected outcome with the offer minus the expected outcome without it.
         T => "t",
-        /// Effects imputed to each customer, for a control that is much smaller.
+        /// Imputes an effect to each customer. Suits a holdout that is much smaller than the treated group.
         X => "x",
     }
 }
@@ -286,7 +294,7 @@ pub fn strata(features: &[StratumFeature]) -> usize {
 }
 
 impl ModelConfig {
-    /// The expressions of its features, in order; bandits have none.
+    /// Returns the expressions of the model's features, in order. Bandits have none.
     pub fn expressions(&self) -> Vec<&str> {
         match self {
             ModelConfig::Scorecard(config) => {
@@ -306,7 +314,7 @@ impl ModelConfig {
         }
     }
 
-    /// The models that it leaves scoring to, by key.
+    /// Returns the keys of the champion and the challenger, or `None` for other types of model.
     pub fn members(&self) -> Option<[&str; 2]> {
         let ModelConfig::ChampionChallenger(config) = self else { return None };
         Some([&config.champion, &config.challenger])
@@ -314,12 +322,13 @@ impl ModelConfig {
 }
 
 impl AlgorithmModel {
-    /// The typed config; every stored model has one.
+    /// Returns the typed config. It is never `None` for a stored model.
     pub fn typed(&self) -> Option<ModelConfig> {
         ModelConfig::read(self.model_type, &self.config, &mut Faults::new())
     }
 
-    /// Returns a hash of the config if the model is calibrated. Outcomes count for the version that scored, so a retrained model starts anew.
+    /// Returns a hash of the config if the model is calibrated. Outcomes count for the version that scored, so a
+    /// retrained model is calibrated from scratch.
     pub fn calibrated_version(&self) -> Option<u16> {
         let is_calibrated = self.config.as_map()?.get("calibrate") == Some(&Value::Bool(true));
         is_calibrated.then(|| xxh3_64(&codec::encode(&self.config)) as u16)

@@ -4,21 +4,21 @@ use crate::fields::record::{choice, record};
 use crate::model::{Ref, Status};
 
 record! {
-    /// A top-level business domain.
+    /// A top-level group of offers, such as a line of business.
     pub struct Category {
-        /// Unique in the tenant, 1–255 characters.
+        /// Display name, unique in the tenant, 1–255 characters.
         pub name: String => "name",
-        /// Free text.
+        /// Notes for your team. Decisions do not use them.
         pub description: String => "description" = String::new(),
         /// Icon name for a user interface.
         pub icon: String => "icon" = String::new(),
         /// Color name for a user interface.
         pub color: String => "color" = "blue".to_owned(),
-        /// Offers of a category that is not active are no candidates.
+        /// Offers are proposed only while their category is active.
         pub status: Status => "status" = Status::Active,
         /// Display order.
         pub ordinal: u32 => "ordinal" = 0,
-        /// Schema of its offers' `customFields`, ≤ 500.
+        /// The custom fields that the category's offers have, at most 500.
         pub custom_fields: Vec<CustomField> => "customFields" = Vec::new(),
     }
 }
@@ -26,17 +26,18 @@ record! {
 record! {
     /// One custom field of a category's offers.
     pub struct CustomField {
-        /// `[A-Za-z_][A-Za-z0-9_]*`, unique, not a namespace or literal.
+        /// The field's unique name: letters, digits and underscores, not starting with a digit. Reserved words such as
+        /// `customer` and `true` are not allowed.
         pub name: String => "name",
         /// Display label.
         pub label: String => "label" = String::new(),
         /// The type of the field's values.
         pub field_type: CustomFieldType => "type",
-        /// True if an offer that is not a draft must fill it.
+        /// Requires a value from every offer that is not a draft.
         pub required: bool => "required" = false,
-        /// Choices, for `select`.
+        /// For a `select` field, the allowed values.
         pub options: Vec<String> => "options" = Vec::new(),
-        /// Expression, for `computed`.
+        /// For a `computed` field, the expression that gives its value.
         pub formula: Option<String> => "formula" = None,
         /// The formula's result type, for `computed`.
         pub output_type: Option<OutputType> => "outputType" = None,
@@ -72,15 +73,15 @@ choice! {
 }
 
 record! {
-    /// Second level of the hierarchy.
+    /// A group of offers within a category.
     pub struct SubCategory {
-        /// Unique within its category.
+        /// Display name, unique in the category.
         pub name: String => "name",
-        /// Free text.
+        /// Notes for your team. Decisions do not use them.
         pub description: String => "description" = String::new(),
-        /// Parent.
+        /// The category that the sub-category belongs to.
         pub category_id: Ref => "categoryId",
-        /// Offers of one that is not active are no candidates.
+        /// Offers are proposed only while their sub-category is active.
         pub status: Status => "status" = Status::Active,
         /// Display order within the parent.
         pub ordinal: u32 => "ordinal" = 0,

@@ -1,4 +1,4 @@
-//! Channels: where content goes.
+//! Channels: the ways to reach a customer, such as web or email.
 
 use crate::fields::record::{choice, record};
 use crate::model::Status;
@@ -6,19 +6,22 @@ use crate::model::Status;
 record! {
     /// A way to reach a customer.
     pub struct Channel {
-        /// Unique in the tenant.
+        /// Display name, unique in the tenant.
         pub name: String => "name",
-        /// Free text.
+        /// Notes for your team. Decisions do not use them.
         pub description: String => "description" = String::new(),
         /// Slots of a channel that is not active stay empty.
         pub status: Status => "status" = Status::Active,
         /// A label for the medium, such as `web` or `email`. It has no effect on decisions.
         pub channel_type: Option<String> => "channelType" = None,
-        /// Decides if a decision already counts as shown.
+        /// Whether an offer counts as shown when the client reports an impression (`explicit`) or as soon as it is
+        /// proposed (`implicit`).
         pub impression_mode: ImpressionMode => "impressionMode" = ImpressionMode::Explicit,
-        /// Decides if one empty placement empties all of the channel's.
+        /// Whether the channel's placements are filled independently (`partial`), or all stay empty if one does
+        /// (`atomic`).
         pub coupling_mode: CouplingMode => "couplingMode" = CouplingMode::Partial,
-        /// Seconds for which a proposition on this channel reserves its units, 1–86,400; overrides the tenant's setting.
+        /// The number of seconds for which a proposition on this channel reserves units of caps, from 1 to 86,400.
+        /// Default: the tenant's setting.
         pub reservation_seconds: Option<u32> => "reservationSeconds" = None,
     }
 }
@@ -26,9 +29,9 @@ record! {
 choice! {
     /// The way impressions are recorded.
     pub enum ImpressionMode {
-        /// By a `respond` with outcome impression.
+        /// The client reports each impression to `respond`.
         Explicit => "explicit",
-        /// At the decision.
+        /// Each proposition counts as an impression at once.
         Implicit => "implicit",
     }
 }
@@ -36,9 +39,9 @@ choice! {
 choice! {
     /// The effect of an empty placement on the channel's other placements.
     pub enum CouplingMode {
-        /// Nothing.
+        /// The other placements are still filled.
         Partial => "partial",
-        /// Empties them.
+        /// The other placements stay empty too.
         Atomic => "atomic",
     }
 }

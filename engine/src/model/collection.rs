@@ -4,25 +4,26 @@ use crate::fields::record::record;
 use crate::model::{Ref, Status};
 
 record! {
-    /// `allOf` AND `anyOf`; a non-empty `offerIds` wins and tags are ignored; all empty = every general offer.
+    /// A set of general offers, selected by tags or listed explicitly. Without tags or a list, it holds every general
+    /// offer.
     pub struct Collection {
-        /// Unique in the tenant.
+        /// Display name, unique in the tenant.
         pub name: String => "name",
-        /// Free text.
+        /// Notes for your team. Decisions do not use them.
         pub description: String => "description" = String::new(),
         /// An inactive collection is empty.
         pub status: Status => "status" = Status::Active,
-        /// Tags an offer must all have.
+        /// An offer must have all of these tags.
         pub all_of: Vec<String> => "allOf" = Vec::new(),
-        /// Tags of which an offer must have one.
+        /// An offer must have at least one of these tags.
         pub any_of: Vec<String> => "anyOf" = Vec::new(),
-        /// Explicit members.
+        /// The offers in the collection. If any are listed, the tags are ignored.
         pub offer_ids: Vec<Ref> => "offerIds" = Vec::new(),
     }
 }
 
 impl Collection {
-    /// Returns true if it names no tag and no offer, and so holds every general offer.
+    /// Returns true if the collection lists no tag and no offer, and so holds every general offer.
     pub fn is_everything(&self) -> bool {
         self.all_of.is_empty() && self.any_of.is_empty() && self.offer_ids.is_empty()
     }

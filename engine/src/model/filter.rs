@@ -13,11 +13,11 @@ use crate::fields::shape::Shape;
 use crate::value::Value;
 
 record! {
-    /// Conditions that are joined: the config of a `filter` node, or a part of one.
+    /// A group of conditions joined by `and` or `or`.
     pub struct FilterGroup {
-        /// The logical operator that joins the conditions.
+        /// Whether all conditions (`and`) or at least one (`or`) must be true.
         pub combinator: Combinator => "combinator" = Combinator::And,
-        /// The conditions to join.
+        /// The conditions to test. An item can itself be a group of conditions.
         pub conditions: Vec<FilterTerm> => "conditions",
     }
 }
@@ -25,9 +25,9 @@ record! {
 choice! {
     /// The logical operator that joins conditions.
     pub enum Combinator {
-        /// All must hold.
+        /// All conditions must be true.
         And => "and",
-        /// One must hold.
+        /// At least one condition must be true.
         Or => "or",
     }
 }
@@ -44,13 +44,14 @@ pub enum FilterTerm {
 record! {
     /// `field operator value`. A missing field fails every operator but `is_null`.
     pub struct FilterCondition {
-        /// Name; a bare one is `offer.x`.
+        /// The field to test, such as `priority` or `customer.age`. In a flow, a name without a prefix is an offer
+        /// field.
         pub field: String => "field",
         /// The comparison operator.
         pub operator: FilterOperator => "operator",
         /// With what; a list for in and not_in; absent for is_null and is_not_null.
         pub value: Value => "value" = Value::Null,
-        /// Texts that differ by case alone are equal.
+        /// Compares text without regard to upper and lower case.
         pub ignore_case: bool => "ignoreCase" = false,
     }
 }
@@ -149,7 +150,7 @@ impl FilterCondition {
     }
 }
 
-/// As if derived, but for the levels counted: what a peer sends must not take the whole stack.
+/// Decodes like the derived implementation, but limits the nesting so that a peer cannot overflow the stack.
 impl<Context> Decode<Context> for FilterTerm {
     fn decode<D: Decoder<Context = Context>>(decoder: &mut D) -> Result<Self, DecodeError> {
         match u32::decode(decoder)? {
@@ -191,7 +192,7 @@ impl Field for FilterTerm {
 }
 
 impl FilterGroup {
-    /// All conditions, at whatever depth, in the order they are written.
+    /// Returns the conditions at all depths, in the order written.
     pub fn conditions(&self) -> Vec<&FilterCondition> {
         let mut found = Vec::new();
         let mut open: Vec<&FilterTerm> = self.conditions.iter().rev().collect();

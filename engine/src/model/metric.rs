@@ -1,4 +1,4 @@
-//! Behavioral metrics: what a customer did, counted as it happens.
+//! Behavioral metrics: running aggregates of each customer's outcomes and events.
 
 use crate::fields::record::{Field, choice, record};
 use crate::model::Status;
@@ -6,32 +6,34 @@ use crate::model::filter::FilterGroup;
 use crate::model::offer::{CapPer, CapWindow};
 
 record! {
-    /// A number about each customer, kept from outcomes and posted events: `metric.name` in expressions, and what conditions of
-    /// rules and policies name.
+    /// A number that is kept for each customer from outcomes and events. Rules and policies can test it, and
+    /// expressions read it as `metric.name`.
     pub struct BehavioralMetric {
-        /// Unique in the tenant, never changed: letters, digits and _.
+        /// The metric's unique name: letters, digits and underscores. It cannot be changed.
         pub name: String => "name",
-        /// Free text.
+        /// Notes for your team. Decisions do not use them.
         pub description: String => "description" = String::new(),
-        /// Only active ones count, and have a value.
+        /// Only active metrics are updated and have a value.
         pub status: Status => "status" = Status::Active,
         /// The function that aggregates the outcomes and events.
         pub aggregation: Aggregation => "aggregation" = Aggregation::Count,
-        /// Outcomes that it looks at, by key.
+        /// The keys of the outcomes to aggregate.
         pub outcomes: Vec<String> => "outcomes" = Vec::new(),
-        /// Types of posted events that it looks at.
+        /// The types of the events to aggregate.
         pub events: Vec<String> => "events" = Vec::new(),
         /// The number that is aggregated: `value`, or `properties.x` of an event. A count needs none.
         pub field: String => "field" = VALUE.to_owned(),
-        /// Stretch of time that it looks back on.
+        /// The period to aggregate over: `lifetime`, `day`, `week`, `month` or `{"hours": n}`.
         pub per: CapPer => "per" = CapPer::Lifetime,
-        /// Calendar periods or a moving window; default calendar for day, week, month, rolling for hours.
+        /// Whether the period follows the calendar or rolls. Default: `calendar` for days, weeks and months, `rolling`
+        /// for hours.
         pub window: Option<CapWindow> => "window" = None,
         /// Conditions that an outcome or event must meet, in addition to its type.
         pub filters: Option<FilterGroup> => "filters" = None,
-        /// Counts apart by these: `offer`, `category`, `channel`, or one `properties.x`.
+        /// Keeps a separate value for each `offer`, `category`, `channel`, or value of one event property
+        /// (`properties.x`).
         pub group_by: Vec<Dimension> => "groupBy" = Vec::new(),
-        /// Number of times the metric's meaning has changed; each change restarts the metric. Not written by clients.
+        /// Read-only. The number of times that the metric's definition has changed. Each change restarts the metric.
         pub generation: u32 => "generation" = 0,
     }
 }
@@ -41,32 +43,32 @@ choice! {
     pub enum Aggregation {
         /// The number of occurrences.
         Count => "count",
-        /// The sum of its numbers.
+        /// The sum of the values.
         Sum => "sum",
-        /// Their mean.
+        /// The mean of the values.
         Avg => "avg",
-        /// The smallest.
+        /// The smallest value.
         Min => "min",
-        /// The largest.
+        /// The largest value.
         Max => "max",
     }
 }
 
-/// The name of an outcome's or event's own number.
+/// The `field` that selects the value of an outcome or event, as opposed to one of its properties.
 pub const VALUE: &str = "value";
-/// The prefix of a property name.
+/// The prefix that selects an event property in `field` and `groupBy`.
 pub const PROPERTIES: &str = "properties.";
 
 /// A dimension that a metric groups by.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, bincode::Encode, bincode::Decode)]
 pub enum Dimension {
-    /// The offer: a candidate reads its own.
+    /// One value per offer. A decision reads the value of each candidate offer.
     Offer,
-    /// The offer's category: a candidate reads its own.
+    /// One value per category. A decision reads the value of each candidate's category.
     Category,
-    /// The channel: a request reads its own.
+    /// One value per channel. A decision reads the value of the request's channel.
     Channel,
-    /// A property of the event: named where the metric is read.
+    /// One value per value of this event property. The condition that reads the metric names the group.
     Property(String),
 }
 
@@ -100,12 +102,12 @@ impl Field for Dimension {
 }
 
 impl BehavioralMetric {
-    /// Returns true if its value depends on the offer at hand.
+    /// Returns true if the metric's value depends on the candidate offer.
     pub fn is_by_candidate(&self) -> bool {
         self.group_by.iter().any(|by| matches!(by, Dimension::Offer | Dimension::Category))
     }
 
-    /// The property it counts apart by, which is named where it is read.
+    /// Returns the event property that the metric is grouped by, if any.
     pub fn property(&self) -> Option<&str> {
         self.group_by.iter().find_map(|by| match by {
             Dimension::Property(name) => Some(name.as_str()),

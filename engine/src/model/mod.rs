@@ -1,7 +1,7 @@
-//! Authored entities as typed records, one entity per file. Each entity is a body (`Offer`, `Creative` …) wrapped in [`Entity`], which carries the
-//! system-assigned fields: key, id, times, revision.
+//! Authored entities as typed records, one entity per file. Each body, such as `Offer`, is wrapped in an [`Entity`]
+//! that holds the fields that the system assigns.
 //!
-//! References between entities are [`Ref`]: an id (in a write also an exact name, which `catalog` resolves and stores as id).
+//! Entities refer to each other by [`Ref`]. A write may give an exact name, which `catalog` resolves to an id.
 
 use std::fmt;
 
@@ -35,10 +35,10 @@ use crate::fields::fault::Faults;
 use crate::fields::record::{Field, bounded, choice};
 use crate::fields::shape::Shape;
 
-/// An authored body with what the system adds to it.
+/// An authored body together with its system-assigned key, id, times and revision.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct Entity<K, T> {
-    /// Small number for state and log; never reused.
+    /// The compact internal key used in state and in the log. Keys are never reused.
     pub key: K,
     /// Public id; never reused.
     pub id: String,
@@ -79,13 +79,13 @@ impl fmt::Display for Ref {
 choice! {
     /// The lifecycle status of an entity. Only `Active` entities take part in decisions.
     pub enum Status {
-        /// Being written.
+        /// Not yet in use.
         Draft => "draft",
-        /// In force.
+        /// In use by decisions.
         Active => "active",
-        /// Out of force for a while.
+        /// Temporarily out of use.
         Paused => "paused",
-        /// Retired for good.
+        /// No longer in use.
         Archived => "archived",
     }
 }

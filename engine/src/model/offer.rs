@@ -1,4 +1,4 @@
-//! Offers: what can be proposed.
+//! Offers, with their eligibility, budget, schedule and caps.
 
 use std::collections::BTreeMap;
 
@@ -13,27 +13,27 @@ use crate::model::{Percent, Ref, Status};
 use crate::value::Value;
 
 record! {
-    /// A thing that can be proposed.
+    /// Something that can be proposed to a customer, such as a product, a discount or a message.
     pub struct Offer {
         /// Display name, unique in the tenant, 1–255 characters.
         pub name: String => "name",
-        /// Internal documentation.
+        /// Notes for your team.
         pub description: String => "description" = String::new(),
         /// Only active offers in active categories are candidates.
         pub status: Status => "status" = Status::Draft,
-        /// Constrained (`general`) or last resort (`fallback`).
+        /// A `general` offer competes with others. A `fallback` offer fills a slot that would otherwise stay empty.
         pub kind: OfferKind => "kind" = OfferKind::General,
-        /// Parent category.
+        /// The offer's category, by id or name.
         pub category_id: Option<Ref> => "categoryId" = None,
-        /// Category by name: resolved, or created, by the write that carries it; never stored.
+        /// The name of the offer's category, instead of `categoryId`. The category is created if it does not exist.
         pub category: Option<String> => "category" = None,
         /// Sub-category within the category.
         pub sub_category_id: Option<Ref> => "subCategoryId" = None,
-        /// Nature of the product, for score overrides and `offer_attribute` rules.
+        /// The type of product. Score overrides and `offer_attribute` rules can test it.
         pub product_type: String => "productType" = String::new(),
-        /// Emphasis E, 0–100.
+        /// How strongly to favor the offer, from 0 to 100. It is the emphasis factor in scoring.
         pub priority: Percent => "priority" = Percent(50),
-        /// Impact I, 0–100.
+        /// The offer's value to the business, from 0 to 100. It is the default impact factor in scoring.
         pub business_value: Percent => "businessValue" = Percent(50),
         /// Share of the traffic among offers that tie in score, priority and business value, 0–1,000,000.
         pub split: f64 => "split" = 1.0,
@@ -41,7 +41,7 @@ record! {
         pub margin: f64 => "margin" = 0.0,
         /// Expected revenue per conversion.
         pub revenue_value: f64 => "revenueValue" = 0.0,
-        /// Prepended whatever the scores; needs the three fields below.
+        /// Puts the offer first whatever its score. Requires a reason, an approver and an expiry time.
         pub mandatory: bool => "mandatory" = false,
         /// The reason why the offer is mandatory.
         pub mandatory_reason: Option<String> => "mandatoryReason" = None,
@@ -49,29 +49,29 @@ record! {
         pub mandatory_approved_by: Option<String> => "mandatoryApprovedBy" = None,
         /// Time when the offer stops being mandatory and becomes a normal offer again.
         pub mandatory_expires_at: Option<Moment> => "mandatoryExpiresAt" = None,
-        /// Brief description for answers.
+        /// A short description that is returned with the offer.
         pub short_desc: String => "shortDesc" = String::new(),
-        /// Hard rules written on the offer itself.
+        /// Conditions that a customer must meet to get this offer.
         pub eligibility: Eligibility => "eligibility" = Eligibility::default(),
         /// Spend and impression limits.
         pub budget: Budget => "budget" = Budget::default(),
         /// The times at which the offer may be proposed.
         pub schedule: Schedule => "schedule" = Schedule::default(),
-        /// Caps on how often.
+        /// Limits on how often the offer is proposed, per customer or in total.
         pub caps: Vec<Cap> => "caps" = Vec::new(),
-        /// Shorthand for profile caps.
+        /// A shorthand for daily, weekly and monthly caps per customer.
         pub frequency_caps: FrequencyCaps => "frequencyCaps" = FrequencyCaps::default(),
         /// Overrides of the tenant's fatigue settings.
         pub fatigue: FatigueOverride => "fatigue" = FatigueOverride::default(),
-        /// Segments that the relevance signal `segmentMatch` looks at.
+        /// The segments for which the offer is most relevant. The relevance signal `segmentMatch` uses them.
         pub preferred_segments: Vec<String> => "preferredSegments" = Vec::new(),
         /// Values for the category's custom fields.
         pub custom_fields: BTreeMap<String, Value> => "customFields" = BTreeMap::new(),
-        /// Free words for collections and filters.
+        /// Labels by which collections and filters select offers.
         pub tags: Vec<String> => "tags" = Vec::new(),
-        /// Anything integrations need; not read by decisions.
+        /// Any data that your integrations need. Decisions do not read it.
         pub metadata: BTreeMap<String, Value> => "metadata" = BTreeMap::new(),
-        /// Withheld from every answer, at once and everywhere.
+        /// Immediately withholds the offer from all decisions.
         pub emergency_excluded: bool => "emergencyExcluded" = false,
     }
 }
@@ -79,23 +79,23 @@ record! {
 choice! {
     /// The kind of an offer, which decides if it competes.
     pub enum OfferKind {
-        /// Competes under constraints.
+        /// Competes with other offers, subject to rules, policies and caps.
         General => "general",
-        /// Fills a slot that nothing else fills; unconstrained, never competes.
+        /// Fills a slot that would otherwise stay empty. It has no constraints and never competes.
         Fallback => "fallback",
     }
 }
 
 record! {
-    /// Hard rules written on the offer.
+    /// Conditions that a customer must meet to get an offer.
     pub struct Eligibility {
-        /// Least propensity, 0–1.
+        /// The lowest propensity that qualifies, from 0 to 1.
         pub propensity_threshold: Option<f64> => "propensityThreshold" = None,
-        /// Least days since the profile's last impression of this offer.
+        /// The number of days that must have passed since the customer last saw this offer.
         pub recency: Option<f64> => "recency" = None,
-        /// Segments the profile must all have.
+        /// The segments that the customer must be in. All of them are required.
         pub required_segments: Vec<String> => "requiredSegments" = Vec::new(),
-        /// Model that gives the propensity for the threshold.
+        /// The key of the model that estimates the propensity for the threshold.
         pub model_reference: Option<String> => "modelReference" = None,
     }
 }
@@ -103,17 +103,18 @@ record! {
 record! {
     /// Spend and impression limits.
     pub struct Budget {
-        /// Lifetime impressions over all profiles.
+        /// The maximum number of impressions over all customers and all time.
         pub max_impressions: Option<u64> => "maxImpressions" = None,
-        /// Money per calendar day.
+        /// The maximum amount to spend per calendar day.
         pub max_daily_budget: Option<Money> => "maxDailyBudget" = None,
-        /// Money per counted action.
+        /// The amount that each counted action costs.
         pub cost_per_action: Option<Money> => "costPerAction" = None,
         /// The action that incurs the cost.
         pub count_on: CountOn => "countOn" = CountOn::Impression,
         /// Returns an order's cost to the daily budget when the order is refunded in full.
         pub return_on_refund: bool => "returnOnRefund" = true,
-        /// The way in which both limits are spread over their time.
+        /// How both limits are spread over time: first come, first served (`asap`), to the customers with the highest
+        /// scores (`value`), or evenly (`even`).
         pub pacing: Pacing => "pacing" = Pacing::Asap,
     }
 }
@@ -121,11 +122,12 @@ record! {
 record! {
     /// The times at which an offer may be proposed.
     pub struct Schedule {
-        /// First instant.
+        /// The date or time from which the offer may be proposed.
         pub start_date: Option<Moment> => "startDate" = None,
-        /// The end. A date includes its day, and a time at second 59 its minute.
+        /// The date or time at which the offer ends. A date includes the whole day, and a time at second 59 includes
+        /// the whole minute.
         pub end_date: Option<Moment> => "endDate" = None,
-        /// Allowed weekdays, 0 = Sunday; empty = all.
+        /// The allowed weekdays, from 0 (Sunday) to 6 (Saturday). Leave it empty for every day.
         pub days_of_week: Vec<u8> => "daysOfWeek" = Vec::new(),
         /// Allowed time of day.
         pub time_window: Option<TimeWindow> => "timeWindow" = None,
@@ -133,11 +135,11 @@ record! {
 }
 
 record! {
-    /// `[start, end)` by the clock on the wall; one that wraps midnight belongs to the day it starts on.
+    /// A range of local times of day. A window that passes midnight belongs to the day on which it starts.
     pub struct TimeWindow {
-        /// First minute.
+        /// The start of the window, such as `08:00`.
         pub start: MinuteOfDay => "start",
-        /// First minute after.
+        /// The end of the window, which is not included.
         pub end: MinuteOfDay => "end",
     }
 }
@@ -145,21 +147,23 @@ record! {
 record! {
     /// A limit on how often an offer may be proposed.
     pub struct Cap {
-        /// Identity across edits; default `scope-per-countOn-placementId`.
+        /// Identifies the cap across edits. Default: `scope-per-countOn-placementId`.
         pub key: Option<String> => "key" = None,
-        /// Per profile, or over all of them.
+        /// Whether the cap counts for each customer (`profile`) or for all customers together (`global`).
         pub scope: CapScope => "scope",
-        /// At most this many.
+        /// The maximum number of counted events in the period.
         pub limit: u64 => "limit",
-        /// Per what stretch of time.
+        /// The period that the limit applies to: `lifetime`, `day`, `week`, `month` or `{"hours": n}`.
         pub per: CapPer => "per" = CapPer::Lifetime,
-        /// Calendar periods or a moving window; default calendar for day, week, month, rolling for hours.
+        /// Whether the period follows the calendar or rolls. Default: `calendar` for days, weeks and months, `rolling`
+        /// for hours.
         pub window: Option<CapWindow> => "window" = None,
         /// The event that the cap counts.
         pub count_on: CountOn => "countOn" = CountOn::Impression,
-        /// Only propositions in this placement.
+        /// Limits the cap to propositions in this placement.
         pub placement_id: Option<Ref> => "placementId" = None,
-        /// Reserve at the decision (`strict`), or count outcomes only (`soft`). Default by `countOn`.
+        /// `strict` reserves a unit at the decision. `soft` counts only reported outcomes. Default: `strict` for
+        /// decisions and impressions, otherwise `soft`.
         pub enforcement: Option<Enforcement> => "enforcement" = None,
         /// Seconds for which a proposition reserves its unit, 1–86,400.
         pub reservation_seconds: Option<u32> => "reservationSeconds" = None,
@@ -175,9 +179,9 @@ choice! {
     pub enum Pacing {
         /// First come, first served.
         Asap => "asap",
-        /// To the customers with whom they score highest.
+        /// Gives the units to the customers for whom the offer scores highest.
         Value => "value",
-        /// Evenly over the offer's open hours, and within that by score.
+        /// Spreads the units evenly over the offer's scheduled hours, and within each by score.
         Even => "even",
     }
 }
@@ -185,9 +189,9 @@ choice! {
 choice! {
     /// The profiles whose propositions a cap counts.
     pub enum CapScope {
-        /// Each profile's own.
+        /// Counts for each profile separately.
         Profile => "profile",
-        /// All profiles' together.
+        /// Counts for all profiles together.
         Global => "global",
     }
 }
@@ -195,9 +199,9 @@ choice! {
 choice! {
     /// The way a cap's time window moves.
     pub enum CapWindow {
-        /// With every instant.
+        /// The window always ends at the current time.
         Rolling => "rolling",
-        /// At the tenant's midnights, week starts, month starts.
+        /// The window restarts at the beginning of each calendar day, week or month.
         Calendar => "calendar",
     }
 }
@@ -207,15 +211,15 @@ choice! {
     pub enum Enforcement {
         /// Never exceeded: units are reserved at the decision.
         Strict => "strict",
-        /// Counted after the fact.
+        /// Counts reported outcomes only, so the limit can be exceeded.
         Soft => "soft",
     }
 }
 
-/// The stretch of time of a cap: a word, or `{"hours": n}`.
+/// The period of a cap or metric: a word, or `{"hours": n}`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum CapPer {
-    /// For ever.
+    /// All time.
     Lifetime,
     /// A day.
     Day,
@@ -280,7 +284,7 @@ pub enum CountOn {
 }
 
 impl CountOn {
-    /// The word on the wire.
+    /// Returns the word used in JSON.
     pub fn as_str(&self) -> &str {
         match self {
             CountOn::Decision => "decision",
@@ -289,7 +293,7 @@ impl CountOn {
         }
     }
 
-    /// The enforcement that holds unless one is given: outcomes that may never come are not reserved for.
+    /// Returns the default enforcement. Caps on outcomes are soft, because the outcome may never come.
     pub fn default_enforcement(&self) -> Enforcement {
         match self {
             CountOn::Decision | CountOn::Impression => Enforcement::Strict,
@@ -317,7 +321,7 @@ impl Field for CountOn {
 }
 
 record! {
-    /// `{perCustomer: {daily, weekly, monthly}}`.
+    /// A shorthand for an offer's daily, weekly and monthly caps per customer.
     pub struct FrequencyCaps {
         /// Limits for each profile.
         pub per_customer: PerCustomer => "perCustomer" = PerCustomer::default(),
@@ -327,11 +331,11 @@ record! {
 record! {
     /// Calendar limits on impressions of this offer for one profile.
     pub struct PerCustomer {
-        /// A day.
+        /// The maximum number of impressions per calendar day.
         pub daily: Option<u64> => "daily" = None,
-        /// A week.
+        /// The maximum number of impressions per calendar week.
         pub weekly: Option<u64> => "weekly" = None,
-        /// A month.
+        /// The maximum number of impressions per calendar month.
         pub monthly: Option<u64> => "monthly" = None,
     }
 }
@@ -339,14 +343,14 @@ record! {
 record! {
     /// Overrides of the tenant's fatigue settings.
     pub struct FatigueOverride {
-        /// Hours in which an exposure's weight halves, > 0.
+        /// The number of hours in which the fatigue from an impression halves. More than 0.
         pub half_life_hours: Option<f64> => "halfLifeHours" = None,
-        /// Weight of fatigue in the score, ≥ 0; 0 turns it off.
+        /// How strongly fatigue lowers the score. 0 turns fatigue off.
         pub strength: Option<f64> => "strength" = None,
     }
 }
 
-/// Reads `{}`: every member at its default.
+/// Implements `Default` for records by reading `{}`, which gives every member its default.
 macro_rules! default_is_empty {
     ($($ty:ty),+ $(,)?) => {$(
         impl Default for $ty {
@@ -359,7 +363,7 @@ macro_rules! default_is_empty {
 }
 default_is_empty!(Eligibility, Budget, Schedule, FrequencyCaps, PerCustomer, FatigueOverride);
 
-/// Money as authored: a number with at most six decimals, kept as micro-units; 0 or more.
+/// A non-negative amount of money with at most six decimals, stored in millionths.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub struct Money(pub Micros);
 

@@ -1,22 +1,22 @@
-//! Placements: slots of a channel, and what content fits.
+//! Placements: the positions on a channel where offers appear.
 
 use crate::fields::record::record;
 use crate::model::{Ref, Status};
 
 record! {
-    /// A slot of a channel.
+    /// A position on a channel where offers appear, such as a home page banner.
     pub struct Placement {
         /// Display name.
         pub name: String => "name",
-        /// Free text.
+        /// Notes for your team. Decisions do not use them.
         pub description: String => "description" = String::new(),
         /// A placement that is not active stays empty.
         pub status: Status => "status" = Status::Active,
-        /// The key that requests use; default: slug of the name; unique in its channel.
+        /// The key by which requests refer to the placement, unique in its channel. Default: derived from the name.
         pub key: Option<String> => "key" = None,
-        /// The channel it belongs to.
+        /// The channel that the placement belongs to.
         pub channel_id: Ref => "channelId",
-        /// Content types that fit; empty = any.
+        /// The content types that creatives for this placement may have. Leave it empty to allow any.
         pub content_types: Vec<String> => "contentTypes" = Vec::new(),
     }
 }

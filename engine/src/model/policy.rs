@@ -1,4 +1,4 @@
-//! Contact policies: has this profile been contacted too much?
+//! Contact policies: limits on how often and when a customer is contacted, across offers.
 
 use crate::expr::operator::Operator;
 use crate::expr::{Condition, Name};
@@ -11,27 +11,30 @@ use crate::model::{Percent, Ref, Status};
 use crate::value::Value;
 
 record! {
-    /// A limit on contact. `config` holds the members its `rule_type` names; see [`PolicyConfig`].
+    /// A limit on how often or when a customer is contacted.
     pub struct ContactPolicy {
         /// Display name.
         pub name: String => "name",
-        /// Free text.
+        /// Notes for your team. Decisions do not use them.
         pub description: String => "description" = String::new(),
-        /// Only active policies bind.
+        /// Only active policies apply.
         pub status: Status => "status" = Status::Active,
-        /// The kind of scope that selects the propositions the policy applies to.
+        /// The kind of entity that the policy is limited to, such as a channel. Default: the policy applies to every
+        /// offer.
         pub scope: Option<ScopeKind> => "scope" = None,
-        /// The thing of that kind.
+        /// The entity that the policy is limited to, by id or name. Required unless the scope is `global`.
         pub scope_id: Option<Ref> => "scopeId" = None,
-        /// Several scopes, OR-ed, instead of `scope`.
+        /// Several scopes, instead of `scope`. The policy applies wherever at least one of them matches.
         pub scopes: Vec<Scope> => "scopes" = Vec::new(),
-        /// The type of limit.
+        /// The type of limit. It determines the fields of `config`.
         pub rule_type: PolicyType => "ruleType",
-        /// Its parameters.
+        /// The settings of the limit. An update changes only the settings that it sends, unless it changes the type.
         pub config: Value as PolicyConfig => "config" = Value::map::<&str>([]),
-        /// Highest first; the first that blocks is the one named.
+        /// The order in which policies are checked, from 0 to 100, highest first. Explanations name the first policy
+        /// that blocks an offer.
         pub priority: Percent => "priority" = Percent(50),
-        /// True if mandatory offers pass it by; default false for frequency_cap and cross_channel_cap, else true.
+        /// Lets mandatory offers ignore this policy. Default: false for `frequency_cap` and `cross_channel_cap`,
+        /// otherwise true.
         pub bypassable: Option<bool> => "bypassable" = None,
     }
 }
@@ -70,39 +73,41 @@ tagged! {
 }
 
 record! {
-    /// At most so many impressions; what is counted follows the scope.
+    /// The settings of a `frequency_cap` policy. Set at least one limit.
     pub struct FrequencyCap {
-        /// A day.
+        /// The maximum number of impressions per customer in a day, up to 1,000.
         pub max_per_day: Option<u64> => "maxPerDay" = None,
-        /// A week.
+        /// The maximum number of impressions per customer in a week, up to 1,000.
         pub max_per_week: Option<u64> => "maxPerWeek" = None,
-        /// A month.
+        /// The maximum number of impressions per customer in a month, up to 1,000.
         pub max_per_month: Option<u64> => "maxPerMonth" = None,
-        /// Ever.
+        /// The maximum number of impressions per customer over all time, up to 1,000.
         pub max_total: Option<u64> => "maxTotal" = None,
-        /// Calendar (default), or rolling 24 h, 7 d, 30 d.
+        /// `calendar` counts by calendar day, week and month. `rolling` counts the last 24 hours, 7 days and 30 days.
         pub window: CapWindow => "window" = CapWindow::Calendar,
-        /// Count after the fact (default), or reserve like a cap.
+        /// `soft` counts only confirmed impressions, so simultaneous requests can exceed the limit. `strict` also
+        /// counts offers that were proposed and are still reserved.
         pub enforcement: Enforcement => "enforcement" = Enforcement::Soft,
     }
 }
 
 record! {
-    /// No impression within so many hours of the last.
+    /// The settings of a `cooldown` policy.
     pub struct Cooldown {
-        /// Hours, > 0.
+        /// The number of hours to wait after an impression. More than 0, and at most 8,760.
         pub cooldown_hours: f64 => "cooldownHours",
-        /// Count after the fact (default), or reserve like a cap.
+        /// `soft` counts only confirmed impressions, so simultaneous requests can exceed the limit. `strict` also
+        /// counts offers that were proposed and are still reserved.
         pub enforcement: Enforcement => "enforcement" = Enforcement::Soft,
     }
 }
 
 record! {
-    /// Blocks offers whose budget is used up.
+    /// The settings of a `budget_exhausted` policy. Turn on at least one check.
     pub struct BudgetExhausted {
-        /// Look at lifetime impressions.
+        /// Checks the offer's lifetime limit on impressions.
         pub check_impressions: bool => "checkImpressions" = true,
-        /// Look at the daily money.
+        /// Checks the offer's daily budget.
         pub check_daily_budget: bool => "checkDailyBudget" = true,
     }
 }
@@ -110,9 +115,9 @@ record! {
 choice! {
     /// The offers that an outcome-based policy suppresses after the outcome.
     pub enum OutcomeAction {
-        /// The offer that had it.
+        /// The offer that had the outcome.
         SuppressOffer => "suppress_offer",
-        /// Its category.
+        /// All offers in the category of the offer that had the outcome.
         SuppressCategory => "suppress_category",
         /// Everything in the policy's scope.
         SuppressAll => "suppress_all",
@@ -120,61 +125,63 @@ choice! {
 }
 
 record! {
-    /// Blocks after certain outcomes.
+    /// The settings of an `outcome_based` policy.
     pub struct OutcomeBased {
-        /// Outcome keys.
+        /// The keys of the outcomes that trigger the block, such as `complaint`. `impression` is not allowed.
         pub outcomes: Vec<String> => "outcomes",
-        /// Days back, > 0.
+        /// The number of days that the block lasts after the outcome. More than 0, and at most 365.
         pub lookback_days: f64 => "lookbackDays",
-        /// Selects the offers that are blocked.
+        /// What to block: the offer that had the outcome, its whole category, or every offer in the policy's scope.
         pub action: OutcomeAction => "action" = OutcomeAction::SuppressOffer,
     }
 }
 
 record! {
-    /// Blocks profiles in any of these segments.
+    /// The settings of a `segment_exclusion` policy.
     pub struct SegmentExclusion {
-        /// Any of them.
+        /// The segments to exclude. A customer in any one of them is blocked.
         pub exclude_segments: Vec<String> => "excludeSegments",
     }
 }
 
 record! {
-    /// Contact allowed only then; outside it blocks. Local time, wraps midnight like an offer's schedule.
+    /// The settings of a `time_window` policy, in local time. A window that passes midnight belongs to the day on which
+    /// it starts.
     pub struct ContactWindow {
-        /// Weekdays, 0 = Sunday; empty = all.
+        /// The weekdays on which contact is allowed, from 0 (Sunday) to 6 (Saturday). Leave it empty for every day.
         pub allowed_days: Vec<u8> => "allowedDays" = Vec::new(),
-        /// First minute.
+        /// The time of day from which contact is allowed, such as `08:00`. Required with `end`.
         pub start: Option<MinuteOfDay> => "start" = None,
-        /// First minute after.
+        /// The time of day from which contact is blocked again, such as `21:00`. Required with `start`.
         pub end: Option<MinuteOfDay> => "end" = None,
     }
 }
 
 record! {
-    /// Allows only one of these offers to be shown within the lookback period.
+    /// The settings of a `mutual_exclusion` policy.
     pub struct MutualExclusion {
-        /// The set.
+        /// The offers that exclude each other, by id or name. List at least two.
         pub offer_ids: Vec<Ref> => "offerIds",
-        /// Days back, > 0.
+        /// The number of days that an impression of one offer blocks the others. More than 0, and at most 365.
         pub lookback_days: f64 => "lookbackDays",
     }
 }
 
 record! {
-    /// Each candidate's own impressions over all channels.
+    /// The settings of a `cross_channel_cap` policy.
     pub struct CrossChannelCap {
-        /// At most.
+        /// The maximum number of times that a customer sees each offer in the period, up to 1,000.
         pub max_total: u64 => "maxTotal",
-        /// In so many rolling days, > 0.
+        /// The length of the rolling period in days. More than 0, and at most 365.
         pub period_days: f64 => "periodDays",
-        /// Count after the fact (default), or reserve like a cap.
+        /// `soft` counts only confirmed impressions, so simultaneous requests can exceed the limit. `strict` also
+        /// counts offers that were proposed and are still reserved.
         pub enforcement: Enforcement => "enforcement" = Enforcement::Soft,
     }
 }
 
 choice! {
-    /// Stretch of time of a total.
+    /// The period in which a `customer_total_cap` policy counts impressions.
     pub enum TotalPeriod {
         /// A day.
         Daily => "daily",
@@ -182,69 +189,71 @@ choice! {
         Weekly => "weekly",
         /// A month.
         Monthly => "monthly",
-        /// Ever.
+        /// All time.
         Alltime => "alltime",
     }
 }
 
 record! {
-    /// All impressions of the profile.
+    /// The settings of a `customer_total_cap` policy.
     pub struct CustomerTotalCap {
-        /// At most.
+        /// The maximum number of impressions per customer in the period, up to 1,000.
         pub max_total: u64 => "maxTotal",
-        /// In this stretch.
+        /// The period that the limit applies to: a day, a week, a month or all time.
         pub period_type: TotalPeriod => "periodType",
-        /// Calendar (default), or rolling 24 h, 7 d, 30 d.
+        /// `calendar` counts by calendar day, week and month. `rolling` counts the last 24 hours, 7 days and 30 days.
         pub window: CapWindow => "window" = CapWindow::Calendar,
-        /// Count after the fact (default), or reserve like a cap.
+        /// `soft` counts only confirmed impressions, so simultaneous requests can exceed the limit. `strict` also
+        /// counts offers that were proposed and are still reserved.
         pub enforcement: Enforcement => "enforcement" = Enforcement::Soft,
     }
 }
 
 record! {
-    /// No parameters.
+    /// The settings of an `allow_override` policy.
     pub struct AllowOverride {
-        /// Segments the profile must all have for the override to match; empty = always.
+        /// The override applies only to customers in all of these segments. Leave it empty for every customer.
         pub required_segments: Vec<String> => "requiredSegments" = Vec::new(),
     }
 }
 
 record! {
-    /// After an offer of the same category was shown, so many days nothing else of it.
+    /// The settings of a `category_suppression` policy.
     pub struct CategorySuppression {
-        /// Days back, > 0.
+        /// The number of days that an impression blocks the category's other offers. More than 0, and at most 365.
         pub lookback_days: f64 => "lookbackDays",
     }
 }
 
 record! {
-    /// Blocks while the condition holds.
+    /// The settings of a `metric_condition` policy.
     pub struct PolicyMetric {
-        /// Name of a behavioral metric.
+        /// The name of the behavioral metric to test.
         pub metric: String => "metric",
-        /// The group to read, if the metric is grouped by a property.
+        /// If the metric is grouped by an event property, the property value whose group is tested.
         pub group: Option<String> => "group" = None,
-        /// The comparison operator.
+        /// How to compare the metric with the value. Offers are blocked while the comparison is true.
         pub operator: Operator => "operator",
-        /// With what.
+        /// The value to compare with. Operators such as `in` and `between` take a list. Omit it for `exists` and
+        /// `not_exists`.
         pub value: Value => "value" = Value::Null,
     }
 }
 
 impl PolicyMetric {
-    /// Returns the name that is read, and the condition on it.
+    /// Returns the name of the value to test, and the condition that tests it.
     pub fn condition(&self) -> (Name, Condition) {
         (Name::of_metric(&self.metric, self.group.as_deref()), Condition::new(self.operator, &self.value))
     }
 }
 
 impl ContactPolicy {
-    /// The scopes that apply: `scopes` if given, else the single one (default global).
+    /// Returns the policy's scopes: `scopes` if given, otherwise the single `scope`, which defaults to global.
     pub fn all_scopes(&self) -> Vec<Scope> {
         single_or_several(self.scope, self.scope_id.as_ref(), &self.scopes)
     }
 
-    /// Returns true if mandatory offers pass this policy by.
+    /// Returns true if mandatory offers ignore this policy.
     pub fn is_bypassable(&self) -> bool {
         self.bypassable.unwrap_or(!matches!(self.rule_type, PolicyType::FrequencyCap | PolicyType::CrossChannelCap))
     }

@@ -1,13 +1,14 @@
-//! Values that a flow puts beside each proposition (`set_properties`).
+//! The `set_properties` node, which adds computed values to each proposition.
 
 use std::collections::BTreeMap;
 
 use crate::fields::record::record;
 
 record! {
-    /// Evaluated for each returned offer.
+    /// The settings of a `set_properties` node.
     pub struct SetProperties {
-        /// Expressions over offer, customer and request, by the name their value is answered under.
+        /// The properties to add to each returned offer. Each name maps to an expression over the offer, the customer
+        /// and the request.
         pub set: BTreeMap<String, String> => "set",
     }
 }

@@ -1,5 +1,5 @@
-//! The remainder of a body after its unreadable parts are removed. The remainder can still be validated, so one bad member or list item does not hide
-//! other faults.
+//! The remainder of a body after its unreadable parts are removed. The remainder can still be validated, so one bad
+//! member or list item does not hide other faults.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,15 +12,15 @@ use crate::value::{Members, Value};
 #[derive(Debug)]
 pub struct Rest {
     members: Members,
-    /// Members about which nothing more is to be said.
+    /// Members whose further faults are not reported.
     suspect: BTreeSet<String>,
-    /// Lists that lost items, with the places that the others had.
+    /// For each list that lost items, the original indexes of the remaining items.
     kept: BTreeMap<String, Vec<usize>>,
 }
 
 impl Rest {
-    /// Takes out of `members` where `faults` lie: an item where it lies in one of a list, else the whole member. The items of
-    /// a list that `is_whole` go together: they mean nothing without each other. O(members + faults).
+    /// Removes the parts of `members` that have `faults`: a single list item if possible, otherwise the whole member. A
+    /// list for which `is_whole` is true is always removed whole. O(members + faults).
     pub fn of(members: &Members, faults: &[Fault], is_whole: impl Fn(&str) -> bool) -> Rest {
         let mut rest = Rest { members: members.clone(), suspect: BTreeSet::new(), kept: BTreeMap::new() };
         let mut bad_items: BTreeMap<&str, BTreeSet<usize>> = BTreeMap::new();
@@ -52,7 +52,7 @@ impl Rest {
         self.suspect.insert(member.to_owned());
     }
 
-    /// Returns true if a member was taken out.
+    /// Returns true if `member` was removed or marked as suspect.
     pub fn lacks(&self, member: &str) -> bool {
         self.suspect.contains(member)
     }
@@ -62,7 +62,7 @@ impl Rest {
         self.suspect.insert(member.to_owned());
     }
 
-    /// The rest as a body, with members of `stand_in` in place of those that are missing.
+    /// Reads the remainder as a `T`, taking missing members from `stand_in`.
     pub fn read<T: Field>(&self, stand_in: &Members) -> Option<T> {
         let mut members = self.members.clone();
         for (name, value) in stand_in {
@@ -71,7 +71,8 @@ impl Rest {
         T::read(&Value::Map(Arc::new(members)), &mut Faults::new())
     }
 
-    /// Maps faults found in the remainder to their places in the whole body. Drops faults that may be mere consequences of the removed parts.
+    /// Maps faults found in the remainder to their pointers in the whole body. Drops faults that may be mere
+    /// consequences of the removed parts.
     pub fn relevant(&self, found: Vec<Fault>) -> impl Iterator<Item = Fault> {
         found.into_iter().filter_map(|fault| {
             let (member, index) = place_of(&fault);
@@ -86,7 +87,7 @@ impl Rest {
     }
 }
 
-/// The top-level member that a fault lies in, and the item if that is a list.
+/// Returns the top-level member that a fault points into, and the item's index if that member is a list.
 fn place_of(fault: &Fault) -> (&str, Option<usize>) {
     let mut steps = fault.pointer.split('/').skip(1);
     (steps.next().unwrap_or(""), steps.next().and_then(|step| step.parse().ok()))

@@ -1,4 +1,4 @@
-//! Qualification rules: may this profile get this offer?
+//! Qualification rules: the tests that decide whether a customer may get an offer.
 
 use crate::expr::operator::{OnMissing, Operator};
 use crate::expr::{Condition, Name, Namespace};
@@ -8,38 +8,40 @@ use crate::model::{Ref, Status};
 use crate::value::Value;
 
 record! {
-    /// A rule over profile, request and offer. `config` holds the members its `rule_type` names; the catalog reads it
-    /// with [`RuleConfig::read`] and stores it canonical.
+    /// A test of the customer, the request or the offer that removes offers or changes their scores.
     pub struct QualificationRule {
         /// Display name.
         pub name: String => "name",
-        /// Free text.
+        /// Notes for your team. Decisions do not use them.
         pub description: String => "description" = String::new(),
-        /// Only active rules bind.
+        /// Only active rules apply.
         pub status: Status => "status" = Status::Active,
-        /// The kind of scope that selects the offers the rule applies to.
+        /// The kind of entity that the rule is limited to, such as a category. Default: the rule applies to every
+        /// offer.
         pub scope: Option<ScopeKind> => "scope" = None,
-        /// The thing of that kind.
+        /// The entity that the rule is limited to, by id or name. Required unless the scope is `global`.
         pub scope_id: Option<Ref> => "scopeId" = None,
-        /// Several scopes, OR-ed, instead of `scope`.
+        /// Several scopes, instead of `scope`. The rule applies wherever at least one of them matches.
         pub scopes: Vec<Scope> => "scopes" = Vec::new(),
-        /// The stage, which sets the effect of a failure; the default depends on the rule type.
+        /// The effect of the rule. `eligibility` and `fit` remove an offer that fails, `match` lowers its score, and
+        /// `ranking` boosts an offer that passes. Default: `match` for propensity and recency rules, otherwise
+        /// `eligibility`.
         pub stage: Option<RuleStage> => "stage" = None,
-        /// The type of test.
+        /// The type of test. It determines the fields of `config`.
         pub rule_type: RuleType => "ruleType",
-        /// Its parameters.
+        /// The settings of the test. Responses include every default.
         pub config: Value as RuleConfig => "config",
-        /// Order in explanations, 0–100, highest first.
+        /// The rule's place in explanations, from 0 to 100. Higher priorities come first.
         pub priority: crate::model::Percent => "priority" = crate::model::Percent(50),
     }
 }
 
 record! {
-    /// One scope of a rule or policy.
+    /// One scope that a rule or policy applies to.
     pub struct Scope {
-        /// Kind of thing.
+        /// The kind of entity, such as a category or a channel.
         pub scope: ScopeKind => "scope",
-        /// The target of the scope; required unless global. A segment is given by name, everything else by reference.
+        /// The entity, by id or name. A segment is always given by name. Required unless the scope is `global`.
         pub scope_id: Option<Ref> => "scopeId" = None,
     }
 }
@@ -49,19 +51,19 @@ choice! {
     pub enum ScopeKind {
         /// Every offer.
         Global => "global",
-        /// Profiles of a segment.
+        /// The customers in one segment.
         Segment => "segment",
-        /// Requests on a channel.
+        /// The requests on one channel.
         Channel => "channel",
-        /// Offers of a category.
+        /// The offers of one category.
         Category => "category",
-        /// Offers of a sub-category.
+        /// The offers of one sub-category.
         Subcategory => "subcategory",
         /// One offer.
         Offer => "offer",
         /// One creative.
         Creative => "creative",
-        /// Propositions in a placement.
+        /// The propositions in one placement.
         Placement => "placement",
     }
 }
@@ -69,13 +71,13 @@ choice! {
 choice! {
     /// The stage of a rule, which sets the effect of a failure.
     pub enum RuleStage {
-        /// Hard: removes.
+        /// Removes an offer that fails the rule, because the customer may not get it.
         Eligibility => "eligibility",
-        /// Hard: removes.
+        /// Removes an offer that fails the rule, because it does not suit the customer.
         Fit => "fit",
-        /// Soft: multiplies the score by `config.multiplier` when it fails.
+        /// Multiplies the score by `config.multiplier` if the rule fails.
         Match => "match",
-        /// Multiplies the score by `config.boost` when it passes.
+        /// Multiplies the score by `config.boost` if the rule passes.
         Ranking => "ranking",
     }
 }
@@ -104,113 +106,117 @@ tagged! {
 }
 
 record! {
-    /// Config of `segment_required`.
+    /// The settings of a `segment_required` rule.
     pub struct SegmentRequired {
-        /// All of these.
+        /// The segments that the customer must be in. All of them are required.
         pub required_segments: Vec<String> => "requiredSegments",
-        /// Score factor of a failure at stage match, 0.1–1.
+        /// In the `match` stage, multiplies the score of an offer that fails the rule. From 0.1 to 1. Default: 0.5.
         pub multiplier: Option<f64> => "multiplier" = None,
-        /// Score factor of a pass at stage ranking, 0–10.
+        /// In the `ranking` stage, multiplies the score of an offer that passes the rule. From 0 to 10. Default: 1.
         pub boost: Option<f64> => "boost" = None,
     }
 }
 
 record! {
-    /// Config of `attribute_condition`.
+    /// The settings of an `attribute_condition` rule.
     pub struct AttributeCondition {
-        /// Name; a bare one is `customer.x`. Any attribute can be named as `customer["Postal Code"]`.
+        /// The attribute to test, such as `age` or `context.device`. A name without a prefix is a customer attribute.
+        /// Write a name with spaces as `customer["Postal Code"]`.
         pub attribute: String => "attribute",
-        /// The comparison operator.
+        /// How to compare the attribute with the value.
         pub operator: Operator => "operator",
-        /// With what; a list for in, not_in, between; absent for exists, not_exists.
+        /// The value to compare with. Operators such as `in` and `between` take a list. Omit it for `exists` and
+        /// `not_exists`.
         pub value: Value => "value" = Value::Null,
-        /// The behavior when the attribute is missing.
+        /// Whether the rule fails or passes if the attribute has no value.
         pub on_missing: OnMissing => "onMissing" = OnMissing::Fail,
-        /// Texts that differ by case alone are equal.
+        /// Compares text without regard to upper and lower case.
         pub ignore_case: bool => "ignoreCase" = false,
-        /// Score factor of a failure at stage match, 0.1–1.
+        /// In the `match` stage, multiplies the score of an offer that fails the rule. From 0.1 to 1. Default: 0.5.
         pub multiplier: Option<f64> => "multiplier" = None,
-        /// Score factor of a pass at stage ranking, 0–10.
+        /// In the `ranking` stage, multiplies the score of an offer that passes the rule. From 0 to 10. Default: 1.
         pub boost: Option<f64> => "boost" = None,
     }
 }
 
 record! {
-    /// Config of `expression`.
+    /// The settings of an `expression` rule.
     pub struct ExpressionRule {
-        /// Passes when true.
+        /// The condition that must be true, such as `customer.age >= 18`.
         pub expression: String => "expression",
-        /// Score factor of a failure at stage match, 0.1–1.
+        /// In the `match` stage, multiplies the score of an offer that fails the rule. From 0.1 to 1. Default: 0.5.
         pub multiplier: Option<f64> => "multiplier" = None,
-        /// Score factor of a pass at stage ranking, 0–10.
+        /// In the `ranking` stage, multiplies the score of an offer that passes the rule. From 0 to 10. Default: 1.
         pub boost: Option<f64> => "boost" = None,
     }
 }
 
 record! {
-    /// Config of `propensity_threshold`.
+    /// The settings of a `propensity_threshold` rule.
     pub struct PropensityThreshold {
-        /// Least P, 0–1.
+        /// The lowest propensity that passes, from 0 to 1. Propensity is the estimated chance of a positive response.
         pub min_propensity: f64 => "minPropensity",
-        /// Score factor of a failure at stage match, 0.1–1.
+        /// In the `match` stage, multiplies the score of an offer that fails the rule. From 0.1 to 1. Default: 0.5.
         pub multiplier: Option<f64> => "multiplier" = None,
-        /// Score factor of a pass at stage ranking, 0–10.
+        /// In the `ranking` stage, multiplies the score of an offer that passes the rule. From 0 to 10. Default: 1.
         pub boost: Option<f64> => "boost" = None,
     }
 }
 
 record! {
-    /// Config of `recency_check`.
+    /// The settings of a `recency_check` rule.
     pub struct RecencyCheck {
-        /// Least days since the last impression of the offer.
+        /// The number of days that must have passed since the customer last saw the offer.
         pub min_days: f64 => "minDays",
-        /// Score factor of a failure at stage match, 0.1–1.
+        /// In the `match` stage, multiplies the score of an offer that fails the rule. From 0.1 to 1. Default: 0.5.
         pub multiplier: Option<f64> => "multiplier" = None,
-        /// Score factor of a pass at stage ranking, 0–10.
+        /// In the `ranking` stage, multiplies the score of an offer that passes the rule. From 0 to 10. Default: 1.
         pub boost: Option<f64> => "boost" = None,
     }
 }
 
 record! {
-    /// Config of `metric_condition`.
+    /// The settings of a `metric_condition` rule.
     pub struct MetricCondition {
-        /// Name of a behavioral metric.
+        /// The name of the behavioral metric to test.
         pub metric: String => "metric",
-        /// The group to read, if the metric is grouped by a property.
+        /// If the metric is grouped by an event property, the property value whose group is tested.
         pub group: Option<String> => "group" = None,
-        /// The comparison operator.
+        /// How to compare the metric with the value.
         pub operator: Operator => "operator",
-        /// With what.
+        /// The value to compare with. Operators such as `in` and `between` take a list. Omit it for `exists` and
+        /// `not_exists`.
         pub value: Value => "value" = Value::Null,
-        /// Score factor of a failure at stage match, 0.1–1.
+        /// In the `match` stage, multiplies the score of an offer that fails the rule. From 0.1 to 1. Default: 0.5.
         pub multiplier: Option<f64> => "multiplier" = None,
-        /// Score factor of a pass at stage ranking, 0–10.
+        /// In the `ranking` stage, multiplies the score of an offer that passes the rule. From 0 to 10. Default: 1.
         pub boost: Option<f64> => "boost" = None,
     }
 }
 
 record! {
-    /// Config of `offer_attribute`.
+    /// The settings of an `offer_attribute` rule.
     pub struct OfferAttribute {
-        /// Built-in field of the offer, else custom field.
+        /// The offer field to test: a built-in field such as `productType`, or a custom field.
         pub field: String => "field",
-        /// The comparison operator.
+        /// How to compare the field with the value.
         pub operator: Operator => "operator",
-        /// With what.
+        /// The value to compare with. Operators such as `in` and `between` take a list. Omit it for `exists` and
+        /// `not_exists`.
         pub value: Value => "value" = Value::Null,
-        /// The behavior when the field is missing.
+        /// Whether the rule fails or passes if the offer has no value for the field.
         pub on_missing: OnMissing => "onMissing" = OnMissing::Fail,
-        /// Texts that differ by case alone are equal.
+        /// Compares text without regard to upper and lower case.
         pub ignore_case: bool => "ignoreCase" = false,
-        /// Score factor of a failure at stage match, 0.1–1.
+        /// In the `match` stage, multiplies the score of an offer that fails the rule. From 0.1 to 1. Default: 0.5.
         pub multiplier: Option<f64> => "multiplier" = None,
-        /// Score factor of a pass at stage ranking, 0–10.
+        /// In the `ranking` stage, multiplies the score of an offer that passes the rule. From 0 to 10. Default: 1.
         pub boost: Option<f64> => "boost" = None,
     }
 }
 
 impl AttributeCondition {
-    /// Returns the name that is read, and the condition on it.
+    /// Returns the name of the value to test, and the condition that tests it.
     pub fn condition(&self) -> (Name, Condition) {
         let Self { operator, on_missing, ignore_case, .. } = *self;
         let name = Name::from(self.attribute.as_str()).or_in(Namespace::Customer);
@@ -219,7 +225,7 @@ impl AttributeCondition {
 }
 
 impl OfferAttribute {
-    /// Returns the name that is read, and the condition on it.
+    /// Returns the name of the value to test, and the condition that tests it.
     pub fn condition(&self) -> (Name, Condition) {
         let Self { operator, on_missing, ignore_case, .. } = *self;
         let name = Name::from(self.field.as_str()).or_in(Namespace::Offer);
@@ -228,19 +234,19 @@ impl OfferAttribute {
 }
 
 impl MetricCondition {
-    /// Returns the name that is read, and the condition on it.
+    /// Returns the name of the value to test, and the condition that tests it.
     pub fn condition(&self) -> (Name, Condition) {
         (Name::of_metric(&self.metric, self.group.as_deref()), Condition::new(self.operator, &self.value))
     }
 }
 
 impl RuleConfig {
-    /// `config.multiplier`, by default 0.5.
+    /// Returns the score multiplier for a failed `match` rule: `config.multiplier`, or 0.5.
     pub fn multiplier(&self) -> f64 {
         self.factors().0.unwrap_or(0.5)
     }
 
-    /// `config.boost`, by default 1.
+    /// Returns the score multiplier for a passed `ranking` rule: `config.boost`, or 1.
     pub fn boost(&self) -> f64 {
         self.factors().1.unwrap_or(1.0)
     }
@@ -259,19 +265,19 @@ impl RuleConfig {
 }
 
 impl QualificationRule {
-    /// The scopes that apply: `scopes` if given, else the single one (default global).
+    /// Returns the rule's scopes: `scopes` if given, otherwise the single `scope`, which defaults to global.
     pub fn all_scopes(&self) -> Vec<Scope> {
         single_or_several(self.scope, self.scope_id.as_ref(), &self.scopes)
     }
 
-    /// The stage that applies: the one given, else the rule type's default.
+    /// Returns the rule's stage, or the default stage of its type.
     pub fn effective_stage(&self) -> RuleStage {
         let is_soft = matches!(self.rule_type, RuleType::PropensityThreshold | RuleType::RecencyCheck);
         self.stage.unwrap_or(if is_soft { RuleStage::Match } else { RuleStage::Eligibility })
     }
 }
 
-/// The scopes of a rule or policy that may name one or several.
+/// Returns `scopes`, or the single scope of a rule or policy if `scopes` is empty.
 pub fn single_or_several(scope: Option<ScopeKind>, scope_id: Option<&Ref>, scopes: &[Scope]) -> Vec<Scope> {
     if scopes.is_empty() {
         vec![Scope { scope: scope.unwrap_or(ScopeKind::Global), scope_id: scope_id.cloned() }]

@@ -1,20 +1,20 @@
-//! Schemas: the shape of rows that customers bring (entity type customer) or all nodes share (reference).
+//! Schemas: the columns of customer rows and of reference rows.
 
 use crate::fields::record::{choice, record};
 use crate::model::Status;
 
 record! {
-    /// A table's shape.
+    /// The definition of a table whose rows flows can load.
     pub struct Schema {
-        /// Unique in the tenant.
+        /// The table's name, unique in the tenant.
         pub name: String => "name",
         /// Display name.
         pub display_name: String => "displayName" = String::new(),
-        /// Free text.
+        /// Notes for your team. Decisions do not use them.
         pub description: String => "description" = String::new(),
-        /// Only active schemas are enriched from.
+        /// Flows load rows only from active schemas.
         pub status: Status => "status" = Status::Active,
-        /// Columns; exactly one is unique.
+        /// The table's columns. Exactly one must be unique.
         pub fields: Vec<SchemaField> => "fields",
         /// The kind of entity that the rows describe.
         pub entity_type: SchemaEntity => "entityType" = SchemaEntity::Customer,
@@ -22,13 +22,13 @@ record! {
 }
 
 record! {
-    /// A column.
+    /// A column of a schema.
     pub struct SchemaField {
         /// Name, unique in the schema.
         pub name: String => "name",
         /// The column's data type.
         pub data_type: DataType => "dataType",
-        /// The key of the row.
+        /// Marks the column whose value identifies a row.
         pub is_unique: bool => "isUnique" = false,
         /// True if null is allowed.
         pub is_nullable: bool => "isNullable" = true,
@@ -56,7 +56,7 @@ choice! {
         Date => "date",
         /// ISO date-time.
         Timestamp => "timestamp",
-        /// Anything.
+        /// Any JSON value.
         Json => "json",
     }
 }
@@ -66,7 +66,7 @@ choice! {
     pub enum SchemaEntity {
         /// One row per customer, in the customer's shard.
         Customer => "customer",
-        /// Rows on all nodes, ≤ 100,000.
+        /// Up to 100,000 rows that all customers share, kept on every node.
         Reference => "reference",
     }
 }

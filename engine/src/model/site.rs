@@ -7,9 +7,9 @@ use crate::model::{Ref, Status};
 record! {
     /// A website that asks for offers from its pages. Only admins write sites.
     pub struct Site {
-        /// Unique in the tenant.
+        /// Display name, unique in the tenant.
         pub name: String => "name",
-        /// Free text.
+        /// Notes for your team. Decisions do not use them.
         pub description: String => "description" = String::new(),
         /// A site that is not active answers with empty slots. It still takes outcomes and opt-outs.
         pub status: Status => "status" = Status::Active,
@@ -22,9 +22,9 @@ record! {
         /// The host names under which the site answers, such as `offers.shop.example`. Other tenants' sites do not answer there.
         /// Default: every host that no other tenant lists.
         pub hosts: Vec<String> => "hosts" = Vec::new(),
-        /// Alloy's `orgId`, such as `0123ABCD@AdobeOrg`. The names of its cookies hold it.
+        /// Alloy's `orgId`, such as `0123ABCD@AdobeOrg`. It is part of the names of alloy's cookies.
         pub org_id: Option<String> => "orgId" = None,
-        /// The origin of Kevel's impression and click addresses. Default: the one that the call went to.
+        /// The origin of Kevel's impression and click URLs. Default: the origin that the request was sent to.
         pub public_url: Option<String> => "publicUrl" = None,
         /// The activities that pages may ask for.
         pub slots: Vec<SiteSlot> => "slots" = Vec::new(),
@@ -40,28 +40,30 @@ record! {
         pub allow_active_html: bool => "allowActiveHtml" = false,
         /// Merges a visitor into the customer whose token the page shows.
         pub merge_on_sign_in: bool => "mergeOnSignIn" = false,
-        /// Crawlers, link scanners and prefetched links count nothing, and bots get no offer that has a cap.
+        /// Ignores outcomes from crawlers, link scanners and prefetched links, and gives bots no offer that has a cap.
         pub filter_bots: bool => "filterBots" = true,
         /// A call with `Sec-GPC: 1` gets the fallback offers, reads no profile and stores nothing but a choice about consent.
         pub honor_gpc: bool => "honorGpc" = false,
         /// Alloy: the id in IAB Europe's vendor list that a TC string must allow. Default: the site is the publisher's own.
         pub tcf_vendor_id: Option<u32> => "tcfVendorId" = None,
-        /// Raise it to end all customer tokens that were issued so far. It never goes down.
+        /// Raise this number to revoke all customer tokens issued so far. It cannot be lowered.
         pub token_version: u32 => "tokenVersion" = 0,
         /// The weight of anonymous callers' evidence for learning, past evidence included: 0 to 1, in steps of 0.01. With 0, experiments leave them out too.
         pub evidence_weight: f64 => "evidenceWeight" = 1.0,
-        /// Anonymous visitors from one address that are evidence, a day on each node. Further ones get offers as usual. 0 is no limit.
+        /// The number of anonymous visitors per IP address, day and node whose outcomes count for learning. Further
+        /// visitors get offers as usual. 0 is no limit.
         pub evidence_visitors_per_address: u32 => "evidenceVisitorsPerAddress" = 1,
         /// Days on which the evidence of this site's anonymous callers does not count. Remove a range to count it again.
         pub dropped_evidence: Vec<DayRange> => "droppedEvidence" = Vec::new(),
-        /// Calls a second on each node; further ones get the fallback offers. 0 is no limit.
+        /// The maximum number of calls per second on each node. Further calls get the fallback offers. 0 is no limit.
         pub calls_per_second: u32 => "callsPerSecond" = 2_000,
-        /// The same from one address.
+        /// The maximum number of calls per second from one IP address on each node. 0 is no limit.
         pub calls_per_second_per_address: u32 => "callsPerSecondPerAddress" = 50,
         /// The percentage of each global cap that one address, or one customer with a token, may take through each node.
         /// It is at least 5 units. 100 is no limit.
         pub cap_percent_per_address: f64 => "capPercentPerAddress" = 10.0,
-        /// The same for all anonymous callers of this site together.
+        /// The percentage of each global cap that all anonymous callers of this site together may take through each
+        /// node. 100 is no limit.
         pub cap_percent_anonymous: f64 => "capPercentAnonymous" = 100.0,
     }
 }
@@ -81,9 +83,10 @@ choice! {
 record! {
     /// An activity, and the names and numbers by which pages ask for it.
     pub struct SiteSlot {
-        /// The activity.
+        /// The activity that fills the slot.
         pub activity_id: Ref => "activityId",
-        /// The page's name for it: a scope, a surface, or Adobe's id of the activity. Default: the activity's key.
+        /// The name by which pages ask for the slot: a scope, a surface, or Adobe's id of the activity. Default: the
+        /// activity's key.
         pub scope: Option<String> => "scope" = None,
         /// Alloy: the CSS selector of the element that alloy fills when a page is viewed.
         pub selector: Option<String> => "selector" = None,
@@ -97,11 +100,11 @@ record! {
 }
 
 record! {
-    /// One of Kevel's event ids.
+    /// The mapping of one of Kevel's event ids to an outcome.
     pub struct SiteEvent {
         /// The number in a placement's `eventIds`.
         pub id: u32 => "id",
-        /// The outcome that it records.
+        /// The key of the outcome that the event records.
         pub outcome: String => "outcome",
         /// The largest value that a browser may report. With a larger or a negative one, the outcome counts without a value.
         pub max_value: f64 => "maxValue" = 10_000.0,
@@ -121,7 +124,7 @@ impl Site {
     }
 }
 
-/// Returns true for labels in lower case, with dots between them.
+/// Returns true if `text` is a host name: lowercase labels separated by dots.
 pub(crate) fn is_host_name(text: &str) -> bool {
     let is_of_label = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || matches!(byte, b'-' | b'_');
     text.split('.').all(|label| !label.is_empty() && label.bytes().all(is_of_label))

@@ -16,7 +16,7 @@ const QUOTING: char = '\u{2}';
 const PASSIVE_ELEMENTS: &str = "a abbr address article aside audio b bdi bdo big blockquote br button caption center cite code col colgroup \
     dd del details div dl dt em figcaption figure font footer h1 h2 h3 h4 h5 h6 header hr i img ins kbd li main mark nav ol p picture pre q s \
     section small source span strike strong sub summary sup table tbody td tfoot th thead time tr track u ul video wbr";
-/// Attributes that cannot either, besides `aria-*` and `data-*`.
+/// Attributes that cannot run code, submit data or change the page. `aria-*` and `data-*` are checked separately.
 const PASSIVE_ATTRIBUTES: &str = "align alt autoplay bgcolor border cellpadding cellspacing class color colspan controls datetime decoding dir \
     download face fetchpriority height hidden href hreflang id kind label lang loading loop media muted open playsinline poster preload \
     referrerpolicy rel role rowspan scope size sizes span src srclang srcset start style tabindex target title type valign width";

@@ -1,4 +1,5 @@
-//! Templates: content in which `{{expression}}` stands for a value, and `{{expression|text}}` shows `text` where that is blank.
+//! Templates: content with placeholders. `{{expression}}` inserts a value, and `{{expression|text}}` inserts `text` if
+//! the value is blank.
 
 use std::collections::BTreeSet;
 
@@ -8,9 +9,9 @@ use crate::value::Value;
 /// A part of a template.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Piece<'a> {
-    /// As it is.
+    /// Literal text.
     Text(&'a str),
-    /// A value.
+    /// A placeholder for a value.
     Slot {
         /// The expression, often just a name.
         name: &'a str,
@@ -19,10 +20,10 @@ pub enum Piece<'a> {
     },
 }
 
-/// The parts of a text.
+/// Splits a template into literal text and placeholders.
 ///
 /// # Errors
-/// Braces that are not closed, or hold no name.
+/// A placeholder is not closed, or is empty.
 pub fn pieces(text: &str) -> Result<Vec<Piece<'_>>, String> {
     let (mut pieces, mut rest) = (Vec::new(), text);
     while let Some((before, after)) = rest.split_once("{{") {
@@ -84,16 +85,16 @@ fn is_blank(text: &str) -> bool {
 /// The escaping applied to values inserted into content, so that they remain data there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Escape {
-    /// As they are.
+    /// Inserts values unchanged.
     None,
-    /// As text in HTML and XML, also in attributes.
+    /// Escapes values for HTML and XML, including attributes.
     Html,
-    /// As part of a JSON string.
+    /// Escapes values for use inside a JSON string.
     Json,
 }
 
 impl Escape {
-    /// That of a content type.
+    /// Returns the escaping that a content type needs.
     pub fn of(content_type: &str) -> Self {
         let content_type = content_type.to_ascii_lowercase();
         if content_type.contains("html") || content_type.contains("xml") {
@@ -128,8 +129,8 @@ impl Escape {
     }
 }
 
-/// Content with every text in it filled: values as `concat` writes them, escaped; fallbacks as they are written. A text that is no
-/// template stays as it is. O(content + values).
+/// Returns the content with all placeholders filled in. Values are formatted as by `concat` and escaped; fallbacks are
+/// inserted as written. A text that is not a valid template stays unchanged. O(content + values).
 pub fn fill(content: &Value, escape: Escape, value: &dyn Fn(&str) -> Value) -> Value {
     // The texts inside an object or list are escaped when the answer is written as JSON.
     let escape = if escape == Escape::Json && content.as_text().is_none() { Escape::None } else { escape };

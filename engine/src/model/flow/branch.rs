@@ -1,22 +1,22 @@
-//! Nodes that stand for others: conditionals and calls of flows.
+//! Nodes that run other nodes: conditionals and calls of flows.
 
 use crate::fields::record::record;
 use crate::model::flow::{FlowConfig, FlowNode, Node};
 
 record! {
-    /// Some nodes or others, by a condition on customer and request.
+    /// The settings of a `conditional` node.
     pub struct Conditional {
-        /// The first whose condition is true is taken.
+        /// The branches, in order. Only the first branch whose condition is true runs.
         pub branches: Vec<Branch> => "branches",
-        /// Taken if none is.
+        /// The nodes that run if no branch's condition is true.
         pub otherwise: Vec<FlowNode> => "else" = Vec::new(),
     }
 }
 
 record! {
-    /// Nodes that act under a condition.
+    /// A condition, and the nodes that run if it is true.
     pub struct Branch {
-        /// An expression that reads no offer.
+        /// The condition: an expression over the customer and the request. It cannot read the offer.
         pub when: String => "when",
         /// The nodes that run when the branch is taken.
         pub nodes: Vec<FlowNode> => "nodes",
@@ -24,22 +24,22 @@ record! {
 }
 
 record! {
-    /// The nodes of another flow.
+    /// The settings of a `call_flow` node.
     pub struct CallFlow {
-        /// Key of the flow to call.
+        /// The key of the flow whose nodes run at this point.
         pub flow_key: String => "flowKey",
     }
 }
 
 impl Conditional {
-    /// The nodes of choice `number`: a branch, or after them all what is taken otherwise.
+    /// Returns the nodes of branch `number`, or the `else` nodes if `number` is past the last branch.
     pub fn nodes_of(&self, number: usize) -> &[FlowNode] {
         self.branches.get(number).map_or(&self.otherwise, |branch| &branch.nodes)
     }
 }
 
 impl FlowConfig {
-    /// All nodes in the order they are written, those of branches after their conditional.
+    /// Returns all nodes in the order written. The nodes of branches follow their conditional.
     pub fn all_nodes(&self) -> Vec<&FlowNode> {
         let mut found = Vec::new();
         let mut open: Vec<&FlowNode> = self.nodes.iter().rev().collect();
@@ -54,12 +54,12 @@ impl FlowConfig {
         found
     }
 
-    /// The place of the node with this id among all nodes.
+    /// Returns the index of the node `id` in [`Self::all_nodes`], or `u16::MAX` if there is no such node.
     pub fn place_of(&self, id: &str) -> u16 {
         self.all_nodes().iter().zip(0..).find(|(node, _)| node.id == id).map_or(u16::MAX, |(_, place)| place)
     }
 
-    /// The keys of the flows that it calls.
+    /// Returns the keys of the flows that this flow calls directly.
     pub fn calls(&self) -> std::collections::BTreeSet<&str> {
         let called = self.all_nodes().into_iter().filter_map(|node| {
             let Node::CallFlow(call) = &node.node else { return None };

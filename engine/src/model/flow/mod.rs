@@ -23,17 +23,18 @@ use crate::model::{Ref, Status};
 use crate::value::Value;
 
 record! {
-    /// A flow: a draft, and the versions published from it.
+    /// A decision flow: the pipeline that selects, scores and ranks offers. It has a draft and published versions.
     pub struct DecisionFlow {
-        /// The key that requests use; unique in the tenant.
+        /// The unique key by which requests refer to the flow.
         pub key: String => "key",
         /// Display name.
         pub name: String => "name",
-        /// Free text.
+        /// Notes for your team. Decisions do not use them.
         pub description: String => "description" = String::new(),
-        /// Publishing makes it active.
+        /// The status of the flow. Publishing makes the flow active.
         pub status: Status => "status" = Status::Draft,
-        /// The draft that the next publish releases. Its structure is checked at publish; on write, only its JSON shape is checked.
+        /// The draft that the next publish releases. Any object can be saved. To be published, it must be a valid
+        /// `FlowConfig`.
         pub draft_config: Value as FlowConfig => "draftConfig" = Value::Null,
     }
 }
@@ -41,24 +42,24 @@ record! {
 /// A published, immutable version of a flow.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct FlowVersion {
-    /// Counts publishes from 1.
+    /// The version number. The first published version is 1.
     pub number: u32,
     /// Time of publication.
     pub published_at: crate::time::Timestamp,
     /// The published configuration.
     pub config: FlowConfig,
-    /// The draft it came from, as written, with ids for names.
+    /// The draft that was published, as written except that names are replaced by ids.
     pub source: Value,
 }
 
 record! {
-    /// The shape of `draftConfig`, format 2.
+    /// The configuration of a decision flow, as written in `draftConfig`.
     pub struct FlowConfig {
-        /// Format; 2.
+        /// The version of the configuration format. It must be 2.
         pub version: u32 => "version",
         /// Settings of the flow as a whole.
         pub flow_config: FlowSettings => "flowConfig" = FlowSettings::default(),
-        /// The pipeline, by phase and position.
+        /// The steps of the flow. They run in order of phase, then position.
         pub nodes: Vec<FlowNode> => "nodes",
     }
 }
@@ -74,23 +75,24 @@ record! {
     /// Settings of a flow as a whole.
     #[derive(Default)]
     pub struct FlowSettings {
-        /// Holdout.
+        /// An experiment that measures the flow's effect against a holdout group.
         pub experiment: Option<Experiment> => "experiment" = None,
     }
 }
 
 record! {
-    /// Withholds offers from a stable share of customers.
+    /// An experiment that holds out a fixed share of customers as a control group.
     pub struct Experiment {
-        /// Off: everybody is treated.
+        /// Turns the experiment on. While it is off, no customer is held out.
         pub enabled: bool => "enabled" = false,
-        /// Name of the experiment; default the flow's key.
+        /// The key under which results are reported. Default: the flow's key.
         pub key: Option<String> => "key" = None,
-        /// Share held out, 0–100.
+        /// The percentage of customers who are held out, from 0 to 100.
         pub holdout_percent: f64 => "holdoutPercent" = 0.0,
-        /// The treatment of held-out customers.
+        /// What held-out customers get: no general offers (`no_offers`), or offers ranked by priority alone
+        /// (`priority_only`).
         pub control_group_action: ControlGroupAction => "controlGroupAction" = ControlGroupAction::NoOffers,
-        /// Days in which outcomes count, > 0.
+        /// The number of days in which outcomes count after an offer was first proposed or withheld.
         pub window_days: u32 => "windowDays" = 30,
     }
 }
@@ -98,27 +100,27 @@ record! {
 choice! {
     /// The treatment of held-out customers.
     pub enum ControlGroupAction {
-        /// No general offers.
+        /// Held-out customers get no general offers.
         NoOffers => "no_offers",
-        /// The same filters, ranked by priority only.
+        /// Held-out customers get the offers that pass the same filters, ranked by priority only.
         PriorityOnly => "priority_only",
     }
 }
 
-/// A node of a pipeline: `{id, type, phase, position, config}` with the config its type calls for.
+/// A step of a decision flow, with its typed config.
 #[derive(Clone, Debug, PartialEq, Encode)]
 pub struct FlowNode {
-    /// Unique in the flow.
+    /// The node's id, unique in the flow.
     pub id: String,
-    /// 1 narrow, 2 rank, 3 answer.
+    /// The phase in which the node runs: 1 narrows the candidates, 2 scores and ranks them, 3 builds the response.
     pub phase: u8,
-    /// Order in the flow.
+    /// The node's place in the order of execution.
     pub position: u32,
     /// The node's type and config.
     pub node: Node,
 }
 
-/// As if derived, but for the levels counted: nodes hold nodes, and what a peer sends must not take the whole stack.
+/// Decodes like the derived implementation, but limits the nesting so that a peer cannot overflow the stack.
 impl<Context> Decode<Context> for FlowNode {
     fn decode<D: Decoder<Context = Context>>(decoder: &mut D) -> Result<Self, DecodeError> {
         let _level = Nesting::enter()?;
@@ -192,17 +194,18 @@ impl Node {
 }
 
 record! {
-    /// The members of a node before its config is read by type.
+    /// A step of a decision flow. Its `type` determines the fields of `config`.
     pub struct RawNode {
-        /// Unique in the flow.
+        /// A name of your choice for the node, unique in the flow.
         pub id: String => "id",
-        /// Type word.
+        /// The type of node.
         pub node_type: String => "type",
-        /// 1, 2 or 3.
+        /// The phase in which the node runs: 1 narrows the candidates, 2 scores and ranks them, 3 builds the response.
+        /// Each type but `call_flow` belongs to one phase.
         pub phase: u8 => "phase",
-        /// Order in the flow.
+        /// The node's place in the order of execution. Lower positions run first.
         pub position: u32 => "position",
-        /// By type.
+        /// The settings of the node.
         pub config: Value as Node => "config" = Value::map::<&str>([]),
     }
 }
@@ -238,17 +241,18 @@ fn is_by_expression(config: &Value) -> bool {
 }
 
 record! {
-    /// Selects the candidate offers.
+    /// The settings of an `inventory` node.
     pub struct Inventory {
-        /// The way candidates are selected.
+        /// Which offers are candidates: `all` offers, those of certain categories (`category`), or a fixed list
+        /// (`manual`).
         pub scope: InventoryScope => "scope" = InventoryScope::All,
-        /// For `category`.
+        /// With the scope `category`, the categories whose offers are candidates, by id or name.
         pub category_ids: Vec<Ref> => "categoryIds" = Vec::new(),
-        /// For `category`.
+        /// With the scope `category`, the sub-categories whose offers are candidates, by id or name.
         pub sub_category_ids: Vec<Ref> => "subCategoryIds" = Vec::new(),
-        /// For `manual`.
+        /// With the scope `manual`, the candidate offers, by id or name.
         pub offer_ids: Vec<Ref> => "offerIds" = Vec::new(),
-        /// Only active ones, outside simulate.
+        /// The statuses of the candidate offers. It must be `["active"]`.
         pub include_statuses: Vec<Status> => "includeStatuses" = vec![Status::Active],
     }
 }
@@ -260,17 +264,18 @@ choice! {
         All => "all",
         /// Offers in the given categories or sub-categories.
         Category => "category",
-        /// Named ones.
+        /// The offers listed in `offerIds`.
         Manual => "manual",
     }
 }
 
 record! {
-    /// Finds the offers that have content for the request.
+    /// The settings of a `match_creatives` node.
     pub struct MatchCreatives {
-        /// Drop offers that have none.
+        /// Removes offers that have no matching creative.
         pub require_creative: bool => "requireCreative" = true,
-        /// The rule for matching placements.
+        /// Which creatives match a placement. `exact` takes only those made for it. `any` falls back to those made for
+        /// no placement. `none` takes all on the channel.
         pub placement_match_mode: PlacementMatchMode => "placementMatchMode" = PlacementMatchMode::Any,
     }
 }
@@ -278,39 +283,41 @@ record! {
 choice! {
     /// The rule for matching a creative's placement with the slot's.
     pub enum PlacementMatchMode {
-        /// The same placement.
+        /// Only creatives for the slot's placement match.
         Exact => "exact",
-        /// The same placement, else one for any placement of the channel.
+        /// Creatives for the slot's placement match. If there are none, creatives without a placement match.
         Any => "any",
-        /// Placements are not looked at.
+        /// All creatives on the channel match.
         None => "none",
     }
 }
 
 record! {
-    /// Loads rows.
+    /// The settings of an `enrich` node.
     pub struct Enrich {
-        /// From where.
+        /// The schemas to load a row from, in order.
         pub sources: Vec<EnrichSource> => "sources",
     }
 }
 
 record! {
-    /// One schema to load from.
+    /// A schema that an `enrich` node loads a row from.
     pub struct EnrichSource {
-        /// The schema.
+        /// The schema, by id or name.
         pub schema_id: Ref => "schemaId",
-        /// Its unique column (customer schemas), or the attribute whose value names the row (reference schemas).
+        /// For a customer schema, its unique column. For a reference schema, the attribute whose value identifies the
+        /// row, such as `customer.store`.
         pub lookup_key: String => "lookupKey",
-        /// Columns; empty = all.
+        /// The columns to load. Leave it empty to load all columns.
         pub fields: Vec<String> => "fields" = Vec::new(),
-        /// Namespace they appear under.
+        /// The prefix under which expressions read the columns. With `store`, the column `region` is `store.region`.
         pub prefix: String => "prefix" = "customer".to_owned(),
     }
 }
 
 impl EnrichSource {
-    /// Returns the attribute whose value identifies the row of a reference schema. A bare name is a customer attribute, as in rule conditions.
+    /// Returns the attribute whose value identifies the row of a reference schema. A name without a prefix is a
+    /// customer attribute, as in rule conditions.
     pub fn key_name(&self) -> Name {
         let name = Name::from(self.lookup_key.as_str());
         match name.namespace {
@@ -326,31 +333,31 @@ impl EnrichSource {
 }
 
 record! {
-    /// All rules (or policies), or some.
+    /// The settings of a `qualify` or `contact_policy` node.
     pub struct Selection {
-        /// Selects all, or only the listed ones.
+        /// Whether to apply `all` active rules or policies, or only the `selected` ones.
         pub mode: SelectionMode => "mode" = SelectionMode::All,
-        /// For `selected`.
+        /// With the mode `selected`, the rules or policies to apply, by id or name.
         pub ids: Vec<Ref> => "ids" = Vec::new(),
     }
 }
 
 choice! {
-    /// The rules that a node uses: all, or named ones.
+    /// The choice of rules or policies that a node applies.
     pub enum SelectionMode {
-        /// All active ones.
+        /// All active rules or policies.
         All => "all",
-        /// Only those listed in `ids`.
+        /// Only the rules or policies listed in `ids`.
         Selected => "selected",
     }
 }
 
 record! {
-    /// Best first.
+    /// The settings of a `rank` node.
     pub struct Rank {
-        /// The one method.
+        /// The ranking method. The only one is `topN`, which keeps the offers with the highest scores.
         pub method: RankMethod => "method" = RankMethod::TopN,
-        /// Maximum number of candidates kept, 1–1,000; the smaller of this and `limit` applies.
+        /// The maximum number of offers to keep, from 1 to 1,000. A smaller `limit` in the request takes precedence.
         pub max_candidates: u32 => "maxCandidates" = 50,
     }
 }
@@ -358,15 +365,15 @@ record! {
 choice! {
     /// Ranking methods.
     pub enum RankMethod {
-        /// The n best by score.
+        /// Keeps the offers with the highest scores.
         TopN => "topN",
     }
 }
 
 record! {
-    /// Allocates offers to the slots of a request.
+    /// The settings of a `group` node.
     pub struct Group {
-        /// The method that assigns offers to slots.
+        /// `greedy` gives each slot in turn the best remaining offer. `optimal` maximizes the total score of all slots.
         pub arbitration: Arbitration => "arbitration" = Arbitration::Greedy,
     }
 }
@@ -374,25 +381,25 @@ record! {
 choice! {
     /// The method that assigns offers to slots.
     pub enum Arbitration {
-        /// Slot by slot, each the best that is left.
+        /// Gives each slot in turn the best remaining offer.
         Greedy => "greedy",
-        /// So that the scores of all slots together are highest.
+        /// Maximizes the total score of all slots.
         Optimal => "optimal",
     }
 }
 
 record! {
-    /// Evaluates computed fields of returned offers.
+    /// The settings of a `compute` node.
     pub struct Compute {
-        /// The fields to evaluate; empty = all computed fields of each offer's category.
+        /// The computed fields to evaluate. Leave it empty for all computed fields of each offer's category.
         pub fields: Vec<String> => "fields" = Vec::new(),
     }
 }
 
 record! {
-    /// Shape of the answer.
+    /// The settings of a `response` node.
     pub struct Response {
-        /// The level of detail.
+        /// `standard` returns all details of each offer. `compact` returns only ids, scores and ranks.
         pub response_format: ResponseFormat => "responseFormat" = ResponseFormat::Standard,
     }
 }
@@ -400,9 +407,9 @@ record! {
 choice! {
     /// The level of detail of a response.
     pub enum ResponseFormat {
-        /// Everything.
+        /// All details of each offer.
         Standard => "standard",
-        /// Ids, scores and ranks only.
+        /// Only ids, scores and ranks.
         Compact => "compact",
     }
 }

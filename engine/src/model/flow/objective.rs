@@ -1,39 +1,39 @@
-//! Several aims of a flow weighed against each other (`optimize`).
+//! The `optimize` node, which scores offers by a weighted sum of objectives.
 
 use crate::fields::record::record;
 
 record! {
-    /// Objectives that replace the scoring method's score.
+    /// The settings of an `optimize` node.
     pub struct Optimize {
-        /// The aims.
+        /// The weight of each objective, from 0 to 1. The weights must sum to 1.
         pub objectives: Objectives => "objectives",
     }
 }
 
 record! {
-    /// Weights of aims, each of which is a number from 0 (or what the method scores) for an offer; they sum to 1.
+    /// The weights of the objectives whose weighted sum replaces an offer's score. They must sum to 1.
     pub struct Objectives {
-        /// Weight of the score from the score node's method, before match, fatigue and boost.
+        /// The weight of the `score` node's result, before match multipliers, fatigue and boosts.
         pub score: f64 => "score" = 0.0,
-        /// P.
+        /// The weight of propensity, the chance of a positive response.
         pub propensity: f64 => "propensity" = 0.0,
-        /// R.
+        /// The weight of relevance, as the `score` node defines it.
         pub relevance: f64 => "relevance" = 0.0,
-        /// I.
+        /// The weight of impact, as the `score` node defines it.
         pub impact: f64 => "impact" = 0.0,
-        /// priority/100.
+        /// The weight of the offer's priority.
         pub priority: f64 => "priority" = 0.0,
-        /// businessValue/100.
+        /// The weight of the offer's business value.
         pub business_value: f64 => "businessValue" = 0.0,
-        /// margin over the largest.
+        /// The weight of the offer's margin, relative to the largest margin among active general offers.
         pub margin: f64 => "margin" = 0.0,
-        /// revenueValue over the largest.
+        /// The weight of the offer's revenue value, relative to the largest among active general offers.
         pub revenue_value: f64 => "revenueValue" = 0.0,
     }
 }
 
 impl Objectives {
-    /// Each aim's wire name and weight, in the order they are summed.
+    /// Returns each objective's wire name and weight, in the order in which they are summed.
     pub fn weights(&self) -> [(&'static str, f64); 8] {
         let Objectives { score, propensity, relevance, impact, priority, business_value, margin, revenue_value } = self;
         [
@@ -48,7 +48,7 @@ impl Objectives {
         ]
     }
 
-    /// Returns true if an aim is a share of the largest margin or revenue value.
+    /// Returns true if an objective depends on the largest margin or revenue value among the offers.
     pub fn is_relative(&self) -> bool {
         self.margin != 0.0 || self.revenue_value != 0.0
     }

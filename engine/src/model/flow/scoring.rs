@@ -5,27 +5,30 @@ use crate::fields::record::{choice, record};
 use crate::model::Ref;
 
 record! {
-    /// Scores the candidates.
+    /// The settings of a `score` node that uses a built-in method.
     pub struct Score {
-        /// The scoring method.
+        /// `priority_weighted` scores by priority and creative weight. `propensity` scores by the chance of a positive
+        /// response. `formula` combines propensity, relevance, impact, emphasis and uplift.
         pub method: ScoreMethod => "method" = ScoreMethod::PriorityWeighted,
-        /// Model that gives P.
+        /// The key of the model that estimates the propensity, the chance of a positive response.
         pub model_key: Option<String> => "modelKey" = None,
-        /// Model that gives τ; without one everybody is alike to an offer.
+        /// The key of the model that estimates uplift. Without one, an offer has the same uplift for all customers.
         pub uplift_model_key: Option<String> => "upliftModelKey" = None,
-        /// Weights of PRIE-U, for `formula`.
+        /// With the method `formula`, the weight of each factor.
         pub formula: Option<FormulaWeights> => "formula" = None,
-        /// Signals of R; none on = R is 1.
+        /// The signals that make up an offer's relevance. Without signals, the relevance is 1.
         pub relevance: Relevance => "relevance" = Relevance { channel_match: None, freshness: None, segment_match: None, half_life_days: 7.0 },
-        /// Blend of I; none = businessValue.
+        /// The blend of business value, margin and revenue that makes up an offer's impact. Default: business value
+        /// alone.
         pub impact: Option<ImpactBlend> => "impact" = None,
-        /// Other weights for some requests or offers; first match wins.
+        /// Different scoring for certain channels, categories or product types. The first override that matches
+        /// applies.
         pub overrides: Vec<ScoreOverride> => "overrides" = Vec::new(),
     }
 }
 
 impl Score {
-    /// Keys of the models that P may come from.
+    /// Returns the keys of the propensity models that the node and its overrides use.
     pub fn model_keys(&self) -> impl Iterator<Item = &str> {
         let overriding = self.overrides.iter().map(|one| &one.model_key);
         std::iter::once(&self.model_key).chain(overriding).filter_map(|key| key.as_deref())
@@ -35,91 +38,93 @@ impl Score {
 choice! {
     /// Scoring methods.
     pub enum ScoreMethod {
-        /// priority/100 × creative weight/100.
+        /// The score is priority/100 × creative weight/100.
         PriorityWeighted => "priority_weighted",
-        /// P.
+        /// The score is the propensity.
         Propensity => "propensity",
-        /// PRIE-U.
+        /// The score is a weighted product of propensity, relevance, impact, emphasis and uplift (PRIE-U).
         Formula => "formula",
     }
 }
 
 record! {
-    /// Exponents of PRIE-U; the first four sum to 1.
+    /// The exponents of the factors in the method `formula`. All but the uplift weight must sum to 1.
     pub struct FormulaWeights {
-        /// Wp.
+        /// The weight of propensity, the chance of a positive response. From 0 to 1.
         pub propensity_weight: f64 => "propensityWeight" = 0.0,
-        /// Wr.
+        /// The weight of relevance, how well the offer suits the customer and the channel. From 0 to 1.
         pub relevance_weight: f64 => "relevanceWeight" = 0.0,
-        /// Wi.
+        /// The weight of impact, the offer's value to the business. From 0 to 1.
         pub impact_weight: f64 => "impactWeight" = 0.0,
-        /// We.
+        /// The weight of emphasis, the offer's priority. From 0 to 1.
         pub emphasis_weight: f64 => "emphasisWeight" = 0.0,
-        /// Wu, 0–2.
+        /// The weight of uplift, how much the offer changes the chance of an outcome. From 0 to 2.
         pub uplift_weight: f64 => "upliftWeight" = 0.0,
-        /// τ that counts as 1 after scaling, > 0.
+        /// The uplift that counts as 1 after scaling, such as 0.1 for ten percentage points. At most 1.
         pub uplift_scale: f64 => "upliftScale" = 0.1,
     }
 }
 
 record! {
-    /// Weights of the signals of R; absent = off.
+    /// The weights of the signals whose weighted mean is an offer's relevance. Omit a signal to turn it off.
     pub struct Relevance {
-        /// Active creative on the channel.
+        /// The weight of the offer having an active creative on the request's channel.
         pub channel_match: Option<f64> => "channelMatch" = None,
-        /// Not shown lately.
+        /// The weight of the customer not having seen the offer recently.
         pub freshness: Option<f64> => "freshness" = None,
-        /// Shared preferred segments.
+        /// The weight of the customer being in the offer's preferred segments.
         pub segment_match: Option<f64> => "segmentMatch" = None,
-        /// Days in which freshness comes back by half, > 0.
+        /// The number of days in which an offer regains half of its freshness after an impression. More than 0.
         pub half_life_days: f64 => "halfLifeDays" = 7.0,
     }
 }
 
 record! {
-    /// Weights of I's parts; they sum to 1.
+    /// The weights of the parts of an offer's impact. They must sum to 1.
     pub struct ImpactBlend {
-        /// businessValue/100.
+        /// The weight of the offer's business value.
         pub business_value: f64 => "businessValue" = 0.0,
-        /// margin over the largest.
+        /// The weight of the offer's margin, relative to the largest margin among active general offers.
         pub margin: f64 => "margin" = 0.0,
-        /// revenueValue over the largest.
+        /// The weight of the offer's revenue value, relative to the largest among active general offers.
         pub revenue_value: f64 => "revenueValue" = 0.0,
     }
 }
 
 record! {
-    /// Other weights or method where it matches: all given conditions must hold.
+    /// Different scoring for the requests and offers that meet all of the given conditions.
     pub struct ScoreOverride {
-        /// The request's channel.
+        /// Applies only to requests on this channel, by id or name.
         pub channel: Option<Ref> => "channel" = None,
-        /// The offer's category.
+        /// Applies only to offers in this category, by id or name.
         pub category: Option<Ref> => "category" = None,
-        /// The offer's productType.
+        /// Applies only to offers of this product type.
         pub product_type: Option<String> => "productType" = None,
-        /// Method; null = the node's.
+        /// The scoring method to use. Default: the node's method.
         pub method: Option<ScoreMethod> => "method" = None,
-        /// Model; null = the node's.
+        /// The key of the propensity model to use. Default: the node's model.
         pub model_key: Option<String> => "modelKey" = None,
-        /// Weights; null = the node's.
+        /// The weights to use. Default: the node's weights.
         pub formula: Option<FormulaWeights> => "formula" = None,
     }
 }
 
 record! {
-    /// A score node whose method is `expression`.
+    /// The settings of a `score` node that uses an expression.
     pub struct ExpressionScore {
-        /// The one method that this is.
+        /// The scoring method. It must be `expression`.
         pub method: ExpressionMethod => "method",
-        /// Over offer, customer and request, and P, R, I, E and tau.
+        /// The expression that gives the score, such as `P * offer.margin`. It can read the offer, the customer, the
+        /// request and the factors `P` (propensity), `R` (relevance), `I` (impact), `E` (emphasis) and `tau` (uplift).
         pub formula: String => "formula",
-        /// Model that gives P.
+        /// The key of the model that estimates the propensity, the chance of a positive response.
         pub model_key: Option<String> => "modelKey" = None,
-        /// Model that gives τ; without one everybody is alike to an offer.
+        /// The key of the model that estimates uplift. Without one, an offer has the same uplift for all customers.
         pub uplift_model_key: Option<String> => "upliftModelKey" = None,
-        /// Signals of R; none on = R is 1.
+        /// The signals that make up an offer's relevance. Without signals, the relevance is 1.
         pub relevance: Relevance => "relevance" = Relevance { channel_match: None, freshness: None, segment_match: None, half_life_days: 7.0 },
-        /// Blend of I; none = businessValue.
+        /// The blend of business value, margin and revenue that makes up an offer's impact. Default: business value
+        /// alone.
         pub impact: Option<ImpactBlend> => "impact" = None,
     }
 }
@@ -133,12 +138,12 @@ choice! {
 }
 
 impl ExpressionScore {
-    /// Returns true if the formula names P.
+    /// Returns true if the formula reads the propensity `P`.
     pub fn names_propensity(&self) -> bool {
         self.names(FACTOR_NAMES[0])
     }
 
-    /// Returns true if it names τ.
+    /// Returns true if the formula reads the uplift `tau`.
     pub fn names_uplift(&self) -> bool {
         self.names(FACTOR_NAMES[4])
     }
@@ -149,5 +154,5 @@ impl ExpressionScore {
     }
 }
 
-/// The names that stand for factors in a formula, bare, in the order P, R, I, E, τ.
+/// The names by which a formula reads propensity, relevance, impact, emphasis and uplift.
 pub const FACTOR_NAMES: [&str; 5] = ["P", "R", "I", "E", "tau"];

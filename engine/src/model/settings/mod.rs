@@ -23,15 +23,16 @@ use crate::value::Value;
 record! {
     /// A tenant's settings. A new time zone or week start applies from the next period.
     pub struct Settings {
-        /// IANA time zone.
+        /// The tenant's IANA time zone, such as `Europe/Paris`.
         pub time_zone: String => "timeZone" = "UTC".to_owned(),
-        /// The attribute that holds a customer's own IANA time zone. It moves quiet hours, profile caps and contact policies.
+        /// The attribute that holds a customer's own IANA time zone. Quiet hours, profile caps and contact policies
+        /// then use that zone.
         pub customer_time_zone_attribute: Option<String> => "customerTimeZoneAttribute" = None,
         /// Customers who are held out of every flow. Its results are those of the experiment `global-holdout`.
         pub global_holdout: Option<GlobalHoldout> => "globalHoldout" = None,
         /// First day of the week.
         pub week_start: WeekStart => "weekStart" = WeekStart::Monday,
-        /// Distinct mandatory offers per profile and day.
+        /// The maximum number of different mandatory offers per customer and day.
         pub mandatory_per_day: u32 => "mandatoryPerDay" = 5,
         /// Seconds for which a proposition reserves its units, 1–86,400.
         pub reservation_seconds: u32 => "reservationSeconds" = 900,
@@ -41,19 +42,19 @@ record! {
         pub reporting_currency: Option<Currency> => "reportingCurrency" = None,
         /// The value of one unit of each other currency in the reporting currency, such as `{"JPY": 0.0062}`.
         pub exchange_rates: BTreeMap<String, f64> => "exchangeRates" = BTreeMap::new(),
-        /// Most slots in one request, 1–100.
+        /// The maximum number of slots in one request, from 1 to 100.
         pub max_slots: u32 => "maxSlots" = 30,
-        /// Most removed offers in an explanation, ≤ 10,000.
+        /// The maximum number of removed offers that an explanation lists, up to 10,000.
         pub explain_limit: u32 => "explainLimit" = 100,
-        /// Fatigue: hours in which an exposure's weight halves, > 0.
+        /// The number of hours in which the fatigue from an impression halves. More than 0.
         pub fatigue_half_life_hours: f64 => "fatigueHalfLifeHours" = 72.0,
-        /// Fatigue: its weight in the score, ≥ 0; 0 = off.
+        /// How strongly fatigue lowers the score of an offer that the customer has seen. 0 turns fatigue off.
         pub fatigue_strength: f64 => "fatigueStrength" = 0.3,
-        /// Flow for requests that name none and match no route.
+        /// The key of the flow for requests that name no flow and match no route.
         pub default_flow_key: Option<String> => "defaultFlowKey" = None,
-        /// Flows by channel and placement.
+        /// The flows to use for certain channels and placements.
         pub routes: Vec<Route> => "routes" = Vec::new(),
-        /// Outcome types beside the ten built-in ones.
+        /// Custom outcome types, in addition to the ten built-in ones.
         pub outcomes: Vec<CustomOutcome> => "outcomes" = Vec::new(),
         /// Days for which evidence for learning is kept, today included, 1–800. Older evidence is deleted.
         pub evidence_days: u32 => "evidenceDays" = EVIDENCE_DAYS_DEFAULT,
@@ -167,11 +168,11 @@ impl Default for Settings {
 record! {
     /// Sends requests on a channel (and placement) to a flow.
     pub struct Route {
-        /// The channel.
+        /// The channel whose requests are routed.
         pub channel_id: crate::model::Ref => "channelId",
-        /// The placement; null = any of the channel.
+        /// The placement whose requests are routed. Omit it for any placement of the channel.
         pub placement_id: Option<crate::model::Ref> => "placementId" = None,
-        /// The flow, by key.
+        /// The key of the flow that decides these requests.
         pub decision_flow_key: String => "decisionFlowKey",
     }
 }
@@ -189,18 +190,17 @@ record! {
 choice! {
     /// The classification of an outcome as evidence and for fatigue.
     pub enum Sentiment {
-        /// Good.
+        /// A favorable response, such as a conversion.
         Positive => "positive",
-        /// Neither.
+        /// Neither a favorable nor an unfavorable response.
         Neutral => "neutral",
-        /// Bad.
+        /// An unfavorable response, such as a complaint.
         Negative => "negative",
     }
 }
 
 impl Calendar {
-    /// The calendar of a tenant. Its zone was checked when the settings were written; one that a newer database has
-    /// dropped counts as UTC.
+    /// Returns a tenant's calendar. Falls back to UTC if the time zone has since been removed from the zone database.
     pub fn of(settings: &Settings) -> Self {
         Self::new(&settings.time_zone, settings.week_start)
             .or_else(|_| Self::new("UTC", settings.week_start))

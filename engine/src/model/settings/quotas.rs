@@ -9,39 +9,41 @@ use crate::value::Value;
 record! {
     /// The quotas of a tenant. Operators set them.
     pub struct Quotas {
-        /// Customers.
+        /// The maximum number of customer profiles.
         pub profiles: u64 => "profiles" = 10_000_000,
-        /// Bytes of attributes, segments, rows, history and metrics in memory.
+        /// The maximum bytes of attributes, segments, rows, history and metrics in memory.
         pub profile_bytes: u64 => "profileBytes" = 8 << 30,
-        /// Different names of attributes, columns and segments in one shard.
+        /// The maximum number of different attribute, column and segment names in one shard.
         pub names: u64 => "names" = 10_000,
-        /// Bytes of answers that are kept for retries of decisions.
+        /// The maximum bytes of responses that are kept for retries of decisions.
         pub decision_key_bytes: u64 => "decisionKeyBytes" = 2 << 30,
-        /// Idempotency keys of outcomes.
+        /// The maximum number of idempotency keys of outcomes.
         pub outcome_keys: u64 => "outcomeKeys" = 250_000_000,
-        /// Idempotency keys of events and of patches.
+        /// The maximum number of idempotency keys of events and profile patches.
         pub event_keys: u64 => "eventKeys" = 100_000_000,
-        /// Erased customers who are listed for a restore.
+        /// The maximum number of erased customers who are listed so that a restore can erase them again.
         pub erasures: u64 => "erasures" = 10_000_000,
-        /// Visitors of sites. Beyond it, the idlest are evicted.
+        /// The maximum number of site visitors. Beyond it, the visitors who have been idle longest are evicted.
         pub visitors: u64 => "visitors" = 10_000_000,
-        /// Bytes of visitors in memory, with their answers for retries. Beyond it, the idlest are evicted.
+        /// The maximum bytes of visitors in memory, including responses kept for retries. Beyond it, the visitors who
+        /// have been idle longest are evicted.
         pub visitor_bytes: u64 => "visitorBytes" = 8 << 30,
-        /// Visitors with opt-outs.
+        /// The maximum number of visitors with opt-outs.
         pub visitor_opt_outs: u64 => "visitorOptOuts" = 25_000_000,
-        /// Erased visitors who are listed for a restore.
+        /// The maximum number of erased visitors who are listed so that a restore can erase them again.
         pub visitor_erasures: u64 => "visitorErasures" = 10_000_000,
-        /// Idempotency keys of outcomes that pages report without an API key.
+        /// The maximum number of idempotency keys of outcomes that pages report without an API key.
         pub site_outcome_keys: u64 => "siteOutcomeKeys" = 250_000_000,
-        /// Bytes of all entities and flow versions, as stored.
+        /// The maximum stored bytes of all entities and flow versions.
         pub catalog_bytes: u64 => "catalogBytes" = 1 << 30,
-        /// Bytes of the flows in force, with each way through them and each call written out.
+        /// The maximum bytes of the published flows, with all branches and calls expanded.
         pub flow_bytes: u64 => "flowBytes" = 4 << 20,
-        /// Offers times the tests of offers and the fields that those read.
+        /// The maximum size of the compiled catalog: the number of offers times the number of offer tests and of the
+        /// fields that they read.
         pub compiled_cells: u64 => "compiledCells" = 100_000_000,
-        /// Different tags of offers.
+        /// The maximum number of different offer tags.
         pub tags: u64 => "tags" = 100_000,
-        /// Steps of work in one decision.
+        /// The maximum number of evaluation steps in one decision.
         pub decision_steps: u32 => "decisionSteps" = 2_000_000,
         /// Seconds for which a retry of a decision is recognized.
         pub decision_key_seconds: u32 => "decisionKeySeconds" = 900,
@@ -51,33 +53,33 @@ record! {
         pub history_seconds: u32 => "historySeconds" = (RETENTION_MS / SECOND_MS) as u32,
         /// Seconds after the last visit at which a visitor expires, unless a cap's window is longer.
         pub visitor_idle_seconds: u32 => "visitorIdleSeconds" = 2_592_000,
-        /// Calls about customers that one node takes in a second, over all keys and tokens. 0 means no limit.
+        /// The maximum number of customer calls per second on one node, over all keys and tokens. 0 is no limit.
         pub calls_per_second: u32 => "callsPerSecond" = 0,
-        /// Costly work pauses while other tenants are busy.
+        /// Pauses the tenant's costly work while other tenants are busy.
         pub throttled: bool => "throttled" = true,
-        /// The tenant's sites may list `hosts`. That shuts other tenants' sites out of those hosts.
+        /// Lets the tenant's sites list `hosts`. Other tenants' sites cannot answer on those hosts.
         pub may_claim_hosts: bool => "mayClaimHosts" = false,
     }
 }
 
 choice! {
-    /// A table that each shard keeps for each tenant. It has the name of its quota.
+    /// A table that each shard keeps for each tenant, named after the quota that limits it.
     pub enum ShardTable {
-        /// Customers.
+        /// Customer profiles.
         Profiles => "profiles",
-        /// Their bytes.
+        /// Bytes of customer profiles.
         ProfileBytes => "profileBytes",
         /// Names of attributes, columns and segments.
         Names => "names",
         /// Bytes of answers for retries.
         DecisionKeyBytes => "decisionKeyBytes",
-        /// Keys of outcomes.
+        /// Idempotency keys of outcomes.
         OutcomeKeys => "outcomeKeys",
-        /// Keys of events and patches.
+        /// Idempotency keys of events and patches.
         EventKeys => "eventKeys",
         /// Erased customers.
         Erasures => "erasures",
-        /// Visitors.
+        /// Profiles of site visitors.
         Visitors => "visitors",
         /// Bytes of visitors.
         VisitorBytes => "visitorBytes",
@@ -91,7 +93,7 @@ choice! {
 }
 
 impl ShardTable {
-    /// Returns true if waiting makes room.
+    /// Returns true if the table's entries expire, so that a full table frees up over time.
     pub fn expires(self) -> bool {
         use ShardTable::{Names, ProfileBytes, Profiles, VisitorOptOuts};
         !self.evicts() && !matches!(self, Profiles | ProfileBytes | Names | VisitorOptOuts)
@@ -102,12 +104,13 @@ impl ShardTable {
         matches!(self, ShardTable::Visitors | ShardTable::VisitorBytes)
     }
 
-    /// Returns true if calls without a key may fill the whole table.
+    /// Returns true if calls without an API key may fill the whole table.
     pub fn is_for_sites(self) -> bool {
         self.evicts() || matches!(self, ShardTable::VisitorOptOuts | ShardTable::SiteOutcomeKeys)
     }
 
-    /// Returns the number of equal parts that its quota has. Every shard needs the same names, so they are not divided.
+    /// Returns the number of equal parts into which the table's quota is divided: one per shard. The quota of names is
+    /// not divided, because every shard needs the same names.
     pub fn parts(self, shards: u16) -> u64 {
         if self == ShardTable::Names { 1 } else { shards.into() }
     }
@@ -116,11 +119,11 @@ impl ShardTable {
 /// The use of one table by one tenant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TableUse {
-    /// Its name in docs/reference/limits.md.
+    /// The table's name in docs/reference/limits.md.
     pub table: &'static str,
-    /// Entries or bytes.
+    /// The amount in use, in entries or bytes.
     pub used: u64,
-    /// The most that it takes, in the same unit.
+    /// The table's limit, in the same unit as `used`.
     pub limit: u64,
 }
 
