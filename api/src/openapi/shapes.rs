@@ -1,23 +1,23 @@
-//! JSON Schemas of what is read, from the declarations that read it.
+//! Builds the JSON Schemas of records from their `record!` declarations.
 
 use std::collections::BTreeMap;
 
 use proffer_engine::catalog::EntityKind;
-use proffer_engine::fields::shape::{Declaration, Shape};
+use proffer_engine::fields::shape::{Declaration, Member, Payload, Shape};
 use proffer_engine::limits::NAME_CHARS_MAX;
 use serde_json::{Map, Value, json};
 
 use crate::openapi::capitalized;
 use crate::wire::value::Json;
 
-/// The purpose of a schema. One declaration describes the request body, the members that an update may change, and the response.
+/// The purpose of a schema. One declaration describes a response, a request body and an update.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Use {
-    /// An answer: every member is there.
+    /// A response, in which every member is present.
     Answered,
-    /// A body: a member that has a default may be left out, or null.
+    /// A request body, in which a member with a default may be omitted or null.
     Sent,
-    /// An update: any member may be left out, and null puts its default back.
+    /// An update, in which any member may be omitted, and null restores a member's default.
     Changed,
 }
 
@@ -26,20 +26,27 @@ pub struct Shapes {
     schemas: Map<String, Value>,
     /// Names of declared objects, by path and use.
     names: BTreeMap<(&'static str, Use), String>,
+    /// The named schemas of records with a tagged config. Each is split by type when the document is complete.
+    tagged: Vec<(String, Declaration, Use)>,
 }
 
 impl Shapes {
-    /// Beside schemas that have their names already.
+    /// Starts from `schemas`, whose names are already taken.
     pub fn beside(schemas: Map<String, Value>) -> Self {
-        Shapes { schemas, names: BTreeMap::new() }
+        Shapes { schemas, names: BTreeMap::new(), tagged: Vec::new() }
     }
 
-    /// All of them by name.
-    pub fn into_components(self) -> Map<String, Value> {
+    /// Returns all schemas by name.
+    pub fn into_components(mut self) -> Map<String, Value> {
+        while let Some((name, declaration, of)) = self.tagged.pop() {
+            self.split_by_type(&name, &declaration, of);
+        }
         self.schemas
     }
 
-    /// The schema of a shape; objects are named and referred to. What is answered is to be asked for first: it has the plain names.
+    /// Returns the schema of a shape. Records become references to named schemas.
+    ///
+    /// Describe responses first: a record's first use gets its plain name.
     pub fn schema(&mut self, shape: &Shape, of: Use) -> Value {
         match shape {
             Shape::Any => json!({}),
@@ -70,21 +77,22 @@ impl Shapes {
             Shape::List(item) => json!({"type": "array", "items": self.schema(item, of)}),
             Shape::Map(value) => json!({"type": "object", "additionalProperties": self.schema(value, of)}),
             Shape::Nullable(value) => nullable(self.schema(value, of)),
-            Shape::Either(shapes) => {
-                json!({"anyOf": shapes.iter().map(|one| self.schema(one, of)).collect::<Vec<_>>()})
-            }
+            Shape::Either(shapes) => match shapes.as_slice() {
+                [only] => self.schema(only, of),
+                _ => json!({"anyOf": shapes.iter().map(|one| self.schema(one, of)).collect::<Vec<_>>()}),
+            },
             Shape::Object(declaration) => self.object(declaration, of),
         }
     }
 
-    /// The schema of an entity as it is answered: its body with what the system adds.
+    /// Returns the schema of an entity in a response: its body and the members that the system adds.
     pub fn entity(&mut self, kind: EntityKind) -> Value {
         let instant = json!({"type": "string", "format": "date-time"});
         let mut added = json!({
             "id": {"type": "string"},
             "createdAt": instant,
             "updatedAt": instant,
-            "revision": {"type": "integer", "description": "`ETag` says the same."},
+            "revision": {"type": "integer", "description": "The revision of the last change, as in the `ETag` header."},
             "warnings": warnings(),
         });
         match kind {
@@ -94,12 +102,15 @@ impl Shapes {
             EntityKind::Flow => {
                 added["decisionFlowVersion"] =
                     json!({"type": ["integer", "null"], "description": "The newest published version."});
-                added["publishedAt"] = json!({"anyOf": [instant, {"type": "null"}], "description": "When that was."});
+                added["publishedAt"] =
+                    json!({"anyOf": [instant, {"type": "null"}], "description": "Last publication time."});
             }
             EntityKind::Offer => {
-                let over_by = "After a write: shards still hold so many units more than a lowered limit allows, and are giving them back.";
+                let over_by =
+                    "After a write that lowers a limit: the number of units above it that shards are still returning.";
                 let new_caps = "After a write: keys of the caps that do not count all earlier uses.";
-                added["category"] = json!({"type": ["string", "null"], "description": "Its category's name."});
+                added["category"] =
+                    json!({"type": ["string", "null"], "description": "The name of the offer's category."});
                 added["overBy"] = json!({"type": "number", "description": over_by});
                 added["newCaps"] = json!({"type": "array", "items": {"type": "string"}, "description": new_caps});
             }
@@ -120,7 +131,7 @@ impl Shapes {
         self.with(&kind.shape(), added, &["overBy", "newCaps", "warnings"])
     }
 
-    /// The schema of what there is one of: with its revision.
+    /// Returns the response schema of a singleton, such as the settings, with its revision.
     pub fn revised(&mut self, shape: &Shape) -> Value {
         let mut added =
             json!({"revision": {"type": "integer"}, "updatedAt": {"type": "string", "format": "date-time"}});
@@ -128,7 +139,7 @@ impl Shapes {
         self.with(shape, added, &["revision", "updatedAt", "warnings"])
     }
 
-    /// The schema of an entity that is to be made. That it has a name is asked by the catalog, not by what reads the body.
+    /// Returns the schema of a request that creates an entity. Adds the limits on `name`, which the catalog checks.
     pub fn new_entity(&mut self, kind: EntityKind) -> Value {
         let reference = self.schema(&kind.shape(), Use::Sent);
         let schema = self.named(&reference);
@@ -136,22 +147,22 @@ impl Shapes {
         name["pattern"] = json!(r"\S");
         name["maxLength"] = json!(NAME_CHARS_MAX);
         if kind == EntityKind::SubCategory {
-            // The path says it.
+            // The path names the category.
             schema["required"] = json!(["name"]);
             schema["properties"]["categoryId"] = nullable(json!({"type": "string"}));
         }
         reference
     }
 
-    /// The schema of an update of an entity: whose path names none, that names it.
+    /// Returns the schema of a request that updates an entity. Adds `id`, for routes that have none in their path.
     pub fn changes(&mut self, kind: EntityKind) -> Value {
         let reference = self.schema(&kind.shape(), Use::Changed);
-        let id = json!({"type": "string", "description": "Which one, unless the path says it."});
+        let id = json!({"type": "string", "description": "The entity to update, if the path has no id."});
         self.named(&reference)["properties"]["id"] = id;
         reference
     }
 
-    /// The schema of an answered object that has more members than it declares; of these, `rare` ones may be missing.
+    /// Returns the response schema of `shape` with the members `added`. They are required unless listed in `rare`.
     fn with(&mut self, shape: &Shape, added: Value, rare: &[&str]) -> Value {
         let reference = self.schema(shape, Use::Answered);
         let schema = self.named(&reference);
@@ -175,45 +186,28 @@ impl Shapes {
             Some(name) => name.clone(),
             None => {
                 let name = self.free_name(declaration.path, of);
-                // Before its members, which may hold it again.
+                // Reserve the name first, because the members may refer back to this record.
                 self.schemas.insert(name.clone(), Value::Null);
                 self.names.insert((declaration.path, of), name.clone());
                 let schema = self.members(declaration, of);
                 self.schemas.insert(name.clone(), schema);
+                // An update may send a config without its type word, so it stays one object.
+                if of != Use::Changed && (declaration.members)().iter().any(is_tagged) {
+                    self.tagged.push((name.clone(), *declaration, of));
+                }
                 name
             }
         };
-        json!({"$ref": format!("#/components/schemas/{name}")})
+        reference_to(&name)
     }
 
     fn members(&mut self, declaration: &Declaration, of: Use) -> Value {
         let (mut properties, mut required) = (Map::new(), Vec::new());
         for member in (declaration.members)() {
-            // Whatever a changed member holds is sent whole.
-            let mut schema = self.schema(&member.shape, if of == Use::Answered { of } else { Use::Sent });
-            if of == Use::Sent && member.default.is_none() && schema == json!({}) {
-                // Null stands for what was left out.
-                schema = json!({"not": {"type": "null"}});
-            }
-            let is_required = match of {
-                Use::Answered => true,
-                Use::Sent => member.default.is_none(),
-                Use::Changed => false,
-            };
-            if !is_required {
-                schema = nullable(schema);
-            }
-            if let (Use::Sent, Some(default)) = (of, &member.default) {
-                schema["default"] = json!(Json(default));
-            }
-            let meaning = meaning(member.docs);
-            if !meaning.is_empty() {
-                schema["description"] = json!(meaning);
-            }
-            if is_required {
+            if is_required(&member, of) {
                 required.push(member.name);
             }
-            properties.insert(member.name.to_owned(), schema);
+            properties.insert(member.name.to_owned(), self.member(&member, of));
         }
         let mut schema = json!({"type": "object", "properties": properties, "description": meaning(declaration.docs)});
         if !required.is_empty() {
@@ -225,7 +219,54 @@ impl Shapes {
         schema
     }
 
-    /// The type's name, with those of its modules before it until nobody else has it; what is sent of an answered type is named after that.
+    /// Returns the schema of one member, with its default, title and description.
+    fn member(&mut self, member: &Member, of: Use) -> Value {
+        // An update sends the whole value of each member that it changes, but may send part of a policy's config.
+        let inner = if of == Use::Changed && !is_tagged(member) { Use::Sent } else { of };
+        let mut schema = self.schema(&described_shape(member, of), inner);
+        if of == Use::Sent && member.default.is_none() && schema == json!({}) {
+            // Null counts as omitted.
+            schema = json!({"not": {"type": "null"}});
+        }
+        if !is_required(member, of) {
+            schema = nullable(schema);
+        }
+        if let (Use::Sent, Some(default)) = (of, &member.default) {
+            schema["default"] = json!(Json(default));
+        }
+        schema["title"] = json!(title(member.name));
+        let meaning = meaning(member.docs);
+        if !meaning.is_empty() {
+            schema["description"] = json!(meaning);
+        }
+        schema
+    }
+
+    /// Replaces the schema `name` by a `oneOf` of one complete object per type, such as `CooldownContactPolicy`.
+    ///
+    /// The common members are repeated because the Python generator does not narrow a member that is declared both
+    /// beside a `oneOf` and inside it.
+    fn split_by_type(&mut self, name: &str, declaration: &Declaration, of: Use) {
+        let (common, mut cases) = (self.schemas[name].clone(), Vec::new());
+        for member in (declaration.members)() {
+            let Some(Payload::Tagged { tag, variants }) = &member.payload else { continue };
+            for variant in variants {
+                let config = Member { shape: Shape::Either(variant.forms.clone()), payload: None, ..member.clone() };
+                let mut case = common.clone();
+                case["title"] = json!(title(variant.word));
+                case["description"] = json!(meaning(variant.docs));
+                case["properties"][*tag]["enum"] = json!([variant.word]);
+                case["properties"][member.name] = self.member(&config, of);
+                let case_name = pascal_case(variant.word) + name;
+                cases.push(reference_to(&case_name));
+                self.schemas.insert(case_name, case);
+            }
+        }
+        self.schemas[name] = json!({"oneOf": cases, "description": common["description"]});
+    }
+
+    /// Returns an unused schema name: the type's name, prefixed with as many module names as needed. Requests for a
+    /// type that is also returned get the suffix `Input` or `Update`.
     fn free_name(&self, path: &'static str, of: Use) -> String {
         if let (Some(answered), Use::Sent | Use::Changed) = (self.names.get(&(path, Use::Answered)), of) {
             return answered.clone() + if of == Use::Sent { "Input" } else { "Update" };
@@ -236,13 +277,67 @@ impl Shapes {
             if !self.schemas.contains_key(&name) {
                 break;
             }
-            name = module.split('_').map(capitalized).collect::<String>() + &name;
+            name = pascal_case(module) + &name;
         }
         name
     }
 }
 
-/// Such a value, or null.
+fn is_tagged(member: &Member) -> bool {
+    matches!(member.payload, Some(Payload::Tagged { .. }))
+}
+
+fn is_required(member: &Member, of: Use) -> bool {
+    match of {
+        Use::Answered => true,
+        Use::Sent => member.default.is_none(),
+        Use::Changed => false,
+    }
+}
+
+/// Returns the shape that the document gives a member: that of its payload, if it has one.
+fn described_shape(member: &Member, of: Use) -> Shape {
+    let any_object = Shape::Map(Box::new(Shape::Any));
+    match &member.payload {
+        None => member.shape.clone(),
+        Some(Payload::Tagged { variants, .. }) => {
+            Shape::Either(variants.iter().flat_map(|variant| variant.forms.clone()).collect())
+        }
+        // A draft is returned as it was written, so a response promises nothing about its members.
+        Some(Payload::Draft(_)) if of == Use::Answered => Shape::Nullable(Box::new(any_object)),
+        Some(Payload::Draft(complete)) => Shape::Either(vec![complete.clone(), any_object]),
+    }
+}
+
+fn reference_to(name: &str) -> Value {
+    json!({"$ref": format!("#/components/schemas/{name}")})
+}
+
+fn pascal_case(snake_case: &str) -> String {
+    snake_case.split('_').map(capitalized).collect()
+}
+
+/// Returns a form label for a member's name or a type word: "Max per day" for `maxPerDay`.
+fn title(name: &str) -> String {
+    let mut spaced = String::new();
+    for letter in name.chars() {
+        if letter.is_ascii_uppercase() {
+            spaced.push(' ');
+        }
+        spaced.push(letter.to_ascii_lowercase());
+    }
+    let words = spaced.split(|letter: char| !letter.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
+    let words = words.map(|word| match word {
+        "id" => "ID",
+        "ids" => "IDs",
+        "html" => "HTML",
+        "url" => "URL",
+        other => other,
+    });
+    capitalized(&words.collect::<Vec<_>>().join(" "))
+}
+
+/// Returns a schema that also allows null.
 fn nullable(schema: Value) -> Value {
     if schema == json!({}) {
         return schema;
@@ -259,7 +354,7 @@ fn number(value: f64) -> Value {
     if value.fract() == 0.0 { json!(value as i64) } else { json!(value) }
 }
 
-/// The text of doc attributes as they stand in the source: `doc = r" Whose."`. Long ones have a line to themselves.
+/// Extracts the text from stringified doc attributes, such as `doc = r" The name."`, and joins the lines.
 fn meaning(docs: &str) -> String {
     let lines = docs.split("doc =").skip(1).filter_map(|attribute| {
         let text = attribute.get(attribute.find('"')? + 1..attribute.rfind('"')?)?;
@@ -271,7 +366,7 @@ fn meaning(docs: &str) -> String {
 }
 
 fn warnings() -> Value {
-    let description = "After a write: what is valid, and likely not what was meant.";
+    let description = "After a write: settings that are valid but probably unintended.";
     json!({"type": "array", "items": {"type": "string"}, "description": description})
 }
 
@@ -304,14 +399,14 @@ mod tests {
         assert_eq!(shapes.schema(&Thing::shape(), Use::Sent), refers_to("TestsThingInput"));
         assert_eq!(shapes.schema(&Thing::shape(), Use::Changed), refers_to("TestsThingUpdate"));
         let schemas = shapes.into_components();
-        let name = json!({"type": "string", "minLength": 1, "maxLength": 256, "description": "What it is called."});
+        let name = json!({"type": "string", "minLength": 1, "maxLength": 256, "title": "Name", "description": "What it is called."});
         let count = json!([{"type": "integer", "minimum": 0, "maximum": 255}, {"type": "null"}]);
         assert_eq!(
             schemas["TestsThing"],
             json!({"type": "object", "description": "One \"thing\".", "required": ["name", "inner", "count"], "properties": {
                 "name": name,
-                "inner": {"type": "array", "items": refers_to("TestsThing"), "description": "Things in it."},
-                "count": {"anyOf": count, "description": "How many."},
+                "inner": {"type": "array", "items": refers_to("TestsThing"), "title": "Inner", "description": "Things in it."},
+                "count": {"anyOf": count, "title": "Count", "description": "How many."},
             }})
         );
         let inner = json!([{"type": "array", "items": refers_to("TestsThingInput")}, {"type": "null"}]);
@@ -319,12 +414,18 @@ mod tests {
             schemas["TestsThingInput"],
             json!({"type": "object", "description": "One \"thing\".", "required": ["name"], "additionalProperties": false, "properties": {
                 "name": name,
-                "inner": {"anyOf": inner, "default": [], "description": "Things in it."},
-                "count": {"anyOf": count, "default": null, "description": "How many."},
+                "inner": {"anyOf": inner, "default": [], "title": "Inner", "description": "Things in it."},
+                "count": {"anyOf": count, "default": null, "title": "Count", "description": "How many."},
             }})
         );
         let update = &schemas["TestsThingUpdate"];
         assert_eq!((&update["required"], &update["properties"]["inner"]["anyOf"]), (&Value::Null, &inner));
+    }
+
+    #[test]
+    fn a_title_is_the_name_in_plain_words() {
+        let titles = ["maxPerDay", "frequency_cap", "offerIds"].map(title);
+        assert_eq!(titles, ["Max per day", "Frequency cap", "Offer IDs"]);
     }
 
     #[test]

@@ -1,9 +1,10 @@
-//! Bounded pieces of requests: each reads itself, with its range, so that one reading finds every fault.
+//! Request fields with size limits. Each checks its own limits when read, so one pass finds every fault.
 
 use std::sync::Arc;
 
 use bincode::{Decode, Encode};
 use percent_encoding::percent_decode_str;
+use proffer_engine::bounded;
 use proffer_engine::fields::fault::Faults;
 use proffer_engine::fields::record::Field;
 use proffer_engine::fields::shape::Shape;
@@ -12,7 +13,7 @@ use proffer_engine::value::Value;
 
 use crate::limits::{ATTRIBUTES_MAX, CUSTOMER_ID_BYTES_MAX, EXCLUDES_MAX, NAME_BYTES_MAX, PROPOSITIONS_LIMIT_MAX};
 
-fn bounded(value: &Value, most: usize, faults: &mut Faults) -> Option<Arc<str>> {
+fn read_text(value: &Value, most: usize, faults: &mut Faults) -> Option<Arc<str>> {
     let Value::Text(text) = value else {
         faults.add(format!("must be a string, not {}", value.kind()));
         return None;
@@ -24,13 +25,13 @@ fn bounded(value: &Value, most: usize, faults: &mut Faults) -> Option<Arc<str>> 
     Some(Arc::clone(text))
 }
 
-/// Text of 1 to 256 bytes: a name, a key, an id.
+/// A name, key or id of 1 to 256 bytes.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Name(pub Arc<str>);
 
 impl Field for Name {
     fn read(value: &Value, faults: &mut Faults) -> Option<Self> {
-        bounded(value, NAME_BYTES_MAX, faults).map(Name)
+        read_text(value, NAME_BYTES_MAX, faults).map(Name)
     }
 
     fn write(&self) -> Value {
@@ -42,7 +43,8 @@ impl Field for Name {
     }
 }
 
-/// The texts that programs, databases and spreadsheets write for a missing id. `0` is not among them: many tables count from it.
+/// The texts that programs, databases and spreadsheets write for a missing id. `0` is not listed, because many tables
+/// start counting at 0.
 const PLACEHOLDER_IDS: [&str; 21] = [
     "",
     "undefined",
@@ -88,7 +90,7 @@ pub struct Customer(pub Arc<str>);
 
 impl Field for Customer {
     fn read(value: &Value, faults: &mut Faults) -> Option<Self> {
-        let id = bounded(value, CUSTOMER_ID_BYTES_MAX, faults)?;
+        let id = read_text(value, CUSTOMER_ID_BYTES_MAX, faults)?;
         if is_placeholder(&id) {
             faults.add(PLACEHOLDER_ID);
             return None;
@@ -105,33 +107,12 @@ impl Field for Customer {
     }
 }
 
-/// A `limit`: 1 to 50.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
-pub struct Limit(pub u32);
-
-impl Field for Limit {
-    fn read(value: &Value, faults: &mut Faults) -> Option<Self> {
-        match value.as_number() {
-            Some(n) if n.fract() == 0.0 && (1.0..=f64::from(PROPOSITIONS_LIMIT_MAX)).contains(&n) => {
-                Some(Limit(n as u32))
-            }
-            _ => {
-                faults.add(format!("must be a whole number from 1 to {PROPOSITIONS_LIMIT_MAX}"));
-                None
-            }
-        }
-    }
-
-    fn write(&self) -> Value {
-        Value::Number(f64::from(self.0))
-    }
-
-    fn shape() -> Shape {
-        Shape::whole(1.0, PROPOSITIONS_LIMIT_MAX.into())
-    }
+bounded! {
+    /// The maximum number of propositions to return, 1 to 50.
+    pub struct Limit(u32): 1..=PROPOSITIONS_LIMIT_MAX;
 }
 
-/// Up to 1,000 names.
+/// A list of up to 1,000 names.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Names(pub Vec<Arc<str>>);
 
@@ -153,7 +134,7 @@ impl Field for Names {
             {
                 names.push(Arc::clone(name));
             } else {
-                names.extend(faults.within(&index.to_string(), |faults| bounded(item, NAME_BYTES_MAX, faults)));
+                names.extend(faults.within(&index.to_string(), |faults| read_text(item, NAME_BYTES_MAX, faults)));
             }
         }
         (faults.count() == before).then_some(Names(names))
@@ -205,7 +186,7 @@ impl Field for NamedValues {
     }
 }
 
-/// Named values that rules read for every offer, so their lists and texts are short.
+/// Named values that rules read for every offer. Their lists and texts have tighter size limits.
 #[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
 pub struct Facts(pub Vec<(Arc<str>, Value)>);
 
