@@ -2,7 +2,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use proffer_engine::catalog::{Actor, Catalog, Command, CommandV1, Op};
+use proffer_engine::catalog::{Actor, Catalog, Command, Op};
 use proffer_engine::fields::fault::Faults;
 use proffer_engine::fields::record::Field;
 use proffer_engine::keys::{ChannelKey, CreativeKey, CustomerId, FlowKey, OfferKey, PlacementKey, Revision, TenantId};
@@ -157,7 +157,7 @@ fn bulk_bodies(bytes: &[u8]) {
     let tenant = TenantId::new("t");
     let mut catalog = Catalog::default();
     let actor = || Actor::system("test");
-    let command = |op| Command::V1(CommandV1 { tenant: tenant.clone(), actor: actor(), at: Timestamp(5), op });
+    let command = |op| Command { tenant: tenant.clone(), actor: actor(), at: Timestamp(5), op };
     catalog.apply(Revision(1), &command(Op::CreateTenant)).expect("it is the first");
     for (batch, place) in batches.into_iter().zip(2..) {
         let Some(kind) = proffer_engine::catalog::EntityKind::parse(&batch.name) else { continue };

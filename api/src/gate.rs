@@ -424,7 +424,7 @@ pub(crate) mod tests {
     use proffer_cluster::ports::offload::InlineOffload;
     use proffer_cluster::types::config::Durability;
     use proffer_cluster::{Ports, start};
-    use proffer_engine::catalog::{Actor, Command, CommandV1, NewApiKey, Op, Role};
+    use proffer_engine::catalog::{Actor, Command, NewApiKey, Op, Role};
     use proffer_engine::keys::TenantId;
     use proffer_engine::time::Timestamp;
     use tower::ServiceExt;
@@ -467,9 +467,9 @@ pub(crate) mod tests {
             is_from_file: false,
         });
         for op in [Op::CreateTenant, key] {
-            let command = CommandV1 { tenant: tenant.clone(), actor: actor.clone(), at: Timestamp(1), op };
+            let command = Command { tenant: tenant.clone(), actor: actor.clone(), at: Timestamp(1), op };
             let deadline = Instant::now() + Duration::from_secs(5);
-            handle.change(Command::V1(command), deadline).await.unwrap();
+            handle.change(command, deadline).await.unwrap();
         }
         let keys = TokenKeys::new(TokenKey::new(1, &[0; 32]), Vec::new());
         let config = Config { request_timeout, ..Config::new(clock, entropy, Arc::new(InlineOffload), keys) };

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use proffer_engine::calendar::Calendar;
-use proffer_engine::catalog::{Actor, Catalog, Command, CommandV1, EntityKind, Op, TenantCatalog, Touched};
+use proffer_engine::catalog::{Actor, Catalog, Command, EntityKind, Op, TenantCatalog, Touched};
 use proffer_engine::decide::request::{Request, SlotRequest, SlotTarget};
 use proffer_engine::keys::{CapKey, CustomerId, Revision, TenantId};
 use proffer_engine::model::offer::Pacing;
@@ -143,7 +143,7 @@ impl Workload {
     pub fn apply(&mut self, op: Op) -> Vec<Touched> {
         self.revision += 1;
         let actor = Actor::system("bench");
-        let command = Command::V1(CommandV1 { tenant: self.tenant.clone(), actor, at: NOW, op });
+        let command = Command { tenant: self.tenant.clone(), actor, at: NOW, op };
         match self.catalog.apply(Revision(self.revision), &command) {
             Ok(changed) => changed.effect,
             Err(refusal) => panic!("the workload is valid: {refusal}"),
@@ -294,7 +294,7 @@ impl Workload {
         let score = object(&[("method", Value::text("formula")), ("formula", formula)]);
         self.publish("prieu", score);
         let settings = object(&[("defaultFlowKey", Value::text("prieu"))]);
-        self.apply(Op::UpdateSettings { patch: settings });
+        self.apply(Op::UpdateSettings { patch: settings, expected: None });
     }
 
     /// Three models, each with a flow that asks what the others do, and one in which every offer of the tenant is scored by P.

@@ -1,6 +1,6 @@
 //! The memory of the audit trail. The test counts every allocation of its process, so it has a binary of its own.
 
-use proffer_engine::catalog::{Actor, Catalog, Command, CommandV1, EntityKind, Op, Trail};
+use proffer_engine::catalog::{Actor, Catalog, Command, EntityKind, Op, Trail};
 use proffer_engine::codec;
 use proffer_engine::keys::{Revision, TenantId};
 use proffer_engine::time::Timestamp;
@@ -18,8 +18,8 @@ fn trail() -> Trail {
         Op::Create { kind: EntityKind::Offer, body: Value::map([("name", Value::text(&id))]), id }
     });
     for (op, revision) in [Op::CreateTenant].into_iter().chain(offers).zip(1..) {
-        let command = CommandV1 { tenant: tenant.clone(), actor: Actor::system("test"), at: Timestamp(1), op };
-        catalog.apply(Revision(revision), &Command::V1(command)).expect("the command is valid");
+        let command = Command { tenant: tenant.clone(), actor: Actor::system("test"), at: Timestamp(1), op };
+        catalog.apply(Revision(revision), &command).expect("the command is valid");
     }
     catalog.tenant(&tenant).expect("it was created").trail().clone()
 }

@@ -4,7 +4,7 @@ use anyhow::{anyhow, bail};
 use proffer_api::auth::key::{KeyText, Pepper};
 use proffer_cluster::requests::Changed;
 use proffer_cluster::{Error, Handle};
-use proffer_engine::catalog::{Actor, Command, CommandV1, NewApiKey, Op, Refusal, Role, WELL_KNOWN_KEY};
+use proffer_engine::catalog::{Actor, Command, NewApiKey, Op, Refusal, Role, WELL_KNOWN_KEY};
 use proffer_engine::keys::TenantId;
 use proffer_engine::time::Timestamp;
 use tokio::sync::oneshot;
@@ -93,8 +93,8 @@ async fn ensure_first_key(handle: &Handle, first: &FirstKey) -> anyhow::Result<(
     let at = handle.time()?;
     let tenant = TenantId::new(DEV_TENANT);
     let change = async |op| {
-        let command = CommandV1 { tenant: tenant.clone(), actor: Actor::system("start"), at, op };
-        handle.change(Command::V1(command), deadline).await
+        let command = Command { tenant: tenant.clone(), actor: Actor::system("start"), at, op };
+        handle.change(command, deadline).await
     };
     let is_known = |id: &str| handle.authored(&tenant).is_some_and(|catalog| catalog.api_key(id).is_some());
     if !matches!(first, FirstKey::Kept) && handle.authored(&tenant).is_none() {

@@ -12,7 +12,7 @@ use proffer_cluster::Handle;
 use proffer_cluster::catalog::keyring::Identity;
 use proffer_cluster::catalog::view::TenantView;
 use proffer_cluster::requests::{CallKey, LeaderLocation};
-use proffer_engine::catalog::{Actor, Command, CommandV1, Op, Role};
+use proffer_engine::catalog::{Actor, Command, Op, Role};
 use proffer_engine::fields::fault::Faults;
 use proffer_engine::fields::record::Field;
 use proffer_engine::keys::{CustomerId, TenantId};
@@ -193,13 +193,13 @@ impl RequestContext {
     pub fn command_for(&self, tenant: &TenantId, op: Op) -> Command {
         // Cluster time, by which keys expire; the lease that it comes with was there when the call came.
         let at = self.handle().time().unwrap_or_else(|_| self.now());
-        Command::V1(CommandV1 { tenant: tenant.clone(), actor: self.actor(), at, op })
+        Command { tenant: tenant.clone(), actor: self.actor(), at, op }
     }
 
     /// A command to try on a copy of the view. It names no key: the view can be older than a key that the gate has accepted.
     pub fn trial_command(&self, op: Op) -> Command {
-        let Command::V1(command) = self.command(op);
-        Command::V1(CommandV1 { actor: Actor { key: None, ..command.actor }, ..command })
+        let command = self.command(op);
+        Command { actor: Actor { key: None, ..command.actor }, ..command }
     }
 
     /// The caller, as changes name it.

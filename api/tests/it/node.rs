@@ -19,7 +19,7 @@ use proffer_cluster::types::config::Durability;
 use proffer_cluster::types::group::Group;
 use proffer_cluster::{Begin, Handle, Ports, start};
 use proffer_engine::budget::message::AccountId;
-use proffer_engine::catalog::{Actor, Command, CommandV1, NewApiKey, Op, Role};
+use proffer_engine::catalog::{Actor, Command, NewApiKey, Op, Role};
 use proffer_engine::keys::{CustomerId, ShardId, TenantId};
 use proffer_engine::profile::state::Profile;
 use proffer_engine::profile::store::shard::ShardState;
@@ -123,9 +123,9 @@ impl Node {
     /// Changes the catalog without a call.
     pub async fn author(&self, op: Op) {
         let actor = Actor::system("test");
-        let command = CommandV1 { tenant: TenantId::new("default"), actor, at: NOON, op };
+        let command = Command { tenant: TenantId::new("default"), actor, at: NOON, op };
         let deadline = tokio::time::Instant::now() + Duration::from_secs(5);
-        self.handle.change(Command::V1(command), deadline).await.unwrap();
+        self.handle.change(command, deadline).await.unwrap();
     }
 
     /// Makes a key with a role and the right to read customers.

@@ -8,7 +8,7 @@ use proffer_engine::budget::escrow::EscrowReport;
 use proffer_engine::budget::ledger::Terms;
 use proffer_engine::budget::message::{AccountId, EscrowMessage};
 use proffer_engine::budget::pacing::Timetable;
-use proffer_engine::catalog::{self, CommandV1, EntityKind, Op};
+use proffer_engine::catalog::{self, EntityKind, Op};
 use proffer_engine::keys::ShardId;
 use proffer_engine::level::Level;
 use proffer_engine::profile::command::Leader;
@@ -171,8 +171,7 @@ pub struct Change {
 /// Returns true if a change may exclude an offer or change a key. Once it is acknowledged, no node decides or authenticates under
 /// an older catalog, and no shard reserves under one.
 pub(crate) fn is_exclusion(command: &catalog::Command) -> bool {
-    let catalog::Command::V1(CommandV1 { op, .. }) = command;
-    match op {
+    match &command.op {
         Op::Update { kind: EntityKind::Offer, patch, .. } => {
             patch.as_map().and_then(|members| members.get("emergencyExcluded")) == Some(&Value::Bool(true))
         }
@@ -187,14 +186,13 @@ pub(crate) fn is_exclusion(command: &catalog::Command) -> bool {
         | Op::PutRows { .. }
         | Op::DeleteRows { .. }
         | Op::UpdateSettings { .. }
-        | Op::UpdateQuotas { .. }
-        | Op::UpdateSettingsOf { .. } => false,
+        | Op::UpdateQuotas { .. } => false,
     }
 }
 
 /// Returns the patch of a change that excludes an offer.
 pub(crate) fn exclusion_patch(command: &catalog::Command) -> Option<&Value> {
-    let catalog::Command::V1(CommandV1 { op: Op::Update { patch, .. }, .. }) = command else { return None };
+    let Op::Update { patch, .. } = &command.op else { return None };
     is_exclusion(command).then_some(patch)
 }
 

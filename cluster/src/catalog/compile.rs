@@ -189,7 +189,7 @@ impl Compile {
 
 #[cfg(test)]
 mod tests {
-    use proffer_engine::catalog::{self, Actor, CommandV1, EntityKind, NewApiKey, Op, Role};
+    use proffer_engine::catalog::{self, Actor, EntityKind, NewApiKey, Op, Role};
     use proffer_engine::profile::command::{Leader, Position};
     use proffer_engine::time::Timestamp;
     use proffer_engine::value::Value;
@@ -211,8 +211,8 @@ mod tests {
 
         fn change(&mut self, tenant: &str, op: Op) {
             let actor = Actor::system("test");
-            let command = CommandV1 { tenant: TenantId::new(tenant), actor, at: Timestamp(5), op };
-            self.apply(MetaOp::Change(catalog::Command::V1(command)));
+            let command = catalog::Command { tenant: TenantId::new(tenant), actor, at: Timestamp(5), op };
+            self.apply(MetaOp::Change(command));
         }
 
         fn offer(&mut self, tenant: &str, id: &str) {

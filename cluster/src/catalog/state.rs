@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use proffer_engine::budget::ledger::{AccountState, Ledger};
 use proffer_engine::budget::message::{AccountId, EscrowMessage};
-use proffer_engine::catalog::{self, CapDefinition, Catalog, CommandV1, TenantCatalog, Touched};
+use proffer_engine::catalog::{self, CapDefinition, Catalog, TenantCatalog, Touched};
 use proffer_engine::keys::{CapKey, OfferKey, Revision, ShardId, TenantId};
 use proffer_engine::model::Status;
 use proffer_engine::model::offer::CapScope;
@@ -280,7 +280,7 @@ impl MetaState {
         if is_exclusion(command) {
             self.fence = revision;
         }
-        let catalog::Command::V1(CommandV1 { tenant, .. }) = command;
+        let tenant = &command.tenant;
         let next = u32::try_from(self.numbers.len()).expect("fewer tenants than that");
         let number = *self.numbers.entry(tenant.clone()).or_insert(next);
         let (mut notices, mut over) = (Vec::new(), Vec::new());
@@ -346,8 +346,7 @@ mod tests {
 
         fn change(&mut self, op: Op) -> Change {
             let actor = Actor::system("test");
-            let command =
-                catalog::Command::V1(CommandV1 { tenant: TenantId::new("acme"), actor, at: Timestamp(5), op });
+            let command = catalog::Command { tenant: TenantId::new("acme"), actor, at: Timestamp(5), op };
             let MetaOutcome::Changed(change) = self.apply(MetaOp::Change(command)) else { panic!("refused") };
             *change
         }

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use proffer_engine::catalog::{Command, CommandV1, Op, TenantCatalog};
+use proffer_engine::catalog::{Command, Op, TenantCatalog};
 use proffer_engine::keys::{CustomerId, OfferKey, Revision, ShardId, TenantId};
 use proffer_engine::learn::Learned;
 use proffer_engine::profile::command::OptOut;
@@ -256,10 +256,10 @@ impl Handle {
     ) -> Result<Vec<Result<Changed, Error>>, Error> {
         self.open()?;
         let mut answers = Vec::with_capacity(commands.len());
-        let tenants: BTreeSet<_> = commands.iter().map(|Command::V1(command)| command.tenant.clone()).collect();
+        let tenants: BTreeSet<_> = commands.iter().map(|command| command.tenant.clone()).collect();
         let mut commands = commands.into_iter().peekable();
         let is_exempt = commands.len() == 1 && commands.peek().is_some_and(is_never_throttled);
-        while let Some(Command::V1(CommandV1 { tenant, .. })) = commands.peek() {
+        while let Some(Command { tenant, .. }) = commands.peek() {
             let throttle = self.throttle_in_force(tenant).filter(|_| !is_exempt);
             let part =
                 next_part(&mut commands, if throttle.is_some() { THROTTLED_PART_BYTES } else { CHANGE_BYTES_MAX });
@@ -504,6 +504,6 @@ impl Handle {
 fn is_never_throttled(command: &Command) -> bool {
     match exclusion_patch(command).and_then(Value::as_map) {
         Some(members) => members.len() == 1,
-        None => is_exclusion(command) || matches!(command, Command::V1(CommandV1 { op: Op::UpdateQuotas { .. }, .. })),
+        None => is_exclusion(command) || matches!(command.op, Op::UpdateQuotas { .. }),
     }
 }

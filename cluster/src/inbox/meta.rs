@@ -309,7 +309,7 @@ impl MetaInbox {
 
 #[cfg(test)]
 mod tests {
-    use proffer_engine::catalog::{Actor, Command, CommandV1, EntityKind, Op};
+    use proffer_engine::catalog::{Actor, Command, EntityKind, Op};
     use proffer_engine::keys::{CapKey, TenantId};
     use proffer_engine::time::Timestamp;
     use proffer_engine::value::Value;
@@ -397,9 +397,9 @@ mod tests {
             let body = Value::map([("name", Value::text("x".repeat(count * 1024 * 1024)))]);
             let op = Op::Create { kind: EntityKind::Offer, id: "one".to_owned(), body };
             let actor = Actor::system("test");
-            let command = CommandV1 { tenant: TenantId::new("acme"), actor, at: Timestamp(0), op };
+            let command = Command { tenant: TenantId::new("acme"), actor, at: Timestamp(0), op };
             let deadline = Instant::now() + Duration::from_secs(1);
-            inbox.send(MetaRequest::Change(vec![Command::V1(command)]), deadline)
+            inbox.send(MetaRequest::Change(vec![command]), deadline)
         };
         let most = META_OPEN_BYTES_MAX / 1024 / 1024;
         assert!(send_mebibytes(most * 2 / 3).is_ok());

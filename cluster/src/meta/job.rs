@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use proffer_engine::budget::escrow::EscrowReport;
 use proffer_engine::budget::message::{AccountId, EscrowMessage};
-use proffer_engine::catalog::{self, CommandV1, Op};
+use proffer_engine::catalog::{self, Op};
 use proffer_engine::keys::{Revision, ShardId, TenantId};
 use tokio::sync::oneshot;
 
@@ -34,10 +34,10 @@ impl Space {
     /// Returns true if a job may change this in the entry. An entry is one revision: were two callers told the same one of what they wrote, the
     /// first could not tell by it that the second came after.
     pub(super) fn admits(&mut self, job: u64, command: &catalog::Command) -> bool {
-        let catalog::Command::V1(CommandV1 { tenant, op, .. }) = command;
+        let catalog::Command { tenant, op, .. } = command;
         let written = match op {
             Op::Update { kind, id, .. } => format!("{kind:?} {id}"),
-            Op::UpdateSettings { .. } | Op::UpdateQuotas { .. } | Op::UpdateSettingsOf { .. } => "settings".to_owned(),
+            Op::UpdateSettings { .. } | Op::UpdateQuotas { .. } => "settings".to_owned(),
             Op::CreateTenant
             | Op::Create { .. }
             | Op::Delete { .. }

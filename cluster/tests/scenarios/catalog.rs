@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use proffer_engine::budget::escrow::EscrowReport;
-use proffer_engine::catalog::{self, CommandV1, Op};
+use proffer_engine::catalog::{self, Op};
 use proffer_engine::keys::{OfferKey, Revision, ShardId};
 use proffer_engine::level::Level;
 use proffer_engine::profile::command::{Leader, Position};
@@ -101,7 +101,7 @@ impl Bench {
 /// The offer that a change is of.
 fn offer_of(command: &Command) -> &str {
     let MetaCommand::V1(MetaCommandV1 { op, .. }) = &**command;
-    let MetaOp::Change(catalog::Command::V1(CommandV1 { op, .. })) = op else { panic!("no change: {op:?}") };
+    let MetaOp::Change(catalog::Command { op, .. }) = op else { panic!("no change: {op:?}") };
     if let Op::Create { id, .. } | Op::Update { id, .. } = op {
         return id;
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use proffer_engine::catalog::{Command, CommandV1, Op};
+use proffer_engine::catalog::{Command, Op};
 use proffer_engine::codec::encode;
 use proffer_engine::decide::request::Request;
 use proffer_engine::keys::TenantId;
@@ -70,8 +70,8 @@ fn neighbor() -> TenantId {
     TenantId::new("neighbor")
 }
 
-fn of_neighbor(Command::V1(command): Command) -> Command {
-    Command::V1(CommandV1 { tenant: neighbor(), ..command })
+fn of_neighbor(command: Command) -> Command {
+    Command { tenant: neighbor(), ..command }
 }
 
 fn exclude(id: &str) -> Command {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
-use proffer_engine::catalog::{Actor, Command, CommandV1, EntityKind, NewApiKey, Op, Role};
+use proffer_engine::catalog::{Actor, Command, EntityKind, NewApiKey, Op, Role};
 use proffer_engine::decide::request::Request;
 use proffer_engine::keys::{CustomerId, OfferKey, TenantId};
 use proffer_engine::profile::command::DecisionId;
@@ -109,7 +109,7 @@ pub(super) fn soon() -> Instant {
 
 pub(super) fn command(op: Op) -> Command {
     let actor = Actor::system("test");
-    Command::V1(CommandV1 { tenant: tenant(), actor, at: Timestamp(NOON), op })
+    Command { tenant: tenant(), actor, at: Timestamp(NOON), op }
 }
 
 pub(super) fn object<const N: usize>(members: [(&str, Value); N]) -> Value {

@@ -40,7 +40,7 @@ async fn open(cluster: &Cluster) {
         offer("two", 50, vec![]),
         command(Op::Create { kind: EntityKind::Flow, id: "main".to_owned(), body }),
         command(Op::PublishFlow { id: "main".to_owned() }),
-        command(Op::UpdateSettings { patch: object([("defaultFlowKey", Value::text("main"))]) }),
+        command(Op::UpdateSettings { patch: object([("defaultFlowKey", Value::text("main"))]), expected: None }),
     ];
     for command in commands {
         let changed = change(cluster.node(1), command).await;

@@ -56,7 +56,7 @@ async fn with_cities(name: &'static str) -> Cluster {
     change(node, create(EntityKind::Flow, "main", flow)).await;
     change(node, command(Op::PublishFlow { id: "main".to_owned() })).await;
     let settings = object([("defaultFlowKey", text("main"))]);
-    let ready = change(node, command(Op::UpdateSettings { patch: settings })).await;
+    let ready = change(node, command(Op::UpdateSettings { patch: settings, expected: None })).await;
     node.wait_everywhere(Some(&tenant()), ready.revision, soon()).await.unwrap();
     cluster
 }

@@ -8,16 +8,9 @@ use crate::keys::{Revision, TenantId};
 use crate::time::Timestamp;
 use crate::value::Value;
 
-/// A stored catalog command, by format version.
-#[derive(Clone, Debug, PartialEq, Encode, Decode)]
-pub enum Command {
-    /// The first format.
-    V1(CommandV1),
-}
-
 /// One write by one actor to one tenant. Time and ids were chosen by the proposer: `apply` invents nothing.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
-pub struct CommandV1 {
+pub struct Command {
     /// The tenant whose catalog the command addresses.
     pub tenant: TenantId,
     /// The actor that issued the command.
@@ -105,6 +98,8 @@ pub enum Op {
     UpdateSettings {
         /// The members to replace.
         patch: Value,
+        /// If set, the command is refused unless the settings have this revision.
+        expected: Option<Revision>,
     },
     /// Upserts rows of a reference schema, each whole.
     PutRows {
@@ -132,13 +127,6 @@ pub enum Op {
         expires_at: Option<Timestamp>,
         /// The same of all earlier ones, which may end sooner.
         earlier_until: Timestamp,
-    },
-    /// Changes tenant settings, unless somebody has since they were of this revision.
-    UpdateSettingsOf {
-        /// Their revision.
-        expected: Revision,
-        /// The members to replace.
-        patch: Value,
     },
     /// Changes the quotas.
     UpdateQuotas {

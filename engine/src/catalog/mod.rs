@@ -37,7 +37,7 @@ use std::collections::BTreeMap;
 
 pub use api_key::{ApiKey, ApiSecret, WELL_KNOWN_KEY};
 pub use caps::{CapDefinition, CapOrigin};
-pub use command::{Actor, Command, CommandV1, EntityKind, NewApiKey, Op, Role};
+pub use command::{Actor, Command, EntityKind, NewApiKey, Op, Role};
 pub use list::{Filter, Page};
 pub use outcomes::{OutcomeType, Outcomes};
 pub use refusal::{Changed, Refusal, Touched};

@@ -120,9 +120,9 @@ fn a_write_makes_anew_what_follows_from_it_and_nothing_else() {
         (edit(EntityKind::Category, "cat_cards", computed), &["fields", "wide", "rules"]),
         (edit(EntityKind::Collection, "reds", r#"{"name":"crimsons"}"#), &["collections"]),
         (create(EntityKind::Rule, "wide_2", &wide_rule("wide_2", "margin", 5)), &["rules"]),
-        (Op::UpdateSettings { patch: json(r#"{"fatigueStrength":0.9}"#) }, &["fatigue"]),
+        (Op::UpdateSettings { patch: json(r#"{"fatigueStrength":0.9}"#), expected: None }, &["fatigue"]),
         (
-            Op::UpdateSettings { patch: json(r#"{"timeZone":"Europe/Berlin"}"#) },
+            Op::UpdateSettings { patch: json(r#"{"timeZone":"Europe/Berlin"}"#), expected: None },
             &["hours", "fatigue", "collections", "stocks", "plans", "fields", "wide", "rules", "offers"],
         ),
     ];
@@ -178,7 +178,8 @@ fn an_edit_of_one_offer_leaves_the_base_alone() {
 fn a_snapshot_whose_offers_are_sorted_by_a_plan_no_longer_default_wants_a_rebuild() {
     let (mut facts, before) = scene();
     assert!(!before.wants_rebuild());
-    let after = after(&mut facts, &before, Op::UpdateSettings { patch: json(r#"{"defaultFlowKey":"blend"}"#) });
+    let after =
+        after(&mut facts, &before, Op::UpdateSettings { patch: json(r#"{"defaultFlowKey":"blend"}"#), expected: None });
     assert!(after.wants_rebuild());
     assert!(!Snapshot::compile(&TenantId::new("t"), facts.tenant(), facts.tenant().revision()).wants_rebuild());
 }

@@ -15,7 +15,7 @@ use super::*;
 fn scene() -> Scene {
     let mut scene = Scene::new();
     // Scores stay as they are, whatever was seen.
-    scene.made.apply(Op::UpdateSettings { patch: Value::map([("fatigueStrength", number(0.0))]) });
+    scene.made.apply(Op::UpdateSettings { patch: Value::map([("fatigueStrength", number(0.0))]), expected: None });
     scene.create(EntityKind::Category, "", &[("name", text("x"))]);
     for (id, priority, category) in [("a", 90.0, true), ("b", 80.0, true), ("c", 70.0, false)] {
         let category = category.then(|| ("categoryId", text("cat_x")));

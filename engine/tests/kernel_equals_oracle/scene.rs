@@ -97,7 +97,7 @@ impl Scene {
         let members = [("key", text("main")), ("name", text("main")), ("draftConfig", Value::map(draft))];
         self.create(EntityKind::Flow, "main", &members);
         self.made.apply(Op::PublishFlow { id: "main".to_owned() });
-        self.made.apply(Op::UpdateSettings { patch: Value::map([("defaultFlowKey", text("main"))]) });
+        self.made.apply(Op::UpdateSettings { patch: Value::map([("defaultFlowKey", text("main"))]), expected: None });
         assert!(self.made.refused.is_empty(), "{:?}", self.made.refused);
         self
     }

@@ -15,7 +15,7 @@ use proffer_cluster::ports::entropy::SeededEntropy;
 use proffer_cluster::ports::fatal::{Fatal, RecordedFatal};
 use proffer_cluster::types::config::{Begin, LogSizes};
 use proffer_cluster::{Config, Error, Handle, Ports, Timing, launch};
-use proffer_engine::catalog::{Actor, Command, CommandV1, NewApiKey, Op, Refusal, Role};
+use proffer_engine::catalog::{Actor, Command, NewApiKey, Op, Refusal, Role};
 use proffer_engine::keys::TenantId;
 use proffer_engine::time::Timestamp;
 use sha2::{Digest, Sha256};
@@ -338,8 +338,8 @@ async fn admit(handle: &Handle, clock: &dyn Clock) -> Result<(), String> {
             if handle.verify_api_key(&mac).is_ok_and(|known| known.is_some()) {
                 break;
             }
-            let command = CommandV1 { tenant: tenant.clone(), actor: actor.clone(), at: clock.wall(), op: op.clone() };
-            match handle.change(Command::V1(command), Instant::now() + Duration::from_secs(5)).await {
+            let command = Command { tenant: tenant.clone(), actor: actor.clone(), at: clock.wall(), op: op.clone() };
+            match handle.change(command, Instant::now() + Duration::from_secs(5)).await {
                 Ok(_) | Err(Error::Refused(Refusal::NotFound(_) | Refusal::Conflict { .. })) => break,
                 Err(error) if error.retryable() => tokio::time::sleep(Duration::from_millis(100)).await,
                 Err(error) => return Err(error.to_string()),

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use proffer_engine::calendar::Calendar;
-use proffer_engine::catalog::{Command, CommandV1, EntityKind, Op, TenantCatalog};
+use proffer_engine::catalog::{Command, EntityKind, Op, TenantCatalog};
 use proffer_engine::model::offer::{Offer, OfferKind};
 use proffer_engine::model::{Ref, Status};
 use proffer_engine::value::Value;
@@ -44,7 +44,7 @@ impl<'a> Activation<'a> {
 
     /// If `command` makes an offer live, takes that effect out of it and returns a command that has only that effect.
     pub fn hold(&self, command: &mut Command) -> Option<Command> {
-        let Command::V1(CommandV1 { op, .. }) = command;
+        let op = &command.op;
         let (Op::Create { kind, id, body } | Op::Update { kind, id, patch: body, .. }) = op else { return None };
         let with_status = |status: &str| Value::map([("status", Value::text(status))]);
         *body = body.merge_patch(&with_status(&self.interim_status(*kind, id)?));

@@ -19,10 +19,7 @@ pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
 /// `PUT /settings`: members given are replaced whole, null resets to the default.
 pub async fn put(ctx: Arc<RequestContext>) -> HandlerResult {
     let patch = ctx.json()?;
-    let op = match if_match(&ctx.headers)? {
-        None => Op::UpdateSettings { patch },
-        Some(expected) => Op::UpdateSettingsOf { expected, patch },
-    };
+    let op = Op::UpdateSettings { patch, expected: if_match(&ctx.headers)? };
     let changed = ctx.handle().change(ctx.command(op), ctx.deadline).await?;
     // Tenants stay; were this one gone, the change would still have been made.
     let view = ctx.handle().tenant(ctx.tenant()).unwrap_or_else(|| Arc::clone(&ctx.view));

@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use proffer_engine::budget::escrow::EscrowReport;
 use proffer_engine::budget::ledger::Terms;
 use proffer_engine::budget::message::AccountId;
-use proffer_engine::catalog::{self, Actor, CommandV1, EntityKind, Op};
+use proffer_engine::catalog::{self, Actor, EntityKind, Op};
 use proffer_engine::codec::encode;
 use proffer_engine::keys::{CapKey, ShardId, TenantId};
 use proffer_engine::profile::command::{Leader, Position};
@@ -110,7 +110,7 @@ fn ops() -> Vec<MetaOp> {
     };
     let change = |op| {
         let actor = Actor::system("test");
-        MetaOp::Change(catalog::Command::V1(CommandV1 { tenant: TenantId::new("acme"), actor, at: Timestamp(5), op }))
+        MetaOp::Change(catalog::Command { tenant: TenantId::new("acme"), actor, at: Timestamp(5), op })
     };
     let cap = Value::map([("scope", Value::text("global")), ("limit", Value::Number(100.0))]);
     let offer = Value::map([("name", Value::text("one")), ("caps", Value::list([cap]))]);

@@ -7,7 +7,7 @@ use proffer_engine::budget::escrow::units;
 use proffer_engine::budget::holdings::{Grants, Holdings};
 use proffer_engine::budget::ledger::{Account, AccountState};
 use proffer_engine::calendar::Calendar;
-use proffer_engine::catalog::{self, CommandV1, Op, Touched};
+use proffer_engine::catalog::{self, Op, Touched};
 use proffer_engine::keys::{OfferKey, Revision, TenantId};
 use proffer_engine::model::offer::Pacing;
 use proffer_engine::profile::command::Leader;
@@ -108,7 +108,7 @@ impl MetaLeader {
                     space.take(0);
                 }
                 Ok(Ok(changed)) => {
-                    let catalog::Command::V1(CommandV1 { tenant, op, .. }) = &command;
+                    let catalog::Command { tenant, op, .. } = &command;
                     job.duties.fence |= is_exclusion(&command);
                     // A revocation holds without a compile, and must not wait for the culprit's.
                     if !matches!(op, Op::RevokeApiKey { .. } | Op::RevokeAdminKeys) {
@@ -127,13 +127,13 @@ impl MetaLeader {
 
     /// The accounts that a tried change needs at once.
     pub(super) fn accounts_of(&self, command: &catalog::Command, effect: &[Touched], now: Timestamp) -> Vec<Opened> {
-        let catalog::Command::V1(CommandV1 { tenant, op, .. }) = command;
+        let catalog::Command { tenant, op, .. } = command;
         // A tenant that this entry makes has no number yet: its accounts come with the next one.
         let (Some(number), Some(catalog)) = (self.state.number(tenant), self.tried.tenant(tenant)) else {
             return Vec::new();
         };
         let mut offers = touched_offers(catalog, effect);
-        if offers.is_empty() && matches!(op, Op::UpdateSettings { .. } | Op::UpdateSettingsOf { .. }) {
+        if offers.is_empty() && matches!(op, Op::UpdateSettings { .. }) {
             // Another time zone moves the hours of paced offers.
             let is_paced = |offer: &OfferKey| catalog.caps(*offer).iter().any(|cap| cap.pacing != Pacing::Asap);
             offers.extend(catalog.offers().iter().map(|offer| offer.key).filter(is_paced));

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use proffer_engine::budget::holdings::Holdings;
 use proffer_engine::budget::message::AccountId;
-use proffer_engine::catalog::{self, Catalog, CommandV1};
+use proffer_engine::catalog::{self, Catalog};
 use proffer_engine::keys::{Revision, TenantId};
 use proffer_engine::level::Level;
 use proffer_engine::profile::command::{Leader, Position};
@@ -251,7 +251,7 @@ impl MetaLeader {
 
     /// Pauses a tenant's edits for the processor time since `begun`, which went into one of them. Returns that time.
     fn charge(&self, command: &catalog::Command, begun: Duration) -> Duration {
-        let catalog::Command::V1(CommandV1 { tenant, .. }) = command;
+        let tenant = &command.tenant;
         let time = self.context.clock.thread_time().saturating_sub(begun);
         if time >= ENTRY_CHECK_TIME && self.state.number(tenant).is_some() {
             self.context.background.throttle(tenant).charge_edit(time);
@@ -300,7 +300,7 @@ impl MetaLeader {
         let MetaCommand::V1(MetaCommandV1 { op, .. }) = command;
         match (op, outcome) {
             (MetaOp::Change(edit), MetaOutcome::Changed(change)) => {
-                let catalog::Command::V1(CommandV1 { tenant, .. }) = edit;
+                let tenant = &edit.tenant;
                 self.charge(edit, begun);
                 self.spending.remove(tenant);
                 let exclusion = exclusion_patch(edit).map(|_| self.state.revision());

@@ -143,9 +143,7 @@ pub(crate) fn current_value(tenant: &TenantCatalog, op: &Op) -> Value {
         Op::PublishFlow { id } | Op::RollbackFlow { id, .. } => {
             tenant.find(EntityKind::Flow, id).map_or(Value::Null, |id| shown(tenant, op, &id))
         }
-        Op::UpdateSettings { .. } | Op::UpdateQuotas { .. } | Op::UpdateSettingsOf { .. } | Op::RevokeAdminKeys => {
-            shown(tenant, op, "")
-        }
+        Op::UpdateSettings { .. } | Op::UpdateQuotas { .. } | Op::RevokeAdminKeys => shown(tenant, op, ""),
         Op::PutRows { schema, .. } | Op::DeleteRows { schema, .. } => shown(tenant, op, schema),
     }
 }
@@ -154,7 +152,7 @@ fn shown(tenant: &TenantCatalog, op: &Op, id: &str) -> Value {
     let found = match op {
         Op::Create { kind, .. } | Op::Update { kind, .. } | Op::Delete { kind, .. } => tenant.get(*kind, id),
         Op::PublishFlow { .. } | Op::RollbackFlow { .. } => tenant.get(EntityKind::Flow, id),
-        Op::UpdateSettings { .. } | Op::UpdateSettingsOf { .. } => Some(tenant.settings_value()),
+        Op::UpdateSettings { .. } => Some(tenant.settings_value()),
         Op::CreateApiKey(_) | Op::RotateApiKey { .. } | Op::RevokeApiKey { .. } => tenant.api_key(id).map(key_shown),
         Op::RevokeAdminKeys => {
             let keys = tenant.api_keys().filter(|key| key.is_tenant_admin());
@@ -199,7 +197,7 @@ impl TenantCatalog {
             Op::Delete { kind, .. } => (Action::Delete, kind.as_str()),
             Op::PublishFlow { .. } => (Action::Publish, EntityKind::Flow.as_str()),
             Op::RollbackFlow { .. } => (Action::Rollback, EntityKind::Flow.as_str()),
-            Op::UpdateSettings { .. } | Op::UpdateSettingsOf { .. } => (Action::Update, "settings"),
+            Op::UpdateSettings { .. } => (Action::Update, "settings"),
             Op::UpdateQuotas { .. } => (Action::Update, "quotas"),
             Op::PutRows { .. } => (Action::Update, "rows"),
             Op::DeleteRows { .. } => (Action::Delete, "rows"),

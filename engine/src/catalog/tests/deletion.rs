@@ -19,7 +19,7 @@ fn deleting_a_category_takes_its_sub_categories_and_unlinks_its_offers() {
 #[test]
 fn things_in_use_are_not_deleted() {
     let mut fixture = Fixture::furnished();
-    fixture.apply(Op::UpdateSettings { patch: json(r#"{"defaultFlowKey":"base"}"#) }).unwrap();
+    fixture.apply(Op::UpdateSettings { patch: json(r#"{"defaultFlowKey":"base"}"#), expected: None }).unwrap();
     for (kind, id) in [
         (EntityKind::Channel, "chn_web"),
         (EntityKind::Placement, "plc_hero"),

@@ -1,7 +1,7 @@
 //! The stored format, pinned: a change here needs a new format number.
 
 use super::{Fixture, json};
-use crate::catalog::{Actor, Command, CommandV1, EntityKind, Op};
+use crate::catalog::{Actor, Command, EntityKind, Op};
 use crate::codec;
 use crate::keys::{Revision, TenantId};
 use crate::time::Timestamp;
@@ -12,8 +12,7 @@ fn hex(bytes: &[u8]) -> String {
 
 #[test]
 fn commands_are_written_as_they_always_were() {
-    let command =
-        |op| Command::V1(CommandV1 { tenant: TenantId::new("t"), actor: Actor::system("a"), at: Timestamp(5), op });
+    let command = |op| Command { tenant: TenantId::new("t"), actor: Actor::system("a"), at: Timestamp(5), op };
     let update = command(Op::Update {
         kind: EntityKind::Offer,
         id: "o".to_owned(),
@@ -23,10 +22,10 @@ fn commands_are_written_as_they_always_were() {
     let delete = command(Op::Delete { kind: EntityKind::Flow, id: "f".to_owned(), force: true, has_history: false });
     assert_eq!(
         hex(&codec::encode(&update)),
-        "000174016101000a0402016f0502087072696f7269747902000000000000f03f047461677304030301780001010107"
+        "0174016101000a0402016f0502087072696f7269747902000000000000f03f047461677304030301780001010107"
     );
-    assert_eq!(hex(&codec::encode(&delete)), "000174016101000a050b01660100");
-    assert_eq!(hex(&codec::encode(&command(Op::RevokeAdminKeys))), "000174016101000a0e");
+    assert_eq!(hex(&codec::encode(&delete)), "0174016101000a050b01660100");
+    assert_eq!(hex(&codec::encode(&command(Op::RevokeAdminKeys))), "0174016101000a0d");
     let read: Command = codec::decode("command", &codec::encode(&update)).unwrap();
     assert_eq!(read, update);
 }

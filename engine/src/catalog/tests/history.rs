@@ -1,7 +1,7 @@
 //! The way back to what a catalog was.
 
 use super::{Fixture, json};
-use crate::catalog::{Actor, Catalog, Command, CommandV1, EntityKind, Op, Refusal, TenantCatalog};
+use crate::catalog::{Actor, Catalog, Command, EntityKind, Op, Refusal, TenantCatalog};
 use crate::keys::{Revision, TenantId};
 use crate::limits::{
     BODY_TEXT_BYTES_MAX, FLOW_VERSIONS_MAX, PAST_BYTES_MAX, PAST_REVISIONS_MAX, TEXT_CHARS_MAX, TRAIL_BYTES_MAX,
@@ -27,8 +27,8 @@ impl Fixture {
     /// Applies a command at the revision of the last one, as one entry of a log does.
     fn beside(&mut self, op: Op) {
         let actor = Actor::system("test");
-        let command = CommandV1 { tenant: TenantId::new("t"), actor, at: Timestamp(5), op };
-        self.catalog.apply(Revision(self.revision), &Command::V1(command)).unwrap();
+        let command = Command { tenant: TenantId::new("t"), actor, at: Timestamp(5), op };
+        self.catalog.apply(Revision(self.revision), &command).unwrap();
     }
 
     fn draft(size: usize, number: usize) -> Value {
@@ -114,12 +114,17 @@ fn what_lies_too_far_back_is_forgotten_by_revisions_and_by_size() {
     let mut fixture = Fixture::furnished();
     let mut revisions = vec![fixture.tenant().revision()];
     for number in 0..PAST_REVISIONS_MAX {
-        fixture.apply(Op::UpdateSettings { patch: json(&format!(r#"{{"mandatoryPerDay":{}}}"#, number % 5)) }).unwrap();
+        fixture
+            .apply(Op::UpdateSettings {
+                patch: json(&format!(r#"{{"mandatoryPerDay":{}}}"#, number % 5)),
+                expected: None,
+            })
+            .unwrap();
         revisions.push(fixture.tenant().revision());
     }
     let known = |fixture: &Fixture, revision: &Revision| fixture.tenant().knows(*revision);
     assert!(revisions.iter().all(|revision| known(&fixture, revision)));
-    fixture.apply(Op::UpdateSettings { patch: json("{}") }).unwrap();
+    fixture.apply(Op::UpdateSettings { patch: json("{}"), expected: None }).unwrap();
     assert!(!known(&fixture, &revisions[0]) && known(&fixture, &revisions[1]));
 
     let stored = |fixture: &Fixture| records(fixture.tenant()).iter().map(Vec::len).sum::<usize>();
@@ -150,7 +155,7 @@ fn what_lies_too_far_back_is_forgotten_by_revisions_and_by_size() {
 fn what_was_replaced_is_written_as_it_always_was() {
     let mut fixture = Fixture::furnished();
     fixture.apply(Op::PublishFlow { id: "flow_base".to_owned() }).unwrap();
-    fixture.apply(Op::UpdateSettings { patch: json(r#"{"mandatoryPerDay":3}"#) }).unwrap();
+    fixture.apply(Op::UpdateSettings { patch: json(r#"{"mandatoryPerDay":3}"#), expected: None }).unwrap();
     let stored = records(fixture.tenant());
     let hex = |record: &Vec<u8>| record.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
     let last: Vec<String> = stored[stored.len() - 5..].iter().map(hex).collect();

@@ -163,7 +163,7 @@ fn any_op() -> impl Strategy<Value = Op> {
         }),
         1 => id.clone().prop_map(|id| Op::PublishFlow { id: id.to_owned() }),
         1 => (id, 0_u32..3).prop_map(|(id, version)| Op::RollbackFlow { id: id.to_owned(), version }),
-        1 => any_value().prop_map(|patch| Op::UpdateSettings { patch }),
+        1 => any_value().prop_map(|patch| Op::UpdateSettings { patch, expected: None }),
     ]
 }
 

@@ -18,7 +18,7 @@ mod references;
 mod refusals;
 mod tutorial;
 
-use crate::catalog::{Actor, Catalog, Changed, Command, CommandV1, EntityKind, Op, Refusal, TenantCatalog};
+use crate::catalog::{Actor, Catalog, Changed, Command, EntityKind, Op, Refusal, TenantCatalog};
 use crate::fields::fault::Fault;
 use crate::keys::{Revision, TenantId};
 use crate::time::Timestamp;
@@ -73,12 +73,12 @@ impl Fixture {
 
     pub(crate) fn apply(&mut self, op: Op) -> Result<Changed, Refusal> {
         self.revision += 1;
-        let command = Command::V1(CommandV1 {
+        let command = Command {
             tenant: TenantId::new("t"),
             actor: Actor { admin: self.admin, ..Actor::system("test") },
             at: Timestamp(1_700_000_000_000 + self.revision as i64),
             op,
-        });
+        };
         self.history.push((Revision(self.revision), command.clone()));
         self.catalog.apply(Revision(self.revision), &command)
     }

@@ -172,8 +172,9 @@ fn a_change_touches_what_it_makes_stale_and_no_more() {
     let mixed = r#"{"scope":null,"scopeId":null,"scopes":[{"scope":"creative","scopeId":"c1"},{"scope":"global"}]}"#;
     assert_eq!(effect(&mut fixture, EntityKind::Rule, "r1", mixed), [Touched::Offer(one), Touched::Shared]);
     assert_eq!(effect(&mut fixture, EntityKind::Policy, "p1", r#"{"priority":9}"#), [Touched::Shared]);
-    let settings =
-        |fixture: &mut Fixture, patch: &str| fixture.apply(Op::UpdateSettings { patch: json(patch) }).unwrap().effect;
+    let settings = |fixture: &mut Fixture, patch: &str| {
+        fixture.apply(Op::UpdateSettings { patch: json(patch), expected: None }).unwrap().effect
+    };
     assert_eq!(settings(&mut fixture, r#"{"mandatoryPerDay":3}"#), [Touched::Shared]);
     assert_eq!(settings(&mut fixture, r#"{"timeZone":"Europe/Berlin"}"#), [Touched::Shared]);
     let named = r#"{"category":"Brand new","subCategoryId":null,"customFields":null}"#;

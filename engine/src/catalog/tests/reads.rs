@@ -99,7 +99,7 @@ fn each_data_type_takes_its_values_and_no_others() {
 #[test]
 fn settings_are_checked_and_outcomes_keep_their_keys() {
     let mut fixture = Fixture::furnished();
-    let mut set = |patch: &str| fixture.apply(Op::UpdateSettings { patch: json(patch) });
+    let mut set = |patch: &str| fixture.apply(Op::UpdateSettings { patch: json(patch), expected: None });
     let bad = r#"{"timeZone":"Mars","maxSlots":0,"routes":[{"channelId":"x","decisionFlowKey":"y"}],"outcomes":[{"key":"click"}],"z":1}"#;
     let (_, pointers) = summary(&set(bad).unwrap_err());
     assert_eq!(
@@ -117,6 +117,7 @@ fn settings_are_checked_and_outcomes_keep_their_keys() {
     assert_eq!(outcomes.get("yawn").map(|outcome| outcome.key), Some(OutcomeKey(12)));
     assert_eq!(outcomes.get("complaint").map(|outcome| outcome.key), Some(OutcomeKey(9)));
     fixture.update(EntityKind::Offer, "o1", r#"{"caps":[{"scope":"profile","limit":1,"countOn":"yawn"}]}"#).unwrap();
-    let refusal = fixture.apply(Op::UpdateSettings { patch: json(r#"{"outcomes":null}"#) }).unwrap_err();
+    let refusal =
+        fixture.apply(Op::UpdateSettings { patch: json(r#"{"outcomes":null}"#), expected: None }).unwrap_err();
     assert_eq!(summary(&refusal), ("conflict", vec!["/outcomes".to_owned()]));
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::catalog::Catalog;
 use crate::catalog::caps::CapDefinition;
-use crate::catalog::command::{Actor, Command, CommandV1, EntityKind, Op};
+use crate::catalog::command::{Actor, Command, EntityKind, Op};
 use crate::catalog::entity::{Authored, Context, Findings, NewCategory, for_kind};
 use crate::catalog::refusal::{Changed, Refusal, Touched};
 use crate::catalog::slug::slug;
@@ -39,7 +39,7 @@ impl Catalog {
     /// # Errors
     /// A refusal says why, with every fault found, and has changed nothing.
     pub fn apply(&mut self, revision: Revision, command: &Command) -> Result<Changed, Refusal> {
-        let Command::V1(CommandV1 { tenant: tenant_id, actor, at, op }) = command;
+        let Command { tenant: tenant_id, actor, at, op } = command;
         if let Some((home, id)) = &actor.key
             && self.tenants.get(home).is_none_or(|tenant| tenant.api_key(id).is_none())
         {
@@ -86,9 +86,8 @@ impl Catalog {
             }
             Op::PublishFlow { id } => publish::publish(self.tenant_mut(tenant_id)?, id, &stamp)?,
             Op::RollbackFlow { id, version } => publish::roll_back(self.tenant_mut(tenant_id)?, id, *version, &stamp)?,
-            Op::UpdateSettings { patch } => tenancy::update_settings(self.tenant_mut(tenant_id)?, patch, None, &stamp)?,
-            Op::UpdateSettingsOf { expected, patch } => {
-                tenancy::update_settings(self.tenant_mut(tenant_id)?, patch, Some(*expected), &stamp)?
+            Op::UpdateSettings { patch, expected } => {
+                tenancy::update_settings(self.tenant_mut(tenant_id)?, patch, *expected, &stamp)?
             }
             Op::UpdateQuotas { patch } => self.tenant_mut(tenant_id)?.update_quotas(patch)?,
             Op::PutRows { schema, columns, rows } => {

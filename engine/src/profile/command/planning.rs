@@ -177,7 +177,7 @@ mod tests {
     use super::*;
     use crate::calendar::Calendar;
     use crate::catalog::Catalog;
-    use crate::catalog::command::{Actor, Command, CommandV1, EntityKind, Op};
+    use crate::catalog::command::{Actor, Command, EntityKind, Op};
     use crate::catalog::periods::{period_of, terms_of};
     use crate::keys::Revision;
     use crate::primitives::counting::Window;
@@ -220,8 +220,8 @@ mod tests {
         let create = Op::Create { kind: EntityKind::Offer, id: "offer_1".to_owned(), body: offer };
         for (revision, op) in [(1, Op::CreateTenant), (2, create)] {
             let actor = Actor::system("test");
-            let command = CommandV1 { tenant: TenantId::new("acme"), actor, at: Timestamp(0), op };
-            catalog.apply(Revision(revision), &Command::V1(command)).unwrap();
+            let command = Command { tenant: TenantId::new("acme"), actor, at: Timestamp(0), op };
+            catalog.apply(Revision(revision), &command).unwrap();
         }
         catalog
     }

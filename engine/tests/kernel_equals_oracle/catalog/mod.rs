@@ -2,7 +2,7 @@
 //!
 //! Domains are tiny on purpose: scores tie, caps close, policies bite, creatives run out.
 
-use proffer_engine::catalog::{Actor, Catalog, Command, CommandV1, EntityKind, Op, Touched};
+use proffer_engine::catalog::{Actor, Catalog, Command, EntityKind, Op, Touched};
 use proffer_engine::keys::{Revision, TenantId};
 use proffer_engine::time::Timestamp;
 use proffer_engine::value::Value;
@@ -67,7 +67,7 @@ impl Made {
 
     pub fn build(plan: &Plan) -> Self {
         let mut made = Made::empty(plan.offer_ids);
-        made.apply(Op::UpdateSettings { patch: settings(&mut Dice(plan.settings)) });
+        made.apply(Op::UpdateSettings { patch: settings(&mut Dice(plan.settings)), expected: None });
         made.lay_ground(&mut Dice(plan.settings ^ 1));
         for seed in &plan.frame {
             made.apply(frame_edit(&mut Dice(*seed)));
@@ -110,9 +110,9 @@ impl Made {
     /// Applies a change; what it made stale.
     pub fn apply(&mut self, op: Op) -> Vec<Touched> {
         let actor = Actor::system("test");
-        let command = CommandV1 { tenant: self.tenant.clone(), actor, at: START, op };
+        let command = Command { tenant: self.tenant.clone(), actor, at: START, op };
         self.revision += 1;
-        match self.catalog.apply(Revision(self.revision), &Command::V1(command.clone())) {
+        match self.catalog.apply(Revision(self.revision), &command.clone()) {
             Ok(changed) => {
                 self.accepted += 1;
                 changed.effect
@@ -159,7 +159,7 @@ impl Made {
             12 => delete(&known, &mut dice),
             13 => frame_edit(&mut dice),
             14 => create_slot_part(&known, &mut dice),
-            15 => Op::UpdateSettings { patch: settings(&mut dice) },
+            15 => Op::UpdateSettings { patch: settings(&mut dice), expected: None },
             16 => edit_category(&mut dice),
             17 => routing(&known, &mut dice),
             18 => {
@@ -327,7 +327,7 @@ fn settings(dice: &mut Dice) -> Value {
 
 fn routing(known: &Known, dice: &mut Dice) -> Op {
     if known.flows.is_empty() {
-        return Op::UpdateSettings { patch: Value::map([("mandatoryPerDay", Value::Number(1.0))]) };
+        return Op::UpdateSettings { patch: Value::map([("mandatoryPerDay", Value::Number(1.0))]), expected: None };
     }
     let mut members = Vec::new();
     if dice.chance(50) {
@@ -344,7 +344,7 @@ fn routing(known: &Known, dice: &mut Dice) -> Op {
         routes.push(Value::map(route));
     }
     members.push(("routes", Value::list(routes)));
-    Op::UpdateSettings { patch: Value::map(members) }
+    Op::UpdateSettings { patch: Value::map(members), expected: None }
 }
 
 /// Rows named by `place`, with a number, and a word that may name another row.

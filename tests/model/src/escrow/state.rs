@@ -13,7 +13,7 @@ use proffer_cluster::types::group::Group;
 use proffer_engine::budget::escrow::{EscrowAccount, EscrowReport};
 use proffer_engine::budget::ledger::{Terms, Totals, Whereabouts};
 use proffer_engine::budget::message::{AccountId, EscrowMessage};
-use proffer_engine::catalog::{Actor, Command, CommandV1, EntityKind, Op};
+use proffer_engine::catalog::{Actor, Command, EntityKind, Op};
 use proffer_engine::codec::encode;
 use proffer_engine::keys::{CapKey, Revision, ShardId, TenantId};
 use proffer_engine::profile::apply::{Outcome, apply};
@@ -398,5 +398,5 @@ fn caps(limit: u64) -> Value {
 
 fn change(op: Op) -> MetaOp {
     let actor = Actor::system("model");
-    MetaOp::Change(Command::V1(CommandV1 { tenant: TenantId::new("acme"), actor, at: NOW, op }))
+    MetaOp::Change(Command { tenant: TenantId::new("acme"), actor, at: NOW, op })
 }

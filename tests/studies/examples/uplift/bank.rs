@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use proffer_engine::calendar::Calendar;
-use proffer_engine::catalog::{Actor, Catalog, Command, CommandV1, EntityKind, Op, TenantCatalog};
+use proffer_engine::catalog::{Actor, Catalog, Command, EntityKind, Op, TenantCatalog};
 use proffer_engine::decide::request::Request;
 use proffer_engine::decide::{Scratch, Taking, decide, enrollments_of, take_of};
 use proffer_engine::keys::{
@@ -416,7 +416,7 @@ fn tenant_of<'c>(catalog: &'c Catalog, tenant: &TenantId) -> &'c TenantCatalog {
 fn change(catalog: &mut Catalog, tenant: &TenantId, revision: &mut u64, op: Op) {
     *revision += 1;
     let actor = Actor::system("study");
-    let command = Command::V1(CommandV1 { tenant: tenant.clone(), actor, at: START, op });
+    let command = Command { tenant: tenant.clone(), actor, at: START, op };
     if let Err(refusal) = catalog.apply(Revision(*revision), &command) {
         panic!("the tutorial is valid: {refusal}");
     }

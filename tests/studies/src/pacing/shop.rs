@@ -5,7 +5,7 @@ use std::sync::Arc;
 use proffer_cluster::catalog::command::MetaOp;
 use proffer_cluster::types::limits::ESCROW_WAIT_MS;
 use proffer_engine::budget::pacing::Pacer;
-use proffer_engine::catalog::{Actor, Command, CommandV1, EntityKind, Op};
+use proffer_engine::catalog::{Actor, Command, EntityKind, Op};
 use proffer_engine::decide::analysis::certificate::{self, Certificate, Earnings, SAMPLED_SHARE};
 use proffer_engine::decide::request::Request;
 use proffer_engine::decide::{Scratch, Situation, Taking, decide, take_of};
@@ -72,8 +72,8 @@ impl Shop {
     pub fn open(market: &Market, pacing: Pacing) -> Self {
         let (tenant, mut cluster) = (TenantId::new("shop"), Cluster::new(START));
         let mut change = |op| {
-            let command = CommandV1 { tenant: tenant.clone(), actor: Actor::system("study"), at: START, op };
-            cluster.commit_meta(MetaOp::Change(Command::V1(command)), None);
+            let command = Command { tenant: tenant.clone(), actor: Actor::system("study"), at: START, op };
+            cluster.commit_meta(MetaOp::Change(command), None);
         };
         let create = |kind, id: &str, members: Vec<(&str, Value)>| Op::Create {
             kind,

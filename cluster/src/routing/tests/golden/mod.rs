@@ -11,7 +11,7 @@ use proffer_engine::budget::holdings::{Grants, Holdings, Unseen};
 use proffer_engine::budget::ledger::Totals;
 use proffer_engine::budget::message::{AccountId, EscrowMessage, Recall};
 use proffer_engine::catalog::write::probes::Probe;
-use proffer_engine::catalog::{Actor, Changed as Effect, Command, CommandV1, Op, Refusal};
+use proffer_engine::catalog::{Actor, Changed as Effect, Command, Op, Refusal};
 use proffer_engine::codec::{decode, encode};
 use proffer_engine::decide::explain::comparisons::{Comparison, Test};
 use proffer_engine::decide::request::Request;
@@ -247,7 +247,7 @@ pub(crate) fn messages() -> Vec<Message> {
     let lookup = |lookup| shard(ShardRequest::Lookup(tenant(), lookup));
     let scan = |scan| shard(ShardRequest::Scan(scan));
     let actor = Actor::system("a");
-    let command = Command::V1(CommandV1 { tenant: tenant(), actor, at: Timestamp(8), op: Op::CreateTenant });
+    let command = Command { tenant: tenant(), actor, at: Timestamp(8), op: Op::CreateTenant };
     let in_force =
         Report { node: 3, boots: 2, in_force: Revision(7), compiled: Revision(6), lagging: TenantSet::of([2]) };
     let members = Members { voters: [1, 2].into(), learners: [3].into() };
