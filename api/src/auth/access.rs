@@ -1,5 +1,7 @@
 //! Access rules for routes. A [`Route`] and its handler are registered together (`gate`), so every route has an access rule.
 
+use std::sync::LazyLock;
+
 use proffer_engine::catalog::{EntityKind, Role};
 use proffer_engine::fields::shape::Shape;
 use schemars::generate::SchemaGenerator;
@@ -265,30 +267,13 @@ pub(crate) fn check_reads_customers(roles: &[Role]) -> Result<(), Problem> {
     Err(Problem::Forbidden("the answer tells of a stored customer, so it needs the role customer-reader too; POST /api/v1/simulate?anonymous does not".to_owned()))
 }
 
-macro_rules! kinds {
-    ($($kind:ident $name:literal)+) => {
-        [$((EntityKind::$kind, concat!("/api/v1/", $name), concat!("/api/v1/", $name, "/{id}"))),+]
-    };
-}
-
-/// Kinds with plain routes of their own: where all are, and where one is.
-pub(crate) const KINDS: [(EntityKind, &str, &str); 15] = kinds! {
-    Category "categories"
-    Offer "offers"
-    Creative "creatives"
-    Channel "channels"
-    Placement "placements"
-    Collection "collections"
-    Activity "activities"
-    Rule "qualification-rules"
-    Policy "contact-policies"
-    Schema "schemas"
-    Flow "decision-flows"
-    Guardrail "guardrails"
-    Metric "behavioral-metrics"
-    Model "algorithm-models"
-    Site "sites"
-};
+/// Each entity kind with the route patterns of its collection and of one entity. Sub-categories have nested routes.
+pub(crate) static KINDS: LazyLock<Vec<(EntityKind, String, String)>> = LazyLock::new(|| {
+    let kinds = EntityKind::ALL.iter().filter(|kind| **kind != EntityKind::SubCategory);
+    kinds
+        .map(|kind| (*kind, format!("/api/v1/{}", kind.as_str()), format!("/api/v1/{}/{{id}}", kind.as_str())))
+        .collect()
+});
 
 /// Returns the kind of entity that `{id}` names in the pattern of a route.
 pub(crate) fn kind_at(pattern: &str) -> Option<EntityKind> {

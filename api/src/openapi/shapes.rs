@@ -87,6 +87,7 @@ impl Shapes {
             "revision": {"type": "integer", "description": "`ETag` says the same."},
             "warnings": warnings(),
         });
+        #[expect(clippy::wildcard_enum_match_arm, reason = "reads add no members to the other kinds")]
         match kind {
             EntityKind::Category => {
                 added["subCategories"] = json!({"type": "array", "items": self.entity(EntityKind::SubCategory)});
@@ -103,19 +104,7 @@ impl Shapes {
                 added["overBy"] = json!({"type": "number", "description": over_by});
                 added["newCaps"] = json!({"type": "array", "items": {"type": "string"}, "description": new_caps});
             }
-            EntityKind::SubCategory
-            | EntityKind::Creative
-            | EntityKind::Channel
-            | EntityKind::Placement
-            | EntityKind::Collection
-            | EntityKind::Activity
-            | EntityKind::Rule
-            | EntityKind::Policy
-            | EntityKind::Schema
-            | EntityKind::Guardrail
-            | EntityKind::Site
-            | EntityKind::Metric
-            | EntityKind::Model => {}
+            _ => {}
         }
         self.with(&kind.shape(), added, &["overBy", "newCaps", "warnings"])
     }

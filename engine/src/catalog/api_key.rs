@@ -5,9 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use bincode::{Decode, Encode};
 
 use crate::catalog::command::{NewApiKey, Role};
-use crate::catalog::refusal::{Changed, Refusal};
+use crate::catalog::refusal::{Changed, Refusal, shown};
 use crate::catalog::validate::common::text;
-use crate::catalog::write::tenancy::plain;
 use crate::fields::fault::Faults;
 use crate::limits::{API_KEYS_MAX, API_SECRETS_MAX};
 use crate::time::Timestamp;
@@ -113,7 +112,7 @@ impl ApiKeys {
             self.from_files.insert(new.id.clone());
         }
         self.by_id.insert(new.id.clone(), key);
-        Ok(plain(&new.id, Vec::new()))
+        Ok(Changed::plain(&new.id, Vec::new()))
     }
 
     /// Gives a key another secret. The earlier ones work until `earlier_until` at most.
@@ -137,7 +136,7 @@ impl ApiKeys {
             return Err(Refusal::conflict(message));
         }
         (key.secret, key.earlier) = (ApiSecret { mac, created_at: at, until }, earlier);
-        Ok(plain(id, Vec::new()))
+        Ok(Changed::plain(id, Vec::new()))
     }
 
     pub(crate) fn revoke(&mut self, id: &str, at: Timestamp) -> Result<Changed, Refusal> {
@@ -147,7 +146,7 @@ impl ApiKeys {
             return Err(Refusal::conflict("no other key has the role admin: make one first, or rotate this one"));
         }
         self.by_id.remove(id);
-        Ok(plain(id, Vec::new()))
+        Ok(Changed::plain(id, Vec::new()))
     }
 
     /// Removes every key for which [`ApiKey::is_tenant_admin`] holds.
@@ -158,10 +157,10 @@ impl ApiKeys {
             return Err(Refusal::conflict(message));
         }
         self.by_id.retain(|_, key| !key.is_tenant_admin());
-        Ok(plain("admin-keys", Vec::new()))
+        Ok(Changed::plain("admin-keys", Vec::new()))
     }
 }
 
 fn not_found(id: &str) -> Refusal {
-    Refusal::NotFound(format!("API key {:?}", crate::catalog::entity::shown(id)))
+    Refusal::NotFound(format!("API key {:?}", shown(id)))
 }

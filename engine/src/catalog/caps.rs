@@ -2,9 +2,10 @@
 
 use bincode::{Decode, Encode};
 
-use crate::catalog::tenant::TenantCatalog;
+use crate::catalog::tables::table::Table;
 use crate::keys::{CapKey, PlacementKey};
 use crate::model::offer::{Cap, CapPer, CapScope, CapWindow, CountOn, Enforcement, Offer, Pacing};
+use crate::model::placement::Placement;
 
 /// The place on the offer where a cap is defined.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
@@ -112,12 +113,12 @@ pub fn effective_key(cap: &Cap) -> String {
 
 /// The caps of `offer` (references resolved), keeping keys of `before` and counting new ones up from `next`. A new offer has no `before`.
 pub(crate) fn define(
-    tenant: &TenantCatalog,
+    placements: &Table<PlacementKey, Placement>,
     offer: &Offer,
     before: Option<&[CapDefinition]>,
     next: &mut u32,
 ) -> Vec<CapDefinition> {
-    let mut defined = authored(tenant, offer);
+    let mut defined = authored(placements, offer);
     defined.extend(from_budget(offer));
     defined.extend(from_frequency(offer));
     for cap in &mut defined {
@@ -133,7 +134,7 @@ pub(crate) fn define(
     defined
 }
 
-fn authored(tenant: &TenantCatalog, offer: &Offer) -> Vec<CapDefinition> {
+fn authored(placements: &Table<PlacementKey, Placement>, offer: &Offer) -> Vec<CapDefinition> {
     let define = |(index, cap): (usize, &Cap)| CapDefinition {
         cap: CapKey(0),
         is_backfilled: false,
@@ -145,7 +146,7 @@ fn authored(tenant: &TenantCatalog, offer: &Offer) -> Vec<CapDefinition> {
         per: cap.per,
         window: effective_window(cap.per, cap.window),
         count_on: cap.count_on.clone(),
-        placement: cap.placement_id.as_ref().and_then(|placement| tenant.placements().key_of(&placement.0)),
+        placement: cap.placement_id.as_ref().and_then(|placement| placements.key_of(&placement.0)),
         enforcement: cap.enforcement.unwrap_or_else(|| cap.count_on.default_enforcement()),
         reservation_seconds: cap.reservation_seconds,
         return_on_refund: cap.return_on_refund,

@@ -2,6 +2,7 @@
 
 use bincode::{Decode, Encode};
 
+use crate::catalog::kinds::EntityKind;
 use crate::catalog::tables::reference::ReferenceRow;
 use crate::fields::record::choice;
 use crate::keys::{Revision, TenantId};
@@ -155,128 +156,6 @@ pub struct NewApiKey {
 }
 
 choice! {
-    /// Kinds of authored entities, by the path segment of their collection.
-    pub enum EntityKind {
-        /// A category.
-        Category => "categories",
-        /// A sub-category.
-        SubCategory => "sub-categories",
-        /// An offer.
-        Offer => "offers",
-        /// A creative.
-        Creative => "creatives",
-        /// A channel.
-        Channel => "channels",
-        /// A placement.
-        Placement => "placements",
-        /// A collection.
-        Collection => "collections",
-        /// An activity.
-        Activity => "activities",
-        /// A qualification rule.
-        Rule => "qualification-rules",
-        /// A contact policy.
-        Policy => "contact-policies",
-        /// A schema.
-        Schema => "schemas",
-        /// A decision flow.
-        Flow => "decision-flows",
-        /// A guardrail.
-        Guardrail => "guardrails",
-        /// A behavioral metric.
-        Metric => "behavioral-metrics",
-        /// A model that P comes from.
-        Model => "algorithm-models",
-        /// A website that calls without a key.
-        Site => "sites",
-    }
-}
-
-impl EntityKind {
-    /// Every kind after those that it may refer to.
-    pub const REFERRED_FIRST: [EntityKind; 16] = [
-        EntityKind::Channel,
-        EntityKind::Placement,
-        EntityKind::Metric,
-        EntityKind::Category,
-        EntityKind::SubCategory,
-        EntityKind::Model,
-        EntityKind::Schema,
-        EntityKind::Offer,
-        EntityKind::Creative,
-        EntityKind::Collection,
-        EntityKind::Rule,
-        EntityKind::Policy,
-        EntityKind::Guardrail,
-        EntityKind::Flow,
-        EntityKind::Activity,
-        EntityKind::Site,
-    ];
-
-    /// Place in [`EntityKind::REFERRED_FIRST`].
-    pub fn place(self) -> usize {
-        let place = EntityKind::REFERRED_FIRST.iter().position(|kind| *kind == self);
-        place.expect("every kind has its place")
-    }
-
-    /// Returns the objects that an update merges with the stored ones, as a JSON Merge Patch (RFC 7396) does.
-    /// Each holds several independent limits, so a change of one must not erase the others.
-    pub fn merged_members(self) -> &'static [&'static str] {
-        if self == EntityKind::Offer {
-            &["budget", "eligibility", "fatigue", "frequencyCaps", "schedule"]
-        } else if self == EntityKind::Policy {
-            &["config"]
-        } else {
-            &[]
-        }
-    }
-
-    /// Returns the noun for one entity of this kind, for use in a sentence.
-    pub fn noun(self) -> &'static str {
-        match self {
-            EntityKind::Category => "category",
-            EntityKind::SubCategory => "sub-category",
-            EntityKind::Offer => "offer",
-            EntityKind::Creative => "creative",
-            EntityKind::Channel => "channel",
-            EntityKind::Placement => "placement",
-            EntityKind::Collection => "collection",
-            EntityKind::Activity => "activity",
-            EntityKind::Rule => "qualification rule",
-            EntityKind::Policy => "contact policy",
-            EntityKind::Schema => "schema",
-            EntityKind::Flow => "decision flow",
-            EntityKind::Guardrail => "guardrail",
-            EntityKind::Metric => "behavioral metric",
-            EntityKind::Model => "algorithm model",
-            EntityKind::Site => "site",
-        }
-    }
-
-    /// Returns the prefix of ids of this kind, for proposers that generate ids.
-    pub fn id_prefix(self) -> &'static str {
-        match self {
-            EntityKind::Category => "cat_",
-            EntityKind::SubCategory => "sub_",
-            EntityKind::Offer => "offer_",
-            EntityKind::Creative => "crt_",
-            EntityKind::Channel => "chn_",
-            EntityKind::Placement => "plc_",
-            EntityKind::Collection => "col_",
-            EntityKind::Activity => "act_",
-            EntityKind::Rule => "rule_",
-            EntityKind::Policy => "pol_",
-            EntityKind::Schema => "sch_",
-            EntityKind::Flow => "flow_",
-            EntityKind::Guardrail => "grd_",
-            EntityKind::Metric => "met_",
-            EntityKind::Model => "mdl_",
-            EntityKind::Site => "site_",
-        }
-    }
-}
-
-choice! {
     /// A role, which determines what an API key may do.
     pub enum Role {
         /// Recommend, respond, release, profiles.
@@ -294,4 +173,12 @@ Monitor => "monitor",
 /// Read customers. Beside `viewer` or `editor`, also decide for them in dry runs.
 CustomerReader => "customer-reader",
     }
+}
+
+/// The author, time and revision of a change.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Stamp<'a> {
+    pub(crate) actor: &'a Actor,
+    pub(crate) at: Timestamp,
+    pub(crate) revision: Revision,
 }

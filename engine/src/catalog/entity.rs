@@ -1,50 +1,38 @@
 //! One trait for the differences between entity kinds. The transitions are generic over it.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::catalog::command::{Actor, EntityKind};
-use crate::catalog::refusal::Touched;
+use crate::catalog::command::Actor;
+use crate::catalog::refusal::{Touched, shown};
 use crate::catalog::tables::index::EntityRef;
-use crate::catalog::tables::table::{Resolved, Table, TableKey};
-use crate::catalog::tenant::TenantCatalog;
+use crate::catalog::tables::table::Resolved;
+use crate::catalog::tenant::{Stored, TenantCatalog};
 use crate::fields::fault::Faults;
 use crate::fields::record::Record;
-use crate::model::{Entity, Ref, Status};
+use crate::model::{Entity, Ref};
 use crate::value::{Members, Value};
 
-/// An authored body: how it is stored, checked, referenced, and what a change of it makes stale.
-pub(crate) trait Authored: Record + bincode::Encode + Clone + PartialEq {
-    /// Its key.
-    type Key: TableKey;
-    /// Its kind.
-    const KIND: EntityKind;
-    /// Most rows of this kind in a tenant.
+/// The behavior of an entity kind: how its body is checked, what it references, and what a change makes stale.
+/// A simple kind needs only the two limits and [`Authored::check`].
+pub(crate) trait Authored: Stored + Record + bincode::Encode + Clone + PartialEq {
+    /// Maximum number of entities of this kind in a tenant.
     const ROWS_MAX: usize;
     /// True if two rows may not have the same name.
     const UNIQUE_NAME: bool;
     /// Members that reads add and writes ignore, beside those of every entity.
     const READ_ONLY: &'static [&'static str] = &[];
+    /// Object members that an update merges with the stored value, as a JSON Merge Patch (RFC 7396) does.
+    /// Each holds several independent limits, so a change of one must not erase the others.
+    const MERGED: &'static [&'static str] = &[];
     /// `(a, b)`: without a sound `a`, what is found wrong with `b` means nothing; `(a, a)`: nor does an item of the list `a`
     /// mean anything without the others.
     const DEPENDENT: &'static [(&'static str, &'static str)] = &[];
 
-    /// The table of this kind.
-    fn table(tenant: &TenantCatalog) -> &Table<Self::Key, Self>;
-
-    /// The table of this kind, to change.
-    fn table_mut(tenant: &mut TenantCatalog) -> &mut Table<Self::Key, Self>;
-
-    /// A row as it is stored; of an offer, without its caps.
-    fn record(row: Arc<Entity<Self::Key, Self>>) -> crate::catalog::stored::Record;
-
-    /// Returns the name by which the entity can be referenced, besides its id.
-    fn name(&self) -> &str;
-
-    /// Returns the entity's lifecycle status.
-    fn status(&self) -> Status;
-
-    /// A readable value for each required member: lets the other members be checked when that one is bad.
-    fn stand_in() -> Value;
+    /// Returns a valid value for each required member. It replaces an unreadable one, so that the rest can be checked.
+    fn stand_in() -> Value {
+        Value::map([("name", Value::text("-"))])
+    }
 
     /// Removes the stored members that a patch makes obsolete.
     fn forget(_stored: &mut Members, _patch: &Members) {}
@@ -55,7 +43,7 @@ pub(crate) trait Authored: Record + bincode::Encode + Clone + PartialEq {
         let mut merged = Arc::unwrap_or_clone(stored);
         Self::forget(&mut merged, patch);
         for (name, sent) in patch {
-            let old = merged.get(name).filter(|_| Self::KIND.merged_members().contains(&&**name));
+            let old = merged.get(name).filter(|_| Self::MERGED.contains(&&**name));
             merged.insert(name.clone(), old.map_or_else(|| sent.clone(), |old| old.merge_patch(sent)));
         }
         merged
@@ -65,7 +53,9 @@ pub(crate) trait Authored: Record + bincode::Encode + Clone + PartialEq {
     fn check(&mut self, context: &Context<'_, Self>, findings: &mut Findings);
 
     /// Returns everything that the entity references. Covers stored references only, which always resolve.
-    fn references(&self, tenant: &TenantCatalog) -> Vec<EntityRef>;
+    fn references(&self, _tenant: &TenantCatalog) -> Vec<EntityRef> {
+        Vec::new()
+    }
 
     /// Returns the entries that the entity adds to the predicate index of a selection of rules.
     fn bindings(&self) -> usize {
@@ -78,123 +68,47 @@ pub(crate) trait Authored: Record + bincode::Encode + Clone + PartialEq {
     /// Brings dependent state up to date: caps, typed configs.
     fn update_dependents(_tenant: &mut TenantCatalog, _key: Self::Key, _before: Option<&Self>, _after: Option<&Self>) {}
 
-    /// Collects what a change from `before` to `after` makes stale. The tenant still, or already, holds everything that the entity references.
+    /// Collects the parts of the snapshot that a change from `before` to `after` makes stale.
+    /// Everything that either body references is in `tenant` during the call.
     fn touched(
-        tenant: &TenantCatalog,
-        key: Self::Key,
-        before: Option<&Self>,
-        after: Option<&Self>,
+        _tenant: &TenantCatalog,
+        _key: Self::Key,
+        _before: Option<&Self>,
+        _after: Option<&Self>,
         effect: &mut Vec<Touched>,
-    );
+    ) {
+        effect.push(Touched::Shared);
+    }
+
+    /// Finds an entity by its authored `key` member, for kinds that have one.
+    fn find_by_key<'t>(_tenant: &'t TenantCatalog, _key: &str) -> Option<&'t Arc<Entity<Self::Key, Self>>> {
+        None
+    }
+
+    /// Returns the computed members that a read adds to the entity's body.
+    fn computed_members(_row: &Entity<Self::Key, Self>, _tenant: &TenantCatalog) -> Vec<(&'static str, Value)> {
+        Vec::new()
+    }
+
+    /// Reports reasons not to delete the entity, other than stored references to it.
+    fn check_deletion(_row: &Entity<Self::Key, Self>, _deletion: &Deletion<'_>, _findings: &mut Findings) {}
+
+    /// Returns true if the entity has no purpose once `deleted` are gone. It is then deleted with them.
+    fn is_only_about(&self, _tenant: &TenantCatalog, _deleted: &BTreeSet<EntityRef>) -> bool {
+        false
+    }
+
+    /// Removes the entity's references to `deleted`.
+    fn unlink(&mut self, _tenant: &TenantCatalog, _deleted: &BTreeSet<EntityRef>) {}
 }
 
-/// The part of [`Authored`] that is the same but for names.
-macro_rules! stored_in {
-    ($table:ident: $key:ty, $kind:expr, at most $max:expr) => {
-        type Key = $key;
-        const KIND: $crate::catalog::command::EntityKind = $kind;
-        const ROWS_MAX: usize = $max;
-
-        fn table(
-            tenant: &$crate::catalog::tenant::TenantCatalog,
-        ) -> &$crate::catalog::tables::table::Table<Self::Key, Self> {
-            &tenant.$table
-        }
-
-        fn table_mut(
-            tenant: &mut $crate::catalog::tenant::TenantCatalog,
-        ) -> &mut $crate::catalog::tables::table::Table<Self::Key, Self> {
-            &mut tenant.$table
-        }
-
-        fn record(row: std::sync::Arc<$crate::model::Entity<Self::Key, Self>>) -> $crate::catalog::stored::Record {
-            row.into()
-        }
-
-        fn name(&self) -> &str {
-            &self.name
-        }
-
-        fn status(&self) -> $crate::model::Status {
-            self.status
-        }
-    };
+/// The data available to [`Authored::check_deletion`].
+pub(crate) struct Deletion<'a> {
+    pub(crate) tenant: &'a TenantCatalog,
+    pub(crate) actor: &'a Actor,
+    /// True if the request has `?force=true`.
+    pub(crate) force: bool,
 }
-pub(crate) use stored_in;
-
-/// Runs `$body` with `$body_type` bound to the body type of a kind.
-macro_rules! for_kind {
-    ($kind:expr, $body_type:ident => $body:expr) => {{
-        use $crate::catalog::command::EntityKind;
-        match $kind {
-            EntityKind::Category => {
-                type $body_type = $crate::model::category::Category;
-                $body
-            }
-            EntityKind::SubCategory => {
-                type $body_type = $crate::model::category::SubCategory;
-                $body
-            }
-            EntityKind::Offer => {
-                type $body_type = $crate::model::offer::Offer;
-                $body
-            }
-            EntityKind::Creative => {
-                type $body_type = $crate::model::creative::Creative;
-                $body
-            }
-            EntityKind::Channel => {
-                type $body_type = $crate::model::channel::Channel;
-                $body
-            }
-            EntityKind::Placement => {
-                type $body_type = $crate::model::placement::Placement;
-                $body
-            }
-            EntityKind::Collection => {
-                type $body_type = $crate::model::collection::Collection;
-                $body
-            }
-            EntityKind::Activity => {
-                type $body_type = $crate::model::activity::Activity;
-                $body
-            }
-            EntityKind::Rule => {
-                type $body_type = $crate::model::rule::QualificationRule;
-                $body
-            }
-            EntityKind::Policy => {
-                type $body_type = $crate::model::policy::ContactPolicy;
-                $body
-            }
-            EntityKind::Schema => {
-                type $body_type = $crate::model::schema::Schema;
-                $body
-            }
-            EntityKind::Flow => {
-                type $body_type = $crate::model::flow::DecisionFlow;
-                $body
-            }
-            EntityKind::Guardrail => {
-                type $body_type = $crate::model::guardrail::Guardrail;
-                $body
-            }
-            EntityKind::Metric => {
-                type $body_type = $crate::model::metric::BehavioralMetric;
-                $body
-            }
-            EntityKind::Model => {
-                type $body_type = $crate::model::algorithm::AlgorithmModel;
-                $body
-            }
-            EntityKind::Site => {
-                type $body_type = $crate::model::site::Site;
-                $body
-            }
-        }
-    }};
-}
-pub(crate) use for_kind;
 
 /// The data available to a check.
 pub(crate) struct Context<'a, T: Authored> {
@@ -264,7 +178,7 @@ pub(crate) fn resolve_all<T: Authored>(
     for (index, reference) in references.iter_mut().enumerate() {
         keys.extend(faults.within(&index.to_string(), |faults| resolve::<T>(tenant, reference, faults)));
     }
-    let mut seen = std::collections::BTreeSet::new();
+    let mut seen = BTreeSet::new();
     references.retain(|reference| seen.insert(reference.0.clone()));
     keys
 }
@@ -274,10 +188,7 @@ pub(crate) fn thing_of<T: Authored>(tenant: &TenantCatalog, reference: &Ref) -> 
     T::table(tenant).key_of(&reference.0).map(|key| EntityRef::new(T::KIND, key))
 }
 
-/// As much of a text as belongs in a message.
-pub(crate) fn shown(text: &str) -> &str {
-    match text.char_indices().nth(80) {
-        Some((end, _)) => &text[..end],
-        None => text,
-    }
+/// Returns true if a stored reference names an entity that is not among `deleted`.
+pub(crate) fn survives<T: Authored>(tenant: &TenantCatalog, reference: &Ref, deleted: &BTreeSet<EntityRef>) -> bool {
+    thing_of::<T>(tenant, reference).is_some_and(|entity| !deleted.contains(&entity))
 }

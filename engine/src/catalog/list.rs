@@ -3,15 +3,15 @@
 use std::sync::Arc;
 
 use crate::calendar::iso;
-use crate::catalog::command::EntityKind;
-use crate::catalog::entity::{Authored, for_kind};
+use crate::catalog::entity::Authored;
+use crate::catalog::kinds::{EntityKind, for_kind};
 use crate::catalog::tables::index::EntityRef;
-use crate::catalog::tables::table::TableKey;
-use crate::catalog::tenant::TenantCatalog;
+use crate::catalog::tables::table::{Resolved, Table, TableKey};
+use crate::catalog::tenant::{Stored, TenantCatalog};
 use crate::fields::record::Field;
 use crate::fields::shape::Shape;
 use crate::limits;
-use crate::model::{Entity, Status};
+use crate::model::{Entity, Ref, Status};
 use crate::value::Value;
 
 /// Selects the entities that a list shows.
@@ -49,6 +49,11 @@ impl EntityKind {
         for_kind!(self, Body => Body::shape())
     }
 
+    /// Returns the object members that an update merges with the stored value, as a JSON Merge Patch (RFC 7396) does.
+    pub fn merged_members(self) -> &'static [&'static str] {
+        for_kind!(self, Body => Body::MERGED)
+    }
+
     /// The members that authors write.
     pub fn authored_members(self) -> Vec<&'static str> {
         let read_only = for_kind!(self, Body => Body::READ_ONLY);
@@ -66,29 +71,21 @@ impl TenantCatalog {
 
     /// The id of the one thing with this id, key or exact name.
     pub fn find(&self, kind: EntityKind, reference: &str) -> Option<String> {
-        let by_key = match kind {
-            EntityKind::Flow => self.flow_by_key(reference).map(|row| row.id.clone()),
-            EntityKind::Activity => self.activity(reference).map(|row| row.id.clone()),
-            EntityKind::Model => self.model_by_key(reference).map(|row| row.id.clone()),
-            EntityKind::Category
-            | EntityKind::SubCategory
-            | EntityKind::Offer
-            | EntityKind::Creative
-            | EntityKind::Channel
-            | EntityKind::Placement
-            | EntityKind::Collection
-            | EntityKind::Rule
-            | EntityKind::Policy
-            | EntityKind::Schema
-            | EntityKind::Guardrail
-            | EntityKind::Site
-            | EntityKind::Metric => None,
-        };
         for_kind!(kind, Body => {
             let table = Body::table(self);
-            let by_id = table.by_id(reference).map(|row| row.id.clone());
-            by_id.or(by_key).or_else(|| table.by_name(reference).map(|row| row.id.clone()))
+            let found = table.by_id(reference).or_else(|| Body::find_by_key(self, reference));
+            found.or_else(|| table.by_name(reference)).map(|row| row.id.clone())
         })
+    }
+
+    /// Resolves an id or an exact name to the id of an entity of `kind`.
+    pub fn resolve(&self, kind: EntityKind, reference: &Ref) -> Resolved<&str> {
+        for_kind!(kind, Body => resolve_id(Body::table(self), reference))
+    }
+
+    /// Returns true if an entity of the kind has this id.
+    pub fn has_id(&self, kind: EntityKind, id: &str) -> bool {
+        for_kind!(kind, Body => Body::table(self).key_of(id).is_some())
     }
 
     /// Returns true if any entity of the kind has this name.
@@ -168,7 +165,7 @@ impl TenantCatalog {
     }
 
     /// The whole object of a row.
-    fn show<T: Authored>(&self, row: &Entity<T::Key, T>) -> Value {
+    pub(crate) fn show<T: Authored>(&self, row: &Entity<T::Key, T>) -> Value {
         let Value::Map(members) = row.body.write() else { unreachable!("records write maps") };
         let mut members = Arc::unwrap_or_clone(members);
         let mut add = |name: &str, value: Value| drop(members.insert(Arc::from(name), value));
@@ -176,42 +173,15 @@ impl TenantCatalog {
         add("createdAt", Value::text(iso(row.created_at)));
         add("updatedAt", Value::text(iso(row.updated_at)));
         add("revision", Value::Number(row.revision.0 as f64));
-        let thing = EntityRef::new(T::KIND, row.key);
-        match T::KIND {
-            EntityKind::Category => add("subCategories", self.show_sub_categories(thing)),
-            EntityKind::Offer => {
-                let category = self.offers.by_id(&row.id).and_then(|offer| offer.body.category_id.as_ref());
-                let category = category.and_then(|id| self.categories.by_id(&id.0));
-                add("category", category.map_or(Value::Null, |category| Value::text(&category.body.name)));
-            }
-            EntityKind::Flow => {
-                let version = self.current_version(thing.key());
-                let number = version.map_or(Value::Null, |version| Value::Number(f64::from(version.number)));
-                add("decisionFlowVersion", number);
-                let published = version.map_or(Value::Null, |version| Value::text(iso(version.published_at)));
-                add("publishedAt", published);
-            }
-            EntityKind::SubCategory
-            | EntityKind::Creative
-            | EntityKind::Channel
-            | EntityKind::Placement
-            | EntityKind::Collection
-            | EntityKind::Activity
-            | EntityKind::Rule
-            | EntityKind::Policy
-            | EntityKind::Schema
-            | EntityKind::Guardrail
-            | EntityKind::Site
-            | EntityKind::Model
-            | EntityKind::Metric => {}
-        }
+        T::computed_members(row, self).into_iter().for_each(|(name, value)| add(name, value));
         Value::Map(Arc::new(members))
     }
+}
 
-    fn show_sub_categories(&self, category: EntityRef) -> Value {
-        let users = self.index.users_of_kind(category, EntityKind::SubCategory);
-        let mut rows: Vec<_> = users.filter_map(|user| self.sub_categories.get(user.key())).collect();
-        rows.sort_by_key(|row| (row.body.ordinal, row.key));
-        Value::list(rows.into_iter().map(|row| self.show(row)))
+fn resolve_id<'t, K: TableKey, T>(table: &'t Table<K, T>, reference: &Ref) -> Resolved<&'t str> {
+    match table.resolve(reference) {
+        Resolved::Found(key) => table.get(key).map_or(Resolved::Unknown, |row| Resolved::Found(row.id.as_str())),
+        Resolved::Unknown => Resolved::Unknown,
+        Resolved::Ambiguous => Resolved::Ambiguous,
     }
 }

@@ -16,11 +16,14 @@
 mod api_key;
 pub mod caps;
 pub mod command;
+mod derived;
 mod entity;
+mod kinds;
 pub mod list;
 pub mod outcomes;
 pub mod periods;
 pub mod refusal;
+mod rewind;
 pub mod rows;
 mod slug;
 mod stored;
@@ -28,6 +31,7 @@ pub mod tables;
 pub mod tenant;
 pub(crate) mod unroll;
 mod validate;
+mod value_kind;
 pub mod write;
 
 #[cfg(test)]
@@ -37,7 +41,8 @@ use std::collections::BTreeMap;
 
 pub use api_key::{ApiKey, ApiSecret, WELL_KNOWN_KEY};
 pub use caps::{CapDefinition, CapOrigin};
-pub use command::{Actor, Command, EntityKind, NewApiKey, Op, Role};
+pub use command::{Actor, Command, NewApiKey, Op, Role};
+pub use kinds::EntityKind;
 pub use list::{Filter, Page};
 pub use outcomes::{OutcomeType, Outcomes};
 pub use refusal::{Changed, Refusal, Touched};

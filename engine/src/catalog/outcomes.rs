@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bincode::{Decode, Encode};
 
-use crate::catalog::entity::shown;
+use crate::catalog::refusal::shown;
 use crate::keys::OutcomeKey;
 use crate::model::settings::{CustomOutcome, Sentiment};
 

@@ -2,7 +2,7 @@
 
 use bincode::{Decode, Encode};
 
-use crate::catalog::command::EntityKind;
+use crate::catalog::kinds::EntityKind;
 use crate::fields::fault::{Fault, Faults};
 use crate::keys::{OfferKey, Revision};
 
@@ -41,6 +41,11 @@ fn sentence(faults: &[Fault]) -> String {
 }
 
 impl Refusal {
+    /// Returns the refusal for an id that no entity of `kind` has.
+    pub(crate) fn not_found(kind: EntityKind, id: &str) -> Self {
+        Refusal::NotFound(format!("{} {:?}", kind.noun(), shown(id)))
+    }
+
     /// A conflict that no member of the body is to blame for.
     pub(crate) fn conflict(message: impl Into<String>) -> Self {
         let message = message.into();
@@ -78,6 +83,13 @@ pub struct Changed {
     pub new_caps: Vec<String>,
     /// The parts that an incremental snapshot compiler must revisit. Empty if nothing that decisions read has changed.
     pub effect: Vec<Touched>,
+}
+
+impl Changed {
+    /// Returns the result of a write to something that is not an entity.
+    pub(crate) fn plain(id: &str, effect: Vec<Touched>) -> Self {
+        Changed { id: id.to_owned(), kind: None, also: Vec::new(), new_caps: Vec::new(), effect }
+    }
 }
 
 /// A part of the compiled snapshot that a write made stale.
@@ -131,5 +143,13 @@ impl Touched {
             .collect();
         effect.retain(|part| !matches!(part, Touched::Overlay(key) if whole.contains(key)));
         effect
+    }
+}
+
+/// Returns the first 80 characters of `text`, for quoting in a message.
+pub(crate) fn shown(text: &str) -> &str {
+    match text.char_indices().nth(80) {
+        Some((end, _)) => &text[..end],
+        None => text,
     }
 }

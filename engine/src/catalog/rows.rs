@@ -1,6 +1,6 @@
 //! Rows: checked against their schema.
 
-use crate::catalog::entity::shown;
+use crate::catalog::refusal::shown;
 use crate::catalog::tenant::TenantCatalog;
 use crate::fields::fault::{Fault, Faults};
 use crate::fields::moment::Moment;

@@ -7,36 +7,29 @@ use bincode::{Decode, Encode};
 
 use crate::catalog::api_key::{ApiKey, ApiKeys};
 use crate::catalog::caps::CapDefinition;
-use crate::catalog::command::EntityKind;
+use crate::catalog::kinds::{AnyEntity, EntityKind, with_tables};
 use crate::catalog::outcomes::Outcomes;
 use crate::catalog::tables::by_key::ByKey;
 use crate::catalog::tables::history::History;
 use crate::catalog::tables::index::Index;
 use crate::catalog::tables::reference::ReferenceTable;
-use crate::catalog::tables::table::Table;
+use crate::catalog::tables::table::{Table, TableKey};
 use crate::catalog::tables::trail::Trail;
 use crate::keys::{
-    ActivityKey, CategoryKey, ChannelKey, CollectionKey, CreativeKey, FlowKey, GuardrailKey, MetricKey, ModelKey,
-    OfferKey, PlacementKey, PolicyKey, Revision, RuleKey, SchemaKey, SiteRowKey, SubCategoryKey,
+    ActivityKey, ChannelKey, CreativeKey, FlowKey, ModelKey, OfferKey, PlacementKey, PolicyKey, Revision, RuleKey,
+    SchemaKey, SiteRowKey,
 };
-use crate::model::Entity;
 use crate::model::activity::Activity;
 use crate::model::algorithm::AlgorithmModel;
-use crate::model::category::{Category, SubCategory};
-use crate::model::channel::Channel;
-use crate::model::collection::Collection;
 use crate::model::creative::Creative;
 use crate::model::flow::{DecisionFlow, FlowVersion};
-use crate::model::guardrail::Guardrail;
-use crate::model::metric::BehavioralMetric;
-use crate::model::offer::Offer;
 use crate::model::placement::Placement;
-use crate::model::policy::{ContactPolicy, PolicyConfig};
+use crate::model::policy::PolicyConfig;
 use crate::model::rule::{QualificationRule, RuleConfig};
-use crate::model::schema::Schema;
 use crate::model::settings::Settings;
 use crate::model::settings::quotas::Quotas;
 use crate::model::site::Site;
+use crate::model::{Entity, Status};
 use crate::primitives::score::LargestValues;
 use crate::time::Timestamp;
 
@@ -49,36 +42,89 @@ pub(crate) enum OfferUser {
     Rule(RuleKey),
 }
 
-/// Everything one tenant has authored. A clone shares the bodies, and all tables that grow with the offers.
-#[derive(Clone, Debug, Default)]
-pub struct TenantCatalog {
-    pub(crate) categories: Table<CategoryKey, Category>,
-    pub(crate) sub_categories: Table<SubCategoryKey, SubCategory>,
-    pub(crate) offers: Table<OfferKey, Offer>,
-    pub(crate) creatives: Table<CreativeKey, Creative>,
-    pub(crate) channels: Table<ChannelKey, Channel>,
-    pub(crate) placements: Table<PlacementKey, Placement>,
-    pub(crate) collections: Table<CollectionKey, Collection>,
-    pub(crate) activities: Table<ActivityKey, Activity>,
-    pub(crate) rules: Table<RuleKey, QualificationRule>,
-    pub(crate) policies: Table<PolicyKey, ContactPolicy>,
-    pub(crate) schemas: Table<SchemaKey, Schema>,
-    pub(crate) flows: Table<FlowKey, DecisionFlow>,
-    pub(crate) guardrails: Table<GuardrailKey, Guardrail>,
-    pub(crate) sites: Table<SiteRowKey, Site>,
-    pub(crate) metrics: Table<MetricKey, BehavioralMetric>,
-    pub(crate) models: Table<ModelKey, AlgorithmModel>,
-    pub(crate) rule_configs: ByKey<RuleKey, Arc<RuleConfig>>,
-    pub(crate) policy_configs: BTreeMap<PolicyKey, Arc<PolicyConfig>>,
-    pub(crate) flow_versions: BTreeMap<FlowKey, Vec<Arc<FlowVersion>>>,
-    pub(crate) caps: ByKey<OfferKey, Arc<[CapDefinition]>>,
-    /// Rows of reference schemas that have any.
-    pub(crate) reference: BTreeMap<SchemaKey, ReferenceTable>,
-    pub(crate) state: TenantState,
-    pub(crate) index: Index,
-    pub(crate) history: History,
-    pub(crate) trail: Trail,
+/// The body of an entity kind, and the table that holds it. The table of kinds generates every implementation.
+pub(crate) trait Stored: Sized + Send + Sync + 'static {
+    /// The key type of this kind.
+    type Key: TableKey + Send + Sync;
+    /// The kind that has this body.
+    const KIND: EntityKind;
+
+    /// Returns the tenant's table of this kind.
+    fn table(tenant: &TenantCatalog) -> &Table<Self::Key, Self>;
+
+    /// Returns the tenant's table of this kind, for writing.
+    fn table_mut(tenant: &mut TenantCatalog) -> &mut Table<Self::Key, Self>;
+
+    /// Wraps an entity of this kind as an [`AnyEntity`].
+    fn to_any(row: &Arc<Entity<Self::Key, Self>>) -> AnyEntity;
+
+    /// Returns the wrapped entity, if it is of this kind.
+    fn from_any(any: &AnyEntity) -> Option<Arc<Entity<Self::Key, Self>>>;
+
+    /// Returns the name by which the entity can be referenced, besides its id.
+    fn name(&self) -> &str;
+
+    /// Returns the entity's lifecycle status.
+    fn status(&self) -> Status;
 }
+
+/// Declares [`TenantCatalog`] with one table, accessor and implementation of [`Stored`] for each entity kind.
+macro_rules! tenant_catalog {
+    ($($variant:ident in $table:ident: $key:ty => $body:ty;)+) => {
+        /// Everything one tenant has authored. A clone shares the bodies, and all tables that grow with the offers.
+        #[derive(Clone, Debug, Default)]
+        pub struct TenantCatalog {
+            $(pub(crate) $table: Table<$key, $body>,)+
+            pub(crate) rule_configs: ByKey<RuleKey, Arc<RuleConfig>>,
+            pub(crate) policy_configs: BTreeMap<PolicyKey, Arc<PolicyConfig>>,
+            pub(crate) flow_versions: BTreeMap<FlowKey, Vec<Arc<FlowVersion>>>,
+            pub(crate) caps: ByKey<OfferKey, Arc<[CapDefinition]>>,
+            /// The rows of each reference schema that has rows.
+            pub(crate) reference: BTreeMap<SchemaKey, ReferenceTable>,
+            pub(crate) state: TenantState,
+            pub(crate) index: Index,
+            pub(crate) history: History,
+            pub(crate) trail: Trail,
+        }
+
+        impl TenantCatalog {$(
+            #[doc = concat!("Returns the table of all [`EntityKind::", stringify!($variant), "`] entities.")]
+            pub fn $table(&self) -> &Table<$key, $body> {
+                &self.$table
+            }
+        )+}
+
+        $(impl Stored for $body {
+            type Key = $key;
+            const KIND: EntityKind = EntityKind::$variant;
+
+            fn table(tenant: &TenantCatalog) -> &Table<$key, Self> {
+                &tenant.$table
+            }
+
+            fn table_mut(tenant: &mut TenantCatalog) -> &mut Table<$key, Self> {
+                &mut tenant.$table
+            }
+
+            fn to_any(row: &Arc<Entity<$key, Self>>) -> AnyEntity {
+                AnyEntity::$variant(Arc::clone(row))
+            }
+
+            fn from_any(any: &AnyEntity) -> Option<Arc<Entity<$key, Self>>> {
+                if let AnyEntity::$variant(row) = any { Some(Arc::clone(row)) } else { None }
+            }
+
+            fn name(&self) -> &str {
+                &self.name
+            }
+
+            fn status(&self) -> Status {
+                self.status
+            }
+        })+
+    };
+}
+with_tables!(tenant_catalog);
 
 /// A tenant's state outside its tables.
 #[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
@@ -94,48 +140,6 @@ pub(crate) struct TenantState {
     pub(crate) api_keys: ApiKeys,
     /// Number of category ids derived from each slug.
     pub(crate) category_slugs: BTreeMap<String, u32>,
-}
-
-macro_rules! tables {
-    ($($(#[$doc:meta])* $name:ident: $key:ty => $body:ty;)+) => {
-        impl TenantCatalog {
-            $($(#[$doc])* pub fn $name(&self) -> &Table<$key, $body> { &self.$name })+
-        }
-    };
-}
-tables! {
-    /// Categories.
-    categories: CategoryKey => Category;
-    /// Sub-categories of all categories.
-    sub_categories: SubCategoryKey => SubCategory;
-    /// Offers, general and fallback.
-    offers: OfferKey => Offer;
-    /// Creatives of all offers.
-    creatives: CreativeKey => Creative;
-    /// Channels.
-    channels: ChannelKey => Channel;
-    /// Placements of all channels.
-    placements: PlacementKey => Placement;
-    /// Collections.
-    collections: CollectionKey => Collection;
-    /// Activities.
-    activities: ActivityKey => Activity;
-    /// Qualification rules.
-    rules: RuleKey => QualificationRule;
-    /// Contact policies.
-    policies: PolicyKey => ContactPolicy;
-    /// Schemas.
-    schemas: SchemaKey => Schema;
-    /// Decision flows with their drafts.
-    flows: FlowKey => DecisionFlow;
-    /// Guardrails.
-    guardrails: GuardrailKey => Guardrail;
-    /// Sites.
-    sites: SiteRowKey => Site;
-    /// Behavioral metrics.
-    metrics: MetricKey => BehavioralMetric;
-    /// Models that P comes from.
-    models: ModelKey => AlgorithmModel;
 }
 
 impl TenantCatalog {
@@ -250,23 +254,12 @@ impl TenantCatalog {
     /// The creatives and rules that name each of `offers` (ascending), offer by offer: its place in `offers`, and what
     /// names it. O(offers · log n + result), or O(catalog) where that is less.
     pub(crate) fn visit_users(&self, offers: &[OfferKey], mut visit: impl FnMut(usize, OfferUser)) {
-        self.index.visit_users(EntityKind::Offer, offers, |place, user| match user.kind {
-            EntityKind::Creative => visit(place, OfferUser::Creative(user.key())),
-            EntityKind::Rule => visit(place, OfferUser::Rule(user.key())),
-            EntityKind::Category
-            | EntityKind::SubCategory
-            | EntityKind::Offer
-            | EntityKind::Channel
-            | EntityKind::Placement
-            | EntityKind::Collection
-            | EntityKind::Activity
-            | EntityKind::Policy
-            | EntityKind::Schema
-            | EntityKind::Flow
-            | EntityKind::Guardrail
-            | EntityKind::Site
-            | EntityKind::Metric
-            | EntityKind::Model => {}
+        self.index.visit_users(EntityKind::Offer, offers, |place, user| {
+            if user.kind == EntityKind::Creative {
+                visit(place, OfferUser::Creative(user.key()));
+            } else if user.kind == EntityKind::Rule {
+                visit(place, OfferUser::Rule(user.key()));
+            }
         });
     }
 

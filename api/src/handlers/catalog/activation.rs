@@ -44,7 +44,7 @@ impl<'a> Activation<'a> {
 
     /// If `command` makes an offer live, takes that effect out of it and returns a command that has only that effect.
     pub fn hold(&self, command: &mut Command) -> Option<Command> {
-        let op = &command.op;
+        let op = &mut command.op;
         let (Op::Create { kind, id, body } | Op::Update { kind, id, patch: body, .. }) = op else { return None };
         let with_status = |status: &str| Value::map([("status", Value::text(status))]);
         *body = body.merge_patch(&with_status(&self.interim_status(*kind, id)?));

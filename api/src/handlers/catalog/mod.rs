@@ -23,7 +23,7 @@ use crate::wire::field::NamedValues;
 
 /// Adds the routes that list, read and write entities.
 pub(crate) fn entity_routes(routes: Routes) -> Routes {
-    let routes = KINDS.into_iter().fold(routes, |routes, (kind, all, one)| entities::serve(routes, kind, all, one));
+    let routes = KINDS.iter().fold(routes, |routes, (kind, all, one)| entities::serve(routes, *kind, all, one));
     let below = EntityKind::SubCategory;
     let (subs, sub) = ("/api/v1/categories/{id}/sub-categories", "/api/v1/categories/{id}/sub-categories/{subId}");
     routes

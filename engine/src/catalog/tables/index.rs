@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::catalog::command::EntityKind;
+use crate::catalog::kinds::EntityKind;
 use crate::catalog::tables::table::{SharedMap, SharedSet, TableKey};
-use crate::catalog::validate::common::condition::Kind;
-use crate::catalog::write::compile_cost::{FlowCost, is_offer_name};
+use crate::catalog::value_kind::Kind;
+use crate::expr::{Name, Namespace};
 use crate::keys::{
     ActivityKey, CategoryKey, ChannelKey, CreativeKey, FlowKey, ModelKey, OfferKey, PlacementKey, RuleKey,
     SubCategoryKey,
@@ -82,6 +82,22 @@ impl Counted {
     fn largest(&self) -> f64 {
         self.0.into_iter().next_back().map_or(0.0, |(bits, _)| f64::from_bits(*bits))
     }
+}
+
+/// The cost of all flows in force.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct FlowCost {
+    /// The use of `flowBytes`.
+    pub(crate) bytes: u64,
+    /// Columns: fields that flows read, conditions on offers, and different inventories and ways to score.
+    pub(crate) columns: u64,
+    /// Different selections of rules. Each is a column over offers and creatives, and has a predicate index.
+    pub(crate) selections: u64,
+}
+
+/// Returns true if a name can differ from offer to offer.
+pub(crate) fn is_offer_name(name: &str) -> bool {
+    matches!(Name::from(name).namespace, Namespace::Bare | Namespace::Offer | Namespace::Metric)
 }
 
 /// Reverse references, tags and keys of one tenant.

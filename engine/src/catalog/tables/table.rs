@@ -9,10 +9,6 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::catalog::tables::by_key::ByKey;
 use crate::expr::compare::fold_case;
-use crate::keys::{
-    ActivityKey, CategoryKey, ChannelKey, CollectionKey, CreativeKey, FlowKey, GuardrailKey, MetricKey, ModelKey,
-    OfferKey, PlacementKey, PolicyKey, RuleKey, SchemaKey, SiteRowKey, SubCategoryKey,
-};
 use crate::model::{Entity, Ref};
 
 /// A key that a table can give: a number counted up from 0, never reused.
@@ -28,42 +24,6 @@ pub trait TableKey: Copy + Ord + std::fmt::Debug {
     /// The key's number.
     fn index(self) -> u32;
 }
-
-macro_rules! table_key {
-    ($($name:ident($inner:ty)),+) => {$(
-        impl TableKey for $name {
-            const FIRST: Self = $name(0);
-            const LAST: Self = $name(<$inner>::MAX);
-
-            fn from_index(index: u32) -> Option<Self> {
-                // The largest number is kept free: it stands for "none" in several kinds.
-                <$inner>::try_from(index).ok().filter(|index| *index != <$inner>::MAX).map($name)
-            }
-
-            fn index(self) -> u32 {
-                u32::from(self.0)
-            }
-        }
-    )+};
-}
-table_key!(
-    OfferKey(u32),
-    CreativeKey(u32),
-    CategoryKey(u32),
-    SubCategoryKey(u32),
-    ChannelKey(u16),
-    PlacementKey(u32),
-    CollectionKey(u32),
-    ActivityKey(u32),
-    RuleKey(u32),
-    PolicyKey(u32),
-    SchemaKey(u32),
-    FlowKey(u32),
-    GuardrailKey(u32),
-    SiteRowKey(u32),
-    MetricKey(u32),
-    ModelKey(u32)
-);
 
 /// The result of resolving a reference.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -270,7 +230,7 @@ impl<K: TableKey, T> Table<K, T> {
     /// # Errors
     /// Says which row contradicts another one.
     pub(crate) fn rebuild(
-        rows: Vec<Entity<K, T>>,
+        rows: Vec<Arc<Entity<K, T>>>,
         next: u32,
         retired: BTreeSet<String>,
         name: impl Fn(&T) -> &str,
@@ -286,7 +246,7 @@ impl<K: TableKey, T> Table<K, T> {
             }
             table.ids.insert_cow(row.id.clone(), row.key);
             table.add_name(name(&row.body), row.key);
-            table.rows.insert(row.key, Arc::new(row));
+            table.rows.insert(row.key, row);
         }
         Ok(table)
     }

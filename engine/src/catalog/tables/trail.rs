@@ -7,19 +7,13 @@ use std::sync::Arc;
 use bincode::{Decode, Encode};
 use sha2::{Digest, Sha256};
 
-use crate::calendar::iso;
-use crate::catalog::api_key::ApiKey;
-use crate::catalog::command::{EntityKind, Op};
-use crate::catalog::refusal::Changed;
-use crate::catalog::tables::reference::ReferenceTable;
-use crate::catalog::tenant::TenantCatalog;
-use crate::catalog::write::apply::Stamp;
+use crate::catalog::kinds::EntityKind;
 use crate::codec;
-use crate::fields::record::{Field, choice};
+use crate::fields::record::choice;
 use crate::keys::Revision;
-use crate::limits::{TRAIL_ALSO_MAX, TRAIL_BYTES_MAX, TRAIL_ENTRIES_MAX};
+use crate::limits::{TRAIL_BYTES_MAX, TRAIL_ENTRIES_MAX};
 use crate::time::Timestamp;
-use crate::value::{Members, Value};
+use crate::value::Value;
 
 choice! {
     /// The action that an audit entry records.
@@ -122,7 +116,8 @@ impl Trail {
         self.last = Some(entry);
     }
 
-    fn add(&mut self, entry: TrailEntry) {
+    /// Appends an entry, and drops the oldest entries if the trail is full.
+    pub(crate) fn add(&mut self, entry: TrailEntry) {
         (self.count, self.head) = (entry.number, entry.hash());
         self.restore(Arc::new(entry));
         // The newest stays, however large: whoever looks after each change misses none.
@@ -131,106 +126,4 @@ impl Trail {
             self.bytes -= first.len();
         }
     }
-}
-
-/// Returns the current value of what a command is about to change.
-pub(crate) fn current_value(tenant: &TenantCatalog, op: &Op) -> Value {
-    match op {
-        Op::Create { .. } | Op::CreateTenant | Op::CreateApiKey(_) => Value::Null,
-        Op::Update { id, .. } | Op::Delete { id, .. } | Op::RotateApiKey { id, .. } | Op::RevokeApiKey { id } => {
-            shown(tenant, op, id)
-        }
-        Op::PublishFlow { id } | Op::RollbackFlow { id, .. } => {
-            tenant.find(EntityKind::Flow, id).map_or(Value::Null, |id| shown(tenant, op, &id))
-        }
-        Op::UpdateSettings { .. } | Op::UpdateQuotas { .. } | Op::RevokeAdminKeys => shown(tenant, op, ""),
-        Op::PutRows { schema, .. } | Op::DeleteRows { schema, .. } => shown(tenant, op, schema),
-    }
-}
-
-fn shown(tenant: &TenantCatalog, op: &Op, id: &str) -> Value {
-    let found = match op {
-        Op::Create { kind, .. } | Op::Update { kind, .. } | Op::Delete { kind, .. } => tenant.get(*kind, id),
-        Op::PublishFlow { .. } | Op::RollbackFlow { .. } => tenant.get(EntityKind::Flow, id),
-        Op::UpdateSettings { .. } => Some(tenant.settings_value()),
-        Op::CreateApiKey(_) | Op::RotateApiKey { .. } | Op::RevokeApiKey { .. } => tenant.api_key(id).map(key_shown),
-        Op::RevokeAdminKeys => {
-            let keys = tenant.api_keys().filter(|key| key.is_tenant_admin());
-            Some(Value::map(keys.map(|key| (key.id.as_str(), key_shown(key)))))
-        }
-        Op::PutRows { .. } | Op::DeleteRows { .. } => {
-            let schema = tenant.schemas().by_id(id);
-            let rows = schema.map_or(0, |schema| tenant.reference.get(&schema.key).map_or(0, ReferenceTable::len));
-            Some(Value::map([("rows", Value::Number(rows as f64))]))
-        }
-        Op::UpdateQuotas { .. } => Some(tenant.quotas().write()),
-        Op::CreateTenant => None,
-    };
-    found.unwrap_or_default()
-}
-
-/// Returns the fields of a key that are visible to every caller who may list it.
-fn key_shown(key: &ApiKey) -> Value {
-    Value::map([
-        ("name", Value::text(&key.name)),
-        ("roles", Value::list(key.roles.iter().map(|role| Value::text(role.as_str())))),
-        ("rotatedAt", Value::text(iso(key.secret.created_at))),
-        (
-            "expiresAt",
-            if key.secret.until == Timestamp::FOREVER { Value::Null } else { Value::text(iso(key.secret.until)) },
-        ),
-    ])
-}
-
-impl TenantCatalog {
-    /// Returns the tenant's audit trail.
-    pub fn trail(&self) -> &Trail {
-        &self.trail
-    }
-
-    /// Writes down what a command has done to what was `before`.
-    pub(crate) fn note(&mut self, op: &Op, before: Value, changed: &Changed, stamp: &Stamp<'_>) {
-        let (action, kind) = match op {
-            Op::CreateTenant => (Action::Create, "tenants"),
-            Op::Create { kind, .. } => (Action::Create, kind.as_str()),
-            Op::Update { kind, .. } => (Action::Update, kind.as_str()),
-            Op::Delete { kind, .. } => (Action::Delete, kind.as_str()),
-            Op::PublishFlow { .. } => (Action::Publish, EntityKind::Flow.as_str()),
-            Op::RollbackFlow { .. } => (Action::Rollback, EntityKind::Flow.as_str()),
-            Op::UpdateSettings { .. } => (Action::Update, "settings"),
-            Op::UpdateQuotas { .. } => (Action::Update, "quotas"),
-            Op::PutRows { .. } => (Action::Update, "rows"),
-            Op::DeleteRows { .. } => (Action::Delete, "rows"),
-            Op::CreateApiKey(_) => (Action::Create, "api-keys"),
-            Op::RotateApiKey { .. } => (Action::Rotate, "api-keys"),
-            Op::RevokeApiKey { .. } | Op::RevokeAdminKeys => (Action::Delete, "api-keys"),
-        };
-        let after = shown(self, op, &changed.id);
-        let (before, after) = differing(before, after);
-        let (count, head) = self.trail.head();
-        self.trail.add(TrailEntry {
-            number: count + 1,
-            revision: stamp.revision,
-            at: stamp.at,
-            actor: stamp.actor.name.clone(),
-            key: stamp.actor.key.as_ref().map(|(_, id)| id.clone()),
-            action,
-            kind: kind.to_owned(),
-            id: changed.id.clone(),
-            also: changed.also.iter().take(TRAIL_ALSO_MAX).cloned().collect(),
-            before,
-            after,
-            previous: head,
-        });
-    }
-}
-
-/// Both without the members in which they agree.
-fn differing(before: Value, after: Value) -> (Value, Value) {
-    let (Value::Map(old), Value::Map(new)) = (&before, &after) else { return (before, after) };
-    let without = |these: &Members, others: &Members| {
-        let differ = |(name, value): &(&Arc<str>, &Value)| others.get(*name) != Some(value);
-        Value::map(these.iter().filter(differ).map(|(name, value)| (Arc::clone(name), value.clone())))
-    };
-    (without(old, new), without(new, old))
 }

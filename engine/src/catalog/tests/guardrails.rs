@@ -22,12 +22,12 @@ fn every_fault_of_a_guardrail_is_told_with_its_pointer() {
 }
 
 #[test]
-fn a_catalog_with_guardrails_reads_back_and_one_without_is_stored_as_ever() {
+fn a_catalog_with_guardrails_reads_back() {
     let mut fixture = Fixture::furnished();
     let without = fixture.catalog.records().count();
     fixture.create(EntityKind::Guardrail, "g", json(r#"{"name":"g","expression":"true","mode":"soft"}"#)).unwrap();
     let records: Vec<Vec<u8>> = fixture.catalog.records().collect();
-    assert_eq!(records.len(), without + 4, "its table and itself, the revision before, and who made it");
+    assert_eq!(records.len(), without + 3, "the guardrail, the revision before, and who made it");
     let restored = Catalog::from_records(&records).unwrap();
     assert!(restored.records().eq(records));
     let shown = |catalog: &Catalog| catalog.tenant(&TenantId::new("t")).unwrap().get(EntityKind::Guardrail, "g");

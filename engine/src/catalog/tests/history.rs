@@ -105,7 +105,7 @@ fn a_flow_drops_old_versions_instead_of_refusing_new_ones() {
     assert!(records(&past) == records(&then));
     assert_eq!(past.index, then.index);
     let mut counted_anew = fixture.tenant().clone();
-    crate::catalog::stored::derive(&mut counted_anew).unwrap();
+    crate::catalog::derived::derive(&mut counted_anew).unwrap();
     assert_eq!(counted_anew.index.bytes, fixture.tenant().index.bytes);
 }
 
@@ -162,7 +162,9 @@ fn what_was_replaced_is_written_as_it_always_was() {
     let [before_publish, versions, flow, before_edit, settings] = &last[..] else { panic!("five were asked for") };
     assert_eq!([before_publish, versions, before_edit, settings], GOLDEN);
     let unpublished = fixture.tenant().at(Revision(fixture.revision - 2)).unwrap();
-    assert!(records(&unpublished).iter().any(|record| hex(record) == *flow), "the flow as it was");
+    // The same entity, tagged as a row of its table instead of as a replaced value.
+    let flow = flow.replacen("0b00", "04", 1);
+    assert!(records(&unpublished).iter().any(|record| hex(record) == flow), "the flow as it was");
     let restored = Catalog::from_records(&stored).unwrap();
     assert!(restored.records().eq(stored.iter().cloned()));
     let misplaced = [stored.clone(), stored[1..2].to_vec()].concat();
@@ -170,8 +172,8 @@ fn what_was_replaced_is_written_as_it_always_was() {
 }
 
 const GOLDEN: [&str; 4] = [
-    "001514001002010402020201010101010100000000",
-    "00160000",
-    "001515001002010402020201010101010100000000",
-    "00170355544300000005fb84035a00001e640000000000005240333333333333d33f000000fb900100000000000000000001fd02d0ca9f1703000000",
+    "0a14001002010402020201010101010100000000",
+    "0b030000",
+    "0a15001002010402020201010101010100000000",
+    "0b040355544300000005fb84035a00001e640000000000005240333333333333d33f000000fb900100000000000000000001fd02d0ca9f1703000000",
 ];

@@ -4,23 +4,10 @@ use proptest::prelude::*;
 
 use super::history::{past, records};
 use super::{Fixture, json};
-use crate::catalog::stored::reindex_all;
+use crate::catalog::derived::reindex_all;
+use crate::catalog::kinds::for_kind;
 use crate::catalog::{Catalog, EntityKind, Op};
 use crate::fields::record::Record;
-use crate::model::activity::Activity;
-use crate::model::algorithm::AlgorithmModel;
-use crate::model::category::{Category, SubCategory};
-use crate::model::channel::Channel;
-use crate::model::collection::Collection;
-use crate::model::creative::Creative;
-use crate::model::flow::DecisionFlow;
-use crate::model::guardrail::Guardrail;
-use crate::model::metric::BehavioralMetric;
-use crate::model::offer::Offer;
-use crate::model::placement::Placement;
-use crate::model::policy::ContactPolicy;
-use crate::model::rule::QualificationRule;
-use crate::model::schema::Schema;
 use crate::value::Value;
 
 fn any_value() -> impl Strategy<Value = Value> {
@@ -98,24 +85,7 @@ fn any_value() -> impl Strategy<Value = Value> {
 }
 
 fn members(kind: EntityKind) -> &'static [&'static str] {
-    match kind {
-        EntityKind::Category => Category::MEMBERS,
-        EntityKind::SubCategory => SubCategory::MEMBERS,
-        EntityKind::Offer => Offer::MEMBERS,
-        EntityKind::Creative => Creative::MEMBERS,
-        EntityKind::Channel => Channel::MEMBERS,
-        EntityKind::Placement => Placement::MEMBERS,
-        EntityKind::Collection => Collection::MEMBERS,
-        EntityKind::Activity => Activity::MEMBERS,
-        EntityKind::Site => crate::model::site::Site::MEMBERS,
-        EntityKind::Rule => QualificationRule::MEMBERS,
-        EntityKind::Policy => ContactPolicy::MEMBERS,
-        EntityKind::Schema => Schema::MEMBERS,
-        EntityKind::Flow => DecisionFlow::MEMBERS,
-        EntityKind::Guardrail => Guardrail::MEMBERS,
-        EntityKind::Metric => BehavioralMetric::MEMBERS,
-        EntityKind::Model => AlgorithmModel::MEMBERS,
-    }
+    for_kind!(kind, Body => Body::MEMBERS)
 }
 
 const IDS: [&str; 20] = [

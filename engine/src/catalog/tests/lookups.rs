@@ -1,8 +1,8 @@
 //! Checks that ask sets, gathered once for a command.
 
 use super::{Fixture, json, summary};
-use crate::catalog::validate::common::condition::Kind;
 use crate::catalog::validate::common::lookups::Lookups;
+use crate::catalog::value_kind::Kind;
 use crate::catalog::{EntityKind, Op};
 use crate::fields::fault::MAX_FAULTS;
 

@@ -137,7 +137,7 @@ fn a_flow_in_force_keeps_its_metrics_and_branches_take_none_that_differ_by_offer
 }
 
 #[test]
-fn a_catalog_with_metrics_reads_back_and_one_without_is_stored_as_ever() {
+fn a_catalog_with_metrics_reads_back() {
     let mut fixture = Fixture::furnished();
     let without = fixture.catalog.records().count();
     create(&mut fixture, EntityKind::Metric, "m", r#"{"name":"m","events":["a"]}"#);
@@ -148,7 +148,7 @@ fn a_catalog_with_metrics_reads_back_and_one_without_is_stored_as_ever() {
         r#"{"name":"r","ruleType":"expression","config":{"expression":"metric.m > 1"}}"#,
     );
     let records: Vec<Vec<u8>> = fixture.catalog.records().collect();
-    assert_eq!(records.len(), without + 7, "its table and itself, the rule, two revisions before, and who made them");
+    assert_eq!(records.len(), without + 6, "the metric, the rule, two revisions before, and who made them");
     let mut restored = Catalog::from_records(&records).unwrap();
     assert!(restored.records().eq(records));
     let shown = |catalog: &Catalog| catalog.tenant(&TenantId::new("t")).unwrap().get(EntityKind::Metric, "m");

@@ -9,7 +9,7 @@ const REGRESSION: &str = r#"{"name":"Churn model","modelType":"logistic_regressi
     "config":{"features":[{"expression":"customer.age","coefficient":0.1}]}}"#;
 
 /// A model as a record of a stored catalog.
-const GOLDEN: &str = "001400016dfd2ad0ca9f17030000fd2ad0ca9f17030000150b436875726e206d6f64656c0001010b636875726e2d6d6f64656c010503\
+const GOLDEN: &str = "040e00016dfd2ad0ca9f17030000fd2ad0ca9f17030000150b436875726e206d6f64656c0001010b636875726e2d6d6f64656c010503\
     0963616c6962726174650100\
     086665617475726573040105050b636f656666696369656e74029a9999999999b93f0a65787072657373696f6e030c637573746f6d65\
     722e616765046d65616e020000000000000000076d697373696e6700057363616c6502000000000000f03f09696e74657263657074020000000000000000";
@@ -301,7 +301,7 @@ fn what_names_a_model_from_when_none_had_to_exist_goes_on_without_one() {
 }
 
 #[test]
-fn a_catalog_with_models_reads_back_and_one_without_is_stored_as_ever() {
+fn a_catalog_with_models_reads_back() {
     let mut fixture = Fixture::furnished();
     let without: Vec<Vec<u8>> = fixture.catalog.records().collect();
     fixture.create(EntityKind::Model, "m", json(REGRESSION)).unwrap();
@@ -310,7 +310,7 @@ fn a_catalog_with_models_reads_back_and_one_without_is_stored_as_ever() {
     assert_eq!(
         records.len(),
         without.len() + 7,
-        "its table and itself, two revisions, the offer that was replaced, and who did both"
+        "the model, two revisions, the replaced offer and its caps, and two audit entries"
     );
     let hex = |record: &Vec<u8>| record.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
     assert!(records.iter().any(|record| hex(record) == GOLDEN), "the stored format: a change is a new version");

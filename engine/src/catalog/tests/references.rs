@@ -51,8 +51,8 @@ fn stored_rows_are_read_again() {
     let records: Vec<_> = fixture.catalog.records().collect();
     assert_eq!(records.len(), before.len() + 3, "one of rows, one of the trail, one of the way back");
     let hex: String =
-        records.iter().find(|record| record[1] == 0x18).unwrap().iter().map(|byte| format!("{byte:02x}")).collect();
-    assert_eq!(hex, "00180002030304626f6e6e02000000000000104000030303756c6d02000000000000f03f00");
+        records.iter().find(|record| record[0] == 0x07).unwrap().iter().map(|byte| format!("{byte:02x}")).collect();
+    assert_eq!(hex, "070002030304626f6e6e02000000000000104000030303756c6d02000000000000f03f00");
     let restored = Catalog::from_records(&records).unwrap();
     assert!(restored.records().eq(records));
     let restored = restored.tenant(&crate::keys::TenantId::new("t")).unwrap();

@@ -1,8 +1,10 @@
 //! Activities.
 
-use crate::catalog::command::EntityKind;
-use crate::catalog::entity::{Authored, Context, Findings, resolve, shown, stored_in, thing_of};
-use crate::catalog::refusal::Touched;
+use std::sync::Arc;
+
+use crate::catalog::entity::{Authored, Context, Findings, resolve, thing_of};
+use crate::catalog::kinds::EntityKind;
+use crate::catalog::refusal::shown;
 use crate::catalog::slug::slug;
 use crate::catalog::tables::index::EntityRef;
 use crate::catalog::tenant::TenantCatalog;
@@ -10,15 +12,15 @@ use crate::catalog::validate::common::text;
 use crate::catalog::validate::offer::fallback;
 use crate::catalog::validate::site;
 use crate::keys::ActivityKey;
-use crate::model::Status;
 use crate::model::activity::Activity;
 use crate::model::collection::Collection;
 use crate::model::offer::{Offer, OfferKind};
 use crate::model::placement::Placement;
+use crate::model::{Entity, Status};
 use crate::value::Value;
 
 impl Authored for Activity {
-    stored_in!(activities: ActivityKey, EntityKind::Activity, at most 10_000);
+    const ROWS_MAX: usize = 10_000;
     const UNIQUE_NAME: bool = false;
     const DEPENDENT: &'static [(&'static str, &'static str)] = &[("placementId", "fallbackOfferId")];
 
@@ -84,13 +86,7 @@ impl Authored for Activity {
         }
     }
 
-    fn touched(
-        _tenant: &TenantCatalog,
-        _key: ActivityKey,
-        _before: Option<&Self>,
-        _after: Option<&Self>,
-        effect: &mut Vec<Touched>,
-    ) {
-        effect.push(Touched::Shared);
+    fn find_by_key<'t>(tenant: &'t TenantCatalog, key: &str) -> Option<&'t Arc<Entity<ActivityKey, Self>>> {
+        tenant.activity(key)
     }
 }

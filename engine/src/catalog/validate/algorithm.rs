@@ -4,12 +4,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::calendar::UTC;
-use crate::catalog::command::EntityKind;
-use crate::catalog::entity::{Authored, Context, Findings, shown, stored_in};
+use crate::catalog::entity::{Authored, Context, Deletion, Findings};
 use crate::catalog::outcomes::IMPRESSION;
-use crate::catalog::refusal::Touched;
+use crate::catalog::refusal::shown;
 use crate::catalog::slug::slug;
-use crate::catalog::tables::index::EntityRef;
 use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::validate::common::{formula, text};
 use crate::expr::compare;
@@ -49,7 +47,7 @@ fn refuse_null_numbers(given: &Value, complete: &Value, faults: &mut Faults) {
 }
 
 impl Authored for AlgorithmModel {
-    stored_in!(models: ModelKey, EntityKind::Model, at most limits::MODELS_MAX);
+    const ROWS_MAX: usize = limits::MODELS_MAX;
     const UNIQUE_NAME: bool = true;
     const DEPENDENT: &'static [(&'static str, &'static str)] = &[("modelType", "config")];
 
@@ -100,10 +98,6 @@ impl Authored for AlgorithmModel {
         }
     }
 
-    fn references(&self, _tenant: &TenantCatalog) -> Vec<EntityRef> {
-        Vec::new()
-    }
-
     fn reindex(tenant: &mut TenantCatalog, key: ModelKey, before: Option<&Self>, after: Option<&Self>) {
         let reads = |body: Option<&Self>| body.and_then(Self::typed).map(|config| names_read(&config));
         tenant.index.reread(&reads(before).unwrap_or_default(), reads(after).unwrap_or_default());
@@ -115,14 +109,14 @@ impl Authored for AlgorithmModel {
         }
     }
 
-    fn touched(
-        _tenant: &TenantCatalog,
-        _key: ModelKey,
-        _before: Option<&Self>,
-        _after: Option<&Self>,
-        effect: &mut Vec<Touched>,
-    ) {
-        effect.push(Touched::Shared);
+    fn find_by_key<'t>(tenant: &'t TenantCatalog, key: &str) -> Option<&'t Arc<Entity<ModelKey, Self>>> {
+        tenant.model_by_key(key)
+    }
+
+    fn check_deletion(row: &Entity<ModelKey, Self>, deletion: &Deletion<'_>, findings: &mut Findings) {
+        if let Some(key) = &row.body.key {
+            add_users(deletion.tenant, key, &mut findings.conflicts);
+        }
     }
 }
 
@@ -209,7 +203,7 @@ pub(crate) fn missing<'a>(tenant: &TenantCatalog, config: &'a FlowConfig) -> Opt
 
 /// Adds a conflict for each flow in force, offer and model that names the model; some of them, where there are many. Flows and offers that are
 /// archived ask nothing. O(offers + flows): nothing is kept for it.
-pub(crate) fn add_users(tenant: &TenantCatalog, key: &str, conflicts: &mut Faults) {
+fn add_users(tenant: &TenantCatalog, key: &str, conflicts: &mut Faults) {
     let flows = tenant.flows.iter().filter(|row| row.body.status != Status::Archived);
     let flows = flows.filter(|row| {
         let version = tenant.current_version(row.key);

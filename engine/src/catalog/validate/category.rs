@@ -2,15 +2,16 @@
 
 use std::collections::BTreeSet;
 
-use crate::catalog::command::EntityKind;
-use crate::catalog::entity::{Authored, Context, Findings, resolve, shown, stored_in, thing_of};
-use crate::catalog::refusal::Touched;
+use crate::catalog::entity::{Authored, Context, Findings, resolve, thing_of};
+use crate::catalog::kinds::EntityKind;
+use crate::catalog::refusal::{Touched, shown};
 use crate::catalog::tables::index::EntityRef;
 use crate::catalog::tenant::TenantCatalog;
-use crate::catalog::validate::common::condition::Kind;
 use crate::catalog::validate::common::{formula, text};
 use crate::catalog::validate::offer::custom_fields;
+use crate::catalog::value_kind::Kind;
 use crate::keys::{CategoryKey, SubCategoryKey};
+use crate::model::Entity;
 use crate::model::category::{Category, CustomFieldType, SubCategory};
 use crate::value::Value;
 
@@ -18,15 +19,11 @@ use crate::value::Value;
 pub(crate) const CATEGORIES_MAX: usize = 10_000;
 
 impl Authored for Category {
-    stored_in!(categories: CategoryKey, EntityKind::Category, at most CATEGORIES_MAX);
+    const ROWS_MAX: usize = CATEGORIES_MAX;
     const UNIQUE_NAME: bool = true;
     const READ_ONLY: &'static [&'static str] = &["subCategories"];
     // Formulas read the other fields.
     const DEPENDENT: &'static [(&'static str, &'static str)] = &[("customFields", "customFields")];
-
-    fn stand_in() -> Value {
-        Value::map([("name", Value::text("-"))])
-    }
 
     fn check(&mut self, context: &Context<'_, Self>, findings: &mut Findings) {
         let faults = &mut findings.faults;
@@ -36,10 +33,6 @@ impl Authored for Category {
         text::check_length("color", &self.color, crate::limits::WORD_CHARS_MAX, faults);
         custom_fields::check_schema(context.tenant, &self.custom_fields, faults);
         faults.within("customFields", |faults| formula::check_reads(context.tenant, &names_read(self), faults));
-    }
-
-    fn references(&self, _tenant: &TenantCatalog) -> Vec<EntityRef> {
-        Vec::new()
     }
 
     fn reindex(tenant: &mut TenantCatalog, _key: CategoryKey, before: Option<&Self>, after: Option<&Self>) {
@@ -67,10 +60,17 @@ impl Authored for Category {
             effect.push(Touched::Shared);
         }
     }
+
+    fn computed_members(row: &Entity<CategoryKey, Self>, tenant: &TenantCatalog) -> Vec<(&'static str, Value)> {
+        let users = tenant.index.users_of_kind(EntityRef::new(EntityKind::Category, row.key), EntityKind::SubCategory);
+        let mut rows: Vec<_> = users.filter_map(|user| tenant.sub_categories.get(user.key())).collect();
+        rows.sort_by_key(|row| (row.body.ordinal, row.key));
+        vec![("subCategories", Value::list(rows.into_iter().map(|row| tenant.show(row))))]
+    }
 }
 
 impl Authored for SubCategory {
-    stored_in!(sub_categories: SubCategoryKey, EntityKind::SubCategory, at most 100_000);
+    const ROWS_MAX: usize = 100_000;
     const UNIQUE_NAME: bool = false;
 
     fn stand_in() -> Value {
@@ -91,7 +91,7 @@ impl Authored for SubCategory {
         }
         if let Some(before) = context.before
             && before.body.category_id != self.category_id
-            && tenant.index.users(EntityRef::new(Self::KIND, before.key)).next().is_some()
+            && tenant.index.users(EntityRef::new(EntityKind::SubCategory, before.key)).next().is_some()
         {
             findings.conflicts.add_at("categoryId", "cannot change while something refers to the sub-category");
         }

@@ -1,22 +1,15 @@
 //! Channels.
 
-use crate::catalog::command::EntityKind;
-use crate::catalog::entity::{Authored, Context, Findings, stored_in};
-use crate::catalog::refusal::Touched;
-use crate::catalog::tables::index::EntityRef;
-use crate::catalog::tenant::TenantCatalog;
+use crate::catalog::entity::{Authored, Context, Deletion, Findings};
 use crate::catalog::validate::common::text;
+use crate::catalog::validate::settings;
 use crate::keys::ChannelKey;
+use crate::model::Entity;
 use crate::model::channel::Channel;
-use crate::value::Value;
 
 impl Authored for Channel {
-    stored_in!(channels: ChannelKey, EntityKind::Channel, at most 1_000);
+    const ROWS_MAX: usize = 1_000;
     const UNIQUE_NAME: bool = true;
-
-    fn stand_in() -> Value {
-        Value::map([("name", Value::text("-"))])
-    }
 
     fn check(&mut self, context: &Context<'_, Self>, findings: &mut Findings) {
         // Callers ask for a channel by name, and its opt-outs stay with its id.
@@ -34,17 +27,7 @@ impl Authored for Channel {
         text::check_reservation_seconds(self.reservation_seconds, faults);
     }
 
-    fn references(&self, _tenant: &TenantCatalog) -> Vec<EntityRef> {
-        Vec::new()
-    }
-
-    fn touched(
-        _tenant: &TenantCatalog,
-        _key: ChannelKey,
-        _before: Option<&Self>,
-        _after: Option<&Self>,
-        effect: &mut Vec<Touched>,
-    ) {
-        effect.push(Touched::Shared);
+    fn check_deletion(row: &Entity<ChannelKey, Self>, deletion: &Deletion<'_>, findings: &mut Findings) {
+        settings::check_unrouted(deletion.tenant, &row.id, &mut findings.conflicts);
     }
 }

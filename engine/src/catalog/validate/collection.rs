@@ -1,24 +1,19 @@
 //! Collections.
 
-use crate::catalog::command::EntityKind;
-use crate::catalog::entity::{Authored, Context, Findings, resolve_all, stored_in, thing_of};
-use crate::catalog::refusal::Touched;
+use std::collections::BTreeSet;
+
+use crate::catalog::entity::{Authored, Context, Findings, resolve_all, survives, thing_of};
 use crate::catalog::tables::index::EntityRef;
 use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::validate::common::text;
-use crate::keys::CollectionKey;
 use crate::limits;
+use crate::model::Status;
 use crate::model::collection::Collection;
 use crate::model::offer::Offer;
-use crate::value::Value;
 
 impl Authored for Collection {
-    stored_in!(collections: CollectionKey, EntityKind::Collection, at most 10_000);
+    const ROWS_MAX: usize = 10_000;
     const UNIQUE_NAME: bool = true;
-
-    fn stand_in() -> Value {
-        Value::map([("name", Value::text("-"))])
-    }
 
     fn check(&mut self, context: &Context<'_, Self>, findings: &mut Findings) {
         let faults = &mut findings.faults;
@@ -41,13 +36,11 @@ impl Authored for Collection {
         self.offer_ids.iter().filter_map(|offer| thing_of::<Offer>(tenant, offer)).collect()
     }
 
-    fn touched(
-        _tenant: &TenantCatalog,
-        _key: CollectionKey,
-        _before: Option<&Self>,
-        _after: Option<&Self>,
-        effect: &mut Vec<Touched>,
-    ) {
-        effect.push(Touched::Shared);
+    fn unlink(&mut self, tenant: &TenantCatalog, deleted: &BTreeSet<EntityRef>) {
+        self.offer_ids.retain(|id| survives::<Offer>(tenant, id, deleted));
+        // Without listed offers the collection would select by its tags, or hold every offer. Pause it for review.
+        if self.offer_ids.is_empty() && self.status == Status::Active {
+            self.status = Status::Paused;
+        }
     }
 }

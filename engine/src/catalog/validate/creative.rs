@@ -2,9 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use crate::catalog::command::EntityKind;
-use crate::catalog::entity::{Authored, Context, Findings, resolve, shown, stored_in, thing_of};
-use crate::catalog::refusal::Touched;
+use crate::catalog::entity::{Authored, Context, Deletion, Findings, resolve, thing_of};
+use crate::catalog::refusal::{Touched, shown};
 use crate::catalog::tables::index::EntityRef;
 use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::validate::common::lookups::Lookups;
@@ -13,6 +12,7 @@ use crate::catalog::validate::offer::fallback;
 use crate::fields::fault::Faults;
 use crate::keys::{CreativeKey, OfferKey};
 use crate::limits;
+use crate::model::Entity;
 use crate::model::channel::Channel;
 use crate::model::creative::Creative;
 use crate::model::creative::template::{self, Piece};
@@ -21,7 +21,7 @@ use crate::model::placement::Placement;
 use crate::value::Value;
 
 impl Authored for Creative {
-    stored_in!(creatives: CreativeKey, EntityKind::Creative, at most 5_000_000);
+    const ROWS_MAX: usize = 5_000_000;
     const UNIQUE_NAME: bool = false;
     const DEPENDENT: &'static [(&'static str, &'static str)] = &[
         ("placementId", "contentType"),
@@ -102,6 +102,12 @@ impl Authored for Creative {
     ) {
         let offers = [before, after].into_iter().flatten().filter_map(|body| tenant.offers.key_of(&body.offer_id.0));
         effect.extend(offers.map(Touched::Offer));
+    }
+
+    fn check_deletion(row: &Entity<CreativeKey, Self>, deletion: &Deletion<'_>, findings: &mut Findings) {
+        if let Some(activity) = fallback::activity_unserved(deletion.tenant, row.key, &row.body, None) {
+            findings.conflicts.add(format!("activity {activity} would have no content for its fallback offer"));
+        }
     }
 }
 

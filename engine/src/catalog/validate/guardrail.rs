@@ -2,10 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::catalog::command::EntityKind;
-use crate::catalog::entity::{Authored, Context, Findings, stored_in};
-use crate::catalog::refusal::Touched;
-use crate::catalog::tables::index::EntityRef;
+use crate::catalog::entity::{Authored, Context, Findings};
 use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::validate::common::{formula, text};
 use crate::keys::GuardrailKey;
@@ -14,7 +11,7 @@ use crate::value::Value;
 
 impl Authored for Guardrail {
     // Each is asked of every offer.
-    stored_in!(guardrails: GuardrailKey, EntityKind::Guardrail, at most 100);
+    const ROWS_MAX: usize = 100;
     const UNIQUE_NAME: bool = true;
 
     fn stand_in() -> Value {
@@ -34,23 +31,9 @@ impl Authored for Guardrail {
         faults.within("expression", |faults| formula::check_reads(context.tenant, &names_read(self), faults));
     }
 
-    fn references(&self, _tenant: &TenantCatalog) -> Vec<EntityRef> {
-        Vec::new()
-    }
-
     fn reindex(tenant: &mut TenantCatalog, _key: GuardrailKey, before: Option<&Self>, after: Option<&Self>) {
         let reads = |body: Option<&Self>| body.map(names_read).unwrap_or_default();
         tenant.index.reread(&reads(before), reads(after));
-    }
-
-    fn touched(
-        _tenant: &TenantCatalog,
-        _key: GuardrailKey,
-        _before: Option<&Self>,
-        _after: Option<&Self>,
-        effect: &mut Vec<Touched>,
-    ) {
-        effect.push(Touched::Shared);
     }
 }
 

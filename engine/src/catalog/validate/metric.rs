@@ -1,36 +1,33 @@
-//! Behavioral metrics, and the names by which everything else reads them.
+//! Behavioral metrics.
 
-use crate::catalog::command::EntityKind;
-use crate::catalog::entity::{Authored, Context, Findings, shown, stored_in};
-use crate::catalog::refusal::Touched;
-use crate::catalog::tables::index::EntityRef;
+use crate::catalog::entity::{Authored, Context, Deletion, Findings};
 use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::validate::common::{condition, text};
-use crate::catalog::write::publish;
-use crate::expr::{Ast, Namespace};
+use crate::catalog::validate::flow;
+use crate::catalog::value_kind::Kind;
 use crate::fields::fault::Faults;
 use crate::keys::MetricKey;
 use crate::limits;
-use crate::model::Status;
 use crate::model::filter::{FilterGroup, FilterOperator, FilterTerm};
 use crate::model::metric::{Aggregation, BehavioralMetric, Dimension, PROPERTIES, VALUE};
 use crate::model::offer::{CapPer, CapWindow};
 use crate::model::policy::PolicyConfig;
+use crate::model::{Entity, Status};
 use crate::value::Value;
 
 /// The names that metric filters can read besides properties, each with its kind.
-const FACTS: [(&str, condition::Kind); 6] = [
-    ("type", condition::Kind::Text),
-    (VALUE, condition::Kind::Number),
-    ("offerId", condition::Kind::Text),
-    ("categoryId", condition::Kind::Text),
-    ("channel", condition::Kind::Text),
-    ("placementId", condition::Kind::Text),
+const FACTS: [(&str, Kind); 6] = [
+    ("type", Kind::Text),
+    (VALUE, Kind::Number),
+    ("offerId", Kind::Text),
+    ("categoryId", Kind::Text),
+    ("channel", Kind::Text),
+    ("placementId", Kind::Text),
 ];
 
 impl Authored for BehavioralMetric {
     // Each is looked at whenever anything happens, and a profile has room for one series of each.
-    stored_in!(metrics: MetricKey, EntityKind::Metric, at most limits::METRICS_MAX);
+    const ROWS_MAX: usize = limits::METRICS_MAX;
     const UNIQUE_NAME: bool = true;
     const READ_ONLY: &'static [&'static str] = &["generation"];
 
@@ -74,18 +71,10 @@ impl Authored for BehavioralMetric {
         self.generation = before.generation + u32::from(resumes || !paused.means_the_same(before));
     }
 
-    fn references(&self, _tenant: &TenantCatalog) -> Vec<EntityRef> {
-        Vec::new()
-    }
-
-    fn touched(
-        _tenant: &TenantCatalog,
-        _key: MetricKey,
-        _before: Option<&Self>,
-        _after: Option<&Self>,
-        effect: &mut Vec<Touched>,
-    ) {
-        effect.push(Touched::Shared);
+    fn check_deletion(row: &Entity<MetricKey, Self>, deletion: &Deletion<'_>, findings: &mut Findings) {
+        if is_read(deletion.tenant, &row.body) {
+            findings.conflicts.add("a rule, policy, guardrail, model, formula or flow in force reads it");
+        }
     }
 }
 
@@ -141,7 +130,7 @@ fn check_filters(filters: &FilterGroup, faults: &mut Faults) {
                 FilterTerm::Condition(condition) => {
                     let fact = FACTS.iter().find(|(name, _)| *name == condition.field).map(|(_, kind)| *kind);
                     let property = condition.field.strip_prefix(PROPERTIES).filter(|name| text::is_column_name(name));
-                    let Some(kind) = fact.or(property.map(|_| condition::Kind::Any)) else {
+                    let Some(kind) = fact.or(property.map(|_| Kind::Any)) else {
                         let facts = FACTS.map(|(name, _)| name).join(", ");
                         faults.add_at("field", format!("must be one of {facts}, or properties. and a name"));
                         return;
@@ -162,60 +151,8 @@ fn check_filters(filters: &FilterGroup, faults: &mut Faults) {
     });
 }
 
-/// The metric that `path` (what follows `metric.`) names, with the group that it names of it.
-pub(crate) fn named<'p>(tenant: &TenantCatalog, path: &'p str) -> Option<(MetricKey, Option<&'p str>)> {
-    let (name, group) = path.split_once('.').map_or((path, None), |(name, group)| (name, Some(group)));
-    tenant.metrics.by_name(name).map(|row| (row.key, group))
-}
-
-/// Returns the problem with reading `path`, if there is one.
-pub(crate) fn misread(tenant: &TenantCatalog, path: &str) -> Option<String> {
-    let Some((key, group)) = named(tenant, path) else {
-        return Some(format!("no behavioral metric is named {:?}", shown(path)));
-    };
-    let property = tenant.metrics.get(key)?.body.property();
-    match (property, group) {
-        (Some(property), None) => {
-            Some(format!("the metric counts apart by {PROPERTIES}{property}: name one of its groups"))
-        }
-        (None, Some(_)) => Some("the metric has no groups that are named".to_owned()),
-        (Some(_), Some(_)) | (None, None) => None,
-    }
-}
-
-/// Checks the metrics that an expression reads.
-pub(crate) fn check_read(tenant: &TenantCatalog, ast: &Ast, faults: &mut Faults) {
-    for name in ast.names().filter(|name| name.namespace == Namespace::Metric) {
-        if let Some(why) = misread(tenant, &name.path) {
-            faults.add(why);
-        }
-    }
-}
-
-/// Checks the metric, and its group, that a condition of a rule or policy names.
-pub(crate) fn check_named(tenant: &TenantCatalog, metric: &str, group: Option<&str>, faults: &mut Faults) {
-    let path = path_of(metric, group);
-    if metric.contains('.') {
-        faults.add_at("metric", format!("no behavioral metric is named {:?}", shown(metric)));
-    } else if let Some(why) = misread(tenant, &path) {
-        let is_known = tenant.metrics.by_name(metric).is_some();
-        faults.add_at(if is_known { "group" } else { "metric" }, why);
-    }
-}
-
-/// Returns the path after `metric.` that reads a group of a metric.
-pub(crate) fn path_of(metric: &str, group: Option<&str>) -> String {
-    group.map_or_else(|| metric.to_owned(), |group| format!("{metric}.{group}"))
-}
-
-/// Returns true if a value of the metric depends on the offer at hand; `false` for one that does not exist.
-pub(crate) fn is_by_candidate(tenant: &TenantCatalog, path: &str) -> bool {
-    let row = named(tenant, path).and_then(|(key, _)| tenant.metrics.get(key));
-    row.is_some_and(|row| row.body.is_by_candidate())
-}
-
 /// Returns true if anything that is stored, or a flow in force, reads the metric. O(policies + flows).
-pub(crate) fn is_read(tenant: &TenantCatalog, metric: &BehavioralMetric) -> bool {
+fn is_read(tenant: &TenantCatalog, metric: &BehavioralMetric) -> bool {
     let exact = format!("metric.{}", metric.name);
     let group = format!("{exact}.");
     let reads = |name: &str| name == exact || name.starts_with(&group);
@@ -236,5 +173,5 @@ pub(crate) fn is_read(tenant: &TenantCatalog, metric: &BehavioralMetric) -> bool
     let versions = tenant.flows.iter().filter_map(|row| tenant.current_version(row.key));
     policies
         || tenant.index.is_any_read(reads)
-        || versions.flat_map(|version| publish::names_read(&version.config)).any(|name| reads(&name))
+        || versions.flat_map(|version| flow::names_read(&version.config)).any(|name| reads(&name))
 }

@@ -2,25 +2,25 @@
 
 use std::collections::BTreeMap;
 
-use crate::catalog::command::EntityKind;
-use crate::catalog::entity::{Authored, Context, Findings, resolve, shown, stored_in, thing_of};
-use crate::catalog::refusal::Touched;
+use crate::catalog::entity::{Authored, Context, Deletion, Findings, resolve, thing_of};
+use crate::catalog::kinds::EntityKind;
+use crate::catalog::refusal::shown;
 use crate::catalog::slug::slug;
 use crate::catalog::tables::index::EntityRef;
 use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::validate::common::text;
 use crate::catalog::validate::offer::fallback::Supply;
-use crate::catalog::validate::site;
+use crate::catalog::validate::{settings, site};
 use crate::fields::fault::MAX_FAULTS;
 use crate::keys::PlacementKey;
 use crate::limits;
-use crate::model::Status;
 use crate::model::channel::Channel;
 use crate::model::placement::Placement;
+use crate::model::{Entity, Status};
 use crate::value::Value;
 
 impl Authored for Placement {
-    stored_in!(placements: PlacementKey, EntityKind::Placement, at most 10_000);
+    const ROWS_MAX: usize = 10_000;
     const UNIQUE_NAME: bool = false;
 
     fn stand_in() -> Value {
@@ -66,14 +66,8 @@ impl Authored for Placement {
         }
     }
 
-    fn touched(
-        _tenant: &TenantCatalog,
-        _key: PlacementKey,
-        _before: Option<&Self>,
-        _after: Option<&Self>,
-        effect: &mut Vec<Touched>,
-    ) {
-        effect.push(Touched::Shared);
+    fn check_deletion(row: &Entity<PlacementKey, Self>, deletion: &Deletion<'_>, findings: &mut Findings) {
+        settings::check_unrouted(deletion.tenant, &row.id, &mut findings.conflicts);
     }
 }
 

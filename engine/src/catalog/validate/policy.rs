@@ -1,16 +1,16 @@
 //! Contact policies.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::catalog::command::EntityKind;
-use crate::catalog::entity::{Authored, Context, Findings, resolve_all, stored_in, thing_of};
+use crate::catalog::entity::{Authored, Context, Findings, resolve_all, survives, thing_of};
 use crate::catalog::outcomes::IMPRESSION;
-use crate::catalog::refusal::Touched;
 use crate::catalog::tables::index::EntityRef;
 use crate::catalog::tenant::TenantCatalog;
-use crate::catalog::validate::common::{condition, scope, text};
-use crate::catalog::validate::metric;
+use crate::catalog::validate::common::{condition, metric, scope, text};
+use crate::catalog::value_kind::Kind;
 use crate::fields::fault::Faults;
+use crate::fields::record::Field;
 use crate::keys::PolicyKey;
 use crate::limits;
 use crate::model::offer::{Enforcement, Offer};
@@ -19,8 +19,9 @@ use crate::model::rule::{Scope, ScopeKind};
 use crate::value::{Members, Value};
 
 impl Authored for ContactPolicy {
-    stored_in!(policies: PolicyKey, EntityKind::Policy, at most 10_000);
+    const ROWS_MAX: usize = 10_000;
     const UNIQUE_NAME: bool = false;
+    const MERGED: &'static [&'static str] = &["config"];
     const DEPENDENT: &'static [(&'static str, &'static str)] =
         &[("ruleType", "config"), ("scope", "scopeId"), ("scope", "scopes"), ("scopes", "scopeId")];
 
@@ -78,14 +79,21 @@ impl Authored for ContactPolicy {
         }
     }
 
-    fn touched(
-        _tenant: &TenantCatalog,
-        _key: PolicyKey,
-        _before: Option<&Self>,
-        _after: Option<&Self>,
-        effect: &mut Vec<Touched>,
-    ) {
-        effect.push(Touched::Shared);
+    fn is_only_about(&self, tenant: &TenantCatalog, deleted: &BTreeSet<EntityRef>) -> bool {
+        if let Some(PolicyConfig::MutualExclusion(config)) = self.config()
+            && config.offer_ids.iter().filter(|id| survives::<Offer>(tenant, id, deleted)).count() < 2
+        {
+            return true;
+        }
+        self.all_scopes().iter().all(|one| scope::is_among(tenant, one, deleted))
+    }
+
+    fn unlink(&mut self, tenant: &TenantCatalog, deleted: &BTreeSet<EntityRef>) {
+        self.scopes.retain(|one| !scope::is_among(tenant, one, deleted));
+        if let Some(PolicyConfig::MutualExclusion(mut config)) = self.config() {
+            config.offer_ids.retain(|id| survives::<Offer>(tenant, id, deleted));
+            self.config = config.write();
+        }
     }
 }
 
@@ -185,7 +193,7 @@ fn check_config(config: &mut PolicyConfig, tenant: &TenantCatalog, faults: &mut 
         PolicyConfig::CategorySuppression(config) => check_days("lookbackDays", config.lookback_days, faults),
         PolicyConfig::MetricCondition(config) => {
             metric::check_named(tenant, &config.metric, config.group.as_deref(), faults);
-            condition::check(config.operator, &config.value, condition::Kind::Number, faults);
+            condition::check(config.operator, &config.value, Kind::Number, faults);
         }
     }
 }

@@ -3,15 +3,13 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::catalog::command::EntityKind;
-use crate::catalog::entity::{Authored, Context, Findings, shown, stored_in};
-use crate::catalog::refusal::Touched;
-use crate::catalog::tables::index::EntityRef;
+use crate::catalog::entity::{Authored, Context, Findings};
+use crate::catalog::refusal::{Touched, shown};
+use crate::catalog::tables::index::{EntityRef, is_offer_name};
 use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::validate::common::lookups::Lookups;
-use crate::catalog::validate::common::{condition, formula, scope, text};
-use crate::catalog::validate::metric;
-use crate::catalog::write::compile_cost::is_offer_name;
+use crate::catalog::validate::common::{condition, formula, metric, scope, text};
+use crate::catalog::value_kind::Kind;
 use crate::expr::Name;
 use crate::fields::fault::Faults;
 use crate::keys::RuleKey;
@@ -20,7 +18,7 @@ use crate::model::rule::{QualificationRule, RuleConfig};
 use crate::value::Value;
 
 impl Authored for QualificationRule {
-    stored_in!(rules: RuleKey, EntityKind::Rule, at most 1_000_000);
+    const ROWS_MAX: usize = 1_000_000;
     const UNIQUE_NAME: bool = false;
     const DEPENDENT: &'static [(&'static str, &'static str)] =
         &[("ruleType", "config"), ("scope", "scopeId"), ("scope", "scopes"), ("scopes", "scopeId")];
@@ -99,6 +97,14 @@ impl Authored for QualificationRule {
             scope::touched(tenant, &rule.all_scopes(), effect);
         }
     }
+
+    fn is_only_about(&self, tenant: &TenantCatalog, deleted: &BTreeSet<EntityRef>) -> bool {
+        self.all_scopes().iter().all(|one| scope::is_among(tenant, one, deleted))
+    }
+
+    fn unlink(&mut self, tenant: &TenantCatalog, deleted: &BTreeSet<EntityRef>) {
+        self.scopes.retain(|one| !scope::is_among(tenant, one, deleted));
+    }
 }
 
 impl QualificationRule {
@@ -163,7 +169,7 @@ fn check_config(config: &RuleConfig, tenant: &TenantCatalog, faults: &mut Faults
         }
         RuleConfig::MetricCondition(config) => {
             metric::check_named(tenant, &config.metric, config.group.as_deref(), faults);
-            condition::check(config.operator, &config.value, condition::Kind::Number, faults);
+            condition::check(config.operator, &config.value, Kind::Number, faults);
             check_factors(config.multiplier, config.boost, faults);
         }
         RuleConfig::OfferAttribute(config) => {

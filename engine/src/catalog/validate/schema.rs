@@ -2,9 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use crate::catalog::command::EntityKind;
-use crate::catalog::entity::{Authored, Context, Findings, stored_in};
-use crate::catalog::refusal::Touched;
+use crate::catalog::entity::{Authored, Context, Findings};
+use crate::catalog::kinds::EntityKind;
 use crate::catalog::tables::index::EntityRef;
 use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::validate::common::text;
@@ -14,7 +13,7 @@ use crate::model::schema::{DataType, Schema, SchemaEntity, SchemaField};
 use crate::value::Value;
 
 impl Authored for Schema {
-    stored_in!(schemas: SchemaKey, EntityKind::Schema, at most limits::ROWS_PER_PROFILE);
+    const ROWS_MAX: usize = limits::ROWS_PER_PROFILE;
     const UNIQUE_NAME: bool = true;
 
     fn stand_in() -> Value {
@@ -62,20 +61,6 @@ impl Authored for Schema {
             tenant.reference.remove(&key);
         }
     }
-
-    fn references(&self, _tenant: &TenantCatalog) -> Vec<EntityRef> {
-        Vec::new()
-    }
-
-    fn touched(
-        _tenant: &TenantCatalog,
-        _key: SchemaKey,
-        _before: Option<&Self>,
-        _after: Option<&Self>,
-        effect: &mut Vec<Touched>,
-    ) {
-        effect.push(Touched::Shared);
-    }
 }
 
 impl Schema {
@@ -111,7 +96,7 @@ impl Schema {
         let tenant = context.tenant;
         let names: BTreeSet<&String> = self.fields.iter().map(|field| &field.name).collect();
         let unique_field = self.unique_field();
-        for user in tenant.index.users_of_kind(EntityRef::new(Self::KIND, before.key), EntityKind::Flow) {
+        for user in tenant.index.users_of_kind(EntityRef::new(EntityKind::Schema, before.key), EntityKind::Flow) {
             let Some(version) = tenant.current_version(user.key()) else { continue };
             let sources = version.config.all_nodes().into_iter().filter_map(|node| match &node.node {
                 Node::Enrich(enrich) => Some(&enrich.sources),

@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 
 use crate::calendar::Calendar;
-use crate::catalog::entity::{resolve, shown};
+use crate::catalog::entity::resolve;
 use crate::catalog::outcomes;
+use crate::catalog::refusal::shown;
 use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::validate::common::text;
 use crate::catalog::validate::rule;
@@ -171,5 +172,15 @@ pub(crate) fn check_removed_outcomes(settings: &Settings, tenant: &TenantCatalog
         {
             conflicts.add_at("outcomes", format!("contact policy {} looks at {word:?}", policy.id));
         }
+    }
+}
+
+/// Adds a conflict if a route of the settings names the channel or placement with this id.
+pub(crate) fn check_unrouted(tenant: &TenantCatalog, id: &str, conflicts: &mut Faults) {
+    let is_routed = tenant.settings().routes.iter().any(|route| {
+        route.channel_id.0 == id || route.placement_id.as_ref().is_some_and(|placement| placement.0 == id)
+    });
+    if is_routed {
+        conflicts.add("a route of the settings refers to it");
     }
 }

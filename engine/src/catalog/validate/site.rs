@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 
 use crate::catalog::Catalog;
-use crate::catalog::command::{EntityKind, Op};
-use crate::catalog::entity::{Authored, Context, Findings, resolve, shown, stored_in, thing_of};
+use crate::catalog::command::Op;
+use crate::catalog::entity::{Authored, Context, Deletion, Findings, resolve, thing_of};
+use crate::catalog::kinds::EntityKind;
 use crate::catalog::outcomes::OPT_OUT;
-use crate::catalog::refusal::{Refusal, Touched};
+use crate::catalog::refusal::{Refusal, shown};
 use crate::catalog::tables::index::EntityRef;
 use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::validate::common::text;
@@ -14,15 +15,16 @@ use crate::catalog::validate::settings;
 use crate::fields::fault::Faults;
 use crate::keys::{SiteRowKey, TenantId};
 use crate::limits::{SITE_ITEMS_MAX, SITE_KEY_BYTES_MAX, SITE_TEXT_CHARS_MAX};
+use crate::model::Entity;
 use crate::model::activity::Activity;
 use crate::model::site::{Site, SiteKind, SiteSlot, is_host_name, normal_origin};
 use crate::value::Value;
 
 /// The reason why an editor is refused.
-pub(crate) const ADMINS_ONLY: &str = "only an admin may write a site: it lets callers in without a key";
+const ADMINS_ONLY: &str = "only an admin may write a site: it lets callers in without a key";
 
 impl Authored for Site {
-    stored_in!(sites: SiteRowKey, EntityKind::Site, at most 100);
+    const ROWS_MAX: usize = 100;
     const UNIQUE_NAME: bool = true;
     const DEPENDENT: &'static [(&'static str, &'static str)] =
         &[("kind", "orgId"), ("kind", "publicUrl"), ("kind", "slots"), ("kind", "events"), ("kind", "tcfVendorId")];
@@ -98,8 +100,10 @@ impl Authored for Site {
         activities
     }
 
-    fn touched(_: &TenantCatalog, _: SiteRowKey, _: Option<&Self>, _: Option<&Self>, effect: &mut Vec<Touched>) {
-        effect.push(Touched::Shared);
+    fn check_deletion(_row: &Entity<SiteRowKey, Self>, deletion: &Deletion<'_>, findings: &mut Findings) {
+        if !deletion.actor.admin {
+            findings.forbidden = Some(ADMINS_ONLY.to_owned());
+        }
     }
 }
 

@@ -4,17 +4,16 @@ use std::sync::Arc;
 
 use crate::catalog::Catalog;
 use crate::catalog::caps::CapDefinition;
-use crate::catalog::command::{Actor, Command, EntityKind, Op};
-use crate::catalog::entity::{Authored, Context, Findings, NewCategory, for_kind};
+use crate::catalog::command::{Actor, Command, Op, Stamp};
+use crate::catalog::derived::put;
+use crate::catalog::entity::{Authored, Context, Findings, NewCategory};
+use crate::catalog::kinds::{EntityKind, for_kind};
 use crate::catalog::refusal::{Changed, Refusal, Touched};
 use crate::catalog::slug::slug;
-use crate::catalog::tables::history::Before;
-use crate::catalog::tables::index::EntityRef;
-use crate::catalog::tables::{reference, trail};
 use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::validate::common::text;
 use crate::catalog::validate::site;
-use crate::catalog::write::{delete, mandatory, publish, tenancy};
+use crate::catalog::write::{audit, delete, mandatory, publish, reference, tenancy};
 use crate::codec::decoded_size;
 use crate::fields::fault::{Fault, Faults};
 use crate::fields::record::Field;
@@ -22,16 +21,7 @@ use crate::keys::Revision;
 use crate::model::Entity;
 use crate::model::category::Category;
 use crate::model::rest::Rest;
-use crate::time::Timestamp;
 use crate::value::{Members, Value};
-
-/// The author, time and revision of a change.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Stamp<'a> {
-    pub(crate) actor: &'a Actor,
-    pub(crate) at: Timestamp,
-    pub(crate) revision: Revision,
-}
 
 impl Catalog {
     /// Applies one command at `revision` (its log index). O(log n + size of what it touches).
@@ -47,8 +37,8 @@ impl Catalog {
         }
         let stamp = Stamp { actor, at: *at, revision };
         let known = self.tenants.get(tenant_id).filter(|tenant| tenant.revision() != revision);
-        let before = known.map(Before::of);
-        let seen = self.tenants.get(tenant_id).map_or(Value::Null, |tenant| trail::current_value(tenant, op));
+        let before = known.map(TenantCatalog::counters);
+        let seen = self.tenants.get(tenant_id).map_or(Value::Null, |tenant| audit::current_value(tenant, op));
         if matches!(op, Op::PublishFlow { .. } | Op::RollbackFlow { .. }) {
             self.tenant_mut(tenant_id)?.check_room()?;
         }
@@ -165,7 +155,7 @@ fn update<T: Authored>(
     expected: Option<Revision>,
     stamp: &Stamp<'_>,
 ) -> Result<Changed, Refusal> {
-    let before = Arc::clone(T::table(tenant).by_id(id).ok_or_else(|| not_found::<T>(id))?);
+    let before = Arc::clone(T::table(tenant).by_id(id).ok_or_else(|| Refusal::not_found(T::KIND, id))?);
     if let Some(expected) = expected.filter(|expected| *expected != before.revision) {
         return Err(Refusal::RevisionMismatch { expected, actual: before.revision });
     }
@@ -196,10 +186,6 @@ fn update<T: Authored>(
     let is_new = |cap: &CapDefinition| !old.iter().any(|old| old.cap == cap.cap) && !cap.is_covered_by_history();
     changed.new_caps = caps(tenant).into_iter().filter(is_new).map(|cap| cap.key).collect();
     Ok(changed)
-}
-
-pub(crate) fn not_found<T: Authored>(id: &str) -> Refusal {
-    Refusal::NotFound(format!("{} {:?}", T::KIND.noun(), crate::catalog::entity::shown(id)))
 }
 
 /// Reads and checks a whole body. Members that cannot be read do not hide what is wrong with the others.
@@ -276,32 +262,6 @@ fn store<T: Authored>(
     let id = row.id.clone();
     put(tenant, row, before, &mut effect);
     Changed { id, kind: Some(T::KIND), also, new_caps: Vec::new(), effect: Touched::normalize(effect) }
-}
-
-/// Puts a row and brings everything derived from it up to date.
-pub(crate) fn put<T: Authored>(
-    tenant: &mut TenantCatalog,
-    row: Entity<T::Key, T>,
-    before: Option<&T>,
-    effect: &mut Vec<Touched>,
-) {
-    let key = row.key;
-    if let Some(replaced) = T::table(tenant).get(key).cloned() {
-        tenant.remember(replaced);
-    }
-    let old_references = before.map(|body| body.references(tenant)).unwrap_or_default();
-    let name = row.body.name().to_owned();
-    let body = row.body.clone();
-    T::table_mut(tenant).put(row, &name, before.map(T::name));
-    tenant.index.bytes = tenant.index.bytes + decoded_size(&body) - before.map_or(0, decoded_size);
-    tenant.index.bindings = tenant.index.bindings + body.bindings() - before.map_or(0, T::bindings);
-    let new_references = body.references(tenant);
-    tenant.index.repoint(EntityRef::new(T::KIND, key), &old_references, &new_references);
-    T::reindex(tenant, key, before, Some(&body));
-    T::update_dependents(tenant, key, before, Some(&body));
-    if before != Some(&body) {
-        T::touched(tenant, key, before, Some(&body), effect);
-    }
 }
 
 fn make_category(tenant: &mut TenantCatalog, new: NewCategory, stamp: &Stamp<'_>, effect: &mut Vec<Touched>) {

@@ -7,11 +7,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::catalog::tables::index::{FlowCost, is_offer_name};
 use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::unroll::{InForce, UnrollError, Unrolled};
-use crate::catalog::write::publish::names_read;
+use crate::catalog::validate::flow::names_read;
 use crate::codec::{decoded_size, encode};
-use crate::expr::{Name, Namespace};
 use crate::keys::FlowKey;
 use crate::model::filter::FilterOperator;
 use crate::model::flow::{FlowConfig, Node};
@@ -25,17 +25,6 @@ const PATTERN_BYTES: u64 = 32 * 1_024;
 /// A collection takes one bit for each offer, so this many count as one column.
 const COLLECTIONS_PER_COLUMN: u64 = 16;
 
-/// The cost of all flows in force.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct FlowCost {
-    /// The use of `flowBytes`.
-    pub(crate) bytes: u64,
-    /// Columns: fields that flows read, conditions on offers, and different inventories and ways to score.
-    columns: u64,
-    /// Different selections of rules. Each is a column over offers and creatives, and has a predicate index.
-    selections: u64,
-}
-
 /// The reason why flows have no cost.
 #[derive(Debug)]
 pub(crate) enum CostError {
@@ -43,11 +32,6 @@ pub(crate) enum CostError {
     Unroll(FlowKey, UnrollError),
     /// The flows exceed the limit. Counting stopped there.
     TooLarge,
-}
-
-/// Returns true if a name can differ from offer to offer.
-pub(crate) fn is_offer_name(name: &str) -> bool {
-    matches!(Name::from(name).namespace, Namespace::Bare | Namespace::Offer | Namespace::Metric)
 }
 
 /// Sums up a [`FlowCost`].

@@ -3,28 +3,20 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::catalog::command::EntityKind;
-use crate::catalog::entity::{Authored, for_kind};
+use crate::catalog::command::Stamp;
+use crate::catalog::derived::put;
+use crate::catalog::entity::{Authored, Deletion, Findings};
+use crate::catalog::kinds::{EntityKind, for_kind};
 use crate::catalog::refusal::{Changed, Refusal, Touched};
-use crate::catalog::stored::Record;
+use crate::catalog::tables::history::Replaced;
 use crate::catalog::tables::index::EntityRef;
-use crate::catalog::tenant::TenantCatalog;
-use crate::catalog::validate::common::scope;
-use crate::catalog::validate::offer::fallback;
-use crate::catalog::validate::{algorithm, metric};
-use crate::catalog::write::apply::{Stamp, not_found, put};
+use crate::catalog::tenant::{Stored, TenantCatalog};
 use crate::catalog::write::mandatory;
 use crate::codec::decoded_size;
 use crate::fields::fault::Faults;
-use crate::fields::record::Field;
 use crate::keys::FlowKey;
 use crate::limits::{CASCADE_BYTES_MAX, CASCADE_MAX};
-use crate::model::category::{Category, SubCategory};
-use crate::model::collection::Collection;
-use crate::model::offer::Offer;
-use crate::model::policy::{ContactPolicy, MutualExclusion, PolicyConfig};
-use crate::model::rule::{QualificationRule, Scope};
-use crate::model::{Entity, Ref, Status};
+use crate::model::Entity;
 
 /// The options of a deletion.
 #[derive(Clone, Copy, Debug)]
@@ -40,14 +32,15 @@ pub(crate) fn delete<T: Authored>(
     wish: Wish,
     stamp: &Stamp<'_>,
 ) -> Result<Changed, Refusal> {
-    let row = Arc::clone(T::table(tenant).by_id(id).ok_or_else(|| not_found::<T>(id))?);
+    let row = Arc::clone(T::table(tenant).by_id(id).ok_or_else(|| Refusal::not_found(T::KIND, id))?);
     mandatory::check_write(tenant, stamp, id, Some(&row.body), None)?;
     let target = EntityRef::new(T::KIND, row.key);
-    let cascade = plan(tenant, target, wish, stamp)?;
+    let conflicts = check_target(tenant, &row, wish, stamp)?;
+    let cascade = plan(tenant, target, wish, conflicts)?;
     let mut done = Done { also: Vec::new(), effect: Vec::new() };
     // What refers goes before what it refers to, so that every reference still resolves: kinds are declared in that order.
     for (user, targets) in &cascade.unlinked {
-        unlink(tenant, *user, targets, stamp, &mut done);
+        for_kind!(user.kind, Body => unlink::<Body>(tenant, *user, targets, stamp, &mut done));
     }
     for user in cascade.gone.iter().rev() {
         for_kind!(user.kind, Body => remove::<Body>(tenant, *user, &mut done));
@@ -95,10 +88,9 @@ fn fate(target: EntityKind, user: EntityKind) -> Fate {
     }
 }
 
-fn plan(tenant: &TenantCatalog, target: EntityRef, wish: Wish, stamp: &Stamp<'_>) -> Result<Cascade, Refusal> {
+/// Plans the deletion of `target`. Refuses it if a dependent blocks it, or if there are `conflicts` already.
+fn plan(tenant: &TenantCatalog, target: EntityRef, wish: Wish, mut conflicts: Faults) -> Result<Cascade, Refusal> {
     let mut cascade = Cascade::default();
-    let mut conflicts = Faults::new();
-    check_target(tenant, target, wish, stamp, &mut conflicts)?;
     let (mut pending, mut dependents) = (vec![target], 0);
     while let Some(thing) = pending.pop() {
         for user in tenant.index.users(thing) {
@@ -170,77 +162,24 @@ fn check_size(tenant: &TenantCatalog, cascade: &Cascade) -> Result<(), Refusal> 
     Ok(())
 }
 
-fn check_target(
+/// Checks the entity itself, apart from its dependents. Returns the conflicts found.
+fn check_target<T: Authored>(
     tenant: &TenantCatalog,
-    target: EntityRef,
+    row: &Entity<T::Key, T>,
     wish: Wish,
     stamp: &Stamp<'_>,
-    conflicts: &mut Faults,
-) -> Result<(), Refusal> {
+) -> Result<Faults, Refusal> {
+    let mut findings = Findings::default();
+    let conflicts = &mut findings.conflicts;
     // A new entity of the same name would start without the opt-outs.
-    if wish.has_history && !wish.force && target.kind == EntityKind::Offer {
+    if wish.has_history && !wish.force && T::KIND == EntityKind::Offer {
         conflicts
             .add_at("force", "it has impressions, outcomes or opt-outs; archive it, or delete it with ?force=true");
     } else if wish.has_history && !(wish.force && stamp.actor.admin) {
         conflicts.add_at("force", "it has opt-outs; archive it, or have an admin delete it with ?force=true");
     }
-    match target.kind {
-        EntityKind::Offer => {
-            let row = tenant.offers.get(target.key());
-            if row.is_some_and(|row| row.body.mandatory) && !stamp.actor.admin {
-                return Err(Refusal::Forbidden("only an admin may delete a mandatory offer".to_owned()));
-            }
-            if row.is_some_and(|row| row.body.emergency_excluded) && !wish.force {
-                conflicts.add_at("force", "it has an emergency exclusion; archive it, or force the deletion");
-            }
-        }
-        EntityKind::Creative => {
-            let row = tenant.creatives.get(target.key());
-            let lost = row.and_then(|row| fallback::activity_unserved(tenant, row.key, &row.body, None));
-            if let Some(activity) = lost {
-                conflicts.add(format!("activity {activity} would have no content for its fallback offer"));
-            }
-        }
-        EntityKind::Channel | EntityKind::Placement => {
-            let id = id_of(tenant, target);
-            let routed = tenant.settings().routes.iter().any(|route| {
-                route.channel_id.0 == id || route.placement_id.as_ref().is_some_and(|placement| placement.0 == id)
-            });
-            if routed {
-                conflicts.add("a route of the settings refers to it");
-            }
-        }
-        EntityKind::Flow => {
-            if let Some(row) = tenant.flows.get(target.key()) {
-                let settings = tenant.settings();
-                let routed = settings.routes.iter().any(|route| route.decision_flow_key == row.body.key);
-                if routed || settings.default_flow_key.as_ref() == Some(&row.body.key) {
-                    conflicts.add("the settings refer to it");
-                }
-            }
-        }
-        EntityKind::Category
-        | EntityKind::SubCategory
-        | EntityKind::Collection
-        | EntityKind::Activity
-        | EntityKind::Rule
-        | EntityKind::Policy
-        | EntityKind::Schema
-        | EntityKind::Guardrail => {}
-        EntityKind::Site if stamp.actor.admin => {}
-        EntityKind::Site => return Err(Refusal::Forbidden(crate::catalog::validate::site::ADMINS_ONLY.to_owned())),
-        EntityKind::Metric => {
-            let read = tenant.metrics.get(target.key()).is_some_and(|row| metric::is_read(tenant, &row.body));
-            if read {
-                conflicts.add("a rule, policy, guardrail, model, formula or flow in force reads it");
-            }
-        }
-        EntityKind::Model => {
-            let key = tenant.models.get(target.key()).and_then(|row| row.body.key.as_deref());
-            key.into_iter().for_each(|key| algorithm::add_users(tenant, key, conflicts));
-        }
-    }
-    Ok(())
+    T::check_deletion(row, &Deletion { tenant, actor: stamp.actor, force: wish.force }, &mut findings);
+    findings.forbidden.map_or(Ok(findings.conflicts), |reason| Err(Refusal::Forbidden(reason)))
 }
 
 fn id_of(tenant: &TenantCatalog, thing: EntityRef) -> String {
@@ -258,9 +197,9 @@ fn remove<T: Authored>(tenant: &mut TenantCatalog, thing: EntityRef, done: &mut 
         let flow: FlowKey = thing.key();
         let versions: Vec<_> = tenant.flow_versions(flow).iter().rev().cloned().collect();
         tenant.index.bytes -= versions.iter().map(decoded_size).sum::<usize>();
-        versions.into_iter().for_each(|version| tenant.history.replace(Record::Version(flow, version)));
+        versions.into_iter().for_each(|version| tenant.history.replace(Replaced::Version(flow, version)));
     }
-    tenant.remember(Arc::clone(&row));
+    tenant.remember(&row);
     tenant.index.bytes -= decoded_size(&row.body);
     tenant.index.bindings -= row.body.bindings();
     // While everything is still in place: references resolve.
@@ -273,120 +212,24 @@ fn remove<T: Authored>(tenant: &mut TenantCatalog, thing: EntityRef, done: &mut 
     done.also.push((T::KIND, row.id.clone()));
 }
 
-/// Returns true if nothing is left of a rule, policy or collection once `targets` are gone.
-fn is_only_about(tenant: &TenantCatalog, user: EntityRef, targets: &BTreeSet<EntityRef>) -> bool {
-    let all_gone = |scopes: &[Scope]| {
-        scopes.iter().all(|one| scope::target(tenant, one).is_some_and(|thing| targets.contains(&thing)))
-    };
-    match user.kind {
-        EntityKind::Rule => tenant.rules.get(user.key()).is_some_and(|row| all_gone(&row.body.all_scopes())),
-        EntityKind::Policy => tenant.policies.get(user.key()).is_some_and(|row| {
-            let offers = match tenant.policy_config(row.key).map(AsRef::as_ref) {
-                Some(PolicyConfig::MutualExclusion(config)) => remaining(tenant, config, targets).len() < 2,
-                _ => false,
-            };
-            offers || all_gone(&row.body.all_scopes())
-        }),
-        EntityKind::Category
-        | EntityKind::SubCategory
-        | EntityKind::Offer
-        | EntityKind::Creative
-        | EntityKind::Channel
-        | EntityKind::Placement
-        | EntityKind::Collection
-        | EntityKind::Activity
-        | EntityKind::Schema
-        | EntityKind::Flow
-        | EntityKind::Guardrail
-        | EntityKind::Site
-        | EntityKind::Metric
-        | EntityKind::Model => false,
-    }
+/// Returns true if nothing is left of `user` once `deleted` are gone.
+fn is_only_about(tenant: &TenantCatalog, user: EntityRef, deleted: &BTreeSet<EntityRef>) -> bool {
+    for_kind!(user.kind, Body => {
+        Body::table(tenant).get(user.key()).is_some_and(|row| row.body.is_only_about(tenant, deleted))
+    })
 }
 
-fn remaining(tenant: &TenantCatalog, config: &MutualExclusion, targets: &BTreeSet<EntityRef>) -> Vec<Ref> {
-    let stays = |offer: &&Ref| {
-        let key = tenant.offers.key_of(&offer.0);
-        key.is_some_and(|key| !targets.contains(&EntityRef::new(EntityKind::Offer, key)))
-    };
-    config.offer_ids.iter().filter(stays).cloned().collect()
-}
-
-/// Makes `user` forget `targets`.
-fn unlink(
+/// Rewrites `user` without its references to `deleted`.
+fn unlink<T: Authored>(
     tenant: &mut TenantCatalog,
     user: EntityRef,
-    targets: &BTreeSet<EntityRef>,
+    deleted: &BTreeSet<EntityRef>,
     stamp: &Stamp<'_>,
     done: &mut Done,
 ) {
-    match user.kind {
-        EntityKind::Offer => rewrite::<Offer>(tenant, user, stamp, done, |tenant, offer| {
-            let named = |thing: Option<EntityRef>| thing.is_some_and(|thing| targets.contains(&thing));
-            let category = offer.category_id.as_ref().and_then(|id| tenant.categories.key_of(&id.0));
-            if named(category.map(|key| EntityRef::new(Category::KIND, key))) {
-                offer.category_id = None;
-                offer.sub_category_id = None;
-            }
-            let sub_category = offer.sub_category_id.as_ref().and_then(|id| tenant.sub_categories.key_of(&id.0));
-            if named(sub_category.map(|key| EntityRef::new(SubCategory::KIND, key))) {
-                offer.sub_category_id = None;
-            }
-        }),
-        EntityKind::Collection => rewrite::<Collection>(tenant, user, stamp, done, |tenant, collection| {
-            collection.offer_ids.retain(|id| {
-                let key = tenant.offers.key_of(&id.0);
-                key.is_some_and(|key| !targets.contains(&EntityRef::new(Offer::KIND, key)))
-            });
-            // Without explicit members its tags, or nothing at all, would suddenly choose: out of force until looked at.
-            if collection.offer_ids.is_empty() && collection.status == Status::Active {
-                collection.status = Status::Paused;
-            }
-        }),
-        EntityKind::Rule => rewrite::<QualificationRule>(tenant, user, stamp, done, |tenant, rule| {
-            rule.scopes.retain(|one| scope::target(tenant, one).is_none_or(|thing| !targets.contains(&thing)));
-        }),
-        EntityKind::Policy => rewrite::<ContactPolicy>(tenant, user, stamp, done, |tenant, policy| {
-            policy.scopes.retain(|one| scope::target(tenant, one).is_none_or(|thing| !targets.contains(&thing)));
-            let config = PolicyConfig::read(policy.rule_type, &policy.config, &mut Faults::new());
-            if let Some(PolicyConfig::MutualExclusion(mut config)) = config {
-                config.offer_ids = remaining(tenant, &config, targets);
-                policy.config = config.write();
-            }
-        }),
-        EntityKind::Category
-        | EntityKind::SubCategory
-        | EntityKind::Creative
-        | EntityKind::Channel
-        | EntityKind::Placement
-        | EntityKind::Activity
-        | EntityKind::Schema
-        | EntityKind::Flow
-        | EntityKind::Guardrail
-        | EntityKind::Site
-        | EntityKind::Metric
-        | EntityKind::Model => {}
-    }
-}
-
-fn rewrite<T: Authored>(
-    tenant: &mut TenantCatalog,
-    thing: EntityRef,
-    stamp: &Stamp<'_>,
-    done: &mut Done,
-    change: impl FnOnce(&TenantCatalog, &mut T),
-) {
-    let Some(row) = T::table(tenant).get(thing.key::<T::Key>()).cloned() else { return };
-    let mut body = row.body.clone();
-    change(tenant, &mut body);
-    let changed = Entity {
-        key: row.key,
-        id: row.id.clone(),
-        created_at: row.created_at,
-        updated_at: stamp.at,
-        revision: stamp.revision,
-        body,
-    };
+    let Some(row) = T::table(tenant).get(user.key()).cloned() else { return };
+    let mut changed = Entity { updated_at: stamp.at, revision: stamp.revision, ..Entity::clone(&row) };
+    changed.body.unlink(tenant, deleted);
     put(tenant, changed, Some(&row.body), &mut done.effect);
     done.also.push((T::KIND, row.id.clone()));
 }

@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::calendar::Calendar;
-use crate::catalog::command::{EntityKind, Op};
+use crate::catalog::command::{Op, Stamp};
 use crate::catalog::entity::Authored;
+use crate::catalog::kinds::EntityKind;
 use crate::catalog::refusal::Refusal;
 use crate::catalog::tenant::TenantCatalog;
-use crate::catalog::write::apply::Stamp;
 use crate::fields::fault::Faults;
 use crate::fields::record::Field;
 use crate::keys::OfferKey;
@@ -144,6 +144,10 @@ impl<'a> Reach<'a> {
 
     fn add_write(&mut self, kind: EntityKind, id: &str, bodies: &[Option<Value>; 2]) {
         let (tenant, exists) = (self.tenant, bodies[0].is_some());
+        #[expect(
+            clippy::wildcard_enum_match_arm,
+            reason = "no mandatory offer depends on the other kinds, or on a new schema or metric"
+        )]
         match kind {
             EntityKind::Creative => {
                 self.offers.extend(read::<Creative>(bodies).into_iter().flatten().map(|creative| creative.offer_id.0));
@@ -180,14 +184,7 @@ impl<'a> Reach<'a> {
                     self.add_policy(&row.body);
                 }
             }
-            // Nothing reads a new schema or metric yet; `check_write` lets the others pass.
-            EntityKind::Schema
-            | EntityKind::Metric
-            | EntityKind::Offer
-            | EntityKind::Rule
-            | EntityKind::Guardrail
-            | EntityKind::Site
-            | EntityKind::Model => {}
+            _ => {}
         }
     }
 

@@ -1,12 +1,14 @@
 //! The code that changes the catalog, and the checks that apply to every kind of entity.
 
 pub(super) mod apply;
+pub(super) mod audit;
 pub(super) mod compile_cost;
 pub(super) mod delete;
 pub(super) mod mandatory;
 pub mod probes;
 pub(super) mod publish;
 pub(super) mod quotas;
+pub(super) mod reference;
 pub(super) mod revocations;
 pub(super) mod spenders;
 pub(super) mod tenancy;

@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use bincode::{Decode, Encode};
 
 use crate::calendar::IsoDate;
-use crate::catalog::command::EntityKind;
+use crate::catalog::kinds::EntityKind;
 use crate::catalog::tenant::TenantCatalog;
-use crate::catalog::write::publish;
+use crate::catalog::validate::flow;
 use crate::expr::operator::Operator;
 use crate::expr::{self, Ast, BinaryOperator, Condition, Name, Namespace, NodeId, NodeKind, UnaryOperator};
 use crate::fields::fault::Faults;
@@ -78,6 +78,7 @@ impl CustomerReads {
     }
 
     fn add_entity(&mut self, tenant: &TenantCatalog, kind: EntityKind, id: &str, sent: &Value) -> Option<()> {
+        #[expect(clippy::wildcard_enum_match_arm, reason = "the other kinds read no customer data")]
         match kind {
             EntityKind::Rule => {
                 let rule = tenant.rules().by_id(id)?;
@@ -119,21 +120,13 @@ impl CustomerReads {
                 Some(draft) => self.add_flow(&FlowConfig::read(draft, &mut Faults::new())?),
                 None => self.add_flow(&tenant.current_version(tenant.flows().key_of(id)?)?.config),
             },
-            EntityKind::SubCategory
-            | EntityKind::Channel
-            | EntityKind::Placement
-            | EntityKind::Collection
-            | EntityKind::Activity
-            | EntityKind::Site
-            | EntityKind::Schema
-            | EntityKind::Metric
-            | EntityKind::Model => {}
+            _ => {}
         }
         Some(())
     }
 
     fn add_flow(&mut self, config: &FlowConfig) {
-        self.add_names(publish::names_read(config));
+        self.add_names(flow::names_read(config));
         for node in config.all_nodes() {
             if let Node::Filter(filter) = &node.node {
                 filter.conditions().into_iter().for_each(|term| self.add_name(&term.name(), term.condition()));

@@ -3,18 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::catalog::command::EntityKind;
-use crate::catalog::entity::{Authored, shown};
-use crate::catalog::refusal::{Changed, Refusal, Touched};
-use crate::catalog::stored::Record;
-use crate::catalog::tables::index::EntityRef;
+use crate::catalog::command::Stamp;
+use crate::catalog::entity::Authored;
+use crate::catalog::kinds::EntityKind;
+use crate::catalog::refusal::{Changed, Refusal, Touched, shown};
+use crate::catalog::tables::history::Replaced;
+use crate::catalog::tables::index::{EntityRef, FlowCost};
 use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::unroll::{InForce, UnrollError};
 use crate::catalog::validate::common::lookups::Lookups;
-use crate::catalog::validate::common::{filter, formula, text};
+use crate::catalog::validate::common::text;
 use crate::catalog::validate::flow::{self, node};
-use crate::catalog::write::apply::{Stamp, not_found};
-use crate::catalog::write::compile_cost::{CostError, FlowCost};
+use crate::catalog::write::compile_cost::CostError;
 use crate::codec::decoded_size;
 use crate::fields::fault::Faults;
 use crate::fields::record::{Field, refuse_unknown};
@@ -143,7 +143,7 @@ fn check_sum(tenant: &TenantCatalog, flow: FlowKey, config: &FlowConfig, faults:
                 names.extend(enrich.sources.iter().filter(is_shared).map(|source| source.key_name().to_string()));
             }
         }
-        names.extend(names_read(config));
+        names.extend(flow::names_read(config));
     }
     if prefixes.len() > limits::PREFIXES_MAX {
         faults.add(format!("the flows in force would load rows under more than {} prefixes", limits::PREFIXES_MAX));
@@ -151,36 +151,6 @@ fn check_sum(tenant: &TenantCatalog, flow: FlowKey, config: &FlowConfig, faults:
     if names.len() > limits::FLOW_NAMES_READ_MAX {
         faults.add(format!("the flows in force would read more than {} names", limits::FLOW_NAMES_READ_MAX));
     }
-}
-
-/// The names that filters, conditions, properties and formulas of a flow read.
-pub(crate) fn names_read(config: &FlowConfig) -> BTreeSet<String> {
-    let mut names = BTreeSet::new();
-    for node in config.all_nodes() {
-        match &node.node {
-            Node::Filter(filter) => names.extend(filter::names_read(filter)),
-            Node::Conditional(conditional) => {
-                names.extend(conditional.branches.iter().flat_map(|branch| formula::names_read(&branch.when)));
-            }
-            Node::SetProperties(config) => {
-                names.extend(config.set.values().flat_map(|expression| formula::names_read(expression)));
-            }
-            Node::ScoreByExpression(config) => names.extend(formula::names_read(&config.formula)),
-            Node::Enrich(_)
-            | Node::Inventory(_)
-            | Node::MatchCreatives(_)
-            | Node::Qualify(_)
-            | Node::ContactPolicy(_)
-            | Node::Score(_)
-            | Node::Optimize(_)
-            | Node::Rank(_)
-            | Node::Group(_)
-            | Node::CallFlow(_)
-            | Node::Compute(_)
-            | Node::Response(_) => {}
-        }
-    }
-    names
 }
 
 /// The scoring used by a path through a flow.
@@ -236,7 +206,7 @@ fn check_plans(tenant: &TenantCatalog, flow: FlowKey, config: &FlowConfig, fault
 
 fn find(tenant: &TenantCatalog, id: &str) -> Result<Arc<Entity<FlowKey, DecisionFlow>>, Refusal> {
     let row = tenant.flows.by_id(id).or_else(|| tenant.flow_by_key(id));
-    row.cloned().ok_or_else(|| not_found::<DecisionFlow>(id))
+    row.cloned().ok_or_else(|| Refusal::not_found(EntityKind::Flow, id))
 }
 
 /// A draft as it was written, but with the ids of what it names, whose names may be others' tomorrow. `read` is what was read of it.
@@ -278,9 +248,9 @@ fn append(
     let number = tenant.current_version(row.key).map_or(1, |version| version.number + 1);
     let before = row.body.references(tenant);
     let after = flow::references_of(tenant, &config);
-    tenant.history.replace(Record::Published(row.key, number - 1));
+    tenant.history.replace(Replaced::Published(row.key, number - 1));
     if let Some(replaced) = tenant.flows.get(row.key).cloned() {
-        tenant.remember::<DecisionFlow>(replaced);
+        tenant.remember(&replaced);
     }
     let mut body = row.body.clone();
     let is_draft = body.draft_config == source;
@@ -322,7 +292,7 @@ fn drop_old_version(tenant: &mut TenantCatalog, flow: FlowKey) {
     let spare = older_half.find(|(experiment, index)| experiment.is_none() || last[experiment] != *index);
     let dropped = versions.remove(spare.map_or(0, |(_, index)| index));
     tenant.index.bytes -= decoded_size(&dropped);
-    tenant.history.replace(Record::Version(flow, dropped));
+    tenant.history.replace(Replaced::Version(flow, dropped));
 }
 
 /// Counts the `regex` conditions of a draft before any is compiled.

@@ -1,12 +1,11 @@
 //! A tenant's quotas, and its use of the catalog's tables (docs/reference/limits.md).
 
-use crate::catalog::command::EntityKind;
-use crate::catalog::entity::{Authored, for_kind};
+use crate::catalog::entity::Authored;
+use crate::catalog::kinds::{EntityKind, for_kind};
 use crate::catalog::refusal::{Changed, Refusal, Touched};
 use crate::catalog::tables::reference::ReferenceTable;
-use crate::catalog::tenant::TenantCatalog;
+use crate::catalog::tenant::{Stored, TenantCatalog};
 use crate::catalog::validate::common::text;
-use crate::catalog::write::tenancy::plain;
 use crate::fields::fault::Faults;
 use crate::fields::record::Field;
 use crate::limits::{API_KEYS_MAX, ID_BYTES_MAX, REFERENCE_BYTES_MAX};
@@ -92,6 +91,6 @@ impl TenantCatalog {
             Some(quotas) if faults.is_empty() => self.state.quotas = quotas,
             Some(_) | None => return Err(Refusal::Invalid(faults.into_vec())),
         }
-        Ok(plain("quotas", vec![Touched::Shared]))
+        Ok(Changed::plain("quotas", vec![Touched::Shared]))
     }
 }

@@ -1,6 +1,6 @@
 //! Members that take access away. An older copy of an entity does not bring their older value back (docs/reference/catalog.md).
 
-use crate::catalog::command::EntityKind;
+use crate::catalog::kinds::EntityKind;
 use crate::catalog::tenant::TenantCatalog;
 use crate::value::{Members, Value};
 

@@ -1,7 +1,7 @@
 //! The entities that a work budget is spent on.
 
-use crate::catalog::command::EntityKind;
 use crate::catalog::entity::Authored;
+use crate::catalog::kinds::EntityKind;
 use crate::catalog::tables::table::Table;
 use crate::catalog::tenant::TenantCatalog;
 use crate::expr::Spender;

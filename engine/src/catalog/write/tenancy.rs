@@ -1,11 +1,11 @@
 //! Tenants and their settings.
 
 use crate::catalog::Catalog;
-use crate::catalog::refusal::{Changed, Refusal, Touched};
+use crate::catalog::command::Stamp;
+use crate::catalog::refusal::{Changed, Refusal, Touched, shown};
 use crate::catalog::tenant::{TenantCatalog, TenantState};
 use crate::catalog::validate::common::text;
 use crate::catalog::validate::settings;
-use crate::catalog::write::apply::Stamp;
 use crate::fields::fault::Faults;
 use crate::fields::record::Field;
 use crate::keys::{Revision, TenantId};
@@ -16,7 +16,7 @@ use crate::value::{Members, Value};
 
 impl Catalog {
     pub(crate) fn tenant_mut(&mut self, id: &TenantId) -> Result<&mut TenantCatalog, Refusal> {
-        self.tenants.get_mut(id).ok_or_else(|| Refusal::NotFound(format!("tenant {:?}", shown_tenant(id))))
+        self.tenants.get_mut(id).ok_or_else(|| Refusal::NotFound(format!("tenant {:?}", shown(&id.0))))
     }
 
     pub(crate) fn create_tenant(&mut self, id: &TenantId, stamp: &Stamp<'_>) -> Result<Changed, Refusal> {
@@ -41,7 +41,7 @@ impl Catalog {
             ..TenantState::default()
         };
         self.tenants.insert(id.clone(), TenantCatalog { state, ..TenantCatalog::default() });
-        Ok(plain(&id.0, vec![Touched::Everything]))
+        Ok(Changed::plain(&id.0, vec![Touched::Everything]))
     }
 }
 
@@ -86,14 +86,5 @@ pub(crate) fn update_settings(
     tenant.state.settings = after;
     tenant.state.settings_revision = stamp.revision;
     tenant.state.settings_updated_at = stamp.at;
-    Ok(plain("settings", effect))
-}
-
-fn shown_tenant(id: &TenantId) -> &str {
-    crate::catalog::entity::shown(&id.0)
-}
-
-/// Returns the result of a write to something that is not an entity.
-pub(crate) fn plain(id: &str, effect: Vec<Touched>) -> Changed {
-    Changed { id: id.to_owned(), kind: None, also: Vec::new(), new_caps: Vec::new(), effect }
+    Ok(Changed::plain("settings", effect))
 }

@@ -1,9 +1,8 @@
 //! Things that are valid, and likely not what their author meant.
 
 use crate::calendar::Calendar;
-use crate::catalog::command::EntityKind;
-use crate::catalog::entity::{Authored, for_kind};
-use crate::catalog::tenant::TenantCatalog;
+use crate::catalog::kinds::{EntityKind, for_kind};
+use crate::catalog::tenant::{Stored, TenantCatalog};
 use crate::catalog::write::revocations::Kept;
 use crate::model::Status;
 use crate::model::site::SiteSlot;

@@ -5,9 +5,6 @@ pub mod quotas;
 
 use std::collections::BTreeMap;
 
-use bincode::de::Decoder;
-use bincode::enc::Encoder;
-use bincode::error::{DecodeError, EncodeError};
 use bincode::{Decode, Encode};
 
 use crate::calendar::{Calendar, WeekStart};
@@ -119,8 +116,8 @@ impl Settings {
     }
 }
 
-/// A share of decisions. It came later than the other settings and is stored beside them: see `catalog/stored.rs`.
-#[derive(Clone, Copy, Debug, Default, PartialEq)]
+/// The percentage of decisions that are traced, from 0 to 100.
+#[derive(Clone, Copy, Debug, PartialEq, Encode, Decode)]
 pub struct TracePercent(pub f64);
 
 impl Field for TracePercent {
@@ -143,19 +140,6 @@ impl Field for TracePercent {
         Shape::number(0.0, 100.0)
     }
 }
-
-impl Encode for TracePercent {
-    fn encode<E: Encoder>(&self, _: &mut E) -> Result<(), EncodeError> {
-        Ok(())
-    }
-}
-
-impl<C> Decode<C> for TracePercent {
-    fn decode<D: Decoder<Context = C>>(_: &mut D) -> Result<Self, DecodeError> {
-        Ok(TracePercent::default())
-    }
-}
-bincode::impl_borrow_decode!(TracePercent);
 
 impl Default for Settings {
     fn default() -> Self {

@@ -177,8 +177,8 @@ mod tests {
     use super::*;
     use crate::calendar::Calendar;
     use crate::catalog::Catalog;
-    use crate::catalog::command::{Actor, Command, EntityKind, Op};
     use crate::catalog::periods::{period_of, terms_of};
+    use crate::catalog::{Actor, Command, EntityKind, Op};
     use crate::keys::Revision;
     use crate::primitives::counting::Window;
     use crate::profile::state::view::Free;

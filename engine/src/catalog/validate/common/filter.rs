@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use crate::catalog::entity::shown;
-use crate::catalog::validate::common::condition;
+use crate::catalog::refusal::shown;
 use crate::catalog::validate::common::lookups::Lookups;
-use crate::catalog::validate::{metric, rule};
+use crate::catalog::validate::common::{condition, metric};
+use crate::catalog::validate::rule;
+use crate::catalog::value_kind::Kind;
 use crate::expr::Namespace;
 use crate::fields::fault::Faults;
 use crate::limits;
@@ -50,7 +51,7 @@ fn check_condition(lookups: &Lookups<'_>, condition: &FilterCondition, faults: &
                 faults.add_at("field", why);
                 return;
             }
-            None => condition::Kind::Number,
+            None => Kind::Number,
         },
         Namespace::Customer | Namespace::Attributes | Namespace::Context | Namespace::Other(_) => {
             lookups.kind_of_attribute(&name.to_string())
@@ -67,7 +68,7 @@ fn check_condition(lookups: &Lookups<'_>, condition: &FilterCondition, faults: &
     }
 }
 
-fn check_pattern(condition: &FilterCondition, kind: condition::Kind, faults: &mut Faults) {
+fn check_pattern(condition: &FilterCondition, kind: Kind, faults: &mut Faults) {
     if !kind.may_be_text() {
         faults.add_at("operator", "needs a string");
     }

@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::catalog::entity::shown;
+use crate::catalog::refusal::shown;
 use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::validate::common::lookups::Lookups;
-use crate::catalog::validate::metric;
+use crate::catalog::validate::common::metric;
 use crate::expr::{self, Ast, Name, Namespace, NodeKind, Type};
 use crate::fields::fault::Faults;
 use crate::fields::record::Record;

@@ -4,7 +4,8 @@ use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::catalog::tenant::TenantCatalog;
-use crate::catalog::validate::common::condition::{self, Kind};
+use crate::catalog::validate::common::condition;
+use crate::catalog::value_kind::Kind;
 use crate::expr::{Name, Namespace};
 use crate::keys::SchemaKey;
 use crate::model::category::CustomFieldType;

@@ -4,5 +4,6 @@ pub(crate) mod condition;
 pub(crate) mod filter;
 pub(crate) mod formula;
 pub(crate) mod lookups;
+pub(crate) mod metric;
 pub(crate) mod scope;
 pub(crate) mod text;

@@ -1,6 +1,8 @@
 //! Scopes of rules and policies.
 
-use crate::catalog::entity::{Authored, resolve, thing_of};
+use std::collections::BTreeSet;
+
+use crate::catalog::entity::{resolve, thing_of};
 use crate::catalog::refusal::Touched;
 use crate::catalog::tables::index::EntityRef;
 use crate::catalog::tenant::TenantCatalog;
@@ -104,10 +106,10 @@ pub(crate) fn touched(tenant: &TenantCatalog, scopes: &[Scope], effect: &mut Vec
     for scope in scopes {
         let id = scope.scope_id.as_ref();
         let offer = match scope.scope {
-            ScopeKind::Offer => id.and_then(|id| Offer::table(tenant).key_of(&id.0)),
+            ScopeKind::Offer => id.and_then(|id| tenant.offers.key_of(&id.0)),
             ScopeKind::Creative => {
-                let creative = id.and_then(|id| Creative::table(tenant).by_id(&id.0));
-                creative.and_then(|row| Offer::table(tenant).key_of(&row.body.offer_id.0))
+                let creative = id.and_then(|id| tenant.creatives.by_id(&id.0));
+                creative.and_then(|row| tenant.offers.key_of(&row.body.offer_id.0))
             }
             ScopeKind::Global
             | ScopeKind::Segment
@@ -122,4 +124,9 @@ pub(crate) fn touched(tenant: &TenantCatalog, scopes: &[Scope], effect: &mut Vec
             None => continue,
         });
     }
+}
+
+/// Returns true if a stored scope names one of `entities`.
+pub(crate) fn is_among(tenant: &TenantCatalog, scope: &Scope, entities: &BTreeSet<EntityRef>) -> bool {
+    target(tenant, scope).is_some_and(|entity| entities.contains(&entity))
 }

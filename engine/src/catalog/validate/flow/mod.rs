@@ -2,15 +2,18 @@
 
 pub(crate) mod node;
 
-use crate::catalog::command::EntityKind;
-use crate::catalog::entity::{Authored, Context, Findings, shown, stored_in, thing_of};
-use crate::catalog::refusal::Touched;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use crate::calendar::iso;
+use crate::catalog::entity::{Authored, Context, Deletion, Findings, thing_of};
+use crate::catalog::kinds::EntityKind;
+use crate::catalog::refusal::{Touched, shown};
 use crate::catalog::tables::index::EntityRef;
 use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::validate::algorithm;
-use crate::catalog::validate::common::text;
+use crate::catalog::validate::common::{filter, formula, text};
 use crate::keys::FlowKey;
-use crate::model::Status;
 use crate::model::category::{Category, SubCategory};
 use crate::model::channel::Channel;
 use crate::model::flow::{DecisionFlow, FlowConfig, Node};
@@ -18,10 +21,11 @@ use crate::model::offer::Offer;
 use crate::model::policy::ContactPolicy;
 use crate::model::rule::QualificationRule;
 use crate::model::schema::Schema;
+use crate::model::{Entity, Status};
 use crate::value::Value;
 
 impl Authored for DecisionFlow {
-    stored_in!(flows: FlowKey, EntityKind::Flow, at most 1_000);
+    const ROWS_MAX: usize = 1_000;
     const UNIQUE_NAME: bool = false;
     const READ_ONLY: &'static [&'static str] = &["decisionFlowVersion", "publishedAt"];
 
@@ -94,6 +98,26 @@ impl Authored for DecisionFlow {
             effect.push(Touched::Shared);
         }
     }
+
+    fn find_by_key<'t>(tenant: &'t TenantCatalog, key: &str) -> Option<&'t Arc<Entity<FlowKey, Self>>> {
+        tenant.flow_by_key(key)
+    }
+
+    fn computed_members(row: &Entity<FlowKey, Self>, tenant: &TenantCatalog) -> Vec<(&'static str, Value)> {
+        let version = tenant.current_version(row.key);
+        vec![
+            ("decisionFlowVersion", version.map_or(Value::Null, |version| Value::Number(f64::from(version.number)))),
+            ("publishedAt", version.map_or(Value::Null, |version| Value::text(iso(version.published_at)))),
+        ]
+    }
+
+    fn check_deletion(row: &Entity<FlowKey, Self>, deletion: &Deletion<'_>, findings: &mut Findings) {
+        let settings = deletion.tenant.settings();
+        let is_routed = settings.routes.iter().any(|route| route.decision_flow_key == row.body.key);
+        if is_routed || settings.default_flow_key.as_ref() == Some(&row.body.key) {
+            findings.conflicts.add("the settings refer to it");
+        }
+    }
 }
 
 /// Everything that a config with resolved references names.
@@ -138,4 +162,34 @@ pub(crate) fn references_of(tenant: &TenantCatalog, config: &FlowConfig) -> Vec<
         }
     }
     things
+}
+
+/// The names that filters, conditions, properties and formulas of a flow read.
+pub(crate) fn names_read(config: &FlowConfig) -> BTreeSet<String> {
+    let mut names = BTreeSet::new();
+    for node in config.all_nodes() {
+        match &node.node {
+            Node::Filter(filter) => names.extend(filter::names_read(filter)),
+            Node::Conditional(conditional) => {
+                names.extend(conditional.branches.iter().flat_map(|branch| formula::names_read(&branch.when)));
+            }
+            Node::SetProperties(config) => {
+                names.extend(config.set.values().flat_map(|expression| formula::names_read(expression)));
+            }
+            Node::ScoreByExpression(config) => names.extend(formula::names_read(&config.formula)),
+            Node::Enrich(_)
+            | Node::Inventory(_)
+            | Node::MatchCreatives(_)
+            | Node::Qualify(_)
+            | Node::ContactPolicy(_)
+            | Node::Score(_)
+            | Node::Optimize(_)
+            | Node::Rank(_)
+            | Node::Group(_)
+            | Node::CallFlow(_)
+            | Node::Compute(_)
+            | Node::Response(_) => {}
+        }
+    }
+    names
 }

@@ -1,6 +1,7 @@
 //! Nodes of flows: what each config must be, against the catalog.
 
-use crate::catalog::entity::{Authored, resolve, resolve_all, shown};
+use crate::catalog::entity::{Authored, resolve, resolve_all};
+use crate::catalog::refusal::shown;
 use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::validate::common::lookups::Lookups;
 use crate::catalog::validate::common::{filter, formula, text};

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::catalog::command::EntityKind;
+use crate::catalog::kinds::EntityKind;
 use crate::catalog::tables::index::EntityRef;
 use crate::catalog::tenant::TenantCatalog;
 use crate::keys::{CreativeKey, OfferKey, PlacementKey};

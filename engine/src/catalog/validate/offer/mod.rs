@@ -8,8 +8,7 @@ use std::collections::BTreeSet;
 
 use crate::calendar::Calendar;
 use crate::catalog::caps;
-use crate::catalog::command::EntityKind;
-use crate::catalog::entity::{Authored, Context, Findings, NewCategory, resolve, stored_in, thing_of};
+use crate::catalog::entity::{Authored, Context, Deletion, Findings, NewCategory, resolve, thing_of};
 use crate::catalog::refusal::Touched;
 use crate::catalog::slug::slug;
 use crate::catalog::tables::index::EntityRef;
@@ -26,22 +25,19 @@ use crate::model::offer::{
     Budget, Cap, CapPer, CapScope, CapWindow, CountOn, Eligibility, FrequencyCaps, Offer, OfferKind, Schedule,
 };
 use crate::model::placement::Placement;
-use crate::model::{Ref, Status};
+use crate::model::{Entity, Ref, Status};
 use crate::value::{Members, Value};
 
 impl Authored for Offer {
-    stored_in!(offers: OfferKey, EntityKind::Offer, at most 1_000_000);
+    const ROWS_MAX: usize = 1_000_000;
     const UNIQUE_NAME: bool = true;
+    const MERGED: &'static [&'static str] = &["budget", "eligibility", "fatigue", "frequencyCaps", "schedule"];
     const DEPENDENT: &'static [(&'static str, &'static str)] = &[
         ("categoryId", "customFields"),
         ("categoryId", "subCategoryId"),
         ("category", "customFields"),
         ("category", "subCategoryId"),
     ];
-
-    fn stand_in() -> Value {
-        Value::map([("name", Value::text("-"))])
-    }
 
     /// A category given by name alone replaces the stored `categoryId`.
     fn forget(stored: &mut Members, patch: &Members) {
@@ -115,7 +111,7 @@ impl Authored for Offer {
             return;
         };
         let mut next = tenant.state.next_cap;
-        let defined = caps::define(tenant, offer, before.map(|_| tenant.caps(key)), &mut next);
+        let defined = caps::define(tenant.placements(), offer, before.map(|_| tenant.caps(key)), &mut next);
         tenant.state.next_cap = next;
         if defined.is_empty() {
             tenant.caps.remove(key);
@@ -139,6 +135,31 @@ impl Authored for Offer {
         as_before.status = before.status;
         as_before.emergency_excluded = before.emergency_excluded;
         effect.push(if as_before == *before { Touched::Overlay(key) } else { Touched::Offer(key) });
+    }
+
+    fn computed_members(row: &Entity<OfferKey, Self>, tenant: &TenantCatalog) -> Vec<(&'static str, Value)> {
+        let category = row.body.category_id.as_ref().and_then(|id| tenant.categories.by_id(&id.0));
+        vec![("category", category.map_or(Value::Null, |category| Value::text(&category.body.name)))]
+    }
+
+    fn check_deletion(row: &Entity<OfferKey, Self>, deletion: &Deletion<'_>, findings: &mut Findings) {
+        if row.body.mandatory && !deletion.actor.admin {
+            findings.forbidden = Some("only an admin may delete a mandatory offer".to_owned());
+        }
+        if row.body.emergency_excluded && !deletion.force {
+            findings.conflicts.add_at("force", "it has an emergency exclusion; archive it, or force the deletion");
+        }
+    }
+
+    fn unlink(&mut self, tenant: &TenantCatalog, deleted: &BTreeSet<EntityRef>) {
+        let is_deleted = |entity: Option<EntityRef>| entity.is_some_and(|entity| deleted.contains(&entity));
+        if is_deleted(self.category_id.as_ref().and_then(|id| thing_of::<Category>(tenant, id))) {
+            self.category_id = None;
+            self.sub_category_id = None;
+        }
+        if is_deleted(self.sub_category_id.as_ref().and_then(|id| thing_of::<SubCategory>(tenant, id))) {
+            self.sub_category_id = None;
+        }
     }
 }
 

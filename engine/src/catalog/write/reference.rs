@@ -1,15 +1,10 @@
 //! Rows that all customers share: written into the catalog, and so on every node.
 
-mod table;
-
-pub use table::{ReferenceRow, ReferenceTable};
-
-use crate::catalog::command::EntityKind;
-use crate::catalog::entity::shown;
-use crate::catalog::refusal::{Changed, Refusal, Touched};
+use crate::catalog::kinds::EntityKind;
+use crate::catalog::refusal::{Changed, Refusal, Touched, shown};
 use crate::catalog::rows::check_value;
+use crate::catalog::tables::reference::{ReferenceRow, ReferenceTable};
 use crate::catalog::tenant::TenantCatalog;
-use crate::catalog::write::apply::not_found;
 use crate::fields::fault::Faults;
 use crate::keys::SchemaKey;
 use crate::model::Entity;
@@ -79,7 +74,7 @@ fn check_shared(schema: &Entity<SchemaKey, Schema>) -> Result<(), Refusal> {
 }
 
 fn schema_of<'t>(tenant: &'t TenantCatalog, id: &str) -> Result<&'t Entity<SchemaKey, Schema>, Refusal> {
-    let schema = tenant.schemas.by_id(id).ok_or_else(|| not_found::<Schema>(id))?;
+    let schema = tenant.schemas.by_id(id).ok_or_else(|| Refusal::not_found(EntityKind::Schema, id))?;
     check_shared(schema)?;
     Ok(schema)
 }
