@@ -1,4 +1,4 @@
-//! API keys: who is let in, as what, and until when (docs/adr/0027). Secrets do not come here, only their MACs.
+//! API keys with their roles and expiry times (docs/adr/0027). Only MACs of secrets are stored.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,13 +11,13 @@ use crate::fields::fault::Faults;
 use crate::limits::{API_KEYS_MAX, API_SECRETS_MAX};
 use crate::time::Timestamp;
 
-/// Id of the key that everybody knows, for development: where it lets somebody in, it lets everybody in.
+/// Id of the development key, whose secret is public. Where this key is valid, anyone can authenticate.
 pub const WELL_KNOWN_KEY: &str = "dev";
 
 /// A stored API key.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct ApiKey {
-    /// Public id: part of each of its secrets.
+    /// The key's public id, which is also part of each of its secrets.
     pub id: String,
     /// Display name.
     pub name: String,
@@ -34,26 +34,27 @@ pub struct ApiKey {
 /// The stored form of a secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct ApiSecret {
-    /// Its MAC under the cluster's pepper.
+    /// MAC of the secret, computed with the cluster's pepper.
     pub mac: [u8; 32],
     /// Time when the secret was created.
     pub created_at: Timestamp,
-    /// The first instant at which it lets nobody in; [`Timestamp::FOREVER`] if there is none.
+    /// Expiry time of the secret; [`Timestamp::FOREVER`] if it never expires.
     pub until: Timestamp,
 }
 
 impl ApiKey {
-    /// All secrets that may let somebody in.
+    /// Returns the key's current and previous secrets.
     pub fn secrets(&self) -> impl Iterator<Item = &ApiSecret> {
         std::iter::once(&self.secret).chain(&self.earlier)
     }
 
-    /// Returns true if an administrator is let in with its newest secret.
+    /// Returns true if this is an admin key whose current secret is valid at the given time.
     pub fn lets_an_admin_in(&self, at: Timestamp) -> bool {
         self.roles.contains(&Role::Admin) && self.secret.until > at
     }
 
-    /// Returns true if the key has the role admin and no role in the cluster. Only operators make keys with such a role, so a thief has made none.
+    /// Returns true if the key has the admin role and no cluster role. Only operators create keys with a cluster role,
+    /// so a stolen admin key cannot have created one.
     pub(crate) fn is_tenant_admin(&self) -> bool {
         self.roles.contains(&Role::Admin)
             && !self.roles.iter().any(|role| [Role::Operator, Role::Monitor].contains(role))
@@ -64,7 +65,7 @@ impl ApiKey {
 #[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
 pub(crate) struct ApiKeys {
     by_id: BTreeMap<String, ApiKey>,
-    /// Ids of keys that came from files, also of those that were revoked since: each is taken once.
+    /// Ids of all keys ever loaded from files, including revoked ones. Each is created only once.
     from_files: BTreeSet<String>,
 }
 

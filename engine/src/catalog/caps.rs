@@ -27,41 +27,41 @@ pub enum CapOrigin {
 /// One cap of one offer, with every default filled in.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct CapDefinition {
-    /// Its `capId`: kept while scope, per, window, countOn and placement stay the same under one `key`.
+    /// The `capId`. It survives edits that keep `key`, scope, per, window, countOn and placement.
     pub cap: CapKey,
     /// The place on the offer where the cap is defined.
     pub origin: CapOrigin,
-    /// Its identity across edits, unique on the offer.
+    /// The name that identifies the cap across edits; unique within the offer.
     pub key: String,
-    /// Per profile, or over all.
+    /// Whether the cap counts per profile or across all profiles.
     pub scope: CapScope,
-    /// At most so many units; micro-units for money.
+    /// Maximum number of units; micro-units for money.
     pub limit: u64,
     /// Units one counted event takes: 1, or `costPerAction` in micro-units.
     pub cost: u64,
-    /// Stretch of time.
+    /// The period that the limit applies to.
     pub per: CapPer,
     /// The way the time window moves. `Calendar` for lifetime caps, whose window does not move.
     pub window: CapWindow,
     /// The event that the cap counts.
     pub count_on: CountOn,
-    /// Only propositions in this placement.
+    /// If set, the cap counts only propositions in this placement.
     pub placement: Option<PlacementKey>,
-    /// Reserve at the decision, or count outcomes only.
+    /// Whether a decision reserves units, or only outcomes are counted.
     pub enforcement: Enforcement,
     /// Time for which a proposition reserves its unit; `None`: the channel's or tenant's reservation time.
     pub reservation_seconds: Option<u32>,
-    /// A profile cap that is younger than its offer. The profile's history counts for it too.
+    /// True for a profile cap that was added to an existing offer. The profile's earlier history counts toward it.
     pub is_backfilled: bool,
     /// True if a full refund returns the units that its order took.
     pub return_on_refund: bool,
-    /// The way in which its units are spread over the period.
+    /// How the cap's units are spread over the period.
     pub pacing: Pacing,
 }
 
 impl CapDefinition {
-    /// Returns true if a profile's history holds all that this cap counts. It keeps no decisions, no placements of outcomes, and after 400
-    /// days only totals of impressions.
+    /// Returns true if a profile's history records every event that this cap counts. The history has no decisions, no
+    /// placements of outcomes, and after 400 days only totals of impressions.
     pub(crate) fn is_covered_by_history(&self) -> bool {
         self.is_backfilled
             && match self.count_on {
@@ -71,7 +71,7 @@ impl CapDefinition {
             }
     }
 
-    /// Returns true if a count of `other` is a count of `self`: then an edit keeps the key.
+    /// Returns true if both caps count the same events in the same way, so that an edit can keep the `capId`.
     fn counts_like(&self, other: &CapDefinition) -> bool {
         self.key == other.key
             && self.scope == other.scope
@@ -82,7 +82,7 @@ impl CapDefinition {
     }
 }
 
-/// The window that holds for a cap: the one authored, else calendar, but rolling for hours.
+/// Returns a cap's window: calendar for lifetime, rolling for hours, otherwise the authored one or calendar.
 pub fn effective_window(per: CapPer, authored: Option<CapWindow>) -> CapWindow {
     match per {
         CapPer::Lifetime => CapWindow::Calendar,
@@ -91,7 +91,7 @@ pub fn effective_window(per: CapPer, authored: Option<CapWindow>) -> CapWindow {
     }
 }
 
-/// The key of an authored cap: the one given, else `scope-per-countOn-placementId`.
+/// Returns the key of an authored cap: the one given, else `scope-per-countOn-placementId`.
 pub fn effective_key(cap: &Cap) -> String {
     cap.key.clone().unwrap_or_else(|| {
         let scope = cap.scope.as_str();
@@ -111,7 +111,8 @@ pub fn effective_key(cap: &Cap) -> String {
     })
 }
 
-/// The caps of `offer` (references resolved), keeping keys of `before` and counting new ones up from `next`. A new offer has no `before`.
+/// Returns the normalized caps of `offer`. Caps that match one in `before` keep its key; others take keys from `next`.
+/// A new offer has no `before`.
 pub(crate) fn define(
     placements: &Table<PlacementKey, Placement>,
     offer: &Offer,

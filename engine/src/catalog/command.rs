@@ -29,12 +29,12 @@ pub struct Actor {
     pub name: String,
     /// True if the actor holds the admin role (mandatory offers need it).
     pub admin: bool,
-    /// Tenant and id of the API key that it showed: nothing is changed with one that was revoked before the change has its place.
+    /// Tenant and id of the actor's API key. The command is refused if the key is revoked before it is applied.
     pub key: Option<(TenantId, String)>,
 }
 
 impl Actor {
-    /// A part of the system, which may do everything.
+    /// Returns the actor for a system component, which has the admin role.
     pub fn system(name: &str) -> Self {
         Actor { name: name.to_owned(), admin: true, key: None }
     }
@@ -43,44 +43,46 @@ impl Actor {
 /// A change to a tenant's catalog.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub enum Op {
-    /// Makes the tenant of the command.
+    /// Creates the command's tenant.
     CreateTenant,
-    /// Makes an API key.
+    /// Creates an API key.
     CreateApiKey(NewApiKey),
     /// Removes an API key.
     RevokeApiKey {
         /// Public id of the key.
         id: String,
     },
-    /// Makes an entity.
+    /// Creates an entity.
     Create {
         /// The kind of the entity.
         kind: EntityKind,
-        /// Its id, never used before. Categories ignore it: theirs is `cat_` + slug of the name.
+        /// The new entity's id, never used before. Categories ignore it: their id is `cat_` and a slug of the name.
         id: String,
         /// The body as sent.
         body: Value,
     },
-    /// Changes an entity. Members given replace the stored ones, except [`EntityKind::merged_members`]. Null resets to the default.
+    /// Changes an entity. Members given replace the stored ones, except [`EntityKind::merged_members`]. Null resets to
+    /// the default.
     Update {
         /// The kind of the entity.
         kind: EntityKind,
-        /// Its id.
+        /// The entity's id.
         id: String,
         /// The members to replace.
         patch: Value,
-        /// Refuse unless the entity's revision is this.
+        /// If set, the command is refused unless the entity has this revision.
         expected: Option<Revision>,
     },
     /// Removes an entity.
     Delete {
         /// The kind of the entity.
         kind: EntityKind,
-        /// Its id.
+        /// The entity's id.
         id: String,
-        /// Also remove what hangs on it.
+        /// True to also delete or unlink the entities that depend on this one.
         force: bool,
-        /// True if a profile has an opt-out of it or, without `force`, an impression or outcome. The caller asks the shards before the command.
+        /// True if a profile has an opt-out of the entity or, without `force`, an impression or outcome of it. The
+        /// caller asks the shards before it proposes the command.
         has_history: bool,
     },
     /// Makes a flow's draft its next version.
@@ -102,13 +104,13 @@ pub enum Op {
         /// If set, the command is refused unless the settings have this revision.
         expected: Option<Revision>,
     },
-    /// Upserts rows of a reference schema, each whole.
+    /// Inserts or replaces whole rows of a reference schema.
     PutRows {
         /// Id of the schema.
         schema: String,
-        /// Names of the schema's fields, in its order, as the rows were checked by them.
+        /// The schema's field names, in order, at the time when the rows were validated.
         columns: Vec<String>,
-        /// Their values.
+        /// The rows, with values in the order of `columns`.
         rows: Vec<ReferenceRow>,
     },
     /// Deletes rows of a reference schema.
@@ -124,9 +126,9 @@ pub enum Op {
         id: String,
         /// MAC of the new secret.
         mac: [u8; 32],
-        /// The first instant at which that lets nobody in; `None`: the one of the secret before.
+        /// Expiry time of the new secret. `None` keeps the expiry time of the previous secret.
         expires_at: Option<Timestamp>,
-        /// The same of all earlier ones, which may end sooner.
+        /// Latest expiry time of all previous secrets.
         earlier_until: Timestamp,
     },
     /// Changes the quotas.
@@ -134,11 +136,12 @@ pub enum Op {
         /// A JSON Merge Patch.
         patch: Value,
     },
-    /// Removes the admin keys of a tenant, also the last. It is one command, so a thief cannot make new keys faster than they are revoked.
+    /// Revokes all admin keys of a tenant in one command, so that a thief cannot create keys faster than they are
+    /// revoked.
     RevokeAdminKeys,
 }
 
-/// An API key to be made.
+/// The properties of a new API key.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct NewApiKey {
     /// Public id, never used before.
@@ -147,18 +150,19 @@ pub struct NewApiKey {
     pub name: String,
     /// The key's roles.
     pub roles: Vec<Role>,
-    /// MAC of its secret under the cluster's pepper.
+    /// MAC of the key's secret, computed with the cluster's pepper.
     pub mac: [u8; 32],
-    /// The first instant at which it lets nobody in; [`Timestamp::FOREVER`] if there is none.
+    /// Expiry time of the key; [`Timestamp::FOREVER`] if it never expires.
     pub expires_at: Timestamp,
-    /// True if the key is loaded from a file at startup. A later start may load it again, but a revoked key is not recreated.
+    /// True if the key is loaded from a file at startup. A later start may load it again, but a revoked key is not
+    /// recreated.
     pub is_from_file: bool,
 }
 
 choice! {
     /// A role, which determines what an API key may do.
     pub enum Role {
-        /// Recommend, respond, release, profiles.
+        /// Call recommend, respond and release, and use profiles.
         Channel => "channel",
         /// Read everything authored.
         Viewer => "viewer",
@@ -168,10 +172,10 @@ choice! {
         Admin => "admin",
         /// Operate the cluster.
         Operator => "operator",
-/// Read metrics and the status of the cluster.
-Monitor => "monitor",
-/// Read customers. Beside `viewer` or `editor`, also decide for them in dry runs.
-CustomerReader => "customer-reader",
+        /// Read metrics and the status of the cluster.
+        Monitor => "monitor",
+        /// Read customers. With `viewer` or `editor`, also run dry-run decisions for them.
+        CustomerReader => "customer-reader",
     }
 }
 

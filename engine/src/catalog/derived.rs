@@ -11,7 +11,7 @@ use crate::catalog::validate::algorithm;
 use crate::codec::decoded_size;
 use crate::model::Entity;
 
-/// Puts a row and brings everything derived from it up to date.
+/// Inserts or replaces an entity, and updates all state that is derived from it.
 pub(crate) fn put<T: Authored>(
     tenant: &mut TenantCatalog,
     row: Entity<T::Key, T>,
@@ -37,7 +37,7 @@ pub(crate) fn put<T: Authored>(
     }
 }
 
-/// Derives everything that is not stored.
+/// Rebuilds the typed configs and the index from the tenant's tables.
 ///
 /// # Errors
 /// Says what cannot be read.
@@ -59,7 +59,7 @@ pub(crate) fn derive(tenant: &mut TenantCatalog) -> Result<(), String> {
     Ok(())
 }
 
-/// Derives everything that is looked up.
+/// Rebuilds the tenant's index from its tables.
 pub(crate) fn reindex_all(tenant: &mut TenantCatalog) {
     tenant.index = Index::default();
     tenant.index.bytes = tenant.flow_versions.values().flatten().map(decoded_size).sum();

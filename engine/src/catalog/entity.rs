@@ -20,13 +20,13 @@ pub(crate) trait Authored: Stored + Record + bincode::Encode + Clone + PartialEq
     const ROWS_MAX: usize;
     /// True if two rows may not have the same name.
     const UNIQUE_NAME: bool;
-    /// Members that reads add and writes ignore, beside those of every entity.
+    /// Members that reads add and writes ignore, in addition to `id`, `revision` and the other common ones.
     const READ_ONLY: &'static [&'static str] = &[];
     /// Object members that an update merges with the stored value, as a JSON Merge Patch (RFC 7396) does.
     /// Each holds several independent limits, so a change of one must not erase the others.
     const MERGED: &'static [&'static str] = &[];
-    /// `(a, b)`: without a sound `a`, what is found wrong with `b` means nothing; `(a, a)`: nor does an item of the list `a`
-    /// mean anything without the others.
+    /// Pairs `(a, b)` of members: if `a` is unreadable, faults in `b` are not reported. `(a, a)` means that the items
+    /// of the list `a` are checked only if all of them are readable.
     const DEPENDENT: &'static [(&'static str, &'static str)] = &[];
 
     /// Returns a valid value for each required member. It replaces an unreadable one, so that the rest can be checked.
@@ -49,7 +49,7 @@ pub(crate) trait Authored: Stored + Record + bincode::Encode + Clone + PartialEq
         merged
     }
 
-    /// Checks everything beyond the shape; fills in defaults and turns references into ids.
+    /// Validates the body beyond its shape. Also fills in defaults and resolves references to ids.
     fn check(&mut self, context: &Context<'_, Self>, findings: &mut Findings);
 
     /// Returns everything that the entity references. Covers stored references only, which always resolve.
@@ -57,15 +57,15 @@ pub(crate) trait Authored: Stored + Record + bincode::Encode + Clone + PartialEq
         Vec::new()
     }
 
-    /// Returns the entries that the entity adds to the predicate index of a selection of rules.
+    /// Returns the number of entries that the entity adds to a predicate index of rules.
     fn bindings(&self) -> usize {
         0
     }
 
-    /// Brings derived lookups up to date: tags, keys.
+    /// Updates the tenant's index, such as tags and keys, after the entity changed.
     fn reindex(_tenant: &mut TenantCatalog, _key: Self::Key, _before: Option<&Self>, _after: Option<&Self>) {}
 
-    /// Brings dependent state up to date: caps, typed configs.
+    /// Updates state that depends on the entity, such as caps and typed configs.
     fn update_dependents(_tenant: &mut TenantCatalog, _key: Self::Key, _before: Option<&Self>, _after: Option<&Self>) {}
 
     /// Collects the parts of the snapshot that a change from `before` to `after` makes stale.
@@ -119,7 +119,7 @@ pub(crate) struct Context<'a, T: Authored> {
 }
 
 impl<T: Authored> Context<'_, T> {
-    /// The key of the row being changed.
+    /// Returns the key of the entity being updated, or `None` for a new entity.
     pub(crate) fn key(&self) -> Option<T::Key> {
         self.before.map(|row| row.key)
     }
@@ -128,13 +128,13 @@ impl<T: Authored> Context<'_, T> {
 /// The problems that checks found.
 #[derive(Debug, Default)]
 pub(crate) struct Findings {
-    /// Wrong in itself (400).
+    /// Invalid input (400).
     pub(crate) faults: Faults,
-    /// At odds with what is stored (409).
+    /// Conflicts with stored entities (409).
     pub(crate) conflicts: Faults,
-    /// Not for this actor (403).
+    /// The reason why the actor may not do this (403).
     pub(crate) forbidden: Option<String>,
-    /// A category to make with the offer that names it.
+    /// A new category to create together with the offer that names it.
     pub(crate) new_category: Option<NewCategory>,
 }
 
@@ -146,7 +146,7 @@ pub(crate) struct NewCategory {
     pub(crate) name: String,
 }
 
-/// Turns a reference (id or exact name) into an id, or adds a fault at the current place.
+/// Resolves a reference (id or exact name) to an id and returns its key, or adds a fault at the current pointer.
 pub(crate) fn resolve<T: Authored>(tenant: &TenantCatalog, reference: &mut Ref, faults: &mut Faults) -> Option<T::Key> {
     let table = T::table(tenant);
     match table.resolve(reference) {
@@ -168,7 +168,7 @@ pub(crate) fn resolve<T: Authored>(tenant: &TenantCatalog, reference: &mut Ref, 
     }
 }
 
-/// Resolves each of a list of references, dropping doubles.
+/// Resolves a list of references to ids, and removes duplicates from the list.
 pub(crate) fn resolve_all<T: Authored>(
     tenant: &TenantCatalog,
     references: &mut Vec<Ref>,
@@ -183,7 +183,7 @@ pub(crate) fn resolve_all<T: Authored>(
     keys
 }
 
-/// The thing a stored reference stands for.
+/// Returns the entity that a stored reference names.
 pub(crate) fn thing_of<T: Authored>(tenant: &TenantCatalog, reference: &Ref) -> Option<EntityRef> {
     T::table(tenant).key_of(&reference.0).map(|key| EntityRef::new(T::KIND, key))
 }

@@ -17,28 +17,28 @@ use crate::value::Value;
 /// Selects the entities that a list shows.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Filter {
-    /// Only those in this status.
+    /// Lists only entities with this status.
     pub status: Option<Status>,
-    /// Only those of this category (offers, sub-categories), by id or exact name.
+    /// Lists only offers or sub-categories of this category, given by id or exact name.
     pub category_id: Option<String>,
-    /// Only those with any of these tags (offers); empty = all.
+    /// Lists only offers with any of these tags. An empty list does not filter.
     pub tags: Vec<String>,
-    /// At most so many, 1–1,000; default 100.
+    /// Maximum number of items on the page, 1–1,000. The default is 100.
     pub limit: Option<usize>,
-    /// Go on after this, from [`Page::next_cursor`].
+    /// The [`Page::next_cursor`] of the previous page.
     pub cursor: Option<String>,
 }
 
-/// A stretch of a list.
+/// One page of a list of entities.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Page {
-    /// Whole objects, in the order they were made.
+    /// The entities on this page, oldest first.
     pub items: Vec<Value>,
     /// Cursor of the next page; `None` on the last page.
     pub next_cursor: Option<String>,
 }
 
-/// A cursor that no list gave.
+/// The error for a malformed page cursor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the cursor is not one that a list gave")]
 pub struct BadCursor;
@@ -54,7 +54,7 @@ impl EntityKind {
         for_kind!(self, Body => Body::MERGED)
     }
 
-    /// The members that authors write.
+    /// Returns the names of the writable members of this kind.
     pub fn authored_members(self) -> Vec<&'static str> {
         let read_only = for_kind!(self, Body => Body::READ_ONLY);
         let Shape::Object(declaration) = self.shape() else { unreachable!("entities are objects") };
@@ -64,12 +64,12 @@ impl EntityKind {
 }
 
 impl TenantCatalog {
-    /// The whole object with this id: body, `id`, `createdAt`, `updatedAt`, `revision`. O(log n + its size).
+    /// Returns an entity as the API shows it: body, `id`, `createdAt`, `updatedAt` and `revision`. O(log n + size).
     pub fn get(&self, kind: EntityKind, id: &str) -> Option<Value> {
         for_kind!(kind, Body => Some(self.show(Body::table(self).by_id(id)?)))
     }
 
-    /// The id of the one thing with this id, key or exact name.
+    /// Returns the id of the only entity of `kind` with this id, key or exact name.
     pub fn find(&self, kind: EntityKind, reference: &str) -> Option<String> {
         for_kind!(kind, Body => {
             let table = Body::table(self);
@@ -93,7 +93,7 @@ impl TenantCatalog {
         for_kind!(kind, Body => Body::table(self).is_name_taken(name, None))
     }
 
-    /// A page of the entities that pass `filter`, oldest first. O(rows looked at); a filter may look at all.
+    /// Returns a page of the entities that pass `filter`, oldest first. A filter may scan the whole table.
     ///
     /// # Errors
     /// If the cursor is not one of ours.
@@ -101,12 +101,12 @@ impl TenantCatalog {
         for_kind!(kind, Body => self.list_of::<Body>(filter))
     }
 
-    /// Number of entities of a kind.
+    /// Returns the number of entities of a kind.
     pub fn count(&self, kind: EntityKind) -> usize {
         for_kind!(kind, Body => Body::table(self).len())
     }
 
-    /// Tenant settings as an object with `revision` and `updatedAt`.
+    /// Returns the tenant's settings as an object with `revision` and `updatedAt`.
     pub fn settings_value(&self) -> Value {
         let Value::Map(members) = self.state.settings.write() else { unreachable!("records write maps") };
         let mut members = Arc::unwrap_or_clone(members);
@@ -115,7 +115,7 @@ impl TenantCatalog {
         Value::Map(Arc::new(members))
     }
 
-    /// The published versions of a flow, oldest first: `{version, publishedAt, draftConfig}`.
+    /// Returns the published versions of a flow, oldest first: `{version, publishedAt, draftConfig}`.
     pub fn versions_value(&self, flow_id: &str) -> Option<Value> {
         let key = self.flows.key_of(flow_id)?;
         let shown = self.flow_versions(key).iter().map(|version| {
@@ -164,7 +164,7 @@ impl TenantCatalog {
         tags.is_empty() || (T::KIND == EntityKind::Offer && carried().iter().any(|tag| tags.contains(tag)))
     }
 
-    /// The whole object of a row.
+    /// Returns an entity as the API shows it, with system fields and computed members.
     pub(crate) fn show<T: Authored>(&self, row: &Entity<T::Key, T>) -> Value {
         let Value::Map(members) = row.body.write() else { unreachable!("records write maps") };
         let mut members = Arc::unwrap_or_clone(members);

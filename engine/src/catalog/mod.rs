@@ -1,4 +1,4 @@
-//! The authored state machine: everything that people write, checked whole before anything is stored.
+//! The catalog's state machine. It holds everything that users author, and validates each write before storing it.
 //!
 //! [`Catalog::apply`] takes a [`Command`] and either changes the state and says what is stale for deciding
 //! ([`Changed`]), or refuses and changes nothing ([`Refusal`]). Time and ids come in the command; numbers (keys) are
@@ -7,11 +7,18 @@
 //! Invariant: every stored body is valid, every stored reference is the id of an existing entity, and nothing outside
 //! `apply` changes state.
 //!
-//! Map: `command` and `refusal` are the protocol; `tenant` is the state and what can be looked up in it, `api_key` who is let in, `table` one kind
-//! (`by_key` its rows), `index` the reverse references; `apply`, `delete`, `publish`, `tenancy` the transitions; `entity` what the kinds
-//! differ in; `validate` the rules; `caps`, `outcomes` derived lists; `rows` what a row must be, `reference` those that all customers share; `list` what
-//! reads answer; `history` the way back to what it was, `trail` who changed what; `stored` the bytes; `quotas` and `compile_cost` the limits;
-//! `revocations` the members that never go back; `warnings` and `probes` the likely mistakes of a write.
+//! | Modules | Purpose |
+//! |---|---|
+//! | `kinds` | The table of entity kinds |
+//! | `command`, `refusal` | Commands and their results |
+//! | `tenant`, `tables` | A tenant's state: entity tables, index, history and audit trail |
+//! | `api_key`, `caps`, `outcomes`, `value_kind` | Data types within that state |
+//! | `entity`, `validate` | The `Authored` trait, and its implementation for each kind |
+//! | `write` | State transitions, quotas and warnings |
+//! | `derived` | Keeps the index and the typed configs up to date |
+//! | `list`, `rewind` | Reads of the current catalog and of earlier revisions |
+//! | `stored` | The stored format |
+//! | `periods`, `rows`, `slug`, `unroll` | Periods of caps, row validation, slugs and flow unrolling |
 
 mod api_key;
 pub mod caps;
@@ -62,22 +69,22 @@ pub struct Catalog {
 }
 
 impl Catalog {
-    /// No tenants.
+    /// Creates a catalog without tenants.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// A catalog of one tenant to try commands on: it says what the whole would.
+    /// Creates a catalog that holds one tenant, for trying commands without changing the real catalog.
     pub fn of_tenant(tenant: TenantId, catalog: TenantCatalog) -> Self {
         Catalog { tenants: BTreeMap::from([(tenant, catalog)]) }
     }
 
-    /// A tenant's catalog.
+    /// Returns the catalog of one tenant.
     pub fn tenant(&self, id: &TenantId) -> Option<&TenantCatalog> {
         self.tenants.get(id)
     }
 
-    /// All tenants by id.
+    /// Returns all tenants, sorted by id.
     pub fn tenants(&self) -> impl Iterator<Item = (&TenantId, &TenantCatalog)> {
         self.tenants.iter()
     }

@@ -8,7 +8,7 @@ use crate::catalog::refusal::shown;
 use crate::keys::OutcomeKey;
 use crate::model::settings::{CustomOutcome, Sentiment};
 
-/// Built-in outcomes; an outcome's place here is its [`OutcomeKey`].
+/// The built-in outcome types. An outcome's index in this array is its [`OutcomeKey`].
 pub const BUILT_IN: [(&str, Sentiment); 10] = [
     ("impression", Sentiment::Neutral),
     ("click", Sentiment::Positive),
@@ -36,7 +36,7 @@ pub const DISMISS: OutcomeKey = OutcomeKey(6);
 /// The properties of an outcome type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct OutcomeType {
-    /// Number for state and log.
+    /// The number that identifies the outcome type in profiles and in the log.
     pub key: OutcomeKey,
     /// Determines how the outcome counts as evidence and for fatigue.
     pub sentiment: Sentiment,
@@ -49,7 +49,7 @@ pub struct Outcomes {
 }
 
 impl Outcomes {
-    /// The outcome type of a word in force.
+    /// Returns the current outcome type with this name.
     pub fn get(&self, word: &str) -> Option<OutcomeType> {
         if let Some(index) = BUILT_IN.iter().position(|(name, _)| *name == word) {
             return Some(OutcomeType { key: OutcomeKey(index as u16), sentiment: BUILT_IN[index].1 });
@@ -57,13 +57,13 @@ impl Outcomes {
         self.custom.get(word).filter(|(_, in_force)| *in_force).map(|(outcome, _)| *outcome)
     }
 
-    /// The key of a word, also of one that is no longer in force.
+    /// Returns the key of an outcome name, even if the outcome type was removed.
     pub fn ever(&self, word: &str) -> Option<OutcomeKey> {
         let removed = || self.custom.get(word).map(|(outcome, _)| outcome.key);
         self.get(word).map(|outcome| outcome.key).or_else(removed)
     }
 
-    /// The word of a key, also of one that is no longer in force.
+    /// Returns the name of an outcome key, even if the outcome type was removed.
     pub fn word(&self, key: OutcomeKey) -> Option<&str> {
         match BUILT_IN.get(usize::from(key.0)) {
             Some((word, _)) => Some(word),
@@ -71,7 +71,7 @@ impl Outcomes {
         }
     }
 
-    /// All outcome types in force: built-in ones by key, then custom ones by word.
+    /// Returns the current outcome types: built-in ones by key, then custom ones by name.
     pub fn iter(&self) -> impl Iterator<Item = (&str, OutcomeType)> {
         let built_in = BUILT_IN.iter().enumerate().map(|(index, (word, sentiment))| {
             (*word, OutcomeType { key: OutcomeKey(index as u16), sentiment: *sentiment })
@@ -80,7 +80,7 @@ impl Outcomes {
         built_in.chain(custom.map(|(word, (outcome, _))| (word.as_str(), *outcome)))
     }
 
-    /// Returns the message for a word that is no outcome. It lists those that are.
+    /// Returns the error message for an unknown outcome name. The message lists the valid names.
     pub fn unknown(&self, word: &str) -> String {
         let known: Vec<&str> = self.iter().map(|(word, _)| word).collect();
         format!("outcome {:?} does not exist; the outcomes are {}", shown(word), known.join(", "))
@@ -96,7 +96,7 @@ impl Outcomes {
         !self.custom.contains_key(word)
     }
 
-    /// Puts exactly `authored` in force beside the built-in ones.
+    /// Replaces the custom outcome types with `authored`.
     pub(crate) fn set(&mut self, authored: &[CustomOutcome]) {
         for (_, in_force) in self.custom.values_mut() {
             *in_force = false;

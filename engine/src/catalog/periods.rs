@@ -1,5 +1,5 @@
-//! Determines the next account of a calendar cap. Periods are contiguous and never overlap. The ledger's leader computes them once and commits them
-//! as instants.
+//! Determines the next account of a calendar cap. Periods are contiguous and never overlap. The ledger's leader
+//! computes them once and commits them as instants.
 
 use crate::budget::ledger::Terms;
 use crate::budget::pacing::{Pacer, Timetable};
@@ -12,7 +12,8 @@ use crate::model::{Entity, Status};
 use crate::primitives::schedule::{LocalHours, OpenHours};
 use crate::time::{CalendarFrame, DAY_MS, HOUR_MS, Period, Span, Timestamp};
 
-/// The calendar period that a cap's accounts last; `None`: one account for ever (lifetime caps and rolling windows).
+/// Returns the calendar period of a cap's accounts; `None` for lifetime caps and rolling windows, which have one
+/// account.
 pub fn period_of(cap: &CapDefinition) -> Option<Period> {
     match (cap.window, cap.per) {
         (CapWindow::Rolling, _) | (CapWindow::Calendar, CapPer::Lifetime | CapPer::Hours(_)) => None,
@@ -36,9 +37,9 @@ pub fn terms_of(cap: &CapDefinition, span: Span) -> Terms {
     Terms { limit: cap.limit, span, unit: cap.cost, cooling_ms, soft }
 }
 
-/// A timetable looks at the offer's hours this often in each slice: every 5 minutes of a day or week.
+/// Samples of the offer's opening hours in each slice of a timetable: one every 5 minutes of a day or week.
 const LOOKS_PER_SLICE: usize = 12;
-/// A timetable of a longer period ignores weekdays and hours. Its looks would be too far apart.
+/// Longest period whose timetable respects weekdays and hours. Beyond it, samples would be too far apart.
 const HOURS_KNOWN_MS: i64 = 42 * DAY_MS;
 
 /// Returns the timetable of a cap's account that lasts for `span`; `None` if the cap is not paced. O(slices).
@@ -99,16 +100,15 @@ fn look_at_hours(calendar: &Calendar, hours: &OpenHours, period: Span, dates: Sp
 /// The account to open next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Opening {
-    /// Counted from 0.
+    /// The account's position among the cap's accounts, from 0.
     pub ordinal: u32,
-    /// Its period.
+    /// The time span that the account covers.
     pub span: Span,
 }
 
-/// The account that has to be opened at `now` for a cap that counts per calendar `period` (`None`: for ever, or in a
-/// rolling window), after the `last` one opened; `None` while that will do. The next one opens an hour ahead. It starts
-/// where the last one ends, also when nobody was there to open those in between, or when the calendar has changed since:
-/// a new calendar holds from the next period.
+/// Returns the account to open at `now`, or `None` while the `last` opened account suffices. `period` is `None` for
+/// lifetime caps and rolling windows. An account opens an hour ahead and starts where the last one ends, even after
+/// downtime or a calendar change. A new calendar applies from the next period.
 pub fn next_opening(
     frame_at: impl Fn(Timestamp) -> CalendarFrame,
     period: Option<Period>,

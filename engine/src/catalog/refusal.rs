@@ -21,9 +21,9 @@ pub enum Refusal {
     /// The input is well formed, but clashes with what is stored: duplicates, lifecycle, dependents (409).
     #[error("conflict: {message}")]
     Conflict {
-        /// The first clash, as a sentence.
+        /// The message of the first conflict.
         message: String,
-        /// Every clash, with pointers where a member is to blame.
+        /// All conflicts, each with a JSON pointer to the member that caused it, if any.
         faults: Vec<Fault>,
     },
     /// The entity has another revision than the one expected (412).
@@ -46,18 +46,18 @@ impl Refusal {
         Refusal::NotFound(format!("{} {:?}", kind.noun(), shown(id)))
     }
 
-    /// A conflict that no member of the body is to blame for.
+    /// Returns a conflict that concerns no particular member of the body.
     pub(crate) fn conflict(message: impl Into<String>) -> Self {
         let message = message.into();
         Refusal::Conflict { faults: vec![Fault { pointer: String::new(), message: message.clone() }], message }
     }
 
-    /// A single fault of the whole body.
+    /// Returns an `Invalid` refusal with one fault.
     pub(crate) fn invalid(pointer: &str, message: impl Into<String>) -> Self {
         Refusal::Invalid(vec![Fault { pointer: pointer.to_owned(), message: message.into() }])
     }
 
-    /// `Invalid` if anything was found, else `Conflict` if anything clashed, else fine.
+    /// Returns `Invalid` if there are faults, otherwise `Conflict` if there are conflicts, otherwise `Ok`.
     pub(crate) fn from_findings(faults: Faults, conflicts: Faults) -> Result<(), Self> {
         if !faults.is_empty() {
             return Err(Refusal::Invalid(faults.into_vec()));
@@ -73,13 +73,13 @@ impl Refusal {
 /// The result of an accepted command.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Changed {
-    /// Id of the entity, key or tenant written. For categories this is where the derived id is told.
+    /// Id of the entity, API key or tenant that was written. For a new category, this is its derived id.
     pub id: String,
-    /// Its kind; `None` for tenants, API keys and settings.
+    /// The kind of the written entity; `None` for tenants, API keys and settings.
     pub kind: Option<EntityKind>,
     /// Other entities made, changed or deleted by the same command: the auto-created category, cascades.
     pub also: Vec<(EntityKind, String)>,
-    /// Keys of the caps of an edited offer that count from 0 from now on.
+    /// Keys of the edited offer's caps whose counts restart at 0.
     pub new_caps: Vec<String>,
     /// The parts that an incremental snapshot compiler must revisit. Empty if nothing that decisions read has changed.
     pub effect: Vec<Touched>,
@@ -105,29 +105,29 @@ impl Changed {
 /// | reference rows | `Rows` |
 /// | flow draft, API keys | nothing |
 ///
-/// A deletion touches what it takes along too. Icons, and descriptions of anything but offers, touch nothing. An `Overlay`
-/// may still change the largest margin or revenue of active offers, and columns of the two fields if a rule or formula reads
-/// them: whoever compiles knows.
+/// A deletion touches what it takes along too. Icons, and descriptions of anything but offers, touch nothing. An
+/// `Overlay` may still change the largest margin or revenue of active offers, and columns of the two fields if a rule
+/// or formula reads them: whoever compiles knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub enum Touched {
-    /// Only status or emergency exclusion of an offer.
+    /// Only the status or emergency exclusion of an offer changed.
     Overlay(OfferKey),
-    /// The columns of one offer, with its creatives, caps and the rules scoped to it. It may be gone.
+    /// The columns of one offer, with its creatives, caps and scoped rules. The offer may have been deleted.
     Offer(OfferKey),
-    /// Everything that belongs to no single offer: wide rules, policies, slots, collections, categories, flows, settings. Offer columns that depend
-    /// on these are found by comparison.
+    /// Everything that belongs to no single offer: wide rules, policies, slots, collections, categories, flows,
+    /// settings. Offer columns that depend on these are found by comparison.
     Shared,
-    /// More offers than can be listed, or a new tenant.
+    /// The whole snapshot: too many offers changed to list them, or the tenant is new.
     Everything,
-    /// Reference rows, and nothing that is compiled.
+    /// Only reference rows changed, so nothing needs compiling.
     Rows,
 }
 
 impl Touched {
-    /// A write that touches more offers than this says `Everything` instead.
+    /// Maximum number of listed parts. A write that touches more reports `Everything` instead.
     pub const LISTED_OFFERS_MAX: usize = 4_096;
 
-    /// The fewest parts that say the same: sorted, without doubles or parts that a larger one covers.
+    /// Sorts the parts, and removes duplicates and parts that a larger part covers.
     pub(crate) fn normalize(mut effect: Vec<Touched>) -> Vec<Touched> {
         effect.sort_unstable();
         effect.dedup();

@@ -1,4 +1,4 @@
-//! Rows: checked against their schema.
+//! Validates rows against their schema.
 
 use crate::catalog::refusal::shown;
 use crate::catalog::tenant::TenantCatalog;
@@ -13,13 +13,13 @@ use crate::value::Value;
 /// A row that fits its schema.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Row {
-    /// The value of the unique column: whose row it is, or what lookups name it by.
+    /// The value of the unique column: a customer id, or the lookup key of a reference row.
     pub key: String,
     /// All columns of the schema in its order; null where none was given.
     pub columns: Vec<(String, Value)>,
 }
 
-/// Bytes of a customer's id, and of what names a reference row.
+/// Maximum length of a customer id or a reference row's key, in bytes.
 const KEY_BYTES_MAX: usize = 256;
 
 impl TenantCatalog {

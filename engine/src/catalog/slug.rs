@@ -1,9 +1,9 @@
-//! Names as identifiers.
+//! Converts names to slugs, for use in ids.
 
-/// Longest slug.
+/// Maximum length of a slug, in bytes.
 const MAX_SLUG: usize = 64;
 
-/// Lower-case ASCII letters and digits of `name`, every run of anything else as one `separator`; never empty.
+/// Returns `name` in lower-case ASCII letters and digits, with one `separator` for each other run. Never empty.
 pub(crate) fn slug(name: &str, separator: char) -> String {
     let mut slug = String::new();
     for character in name.chars() {

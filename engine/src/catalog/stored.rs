@@ -1,4 +1,4 @@
-//! The catalog as bytes: a stream of records, so that no single one is large.
+//! Encodes and decodes the catalog as a stream of small records.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter::once;
@@ -48,7 +48,7 @@ enum Record {
 }
 
 impl Catalog {
-    /// The state as encoded records, each far below [`codec::MAX_ENCODED_BYTES`]; equal states give equal records.
+    /// Encodes the catalog as records, each far below [`codec::MAX_ENCODED_BYTES`]. Equal catalogs give equal records.
     pub fn records(&self) -> impl Iterator<Item = Vec<u8>> {
         self.tenants
             .iter()
@@ -56,7 +56,7 @@ impl Catalog {
             .map(|record| codec::encode_stored("catalog record", &record))
     }
 
-    /// The state that [`Catalog::records`] wrote.
+    /// Decodes a catalog from the output of [`Catalog::records`].
     ///
     /// # Errors
     /// If the records are not ones that a catalog wrote, in their order. Never panics on corrupt bytes.
@@ -69,7 +69,7 @@ impl Catalog {
         builder.finish().map_err(broken)
     }
 
-    /// Hash of the whole state: replicas at the same revision agree on it. O(size).
+    /// Returns a hash of the whole catalog. Replicas at the same revision agree on it. O(size).
     pub fn hash(&self) -> u64 {
         let mut hash = xxhash_rust::xxh3::Xxh3::new();
         for record in self.records() {
@@ -119,7 +119,7 @@ fn table_records<T: Stored>(tenant: &TenantCatalog) -> Box<dyn Iterator<Item = R
     Box::new(once(Record::Table(T::KIND, next)).chain(retired).chain(entities))
 }
 
-/// The rows of a reference schema, as many in a record as have room.
+/// Splits the rows of a reference schema into records of about `PIECE_BYTES` each.
 fn rows_of(schema: SchemaKey, table: &ReferenceTable) -> impl Iterator<Item = Record> + '_ {
     let mut rows = table.iter().peekable();
     std::iter::from_fn(move || {

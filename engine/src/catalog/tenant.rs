@@ -1,4 +1,4 @@
-//! One tenant's catalog: its tables and everything that is looked up in them.
+//! One tenant's catalog: its entity tables, and lookups in them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -36,7 +36,7 @@ use crate::time::Timestamp;
 /// An entity that refers to an offer and is compiled with it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum OfferUser {
-    /// Its content.
+    /// A creative of the offer.
     Creative(CreativeKey),
     /// A rule with the offer in a scope.
     Rule(RuleKey),
@@ -143,7 +143,7 @@ pub(crate) struct TenantState {
 }
 
 impl TenantCatalog {
-    /// Revision of this tenant's last change.
+    /// Returns the revision of the tenant's last change.
     pub fn revision(&self) -> Revision {
         self.state.revision
     }
@@ -153,62 +153,62 @@ impl TenantCatalog {
         self.state.created_at
     }
 
-    /// Tenant settings.
+    /// Returns the tenant's settings.
     pub fn settings(&self) -> &Settings {
         &self.state.settings
     }
 
-    /// Outcome types: built-in and the tenant's own.
+    /// Returns the built-in and custom outcome types.
     pub fn outcomes(&self) -> &Outcomes {
         &self.state.outcomes
     }
 
-    /// API keys by id.
+    /// Returns the tenant's API keys, sorted by id.
     pub fn api_keys(&self) -> impl Iterator<Item = &ApiKey> {
         self.state.api_keys.iter()
     }
 
-    /// The API key with this id.
+    /// Returns the API key with this id.
     pub fn api_key(&self, id: &str) -> Option<&ApiKey> {
         self.state.api_keys.get(id)
     }
 
-    /// The typed config of a rule; every stored rule has one.
+    /// Returns the typed config of a rule; every stored rule has one.
     pub fn rule_config(&self, key: RuleKey) -> Option<&Arc<RuleConfig>> {
         self.rule_configs.get(key)
     }
 
-    /// The typed config of a policy; every stored policy has one.
+    /// Returns the typed config of a policy; every stored policy has one.
     pub fn policy_config(&self, key: PolicyKey) -> Option<&Arc<PolicyConfig>> {
         self.policy_configs.get(&key)
     }
 
-    /// All caps of an offer, normalized: authored ones in order, then budget, then frequency caps.
+    /// Returns an offer's normalized caps: authored caps in order, then its budget, then its frequency caps.
     pub fn caps(&self, offer: OfferKey) -> &[CapDefinition] {
         self.caps.get(offer).map_or(&[], |caps| caps)
     }
 
-    /// Published versions of a flow, oldest first.
+    /// Returns the published versions of a flow, oldest first.
     pub fn flow_versions(&self, flow: FlowKey) -> &[Arc<FlowVersion>] {
         self.flow_versions.get(&flow).map_or(&[], Vec::as_slice)
     }
 
-    /// The version of a flow that decides: the newest.
+    /// Returns the newest published version of a flow, which decisions use.
     pub fn current_version(&self, flow: FlowKey) -> Option<&Arc<FlowVersion>> {
         self.flow_versions(flow).last()
     }
 
-    /// The flow with this key.
+    /// Returns the flow with this key.
     pub fn flow_by_key(&self, key: &str) -> Option<&Arc<Entity<FlowKey, DecisionFlow>>> {
         self.flows.get(*self.index.flow_keys.get(key)?)
     }
 
-    /// The model with this key.
+    /// Returns the model with this key.
     pub fn model_by_key(&self, key: &str) -> Option<&Arc<Entity<ModelKey, AlgorithmModel>>> {
         self.models.get(*self.index.model_keys.get(key)?)
     }
 
-    /// The activity with this key, id or name.
+    /// Returns the activity with this key, id or name.
     pub fn activity(&self, reference: &str) -> Option<&Arc<Entity<ActivityKey, Activity>>> {
         let key = self.index.activity_keys.get(reference).copied().or_else(|| self.activities.key_of(reference));
         key.map_or_else(|| self.activities.by_name(reference), |key| self.activities.get(key))
@@ -219,7 +219,7 @@ impl TenantCatalog {
         self.sites.iter().find(|site| site.body.site_key == site_key)
     }
 
-    /// The placement of a channel with this key, id or name.
+    /// Returns the placement of a channel with this key, id or name.
     pub fn placement(&self, channel: ChannelKey, reference: &str) -> Option<&Arc<Entity<PlacementKey, Placement>>> {
         if let Some(key) = self.index.placement_keys.get(&(channel, reference.to_owned())) {
             return self.placements.get(*key);
@@ -228,22 +228,22 @@ impl TenantCatalog {
         (self.channels.key_of(&found.body.channel_id.0) == Some(channel)).then_some(found)
     }
 
-    /// The channel of a placement.
+    /// Returns the channel of a placement.
     pub fn channel_of(&self, placement: PlacementKey) -> Option<ChannelKey> {
         self.channels.key_of(&self.placements.get(placement)?.body.channel_id.0)
     }
 
-    /// The creatives of an offer, by key. O(their number + log n).
+    /// Returns the creatives of an offer, by key. O(their number + log n).
     pub fn creatives_of(&self, offer: OfferKey) -> impl Iterator<Item = &Arc<Entity<CreativeKey, Creative>>> {
         self.index.creatives_of(offer).filter_map(|key| self.creatives.get(key))
     }
 
-    /// The rules that name this offer in a scope, by key.
+    /// Returns the rules that name this offer in a scope, by key.
     pub fn rules_of(&self, offer: OfferKey) -> impl Iterator<Item = &Arc<Entity<RuleKey, QualificationRule>>> {
         self.index.rules_of(offer).filter_map(|key| self.rules.get(key))
     }
 
-    /// The rules that name this creative in a scope, by key.
+    /// Returns the rules that name this creative in a scope, by key.
     pub fn rules_of_creative(
         &self,
         creative: CreativeKey,
@@ -251,8 +251,8 @@ impl TenantCatalog {
         self.index.rules_of_creative(creative).filter_map(|key| self.rules.get(key))
     }
 
-    /// The creatives and rules that name each of `offers` (ascending), offer by offer: its place in `offers`, and what
-    /// names it. O(offers · log n + result), or O(catalog) where that is less.
+    /// Visits the creatives and rules that reference each of `offers`, which must be sorted. `visit` gets the offer's
+    /// index in `offers`. O(offers · log n + result), or O(catalog) if that is less.
     pub(crate) fn visit_users(&self, offers: &[OfferKey], mut visit: impl FnMut(usize, OfferUser)) {
         self.index.visit_users(EntityKind::Offer, offers, |place, user| {
             if user.kind == EntityKind::Creative {
@@ -263,7 +263,7 @@ impl TenantCatalog {
         });
     }
 
-    /// The rules that name each of `creatives` (ascending), creative by creative: its place in `creatives`, and the rule.
+    /// Visits the rules that reference each of `creatives`, which must be sorted. `visit` gets the creative's index.
     pub(crate) fn visit_rules_of_creatives(&self, creatives: &[CreativeKey], mut visit: impl FnMut(usize, RuleKey)) {
         self.index.visit_users(EntityKind::Creative, creatives, |place, user| {
             if user.kind == EntityKind::Rule {
@@ -272,17 +272,17 @@ impl TenantCatalog {
         });
     }
 
-    /// The rules with a scope that is no offer and no creative, by key.
+    /// Returns the rules that have a scope other than an offer or a creative, sorted by key.
     pub(crate) fn wide_rules(&self) -> impl Iterator<Item = &Arc<Entity<RuleKey, QualificationRule>>> {
         self.index.wide_rules.iter().filter_map(|key| self.rules.get(*key))
     }
 
-    /// Largest margin and revenue value of active general offers. O(1).
+    /// Returns the largest margin and revenue value among active general offers. O(1).
     pub(crate) fn largest_values(&self) -> LargestValues {
         self.index.worths.largest()
     }
 
-    /// Tags in use by offers, each with the number of offers that carry it.
+    /// Returns each tag in use, with the number of offers that have it.
     pub fn tags(&self) -> impl Iterator<Item = (&str, usize)> {
         self.index.tags.into_iter().map(|(tag, count)| (tag.as_str(), *count))
     }

@@ -1,7 +1,7 @@
-//! A flow unrolled: its nodes with those of the flows it calls in their place, and of each conditional one choice.
+//! Unrolls a flow into a list of nodes: calls are inlined, and one branch of each conditional is chosen.
 //!
-//! A call stands for the called flow's nodes of the phase it stands in and of later ones. The latter come before what the
-//! caller says in those phases, which is therefore what counts where a node replaces another.
+//! A call stands for the called flow's nodes of the phase it stands in and of later ones. The latter come before what
+//! the caller says in those phases, which is therefore what counts where a node replaces another.
 
 use crate::catalog::TenantCatalog;
 use crate::keys::FlowKey;
@@ -9,7 +9,7 @@ use crate::limits;
 use crate::model::flow::branch::Conditional;
 use crate::model::flow::{FlowConfig, FlowNode, Node};
 
-/// The flows in force, one of which may be about to change.
+/// The current versions of a tenant's flows, optionally with one version that is about to be published.
 #[derive(Clone, Copy)]
 pub(crate) struct InForce<'a> {
     tenant: &'a TenantCatalog,
@@ -20,9 +20,9 @@ pub(crate) struct InForce<'a> {
 /// A node of an unrolled flow.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Step<'a> {
-    /// The flow it is written in.
+    /// The flow that contains the node.
     pub(crate) flow: FlowKey,
-    /// Its id in that flow.
+    /// The node's id within its flow.
     pub(crate) id: &'a str,
     /// The node that the step executes.
     pub(crate) node: &'a Node,
@@ -31,36 +31,36 @@ pub(crate) struct Step<'a> {
 /// The result of unrolling a flow.
 #[derive(Debug, Default)]
 pub(crate) struct Unrolled<'a> {
-    /// In the order in which they act.
+    /// The nodes in execution order.
     pub(crate) steps: Vec<Step<'a>>,
-    /// Flows called on the way.
+    /// The flows that were inlined.
     pub(crate) called: Vec<FlowKey>,
-    /// The first conditional that no choice was left for.
+    /// The first conditional for which no branch was chosen.
     pub(crate) open: Option<&'a Conditional>,
 }
 
 /// The reason why a flow cannot be unrolled.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum UnrollError {
-    /// Flows that call each other, the first one again at the end.
+    /// A cycle of calls, as flow keys. The first key is repeated at the end.
     Cycle(Vec<String>),
-    /// More calls below each other than a flow may have.
+    /// A chain of calls that exceeds the depth limit.
     Deep(Vec<String>),
-    /// It calls what was never published.
+    /// The flow calls a flow that was never published.
     Unknown(String),
-    /// It comes to too many nodes.
+    /// A path through the flow has too many nodes.
     Long,
-    /// Its conditionals come to too many ways through it.
+    /// The flow's conditionals create too many paths.
     Wide,
 }
 
 impl<'a> InForce<'a> {
-    /// As the catalog has them.
+    /// Returns the flows as they are currently published.
     pub(crate) fn now(tenant: &'a TenantCatalog) -> Self {
         InForce { tenant, next: None }
     }
 
-    /// As it will have them with this flow.
+    /// Returns the flows as they will be once `flow` is published with `config`.
     pub(crate) fn with(tenant: &'a TenantCatalog, flow: FlowKey, config: &'a FlowConfig) -> Self {
         InForce { tenant, next: Some((flow, config)) }
     }
@@ -87,7 +87,7 @@ impl<'a> InForce<'a> {
         flows.iter().try_for_each(|flow| self.check_below(&mut vec![*flow], &mut fine).map_err(|error| (*flow, error)))
     }
 
-    /// `fine` has how deep each flow was when everything below it was looked at.
+    /// Checks the calls below one flow. `fine` holds the depth at which each flow has already passed.
     fn check_below(
         &self,
         path: &mut Vec<FlowKey>,
@@ -117,8 +117,8 @@ impl<'a> InForce<'a> {
         Ok(())
     }
 
-    /// Unrolls `flow` by these choices, one for each conditional in the order they are met; those that are left open stand
-    /// for nothing. The flow's calls were checked.
+    /// Unrolls `flow` with one choice for each conditional, in the order met. Conditionals without a choice add no
+    /// nodes. The flow's calls must have been checked.
     pub(crate) fn unroll(&self, flow: FlowKey, choices: &[usize]) -> Result<Unrolled<'a>, UnrollError> {
         let mut unrolling = Unrolling {
             flows: *self,
@@ -133,8 +133,8 @@ impl<'a> InForce<'a> {
         Ok(Unrolled { steps: phases.into_iter().flatten().collect(), called, open })
     }
 
-    /// Visits all ways through `flow`, and each point where they part. The flow's calls were checked.
-    /// Fails at the first way that is too long, and when they are too many.
+    /// Visits every path through `flow`, and every point where paths branch. The flow's calls must have been checked.
+    /// Fails if a path is too long, or if there are too many paths.
     pub(crate) fn visit_unrollings(
         &self,
         flow: FlowKey,
@@ -167,7 +167,7 @@ struct Unrolling<'a, 'c> {
 }
 
 impl<'a> Unrolling<'a, '_> {
-    /// Takes the nodes of a flow of a phase and of those after it.
+    /// Adds a flow's nodes of `phase` and of later phases.
     fn enter(&mut self, flow: FlowKey, phase: u8) -> Result<(), UnrollError> {
         let Some(config) = self.flows.config(flow) else { return Err(UnrollError::Unknown(self.flows.key_of(flow))) };
         if self.depth > limits::FLOW_CALLS_DEPTH_MAX {

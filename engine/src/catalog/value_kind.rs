@@ -15,12 +15,12 @@ pub(crate) enum Kind {
     Moment,
     /// A list of texts.
     Texts,
-    /// Nothing is known, or anything goes.
+    /// The type is unknown, or any type is allowed.
     Any,
 }
 
 impl Kind {
-    /// The least in order.
+    /// The kind that sorts first, for range queries.
     pub(crate) const FIRST: Kind = Kind::Number;
 
     /// Returns the kind of a category's custom field.

@@ -1,14 +1,14 @@
-//! Values by key, as an array: keys are counted up from 0 and never given again, so that few places stay empty.
+//! A map from entity keys to values, stored as a chunked array. Keys count up from 0, so few slots are empty.
 
 use std::marker::PhantomData;
 use std::sync::Arc;
 
 use crate::catalog::tables::table::TableKey;
 
-/// Places in one chunk.
+/// Number of slots in one chunk.
 const CHUNK: usize = 1_024;
 
-/// A map from keys, in their order. A key that is gone leaves an empty place behind. Clones share the chunks that neither has written to.
+/// A map ordered by key. A removed key leaves an empty slot. Clones share the chunks that neither has written to.
 #[derive(Clone, Debug)]
 pub(crate) struct ByKey<K, V> {
     chunks: Vec<Arc<Vec<Option<V>>>>,
@@ -23,12 +23,12 @@ impl<K, V> Default for ByKey<K, V> {
 }
 
 impl<K: TableKey, V: Clone> ByKey<K, V> {
-    /// Values, O(1).
+    /// Returns the number of values. O(1).
     pub(crate) fn len(&self) -> usize {
         self.len
     }
 
-    /// The value of `key`, O(1).
+    /// Returns the value of `key`, O(1).
     pub(crate) fn get(&self, key: K) -> Option<&V> {
         let index = key.index() as usize;
         self.chunks.get(index / CHUNK)?.get(index % CHUNK)?.as_ref()
@@ -41,7 +41,7 @@ impl<K: TableKey, V: Clone> ByKey<K, V> {
         old
     }
 
-    /// Takes the value of `key` away.
+    /// Removes and returns the value of `key`.
     pub(crate) fn remove(&mut self, key: K) -> Option<V> {
         self.get(key)?;
         self.len -= 1;
@@ -56,12 +56,12 @@ impl<K: TableKey, V: Clone> ByKey<K, V> {
         &mut chunk[place]
     }
 
-    /// All values by key.
+    /// Returns all values, sorted by key.
     pub(crate) fn values(&self) -> impl DoubleEndedIterator<Item = &V> {
         self.chunks.iter().flat_map(|chunk| chunk.iter().flatten())
     }
 
-    /// The values of keys after `after`.
+    /// Returns the values of keys after `after`.
     pub(crate) fn values_after(&self, after: Option<K>) -> impl DoubleEndedIterator<Item = &V> {
         let first = after.map_or(0, |key| key.index() as usize + 1);
         let chunks = self.chunks.iter().enumerate().skip(first / CHUNK);

@@ -1,5 +1,5 @@
-//! The values that recent changes of a tenant's catalog replaced. They allow an earlier revision to be reconstructed, so that decisions can be
-//! replayed under it, on every node and after a restart. Replaced values are shared with their other holders; nothing is copied.
+//! The values that recent changes of a tenant's catalog replaced. `rewind` restores earlier revisions from them, on
+//! every node and after a restart. Replaced values are shared, not copied.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -72,7 +72,8 @@ impl History {
         self.open.push(value);
     }
 
-    /// A command has been applied, the first of its revision if there is a `before`. O(what it replaced).
+    /// Moves the current command's replaced values into the newest step. `before` starts a new step, and is given for
+    /// the first command of a revision. O(replaced values).
     pub(crate) fn close(&mut self, before: Option<Before>) {
         before.into_iter().for_each(|before| self.begin(before));
         let replaced = std::mem::take(&mut self.open);

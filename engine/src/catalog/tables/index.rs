@@ -24,23 +24,23 @@ impl EntityRef {
         EntityRef { kind, index: key.index() }
     }
 
-    /// The key, for a thing whose kind the caller has looked at.
+    /// Returns the entity's key. `K` must be the key type of its kind.
     pub(crate) fn key<K: TableKey>(self) -> K {
         K::from_index(self.index).expect("a thing was made from a key of its kind")
     }
 }
 
-/// Looking up a thing costs about as much as walking over so many.
+/// One lookup in the index costs about as much as scanning this many entries.
 const WALK_FACTOR: usize = 16;
 
-/// All pairs of which the referenced one is of `kind`, with a key from `first` to `last`.
+/// Returns the range of references whose target is of `kind`, with a key from `first` to `last`.
 fn all_of<K: TableKey>(kind: EntityKind, first: K, last: K) -> std::ops::RangeInclusive<(EntityRef, EntityRef)> {
     let lowest = EntityRef { kind: EntityKind::ALL[0], index: 0 };
     let highest = EntityRef { kind: EntityKind::ALL[EntityKind::ALL.len() - 1], index: u32::MAX };
     (EntityRef::new(kind, first), lowest)..=(EntityRef::new(kind, last), highest)
 }
 
-/// Margins and revenue values of active general offers, so that the largest of what is left is known at once.
+/// The margins and revenue values of active general offers, sorted so that the largest is found quickly.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct OfferValues {
     margins: Counted,
@@ -48,25 +48,25 @@ pub(crate) struct OfferValues {
 }
 
 impl OfferValues {
-    /// Counts an offer in.
+    /// Adds an offer's margin and revenue value.
     pub(crate) fn add(&mut self, margin: f64, revenue: f64) {
         self.margins.add(margin);
         self.revenues.add(revenue);
     }
 
-    /// Counts it out.
+    /// Removes an offer's margin and revenue value.
     pub(crate) fn remove(&mut self, margin: f64, revenue: f64) {
         self.margins.remove(margin);
         self.revenues.remove(revenue);
     }
 
-    /// The largest of each; none is below 0.
+    /// Returns the largest margin and revenue value, each at least 0.
     pub(crate) fn largest(&self) -> LargestValues {
         LargestValues { margin: self.margins.largest(), revenue_value: self.revenues.largest() }
     }
 }
 
-/// Positive numbers, each with how often it is there, by their bits: these sort as the numbers do.
+/// A multiset of positive numbers, keyed by their bits, which sort as the numbers do.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Counted(SharedMap<u64, usize>);
 
@@ -84,14 +84,14 @@ impl Counted {
     }
 }
 
-/// The cost of all flows in force.
+/// The cost of compiling all published flows.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct FlowCost {
-    /// The use of `flowBytes`.
+    /// The bytes that count toward the quota `flowBytes`.
     pub(crate) bytes: u64,
-    /// Columns: fields that flows read, conditions on offers, and different inventories and ways to score.
+    /// Number of columns: fields that flows read, conditions on offers, and distinct inventories and scorings.
     pub(crate) columns: u64,
-    /// Different selections of rules. Each is a column over offers and creatives, and has a predicate index.
+    /// Number of distinct rule selections. Each has a column over offers and creatives, and a predicate index.
     pub(crate) selections: u64,
 }
 
@@ -103,12 +103,12 @@ pub(crate) fn is_offer_name(name: &str) -> bool {
 /// Reverse references, tags and keys of one tenant.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Index {
-    /// (referenced, referencing).
+    /// Every stored reference, as a pair of its target and the entity that holds it.
     uses: SharedSet<(EntityRef, EntityRef)>,
     pub(crate) tags: SharedMap<String, usize>,
-    /// Rules with a scope that is no offer and no creative.
+    /// Rules with a scope other than an offer or a creative.
     pub(crate) wide_rules: BTreeSet<RuleKey>,
-    /// Those of them that read a field of the offer.
+    /// The rules in `wide_rules` that read a field of the offer.
     pub(crate) offer_rules: BTreeSet<RuleKey>,
     pub(crate) flows: FlowCost,
     pub(crate) worths: OfferValues,
@@ -127,7 +127,7 @@ pub(crate) struct Index {
     field_kinds: SharedMap<(String, Kind), usize>,
     /// Names that rules and formulas read, with the number of rules and categories that do.
     reads: SharedMap<String, usize>,
-    /// Those of them that can differ from offer to offer.
+    /// The names in `reads` whose value can differ from offer to offer.
     fields_read: SharedMap<String, usize>,
 }
 
@@ -142,20 +142,20 @@ impl Index {
         }
     }
 
-    /// Everything that references `target`, by kind and key. O(log n + result).
+    /// Returns the entities that reference `target`, sorted by kind and key. O(log n + result).
     pub(crate) fn users(&self, target: EntityRef) -> impl Iterator<Item = EntityRef> {
         let first = EntityRef { kind: EntityKind::ALL[0], index: 0 };
         let last = EntityRef { kind: EntityKind::ALL[EntityKind::ALL.len() - 1], index: u32::MAX };
         self.uses.range((target, first)..=(target, last)).map(|(_, user)| *user)
     }
 
-    /// The users of `target` of one kind.
+    /// Returns the entities of one kind that reference `target`.
     pub(crate) fn users_of_kind(&self, target: EntityRef, kind: EntityKind) -> impl Iterator<Item = EntityRef> {
         let (first, last) = (EntityRef { kind, index: 0 }, EntityRef { kind, index: u32::MAX });
         self.uses.range((target, first)..=(target, last)).map(|(_, user)| *user)
     }
 
-    /// Everything that references one of `targets` (ascending, all of `kind`): its place in `targets`, and the user.
+    /// Visits each entity that references one of `targets`, which are sorted keys of `kind`, with the target's index.
     pub(crate) fn visit_users<K: TableKey>(
         &self,
         kind: EntityKind,
@@ -207,7 +207,7 @@ impl Index {
         add(&mut self.reads, after);
     }
 
-    /// Returns true if rules or formulas read a name that is wanted. O(names).
+    /// Returns true if any rule or formula reads a name for which `wanted` is true. O(names).
     pub(crate) fn is_any_read(&self, wanted: impl Fn(&str) -> bool) -> bool {
         self.reads.into_iter().any(|(name, _)| wanted(name))
     }
@@ -233,7 +233,7 @@ impl Index {
         add(&mut self.field_kinds, after);
     }
 
-    /// The kinds of value that custom fields of this name have. O(log n + result).
+    /// Returns the kinds of value that custom fields of this name have. O(log n + result).
     pub(crate) fn kinds_of_field<'a>(&'a self, name: &'a str) -> impl Iterator<Item = Kind> + 'a {
         let first = (name.to_owned(), Kind::FIRST);
         self.field_kinds

@@ -8,16 +8,16 @@ use crate::value::Value;
 /// Values of the schema's columns, in its order. Columns that were added to the schema later are missing at the end.
 pub type ReferenceRow = Arc<[Value]>;
 
-/// Rows of a chunk before it is parted.
+/// Maximum number of rows in a chunk before it is split.
 const CHUNK_ROWS_MAX: usize = 256;
 
 /// The rows of a reference schema.
 /// A clone costs a pointer; a change after it copies the list of chunks and the chunks that it changes, no row.
 #[derive(Clone, Debug, Default)]
 pub struct ReferenceTable {
-    /// Place of the column that names rows.
+    /// Index of the column that holds each row's key.
     key: usize,
-    /// Each sorted and never empty, and all rows of one before those of the next.
+    /// The rows, sorted by key and divided into non-empty chunks.
     chunks: Arc<Vec<Arc<Vec<ReferenceRow>>>>,
     len: usize,
     bytes: usize,
@@ -30,12 +30,12 @@ impl PartialEq for ReferenceTable {
 }
 
 impl ReferenceTable {
-    /// No rows, which column `key` will name.
+    /// Creates an empty table whose rows are keyed by the column at index `key`.
     pub(crate) fn new(key: usize) -> Self {
         ReferenceTable { key, ..ReferenceTable::default() }
     }
 
-    /// Rows, O(1).
+    /// Returns the number of rows. O(1).
     pub fn len(&self) -> usize {
         self.len
     }
@@ -50,24 +50,24 @@ impl ReferenceTable {
         self.bytes
     }
 
-    /// Place of the column that names rows.
+    /// Index of the column that holds each row's key.
     pub(crate) fn key(&self) -> usize {
         self.key
     }
 
-    /// All rows by key.
+    /// Returns all rows, sorted by key.
     pub fn iter(&self) -> impl Iterator<Item = &ReferenceRow> {
         self.chunks.iter().flat_map(|chunk| chunk.iter())
     }
 
-    /// The row of this name. O(log n), without memory.
+    /// Returns the row with this key. O(log n), without allocating.
     pub fn get(&self, name: &str) -> Option<&ReferenceRow> {
         let chunk = &self.chunks[self.chunk_of(name)?];
         let place = chunk.binary_search_by(|row| self.name(row).cmp(name)).ok()?;
         Some(&chunk[place])
     }
 
-    /// Adds a row, or puts it in the place of the one of its name. A row without a name is not added.
+    /// Inserts a row, or replaces the row with the same key. A row without a key is ignored.
     pub(crate) fn put(&mut self, row: ReferenceRow) {
         let Some(name) = row.get(self.key).and_then(Value::as_text) else { return };
         self.bytes += codec::decoded_size(&row);
@@ -97,7 +97,7 @@ impl ReferenceTable {
         }
     }
 
-    /// Takes the row of this name away. `false`: there was none.
+    /// Removes the row with this key. Returns false if there was none.
     pub(crate) fn remove(&mut self, name: &str) -> bool {
         let Some(number) = self.chunk_of(name) else { return false };
         let Ok(place) = self.chunks[number].binary_search_by(|row| self.name(row).cmp(name)) else { return false };
@@ -115,7 +115,7 @@ impl ReferenceTable {
         name_of(row, self.key)
     }
 
-    /// The chunk that a row of this name is in, if there is one; `None`: it would come before all.
+    /// Returns the index of the chunk that would hold this key, or `None` if the key sorts before all rows.
     fn chunk_of(&self, name: &str) -> Option<usize> {
         self.chunks.partition_point(|chunk| self.name(&chunk[0]) <= name).checked_sub(1)
     }
@@ -125,7 +125,7 @@ fn name_of(row: &ReferenceRow, key: usize) -> &str {
     row[key].as_text().expect("only rows with a name are put")
 }
 
-/// Makes two of a chunk that has grown too long.
+/// Splits a chunk that has grown too long.
 fn part(chunks: &mut Vec<Arc<Vec<ReferenceRow>>>, number: usize) {
     if chunks[number].len() > CHUNK_ROWS_MAX {
         let later = Arc::make_mut(&mut chunks[number]).split_off(CHUNK_ROWS_MAX / 2);

@@ -11,37 +11,37 @@ use crate::catalog::tables::by_key::ByKey;
 use crate::expr::compare::fold_case;
 use crate::model::{Entity, Ref};
 
-/// A key that a table can give: a number counted up from 0, never reused.
+/// The key of an entity in its table: a number counted up from 0, never reused.
 pub trait TableKey: Copy + Ord + std::fmt::Debug {
     /// Smallest key.
     const FIRST: Self;
     /// Largest key.
     const LAST: Self;
 
-    /// The `index`-th key, unless the kind has run out of keys.
+    /// Returns the key with this number, or `None` if the key type has no room for it.
     fn from_index(index: u32) -> Option<Self>;
 
-    /// The key's number.
+    /// Returns the key's number.
     fn index(self) -> u32;
 }
 
 /// The result of resolving a reference.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Resolved<K> {
-    /// Exactly this.
+    /// The reference names exactly one entity.
     Found(K),
-    /// Neither id nor name of anything.
+    /// No entity has this id or name.
     Unknown,
-    /// The name of several things.
+    /// Several entities have this name.
     Ambiguous,
 }
 
 /// An ordered map whose clone takes O(1). A write copies one chunk of 64 entries, if a clone shares it.
 pub(crate) type SharedMap<K, V> = Map<K, V, 64>;
-/// The same as a set.
+/// An ordered set whose clone takes O(1).
 pub(crate) type SharedSet<K> = Set<K, 64>;
 
-/// All entities of one kind. A clone shares nearly everything: each change of a catalog makes one.
+/// All entities of one kind. Each change of a catalog clones its tables, so clones share nearly all memory.
 #[derive(Clone, Debug)]
 pub struct Table<K: TableKey, T> {
     rows: ByKey<K, Arc<Entity<K, T>>>,
@@ -55,10 +55,11 @@ pub struct Table<K: TableKey, T> {
     spellings: SharedSet<(u64, K)>,
 }
 
-/// Rows of one spelling that [`Table::other_spelling`] reads. Any number of rules may share a name.
+/// Maximum number of rows that [`Table::other_spelling`] reads. Any number of rules may share a name.
 const SPELLINGS_READ_MAX: usize = 64;
 
-/// Returns a hash that is equal for names that differ only in case, or in the kind and amount of white space around words.
+/// Returns a hash that is equal for names that differ only in case, or in the kind and amount of white space around
+/// words.
 fn spelling(name: &str) -> u64 {
     xxh3_64(fold_case(name).split_whitespace().collect::<Vec<_>>().join(" ").as_bytes())
 }
@@ -77,7 +78,7 @@ impl<K: TableKey, T> Default for Table<K, T> {
 }
 
 impl<K: TableKey, T> Table<K, T> {
-    /// Rows, O(1).
+    /// Returns the number of rows. O(1).
     pub fn len(&self) -> usize {
         self.rows.len()
     }
@@ -87,32 +88,32 @@ impl<K: TableKey, T> Table<K, T> {
         self.rows.len() == 0
     }
 
-    /// All rows by key, which is the order they were made in.
+    /// Returns all rows sorted by key, which is their order of creation.
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = &Arc<Entity<K, T>>> {
         self.rows.values()
     }
 
-    /// Rows with keys after `after`.
+    /// Returns the rows with keys greater than `after`.
     pub fn iter_after(&self, after: Option<K>) -> impl Iterator<Item = &Arc<Entity<K, T>>> {
         self.rows.values_after(after)
     }
 
-    /// The row with this key, O(1).
+    /// Returns the row with this key, O(1).
     pub fn get(&self, key: K) -> Option<&Arc<Entity<K, T>>> {
         self.rows.get(key)
     }
 
-    /// The row with this id, O(log n).
+    /// Returns the row with this id, O(log n).
     pub fn by_id(&self, id: &str) -> Option<&Arc<Entity<K, T>>> {
         self.rows.get(*self.ids.get(id)?)
     }
 
-    /// The key of the row with this id: what a stored [`Ref`] stands for. O(log n).
+    /// Returns the key of the row with this id. O(log n).
     pub fn key_of(&self, id: &str) -> Option<K> {
         self.ids.get(id).copied()
     }
 
-    /// The row with exactly this name, if there is exactly one.
+    /// Returns the row with exactly this name, if there is exactly one.
     pub fn by_name(&self, name: &str) -> Option<&Arc<Entity<K, T>>> {
         match self.resolve_name(name) {
             Resolved::Found(key) => self.rows.get(key),
@@ -169,7 +170,7 @@ impl<K: TableKey, T> Table<K, T> {
         self.get(key).is_none() && self.next_key().is_none_or(|next| key < next)
     }
 
-    /// The key the next new row gets; `None` when all were given.
+    /// Returns the key for the next new row, or `None` if the keys are used up.
     pub(crate) fn next_key(&self) -> Option<K> {
         K::from_index(self.next)
     }
@@ -190,7 +191,7 @@ impl<K: TableKey, T> Table<K, T> {
         self.rows.insert(key, Arc::new(row))
     }
 
-    /// Puts a row back that was replaced or removed.
+    /// Restores a row that was replaced or removed.
     pub(crate) fn put_back(&mut self, row: Arc<Entity<K, T>>, name: impl Fn(&T) -> &str) {
         if let Some(gone) = self.rows.get(row.key).cloned() {
             self.remove_name(name(&gone.body), gone.key);
@@ -201,7 +202,7 @@ impl<K: TableKey, T> Table<K, T> {
         self.rows.insert(row.key, row);
     }
 
-    /// Forgets the rows from the key of number `next` on, which were added last, as if there had never been any. O(their number).
+    /// Undoes the creation of all rows whose key number is `next` or greater. O(their number).
     pub(crate) fn cut_off(&mut self, next: u32, name: impl Fn(&T) -> &str) {
         for key in (next..self.next).filter_map(K::from_index) {
             let Some(row) = self.rows.remove(key) else { continue };
@@ -211,7 +212,7 @@ impl<K: TableKey, T> Table<K, T> {
         self.next = self.next.min(next);
     }
 
-    /// Removes a row for good.
+    /// Removes a row and retires its id.
     pub(crate) fn remove(&mut self, key: K, name: &str) -> Option<Arc<Entity<K, T>>> {
         let row = self.rows.remove(key)?;
         self.ids.remove_cow(&row.id);
@@ -225,7 +226,7 @@ impl<K: TableKey, T> Table<K, T> {
         (self.next, &self.retired)
     }
 
-    /// The table of these rows, for decoding.
+    /// Builds a table from decoded rows.
     ///
     /// # Errors
     /// Says which row contradicts another one.

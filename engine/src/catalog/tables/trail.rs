@@ -1,5 +1,5 @@
-//! The audit trail: the author, time, subject and previous value of each change. It is a chain in which every entry seals all earlier entries
-//! (docs/adr/0031).
+//! The audit trail: the author, time, subject and previous value of each change. It is a chain in which every entry
+//! seals all earlier entries (docs/adr/0031).
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -18,11 +18,11 @@ use crate::value::Value;
 choice! {
     /// The action that an audit entry records.
     pub enum Action {
-        /// Something was made.
+        /// The subject was created.
         Create => "create",
-        /// Members of it were replaced.
+        /// Members of the subject were replaced.
         Update => "update",
-        /// It was removed.
+        /// The subject was deleted.
         Delete => "delete",
         /// A flow's draft became its next version.
         Publish => "publish",
@@ -36,27 +36,27 @@ choice! {
 /// One accepted change.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct TrailEntry {
-    /// From 1, without gaps.
+    /// The entry's sequence number, from 1 and without gaps.
     pub number: u64,
-    /// The catalog revision that it made; one revision may hold several.
+    /// The catalog revision of the change. One revision may have several entries.
     pub revision: Revision,
     /// Time of the change, in cluster time.
     pub at: Timestamp,
     /// The author: the name of an API key, `jwt:` followed by the subject of a token, or a system component.
     pub actor: String,
-    /// Id of that key.
+    /// Id of the author's API key, if there was one.
     pub key: Option<String>,
     /// The action performed.
     pub action: Action,
-    /// To what: the path segment of an entity's kind, `rows`, `settings`, `api-keys` or `tenants`.
+    /// The kind of subject: the path segment of an entity kind, `rows`, `settings`, `quotas`, `api-keys` or `tenants`.
     pub kind: String,
-    /// Its id.
+    /// The subject's id.
     pub id: String,
     /// Kind and id of each other entity that changed with it. If there are very many, only the first ones are listed.
     pub also: Vec<(EntityKind, String)>,
-    /// The members that are other ones now, as they were.
+    /// The old values of the members that changed.
     pub before: Value,
-    /// The same as they are.
+    /// The new values of the members that changed.
     pub after: Value,
     /// Hash of the entry before; zeros for the first.
     pub previous: [u8; 32],
@@ -69,13 +69,13 @@ enum Sealed<'a> {
 }
 
 impl TrailEntry {
-    /// SHA-256 of all of it, the hash of the entry before included.
+    /// Returns the SHA-256 hash of the entry, which includes the hash of the previous entry.
     pub fn hash(&self) -> [u8; 32] {
         Sha256::digest(codec::encode(&Sealed::V1(self))).into()
     }
 }
 
-/// A tenant's changes: all of them counted and sealed, the newest kept.
+/// A tenant's audit trail: the count and hash chain of all changes, and the newest entries.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Trail {
     pub(crate) count: u64,
@@ -92,7 +92,7 @@ impl Trail {
         (self.count, self.head)
     }
 
-    /// The newest, if there was any since this copy began.
+    /// Returns the newest entry, if there is one.
     pub fn last(&self) -> Option<&Arc<TrailEntry>> {
         self.last.as_ref()
     }
@@ -103,12 +103,12 @@ impl Trail {
         newer.map(|(_, bytes)| codec::decode("an audit entry", bytes).expect("it was encoded here"))
     }
 
-    /// The trail that had this head, without entries.
+    /// Creates a trail with this count and last hash, but without entries.
     pub(crate) fn resumed(count: u64, head: [u8; 32]) -> Self {
         Trail { count, head, ..Trail::default() }
     }
 
-    /// Takes an entry that was kept.
+    /// Appends a stored entry without changing the count or the last hash.
     pub(crate) fn restore(&mut self, entry: Arc<TrailEntry>) {
         let bytes = codec::encode(&*entry);
         self.bytes += bytes.len();

@@ -1,4 +1,4 @@
-//! Activities.
+//! Validates activities.
 
 use std::sync::Arc;
 

@@ -22,12 +22,13 @@ use crate::model::flow::{FlowConfig, Node};
 use crate::model::{Entity, Status};
 use crate::value::Value;
 
-/// Users of a model that a refused deletion lists.
+/// Maximum number of a model's dependents that a refused deletion lists.
 const USERS_SHOWN: usize = 10;
-/// Scales, deviations and odds are at most this.
+/// Upper bound of scales, deviations and odds in a model's config.
 const LARGEST: f64 = 1e12;
 
-/// Adds a fault for each null in `given` that stands for a number in `complete`. JSON writers turn NaN into null, and a default would hide that.
+/// Adds a fault for each null in `given` that stands for a number in `complete`. JSON writers turn NaN into null, and a
+/// default would hide that.
 fn refuse_null_numbers(given: &Value, complete: &Value, faults: &mut Faults) {
     match (given, complete) {
         (Value::Null, Value::Number(_)) => faults.add("must be a number: leave the member out to use its default"),
@@ -124,7 +125,7 @@ fn names_read(config: &ModelConfig) -> BTreeSet<String> {
     config.expressions().into_iter().flat_map(formula::names_read).collect()
 }
 
-/// Checks that a model named by `member` exists, and says a P.
+/// Checks that the model named by `member` exists and estimates a propensity.
 pub(crate) fn check_named(tenant: &TenantCatalog, member: &str, key: Option<&str>, faults: &mut Faults) {
     if model_type(tenant, member, key, faults) == Some(ModelType::Uplift) {
         faults.add_at(
@@ -134,7 +135,7 @@ pub(crate) fn check_named(tenant: &TenantCatalog, member: &str, key: Option<&str
     }
 }
 
-/// Checks that the model that a score node takes τ from exists, and says it.
+/// Checks that the uplift model of a score node exists and estimates uplift.
 pub(crate) fn check_uplift(tenant: &TenantCatalog, key: Option<&str>, faults: &mut Faults) {
     const MEMBER: &str = "upliftModelKey";
     if model_type(tenant, MEMBER, key, faults).is_some_and(|found| found != ModelType::Uplift) {
@@ -142,7 +143,7 @@ pub(crate) fn check_uplift(tenant: &TenantCatalog, key: Option<&str>, faults: &m
     }
 }
 
-/// The type of the model that `member` names, if there is one.
+/// Returns the type of the model that `member` names, if there is one.
 fn model_type(tenant: &TenantCatalog, member: &str, key: Option<&str>, faults: &mut Faults) -> Option<ModelType> {
     let key = key?;
     let found = tenant.model_by_key(key);
@@ -152,13 +153,13 @@ fn model_type(tenant: &TenantCatalog, member: &str, key: Option<&str>, faults: &
     Some(found?.body.model_type)
 }
 
-/// Returns true if a stored model can be read, and those exist that it names. O(models).
+/// Returns true if a stored model's config is readable and its member models exist. O(models).
 pub(crate) fn is_usable(tenant: &TenantCatalog, model: &AlgorithmModel) -> bool {
     let exists = |key: &str| tenant.models.iter().any(|row| row.body.key.as_deref() == Some(key));
     model.typed().is_some_and(|config| config.members().is_none_or(|members| members.into_iter().all(exists)))
 }
 
-/// Ids of the models that leave scoring to the one of this key.
+/// Returns the ids of the models that have the model with this key as a member.
 fn member_of<'a>(tenant: &'a TenantCatalog, key: &'a str) -> impl Iterator<Item = &'a str> {
     let names = move |row: &&Arc<Entity<ModelKey, AlgorithmModel>>| {
         row.body.typed().is_some_and(|config| config.members().is_some_and(|members| members.contains(&key)))
@@ -166,7 +167,7 @@ fn member_of<'a>(tenant: &'a TenantCatalog, key: &'a str) -> impl Iterator<Item 
     tenant.models.iter().filter(names).map(|row| row.id.as_str())
 }
 
-/// Keys of the models that a flow scores by.
+/// Returns the keys of the models that a flow scores with.
 fn named_by(config: &FlowConfig) -> Vec<&str> {
     let mut named = Vec::new();
     for node in config.all_nodes() {
@@ -196,13 +197,13 @@ fn named_by(config: &FlowConfig) -> Vec<&str> {
     named
 }
 
-/// The first model that a flow scores by and that does not exist: it was deleted while the flow was archived.
+/// Returns the first model that a flow scores with but that was deleted while the flow was archived.
 pub(crate) fn missing<'a>(tenant: &TenantCatalog, config: &'a FlowConfig) -> Option<&'a str> {
     named_by(config).into_iter().find(|key| tenant.model_by_key(key).is_none())
 }
 
-/// Adds a conflict for each flow in force, offer and model that names the model; some of them, where there are many. Flows and offers that are
-/// archived ask nothing. O(offers + flows): nothing is kept for it.
+/// Adds a conflict for each published flow, offer and model that uses the model, up to a limit. Archived flows and
+/// offers do not count. O(offers + flows), because these uses are not indexed.
 fn add_users(tenant: &TenantCatalog, key: &str, conflicts: &mut Faults) {
     let flows = tenant.flows.iter().filter(|row| row.body.status != Status::Archived);
     let flows = flows.filter(|row| {
@@ -217,7 +218,7 @@ fn add_users(tenant: &TenantCatalog, key: &str, conflicts: &mut Faults) {
     flows.chain(offers).chain(models).take(USERS_SHOWN).for_each(|user| conflicts.add(user));
 }
 
-/// Checks the config of the model with this key of its `own`.
+/// Checks a model's config. `own` is the model's key.
 fn check_config(tenant: &TenantCatalog, own: &str, config: &ModelConfig, faults: &mut Faults) {
     match config {
         ModelConfig::Scorecard(config) => check_scorecard(tenant, config, faults),
@@ -261,7 +262,7 @@ fn check_uplift_model(tenant: &TenantCatalog, config: &UpliftModel, faults: &mut
     }
 }
 
-/// Checks what parts customers.
+/// Checks the features that divide customers into strata.
 fn check_features(tenant: &TenantCatalog, features: &[StratumFeature], faults: &mut Faults) {
     each("features", features, faults, |one, faults| {
         formula::check_feature(tenant, "expression", &one.expression, true, faults);
@@ -341,7 +342,7 @@ fn check_predictor(tenant: &TenantCatalog, one: &Predictor, faults: &mut Faults)
     }
 }
 
-/// Checks a list of features: there are some, not too many, and each is sound.
+/// Checks that a list of features is neither empty nor too long, and checks each item.
 fn each<T>(member: &str, items: &[T], faults: &mut Faults, check: impl Fn(&T, &mut Faults)) {
     text::check_count(member, items, limits::MODEL_FEATURES_MAX, faults);
     faults.within(member, |faults| {
@@ -354,7 +355,7 @@ fn each<T>(member: &str, items: &[T], faults: &mut Faults, check: impl Fn(&T, &m
     });
 }
 
-/// A probability that has a logarithm.
+/// Checks that a likelihood is a probability above 0, so that its logarithm exists.
 fn check_likelihood(member: &str, likelihood: f64, faults: &mut Faults) {
     text::check_positive(member, likelihood, 1.0, faults);
 }
@@ -367,7 +368,7 @@ struct Bin<'a> {
 }
 
 impl<'a> Bin<'a> {
-    /// Without either end, and with values, no number is in its range.
+    /// Creates a bin. A bin with values but without bounds has an empty numeric range.
     fn new(from: Option<f64>, to: Option<f64>, values: &'a [Value]) -> Self {
         let is_range = from.is_some() || to.is_some();
         let (least, most) = if is_range { (f64::NEG_INFINITY, f64::INFINITY) } else { (0.0, 0.0) };
@@ -378,7 +379,7 @@ impl<'a> Bin<'a> {
         value.as_number().is_some_and(|number| self.from <= number && number < self.to)
     }
 
-    /// Returns true if a value may be in both.
+    /// Returns true if the two bins overlap.
     fn meets(&self, other: &Bin<'_>) -> bool {
         let ranges = self.from < other.to && other.from < self.to && self.from < self.to && other.from < other.to;
         let listed = |value: &Value| other.holds(value) || compare::has_member(other.values, value, &UTC) == Some(true);
@@ -386,7 +387,7 @@ impl<'a> Bin<'a> {
     }
 }
 
-/// Checks the bins of a feature, at the feature: each holds something, and no value is in two.
+/// Checks that no bin of a feature is empty, and that no two bins overlap.
 fn check_bins(bins: &[Bin<'_>], faults: &mut Faults) {
     text::check_count("bins", bins, limits::MODEL_BINS_MAX, faults);
     faults.within("bins", |faults| {

@@ -1,4 +1,4 @@
-//! Categories and sub-categories.
+//! Validates categories and sub-categories.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +15,7 @@ use crate::model::Entity;
 use crate::model::category::{Category, CustomFieldType, SubCategory};
 use crate::value::Value;
 
-/// Most categories a tenant has.
+/// Maximum number of categories in a tenant.
 pub(crate) const CATEGORIES_MAX: usize = 10_000;
 
 impl Authored for Category {
@@ -128,7 +128,7 @@ impl Authored for SubCategory {
     }
 }
 
-/// The names that a category's formulas read.
+/// Returns the names that a category's formulas read.
 fn names_read(category: &Category) -> BTreeSet<String> {
     let formulas = category.custom_fields.iter().filter(|field| field.field_type == CustomFieldType::Computed);
     formulas.filter_map(|field| field.formula.as_deref()).flat_map(formula::names_read).collect()

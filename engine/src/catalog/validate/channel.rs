@@ -1,4 +1,4 @@
-//! Channels.
+//! Validates channels.
 
 use crate::catalog::entity::{Authored, Context, Deletion, Findings};
 use crate::catalog::validate::common::text;

@@ -1,4 +1,4 @@
-//! Collections.
+//! Validates collections.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Creatives.
+//! Validates creatives.
 
 use std::collections::BTreeSet;
 
@@ -154,12 +154,12 @@ impl Creative {
         formula::check_reads(tenant, &self.names_read(), faults);
     }
 
-    /// Returns the names that its placeholders read.
+    /// Returns the names that the creative's placeholders read.
     pub(crate) fn names_read(&self) -> BTreeSet<String> {
         template::placeholders(&self.content).into_iter().flat_map(formula::names_read).collect()
     }
 
-    /// Names in `personalization` are custom fields of the offer's category.
+    /// Checks that each name in `personalization` is a custom field of the offer's category.
     fn check_personalization(&self, offer: OfferKey, context: &Context<'_, Self>, findings: &mut Findings) {
         let tenant = context.tenant;
         let before = context.before.map(|row| &row.body);

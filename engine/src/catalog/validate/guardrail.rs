@@ -1,4 +1,4 @@
-//! Guardrails.
+//! Validates guardrails.
 
 use std::collections::BTreeSet;
 

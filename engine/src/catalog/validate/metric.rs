@@ -1,4 +1,4 @@
-//! Behavioral metrics.
+//! Validates behavioral metrics.
 
 use crate::catalog::entity::{Authored, Context, Deletion, Findings};
 use crate::catalog::tenant::TenantCatalog;

@@ -1,4 +1,4 @@
-//! Placements.
+//! Validates placements.
 
 use std::collections::BTreeMap;
 
@@ -77,8 +77,8 @@ impl Placement {
         self.content_types.is_empty() || self.content_types.iter().any(|fits| fits == content_type)
     }
 
-    /// Checks that the contents of a placement still fit after it changes. O(users + creatives of their fallback offers),
-    /// and O(content types) for each different content type and fallback offer.
+    /// Checks that the contents of a placement still fit after it changes. O(users + creatives of their fallback
+    /// offers), and O(content types) for each different content type and fallback offer.
     fn check_users(&self, key: PlacementKey, before: &Placement, context: &Context<'_, Self>, findings: &mut Findings) {
         let tenant = context.tenant;
         let this = EntityRef::new(EntityKind::Placement, key);

@@ -1,4 +1,4 @@
-//! Contact policies.
+//! Validates contact policies.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -29,7 +29,7 @@ impl Authored for ContactPolicy {
         Value::map([("name", Value::text("-")), ("ruleType", Value::text("allow_override"))])
     }
 
-    /// The `config` of another rule type is not merged with the stored one.
+    /// Drops the stored `config` if the patch brings a config for another policy type.
     fn forget(stored: &mut Members, patch: &Members) {
         let is_retyped = patch.get("ruleType").is_some_and(|sent| Some(sent) != stored.get("ruleType"));
         if is_retyped && patch.contains_key("config") {
@@ -98,7 +98,7 @@ impl Authored for ContactPolicy {
 }
 
 impl ContactPolicy {
-    /// The typed config; every stored policy has one.
+    /// Parses the policy's config. This succeeds for every stored policy.
     pub(crate) fn config(&self) -> Option<PolicyConfig> {
         PolicyConfig::read(self.rule_type, &self.config, &mut Faults::new())
     }
@@ -223,7 +223,7 @@ fn check_days(member: &str, days: f64, faults: &mut Faults) {
     text::check_positive(member, days, limits::LOOKBACK_DAYS_MAX, faults);
 }
 
-/// Contact limits lie within what a profile keeps.
+/// Checks that a contact limit fits within the history that a profile keeps.
 fn check_limit(member: &str, limit: u64, faults: &mut Faults) {
     if limit > limits::ROLLING_TIMES {
         faults.add_at(member, format!("must be at most {}", limits::ROLLING_TIMES));

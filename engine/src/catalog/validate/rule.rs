@@ -1,4 +1,4 @@
-//! Qualification rules.
+//! Validates qualification rules.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -108,7 +108,7 @@ impl Authored for QualificationRule {
 }
 
 impl QualificationRule {
-    /// The typed config; every stored rule has one.
+    /// Parses the rule's config. This succeeds for every stored rule.
     pub(crate) fn config(&self) -> Option<RuleConfig> {
         RuleConfig::read(self.rule_type, &self.config, &mut Faults::new())
     }
@@ -118,7 +118,7 @@ fn is_wide(rule: &QualificationRule) -> bool {
     rule.all_scopes().iter().any(|scope| scope::is_wide(scope.scope))
 }
 
-/// The names of facts and fields that a rule reads.
+/// Returns the names of facts and fields that a rule reads.
 pub(crate) fn names_read(config: &RuleConfig) -> BTreeSet<String> {
     match config {
         RuleConfig::AttributeCondition(config) => BTreeSet::from([config.condition().0.to_string()]),

@@ -1,4 +1,4 @@
-//! Schemas.
+//! Validates schemas.
 
 use std::collections::BTreeSet;
 
@@ -64,12 +64,13 @@ impl Authored for Schema {
 }
 
 impl Schema {
-    /// The field that names the row, or its customer.
+    /// Returns the field that names the row, or its customer.
     pub fn unique_field(&self) -> Option<&SchemaField> {
         self.fields.iter().find(|field| field.is_unique)
     }
 
-    /// Checks that a schema's entity type never changes. Reference rows are stored by position, so while any exist, fields may only be appended.
+    /// Checks that a schema's entity type never changes. Reference rows are stored by position, so while any exist,
+    /// fields may only be appended.
     fn check_rows(&self, context: &Context<'_, Self>, findings: &mut Findings) {
         let Some(before) = context.before else { return };
         if before.body.entity_type != self.entity_type {
@@ -89,7 +90,7 @@ impl Schema {
         }
     }
 
-    /// Columns that a published flow loads cannot go away. O(fields + size of the flows that load from the schema).
+    /// Refuses the removal of a column that a published flow loads. O(fields + size of the flows that use the schema).
     fn check_enrichments(&self, context: &Context<'_, Self>, findings: &mut Findings) {
         use crate::model::flow::Node;
         let Some(before) = context.before else { return };

@@ -1,4 +1,4 @@
-//! Tenant settings.
+//! Validates tenant settings.
 
 use std::collections::BTreeSet;
 
@@ -143,7 +143,7 @@ fn check_outcomes(settings: &Settings, tenant: &TenantCatalog, faults: &mut Faul
     });
 }
 
-/// Outcomes that caps or policies count cannot go away. O(caps + words of policies), and only when one is removed.
+/// Refuses the removal of an outcome type that a cap or policy counts. O(caps + policies), only if one is removed.
 pub(crate) fn check_removed_outcomes(settings: &Settings, tenant: &TenantCatalog, conflicts: &mut Faults) {
     let kept: BTreeSet<&str> = settings.outcomes.iter().map(|outcome| outcome.key.as_str()).collect();
     let removed: BTreeSet<&str> = tenant

@@ -1,4 +1,4 @@
-//! Sites.
+//! Validates sites.
 
 use std::collections::BTreeSet;
 
@@ -224,7 +224,8 @@ fn check_slot(
     Some((None, [Some(slot.ad_type?), slot.site_id, slot.zone_id]))
 }
 
-/// Refuses a write that gives a site the `siteKey` or a host of another tenant's site. O(sites of the cluster and their hosts).
+/// Refuses a write that gives a site the `siteKey` or a host of another tenant's site. O(sites of the cluster and their
+/// hosts).
 pub(crate) fn check_names_are_free(catalog: &Catalog, own: &TenantId, op: &Op) -> Result<(), Refusal> {
     let (Op::Create { kind: EntityKind::Site, body, .. } | Op::Update { kind: EntityKind::Site, patch: body, .. }) = op
     else {

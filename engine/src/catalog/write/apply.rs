@@ -1,4 +1,4 @@
-//! The one way to change the catalog.
+//! Applies commands to the catalog, and creates and updates entities.
 
 use std::sync::Arc;
 
@@ -24,7 +24,7 @@ use crate::model::rest::Rest;
 use crate::value::{Members, Value};
 
 impl Catalog {
-    /// Applies one command at `revision` (its log index). O(log n + size of what it touches).
+    /// Applies one command at `revision`, its log index. O(log n + size of the affected entities).
     ///
     /// # Errors
     /// A refusal says why, with every fault found, and has changed nothing.
@@ -98,7 +98,7 @@ impl Catalog {
 /// Members that answers add to an entity and writes ignore.
 const READ_ONLY: [&str; 7] = ["id", "createdAt", "updatedAt", "revision", "warnings", "newCaps", "overBy"];
 
-/// The members of a write, without the read-only ones.
+/// Returns the members of a write, without the read-only ones.
 fn writable<T: Authored>(body: &Value) -> Result<Members, Refusal> {
     text::check_body(body)?;
     let Value::Map(members) = body else {
@@ -222,7 +222,7 @@ fn check<T: Authored>(
     Err(Refusal::Invalid(faults))
 }
 
-/// The body without its unreadable parts, stand-ins in place of what it needs.
+/// Reads a body without its unreadable parts, with stand-ins for missing required members.
 fn mend<T: Authored>(value: &Value, faults: &[Fault]) -> Option<(T, Rest)> {
     let Value::Map(stand_in) = T::stand_in() else { return None };
     let mut rest = Rest::of(value.as_map()?, faults, |member| T::DEPENDENT.contains(&(member, member)));
@@ -273,7 +273,7 @@ fn make_category(tenant: &mut TenantCatalog, new: NewCategory, stamp: &Stamp<'_>
     put(tenant, row, None, effect);
 }
 
-/// `cat_` + slug, suffixed if that is or was in use.
+/// Returns the id of a new category: `cat_` and the slug, with a number appended if that id was ever used.
 pub(crate) fn derive_category_id(tenant: &TenantCatalog, slug: &str) -> String {
     let mut number = tenant.state.category_slugs.get(slug).copied().unwrap_or(0) + 1;
     loop {

@@ -70,7 +70,7 @@ impl TenantCatalog {
         &self.trail
     }
 
-    /// Writes down what a command has done to what was `before`.
+    /// Appends the audit entry of an accepted command. `before` is the subject's value before the command.
     pub(crate) fn note(&mut self, op: &Op, before: Value, changed: &Changed, stamp: &Stamp<'_>) {
         let (action, kind) = match op {
             Op::CreateTenant => (Action::Create, "tenants"),
@@ -107,7 +107,7 @@ impl TenantCatalog {
     }
 }
 
-/// Both without the members in which they agree.
+/// Returns `before` and `after` without the members that are equal in both.
 fn differing(before: Value, after: Value) -> (Value, Value) {
     let (Value::Map(old), Value::Map(new)) = (&before, &after) else { return (before, after) };
     let without = |these: &Members, others: &Members| {

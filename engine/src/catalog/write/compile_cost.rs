@@ -16,16 +16,16 @@ use crate::keys::FlowKey;
 use crate::model::filter::FilterOperator;
 use crate::model::flow::{FlowConfig, Node};
 
-/// Bytes that a way, and each call on it, counts for.
+/// Bytes charged for each path through a flow, and for each call on the path.
 const WAY_BYTES: u64 = 256;
-/// Bytes that a node, and each condition of a filter, counts for beyond its stored size.
+/// Bytes charged for each node and filter condition, in addition to its stored size.
 const NODE_BYTES: u64 = 64;
-/// Bytes that a regular expression counts for. It is compiled once, on however many ways it lies.
+/// Bytes charged for a regular expression. It is compiled once, however many paths use it.
 const PATTERN_BYTES: u64 = 32 * 1_024;
 /// A collection takes one bit for each offer, so this many count as one column.
 const COLLECTIONS_PER_COLUMN: u64 = 16;
 
-/// The reason why flows have no cost.
+/// The reason why the cost of flows cannot be computed.
 #[derive(Debug)]
 pub(crate) enum CostError {
     /// This flow cannot be unrolled.

@@ -1,4 +1,4 @@
-//! Deleting: what hangs on a thing decides whether it may go, and what goes with it.
+//! Deletes entities. Each dependent blocks the deletion, is deleted too, or loses its reference.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ pub(crate) struct Wish {
     pub(crate) has_history: bool,
 }
 
-/// Deletes an entity, if nothing that stays needs it.
+/// Deletes an entity, unless a remaining entity needs it.
 pub(crate) fn delete<T: Authored>(
     tenant: &mut TenantCatalog,
     id: &str,
@@ -54,9 +54,9 @@ pub(crate) fn delete<T: Authored>(
 /// The dependents that a deletion also affects.
 #[derive(Default)]
 struct Cascade {
-    /// Deleted with the target.
+    /// The entities that are deleted with the target.
     gone: BTreeSet<EntityRef>,
-    /// Changed so that they no longer name these.
+    /// The entities that stay, each with the deleted entities that it must stop referencing.
     unlinked: std::collections::BTreeMap<EntityRef, BTreeSet<EntityRef>>,
 }
 
@@ -67,13 +67,13 @@ struct Done {
 
 /// The effect of a deletion on an entity that uses the deleted one.
 enum Fate {
-    /// It forbids the deletion.
+    /// The dependent blocks the deletion.
     Blocks,
-    /// It forbids the deletion unless forced, and is then deleted or unlinked.
+    /// The dependent blocks the deletion unless it is forced, and is then deleted or unlinked.
     Yields,
-    /// It is deleted too.
+    /// The dependent is deleted too.
     Follows,
-    /// It forgets what is deleted.
+    /// The dependent loses its reference to the deleted entity.
     Forgets,
 }
 

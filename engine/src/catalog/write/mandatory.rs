@@ -53,7 +53,8 @@ pub(crate) fn check_write<T: Authored>(
     reach.refuse(T::KIND)
 }
 
-/// The same for flow versions and shared rows, which bring the values of placeholders and computed fields. O(catalog).
+/// Refuses an editor's change of flow versions or reference rows if it can change the placeholders or computed fields
+/// of a mandatory offer. O(catalog).
 pub(crate) fn check_inputs(tenant: &TenantCatalog, stamp: &Stamp<'_>, op: &Op) -> Result<(), Refusal> {
     let is_flow = matches!(op, Op::PublishFlow { .. } | Op::RollbackFlow { .. });
     if !is_flow && !matches!(op, Op::PutRows { .. } | Op::DeleteRows { .. }) {
@@ -64,14 +65,15 @@ pub(crate) fn check_inputs(tenant: &TenantCatalog, stamp: &Stamp<'_>, op: &Op) -
     reach.refuse(if is_flow { EntityKind::Flow } else { EntityKind::Schema })
 }
 
-/// Returns the words by which requests reach the written entity, if the write changes them.
-/// Others that have one of them count as deleted by the write: requests for them would reach the written one.
+/// Returns the id, key and name of the written entity, if the write changes any of them. Another entity with one of
+/// these aliases counts as deleted, because its requests would reach the written entity.
 fn aliases_taken(id: &str, bodies: &[Option<Value>; 2]) -> Vec<String> {
     let [old, new] = bodies.each_ref().map(|body| body.as_ref().map(|body| aliases(id, body)).unwrap_or_default());
     if old == new { Vec::new() } else { new }
 }
 
-/// Returns the other entities whose id, key or name a write takes. O(entities of the kind), and only if an alias changes.
+/// Returns the other entities whose id, key or name a write takes. O(entities of the kind), and only if an alias
+/// changes.
 fn shadowed<'a, T: Authored>(
     tenant: &'a TenantCatalog,
     id: &str,
@@ -89,7 +91,7 @@ fn shadowed<'a, T: Authored>(
         .collect()
 }
 
-/// Returns the words by which a request can name an entity.
+/// Returns the id, key and name by which a request can name an entity, in lower case.
 fn aliases(id: &str, body: &Value) -> Vec<String> {
     ["key", "name"]
         .into_iter()
@@ -106,10 +108,10 @@ fn read<T: Field>(bodies: &[Option<Value>; 2]) -> [Option<T>; 2] {
 /// The ids of the entities that a command affects. It reaches an offer if any one of these sets names it.
 struct Reach<'a> {
     tenant: &'a TenantCatalog,
-    /// By key: a refusal names the first that is reached.
+    /// The protected offers, sorted by key. A refusal names the first one that is affected.
     protected: Vec<&'a Protected>,
     is_total: bool,
-    /// True if offers are reached whose creatives have placeholders that read something.
+    /// True if the command affects offers whose creatives have placeholders that read data.
     has_placeholders: bool,
     offers: BTreeSet<String>,
     creatives: BTreeSet<String>,
@@ -119,7 +121,7 @@ struct Reach<'a> {
 }
 
 impl<'a> Reach<'a> {
-    /// Reaches nothing yet. `None` if nothing is protected from the actor. O(mandatory offers).
+    /// Creates an empty set. Returns `None` if no offer is protected from the actor. O(mandatory offers).
     fn new(tenant: &'a TenantCatalog, stamp: &Stamp<'_>) -> Option<Self> {
         if stamp.actor.admin || tenant.index.mandatory.is_empty() {
             return None;
@@ -192,7 +194,8 @@ impl<'a> Reach<'a> {
         self.channels.extend(self.tenant.placements.by_id(id).map(|placement| placement.body.channel_id.0.clone()));
     }
 
-    /// Adds the offers that a collection holds before a write and not after it. O(bodies + tags of the protected offers).
+    /// Adds the offers that a collection holds before a write and not after it. O(bodies + tags of the protected
+    /// offers).
     fn add_dropped(&mut self, bodies: &[Option<Collection>; 2]) {
         let tags = self.tags();
         let [old, new] =
@@ -200,7 +203,8 @@ impl<'a> Reach<'a> {
         self.offers.extend(old.difference(&new).map(|id| (*id).to_owned()));
     }
 
-    /// Adds the offers that activities show. Each distinct collection is read once; one that selects by tags costs O(protected offers).
+    /// Adds the offers that activities show. Each distinct collection is read once; one that selects by tags costs
+    /// O(protected offers).
     fn add_activities<'b>(&mut self, activities: impl Iterator<Item = &'b Activity>) {
         let tenant = self.tenant;
         let mut collections: BTreeMap<&Ref, BTreeSet<&Ref>> = BTreeMap::new();
@@ -246,7 +250,8 @@ impl<'a> Reach<'a> {
         }
     }
 
-    /// Adds the offers into whose answer placeholders, computed fields or a flow's properties bring values. O(fields + nodes of flows).
+    /// Adds the offers into whose answer placeholders, computed fields or a flow's properties bring values. O(fields +
+    /// nodes of flows).
     fn add_personalized(&mut self) {
         let tenant = self.tenant;
         self.has_placeholders = true;
@@ -263,7 +268,7 @@ impl<'a> Reach<'a> {
         self.protected.iter().copied().map(|offer| (offer.id.as_str(), offer.body.tags.iter().collect())).collect()
     }
 
-    /// O(the offer's creatives), and only if anything is asked of them.
+    /// Returns true if the command affects `offer`. At most O(the offer's creatives).
     fn includes(&self, offer: &Protected) -> bool {
         let names = |ids: &BTreeSet<String>, id: Option<&Ref>| id.is_some_and(|id| ids.contains(&id.0));
         let creatives = || self.tenant.creatives_of(offer.key);
@@ -293,7 +298,8 @@ impl<'a> Reach<'a> {
 /// The tags of each protected offer, by its id.
 type Tags<'a> = BTreeMap<&'a str, BTreeSet<&'a String>>;
 
-/// Returns the ids of those `offers` that a collection holds. O(collection), plus O(tags of the offers) if it selects by tags.
+/// Returns the ids of those `offers` that a collection holds. O(collection), plus O(tags of the offers) if it selects
+/// by tags.
 fn members<'a>(collection: &Collection, offers: &Tags<'a>) -> BTreeSet<&'a str> {
     if collection.status != Status::Active {
         return BTreeSet::new();

@@ -1,4 +1,5 @@
-//! The attributes, values and segments that entities expect customers to have. A write checks them against the stored profiles.
+//! The attributes, values and segments that entities expect customers to have. A write checks them against the stored
+//! profiles.
 
 use std::collections::BTreeSet;
 
@@ -18,12 +19,12 @@ use crate::model::policy::PolicyConfig;
 use crate::model::rule::{RuleConfig, Scope, ScopeKind};
 use crate::value::Value;
 
-/// Attributes, segments and conditions that one call checks, at most, of each.
+/// Maximum number of attributes, of segments and of conditions that one call checks.
 const CHECKED_MAX: usize = 200;
-/// Longer texts are not looked for.
+/// Maximum length of a text value that is looked for in profiles, in bytes.
 const TEXT_BYTES_MAX: usize = 256;
 
-/// One thing to look for in profiles.
+/// An attribute, segment or value to look for in stored profiles.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub enum Probe {
     /// An attribute, or a column of a customer's row, with its types.
@@ -57,7 +58,8 @@ impl CustomerReads {
         &self.conditions
     }
 
-    /// Returns the things to look for. Values and segments are included only `with_data`, because the result reveals customers' data.
+    /// Returns the things to look for. Values and segments are included only `with_data`, because the result reveals
+    /// customers' data.
     pub fn probes(&self, with_data: bool) -> Vec<Probe> {
         let mut probes: Vec<_> = self.attributes.iter().cloned().map(Probe::Attribute).collect();
         if with_data {
@@ -68,7 +70,8 @@ impl CustomerReads {
         probes
     }
 
-    /// Adds what an entity reads. `sent` is the body of its write: a flow is judged by the draft in it, else by its published version.
+    /// Adds what an entity reads. `sent` is the body of its write: a flow is judged by the draft in it, else by its
+    /// published version.
     ///
     /// An entity that is paused, archived or excluded reads nothing, so the answer to a stop waits for no shard.
     pub fn add(&mut self, tenant: &TenantCatalog, kind: EntityKind, id: &str, sent: &Value) {
@@ -190,7 +193,7 @@ impl CustomerReads {
     }
 }
 
-/// Returns the operator of conditions that takes the same types and values as an operator of expressions.
+/// Returns the condition operator that accepts the same types and values as an expression operator.
 fn comparison(operator: BinaryOperator, is_name_left: bool) -> Option<Operator> {
     use BinaryOperator as Binary;
     match operator {

@@ -1,4 +1,4 @@
-//! Publishing a flow: its draft becomes an immutable version, once everything in it holds.
+//! Publishes a flow: validates its draft, and stores it as an immutable version.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -38,7 +38,7 @@ pub(crate) fn publish(tenant: &mut TenantCatalog, id: &str, stamp: &Stamp<'_>) -
     append(tenant, &row, config, source, faults, stamp)
 }
 
-/// Appends an earlier version as the newest, if what it references still holds.
+/// Appends an earlier version as the newest, if its references are still valid.
 pub(crate) fn roll_back(
     tenant: &mut TenantCatalog,
     id: &str,
@@ -68,7 +68,7 @@ fn check_for(tenant: &TenantCatalog, flow: FlowKey, draft: &Value, faults: &mut 
     Some(config)
 }
 
-/// Checks the calls of a flow, and of those that call it, with this as the version in force. Returns true if all are sound.
+/// Checks the calls of a flow and of its callers, as if `config` were published. Returns true if all are valid.
 fn check_calls(tenant: &TenantCatalog, flow: FlowKey, config: &FlowConfig, faults: &mut Faults) -> bool {
     // Those that call it directly, and those that call them.
     let mut callers = vec![flow];
@@ -161,7 +161,7 @@ enum Scoring<'a> {
     Expression(&'a ExpressionScore),
 }
 
-/// The ways in which all flows of a tenant together score: each is a column of all offers. O(flows · ways).
+/// Limits the number of distinct scorings in a tenant's flows: each needs a column over all offers. O(flows · paths).
 fn check_plans(tenant: &TenantCatalog, flow: FlowKey, config: &FlowConfig, faults: &mut Faults) {
     let flows = InForce::with(tenant, flow, config);
     let channels = |score: &Score| -> BTreeSet<String> {
@@ -209,7 +209,7 @@ fn find(tenant: &TenantCatalog, id: &str) -> Result<Arc<Entity<FlowKey, Decision
     row.cloned().ok_or_else(|| Refusal::not_found(EntityKind::Flow, id))
 }
 
-/// A draft as it was written, but with the ids of what it names, whose names may be others' tomorrow. `read` is what was read of it.
+/// Returns a draft with its references replaced by the ids in `read`, because a name may later pass to another entity.
 fn with_ids(draft: &Value, read: &Value) -> Value {
     match (draft, read) {
         (Value::Map(members), Value::Map(read)) => Value::map(members.iter().map(|(name, member)| {
@@ -280,8 +280,9 @@ fn append(
     Ok(Changed { id: row.id.clone(), kind: Some(EntityKind::Flow), also: Vec::new(), new_caps: Vec::new(), effect })
 }
 
-/// Drops the oldest version of a flow that has too many. The results of an experiment are found through a version that names it,
-/// so the last version of each experiment stays while the older half has another version to drop. O(versions · log versions).
+/// Drops the oldest version of a flow that has too many. The results of an experiment are found through a version that
+/// names it, so the last version of each experiment stays while the older half has another version to drop. O(versions
+/// · log versions).
 fn drop_old_version(tenant: &mut TenantCatalog, flow: FlowKey) {
     let Some(versions) = tenant.flow_versions.get_mut(&flow).filter(|all| all.len() > limits::FLOW_VERSIONS_MAX) else {
         return;
@@ -302,7 +303,7 @@ fn count_patterns(value: &Value) -> usize {
     usize::from(is_pattern) + members.chain(value.as_list().unwrap_or_default()).map(count_patterns).sum::<usize>()
 }
 
-/// Checks a whole draft; every fault at once. The config is returned when it can be read, with references as ids.
+/// Validates a draft and reports all faults. Returns the config, with references resolved to ids, if it is readable.
 fn check(tenant: &TenantCatalog, draft: &Value, faults: &mut Faults) -> Option<FlowConfig> {
     let Some(members) = draft.as_map() else {
         faults.add("there is no draft to publish");
@@ -359,7 +360,7 @@ fn count(nodes: &[Value]) -> usize {
     nodes.iter().map(|node| 1 + branches_of(node).iter().map(|(_, nodes)| count(nodes)).sum::<usize>()).sum()
 }
 
-/// The lists of nodes in a conditional node, each with where it lies in the node.
+/// Returns the node lists in a conditional node, each with its path within the node.
 fn branches_of(node: &Value) -> Vec<(Vec<String>, &[Value])> {
     let config = node.as_map().and_then(|members| members.get("config")).and_then(Value::as_map);
     let is_conditional = node.as_map().and_then(|members| members.get("type")).and_then(Value::as_text);
@@ -373,8 +374,8 @@ fn branches_of(node: &Value) -> Vec<(Vec<String>, &[Value])> {
     taken.chain(otherwise.map(|nodes| (vec!["config".to_owned(), "else".to_owned()], nodes))).collect()
 }
 
-/// Ids, positions, phases and counts, for all nodes whose outline can be read: of the flow, or `nested` in a branch. `ids` are
-/// those of the whole flow so far.
+/// Checks the ids, positions, phases and counts of a flow's nodes, or of the nodes `nested` in a branch. `ids` collects
+/// the node ids of the whole flow.
 fn check_structure(nodes: &[Value], ids: &mut BTreeSet<String>, nested: bool, faults: &mut Faults) {
     let outlines: Vec<(usize, RawNode)> = nodes
         .iter()
@@ -436,7 +437,7 @@ fn check_structure(nodes: &[Value], ids: &mut BTreeSet<String>, nested: bool, fa
     }
 }
 
-/// Runs `check` with the place moved down `path`.
+/// Runs `check` with `path` appended to the current JSON pointer.
 fn within_all(path: &[String], faults: &mut Faults, check: impl FnOnce(&mut Faults)) {
     match path.split_first() {
         Some((first, rest)) => faults.within(first, |faults| within_all(rest, faults, check)),
@@ -456,7 +457,7 @@ fn read_node(lookups: &Lookups<'_>, value: &Value, faults: &mut Faults) -> Optio
     Some(node)
 }
 
-/// Checks those nodes in the branches of an unreadable one that can be read: all faults are told at once.
+/// Checks the readable nodes in the branches of an unreadable node, so that all faults are reported at once.
 fn check_readable_parts(lookups: &Lookups<'_>, value: &Value, faults: &mut Faults) {
     for (place, nodes) in branches_of(value) {
         for (index, value) in nodes.iter().enumerate() {

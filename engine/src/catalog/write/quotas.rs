@@ -21,7 +21,7 @@ impl TenantCatalog {
         &self.state.quotas
     }
 
-    /// Returns the time for which a decision takes outcomes, in milliseconds.
+    /// Returns how long after a decision its outcomes are accepted, in milliseconds.
     pub fn outcome_window_ms(&self) -> i64 {
         (i64::from(self.settings().outcome_window_days) * DAY_MS).min(self.quotas().history_ms())
     }
@@ -45,7 +45,7 @@ impl TenantCatalog {
         all
     }
 
-    /// Ids of deleted entities are kept for good, so they count too.
+    /// Returns the bytes that count toward `catalogBytes`, including the ids of deleted entities.
     fn bytes(&self) -> u64 {
         let ids = EntityKind::ALL.iter().map(|kind| for_kind!(*kind, Body => Body::table(self).memory().0 as usize));
         (self.index.bytes + ids.sum::<usize>() * ID_BYTES_MAX) as u64
@@ -69,7 +69,7 @@ impl TenantCatalog {
         Ok(())
     }
 
-    /// Adds a fault if so many more columns would exceed `compiledCells`.
+    /// Adds a fault if `more` additional columns would exceed `compiledCells`.
     pub(crate) fn check_columns(&self, more: usize, faults: &mut Faults) {
         self.check_growth(self.cells_with(&self.index.flows, more), faults);
     }

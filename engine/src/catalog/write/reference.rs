@@ -1,4 +1,4 @@
-//! Rows that all customers share: written into the catalog, and so on every node.
+//! Writes of reference rows. All customers share them, so they are part of the catalog on every node.
 
 use crate::catalog::kinds::EntityKind;
 use crate::catalog::refusal::{Changed, Refusal, Touched, shown};
@@ -12,12 +12,13 @@ use crate::model::schema::{Schema, SchemaEntity};
 use crate::{codec, limits};
 
 impl TenantCatalog {
-    /// The rows of a reference schema; `None`: it has none, or is of customers.
+    /// Returns the rows of a reference schema; `None` if it has no rows or is a customer schema.
     pub fn reference_rows(&self, schema: SchemaKey) -> Option<&ReferenceTable> {
         self.reference.get(&schema)
     }
 
-    /// Checks whether a reference schema can take these rows, each whole in the place of the one of its name. O(rows · log n).
+    /// Checks whether `rows` can be inserted into a reference schema, replacing rows with the same key. O(rows · log
+    /// n).
     ///
     /// # Errors
     /// What is wrong with the rows, or that there would be too many.
@@ -25,7 +26,7 @@ impl TenantCatalog {
         self.with_rows(schema, rows).map(drop)
     }
 
-    /// The table as it is with `rows`. O(rows · log n): what does not change is shared.
+    /// Returns a copy of the schema's table with `rows` inserted. O(rows · log n), because unchanged chunks are shared.
     fn with_rows(&self, schema: SchemaKey, rows: &[ReferenceRow]) -> Result<ReferenceTable, Refusal> {
         let schema = self.schemas.get(schema).ok_or_else(|| Refusal::NotFound("the schema".to_owned()))?;
         check_shared(schema)?;
@@ -89,7 +90,7 @@ fn changed(id: &str) -> Changed {
     }
 }
 
-/// Upserts rows whose values stand in the order of `columns`: all of them, or none.
+/// Inserts or replaces rows atomically. Their values are in the order of `columns`.
 pub(crate) fn put_rows(
     tenant: &mut TenantCatalog,
     id: &str,

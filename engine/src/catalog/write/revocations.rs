@@ -1,4 +1,4 @@
-//! Members that take access away. An older copy of an entity does not bring their older value back (docs/reference/catalog.md).
+//! Keeps an update from a stale copy of an entity from undoing a revocation (docs/reference/catalog.md).
 
 use crate::catalog::kinds::EntityKind;
 use crate::catalog::tenant::TenantCatalog;
@@ -45,7 +45,7 @@ impl TenantCatalog {
     }
 }
 
-/// Null resets a member to its default.
+/// Returns `sent`, or `default` if `sent` is null.
 fn or<'a>(sent: &'a Value, default: &'a Value) -> &'a Value {
     if sent.is_null() { default } else { sent }
 }

@@ -1,4 +1,4 @@
-//! The entities that a work budget is spent on.
+//! Maps entities to the spenders that a decision's work budget is charged to.
 
 use crate::catalog::entity::Authored;
 use crate::catalog::kinds::EntityKind;
@@ -7,7 +7,7 @@ use crate::catalog::tenant::TenantCatalog;
 use crate::expr::Spender;
 
 impl TenantCatalog {
-    /// Returns the spender of an entity that can be tried on large input.
+    /// Returns the spender of a rule, guardrail, flow or model; `None` for other kinds.
     pub fn spender(&self, kind: EntityKind, id: &str) -> Option<Spender> {
         #[expect(clippy::wildcard_enum_match_arm, reason = "the other kinds are not evaluated for every offer")]
         match kind {

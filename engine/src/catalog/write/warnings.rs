@@ -1,4 +1,4 @@
-//! Things that are valid, and likely not what their author meant.
+//! Warnings about writes that are valid, but probably not what their author meant.
 
 use crate::calendar::Calendar;
 use crate::catalog::kinds::{EntityKind, for_kind};
@@ -10,7 +10,8 @@ use crate::time::Timestamp;
 use crate::value::Value;
 
 impl TenantCatalog {
-    /// Returns a sentence for each way in which an entity will not act as its author may think. `sent` is the body that was just written.
+    /// Returns a sentence for each way in which an entity will not act as its author may think. `sent` is the body that
+    /// was just written.
     pub fn warnings(&self, kind: EntityKind, id: &str, sent: &Value, now: Timestamp) -> Vec<String> {
         let found =
             for_kind!(kind, Body => Body::table(self).by_id(id).map(|row| (row.body.name(), row.body.status())));
@@ -55,7 +56,8 @@ impl TenantCatalog {
         warnings
     }
 
-    /// Returns the name of a site that has a slot on the channel with this id, and serves no active HTML. O(slots of all sites).
+    /// Returns the name of a site that has a slot on the channel with this id, and serves no active HTML. O(slots of
+    /// all sites).
     fn site_refusing_active_html(&self, channel: &str) -> Option<&str> {
         let is_on_channel = |slot: &SiteSlot| {
             let activity = self.activities().by_id(&slot.activity_id.0);

@@ -1,4 +1,4 @@
-//! `attribute operator value`: the shape of the value, and its type where the attribute's is known.
+//! Validates conditions of the form `attribute operator value`: the value's shape, and its type if that is known.
 
 use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::value_kind::{Kind, is_moment};
@@ -8,7 +8,7 @@ use crate::limits;
 use crate::model::schema::SchemaEntity;
 use crate::value::Value;
 
-/// The columns of all schemas, each with the kind that it gives the attribute of its name.
+/// Returns the name and value kind of each column of each schema.
 pub(crate) fn columns(tenant: &TenantCatalog) -> impl Iterator<Item = (&str, Kind)> {
     tenant.schemas().iter().flat_map(|schema| {
         schema.body.fields.iter().map(move |field| {
@@ -99,7 +99,7 @@ fn check_scalar(value: &Value, kind: Kind, faults: &mut Faults) {
     }
 }
 
-/// A number or an ISO date: what has an order.
+/// Accepts the values that can be ordered: numbers and ISO dates.
 fn check_bound(value: &Value, kind: Kind, faults: &mut Faults) {
     match kind {
         Kind::Number | Kind::Moment => check_scalar(value, kind, faults),

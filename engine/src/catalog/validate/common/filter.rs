@@ -1,4 +1,4 @@
-//! Conditions of filter nodes, and what flows read.
+//! Validates the conditions of filter nodes.
 
 use std::collections::BTreeSet;
 
@@ -85,7 +85,7 @@ fn check_pattern(condition: &FilterCondition, kind: Kind, faults: &mut Faults) {
     }
 }
 
-/// The names that a filter reads.
+/// Returns the names that a filter reads.
 pub(crate) fn names_read(filter: &FilterGroup) -> BTreeSet<String> {
     filter.conditions().into_iter().map(|condition| condition.name().to_string()).collect()
 }

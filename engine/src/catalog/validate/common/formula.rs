@@ -15,7 +15,7 @@ use crate::model::flow::scoring::FACTOR_NAMES;
 use crate::model::offer::Offer;
 use crate::value::Value;
 
-/// Checks the formulas of a category: syntax, types, names of fields, cycles. The current place is the list of fields.
+/// Checks a category's formulas: syntax, types, field names and cycles. `faults` must point at the list of fields.
 pub(crate) fn check_fields(tenant: &TenantCatalog, fields: &[CustomField], faults: &mut Faults) {
     let types: BTreeMap<&str, Type> = fields.iter().map(|field| (field.name.as_str(), type_of(field))).collect();
     let known = |name: &Name| match name.namespace {
@@ -71,8 +71,8 @@ pub(crate) fn check_fields(tenant: &TenantCatalog, fields: &[CustomField], fault
 /// The names that each computed field reads.
 type Reads<'f> = BTreeMap<&'f str, BTreeSet<String>>;
 
-/// Returns the depth of each computed field, counted in computed fields and including itself. `order` lists each field after all fields that it
-/// reads.
+/// Returns the depth of each computed field, counted in computed fields and including itself. `order` lists each field
+/// after all fields that it reads.
 fn depths<'f>(reads: &Reads<'f>, order: &[&'f str]) -> BTreeMap<&'f str, usize> {
     let mut depths = BTreeMap::new();
     for name in order {
@@ -145,7 +145,8 @@ pub(crate) fn check_number(tenant: &TenantCatalog, member: &str, source: &str, f
     });
 }
 
-/// Checks the feature of a model: it must be able to yield a number, or a boolean that counts as one; with `bins`, any one value.
+/// Checks the feature of a model: it must be able to yield a number, or a boolean that counts as one; with `bins`, any
+/// one value.
 pub(crate) fn check_feature(tenant: &TenantCatalog, member: &str, source: &str, bins: bool, faults: &mut Faults) {
     faults.within(member, |faults| {
         let Some((ast, yields)) = read(source, &|_: &Name| Type::Any, faults) else { return };
@@ -158,8 +159,8 @@ pub(crate) fn check_feature(tenant: &TenantCatalog, member: &str, source: &str, 
     });
 }
 
-/// Returns true if what an expression yields may differ from offer to offer: it reads a field of the offer, or a metric that counts
-/// apart by offer or category. One that does not parse reads nothing.
+/// Returns true if what an expression yields may differ from offer to offer: it reads a field of the offer, or a metric
+/// that counts apart by offer or category. One that does not parse reads nothing.
 pub(crate) fn is_of_offer(tenant: &TenantCatalog, source: &str) -> bool {
     let Ok(ast) = expr::parse(source) else { return false };
     ast.names().any(|name| match name.namespace {
@@ -169,7 +170,7 @@ pub(crate) fn is_of_offer(tenant: &TenantCatalog, source: &str) -> bool {
     })
 }
 
-/// Checks the condition of a branch: it is asked once a request, whatever offers there are.
+/// Checks the condition of a branch, which is evaluated once per request, independent of offers.
 pub(crate) fn check_branch(tenant: &TenantCatalog, member: &str, source: &str, faults: &mut Faults) {
     check_condition(tenant, member, source, faults);
     let Ok(ast) = expr::parse(source) else { return };
@@ -191,12 +192,12 @@ pub(crate) fn is_literal(source: &str, values: &[Value]) -> bool {
     matches!(&ast.node(ast.root()).kind, NodeKind::Literal(value) if values.contains(value))
 }
 
-/// The names that an expression reads. One that does not parse reads nothing.
+/// Returns the names that an expression reads; none if it does not parse.
 pub(crate) fn names_read(source: &str) -> Vec<String> {
     expr::parse(source).map(|ast| ast.names().map(Name::to_string).collect()).unwrap_or_default()
 }
 
-/// Checks that a rule or category that reads `names` leaves the tenant's rules and formulas within what they may read.
+/// Checks that reading `names` keeps the tenant's rules and formulas within their limits on distinct names.
 pub(crate) fn check_reads(tenant: &TenantCatalog, names: &BTreeSet<String>, faults: &mut Faults) {
     let most = limits::NAMES_READ_MAX;
     if !names.is_empty() && tenant.index.reads_with(names) > most {
@@ -206,7 +207,7 @@ pub(crate) fn check_reads(tenant: &TenantCatalog, names: &BTreeSet<String>, faul
     }
 }
 
-/// Refuses what no offer has and no metric is called: it would be null for every offer. `words` mean something of their own.
+/// Refuses names of unknown offer fields and metrics, which would always be null. Names in `words` are allowed.
 fn check_names(tenant: &TenantCatalog, ast: &Ast, words: &[&str], faults: &mut Faults) {
     for name in fields_read(ast).filter(|name| !words.contains(&name.to_string().as_str())) {
         if tenant.index.kinds_of_field(&name.path).next().is_some() {
@@ -269,7 +270,7 @@ fn type_of(field: &CustomField) -> Type {
     }
 }
 
-/// Computed fields, each after all that it reads.
+/// Sorts computed fields so that each comes after the fields that it reads.
 ///
 /// # Errors
 /// The first cycle, as the names along it with the first one again at its end.

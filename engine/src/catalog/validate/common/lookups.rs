@@ -1,4 +1,4 @@
-//! Sets that the checks of one command ask many times. Each is built from the catalog when it is first asked, in O(n log n).
+//! Lookup sets shared by the checks of one command. Each is built on first use, in O(n log n).
 
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,7 +11,7 @@ use crate::keys::SchemaKey;
 use crate::model::category::CustomFieldType;
 use crate::model::flow::Node;
 
-/// A catalog, and what was gathered from it so far. After the first, each question costs O(log n).
+/// A tenant's catalog with lazily built lookup sets. After the first use, each lookup costs O(log n).
 pub(crate) struct Lookups<'a> {
     pub(crate) tenant: &'a TenantCatalog,
     computed_fields: OnceCell<BTreeSet<&'a str>>,
@@ -52,9 +52,9 @@ impl<'a> Lookups<'a> {
         columns.contains(&(schema, name))
     }
 
-    /// Returns the kind that the tenant's customer schemas give an attribute, named as in a condition; bare names are `customer.x`.
-    /// The kind stays open if columns of that name differ in type. It also stays open if a reference schema has such a column,
-    /// because that schema may be loaded under any prefix.
+    /// Returns the kind that the tenant's customer schemas give an attribute, named as in a condition; bare names are
+    /// `customer.x`. The kind stays open if columns of that name differ in type. It also stays open if a reference
+    /// schema has such a column, because that schema may be loaded under any prefix.
     pub(crate) fn kind_of_attribute(&self, attribute: &str) -> Kind {
         let Name { namespace: Namespace::Bare | Namespace::Customer, path: column } = Name::from(attribute) else {
             return Kind::Any;

@@ -7,7 +7,7 @@ use crate::fields::fault::Faults;
 use crate::keys::MetricKey;
 use crate::model::metric::PROPERTIES;
 
-/// The metric that `path` (what follows `metric.`) names, with the group that it names of it.
+/// Returns the metric and group that `path` names. `path` is the text after `metric.`.
 fn named<'p>(tenant: &TenantCatalog, path: &'p str) -> Option<(MetricKey, Option<&'p str>)> {
     let (name, group) = path.split_once('.').map_or((path, None), |(name, group)| (name, Some(group)));
     tenant.metrics.by_name(name).map(|row| (row.key, group))
@@ -53,7 +53,7 @@ pub(crate) fn path_of(metric: &str, group: Option<&str>) -> String {
     group.map_or_else(|| metric.to_owned(), |group| format!("{metric}.{group}"))
 }
 
-/// Returns true if a value of the metric depends on the offer at hand; `false` for one that does not exist.
+/// Returns true if a metric's value depends on the candidate offer; false if the metric does not exist.
 pub(crate) fn is_by_candidate(tenant: &TenantCatalog, path: &str) -> bool {
     let row = named(tenant, path).and_then(|(key, _)| tenant.metrics.get(key));
     row.is_some_and(|row| row.body.is_by_candidate())

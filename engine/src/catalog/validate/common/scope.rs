@@ -1,4 +1,4 @@
-//! Scopes of rules and policies.
+//! Validates scopes of rules and policies.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +17,7 @@ use crate::model::offer::Offer;
 use crate::model::placement::Placement;
 use crate::model::rule::{Scope, ScopeKind};
 
-/// Checks `scope`/`scopeId` or `scopes`, and turns what they name into ids.
+/// Checks `scope` and `scopeId`, or `scopes`, and resolves their references to ids.
 pub(crate) fn check(
     tenant: &TenantCatalog,
     scope: Option<ScopeKind>,
@@ -69,12 +69,12 @@ fn check_one(tenant: &TenantCatalog, kind: ScopeKind, id: &mut Option<Ref>, faul
     });
 }
 
-/// The things that stored scopes name.
+/// Returns the entities that stored scopes name.
 pub(crate) fn references(tenant: &TenantCatalog, scopes: &[Scope]) -> Vec<EntityRef> {
     scopes.iter().filter_map(|scope| target(tenant, scope)).collect()
 }
 
-/// The thing that a stored scope names.
+/// Returns the entity that a stored scope names.
 pub(crate) fn target(tenant: &TenantCatalog, scope: &Scope) -> Option<EntityRef> {
     let id = scope.scope_id.as_ref()?;
     match scope.scope {
@@ -88,7 +88,7 @@ pub(crate) fn target(tenant: &TenantCatalog, scope: &Scope) -> Option<EntityRef>
     }
 }
 
-/// Returns true if a scope of this kind binds more than an offer or a creative.
+/// Returns true if a scope of this kind is wider than one offer or creative.
 pub(crate) fn is_wide(kind: ScopeKind) -> bool {
     match kind {
         ScopeKind::Offer | ScopeKind::Creative => false,
@@ -101,7 +101,8 @@ pub(crate) fn is_wide(kind: ScopeKind) -> bool {
     }
 }
 
-/// Collects what a change of a rule with these scopes makes stale: the offers that it names, and the parts that belong to no offer.
+/// Collects what a change of a rule with these scopes makes stale: the offers that it names, and the parts that belong
+/// to no offer.
 pub(crate) fn touched(tenant: &TenantCatalog, scopes: &[Scope], effect: &mut Vec<Touched>) {
     for scope in scopes {
         let id = scope.scope_id.as_ref();

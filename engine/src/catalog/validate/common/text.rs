@@ -8,7 +8,7 @@ use crate::limits;
 use crate::model::settings::GLOBAL_HOLDOUT;
 use crate::value::Value;
 
-/// A required name: 1–255 characters, not only white space.
+/// Checks a name: 1–255 characters, not only white space.
 pub(crate) fn check_name(member: &str, text: &str, faults: &mut Faults) {
     if text.trim().is_empty() {
         faults.add_at(member, "must not be empty");
@@ -19,12 +19,13 @@ pub(crate) fn check_name(member: &str, text: &str, faults: &mut Faults) {
     }
 }
 
-/// Returns true for a character that can hide or reorder other text in a terminal. Spreadsheets put tabs and line feeds into cells.
+/// Returns true for a character that can hide or reorder other text in a terminal. Spreadsheets put tabs and line feeds
+/// into cells.
 fn steers_display(letter: char) -> bool {
     letter.is_control() && !matches!(letter, '\t' | '\n') || matches!(letter, '\u{202d}' | '\u{202e}')
 }
 
-/// Free text of at most `most` characters.
+/// Checks that a text has at most `most` characters.
 pub(crate) fn check_length(member: &str, text: &str, most: usize, faults: &mut Faults) {
     // Bytes are at least as many as characters: counting is for texts near the limit only.
     if text.len() > most && text.chars().count() > most {
@@ -32,19 +33,19 @@ pub(crate) fn check_length(member: &str, text: &str, most: usize, faults: &mut F
     }
 }
 
-/// A description.
+/// Checks the length of a description.
 pub(crate) fn check_description(text: &str, faults: &mut Faults) {
     check_length("description", text, limits::DESCRIPTION_CHARS_MAX, faults);
 }
 
-/// A list of at most `most` items.
+/// Checks that a list has at most `most` items.
 pub(crate) fn check_count<T>(member: &str, items: &[T], most: usize, faults: &mut Faults) {
     if items.len() > most {
         faults.add_at(member, format!("must have at most {most} items"));
     }
 }
 
-/// A list of words (tags, segments): not empty, not too long, at most `most` of them.
+/// Checks a list of tags or segments: at most `most` words, none empty or too long.
 pub(crate) fn check_words(member: &str, words: &[String], most: usize, faults: &mut Faults) {
     faults.within(member, |faults| {
         if words.len() > most {
@@ -57,7 +58,7 @@ pub(crate) fn check_words(member: &str, words: &[String], most: usize, faults: &
     });
 }
 
-/// Each item once.
+/// Checks that a list has no duplicates.
 pub(crate) fn check_distinct<T: Ord>(member: &str, items: &[T], faults: &mut Faults) {
     let mut seen = BTreeSet::new();
     faults.within(member, |faults| {
@@ -69,14 +70,14 @@ pub(crate) fn check_distinct<T: Ord>(member: &str, items: &[T], faults: &mut Fau
     });
 }
 
-/// A number from `least` to `most`.
+/// Checks that a number is from `least` to `most`.
 pub(crate) fn check_range(member: &str, number: f64, least: f64, most: f64, faults: &mut Faults) {
     if !(least..=most).contains(&number) {
         faults.add_at(member, format!("must be from {least} to {most}"));
     }
 }
 
-/// A number above 0, at most `most`.
+/// Checks that a number is above 0 and at most `most`.
 pub(crate) fn check_positive(member: &str, number: f64, most: f64, faults: &mut Faults) {
     if !(number > 0.0 && number <= most) {
         faults.add_at(member, format!("must be greater than 0 and at most {most}"));
@@ -90,7 +91,7 @@ pub(crate) fn check_reservation_seconds(seconds: Option<u32>, faults: &mut Fault
     }
 }
 
-/// Weekdays 0–6, each once.
+/// Checks a list of weekdays: each from 0 to 6, without duplicates.
 pub(crate) fn check_weekdays(member: &str, days: &[u8], faults: &mut Faults) {
     check_distinct(member, days, faults);
     faults.within(member, |faults| {
@@ -102,7 +103,7 @@ pub(crate) fn check_weekdays(member: &str, days: &[u8], faults: &mut Faults) {
     });
 }
 
-/// A word that requests and formulas use: `[A-Za-z0-9_-]`, 1–64 bytes.
+/// Checks a key that requests and formulas use: 1–64 bytes of `[A-Za-z0-9_-]`.
 pub(crate) fn check_key(member: &str, key: &str, faults: &mut Faults) {
     if key == GLOBAL_HOLDOUT {
         faults.add_at(member, "is reserved for settings.globalHoldout: choose another key");
@@ -121,7 +122,7 @@ pub(crate) fn is_identifier(text: &str) -> bool {
         && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
 }
 
-/// An id from a proposer: 1–128 bytes of `[A-Za-z0-9._:-]`.
+/// Checks the id of a new entity: 1–128 bytes of `[A-Za-z0-9._:-]`.
 pub(crate) fn check_id(id: &str) -> Result<(), Refusal> {
     let fits = (1..=limits::ID_BYTES_MAX).contains(&id.len())
         && id.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._:-".contains(&byte));
@@ -132,7 +133,7 @@ pub(crate) fn check_id(id: &str) -> Result<(), Refusal> {
     Err(Refusal::invalid("/id", format!("must be 1 to {most} letters, digits, dots, colons, dashes or underscores")))
 }
 
-/// The size of a body as a whole: levels, values, text. Everything behind it may then walk the body freely.
+/// Checks a body's depth, number of values and amount of text, so that later checks can traverse it safely.
 pub(crate) fn check_body(body: &Value) -> Result<(), Refusal> {
     let mut size = Size { values: 0, text_bytes: 0 };
     size.count(body, 0).map_err(|message| Refusal::invalid("", message))

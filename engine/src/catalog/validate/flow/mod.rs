@@ -1,4 +1,4 @@
-//! Decision flows and their drafts. What a draft says is checked when it is published (`publish`).
+//! Validates decision flows. The content of a draft is checked only when it is published (`write::publish`).
 
 pub(crate) mod node;
 
@@ -120,7 +120,7 @@ impl Authored for DecisionFlow {
     }
 }
 
-/// Everything that a config with resolved references names.
+/// Returns the entities that a flow config references. Its references must be resolved.
 pub(crate) fn references_of(tenant: &TenantCatalog, config: &FlowConfig) -> Vec<EntityRef> {
     let mut things = Vec::new();
     for node in config.all_nodes() {
@@ -164,7 +164,7 @@ pub(crate) fn references_of(tenant: &TenantCatalog, config: &FlowConfig) -> Vec<
     things
 }
 
-/// The names that filters, conditions, properties and formulas of a flow read.
+/// Returns the names that filters, conditions, properties and formulas of a flow read.
 pub(crate) fn names_read(config: &FlowConfig) -> BTreeSet<String> {
     let mut names = BTreeSet::new();
     for node in config.all_nodes() {

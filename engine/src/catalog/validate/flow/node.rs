@@ -1,4 +1,4 @@
-//! Nodes of flows: what each config must be, against the catalog.
+//! Validates the config of each flow node against the catalog.
 
 use crate::catalog::entity::{Authored, resolve, resolve_all};
 use crate::catalog::refusal::shown;
@@ -24,7 +24,7 @@ use crate::model::rule::QualificationRule;
 use crate::model::schema::{Schema, SchemaEntity};
 use crate::value::Value;
 
-/// Checks a node that could be read, and those in its branches.
+/// Checks a parsed node and the nodes in its branches.
 pub(crate) fn check(lookups: &Lookups<'_>, node: &mut FlowNode, faults: &mut Faults) {
     let tenant = lookups.tenant;
     match node.node.phase() {

@@ -1,4 +1,4 @@
-//! Fallback offers promise to fill the slots that name them: no write may take away what that needs.
+//! Keeps each fallback offer able to fill the slots that name it: no write may remove the content that they need.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,7 +19,7 @@ enum Target<'a> {
 }
 
 impl<'a> Target<'a> {
-    /// `None` if the creative is shown nowhere.
+    /// Returns the place of a creative, or `None` if the creative is shown nowhere.
     fn of(tenant: &TenantCatalog, creative: &'a Creative) -> Option<Self> {
         match &creative.placement_id {
             _ if creative.status != Status::Active => None,
@@ -63,7 +63,7 @@ pub(crate) fn is_served(tenant: &TenantCatalog, offer: OfferKey, placement: Plac
     tenant.placements.get(placement).is_some_and(|row| Supply::of_offer(tenant, offer).serves(placement, &row.body))
 }
 
-/// The activities that name an offer as their fallback.
+/// Returns the activities that name an offer as their fallback.
 pub(crate) fn activities_of(tenant: &TenantCatalog, offer: OfferKey) -> impl Iterator<Item = (&str, &Activity)> {
     tenant
         .index
@@ -72,7 +72,7 @@ pub(crate) fn activities_of(tenant: &TenantCatalog, offer: OfferKey) -> impl Ite
         .map(|row| (row.id.as_str(), &row.body))
 }
 
-/// The first activity left without content for its fallback offer if the creative becomes `after` (`None`: deleted).
+/// Returns the first activity whose fallback offer has no content if the creative becomes `after` (`None`: deleted).
 /// O(activities + content types of their placements + creatives of the offer).
 pub(crate) fn activity_unserved<'a>(
     tenant: &'a TenantCatalog,

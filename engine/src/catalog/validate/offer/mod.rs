@@ -1,4 +1,4 @@
-//! Offers: lifecycle, hierarchy, governance, schedule, limits.
+//! Validates offers: lifecycle, hierarchy, governance, schedule and limits.
 
 pub(super) mod custom_fields;
 pub(crate) mod fallback;
@@ -39,7 +39,7 @@ impl Authored for Offer {
         ("category", "subCategoryId"),
     ];
 
-    /// A category given by name alone replaces the stored `categoryId`.
+    /// Drops the stored `categoryId` if the patch names a category in `category`.
     fn forget(stored: &mut Members, patch: &Members) {
         if patch.contains_key("category") {
             stored.remove("categoryId");
@@ -243,7 +243,7 @@ impl Offer {
         });
     }
 
-    /// A fallback offer carries no constraint, and stays able to fill the slots that name it.
+    /// Checks that a fallback offer has no constraints, and can still fill the slots that name it.
     fn check_fallback(&self, context: &Context<'_, Self>, findings: &mut Findings) {
         if self.kind == OfferKind::Fallback {
             let constraints = [
@@ -270,7 +270,7 @@ impl Offer {
         }
     }
 
-    /// Category by id or name, sub-category, and the values the category asks for.
+    /// Resolves the offer's category and sub-category, and checks its custom field values.
     fn check_hierarchy(&mut self, context: &Context<'_, Self>, findings: &mut Findings) {
         let tenant = context.tenant;
         let faults = &mut findings.faults;
@@ -328,7 +328,7 @@ impl Offer {
     }
 }
 
-/// `known` is the model that the stored offer names: one from a time when none had to exist does not stand in the way of other changes.
+/// Checks the offer's eligibility. `known` is the model that the stored offer names; it is accepted even if it is gone.
 fn check_eligibility(tenant: &TenantCatalog, eligibility: &Eligibility, known: Option<&str>, faults: &mut Faults) {
     faults.within("eligibility", |faults| {
         if let Some(threshold) = eligibility.propensity_threshold {
