@@ -95,6 +95,7 @@ impl Shapes {
             "revision": {"type": "integer", "description": "The revision of the last change, as in the `ETag` header."},
             "warnings": warnings(),
         });
+        #[expect(clippy::wildcard_enum_match_arm, reason = "reads add no members to the other kinds")]
         match kind {
             EntityKind::Category => {
                 added["subCategories"] = json!({"type": "array", "items": self.entity(EntityKind::SubCategory)});
@@ -114,19 +115,7 @@ impl Shapes {
                 added["overBy"] = json!({"type": "number", "description": over_by});
                 added["newCaps"] = json!({"type": "array", "items": {"type": "string"}, "description": new_caps});
             }
-            EntityKind::SubCategory
-            | EntityKind::Creative
-            | EntityKind::Channel
-            | EntityKind::Placement
-            | EntityKind::Collection
-            | EntityKind::Activity
-            | EntityKind::Rule
-            | EntityKind::Policy
-            | EntityKind::Schema
-            | EntityKind::Guardrail
-            | EntityKind::Site
-            | EntityKind::Metric
-            | EntityKind::Model => {}
+            _ => {}
         }
         self.with(&kind.shape(), added, &["overBy", "newCaps", "warnings"])
     }

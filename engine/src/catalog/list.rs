@@ -3,42 +3,42 @@
 use std::sync::Arc;
 
 use crate::calendar::iso;
-use crate::catalog::command::EntityKind;
-use crate::catalog::entity::{Authored, for_kind};
+use crate::catalog::entity::Authored;
+use crate::catalog::kinds::{EntityKind, for_kind};
 use crate::catalog::tables::index::EntityRef;
-use crate::catalog::tables::table::TableKey;
-use crate::catalog::tenant::TenantCatalog;
+use crate::catalog::tables::table::{Resolved, Table, TableKey};
+use crate::catalog::tenant::{Stored, TenantCatalog};
 use crate::fields::record::Field;
 use crate::fields::shape::Shape;
 use crate::limits;
-use crate::model::{Entity, Status};
+use crate::model::{Entity, Ref, Status};
 use crate::value::Value;
 
 /// Selects the entities that a list shows.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Filter {
-    /// Only those in this status.
+    /// Lists only entities with this status.
     pub status: Option<Status>,
-    /// Only those of this category (offers, sub-categories), by id or exact name.
+    /// Lists only offers or sub-categories of this category, given by id or exact name.
     pub category_id: Option<String>,
-    /// Only those with any of these tags (offers); empty = all.
+    /// Lists only offers with any of these tags. An empty list does not filter.
     pub tags: Vec<String>,
-    /// At most so many, 1–1,000; default 100.
+    /// Maximum number of items on the page, 1–1,000. The default is 100.
     pub limit: Option<usize>,
-    /// Go on after this, from [`Page::next_cursor`].
+    /// The [`Page::next_cursor`] of the previous page.
     pub cursor: Option<String>,
 }
 
-/// A stretch of a list.
+/// One page of a list of entities.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Page {
-    /// Whole objects, in the order they were made.
+    /// The entities on this page, oldest first.
     pub items: Vec<Value>,
     /// Cursor of the next page; `None` on the last page.
     pub next_cursor: Option<String>,
 }
 
-/// A cursor that no list gave.
+/// The error for a malformed page cursor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the cursor is not one that a list gave")]
 pub struct BadCursor;
@@ -49,7 +49,12 @@ impl EntityKind {
         for_kind!(self, Body => Body::shape())
     }
 
-    /// The members that authors write.
+    /// Returns the object members that an update merges with the stored value, as a JSON Merge Patch (RFC 7396) does.
+    pub fn merged_members(self) -> &'static [&'static str] {
+        for_kind!(self, Body => Body::MERGED)
+    }
+
+    /// Returns the names of the writable members of this kind.
     pub fn authored_members(self) -> Vec<&'static str> {
         let read_only = for_kind!(self, Body => Body::READ_ONLY);
         let Shape::Object(declaration) = self.shape() else { unreachable!("entities are objects") };
@@ -59,36 +64,28 @@ impl EntityKind {
 }
 
 impl TenantCatalog {
-    /// The whole object with this id: body, `id`, `createdAt`, `updatedAt`, `revision`. O(log n + its size).
+    /// Returns an entity as the API shows it: body, `id`, `createdAt`, `updatedAt` and `revision`. O(log n + size).
     pub fn get(&self, kind: EntityKind, id: &str) -> Option<Value> {
         for_kind!(kind, Body => Some(self.show(Body::table(self).by_id(id)?)))
     }
 
-    /// The id of the one thing with this id, key or exact name.
+    /// Returns the id of the only entity of `kind` with this id, key or exact name.
     pub fn find(&self, kind: EntityKind, reference: &str) -> Option<String> {
-        let by_key = match kind {
-            EntityKind::Flow => self.flow_by_key(reference).map(|row| row.id.clone()),
-            EntityKind::Activity => self.activity(reference).map(|row| row.id.clone()),
-            EntityKind::Model => self.model_by_key(reference).map(|row| row.id.clone()),
-            EntityKind::Category
-            | EntityKind::SubCategory
-            | EntityKind::Offer
-            | EntityKind::Creative
-            | EntityKind::Channel
-            | EntityKind::Placement
-            | EntityKind::Collection
-            | EntityKind::Rule
-            | EntityKind::Policy
-            | EntityKind::Schema
-            | EntityKind::Guardrail
-            | EntityKind::Site
-            | EntityKind::Metric => None,
-        };
         for_kind!(kind, Body => {
             let table = Body::table(self);
-            let by_id = table.by_id(reference).map(|row| row.id.clone());
-            by_id.or(by_key).or_else(|| table.by_name(reference).map(|row| row.id.clone()))
+            let found = table.by_id(reference).or_else(|| Body::find_by_key(self, reference));
+            found.or_else(|| table.by_name(reference)).map(|row| row.id.clone())
         })
+    }
+
+    /// Resolves an id or an exact name to the id of an entity of `kind`.
+    pub fn resolve(&self, kind: EntityKind, reference: &Ref) -> Resolved<&str> {
+        for_kind!(kind, Body => resolve_id(Body::table(self), reference))
+    }
+
+    /// Returns true if an entity of the kind has this id.
+    pub fn has_id(&self, kind: EntityKind, id: &str) -> bool {
+        for_kind!(kind, Body => Body::table(self).key_of(id).is_some())
     }
 
     /// Returns true if any entity of the kind has this name.
@@ -96,7 +93,7 @@ impl TenantCatalog {
         for_kind!(kind, Body => Body::table(self).is_name_taken(name, None))
     }
 
-    /// A page of the entities that pass `filter`, oldest first. O(rows looked at); a filter may look at all.
+    /// Returns a page of the entities that pass `filter`, oldest first. A filter may scan the whole table.
     ///
     /// # Errors
     /// If the cursor is not one of ours.
@@ -104,12 +101,12 @@ impl TenantCatalog {
         for_kind!(kind, Body => self.list_of::<Body>(filter))
     }
 
-    /// Number of entities of a kind.
+    /// Returns the number of entities of a kind.
     pub fn count(&self, kind: EntityKind) -> usize {
         for_kind!(kind, Body => Body::table(self).len())
     }
 
-    /// Tenant settings as an object with `revision` and `updatedAt`.
+    /// Returns the tenant's settings as an object with `revision` and `updatedAt`.
     pub fn settings_value(&self) -> Value {
         let Value::Map(members) = self.state.settings.write() else { unreachable!("records write maps") };
         let mut members = Arc::unwrap_or_clone(members);
@@ -118,7 +115,7 @@ impl TenantCatalog {
         Value::Map(Arc::new(members))
     }
 
-    /// The published versions of a flow, oldest first: `{version, publishedAt, draftConfig}`.
+    /// Returns the published versions of a flow, oldest first: `{version, publishedAt, draftConfig}`.
     pub fn versions_value(&self, flow_id: &str) -> Option<Value> {
         let key = self.flows.key_of(flow_id)?;
         let shown = self.flow_versions(key).iter().map(|version| {
@@ -167,8 +164,8 @@ impl TenantCatalog {
         tags.is_empty() || (T::KIND == EntityKind::Offer && carried().iter().any(|tag| tags.contains(tag)))
     }
 
-    /// The whole object of a row.
-    fn show<T: Authored>(&self, row: &Entity<T::Key, T>) -> Value {
+    /// Returns an entity as the API shows it, with system fields and computed members.
+    pub(crate) fn show<T: Authored>(&self, row: &Entity<T::Key, T>) -> Value {
         let Value::Map(members) = row.body.write() else { unreachable!("records write maps") };
         let mut members = Arc::unwrap_or_clone(members);
         let mut add = |name: &str, value: Value| drop(members.insert(Arc::from(name), value));
@@ -176,42 +173,15 @@ impl TenantCatalog {
         add("createdAt", Value::text(iso(row.created_at)));
         add("updatedAt", Value::text(iso(row.updated_at)));
         add("revision", Value::Number(row.revision.0 as f64));
-        let thing = EntityRef::new(T::KIND, row.key);
-        match T::KIND {
-            EntityKind::Category => add("subCategories", self.show_sub_categories(thing)),
-            EntityKind::Offer => {
-                let category = self.offers.by_id(&row.id).and_then(|offer| offer.body.category_id.as_ref());
-                let category = category.and_then(|id| self.categories.by_id(&id.0));
-                add("category", category.map_or(Value::Null, |category| Value::text(&category.body.name)));
-            }
-            EntityKind::Flow => {
-                let version = self.current_version(thing.key());
-                let number = version.map_or(Value::Null, |version| Value::Number(f64::from(version.number)));
-                add("decisionFlowVersion", number);
-                let published = version.map_or(Value::Null, |version| Value::text(iso(version.published_at)));
-                add("publishedAt", published);
-            }
-            EntityKind::SubCategory
-            | EntityKind::Creative
-            | EntityKind::Channel
-            | EntityKind::Placement
-            | EntityKind::Collection
-            | EntityKind::Activity
-            | EntityKind::Rule
-            | EntityKind::Policy
-            | EntityKind::Schema
-            | EntityKind::Guardrail
-            | EntityKind::Site
-            | EntityKind::Model
-            | EntityKind::Metric => {}
-        }
+        T::computed_members(row, self).into_iter().for_each(|(name, value)| add(name, value));
         Value::Map(Arc::new(members))
     }
+}
 
-    fn show_sub_categories(&self, category: EntityRef) -> Value {
-        let users = self.index.users_of_kind(category, EntityKind::SubCategory);
-        let mut rows: Vec<_> = users.filter_map(|user| self.sub_categories.get(user.key())).collect();
-        rows.sort_by_key(|row| (row.body.ordinal, row.key));
-        Value::list(rows.into_iter().map(|row| self.show(row)))
+fn resolve_id<'t, K: TableKey, T>(table: &'t Table<K, T>, reference: &Ref) -> Resolved<&'t str> {
+    match table.resolve(reference) {
+        Resolved::Found(key) => table.get(key).map_or(Resolved::Unknown, |row| Resolved::Found(row.id.as_str())),
+        Resolved::Unknown => Resolved::Unknown,
+        Resolved::Ambiguous => Resolved::Ambiguous,
     }
 }

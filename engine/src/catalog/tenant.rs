@@ -1,4 +1,4 @@
-//! One tenant's catalog: its tables and everything that is looked up in them.
+//! One tenant's catalog: its entity tables, and lookups in them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,78 +7,124 @@ use bincode::{Decode, Encode};
 
 use crate::catalog::api_key::{ApiKey, ApiKeys};
 use crate::catalog::caps::CapDefinition;
-use crate::catalog::command::EntityKind;
+use crate::catalog::kinds::{AnyEntity, EntityKind, with_tables};
 use crate::catalog::outcomes::Outcomes;
 use crate::catalog::tables::by_key::ByKey;
 use crate::catalog::tables::history::History;
 use crate::catalog::tables::index::Index;
 use crate::catalog::tables::reference::ReferenceTable;
-use crate::catalog::tables::table::Table;
+use crate::catalog::tables::table::{Table, TableKey};
 use crate::catalog::tables::trail::Trail;
 use crate::keys::{
-    ActivityKey, CategoryKey, ChannelKey, CollectionKey, CreativeKey, FlowKey, GuardrailKey, MetricKey, ModelKey,
-    OfferKey, PlacementKey, PolicyKey, Revision, RuleKey, SchemaKey, SiteRowKey, SubCategoryKey,
+    ActivityKey, ChannelKey, CreativeKey, FlowKey, ModelKey, OfferKey, PlacementKey, PolicyKey, Revision, RuleKey,
+    SchemaKey, SiteRowKey,
 };
-use crate::model::Entity;
 use crate::model::activity::Activity;
 use crate::model::algorithm::AlgorithmModel;
-use crate::model::category::{Category, SubCategory};
-use crate::model::channel::Channel;
-use crate::model::collection::Collection;
 use crate::model::creative::Creative;
 use crate::model::flow::{DecisionFlow, FlowVersion};
-use crate::model::guardrail::Guardrail;
-use crate::model::metric::BehavioralMetric;
-use crate::model::offer::Offer;
 use crate::model::placement::Placement;
-use crate::model::policy::{ContactPolicy, PolicyConfig};
+use crate::model::policy::PolicyConfig;
 use crate::model::rule::{QualificationRule, RuleConfig};
-use crate::model::schema::Schema;
 use crate::model::settings::Settings;
 use crate::model::settings::quotas::Quotas;
 use crate::model::site::Site;
+use crate::model::{Entity, Status};
 use crate::primitives::score::LargestValues;
 use crate::time::Timestamp;
 
 /// An entity that refers to an offer and is compiled with it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum OfferUser {
-    /// Its content.
+    /// A creative of the offer.
     Creative(CreativeKey),
     /// A rule with the offer in a scope.
     Rule(RuleKey),
 }
 
-/// Everything one tenant has authored. A clone shares the bodies, and all tables that grow with the offers.
-#[derive(Clone, Debug, Default)]
-pub struct TenantCatalog {
-    pub(crate) categories: Table<CategoryKey, Category>,
-    pub(crate) sub_categories: Table<SubCategoryKey, SubCategory>,
-    pub(crate) offers: Table<OfferKey, Offer>,
-    pub(crate) creatives: Table<CreativeKey, Creative>,
-    pub(crate) channels: Table<ChannelKey, Channel>,
-    pub(crate) placements: Table<PlacementKey, Placement>,
-    pub(crate) collections: Table<CollectionKey, Collection>,
-    pub(crate) activities: Table<ActivityKey, Activity>,
-    pub(crate) rules: Table<RuleKey, QualificationRule>,
-    pub(crate) policies: Table<PolicyKey, ContactPolicy>,
-    pub(crate) schemas: Table<SchemaKey, Schema>,
-    pub(crate) flows: Table<FlowKey, DecisionFlow>,
-    pub(crate) guardrails: Table<GuardrailKey, Guardrail>,
-    pub(crate) sites: Table<SiteRowKey, Site>,
-    pub(crate) metrics: Table<MetricKey, BehavioralMetric>,
-    pub(crate) models: Table<ModelKey, AlgorithmModel>,
-    pub(crate) rule_configs: ByKey<RuleKey, Arc<RuleConfig>>,
-    pub(crate) policy_configs: BTreeMap<PolicyKey, Arc<PolicyConfig>>,
-    pub(crate) flow_versions: BTreeMap<FlowKey, Vec<Arc<FlowVersion>>>,
-    pub(crate) caps: ByKey<OfferKey, Arc<[CapDefinition]>>,
-    /// Rows of reference schemas that have any.
-    pub(crate) reference: BTreeMap<SchemaKey, ReferenceTable>,
-    pub(crate) state: TenantState,
-    pub(crate) index: Index,
-    pub(crate) history: History,
-    pub(crate) trail: Trail,
+/// The body of an entity kind, and the table that holds it. The table of kinds generates every implementation.
+pub(crate) trait Stored: Sized + Send + Sync + 'static {
+    /// The key type of this kind.
+    type Key: TableKey + Send + Sync;
+    /// The kind that has this body.
+    const KIND: EntityKind;
+
+    /// Returns the tenant's table of this kind.
+    fn table(tenant: &TenantCatalog) -> &Table<Self::Key, Self>;
+
+    /// Returns the tenant's table of this kind, for writing.
+    fn table_mut(tenant: &mut TenantCatalog) -> &mut Table<Self::Key, Self>;
+
+    /// Wraps an entity of this kind as an [`AnyEntity`].
+    fn to_any(row: &Arc<Entity<Self::Key, Self>>) -> AnyEntity;
+
+    /// Returns the wrapped entity, if it is of this kind.
+    fn from_any(any: &AnyEntity) -> Option<Arc<Entity<Self::Key, Self>>>;
+
+    /// Returns the name by which the entity can be referenced, besides its id.
+    fn name(&self) -> &str;
+
+    /// Returns the entity's lifecycle status.
+    fn status(&self) -> Status;
 }
+
+/// Declares [`TenantCatalog`] with one table, accessor and implementation of [`Stored`] for each entity kind.
+macro_rules! tenant_catalog {
+    ($($variant:ident in $table:ident: $key:ty => $body:ty;)+) => {
+        /// Everything one tenant has authored. A clone shares the bodies, and all tables that grow with the offers.
+        #[derive(Clone, Debug, Default)]
+        pub struct TenantCatalog {
+            $(pub(crate) $table: Table<$key, $body>,)+
+            pub(crate) rule_configs: ByKey<RuleKey, Arc<RuleConfig>>,
+            pub(crate) policy_configs: BTreeMap<PolicyKey, Arc<PolicyConfig>>,
+            pub(crate) flow_versions: BTreeMap<FlowKey, Vec<Arc<FlowVersion>>>,
+            pub(crate) caps: ByKey<OfferKey, Arc<[CapDefinition]>>,
+            /// The rows of each reference schema that has rows.
+            pub(crate) reference: BTreeMap<SchemaKey, ReferenceTable>,
+            pub(crate) state: TenantState,
+            pub(crate) index: Index,
+            pub(crate) history: History,
+            pub(crate) trail: Trail,
+        }
+
+        impl TenantCatalog {$(
+            #[doc = concat!("Returns the table of all [`EntityKind::", stringify!($variant), "`] entities.")]
+            pub fn $table(&self) -> &Table<$key, $body> {
+                &self.$table
+            }
+        )+}
+
+        $(impl Stored for $body {
+            type Key = $key;
+            const KIND: EntityKind = EntityKind::$variant;
+
+            fn table(tenant: &TenantCatalog) -> &Table<$key, Self> {
+                &tenant.$table
+            }
+
+            fn table_mut(tenant: &mut TenantCatalog) -> &mut Table<$key, Self> {
+                &mut tenant.$table
+            }
+
+            fn to_any(row: &Arc<Entity<$key, Self>>) -> AnyEntity {
+                AnyEntity::$variant(Arc::clone(row))
+            }
+
+            fn from_any(any: &AnyEntity) -> Option<Arc<Entity<$key, Self>>> {
+                if let AnyEntity::$variant(row) = any { Some(Arc::clone(row)) } else { None }
+            }
+
+            fn name(&self) -> &str {
+                &self.name
+            }
+
+            fn status(&self) -> Status {
+                self.status
+            }
+        })+
+    };
+}
+with_tables!(tenant_catalog);
 
 /// A tenant's state outside its tables.
 #[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
@@ -96,50 +142,8 @@ pub(crate) struct TenantState {
     pub(crate) category_slugs: BTreeMap<String, u32>,
 }
 
-macro_rules! tables {
-    ($($(#[$doc:meta])* $name:ident: $key:ty => $body:ty;)+) => {
-        impl TenantCatalog {
-            $($(#[$doc])* pub fn $name(&self) -> &Table<$key, $body> { &self.$name })+
-        }
-    };
-}
-tables! {
-    /// Categories.
-    categories: CategoryKey => Category;
-    /// Sub-categories of all categories.
-    sub_categories: SubCategoryKey => SubCategory;
-    /// Offers, general and fallback.
-    offers: OfferKey => Offer;
-    /// Creatives of all offers.
-    creatives: CreativeKey => Creative;
-    /// Channels.
-    channels: ChannelKey => Channel;
-    /// Placements of all channels.
-    placements: PlacementKey => Placement;
-    /// Collections.
-    collections: CollectionKey => Collection;
-    /// Activities.
-    activities: ActivityKey => Activity;
-    /// Qualification rules.
-    rules: RuleKey => QualificationRule;
-    /// Contact policies.
-    policies: PolicyKey => ContactPolicy;
-    /// Schemas.
-    schemas: SchemaKey => Schema;
-    /// Decision flows with their drafts.
-    flows: FlowKey => DecisionFlow;
-    /// Guardrails.
-    guardrails: GuardrailKey => Guardrail;
-    /// Sites.
-    sites: SiteRowKey => Site;
-    /// Behavioral metrics.
-    metrics: MetricKey => BehavioralMetric;
-    /// Models that P comes from.
-    models: ModelKey => AlgorithmModel;
-}
-
 impl TenantCatalog {
-    /// Revision of this tenant's last change.
+    /// Returns the revision of the tenant's last change.
     pub fn revision(&self) -> Revision {
         self.state.revision
     }
@@ -149,62 +153,62 @@ impl TenantCatalog {
         self.state.created_at
     }
 
-    /// Tenant settings.
+    /// Returns the tenant's settings.
     pub fn settings(&self) -> &Settings {
         &self.state.settings
     }
 
-    /// Outcome types: built-in and the tenant's own.
+    /// Returns the built-in and custom outcome types.
     pub fn outcomes(&self) -> &Outcomes {
         &self.state.outcomes
     }
 
-    /// API keys by id.
+    /// Returns the tenant's API keys, sorted by id.
     pub fn api_keys(&self) -> impl Iterator<Item = &ApiKey> {
         self.state.api_keys.iter()
     }
 
-    /// The API key with this id.
+    /// Returns the API key with this id.
     pub fn api_key(&self, id: &str) -> Option<&ApiKey> {
         self.state.api_keys.get(id)
     }
 
-    /// The typed config of a rule; every stored rule has one.
+    /// Returns the typed config of a rule; every stored rule has one.
     pub fn rule_config(&self, key: RuleKey) -> Option<&Arc<RuleConfig>> {
         self.rule_configs.get(key)
     }
 
-    /// The typed config of a policy; every stored policy has one.
+    /// Returns the typed config of a policy; every stored policy has one.
     pub fn policy_config(&self, key: PolicyKey) -> Option<&Arc<PolicyConfig>> {
         self.policy_configs.get(&key)
     }
 
-    /// All caps of an offer, normalized: authored ones in order, then budget, then frequency caps.
+    /// Returns an offer's normalized caps: authored caps in order, then its budget, then its frequency caps.
     pub fn caps(&self, offer: OfferKey) -> &[CapDefinition] {
         self.caps.get(offer).map_or(&[], |caps| caps)
     }
 
-    /// Published versions of a flow, oldest first.
+    /// Returns the published versions of a flow, oldest first.
     pub fn flow_versions(&self, flow: FlowKey) -> &[Arc<FlowVersion>] {
         self.flow_versions.get(&flow).map_or(&[], Vec::as_slice)
     }
 
-    /// The version of a flow that decides: the newest.
+    /// Returns the newest published version of a flow, which decisions use.
     pub fn current_version(&self, flow: FlowKey) -> Option<&Arc<FlowVersion>> {
         self.flow_versions(flow).last()
     }
 
-    /// The flow with this key.
+    /// Returns the flow with this key.
     pub fn flow_by_key(&self, key: &str) -> Option<&Arc<Entity<FlowKey, DecisionFlow>>> {
         self.flows.get(*self.index.flow_keys.get(key)?)
     }
 
-    /// The model with this key.
+    /// Returns the model with this key.
     pub fn model_by_key(&self, key: &str) -> Option<&Arc<Entity<ModelKey, AlgorithmModel>>> {
         self.models.get(*self.index.model_keys.get(key)?)
     }
 
-    /// The activity with this key, id or name.
+    /// Returns the activity with this key, id or name.
     pub fn activity(&self, reference: &str) -> Option<&Arc<Entity<ActivityKey, Activity>>> {
         let key = self.index.activity_keys.get(reference).copied().or_else(|| self.activities.key_of(reference));
         key.map_or_else(|| self.activities.by_name(reference), |key| self.activities.get(key))
@@ -215,7 +219,7 @@ impl TenantCatalog {
         self.sites.iter().find(|site| site.body.site_key == site_key)
     }
 
-    /// The placement of a channel with this key, id or name.
+    /// Returns the placement of a channel with this key, id or name.
     pub fn placement(&self, channel: ChannelKey, reference: &str) -> Option<&Arc<Entity<PlacementKey, Placement>>> {
         if let Some(key) = self.index.placement_keys.get(&(channel, reference.to_owned())) {
             return self.placements.get(*key);
@@ -224,22 +228,22 @@ impl TenantCatalog {
         (self.channels.key_of(&found.body.channel_id.0) == Some(channel)).then_some(found)
     }
 
-    /// The channel of a placement.
+    /// Returns the channel of a placement.
     pub fn channel_of(&self, placement: PlacementKey) -> Option<ChannelKey> {
         self.channels.key_of(&self.placements.get(placement)?.body.channel_id.0)
     }
 
-    /// The creatives of an offer, by key. O(their number + log n).
+    /// Returns the creatives of an offer, by key. O(their number + log n).
     pub fn creatives_of(&self, offer: OfferKey) -> impl Iterator<Item = &Arc<Entity<CreativeKey, Creative>>> {
         self.index.creatives_of(offer).filter_map(|key| self.creatives.get(key))
     }
 
-    /// The rules that name this offer in a scope, by key.
+    /// Returns the rules that name this offer in a scope, by key.
     pub fn rules_of(&self, offer: OfferKey) -> impl Iterator<Item = &Arc<Entity<RuleKey, QualificationRule>>> {
         self.index.rules_of(offer).filter_map(|key| self.rules.get(key))
     }
 
-    /// The rules that name this creative in a scope, by key.
+    /// Returns the rules that name this creative in a scope, by key.
     pub fn rules_of_creative(
         &self,
         creative: CreativeKey,
@@ -247,30 +251,19 @@ impl TenantCatalog {
         self.index.rules_of_creative(creative).filter_map(|key| self.rules.get(key))
     }
 
-    /// The creatives and rules that name each of `offers` (ascending), offer by offer: its place in `offers`, and what
-    /// names it. O(offers · log n + result), or O(catalog) where that is less.
+    /// Visits the creatives and rules that reference each of `offers`, which must be sorted. `visit` gets the offer's
+    /// index in `offers`. O(offers · log n + result), or O(catalog) if that is less.
     pub(crate) fn visit_users(&self, offers: &[OfferKey], mut visit: impl FnMut(usize, OfferUser)) {
-        self.index.visit_users(EntityKind::Offer, offers, |place, user| match user.kind {
-            EntityKind::Creative => visit(place, OfferUser::Creative(user.key())),
-            EntityKind::Rule => visit(place, OfferUser::Rule(user.key())),
-            EntityKind::Category
-            | EntityKind::SubCategory
-            | EntityKind::Offer
-            | EntityKind::Channel
-            | EntityKind::Placement
-            | EntityKind::Collection
-            | EntityKind::Activity
-            | EntityKind::Policy
-            | EntityKind::Schema
-            | EntityKind::Flow
-            | EntityKind::Guardrail
-            | EntityKind::Site
-            | EntityKind::Metric
-            | EntityKind::Model => {}
+        self.index.visit_users(EntityKind::Offer, offers, |place, user| {
+            if user.kind == EntityKind::Creative {
+                visit(place, OfferUser::Creative(user.key()));
+            } else if user.kind == EntityKind::Rule {
+                visit(place, OfferUser::Rule(user.key()));
+            }
         });
     }
 
-    /// The rules that name each of `creatives` (ascending), creative by creative: its place in `creatives`, and the rule.
+    /// Visits the rules that reference each of `creatives`, which must be sorted. `visit` gets the creative's index.
     pub(crate) fn visit_rules_of_creatives(&self, creatives: &[CreativeKey], mut visit: impl FnMut(usize, RuleKey)) {
         self.index.visit_users(EntityKind::Creative, creatives, |place, user| {
             if user.kind == EntityKind::Rule {
@@ -279,17 +272,17 @@ impl TenantCatalog {
         });
     }
 
-    /// The rules with a scope that is no offer and no creative, by key.
+    /// Returns the rules that have a scope other than an offer or a creative, sorted by key.
     pub(crate) fn wide_rules(&self) -> impl Iterator<Item = &Arc<Entity<RuleKey, QualificationRule>>> {
         self.index.wide_rules.iter().filter_map(|key| self.rules.get(*key))
     }
 
-    /// Largest margin and revenue value of active general offers. O(1).
+    /// Returns the largest margin and revenue value among active general offers. O(1).
     pub(crate) fn largest_values(&self) -> LargestValues {
         self.index.worths.largest()
     }
 
-    /// Tags in use by offers, each with the number of offers that carry it.
+    /// Returns each tag in use, with the number of offers that have it.
     pub fn tags(&self) -> impl Iterator<Item = (&str, usize)> {
         self.index.tags.into_iter().map(|(tag, count)| (tag.as_str(), *count))
     }

@@ -1,5 +1,5 @@
-//! The audit trail: the author, time, subject and previous value of each change. It is a chain in which every entry seals all earlier entries
-//! (docs/adr/0031).
+//! The audit trail: the author, time, subject and previous value of each change. It is a chain in which every entry
+//! seals all earlier entries (docs/adr/0031).
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -7,28 +7,22 @@ use std::sync::Arc;
 use bincode::{Decode, Encode};
 use sha2::{Digest, Sha256};
 
-use crate::calendar::iso;
-use crate::catalog::api_key::ApiKey;
-use crate::catalog::command::{EntityKind, Op};
-use crate::catalog::refusal::Changed;
-use crate::catalog::tables::reference::ReferenceTable;
-use crate::catalog::tenant::TenantCatalog;
-use crate::catalog::write::apply::Stamp;
+use crate::catalog::kinds::EntityKind;
 use crate::codec;
-use crate::fields::record::{Field, choice};
+use crate::fields::record::choice;
 use crate::keys::Revision;
-use crate::limits::{TRAIL_ALSO_MAX, TRAIL_BYTES_MAX, TRAIL_ENTRIES_MAX};
+use crate::limits::{TRAIL_BYTES_MAX, TRAIL_ENTRIES_MAX};
 use crate::time::Timestamp;
-use crate::value::{Members, Value};
+use crate::value::Value;
 
 choice! {
     /// The action that an audit entry records.
     pub enum Action {
-        /// Something was made.
+        /// The subject was created.
         Create => "create",
-        /// Members of it were replaced.
+        /// Members of the subject were replaced.
         Update => "update",
-        /// It was removed.
+        /// The subject was deleted.
         Delete => "delete",
         /// A flow's draft became its next version.
         Publish => "publish",
@@ -42,27 +36,27 @@ choice! {
 /// One accepted change.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct TrailEntry {
-    /// From 1, without gaps.
+    /// The entry's sequence number, from 1 and without gaps.
     pub number: u64,
-    /// The catalog revision that it made; one revision may hold several.
+    /// The catalog revision of the change. One revision may have several entries.
     pub revision: Revision,
     /// Time of the change, in cluster time.
     pub at: Timestamp,
     /// The author: the name of an API key, `jwt:` followed by the subject of a token, or a system component.
     pub actor: String,
-    /// Id of that key.
+    /// Id of the author's API key, if there was one.
     pub key: Option<String>,
     /// The action performed.
     pub action: Action,
-    /// To what: the path segment of an entity's kind, `rows`, `settings`, `api-keys` or `tenants`.
+    /// The kind of subject: the path segment of an entity kind, `rows`, `settings`, `quotas`, `api-keys` or `tenants`.
     pub kind: String,
-    /// Its id.
+    /// The subject's id.
     pub id: String,
     /// Kind and id of each other entity that changed with it. If there are very many, only the first ones are listed.
     pub also: Vec<(EntityKind, String)>,
-    /// The members that are other ones now, as they were.
+    /// The old values of the members that changed.
     pub before: Value,
-    /// The same as they are.
+    /// The new values of the members that changed.
     pub after: Value,
     /// Hash of the entry before; zeros for the first.
     pub previous: [u8; 32],
@@ -75,13 +69,13 @@ enum Sealed<'a> {
 }
 
 impl TrailEntry {
-    /// SHA-256 of all of it, the hash of the entry before included.
+    /// Returns the SHA-256 hash of the entry, which includes the hash of the previous entry.
     pub fn hash(&self) -> [u8; 32] {
         Sha256::digest(codec::encode(&Sealed::V1(self))).into()
     }
 }
 
-/// A tenant's changes: all of them counted and sealed, the newest kept.
+/// A tenant's audit trail: the count and hash chain of all changes, and the newest entries.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Trail {
     pub(crate) count: u64,
@@ -98,7 +92,7 @@ impl Trail {
         (self.count, self.head)
     }
 
-    /// The newest, if there was any since this copy began.
+    /// Returns the newest entry, if there is one.
     pub fn last(&self) -> Option<&Arc<TrailEntry>> {
         self.last.as_ref()
     }
@@ -109,12 +103,12 @@ impl Trail {
         newer.map(|(_, bytes)| codec::decode("an audit entry", bytes).expect("it was encoded here"))
     }
 
-    /// The trail that had this head, without entries.
+    /// Creates a trail with this count and last hash, but without entries.
     pub(crate) fn resumed(count: u64, head: [u8; 32]) -> Self {
         Trail { count, head, ..Trail::default() }
     }
 
-    /// Takes an entry that was kept.
+    /// Appends a stored entry without changing the count or the last hash.
     pub(crate) fn restore(&mut self, entry: Arc<TrailEntry>) {
         let bytes = codec::encode(&*entry);
         self.bytes += bytes.len();
@@ -122,7 +116,8 @@ impl Trail {
         self.last = Some(entry);
     }
 
-    fn add(&mut self, entry: TrailEntry) {
+    /// Appends an entry, and drops the oldest entries if the trail is full.
+    pub(crate) fn add(&mut self, entry: TrailEntry) {
         (self.count, self.head) = (entry.number, entry.hash());
         self.restore(Arc::new(entry));
         // The newest stays, however large: whoever looks after each change misses none.
@@ -131,108 +126,4 @@ impl Trail {
             self.bytes -= first.len();
         }
     }
-}
-
-/// Returns the current value of what a command is about to change.
-pub(crate) fn current_value(tenant: &TenantCatalog, op: &Op) -> Value {
-    match op {
-        Op::Create { .. } | Op::CreateTenant | Op::CreateApiKey(_) => Value::Null,
-        Op::Update { id, .. } | Op::Delete { id, .. } | Op::RotateApiKey { id, .. } | Op::RevokeApiKey { id } => {
-            shown(tenant, op, id)
-        }
-        Op::PublishFlow { id } | Op::RollbackFlow { id, .. } => {
-            tenant.find(EntityKind::Flow, id).map_or(Value::Null, |id| shown(tenant, op, &id))
-        }
-        Op::UpdateSettings { .. } | Op::UpdateQuotas { .. } | Op::UpdateSettingsOf { .. } | Op::RevokeAdminKeys => {
-            shown(tenant, op, "")
-        }
-        Op::PutRows { schema, .. } | Op::DeleteRows { schema, .. } => shown(tenant, op, schema),
-    }
-}
-
-fn shown(tenant: &TenantCatalog, op: &Op, id: &str) -> Value {
-    let found = match op {
-        Op::Create { kind, .. } | Op::Update { kind, .. } | Op::Delete { kind, .. } => tenant.get(*kind, id),
-        Op::PublishFlow { .. } | Op::RollbackFlow { .. } => tenant.get(EntityKind::Flow, id),
-        Op::UpdateSettings { .. } | Op::UpdateSettingsOf { .. } => Some(tenant.settings_value()),
-        Op::CreateApiKey(_) | Op::RotateApiKey { .. } | Op::RevokeApiKey { .. } => tenant.api_key(id).map(key_shown),
-        Op::RevokeAdminKeys => {
-            let keys = tenant.api_keys().filter(|key| key.is_tenant_admin());
-            Some(Value::map(keys.map(|key| (key.id.as_str(), key_shown(key)))))
-        }
-        Op::PutRows { .. } | Op::DeleteRows { .. } => {
-            let schema = tenant.schemas().by_id(id);
-            let rows = schema.map_or(0, |schema| tenant.reference.get(&schema.key).map_or(0, ReferenceTable::len));
-            Some(Value::map([("rows", Value::Number(rows as f64))]))
-        }
-        Op::UpdateQuotas { .. } => Some(tenant.quotas().write()),
-        Op::CreateTenant => None,
-    };
-    found.unwrap_or_default()
-}
-
-/// Returns the fields of a key that are visible to every caller who may list it.
-fn key_shown(key: &ApiKey) -> Value {
-    Value::map([
-        ("name", Value::text(&key.name)),
-        ("roles", Value::list(key.roles.iter().map(|role| Value::text(role.as_str())))),
-        ("rotatedAt", Value::text(iso(key.secret.created_at))),
-        (
-            "expiresAt",
-            if key.secret.until == Timestamp::FOREVER { Value::Null } else { Value::text(iso(key.secret.until)) },
-        ),
-    ])
-}
-
-impl TenantCatalog {
-    /// Returns the tenant's audit trail.
-    pub fn trail(&self) -> &Trail {
-        &self.trail
-    }
-
-    /// Writes down what a command has done to what was `before`.
-    pub(crate) fn note(&mut self, op: &Op, before: Value, changed: &Changed, stamp: &Stamp<'_>) {
-        let (action, kind) = match op {
-            Op::CreateTenant => (Action::Create, "tenants"),
-            Op::Create { kind, .. } => (Action::Create, kind.as_str()),
-            Op::Update { kind, .. } => (Action::Update, kind.as_str()),
-            Op::Delete { kind, .. } => (Action::Delete, kind.as_str()),
-            Op::PublishFlow { .. } => (Action::Publish, EntityKind::Flow.as_str()),
-            Op::RollbackFlow { .. } => (Action::Rollback, EntityKind::Flow.as_str()),
-            Op::UpdateSettings { .. } | Op::UpdateSettingsOf { .. } => (Action::Update, "settings"),
-            Op::UpdateQuotas { .. } => (Action::Update, "quotas"),
-            Op::PutRows { .. } => (Action::Update, "rows"),
-            Op::DeleteRows { .. } => (Action::Delete, "rows"),
-            Op::CreateApiKey(_) => (Action::Create, "api-keys"),
-            Op::RotateApiKey { .. } => (Action::Rotate, "api-keys"),
-            Op::RevokeApiKey { .. } | Op::RevokeAdminKeys => (Action::Delete, "api-keys"),
-        };
-        let after = shown(self, op, &changed.id);
-        let (before, after) = differing(before, after);
-        let (count, head) = self.trail.head();
-        self.trail.add(TrailEntry {
-            number: count + 1,
-            revision: stamp.revision,
-            at: stamp.at,
-            actor: stamp.actor.name.clone(),
-            key: stamp.actor.key.as_ref().map(|(_, id)| id.clone()),
-            action,
-            kind: kind.to_owned(),
-            id: changed.id.clone(),
-            also: changed.also.iter().take(TRAIL_ALSO_MAX).cloned().collect(),
-            before,
-            after,
-            previous: head,
-        });
-    }
-}
-
-/// Both without the members in which they agree.
-fn differing(before: Value, after: Value) -> (Value, Value) {
-    let (Value::Map(old), Value::Map(new)) = (&before, &after) else { return (before, after) };
-    let without = |these: &Members, others: &Members| {
-        let differ = |(name, value): &(&Arc<str>, &Value)| others.get(*name) != Some(value);
-        Value::map(these.iter().filter(differ).map(|(name, value)| (Arc::clone(name), value.clone())))
-    };
-    (without(old, new), without(new, old))
 }

@@ -1,10 +1,9 @@
-//! Schemas.
+//! Validates schemas.
 
 use std::collections::BTreeSet;
 
-use crate::catalog::command::EntityKind;
-use crate::catalog::entity::{Authored, Context, Findings, stored_in};
-use crate::catalog::refusal::Touched;
+use crate::catalog::entity::{Authored, Context, Findings};
+use crate::catalog::kinds::EntityKind;
 use crate::catalog::tables::index::EntityRef;
 use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::validate::common::text;
@@ -14,7 +13,7 @@ use crate::model::schema::{DataType, Schema, SchemaEntity, SchemaField};
 use crate::value::Value;
 
 impl Authored for Schema {
-    stored_in!(schemas: SchemaKey, EntityKind::Schema, at most limits::ROWS_PER_PROFILE);
+    const ROWS_MAX: usize = limits::ROWS_PER_PROFILE;
     const UNIQUE_NAME: bool = true;
 
     fn stand_in() -> Value {
@@ -62,29 +61,16 @@ impl Authored for Schema {
             tenant.reference.remove(&key);
         }
     }
-
-    fn references(&self, _tenant: &TenantCatalog) -> Vec<EntityRef> {
-        Vec::new()
-    }
-
-    fn touched(
-        _tenant: &TenantCatalog,
-        _key: SchemaKey,
-        _before: Option<&Self>,
-        _after: Option<&Self>,
-        effect: &mut Vec<Touched>,
-    ) {
-        effect.push(Touched::Shared);
-    }
 }
 
 impl Schema {
-    /// The field that names the row, or its customer.
+    /// Returns the field that names the row, or its customer.
     pub fn unique_field(&self) -> Option<&SchemaField> {
         self.fields.iter().find(|field| field.is_unique)
     }
 
-    /// Checks that a schema's entity type never changes. Reference rows are stored by position, so while any exist, fields may only be appended.
+    /// Checks that a schema's entity type never changes. Reference rows are stored by position, so while any exist,
+    /// fields may only be appended.
     fn check_rows(&self, context: &Context<'_, Self>, findings: &mut Findings) {
         let Some(before) = context.before else { return };
         if before.body.entity_type != self.entity_type {
@@ -104,14 +90,14 @@ impl Schema {
         }
     }
 
-    /// Columns that a published flow loads cannot go away. O(fields + size of the flows that load from the schema).
+    /// Refuses the removal of a column that a published flow loads. O(fields + size of the flows that use the schema).
     fn check_enrichments(&self, context: &Context<'_, Self>, findings: &mut Findings) {
         use crate::model::flow::Node;
         let Some(before) = context.before else { return };
         let tenant = context.tenant;
         let names: BTreeSet<&String> = self.fields.iter().map(|field| &field.name).collect();
         let unique_field = self.unique_field();
-        for user in tenant.index.users_of_kind(EntityRef::new(Self::KIND, before.key), EntityKind::Flow) {
+        for user in tenant.index.users_of_kind(EntityRef::new(EntityKind::Schema, before.key), EntityKind::Flow) {
             let Some(version) = tenant.current_version(user.key()) else { continue };
             let sources = version.config.all_nodes().into_iter().filter_map(|node| match &node.node {
                 Node::Enrich(enrich) => Some(&enrich.sources),

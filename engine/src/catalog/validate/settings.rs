@@ -1,10 +1,11 @@
-//! Tenant settings.
+//! Validates tenant settings.
 
 use std::collections::BTreeSet;
 
 use crate::calendar::Calendar;
-use crate::catalog::entity::{resolve, shown};
+use crate::catalog::entity::resolve;
 use crate::catalog::outcomes;
+use crate::catalog::refusal::shown;
 use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::validate::common::text;
 use crate::catalog::validate::rule;
@@ -142,7 +143,7 @@ fn check_outcomes(settings: &Settings, tenant: &TenantCatalog, faults: &mut Faul
     });
 }
 
-/// Outcomes that caps or policies count cannot go away. O(caps + words of policies), and only when one is removed.
+/// Refuses the removal of an outcome type that a cap or policy counts. O(caps + policies), only if one is removed.
 pub(crate) fn check_removed_outcomes(settings: &Settings, tenant: &TenantCatalog, conflicts: &mut Faults) {
     let kept: BTreeSet<&str> = settings.outcomes.iter().map(|outcome| outcome.key.as_str()).collect();
     let removed: BTreeSet<&str> = tenant
@@ -171,5 +172,15 @@ pub(crate) fn check_removed_outcomes(settings: &Settings, tenant: &TenantCatalog
         {
             conflicts.add_at("outcomes", format!("contact policy {} looks at {word:?}", policy.id));
         }
+    }
+}
+
+/// Adds a conflict if a route of the settings names the channel or placement with this id.
+pub(crate) fn check_unrouted(tenant: &TenantCatalog, id: &str, conflicts: &mut Faults) {
+    let is_routed = tenant.settings().routes.iter().any(|route| {
+        route.channel_id.0 == id || route.placement_id.as_ref().is_some_and(|placement| placement.0 == id)
+    });
+    if is_routed {
+        conflicts.add("a route of the settings refers to it");
     }
 }

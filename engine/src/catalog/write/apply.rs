@@ -1,20 +1,19 @@
-//! The one way to change the catalog.
+//! Applies commands to the catalog, and creates and updates entities.
 
 use std::sync::Arc;
 
 use crate::catalog::Catalog;
 use crate::catalog::caps::CapDefinition;
-use crate::catalog::command::{Actor, Command, CommandV1, EntityKind, Op};
-use crate::catalog::entity::{Authored, Context, Findings, NewCategory, for_kind};
+use crate::catalog::command::{Actor, Command, Op, Stamp};
+use crate::catalog::derived::put;
+use crate::catalog::entity::{Authored, Context, Findings, NewCategory};
+use crate::catalog::kinds::{EntityKind, for_kind};
 use crate::catalog::refusal::{Changed, Refusal, Touched};
 use crate::catalog::slug::slug;
-use crate::catalog::tables::history::Before;
-use crate::catalog::tables::index::EntityRef;
-use crate::catalog::tables::{reference, trail};
 use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::validate::common::text;
 use crate::catalog::validate::site;
-use crate::catalog::write::{delete, mandatory, publish, tenancy};
+use crate::catalog::write::{audit, delete, mandatory, publish, reference, tenancy};
 use crate::codec::decoded_size;
 use crate::fields::fault::{Fault, Faults};
 use crate::fields::record::Field;
@@ -22,24 +21,15 @@ use crate::keys::Revision;
 use crate::model::Entity;
 use crate::model::category::Category;
 use crate::model::rest::Rest;
-use crate::time::Timestamp;
 use crate::value::{Members, Value};
 
-/// The author, time and revision of a change.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Stamp<'a> {
-    pub(crate) actor: &'a Actor,
-    pub(crate) at: Timestamp,
-    pub(crate) revision: Revision,
-}
-
 impl Catalog {
-    /// Applies one command at `revision` (its log index). O(log n + size of what it touches).
+    /// Applies one command at `revision`, its log index. O(log n + size of the affected entities).
     ///
     /// # Errors
     /// A refusal says why, with every fault found, and has changed nothing.
     pub fn apply(&mut self, revision: Revision, command: &Command) -> Result<Changed, Refusal> {
-        let Command::V1(CommandV1 { tenant: tenant_id, actor, at, op }) = command;
+        let Command { tenant: tenant_id, actor, at, op } = command;
         if let Some((home, id)) = &actor.key
             && self.tenants.get(home).is_none_or(|tenant| tenant.api_key(id).is_none())
         {
@@ -47,8 +37,8 @@ impl Catalog {
         }
         let stamp = Stamp { actor, at: *at, revision };
         let known = self.tenants.get(tenant_id).filter(|tenant| tenant.revision() != revision);
-        let before = known.map(Before::of);
-        let seen = self.tenants.get(tenant_id).map_or(Value::Null, |tenant| trail::current_value(tenant, op));
+        let before = known.map(TenantCatalog::counters);
+        let seen = self.tenants.get(tenant_id).map_or(Value::Null, |tenant| audit::current_value(tenant, op));
         if matches!(op, Op::PublishFlow { .. } | Op::RollbackFlow { .. }) {
             self.tenant_mut(tenant_id)?.check_room()?;
         }
@@ -86,9 +76,8 @@ impl Catalog {
             }
             Op::PublishFlow { id } => publish::publish(self.tenant_mut(tenant_id)?, id, &stamp)?,
             Op::RollbackFlow { id, version } => publish::roll_back(self.tenant_mut(tenant_id)?, id, *version, &stamp)?,
-            Op::UpdateSettings { patch } => tenancy::update_settings(self.tenant_mut(tenant_id)?, patch, None, &stamp)?,
-            Op::UpdateSettingsOf { expected, patch } => {
-                tenancy::update_settings(self.tenant_mut(tenant_id)?, patch, Some(*expected), &stamp)?
+            Op::UpdateSettings { patch, expected } => {
+                tenancy::update_settings(self.tenant_mut(tenant_id)?, patch, *expected, &stamp)?
             }
             Op::UpdateQuotas { patch } => self.tenant_mut(tenant_id)?.update_quotas(patch)?,
             Op::PutRows { schema, columns, rows } => {
@@ -109,7 +98,7 @@ impl Catalog {
 /// Members that answers add to an entity and writes ignore.
 const READ_ONLY: [&str; 7] = ["id", "createdAt", "updatedAt", "revision", "warnings", "newCaps", "overBy"];
 
-/// The members of a write, without the read-only ones.
+/// Returns the members of a write, without the read-only ones.
 fn writable<T: Authored>(body: &Value) -> Result<Members, Refusal> {
     text::check_body(body)?;
     let Value::Map(members) = body else {
@@ -166,7 +155,7 @@ fn update<T: Authored>(
     expected: Option<Revision>,
     stamp: &Stamp<'_>,
 ) -> Result<Changed, Refusal> {
-    let before = Arc::clone(T::table(tenant).by_id(id).ok_or_else(|| not_found::<T>(id))?);
+    let before = Arc::clone(T::table(tenant).by_id(id).ok_or_else(|| Refusal::not_found(T::KIND, id))?);
     if let Some(expected) = expected.filter(|expected| *expected != before.revision) {
         return Err(Refusal::RevisionMismatch { expected, actual: before.revision });
     }
@@ -197,10 +186,6 @@ fn update<T: Authored>(
     let is_new = |cap: &CapDefinition| !old.iter().any(|old| old.cap == cap.cap) && !cap.is_covered_by_history();
     changed.new_caps = caps(tenant).into_iter().filter(is_new).map(|cap| cap.key).collect();
     Ok(changed)
-}
-
-pub(crate) fn not_found<T: Authored>(id: &str) -> Refusal {
-    Refusal::NotFound(format!("{} {:?}", T::KIND.noun(), crate::catalog::entity::shown(id)))
 }
 
 /// Reads and checks a whole body. Members that cannot be read do not hide what is wrong with the others.
@@ -237,7 +222,7 @@ fn check<T: Authored>(
     Err(Refusal::Invalid(faults))
 }
 
-/// The body without its unreadable parts, stand-ins in place of what it needs.
+/// Reads a body without its unreadable parts, with stand-ins for missing required members.
 fn mend<T: Authored>(value: &Value, faults: &[Fault]) -> Option<(T, Rest)> {
     let Value::Map(stand_in) = T::stand_in() else { return None };
     let mut rest = Rest::of(value.as_map()?, faults, |member| T::DEPENDENT.contains(&(member, member)));
@@ -279,32 +264,6 @@ fn store<T: Authored>(
     Changed { id, kind: Some(T::KIND), also, new_caps: Vec::new(), effect: Touched::normalize(effect) }
 }
 
-/// Puts a row and brings everything derived from it up to date.
-pub(crate) fn put<T: Authored>(
-    tenant: &mut TenantCatalog,
-    row: Entity<T::Key, T>,
-    before: Option<&T>,
-    effect: &mut Vec<Touched>,
-) {
-    let key = row.key;
-    if let Some(replaced) = T::table(tenant).get(key).cloned() {
-        tenant.remember(replaced);
-    }
-    let old_references = before.map(|body| body.references(tenant)).unwrap_or_default();
-    let name = row.body.name().to_owned();
-    let body = row.body.clone();
-    T::table_mut(tenant).put(row, &name, before.map(T::name));
-    tenant.index.bytes = tenant.index.bytes + decoded_size(&body) - before.map_or(0, decoded_size);
-    tenant.index.bindings = tenant.index.bindings + body.bindings() - before.map_or(0, T::bindings);
-    let new_references = body.references(tenant);
-    tenant.index.repoint(EntityRef::new(T::KIND, key), &old_references, &new_references);
-    T::reindex(tenant, key, before, Some(&body));
-    T::update_dependents(tenant, key, before, Some(&body));
-    if before != Some(&body) {
-        T::touched(tenant, key, before, Some(&body), effect);
-    }
-}
-
 fn make_category(tenant: &mut TenantCatalog, new: NewCategory, stamp: &Stamp<'_>, effect: &mut Vec<Touched>) {
     let body = Value::map([("name", Value::text(&new.name))]);
     let body = Category::read(&body, &mut Faults::new()).expect("a category needs a name only");
@@ -314,7 +273,7 @@ fn make_category(tenant: &mut TenantCatalog, new: NewCategory, stamp: &Stamp<'_>
     put(tenant, row, None, effect);
 }
 
-/// `cat_` + slug, suffixed if that is or was in use.
+/// Returns the id of a new category: `cat_` and the slug, with a number appended if that id was ever used.
 pub(crate) fn derive_category_id(tenant: &TenantCatalog, slug: &str) -> String {
     let mut number = tenant.state.category_slugs.get(slug).copied().unwrap_or(0) + 1;
     loop {

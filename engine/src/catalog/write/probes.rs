@@ -1,13 +1,14 @@
-//! The attributes, values and segments that entities expect customers to have. A write checks them against the stored profiles.
+//! The attributes, values and segments that entities expect customers to have. A write checks them against the stored
+//! profiles.
 
 use std::collections::BTreeSet;
 
 use bincode::{Decode, Encode};
 
 use crate::calendar::IsoDate;
-use crate::catalog::command::EntityKind;
+use crate::catalog::kinds::EntityKind;
 use crate::catalog::tenant::TenantCatalog;
-use crate::catalog::write::publish;
+use crate::catalog::validate::flow;
 use crate::expr::operator::Operator;
 use crate::expr::{self, Ast, BinaryOperator, Condition, Name, Namespace, NodeId, NodeKind, UnaryOperator};
 use crate::fields::fault::Faults;
@@ -18,12 +19,12 @@ use crate::model::policy::PolicyConfig;
 use crate::model::rule::{RuleConfig, Scope, ScopeKind};
 use crate::value::Value;
 
-/// Attributes, segments and conditions that one call checks, at most, of each.
+/// Maximum number of attributes, of segments and of conditions that one call checks.
 const CHECKED_MAX: usize = 200;
-/// Longer texts are not looked for.
+/// Maximum length of a text value that is looked for in profiles, in bytes.
 const TEXT_BYTES_MAX: usize = 256;
 
-/// One thing to look for in profiles.
+/// An attribute, segment or value to look for in stored profiles.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub enum Probe {
     /// An attribute, or a column of a customer's row, with its types.
@@ -57,7 +58,8 @@ impl CustomerReads {
         &self.conditions
     }
 
-    /// Returns the things to look for. Values and segments are included only `with_data`, because the result reveals customers' data.
+    /// Returns the things to look for. Values and segments are included only `with_data`, because the result reveals
+    /// customers' data.
     pub fn probes(&self, with_data: bool) -> Vec<Probe> {
         let mut probes: Vec<_> = self.attributes.iter().cloned().map(Probe::Attribute).collect();
         if with_data {
@@ -68,7 +70,8 @@ impl CustomerReads {
         probes
     }
 
-    /// Adds what an entity reads. `sent` is the body of its write: a flow is judged by the draft in it, else by its published version.
+    /// Adds what an entity reads. `sent` is the body of its write: a flow is judged by the draft in it, else by its
+    /// published version.
     ///
     /// An entity that is paused, archived or excluded reads nothing, so the answer to a stop waits for no shard.
     pub fn add(&mut self, tenant: &TenantCatalog, kind: EntityKind, id: &str, sent: &Value) {
@@ -78,6 +81,7 @@ impl CustomerReads {
     }
 
     fn add_entity(&mut self, tenant: &TenantCatalog, kind: EntityKind, id: &str, sent: &Value) -> Option<()> {
+        #[expect(clippy::wildcard_enum_match_arm, reason = "the other kinds read no customer data")]
         match kind {
             EntityKind::Rule => {
                 let rule = tenant.rules().by_id(id)?;
@@ -119,21 +123,13 @@ impl CustomerReads {
                 Some(draft) => self.add_flow(&FlowConfig::read(draft, &mut Faults::new())?),
                 None => self.add_flow(&tenant.current_version(tenant.flows().key_of(id)?)?.config),
             },
-            EntityKind::SubCategory
-            | EntityKind::Channel
-            | EntityKind::Placement
-            | EntityKind::Collection
-            | EntityKind::Activity
-            | EntityKind::Site
-            | EntityKind::Schema
-            | EntityKind::Metric
-            | EntityKind::Model => {}
+            _ => {}
         }
         Some(())
     }
 
     fn add_flow(&mut self, config: &FlowConfig) {
-        self.add_names(publish::names_read(config));
+        self.add_names(flow::names_read(config));
         for node in config.all_nodes() {
             if let Node::Filter(filter) = &node.node {
                 filter.conditions().into_iter().for_each(|term| self.add_name(&term.name(), term.condition()));
@@ -197,7 +193,7 @@ impl CustomerReads {
     }
 }
 
-/// Returns the operator of conditions that takes the same types and values as an operator of expressions.
+/// Returns the condition operator that accepts the same types and values as an expression operator.
 fn comparison(operator: BinaryOperator, is_name_left: bool) -> Option<Operator> {
     use BinaryOperator as Binary;
     match operator {

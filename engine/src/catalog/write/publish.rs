@@ -1,20 +1,20 @@
-//! Publishing a flow: its draft becomes an immutable version, once everything in it holds.
+//! Publishes a flow: validates its draft, and stores it as an immutable version.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::catalog::command::EntityKind;
-use crate::catalog::entity::{Authored, shown};
-use crate::catalog::refusal::{Changed, Refusal, Touched};
-use crate::catalog::stored::Record;
-use crate::catalog::tables::index::EntityRef;
+use crate::catalog::command::Stamp;
+use crate::catalog::entity::Authored;
+use crate::catalog::kinds::EntityKind;
+use crate::catalog::refusal::{Changed, Refusal, Touched, shown};
+use crate::catalog::tables::history::Replaced;
+use crate::catalog::tables::index::{EntityRef, FlowCost};
 use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::unroll::{InForce, UnrollError};
 use crate::catalog::validate::common::lookups::Lookups;
-use crate::catalog::validate::common::{filter, formula, text};
+use crate::catalog::validate::common::text;
 use crate::catalog::validate::flow::{self, node};
-use crate::catalog::write::apply::{Stamp, not_found};
-use crate::catalog::write::compile_cost::{CostError, FlowCost};
+use crate::catalog::write::compile_cost::CostError;
 use crate::codec::decoded_size;
 use crate::fields::fault::Faults;
 use crate::fields::record::{Field, refuse_unknown};
@@ -38,7 +38,7 @@ pub(crate) fn publish(tenant: &mut TenantCatalog, id: &str, stamp: &Stamp<'_>) -
     append(tenant, &row, config, source, faults, stamp)
 }
 
-/// Appends an earlier version as the newest, if what it references still holds.
+/// Appends an earlier version as the newest, if its references are still valid.
 pub(crate) fn roll_back(
     tenant: &mut TenantCatalog,
     id: &str,
@@ -68,7 +68,7 @@ fn check_for(tenant: &TenantCatalog, flow: FlowKey, draft: &Value, faults: &mut 
     Some(config)
 }
 
-/// Checks the calls of a flow, and of those that call it, with this as the version in force. Returns true if all are sound.
+/// Checks the calls of a flow and of its callers, as if `config` were published. Returns true if all are valid.
 fn check_calls(tenant: &TenantCatalog, flow: FlowKey, config: &FlowConfig, faults: &mut Faults) -> bool {
     // Those that call it directly, and those that call them.
     let mut callers = vec![flow];
@@ -143,7 +143,7 @@ fn check_sum(tenant: &TenantCatalog, flow: FlowKey, config: &FlowConfig, faults:
                 names.extend(enrich.sources.iter().filter(is_shared).map(|source| source.key_name().to_string()));
             }
         }
-        names.extend(names_read(config));
+        names.extend(flow::names_read(config));
     }
     if prefixes.len() > limits::PREFIXES_MAX {
         faults.add(format!("the flows in force would load rows under more than {} prefixes", limits::PREFIXES_MAX));
@@ -151,36 +151,6 @@ fn check_sum(tenant: &TenantCatalog, flow: FlowKey, config: &FlowConfig, faults:
     if names.len() > limits::FLOW_NAMES_READ_MAX {
         faults.add(format!("the flows in force would read more than {} names", limits::FLOW_NAMES_READ_MAX));
     }
-}
-
-/// The names that filters, conditions, properties and formulas of a flow read.
-pub(crate) fn names_read(config: &FlowConfig) -> BTreeSet<String> {
-    let mut names = BTreeSet::new();
-    for node in config.all_nodes() {
-        match &node.node {
-            Node::Filter(filter) => names.extend(filter::names_read(filter)),
-            Node::Conditional(conditional) => {
-                names.extend(conditional.branches.iter().flat_map(|branch| formula::names_read(&branch.when)));
-            }
-            Node::SetProperties(config) => {
-                names.extend(config.set.values().flat_map(|expression| formula::names_read(expression)));
-            }
-            Node::ScoreByExpression(config) => names.extend(formula::names_read(&config.formula)),
-            Node::Enrich(_)
-            | Node::Inventory(_)
-            | Node::MatchCreatives(_)
-            | Node::Qualify(_)
-            | Node::ContactPolicy(_)
-            | Node::Score(_)
-            | Node::Optimize(_)
-            | Node::Rank(_)
-            | Node::Group(_)
-            | Node::CallFlow(_)
-            | Node::Compute(_)
-            | Node::Response(_) => {}
-        }
-    }
-    names
 }
 
 /// The scoring used by a path through a flow.
@@ -191,7 +161,7 @@ enum Scoring<'a> {
     Expression(&'a ExpressionScore),
 }
 
-/// The ways in which all flows of a tenant together score: each is a column of all offers. O(flows · ways).
+/// Limits the number of distinct scorings in a tenant's flows: each needs a column over all offers. O(flows · paths).
 fn check_plans(tenant: &TenantCatalog, flow: FlowKey, config: &FlowConfig, faults: &mut Faults) {
     let flows = InForce::with(tenant, flow, config);
     let channels = |score: &Score| -> BTreeSet<String> {
@@ -236,10 +206,10 @@ fn check_plans(tenant: &TenantCatalog, flow: FlowKey, config: &FlowConfig, fault
 
 fn find(tenant: &TenantCatalog, id: &str) -> Result<Arc<Entity<FlowKey, DecisionFlow>>, Refusal> {
     let row = tenant.flows.by_id(id).or_else(|| tenant.flow_by_key(id));
-    row.cloned().ok_or_else(|| not_found::<DecisionFlow>(id))
+    row.cloned().ok_or_else(|| Refusal::not_found(EntityKind::Flow, id))
 }
 
-/// A draft as it was written, but with the ids of what it names, whose names may be others' tomorrow. `read` is what was read of it.
+/// Returns a draft with its references replaced by the ids in `read`, because a name may later pass to another entity.
 fn with_ids(draft: &Value, read: &Value) -> Value {
     match (draft, read) {
         (Value::Map(members), Value::Map(read)) => Value::map(members.iter().map(|(name, member)| {
@@ -278,9 +248,9 @@ fn append(
     let number = tenant.current_version(row.key).map_or(1, |version| version.number + 1);
     let before = row.body.references(tenant);
     let after = flow::references_of(tenant, &config);
-    tenant.history.replace(Record::Published(row.key, number - 1));
+    tenant.history.replace(Replaced::Published(row.key, number - 1));
     if let Some(replaced) = tenant.flows.get(row.key).cloned() {
-        tenant.remember::<DecisionFlow>(replaced);
+        tenant.remember(&replaced);
     }
     let mut body = row.body.clone();
     let is_draft = body.draft_config == source;
@@ -310,8 +280,9 @@ fn append(
     Ok(Changed { id: row.id.clone(), kind: Some(EntityKind::Flow), also: Vec::new(), new_caps: Vec::new(), effect })
 }
 
-/// Drops the oldest version of a flow that has too many. The results of an experiment are found through a version that names it,
-/// so the last version of each experiment stays while the older half has another version to drop. O(versions · log versions).
+/// Drops the oldest version of a flow that has too many. The results of an experiment are found through a version that
+/// names it, so the last version of each experiment stays while the older half has another version to drop. O(versions
+/// · log versions).
 fn drop_old_version(tenant: &mut TenantCatalog, flow: FlowKey) {
     let Some(versions) = tenant.flow_versions.get_mut(&flow).filter(|all| all.len() > limits::FLOW_VERSIONS_MAX) else {
         return;
@@ -322,7 +293,7 @@ fn drop_old_version(tenant: &mut TenantCatalog, flow: FlowKey) {
     let spare = older_half.find(|(experiment, index)| experiment.is_none() || last[experiment] != *index);
     let dropped = versions.remove(spare.map_or(0, |(_, index)| index));
     tenant.index.bytes -= decoded_size(&dropped);
-    tenant.history.replace(Record::Version(flow, dropped));
+    tenant.history.replace(Replaced::Version(flow, dropped));
 }
 
 /// Counts the `regex` conditions of a draft before any is compiled.
@@ -332,7 +303,7 @@ fn count_patterns(value: &Value) -> usize {
     usize::from(is_pattern) + members.chain(value.as_list().unwrap_or_default()).map(count_patterns).sum::<usize>()
 }
 
-/// Checks a whole draft; every fault at once. The config is returned when it can be read, with references as ids.
+/// Validates a draft and reports all faults. Returns the config, with references resolved to ids, if it is readable.
 fn check(tenant: &TenantCatalog, draft: &Value, faults: &mut Faults) -> Option<FlowConfig> {
     let Some(members) = draft.as_map() else {
         faults.add("there is no draft to publish");
@@ -389,7 +360,7 @@ fn count(nodes: &[Value]) -> usize {
     nodes.iter().map(|node| 1 + branches_of(node).iter().map(|(_, nodes)| count(nodes)).sum::<usize>()).sum()
 }
 
-/// The lists of nodes in a conditional node, each with where it lies in the node.
+/// Returns the node lists in a conditional node, each with its path within the node.
 fn branches_of(node: &Value) -> Vec<(Vec<String>, &[Value])> {
     let config = node.as_map().and_then(|members| members.get("config")).and_then(Value::as_map);
     let is_conditional = node.as_map().and_then(|members| members.get("type")).and_then(Value::as_text);
@@ -403,8 +374,8 @@ fn branches_of(node: &Value) -> Vec<(Vec<String>, &[Value])> {
     taken.chain(otherwise.map(|nodes| (vec!["config".to_owned(), "else".to_owned()], nodes))).collect()
 }
 
-/// Ids, positions, phases and counts, for all nodes whose outline can be read: of the flow, or `nested` in a branch. `ids` are
-/// those of the whole flow so far.
+/// Checks the ids, positions, phases and counts of a flow's nodes, or of the nodes `nested` in a branch. `ids` collects
+/// the node ids of the whole flow.
 fn check_structure(nodes: &[Value], ids: &mut BTreeSet<String>, nested: bool, faults: &mut Faults) {
     let outlines: Vec<(usize, RawNode)> = nodes
         .iter()
@@ -466,7 +437,7 @@ fn check_structure(nodes: &[Value], ids: &mut BTreeSet<String>, nested: bool, fa
     }
 }
 
-/// Runs `check` with the place moved down `path`.
+/// Runs `check` with `path` appended to the current JSON pointer.
 fn within_all(path: &[String], faults: &mut Faults, check: impl FnOnce(&mut Faults)) {
     match path.split_first() {
         Some((first, rest)) => faults.within(first, |faults| within_all(rest, faults, check)),
@@ -486,7 +457,7 @@ fn read_node(lookups: &Lookups<'_>, value: &Value, faults: &mut Faults) -> Optio
     Some(node)
 }
 
-/// Checks those nodes in the branches of an unreadable one that can be read: all faults are told at once.
+/// Checks the readable nodes in the branches of an unreadable node, so that all faults are reported at once.
 fn check_readable_parts(lookups: &Lookups<'_>, value: &Value, faults: &mut Faults) {
     for (place, nodes) in branches_of(value) {
         for (index, value) in nodes.iter().enumerate() {

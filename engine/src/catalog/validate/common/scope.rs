@@ -1,6 +1,8 @@
-//! Scopes of rules and policies.
+//! Validates scopes of rules and policies.
 
-use crate::catalog::entity::{Authored, resolve, thing_of};
+use std::collections::BTreeSet;
+
+use crate::catalog::entity::{resolve, thing_of};
 use crate::catalog::refusal::Touched;
 use crate::catalog::tables::index::EntityRef;
 use crate::catalog::tenant::TenantCatalog;
@@ -15,7 +17,7 @@ use crate::model::offer::Offer;
 use crate::model::placement::Placement;
 use crate::model::rule::{Scope, ScopeKind};
 
-/// Checks `scope`/`scopeId` or `scopes`, and turns what they name into ids.
+/// Checks `scope` and `scopeId`, or `scopes`, and resolves their references to ids.
 pub(crate) fn check(
     tenant: &TenantCatalog,
     scope: Option<ScopeKind>,
@@ -67,12 +69,12 @@ fn check_one(tenant: &TenantCatalog, kind: ScopeKind, id: &mut Option<Ref>, faul
     });
 }
 
-/// The things that stored scopes name.
+/// Returns the entities that stored scopes name.
 pub(crate) fn references(tenant: &TenantCatalog, scopes: &[Scope]) -> Vec<EntityRef> {
     scopes.iter().filter_map(|scope| target(tenant, scope)).collect()
 }
 
-/// The thing that a stored scope names.
+/// Returns the entity that a stored scope names.
 pub(crate) fn target(tenant: &TenantCatalog, scope: &Scope) -> Option<EntityRef> {
     let id = scope.scope_id.as_ref()?;
     match scope.scope {
@@ -86,7 +88,7 @@ pub(crate) fn target(tenant: &TenantCatalog, scope: &Scope) -> Option<EntityRef>
     }
 }
 
-/// Returns true if a scope of this kind binds more than an offer or a creative.
+/// Returns true if a scope of this kind is wider than one offer or creative.
 pub(crate) fn is_wide(kind: ScopeKind) -> bool {
     match kind {
         ScopeKind::Offer | ScopeKind::Creative => false,
@@ -99,15 +101,16 @@ pub(crate) fn is_wide(kind: ScopeKind) -> bool {
     }
 }
 
-/// Collects what a change of a rule with these scopes makes stale: the offers that it names, and the parts that belong to no offer.
+/// Collects what a change of a rule with these scopes makes stale: the offers that it names, and the parts that belong
+/// to no offer.
 pub(crate) fn touched(tenant: &TenantCatalog, scopes: &[Scope], effect: &mut Vec<Touched>) {
     for scope in scopes {
         let id = scope.scope_id.as_ref();
         let offer = match scope.scope {
-            ScopeKind::Offer => id.and_then(|id| Offer::table(tenant).key_of(&id.0)),
+            ScopeKind::Offer => id.and_then(|id| tenant.offers.key_of(&id.0)),
             ScopeKind::Creative => {
-                let creative = id.and_then(|id| Creative::table(tenant).by_id(&id.0));
-                creative.and_then(|row| Offer::table(tenant).key_of(&row.body.offer_id.0))
+                let creative = id.and_then(|id| tenant.creatives.by_id(&id.0));
+                creative.and_then(|row| tenant.offers.key_of(&row.body.offer_id.0))
             }
             ScopeKind::Global
             | ScopeKind::Segment
@@ -122,4 +125,9 @@ pub(crate) fn touched(tenant: &TenantCatalog, scopes: &[Scope], effect: &mut Vec
             None => continue,
         });
     }
+}
+
+/// Returns true if a stored scope names one of `entities`.
+pub(crate) fn is_among(tenant: &TenantCatalog, scope: &Scope, entities: &BTreeSet<EntityRef>) -> bool {
+    target(tenant, scope).is_some_and(|entity| entities.contains(&entity))
 }

@@ -1,4 +1,4 @@
-//! Offers: lifecycle, hierarchy, governance, schedule, limits.
+//! Validates offers: lifecycle, hierarchy, governance, schedule and limits.
 
 pub(super) mod custom_fields;
 pub(crate) mod fallback;
@@ -8,8 +8,7 @@ use std::collections::BTreeSet;
 
 use crate::calendar::Calendar;
 use crate::catalog::caps;
-use crate::catalog::command::EntityKind;
-use crate::catalog::entity::{Authored, Context, Findings, NewCategory, resolve, stored_in, thing_of};
+use crate::catalog::entity::{Authored, Context, Deletion, Findings, NewCategory, resolve, thing_of};
 use crate::catalog::refusal::Touched;
 use crate::catalog::slug::slug;
 use crate::catalog::tables::index::EntityRef;
@@ -26,12 +25,13 @@ use crate::model::offer::{
     Budget, Cap, CapPer, CapScope, CapWindow, CountOn, Eligibility, FrequencyCaps, Offer, OfferKind, Schedule,
 };
 use crate::model::placement::Placement;
-use crate::model::{Ref, Status};
+use crate::model::{Entity, Ref, Status};
 use crate::value::{Members, Value};
 
 impl Authored for Offer {
-    stored_in!(offers: OfferKey, EntityKind::Offer, at most 1_000_000);
+    const ROWS_MAX: usize = 1_000_000;
     const UNIQUE_NAME: bool = true;
+    const MERGED: &'static [&'static str] = &["budget", "eligibility", "fatigue", "frequencyCaps", "schedule"];
     const DEPENDENT: &'static [(&'static str, &'static str)] = &[
         ("categoryId", "customFields"),
         ("categoryId", "subCategoryId"),
@@ -39,11 +39,7 @@ impl Authored for Offer {
         ("category", "subCategoryId"),
     ];
 
-    fn stand_in() -> Value {
-        Value::map([("name", Value::text("-"))])
-    }
-
-    /// A category given by name alone replaces the stored `categoryId`.
+    /// Drops the stored `categoryId` if the patch names a category in `category`.
     fn forget(stored: &mut Members, patch: &Members) {
         if patch.contains_key("category") {
             stored.remove("categoryId");
@@ -115,7 +111,7 @@ impl Authored for Offer {
             return;
         };
         let mut next = tenant.state.next_cap;
-        let defined = caps::define(tenant, offer, before.map(|_| tenant.caps(key)), &mut next);
+        let defined = caps::define(tenant.placements(), offer, before.map(|_| tenant.caps(key)), &mut next);
         tenant.state.next_cap = next;
         if defined.is_empty() {
             tenant.caps.remove(key);
@@ -139,6 +135,31 @@ impl Authored for Offer {
         as_before.status = before.status;
         as_before.emergency_excluded = before.emergency_excluded;
         effect.push(if as_before == *before { Touched::Overlay(key) } else { Touched::Offer(key) });
+    }
+
+    fn computed_members(row: &Entity<OfferKey, Self>, tenant: &TenantCatalog) -> Vec<(&'static str, Value)> {
+        let category = row.body.category_id.as_ref().and_then(|id| tenant.categories.by_id(&id.0));
+        vec![("category", category.map_or(Value::Null, |category| Value::text(&category.body.name)))]
+    }
+
+    fn check_deletion(row: &Entity<OfferKey, Self>, deletion: &Deletion<'_>, findings: &mut Findings) {
+        if row.body.mandatory && !deletion.actor.admin {
+            findings.forbidden = Some("only an admin may delete a mandatory offer".to_owned());
+        }
+        if row.body.emergency_excluded && !deletion.force {
+            findings.conflicts.add_at("force", "it has an emergency exclusion; archive it, or force the deletion");
+        }
+    }
+
+    fn unlink(&mut self, tenant: &TenantCatalog, deleted: &BTreeSet<EntityRef>) {
+        let is_deleted = |entity: Option<EntityRef>| entity.is_some_and(|entity| deleted.contains(&entity));
+        if is_deleted(self.category_id.as_ref().and_then(|id| thing_of::<Category>(tenant, id))) {
+            self.category_id = None;
+            self.sub_category_id = None;
+        }
+        if is_deleted(self.sub_category_id.as_ref().and_then(|id| thing_of::<SubCategory>(tenant, id))) {
+            self.sub_category_id = None;
+        }
     }
 }
 
@@ -222,7 +243,7 @@ impl Offer {
         });
     }
 
-    /// A fallback offer carries no constraint, and stays able to fill the slots that name it.
+    /// Checks that a fallback offer has no constraints, and can still fill the slots that name it.
     fn check_fallback(&self, context: &Context<'_, Self>, findings: &mut Findings) {
         if self.kind == OfferKind::Fallback {
             let constraints = [
@@ -249,7 +270,7 @@ impl Offer {
         }
     }
 
-    /// Category by id or name, sub-category, and the values the category asks for.
+    /// Resolves the offer's category and sub-category, and checks its custom field values.
     fn check_hierarchy(&mut self, context: &Context<'_, Self>, findings: &mut Findings) {
         let tenant = context.tenant;
         let faults = &mut findings.faults;
@@ -307,7 +328,7 @@ impl Offer {
     }
 }
 
-/// `known` is the model that the stored offer names: one from a time when none had to exist does not stand in the way of other changes.
+/// Checks the offer's eligibility. `known` is the model that the stored offer names; it is accepted even if it is gone.
 fn check_eligibility(tenant: &TenantCatalog, eligibility: &Eligibility, known: Option<&str>, faults: &mut Faults) {
     faults.within("eligibility", |faults| {
         if let Some(threshold) = eligibility.propensity_threshold {
