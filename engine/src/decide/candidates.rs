@@ -1,17 +1,17 @@
 //! Candidates of a slot: live, open, in stock, collected, with content that fits. And which content that is.
 
-use crate::decide::case::{Case, SlotScope};
+use crate::decide::context::{DecisionContext, SlotScope};
 use crate::decide::qualify::FlowEvaluation;
 use crate::decide::variant;
 use crate::keys::{ChannelKey, CreativeKey, PlacementKey};
 use crate::model::flow::PlacementMatchMode;
 use crate::snapshot::bitset;
-use crate::snapshot::logic::rules::{Effect, Question, Rule};
-use crate::snapshot::offers::segment::Content;
+use crate::snapshot::logic::rules::{Effect, Predicate, Rule};
+use crate::snapshot::offers::block::Content;
 
 /// A slot's channel and placement, and the rules for content there.
 pub(crate) struct SlotContext<'a, 'b> {
-    pub(crate) case: &'b Case<'a>,
+    pub(crate) ctx: &'b DecisionContext<'a>,
     pub(crate) evaluation: &'b FlowEvaluation<'a>,
     pub(crate) slot_scope: SlotScope,
     /// The offers that compete.
@@ -33,12 +33,12 @@ pub(crate) enum CandidateSet {
 
 impl CandidateSet {
     /// Extends `into` by those `of` all positions that it admits.
-    pub(crate) fn copy_admitted(self, case: &Case<'_>, of: &[u64], into: &mut Vec<u64>) {
+    pub(crate) fn copy_admitted(self, ctx: &DecisionContext<'_>, of: &[u64], into: &mut Vec<u64>) {
         match self {
             CandidateSet::All => into.extend_from_slice(of),
             CandidateSet::Collection(collection) => {
-                for part in &case.snapshot.parts {
-                    bitset::extend_both(into, &of[part.range()], &part.segment.collections[collection].0);
+                for part in &ctx.snapshot.parts {
+                    bitset::extend_both(into, &of[part.range()], &part.block.collections[collection].0);
                 }
             }
             CandidateSet::None => into.resize(of.len(), 0),
@@ -46,12 +46,12 @@ impl CandidateSet {
     }
 
     /// Adds to `into` those `of` all positions that it admits.
-    pub(crate) fn or_admitted(self, case: &Case<'_>, of: &[u64], into: &mut [u64]) {
+    pub(crate) fn or_admitted(self, ctx: &DecisionContext<'_>, of: &[u64], into: &mut [u64]) {
         match self {
             CandidateSet::All => bitset::or(into, of),
             CandidateSet::Collection(collection) => {
-                for part in &case.snapshot.parts {
-                    let collected = &part.segment.collections[collection].0;
+                for part in &ctx.snapshot.parts {
+                    let collected = &part.block.collections[collection].0;
                     bitset::or_both(&mut into[part.range()], &of[part.range()], collected);
                 }
             }
@@ -75,14 +75,14 @@ pub(crate) enum Show<'a> {
 
 impl<'a, 'b> SlotContext<'a, 'b> {
     pub(crate) fn new(
-        case: &'b Case<'a>,
+        ctx: &'b DecisionContext<'a>,
         evaluation: &'b FlowEvaluation<'a>,
         slot_scope: SlotScope,
         candidate_set: CandidateSet,
     ) -> Self {
-        let placement = case.shared.placements.get(&slot_scope.placement);
+        let placement = ctx.shared.placements.get(&slot_scope.placement);
         let types = placement.map(|placement| &*placement.content_types).filter(|types| !types.is_empty());
-        SlotContext { case, evaluation, slot_scope, candidate_set, types }
+        SlotContext { ctx, evaluation, slot_scope, candidate_set, types }
     }
 
     /// Returns true if the placement takes this content: what was made for it was checked when it was written.
@@ -98,20 +98,20 @@ impl<'a, 'b> SlotContext<'a, 'b> {
 
     /// `into &=` in stock, with content as compiled.
     pub(crate) fn narrow(&self, into: &mut [u64]) {
-        for part in &self.case.snapshot.parts {
-            bitset::and(&mut into[part.range()], &part.segment.inventories[self.evaluation.flow.inventory].0);
+        for part in &self.ctx.snapshot.parts {
+            bitset::and(&mut into[part.range()], &part.block.inventories[self.evaluation.flow.inventory].0);
         }
         if self.needs_content() {
             self.narrow_to_content(into);
         }
     }
 
-    /// Returns true if the slot is for the offer at `global`.
-    pub(crate) fn admits(&self, global: u32) -> bool {
-        let (part, position) = self.case.locate(global);
+    /// Returns true if the slot is for the offer at `offer_index`.
+    pub(crate) fn admits(&self, offer_index: u32) -> bool {
+        let (part, position) = self.ctx.locate(offer_index);
         match self.candidate_set {
             CandidateSet::All => true,
-            CandidateSet::Collection(collection) => part.segment.collections[collection].has(position),
+            CandidateSet::Collection(collection) => part.block.collections[collection].has(position),
             CandidateSet::None => false,
         }
     }
@@ -119,10 +119,10 @@ impl<'a, 'b> SlotContext<'a, 'b> {
     /// `into &=` with content as compiled.
     pub(crate) fn narrow_to_content(&self, into: &mut [u64]) {
         let SlotScope { channel, placement } = self.slot_scope;
-        for part in &self.case.snapshot.parts {
+        for part in &self.ctx.snapshot.parts {
             let into = &mut into[part.range()];
-            let on_channel = part.segment.on_channel.get(&channel);
-            let at_placement = part.segment.at_placement.get(&placement);
+            let on_channel = part.block.on_channel.get(&channel);
+            let at_placement = part.block.at_placement.get(&placement);
             let any_on_channel =
                 placement == PlacementKey::NONE || self.evaluation.flow.mode == PlacementMatchMode::None;
             if let Some(types) = self.types.filter(|_| self.evaluation.flow.mode != PlacementMatchMode::Exact) {
@@ -153,25 +153,25 @@ impl<'a, 'b> SlotContext<'a, 'b> {
         }
     }
 
-    /// Returns true if the offer at `global` has content here as compiled.
-    pub(crate) fn has_content(&self, global: u32) -> bool {
-        !self.is_emptied_by(global, &[])
+    /// Returns true if the offer at `offer_index` has content here as compiled.
+    pub(crate) fn has_content(&self, offer_index: u32) -> bool {
+        !self.is_emptied_by(offer_index, &[])
     }
 
     /// Returns true if no content that fits here is left when the creatives that these rules name are gone; never, if the offer has
     /// none on the channel and needs none.
-    pub(crate) fn is_emptied_by(&self, global: u32, rules: &[&Rule]) -> bool {
+    pub(crate) fn is_emptied_by(&self, offer_index: u32, rules: &[&Rule]) -> bool {
         let SlotScope { channel, placement } = self.slot_scope;
-        let (part, position) = self.case.locate(global);
-        let segment = &part.segment;
+        let (part, position) = self.ctx.locate(offer_index);
+        let block = &part.block;
         let stays = |place: usize| {
-            let numbers = segment.rules_of_content.of(place as u32);
-            !numbers.iter().any(|number| rules.iter().any(|rule| rule.key == segment.rules[*number as usize].key))
+            let numbers = block.rules_of_content.of(place as u32);
+            !numbers.iter().any(|number| rules.iter().any(|rule| rule.key == block.rules[*number as usize].key))
         };
-        let mut on_channel = segment
+        let mut on_channel = block
             .contents
             .range(position)
-            .map(|place| (place, &segment.contents.items()[place]))
+            .map(|place| (place, &block.contents.items()[place]))
             .filter(|(_, content)| content.channel == channel)
             .peekable();
         if on_channel.peek().is_none() {
@@ -185,43 +185,43 @@ impl<'a, 'b> SlotContext<'a, 'b> {
         })
     }
 
-    /// Returns the content that the offer at `global` shows in this slot.
-    pub(crate) fn show(&self, global: u32) -> Show<'b> {
-        self.show_by(global, true)
+    /// Returns the content that the offer at `offer_index` shows in this slot.
+    pub(crate) fn show(&self, offer_index: u32) -> Show<'b> {
+        self.show_by(offer_index, true)
     }
 
     /// Returns the content that a fallback offer shows in this slot. Rules and the flow's matching mode do not apply to it.
-    pub(crate) fn show_fallback(&self, global: u32) -> Show<'b> {
-        self.show_with(global, false, PlacementMatchMode::Any)
+    pub(crate) fn show_fallback(&self, offer_index: u32) -> Show<'b> {
+        self.show_with(offer_index, false, PlacementMatchMode::Any)
     }
 
     /// The same, with or without regard to rules of creatives.
-    pub(crate) fn show_by(&self, global: u32, rules_bind: bool) -> Show<'b> {
-        self.show_with(global, rules_bind, self.evaluation.flow.mode)
+    pub(crate) fn show_by(&self, offer_index: u32, rules_bind: bool) -> Show<'b> {
+        self.show_with(offer_index, rules_bind, self.evaluation.flow.mode)
     }
 
-    fn show_with(&self, global: u32, rules_bind: bool, mode: PlacementMatchMode) -> Show<'b> {
+    fn show_with(&self, offer_index: u32, rules_bind: bool, mode: PlacementMatchMode) -> Show<'b> {
         let SlotScope { channel, placement } = self.slot_scope;
         if channel == ChannelKey::NONE {
             return Show::Nothing;
         }
-        let (number, part) = match &self.case.snapshot.parts[..] {
-            [_, delta] if global >= delta.first() => (1, delta),
+        let (number, part) = match &self.ctx.snapshot.parts[..] {
+            [_, delta] if offer_index >= delta.first() => (1, delta),
             parts => (0, &parts[0]),
         };
-        let position = global - part.first();
-        let segment = &part.segment;
-        let range = segment.contents.range(position);
-        let on_channel = || range.clone().map(|place| (place, &segment.contents.items()[place]));
+        let position = offer_index - part.first();
+        let block = &part.block;
+        let range = block.contents.range(position);
+        let on_channel = || range.clone().map(|place| (place, &block.contents.items()[place]));
         let on_channel = || on_channel().filter(|(_, content)| content.channel == channel && self.takes(content));
         let only = |wanted: PlacementKey| move |(_, content): &(usize, &Content)| content.placement == wanted;
         let (mut lost_to_rule, mut lost_to_request) = (false, false);
         let mut usable = |(place, content): &(usize, &'b Content)| {
-            if rules_bind && self.is_lost(number, *place as u32, global) {
+            if rules_bind && self.is_lost(number, *place as u32, offer_index) {
                 lost_to_rule = true;
                 return false;
             }
-            let excluded = self.case.request.exclude_creatives.contains(&content.key);
+            let excluded = self.ctx.request.exclude_creatives.contains(&content.key);
             lost_to_request |= excluded;
             !excluded
         };
@@ -242,34 +242,35 @@ impl<'a, 'b> SlotContext<'a, 'b> {
             [only] => Show::Creative(only),
             several => {
                 let variants = several.iter().map(|content| (content.entity.id.as_str(), content.split));
-                let index = variant::choose(&self.case.request.tenant, self.case.bucketing_id(), variants).unwrap_or(0);
+                let index = variant::choose(&self.ctx.request.tenant, self.ctx.bucketing_id(), variants).unwrap_or(0);
                 Show::Creative(several[index])
             }
         }
     }
 
-    /// The creative that the offer at `global` shows here, or NONE.
-    pub(crate) fn creative(&self, global: u32) -> CreativeKey {
-        match self.show(global) {
+    /// The creative that the offer at `offer_index` shows here, or NONE.
+    pub(crate) fn creative(&self, offer_index: u32) -> CreativeKey {
+        match self.show(offer_index) {
             Show::Creative(content) => content.key,
             Show::Nothing | Show::LostToRule | Show::LostToRequest => CreativeKey::NONE,
         }
     }
 
     /// Returns true if a creative fails a hard rule of its own.
-    fn is_lost(&self, part: usize, place: u32, global: u32) -> bool {
+    fn is_lost(&self, part: usize, place: u32, offer_index: u32) -> bool {
         let Some(rules) = self.evaluation.flow.rules else { return false };
         self.evaluation.lost[part].has(place) || {
-            let segment = &self.case.snapshot.parts[part].segment;
-            let is_late = |rule: &&Rule| rule.effect == Effect::Hard && !matches!(rule.question, Question::Request(_));
-            let late = &segment.rule_columns[rules].late_creatives;
-            let numbers = if late.is_empty() { &[][..] } else { segment.rules_of_content.of(place) };
+            let block = &self.ctx.snapshot.parts[part].block;
+            let is_late =
+                |rule: &&Rule| rule.effect == Effect::Hard && !matches!(rule.predicate, Predicate::Request(_));
+            let late = &block.rule_columns[rules].late_creatives;
+            let numbers = if late.is_empty() { &[][..] } else { block.rules_of_content.of(place) };
             numbers
                 .iter()
-                .map(|number| &segment.rules[*number as usize])
+                .map(|number| &block.rules[*number as usize])
                 .filter(is_late)
-                .filter(|rule| self.evaluation.selects(self.case, rule.key))
-                .any(|rule| !self.evaluation.passes(self.case, rule, global))
+                .filter(|rule| self.evaluation.selects(self.ctx, rule.key))
+                .any(|rule| !self.evaluation.passes(self.ctx, rule, offer_index))
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::catalog::ReferenceRow;
-use crate::decide::case::{Case, History, measured};
+use crate::decide::context::{DecisionContext, History, measured};
 use crate::decide::qualify::{FlowEvaluation, gather_facts};
 use crate::expr::Spender;
 use crate::keys::{CreativeKey, SchemaKey};
@@ -14,27 +14,26 @@ use crate::snapshot::flows::Flow;
 use crate::snapshot::logic::facts::{OfferFacts, RequestFacts};
 use crate::value::Value;
 
-/// The computed fields of the offer at `global` that the flow asks for, by their index in the category's schema, the
+/// The computed fields of the offer at `offer_index` that the flow asks for, by their index in the category's schema, the
 /// properties that the flow sets, and the placeholders of `creative`.
 pub(crate) fn compute(
-    case: &Case<'_>,
+    ctx: &DecisionContext<'_>,
     flow: &Flow,
     facts: &RequestFacts<'_>,
-    global: u32,
+    offer_index: u32,
     creative: CreativeKey,
 ) -> Vec<(u16, Value)> {
     let properties = &flow.properties;
-    let (part, position) = case.locate(global);
-    let numbers =
-        part.segment.categories[position as usize].and_then(|category| case.shared.computed_of.get(&category));
-    let placeholders = part.segment.placeholders.get(&creative);
+    let (part, position) = ctx.locate(offer_index);
+    let numbers = part.block.categories[position as usize].and_then(|category| ctx.shared.computed_of.get(&category));
+    let placeholders = part.block.placeholders.get(&creative);
     if numbers.is_none() && placeholders.is_none() && properties.is_empty() {
         return Vec::new();
     }
 
-    let at = OfferFacts::new(facts, case.shared, &part.segment, position);
+    let at = OfferFacts::new(facts, ctx.shared, &part.block, position);
     let wanted = &flow.computed;
-    let asked = numbers.into_iter().flatten().map(|number| (*number, &case.shared.computed[*number as usize]));
+    let asked = numbers.into_iter().flatten().map(|number| (*number, &ctx.shared.computed[*number as usize]));
     let mut computed: Vec<(u16, Value)> = asked
         .filter(|(_, field)| wanted.is_empty() || wanted.contains(&field.name))
         .map(|(number, field)| (field.index, facts.meter.charge(Spender::Offer(at.who().0), || at.computed(number))))
@@ -55,20 +54,20 @@ pub(crate) fn compute(
 /// Computes the values of `propositions` as for a customer of whom nothing is stored. The reference rows that it reads are noted in `read`.
 #[cold]
 pub(crate) fn compute_without_profile(
-    case: &Case<'_>,
+    ctx: &DecisionContext<'_>,
     evaluation: &FlowEvaluation<'_>,
     subject: Subject<'_>,
     binding: &Binding,
     propositions: &mut [Proposition],
     read: &mut Vec<(SchemaKey, ReferenceRow)>,
 ) {
-    let measured = measured(case.snapshot, None, case.request, case.at);
-    let stranger = Case { profile: None, history: History::default(), measured: &measured, ..*case };
+    let measured = measured(ctx.snapshot, None, ctx.request, ctx.at);
+    let stranger = DecisionContext { profile: None, history: History::default(), measured: &measured, ..*ctx };
     let facts = gather_facts(&stranger, evaluation.flow, Subject { profile: None, ..subject }, binding, read);
     facts.meter.swap(&evaluation.facts.meter);
     for proposition in propositions {
-        let global = case.snapshot.global(proposition.offer).expect("a proposed offer is in the snapshot");
-        proposition.computed = compute(&stranger, evaluation.flow, &facts, global, proposition.creative);
+        let offer_index = ctx.snapshot.offer_index(proposition.offer).expect("a proposed offer is in the snapshot");
+        proposition.computed = compute(&stranger, evaluation.flow, &facts, offer_index, proposition.creative);
     }
     facts.meter.swap(&evaluation.facts.meter);
 }

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::budget::message::AccountId;
-use crate::decide::case::{Case, History, SlotScope, measured};
 use crate::decide::contact::{self, Candidate};
+use crate::decide::context::{DecisionContext, History, SlotScope, measured};
 use crate::decide::qualify::{self, FlowEvaluation};
 use crate::decide::rank::pacing::score_before;
 use crate::decide::request::Request;
@@ -27,32 +27,37 @@ use crate::profile::tallies::evidence_rules::Provenance;
 use crate::profile::tallies::experiments::{Enrollment, ExperimentId, Experiments};
 use crate::profile::tallies::phases::Phase;
 use crate::snapshot::flows::Flow;
-use crate::snapshot::logic::policies::{Policy, Restraint, Tally};
+use crate::snapshot::logic::policies::{Policy, PolicyCheck, Tally};
 use crate::snapshot::{Binding, CapPlan, Snapshot};
 use crate::time::{SECOND_MS, Timestamp};
 
-/// Returns the units that a proposition of the offer at `global` takes: one of each strict cap that counts in this slot.
-pub(crate) fn takes(case: &Case<'_>, global: u32, slot_scope: SlotScope) -> Vec<CapTake> {
-    units(case, global, slot_scope, |cap| cap.strict)
+/// Returns the units that a proposition of the offer at `offer_index` takes: one of each strict cap that counts in this slot.
+pub(crate) fn takes(ctx: &DecisionContext<'_>, offer_index: u32, slot_scope: SlotScope) -> Vec<CapTake> {
+    units(ctx, offer_index, slot_scope, |cap| cap.strict)
 }
 
 /// A unit of each cap that is wanted and counts there.
-fn units(case: &Case<'_>, global: u32, slot_scope: SlotScope, wanted: impl Fn(&CapPlan) -> bool) -> Vec<CapTake> {
-    let (part, position) = case.locate(global);
+fn units(
+    ctx: &DecisionContext<'_>,
+    offer_index: u32,
+    slot_scope: SlotScope,
+    wanted: impl Fn(&CapPlan) -> bool,
+) -> Vec<CapTake> {
+    let (part, position) = ctx.locate(offer_index);
     let mut units = Vec::new();
-    for cap in part.segment.caps.of(position).iter().filter(|cap| wanted(cap) && cap.counts_in(slot_scope.placement)) {
+    for cap in part.block.caps.of(position).iter().filter(|cap| wanted(cap) && cap.counts_in(slot_scope.placement)) {
         let Some(count_on) = cap.count_on else { continue };
         let mut take = |account, expires_at| units.push(CapTake { cap: cap.cap, account, count_on, expires_at });
-        let expires_at = cap_expiry(case, cap, slot_scope);
+        let expires_at = cap_expiry(ctx, cap, slot_scope);
         if cap.scope == CapScope::Profile {
-            let window = cap_window(cap.per, cap.window, &case.at.frame);
+            let window = cap_window(cap.per, cap.window, &ctx.at.frame);
             take(
-                TakeAccount::Profile { limit: cap.limit.saturating_sub(backfill(case, cap, window)), window },
+                TakeAccount::Profile { limit: cap.limit.saturating_sub(backfill(ctx, cap, window)), window },
                 expires_at,
             );
-        } else if let Some(free) = case.escrow.free(cap.cap, case.at.now) {
+        } else if let Some(free) = ctx.escrow.free(cap.cap, ctx.at.now) {
             let of = |account| TakeAccount::Global { account, amount: cap.cost };
-            match next_period(case, cap, slot_scope, &free) {
+            match next_period(ctx, cap, slot_scope, &free) {
                 Some((next, _)) => [free.account, next].into_iter().for_each(|account| take(of(account), expires_at)),
                 // A reservation never reaches into a period in which it holds no unit.
                 None => take(of(free.account), expires_at.min(free.until)),
@@ -65,26 +70,23 @@ fn units(case: &Case<'_>, global: u32, slot_scope: SlotScope, wanted: impl Fn(&C
 /// Returns the next period's account and its free units, if a reservation made now may end there.
 #[inline]
 pub(crate) fn next_period(
-    case: &Case<'_>,
+    ctx: &DecisionContext<'_>,
     cap: &CapPlan,
     slot_scope: SlotScope,
     free: &Free,
 ) -> Option<(AccountId, u64)> {
     let is_reserved = || match cap.count_on {
         Some(CountEvent::Impression) => {
-            !case.shared.channels.get(&slot_scope.channel).is_some_and(|channel| channel.implicit)
+            !ctx.shared.channels.get(&slot_scope.channel).is_some_and(|channel| channel.implicit)
         }
         Some(CountEvent::Outcome(_)) => true,
         Some(CountEvent::Decision) | None => false,
     };
-    free.next.filter(|_| cap.strict && is_reserved() && cap_expiry(case, cap, slot_scope) > free.until)
+    free.next.filter(|_| cap.strict && is_reserved() && cap_expiry(ctx, cap, slot_scope) > free.until)
 }
 
-fn cap_expiry(case: &Case<'_>, cap: &CapPlan, slot_scope: SlotScope) -> Timestamp {
-    expiry(
-        case.at.now,
-        cap.reservation_seconds.unwrap_or_else(|| case.snapshot.reservation_seconds(slot_scope.channel)),
-    )
+fn cap_expiry(ctx: &DecisionContext<'_>, cap: &CapPlan, slot_scope: SlotScope) -> Timestamp {
+    expiry(ctx.at.now, cap.reservation_seconds.unwrap_or_else(|| ctx.snapshot.reservation_seconds(slot_scope.channel)))
 }
 
 fn expiry(now: Timestamp, seconds: u32) -> Timestamp {
@@ -168,7 +170,7 @@ pub fn take_of(
     let forks = slots::choose_flow(&snapshot.shared, request).is_some_and(|flow| flow.fork.is_some());
     let measured = if forks { measured(snapshot, subject.profile, request, at) } else { Vec::new() };
     let local = snapshot.customer_instant(subject, at.now);
-    let case = Case {
+    let ctx = DecisionContext {
         snapshot,
         shared: &snapshot.shared,
         profile: subject.profile,
@@ -183,12 +185,12 @@ pub fn take_of(
         seed: 0,
         steps: snapshot.shared.decision_steps,
     };
-    let policies = policy_takes(&case, subject, binding, decision);
+    let policies = policy_takes(&ctx, subject, binding, decision);
     let implied = |channel: ChannelKey| snapshot.shared.channels.get(&channel).is_some_and(|channel| channel.implicit);
     let counts: Vec<CapTake> = decision
         .propositions
         .iter()
-        .flat_map(|proposition| counts_at_once(&case, proposition, implied(proposition.channel)))
+        .flat_map(|proposition| counts_at_once(&ctx, proposition, implied(proposition.channel)))
         .collect();
     let is_control = decision.arm.as_ref().is_some_and(|arm| arm.control);
     let takes_anything = !policies.is_empty()
@@ -236,26 +238,26 @@ pub fn take_of(
             .propositions
             .iter()
             .any(|proposition| proposition.kind == PropositionKind::Mandatory)
-            .then_some((case.at.frame.day, snapshot.shared.mandatory_per_day)),
+            .then_some((ctx.at.frame.day, snapshot.shared.mandatory_per_day)),
         policies,
         counts,
         answerable_until: at.now.plus_ms(snapshot.shared.outcome_window_ms),
         provenance: taking.provenance,
         feature_bins: decision.feature_bins.clone(),
         answer: idempotency
-            .map(|_| Arc::new(FirstAnswer::of(decision, taking.contended, impression_metrics(&case, decision)))),
+            .map(|_| Arc::new(FirstAnswer::of(decision, taking.contended, impression_metrics(&ctx, decision)))),
     })
 }
 
 /// The units of soft caps that a proposition counts by being decided, or by being shown with that. Global caps of which
 /// the shard has no account count nothing.
-fn counts_at_once(case: &Case<'_>, proposition: &Proposition, implied: bool) -> Vec<CapTake> {
+fn counts_at_once(ctx: &DecisionContext<'_>, proposition: &Proposition, implied: bool) -> Vec<CapTake> {
     if proposition.kind == PropositionKind::Fallback {
         return Vec::new();
     }
-    let Some(global) = case.snapshot.global(proposition.offer) else { return Vec::new() };
+    let Some(offer_index) = ctx.snapshot.offer_index(proposition.offer) else { return Vec::new() };
     let slot_scope = SlotScope { channel: proposition.channel, placement: proposition.placement };
-    units(case, global, slot_scope, |cap| {
+    units(ctx, offer_index, slot_scope, |cap| {
         !cap.strict
             && match cap.count_on {
                 Some(CountEvent::Decision) => true,
@@ -266,8 +268,13 @@ fn counts_at_once(case: &Case<'_>, proposition: &Proposition, implied: bool) -> 
 }
 
 /// The holds of strict policies on each proposition that they bind.
-fn policy_takes(case: &Case<'_>, subject: Subject<'_>, binding: &mut Binding, decision: &Decision) -> Vec<PolicyTake> {
-    let (snapshot, request, at) = (case.snapshot, case.request, case.at);
+fn policy_takes(
+    ctx: &DecisionContext<'_>,
+    subject: Subject<'_>,
+    binding: &mut Binding,
+    decision: &Decision,
+) -> Vec<PolicyTake> {
+    let (snapshot, request, at) = (ctx.snapshot, ctx.request, ctx.at);
     let mut found = Vec::new();
     let policies = &snapshot.policies.policies;
     let selected = |flow: &Flow| {
@@ -284,30 +291,30 @@ fn policy_takes(case: &Case<'_>, subject: Subject<'_>, binding: &mut Binding, de
         return found;
     }
     binding.follow(&snapshot.names, subject.symbols);
-    let (flow, facts) = qualify::lead(case, flow, subject, binding, &mut Vec::new());
+    let (flow, facts) = qualify::lead(ctx, flow, subject, binding, &mut Vec::new());
     let strict: Vec<&Policy> = selected(flow).filter(|policy| policy.strict).collect();
     let evaluation = FlowEvaluation::bare(flow, facts);
     let overrides: Vec<&Policy> = selected(flow).filter(|policy| contact::lifts(&evaluation, policy)).collect();
     for (proposition, rank) in decision.propositions.iter().zip(1..) {
-        let Some(global) = snapshot.global(proposition.offer) else { continue };
+        let Some(offer_index) = snapshot.offer_index(proposition.offer) else { continue };
         if proposition.kind == PropositionKind::Fallback {
             continue;
         }
         let slot_scope = SlotScope { channel: proposition.channel, placement: proposition.placement };
-        let candidate = Candidate { global, offer: proposition.offer, creative: proposition.creative, slot_scope };
+        let candidate = Candidate { offer_index, offer: proposition.offer, creative: proposition.creative, slot_scope };
         let expires_at = expiry(at.now, snapshot.reservation_seconds(slot_scope.channel));
         let is_mandatory = proposition.kind == PropositionKind::Mandatory;
-        let is_lifted = overrides.iter().any(|policy| contact::is_bound(case, &evaluation, &policy.scopes, &candidate));
+        let is_lifted = overrides.iter().any(|policy| contact::is_bound(ctx, &evaluation, &policy.scopes, &candidate));
         for policy in &strict {
-            let Restraint::Impressions(counting) = &policy.restraint else { continue };
+            let PolicyCheck::Impressions(counting) = &policy.check else { continue };
             // What passes a policy by counts like anything else, but is not refused for it.
             let passes_by = is_lifted || is_mandatory && policy.bypassable;
-            for counted in counted_by(case, &evaluation, policy, counting.tally, &candidate) {
+            for counted in counted_by(ctx, &evaluation, policy, counting.tally, &candidate) {
                 found.extend(counting.limits.iter().map(|limit| PolicyTake {
                     rank,
                     counted,
                     limit: if passes_by { u64::MAX } else { limit.most },
-                    window: limit.stretch.at(at),
+                    window: limit.window.at(at),
                     earlier_only: !counting.choices,
                     expires_at,
                 }));
@@ -320,7 +327,7 @@ fn policy_takes(case: &Case<'_>, subject: Subject<'_>, binding: &mut Binding, de
 /// Returns what a policy counts when it applies to a candidate. Nothing is counted by sub-category: strict policies that would need this are refused
 /// when they are written.
 fn counted_by(
-    case: &Case<'_>,
+    ctx: &DecisionContext<'_>,
     evaluation: &FlowEvaluation<'_>,
     policy: &Policy,
     tally: Tally,
@@ -329,7 +336,7 @@ fn counted_by(
     let (scopes, slot_scope) = (&policy.scopes, candidate.slot_scope);
     let one = match tally {
         Tally::ByScope => {
-            let category = case.category(candidate.global).filter(|category| scopes.categories.contains(category));
+            let category = ctx.category(candidate.offer_index).filter(|category| scopes.categories.contains(category));
             let offer = scopes.offers.binary_search(&candidate.offer).is_ok();
             let found = [
                 evaluation.binds_everything(scopes).then_some(Counted::All),
@@ -344,5 +351,5 @@ fn counted_by(
         Tally::All => Counted::All,
         Tally::Own => Counted::Offer(candidate.offer),
     };
-    if contact::is_bound(case, evaluation, scopes, candidate) { vec![one] } else { Vec::new() }
+    if contact::is_bound(ctx, evaluation, scopes, candidate) { vec![one] } else { Vec::new() }
 }

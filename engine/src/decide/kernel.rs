@@ -5,8 +5,8 @@
 
 use smallvec::SmallVec;
 
-use crate::decide::case::{Case, Scratch, StrataRead, TauRead, measured, recent_history};
 use crate::decide::compute::{compute, compute_without_profile};
+use crate::decide::context::{DecisionContext, Scratch, StrataRead, TauRead, measured, recent_history};
 use crate::decide::explain::degraded::is_degraded;
 use crate::decide::filling::{Filled, Filling, Pick};
 use crate::decide::holdout::is_held_out;
@@ -51,10 +51,10 @@ pub fn decide(
     let before = before.map(|profile| before_answer(snapshot, profile, &request.earlier));
     let subject = Subject { profile: before.as_deref().or(subject.profile), ..subject };
     binding.follow(&snapshot.names, subject.symbols);
-    binding.open.follow(snapshot.parts.iter().map(|part| &part.segment.schedules), at);
+    binding.open.follow(snapshot.parts.iter().map(|part| &part.block.schedules), at);
     let measured = measured(snapshot, subject.profile, request, at);
     let local = snapshot.customer_instant(subject, at.now);
-    let case = Case {
+    let ctx = DecisionContext {
         snapshot,
         shared: &snapshot.shared,
         profile: subject.profile,
@@ -70,10 +70,10 @@ pub fn decide(
     };
     let named = slots::choose_flow(&snapshot.shared, request);
     let flow = named.unwrap_or(&snapshot.shared.flows[snapshot.shared.base_flow]);
-    let assigned = assign(&case, named);
+    let assigned = assign(&ctx, named);
     let control = assigned.filter(|(_, control)| *control).map(|(experiment, _)| experiment.action);
     scratch.rows.clear();
-    let (flow, facts) = qualify::lead(&case, flow, subject, binding, &mut scratch.rows);
+    let (flow, facts) = qualify::lead(&ctx, flow, subject, binding, &mut scratch.rows);
     // A holdout that is ranked by priority is proposed offers too: it is no control for them.
     // The global holdout is left out too: customers of a flow's own experiment would count twice.
     let teaches_uplift = |experiment: &CompiledExperiment| {
@@ -86,14 +86,14 @@ pub fn decide(
     });
     let mut evaluation = FlowEvaluation::bare(flow, facts);
     evaluation.by_priority = control == Some(ControlGroupAction::PriorityOnly);
-    qualify::qualify(&case, &mut evaluation, scratch);
-    screen::screen(&case, &mut evaluation);
-    let lanes = slots::open(&case, flow, flow.active && named.is_some());
+    qualify::qualify(&ctx, &mut evaluation, scratch);
+    screen::screen(&ctx, &mut evaluation);
+    let lanes = slots::open(&ctx, flow, flow.active && named.is_some());
     let most = lanes.iter().map(|lane| lane.limit).sum::<usize>() + request.earlier.len();
-    contact::evaluate_policies(&case, &mut evaluation, most, scratch);
-    recheck_excluded_creatives(&case, &mut evaluation);
-    let pools = Pools::new(&case, &evaluation, lanes.len(), binding, scratch);
-    let mut filling = Filling::new(&case, &evaluation, pools, scratch);
+    contact::evaluate_policies(&ctx, &mut evaluation, most, scratch);
+    recheck_excluded_creatives(&ctx, &mut evaluation);
+    let pools = Pools::new(&ctx, &evaluation, lanes.len(), binding, scratch);
+    let mut filling = Filling::new(&ctx, &evaluation, pools, scratch);
     let mut outcomes: SmallVec<[Filled; 1]> = lanes.iter().map(|_| Filled::default()).collect();
     request.earlier.iter().for_each(|earlier| filling.count_earlier(earlier));
     filling.prepend_mandatory(&lanes, &mut outcomes);
@@ -107,20 +107,19 @@ pub fn decide(
         }
     }
     if !scratch.ignores_coupling {
-        couple(&lanes, &mut outcomes, |global| filling.note(global, RemovalReason::Coupled));
+        couple(&lanes, &mut outcomes, |offer_index| filling.note(offer_index, RemovalReason::Coupled));
     }
     let standing = (&filling.pools.available[..], &filling.mandatory[..]);
-    let degraded = is_degraded(&case, &evaluation, standing, &lanes, &outcomes);
-    let ghosts =
-        if control == Some(ControlGroupAction::NoOffers) { withhold(&case, &mut outcomes) } else { Vec::new() };
+    let degraded = is_degraded(&ctx, &evaluation, standing, &lanes, &outcomes);
+    let ghosts = if control == Some(ControlGroupAction::NoOffers) { withhold(&ctx, &mut outcomes) } else { Vec::new() };
     let funnel = filling.pools.counters.funnel();
     let budget_limited = filling.budget_limited || filling.pools.budget_limited;
-    let mut propositions = propositions(&case, &evaluation, &lanes, &outcomes);
+    let mut propositions = propositions(&ctx, &evaluation, &lanes, &outcomes);
     if request.hides_profile {
-        compute_without_profile(&case, &evaluation, subject, binding, &mut propositions, &mut scratch.rows);
+        compute_without_profile(&ctx, &evaluation, subject, binding, &mut propositions, &mut scratch.rows);
     }
     let is_evidence = control.is_none() && propositions.iter().any(|one| one.kind == PropositionKind::Regular);
-    let feature_bins = if is_evidence { feature_bins(&case, &evaluation, &lanes, &outcomes) } else { Vec::new() };
+    let feature_bins = if is_evidence { feature_bins(&ctx, &evaluation, &lanes, &outcomes) } else { Vec::new() };
     let explanation = filling.reasons.take().map(|reasons| {
         let answered = |offer: OfferKey| {
             propositions.iter().any(|proposition| proposition.offer == offer)
@@ -137,7 +136,7 @@ pub fn decide(
                 .flat_map(|filled| filled.picks.iter().map(|pick| pick.factors.as_deref().copied()))
                 .flatten()
                 .collect(),
-            removed: reasons.removed(&case, answered, limit),
+            removed: reasons.removed(&ctx, answered, limit),
         })
     });
     let slots = lanes.iter().zip(&outcomes).filter(|(lane, _)| lane.number.is_some());
@@ -162,8 +161,7 @@ pub fn decide(
         discard(&mut decision, &evaluation);
     }
     filling.recycle(scratch);
-    scratch.strata =
-        StrataRead { tau: tau_read(&case, &evaluation), learners: evaluation.facts.models.learners_used() };
+    scratch.strata = StrataRead { tau: tau_read(&ctx, &evaluation), learners: evaluation.facts.models.learners_used() };
     evaluation.recycle(scratch);
     decision
 }
@@ -188,21 +186,21 @@ fn before_answer(snapshot: &Snapshot, profile: &Profile, earlier: &[EarlierChoic
 
 /// Returns the groups in which outcomes will count: the customer's for each online learner, then each regular pick's for a calibrated model.
 fn feature_bins(
-    case: &Case<'_>,
+    ctx: &DecisionContext<'_>,
     evaluation: &FlowEvaluation<'_>,
     lanes: &[OpenSlot],
     outcomes: &[Filled],
 ) -> Vec<FeatureBins> {
     let mut all = evaluation.facts.feature_bins(&evaluation.flow.learners);
-    if case.shared.models.iter().all(|model| model.calibrated.is_none()) {
+    if ctx.shared.models.iter().all(|model| model.calibrated.is_none()) {
         return all;
     }
     for (lane, filled) in lanes.iter().zip(outcomes) {
-        let plan = &case.shared.parts.plans.values()[evaluation.plan_on(case, lane.slot_scope)];
+        let plan = &ctx.shared.parts.plans.values()[evaluation.plan_on(ctx, lane.slot_scope)];
         for pick in filled.picks.iter().filter(|pick| pick.kind == PropositionKind::Regular) {
-            let (Part { segment, .. }, position) = case.locate(pick.global);
-            let set = plan.weights(&segment.offers[position as usize].body, segment.categories[position as usize]);
-            let at = OfferFacts::new(&evaluation.facts, case.shared, segment, position);
+            let (Part { block, .. }, position) = ctx.locate(pick.offer_index);
+            let set = plan.weights(&block.offers[position as usize].body, block.categories[position as usize]);
+            let at = OfferFacts::new(&evaluation.facts, ctx.shared, block, position);
             let bins = set.model.and_then(|model| at.calibration_bins(model));
             // An offer that is in several slots has one entry, so that each of its outcomes counts once.
             all.extend(bins.filter(|bins| !all.contains(bins)));
@@ -219,38 +217,38 @@ fn discard(decision: &mut Decision, evaluation: &FlowEvaluation<'_>) {
 }
 
 /// Returns the experiment that decides about the customer, and true for its control group. The global control group joins no other.
-fn assign<'a>(case: &Case<'a>, flow: Option<&'a Flow>) -> Option<(&'a CompiledExperiment, bool)> {
+fn assign<'a>(ctx: &DecisionContext<'a>, flow: Option<&'a Flow>) -> Option<(&'a CompiledExperiment, bool)> {
     let draw = |experiment: &'a CompiledExperiment| {
-        let merged = case.profile.and_then(|profile| profile.bucketing_id_in(ExperimentId::of(&experiment.key)));
+        let merged = ctx.profile.and_then(|profile| profile.bucketing_id_in(ExperimentId::of(&experiment.key)));
         (
             experiment,
             is_held_out(
-                &case.request.tenant,
+                &ctx.request.tenant,
                 &experiment.key,
-                merged.unwrap_or(&case.request.customer),
+                merged.unwrap_or(&ctx.request.customer),
                 experiment.percent,
             ),
         )
     };
-    let global = case.shared.global_holdout.as_ref().map(draw);
+    let global = ctx.shared.global_holdout.as_ref().map(draw);
     global.filter(|(_, control)| *control).or_else(|| flow?.experiment.as_ref().map(draw)).or(global)
 }
 
 /// Returns the strata in which τ was looked up, if τ counts on any channel.
-fn tau_read(case: &Case<'_>, evaluation: &FlowEvaluation<'_>) -> TauRead {
+fn tau_read(ctx: &DecisionContext<'_>, evaluation: &FlowEvaluation<'_>) -> TauRead {
     let Some(plan) = evaluation.facts.plan.filter(|_| evaluation.facts.uplift.get().is_some()) else {
         return TauRead::None;
     };
     let plans = std::iter::once(&evaluation.flow.plan).chain(evaluation.flow.channel_plans.values());
-    let mut plans = plans.map(|number| &case.shared.parts.plans.values()[*number]);
+    let mut plans = plans.map(|number| &ctx.shared.parts.plans.values()[*number]);
     if plans.any(Plan::reads_uplift) { TauRead::Of(plan.uplift) } else { TauRead::None }
 }
 
 /// Creatives that the request excludes leave their offers with fewer.
-fn recheck_excluded_creatives(case: &Case<'_>, evaluation: &mut FlowEvaluation<'_>) {
-    for creative in &case.request.exclude_creatives {
-        for part in &case.snapshot.parts {
-            if let Some((position, _)) = part.segment.content(*creative) {
+fn recheck_excluded_creatives(ctx: &DecisionContext<'_>, evaluation: &mut FlowEvaluation<'_>) {
+    for creative in &ctx.request.exclude_creatives {
+        for part in &ctx.snapshot.parts {
+            if let Some((position, _)) = part.block.content(*creative) {
                 evaluation.recheck.push(part.first() + position);
             }
         }
@@ -270,21 +268,21 @@ fn couple(lanes: &[OpenSlot], outcomes: &mut [Filled], mut note: impl FnMut(u32)
     for (lane, filled) in lanes.iter().zip(outcomes) {
         if broken.contains(&lane.slot_scope.channel) && !filled.picks.is_empty() {
             let competed = |pick: &Pick| pick.kind != PropositionKind::Fallback;
-            filled.picks.drain(..).filter(competed).for_each(|pick| note(pick.global));
+            filled.picks.drain(..).filter(competed).for_each(|pick| note(pick.offer_index));
             filled.empty = Some(EmptyReason::Coupling);
         }
     }
 }
 
 /// Turns regular picks into ghosts.
-fn withhold(case: &Case<'_>, outcomes: &mut [Filled]) -> Vec<Ghost> {
+fn withhold(ctx: &DecisionContext<'_>, outcomes: &mut [Filled]) -> Vec<Ghost> {
     let mut ghosts = Vec::new();
     for filled in outcomes {
         let before = ghosts.len();
         filled.picks.retain(|pick| {
             let regular = pick.kind == PropositionKind::Regular;
             if regular {
-                ghosts.push(Ghost { offer: case.offer(pick.global), creative: pick.creative });
+                ghosts.push(Ghost { offer: ctx.offer(pick.offer_index), creative: pick.creative });
             }
             !regular
         });
@@ -296,7 +294,7 @@ fn withhold(case: &Case<'_>, outcomes: &mut [Filled]) -> Vec<Ghost> {
 }
 
 fn propositions(
-    case: &Case<'_>,
+    ctx: &DecisionContext<'_>,
     evaluation: &FlowEvaluation<'_>,
     lanes: &[OpenSlot],
     outcomes: &[Filled],
@@ -304,7 +302,7 @@ fn propositions(
     let mut propositions = Vec::with_capacity(outcomes.iter().map(|filled| filled.picks.len()).sum());
     for (lane, filled) in lanes.iter().zip(outcomes) {
         propositions.extend(filled.picks.iter().map(|pick| Proposition {
-            offer: case.offer(pick.global),
+            offer: ctx.offer(pick.offer_index),
             creative: pick.creative,
             channel: lane.slot_scope.channel,
             placement: lane.slot_scope.placement,
@@ -314,13 +312,13 @@ fn propositions(
             kind: pick.kind,
             takes: match pick.kind {
                 PropositionKind::Regular | PropositionKind::Mandatory => {
-                    effects::takes(case, pick.global, lane.slot_scope)
+                    effects::takes(ctx, pick.offer_index, lane.slot_scope)
                 }
                 PropositionKind::Fallback => Vec::new(),
             },
-            computed: match case.request.hides_profile {
+            computed: match ctx.request.hides_profile {
                 true => Vec::new(),
-                false => compute(case, evaluation.flow, &evaluation.facts, pick.global, pick.creative),
+                false => compute(ctx, evaluation.flow, &evaluation.facts, pick.offer_index, pick.creative),
             },
         }));
     }

@@ -7,9 +7,9 @@
 pub mod analysis;
 
 mod candidates;
-mod case;
 mod compute;
 mod contact;
+mod context;
 mod effects;
 pub mod explain;
 pub mod filling;
@@ -27,6 +27,6 @@ pub mod trace;
 pub mod variant;
 
 pub use analysis::situation::Situation;
-pub use case::{Scratch, StrataRead, TauRead};
+pub use context::{Scratch, StrataRead, TauRead};
 pub use effects::{Taking, enrollments_of, take_of};
 pub use kernel::decide;

@@ -9,15 +9,15 @@ use std::sync::Arc;
 use smallvec::SmallVec;
 
 use crate::catalog::ReferenceRow;
-use crate::decide::case::{Case, LazyBitset, Scratch, SlotScope};
 use crate::decide::contact::Contact;
+use crate::decide::context::{DecisionContext, LazyBitset, Scratch, SlotScope};
 use crate::decide::request::{Readable, Request};
 use crate::expr::{Meter, Spender};
 use crate::keys::{ChannelKey, PlacementKey, RuleKey, SchemaKey, Slot, Symbol};
 use crate::profile::state::view::Subject;
 use crate::snapshot::flows::{Flow, Loading};
 use crate::snapshot::logic::facts::{NULL, OfferFacts, RequestFacts};
-use crate::snapshot::logic::rules::{Effect, Question, Rule, Scopes, Selector};
+use crate::snapshot::logic::rules::{Effect, Predicate, Rule, Scopes, Selector};
 use crate::snapshot::logic::screens::Screen;
 use crate::snapshot::models::Models;
 use crate::snapshot::slots::{ATTRIBUTES, CONTEXT, CUSTOMER, UNREAD};
@@ -72,18 +72,18 @@ impl<'a> FlowEvaluation<'a> {
     }
 
     /// The scoring plan in `slot_scope`.
-    pub(crate) fn plan_on(&self, case: &Case<'_>, slot_scope: SlotScope) -> usize {
-        if self.by_priority { case.shared.priority_plan } else { self.flow.plan_on(slot_scope.channel) }
+    pub(crate) fn plan_on(&self, ctx: &DecisionContext<'_>, slot_scope: SlotScope) -> usize {
+        if self.by_priority { ctx.shared.priority_plan } else { self.flow.plan_on(slot_scope.channel) }
     }
 
     /// The selection of rules, if the flow qualifies at all.
-    pub(crate) fn selector<'b>(&self, case: &'b Case<'_>) -> Option<&'b Selector<RuleKey>> {
-        self.flow.rules.map(|rules| &case.shared.parts.rules.values()[rules])
+    pub(crate) fn selector<'b>(&self, ctx: &'b DecisionContext<'_>) -> Option<&'b Selector<RuleKey>> {
+        self.flow.rules.map(|rules| &ctx.shared.parts.rules.values()[rules])
     }
 
     /// Returns true if the flow uses this rule.
-    pub(crate) fn selects(&self, case: &Case<'_>, rule: RuleKey) -> bool {
-        self.selector(case).is_some_and(|selector| selector.selects(&rule))
+    pub(crate) fn selects(&self, ctx: &DecisionContext<'_>, rule: RuleKey) -> bool {
+        self.selector(ctx).is_some_and(|selector| selector.selects(&rule))
     }
 
     /// Returns true if a scope that no offer decides binds this customer.
@@ -91,14 +91,20 @@ impl<'a> FlowEvaluation<'a> {
         scopes.global || scopes.segments.iter().any(|segment| self.facts.is_in(*segment))
     }
 
-    /// Returns true if `scopes` bind the offer at `global` in `slot_scope` (creatives aside).
-    pub(crate) fn binds(&self, case: &Case<'_>, scopes: &Scopes, global: u32, slot_scope: SlotScope) -> bool {
+    /// Returns true if `scopes` bind the offer at `offer_index` in `slot_scope` (creatives aside).
+    pub(crate) fn binds(
+        &self,
+        ctx: &DecisionContext<'_>,
+        scopes: &Scopes,
+        offer_index: u32,
+        slot_scope: SlotScope,
+    ) -> bool {
         self.binds_everything(scopes)
             || scopes.channels.contains(&slot_scope.channel)
             || scopes.placements.contains(&slot_scope.placement)
-            || case.category(global).is_some_and(|category| scopes.categories.contains(&category))
-            || case.sub_category(global).is_some_and(|sub| scopes.sub_categories.contains(&sub))
-            || scopes.offers.binary_search(&case.offer(global)).is_ok()
+            || ctx.category(offer_index).is_some_and(|category| scopes.categories.contains(&category))
+            || ctx.sub_category(offer_index).is_some_and(|sub| scopes.sub_categories.contains(&sub))
+            || scopes.offers.binary_search(&ctx.offer(offer_index)).is_ok()
     }
 
     /// Returns the top spender if the work budget is exceeded.
@@ -107,68 +113,74 @@ impl<'a> FlowEvaluation<'a> {
         meter.is_exceeded().then(|| meter.top_spender().unwrap_or(Spender::Flow(self.flow.key)))
     }
 
-    /// Returns true if the offer at `global` passes a rule.
-    pub(crate) fn passes(&self, case: &Case<'_>, rule: &Rule, global: u32) -> bool {
-        self.holds(case, Spender::Rule(rule.key), &rule.question, global)
+    /// Returns true if the offer at `offer_index` passes a rule.
+    pub(crate) fn passes(&self, ctx: &DecisionContext<'_>, rule: &Rule, offer_index: u32) -> bool {
+        self.holds(ctx, Spender::Rule(rule.key), &rule.predicate, offer_index)
     }
 
-    /// Answers a question for the offer at `global`.
-    pub(crate) fn holds(&self, case: &Case<'_>, spender: Spender, question: &Question, global: u32) -> bool {
-        let (part, position) = case.locate(global);
-        let at = OfferFacts::new(&self.facts, case.shared, &part.segment, position);
-        self.facts.meter.charge(spender, || question.holds(&at, case.profile))
+    /// Answers a predicate for the offer at `offer_index`.
+    pub(crate) fn holds(
+        &self,
+        ctx: &DecisionContext<'_>,
+        spender: Spender,
+        predicate: &Predicate,
+        offer_index: u32,
+    ) -> bool {
+        let (part, position) = ctx.locate(offer_index);
+        let at = OfferFacts::new(&self.facts, ctx.shared, &part.block, position);
+        self.facts.meter.charge(spender, || predicate.holds(&at, ctx.profile))
     }
 
-    /// Returns true if P of the offer at `global` is what its own `eligibility` wants.
-    pub(crate) fn is_likely_enough(&self, case: &Case<'_>, global: u32) -> bool {
-        let (part, position) = case.locate(global);
-        OfferFacts::new(&self.facts, case.shared, &part.segment, position).is_likely_enough()
+    /// Returns true if P of the offer at `offer_index` is what its own `eligibility` wants.
+    pub(crate) fn is_likely_enough(&self, ctx: &DecisionContext<'_>, offer_index: u32) -> bool {
+        let (part, position) = ctx.locate(offer_index);
+        OfferFacts::new(&self.facts, ctx.shared, &part.block, position).is_likely_enough()
     }
 
-    /// Returns true if the offer at `global` fails a rule that is evaluated offer by offer, wherever it would go.
-    pub(crate) fn fails_late(&self, case: &Case<'_>, global: u32) -> bool {
+    /// Returns true if the offer at `offer_index` fails a rule that is evaluated offer by offer, wherever it would go.
+    pub(crate) fn fails_late(&self, ctx: &DecisionContext<'_>, offer_index: u32) -> bool {
         let Some(rules) = self.flow.rules else { return false };
         // Passing over a rule takes a fraction of a step.
-        if !self.facts.meter.spend(case.shared.wide_rules.len() as u64 / 4) {
+        if !self.facts.meter.spend(ctx.shared.wide_rules.len() as u64 / 4) {
             return true;
         }
-        let selector = &case.shared.parts.rules.values()[rules];
-        let (part, position) = case.locate(global);
-        let segment = &part.segment;
+        let selector = &ctx.shared.parts.rules.values()[rules];
+        let (part, position) = ctx.locate(offer_index);
+        let block = &part.block;
         let mut failing = false;
-        if segment.rule_columns[rules].late.as_ref().is_some_and(|late| late.has(position)) {
-            let own = segment.rules_of.of(position).iter().map(|number| &segment.rules[*number as usize]);
-            failing = !self.is_likely_enough(case, global)
+        if block.rule_columns[rules].late.as_ref().is_some_and(|late| late.has(position)) {
+            let own = block.rules_of.of(position).iter().map(|number| &block.rules[*number as usize]);
+            failing = !self.is_likely_enough(ctx, offer_index)
                 || own
                     .filter(|rule| is_late(rule) && selector.selects(&rule.key))
-                    .any(|rule| !self.passes(case, rule, global));
+                    .any(|rule| !self.passes(ctx, rule, offer_index));
             failing = failing
-                || case.shared.wide_rules.iter().any(|(rule, scopes)| {
+                || ctx.shared.wide_rules.iter().any(|(rule, scopes)| {
                     is_late(rule)
                         && selector.selects(&rule.key)
-                        && self.binds(case, scopes, global, NOWHERE)
-                        && !self.passes(case, rule, global)
+                        && self.binds(ctx, scopes, offer_index, NOWHERE)
+                        && !self.passes(ctx, rule, offer_index)
                 });
         }
         failing
             || self.late_everywhere.iter().any(|number| {
-                let (rule, _) = &case.shared.wide_rules[*number];
-                !self.passes(case, rule, global)
+                let (rule, _) = &ctx.shared.wide_rules[*number];
+                !self.passes(ctx, rule, offer_index)
             })
     }
 
-    /// Returns true if the offer at `global` fails a rule of `slot_scope` that is evaluated offer by offer.
-    pub(crate) fn fails_in_slot(&self, case: &Case<'_>, global: u32, slot_scope: SlotScope) -> bool {
+    /// Returns true if the offer at `offer_index` fails a rule of `slot_scope` that is evaluated offer by offer.
+    pub(crate) fn fails_in_slot(&self, ctx: &DecisionContext<'_>, offer_index: u32, slot_scope: SlotScope) -> bool {
         !self.facts.meter.spend(self.late_by_slot.len() as u64)
             || self.late_by_slot.iter().any(|number| {
-                let (rule, scopes) = &case.shared.wide_rules[*number];
-                covers_slot(scopes, slot_scope) && !self.passes(case, rule, global)
+                let (rule, scopes) = &ctx.shared.wide_rules[*number];
+                covers_slot(scopes, slot_scope) && !self.passes(ctx, rule, offer_index)
             })
     }
 
     /// Returns true if any rule of `slot_scope` is evaluated offer by offer.
-    pub(crate) fn is_late_in(&self, case: &Case<'_>, slot_scope: SlotScope) -> bool {
-        self.late_by_slot.iter().any(|number| covers_slot(&case.shared.wide_rules[*number].1, slot_scope))
+    pub(crate) fn is_late_in(&self, ctx: &DecisionContext<'_>, slot_scope: SlotScope) -> bool {
+        self.late_by_slot.iter().any(|number| covers_slot(&ctx.shared.wide_rules[*number].1, slot_scope))
     }
 
     /// Returns true if a failing rule bars everything from `slot_scope`.
@@ -189,9 +201,9 @@ pub(crate) const NOWHERE: SlotScope = SlotScope { channel: ChannelKey::NONE, pla
 
 fn is_late(rule: &Rule) -> bool {
     rule.effect == Effect::Hard
-        && match rule.question {
-            Question::Program(_) | Question::Field { .. } | Question::Propensity { .. } => true,
-            Question::Request(_) | Question::Recency { .. } => false,
+        && match rule.predicate {
+            Predicate::Program(_) | Predicate::Field { .. } | Predicate::Propensity { .. } => true,
+            Predicate::Request(_) | Predicate::Recency { .. } => false,
         }
 }
 
@@ -201,47 +213,47 @@ pub(crate) fn covers_slot(scopes: &Scopes, slot_scope: SlotScope) -> bool {
 
 /// `flow` as it is on the way that its conditions lead this customer, and the facts that it shows there: see [`gather_facts`].
 pub(crate) fn lead<'a>(
-    case: &Case<'a>,
+    ctx: &DecisionContext<'a>,
     flow: &'a Flow,
     subject: Subject<'a>,
     binding: &Binding,
     read: &mut Vec<(SchemaKey, ReferenceRow)>,
 ) -> (&'a Flow, RequestFacts<'a>) {
-    let facts = gather_facts(case, flow, subject, binding, read);
+    let facts = gather_facts(ctx, flow, subject, binding, read);
     let Some(fork) = flow.fork.as_ref() else { return (flow, facts) };
     let way = fork.choose(&facts);
     let mut facts = if way.enrich == flow.enrich {
         facts
     } else {
-        RequestFacts { meter: facts.meter, ..gather_facts(case, way, subject, binding, read) }
+        RequestFacts { meter: facts.meter, ..gather_facts(ctx, way, subject, binding, read) }
     };
-    facts.plan = Some(&case.shared.parts.plans.values()[way.plan]);
+    facts.plan = Some(&ctx.shared.parts.plans.values()[way.plan]);
     (way, facts)
 }
 
 /// The facts that `flow` shows: request, profile, rows. The reference rows among them are noted in `read`.
 pub(crate) fn gather_facts<'a>(
-    case: &Case<'a>,
+    ctx: &DecisionContext<'a>,
     flow: &Flow,
     subject: Subject<'a>,
     binding: &Binding,
     read: &mut Vec<(SchemaKey, ReferenceRow)>,
 ) -> RequestFacts<'a> {
-    let names = &case.snapshot.names;
+    let names = &ctx.snapshot.names;
     let mut facts = SmallVec::<[&'a Value; 32]>::from_elem(&NULL, names.fact_count());
-    let mut segments: Vec<u32> = case.request.segments.iter().filter_map(|name| names.find_segment(name)).collect();
+    let mut segments: Vec<u32> = ctx.request.segments.iter().filter_map(|name| names.find_segment(name)).collect();
     let mut show = |namespace: u16, name: &str, value: &'a Value| {
         if let Some(Slot(slot)) = names.find_fact(namespace, name) {
             facts[usize::from(slot)] = value;
         }
     };
-    let request: &'a Request = case.request;
-    if let Some(channel) = request.channel.and_then(|channel| case.shared.channels.get(&channel)) {
+    let request: &'a Request = ctx.request;
+    if let Some(channel) = request.channel.and_then(|channel| ctx.shared.channels.get(&channel)) {
         show(ATTRIBUTES, "channel", &channel.name);
     }
     request.attributes.iter().for_each(|(name, value)| show(ATTRIBUTES, name, value));
     request.context.iter().for_each(|(name, value)| show(CONTEXT, name, value));
-    for (slot, value) in case.measured {
+    for (slot, value) in ctx.measured {
         facts[usize::from(slot.0)] = value;
     }
     let readable = request.readable.as_deref();
@@ -283,7 +295,7 @@ pub(crate) fn gather_facts<'a>(
             }
             Loading::Shared { source, name } => {
                 let Some(name) = facts[usize::from(name.0)].as_text() else { continue };
-                let snapshot: &'a Snapshot = case.snapshot;
+                let snapshot: &'a Snapshot = ctx.snapshot;
                 let Some((reference, row)) = snapshot.references.row(*source, name) else { continue };
                 for (column, slot) in &reference.columns {
                     if let Some(value) = row.get(*column) {
@@ -299,14 +311,14 @@ pub(crate) fn gather_facts<'a>(
     RequestFacts {
         facts,
         segments,
-        now: case.at.now,
-        calendar: &case.shared.calendar,
-        measures: case.measures(),
-        learned: case.learned,
-        models: Models::new(case.shared, case.seed, (&case.request.tenant, case.bucketing_id())),
-        plan: Some(&case.shared.parts.plans.values()[flow.plan]),
+        now: ctx.at.now,
+        calendar: &ctx.shared.calendar,
+        measures: ctx.measures(),
+        learned: ctx.learned,
+        models: Models::new(ctx.shared, ctx.seed, (&ctx.request.tenant, ctx.bucketing_id())),
+        plan: Some(&ctx.shared.parts.plans.values()[flow.plan]),
         uplift: OnceCell::new(),
-        meter: Meter::new(case.steps),
+        meter: Meter::new(ctx.steps),
     }
 }
 
@@ -319,16 +331,16 @@ fn overlay<'a>(facts: &mut [&'a Value], slots: &[u32], named: impl IntoIterator<
 }
 
 /// Finds what fails the hard rules of the evaluation's flow.
-pub(crate) fn qualify(case: &Case<'_>, evaluation: &mut FlowEvaluation<'_>, scratch: &mut Scratch) {
-    evaluation.fail = scratch.take(case.snapshot.words());
-    let creatives = |part: &Part| part.segment.contents.items().len();
-    let lost = case.snapshot.parts.iter().map(|part| LazyBitset::new(scratch, bitset::words_for(creatives(part))));
+pub(crate) fn qualify(ctx: &DecisionContext<'_>, evaluation: &mut FlowEvaluation<'_>, scratch: &mut Scratch) {
+    evaluation.fail = scratch.take(ctx.snapshot.words());
+    let creatives = |part: &Part| part.block.contents.items().len();
+    let lost = ctx.snapshot.parts.iter().map(|part| LazyBitset::new(scratch, bitset::words_for(creatives(part))));
     evaluation.lost = lost.collect();
     let Some(rules) = evaluation.flow.rules else { return };
-    let selector = &case.shared.parts.rules.values()[rules];
+    let selector = &ctx.shared.parts.rules.values()[rules];
     let mut spare = scratch.blank();
-    for (part, lost) in case.snapshot.parts.iter().zip(&mut evaluation.lost) {
-        let columns = &part.segment.rule_columns[rules];
+    for (part, lost) in ctx.snapshot.parts.iter().zip(&mut evaluation.lost) {
+        let columns = &part.block.rule_columns[rules];
         columns.index.fail_into(&evaluation.facts, &mut evaluation.fail[part.range()], &mut spare);
         if !columns.creative_index.is_empty() {
             columns.creative_index.fail_into(&evaluation.facts, lost.write(), &mut spare);
@@ -337,102 +349,107 @@ pub(crate) fn qualify(case: &Case<'_>, evaluation: &mut FlowEvaluation<'_>, scra
     }
     scratch.give(spare);
     if evaluation.facts.meter.is_exceeded() {
-        return charge_indexed_rules(case, evaluation);
+        return charge_indexed_rules(ctx, evaluation);
     }
-    for (number, (rule, scopes)) in case.shared.wide_rules.iter().enumerate() {
+    for (number, (rule, scopes)) in ctx.shared.wide_rules.iter().enumerate() {
         if !selector.selects(&rule.key) {
             continue;
         }
-        match (&rule.question, rule.effect) {
+        match (&rule.predicate, rule.effect) {
             (_, Effect::Match { .. } | Effect::Ranking { .. }) => evaluation.soft.push(number),
-            (Question::Request(check), Effect::Hard) => {
+            (Predicate::Request(check), Effect::Hard) => {
                 if !evaluation.facts.meter.charge(Spender::Rule(rule.key), || check.holds(&evaluation.facts)) {
-                    bar(case, evaluation, scopes);
+                    bar(ctx, evaluation, scopes);
                 }
             }
-            (Question::Program(_) | Question::Field { .. } | Question::Propensity { .. }, Effect::Hard) => {
+            (Predicate::Program(_) | Predicate::Field { .. } | Predicate::Propensity { .. }, Effect::Hard) => {
                 if !scopes.global && scopes.segments.iter().any(|segment| evaluation.facts.is_in(*segment)) {
                     evaluation.late_everywhere.push(number);
                 } else if !scopes.channels.is_empty() || !scopes.placements.is_empty() {
                     evaluation.late_by_slot.push(number);
                 }
             }
-            (Question::Recency { .. }, Effect::Hard) => bar_recent(case, evaluation, number, rule, scopes),
+            (Predicate::Recency { .. }, Effect::Hard) => bar_recent(ctx, evaluation, number, rule, scopes),
         }
     }
-    bar_recent_by_own_rules(case, evaluation, selector, rules);
-    for (part, lost) in case.snapshot.parts.iter().zip(&evaluation.lost) {
-        let position = |place: u32| part.segment.content_positions[place as usize];
+    bar_recent_by_own_rules(ctx, evaluation, selector, rules);
+    for (part, lost) in ctx.snapshot.parts.iter().zip(&evaluation.lost) {
+        let position = |place: u32| part.block.content_positions[place as usize];
         evaluation.recheck.extend(bitset::ones(lost.read()).map(|place| part.first() + position(place)));
     }
 }
 
 /// The index does not know the rules of its checks. To name the costly one, they are asked again one by one.
 #[cold]
-fn charge_indexed_rules(case: &Case<'_>, evaluation: &FlowEvaluation<'_>) {
-    let (meter, rules) =
-        (&evaluation.facts.meter, case.snapshot.parts.iter().flat_map(|part| part.segment.rules.iter()));
-    meter.within(case.steps, || {
+fn charge_indexed_rules(ctx: &DecisionContext<'_>, evaluation: &FlowEvaluation<'_>) {
+    let (meter, rules) = (&evaluation.facts.meter, ctx.snapshot.parts.iter().flat_map(|part| part.block.rules.iter()));
+    meter.within(ctx.steps, || {
         for rule in rules.take_while(|_| !meter.is_exceeded()) {
-            if let Question::Request(check) = &rule.question {
+            if let Predicate::Request(check) = &rule.predicate {
                 meter.charge(Spender::Rule(rule.key), || check.holds(&evaluation.facts));
             }
         }
     });
 }
 
-/// Bars everything that a failing rule applies to. Listed offers and creatives are barred through their segment's index.
-fn bar(case: &Case<'_>, evaluation: &mut FlowEvaluation<'_>, scopes: &Scopes) {
+/// Bars everything that a failing rule applies to. Listed offers and creatives are barred through their block's index.
+fn bar(ctx: &DecisionContext<'_>, evaluation: &mut FlowEvaluation<'_>, scopes: &Scopes) {
     if evaluation.binds_everything(scopes) {
         evaluation.fail.fill(u64::MAX);
     }
-    for part in &case.snapshot.parts {
+    for part in &ctx.snapshot.parts {
         let fail = &mut evaluation.fail[part.range()];
-        let segment = &part.segment;
-        scopes.categories.iter().filter_map(|key| segment.by_category.get(key)).for_each(|m| m.or_into(fail));
-        scopes.sub_categories.iter().filter_map(|key| segment.by_sub_category.get(key)).for_each(|m| m.or_into(fail));
+        let block = &part.block;
+        scopes.categories.iter().filter_map(|key| block.by_category.get(key)).for_each(|m| m.or_into(fail));
+        scopes.sub_categories.iter().filter_map(|key| block.by_sub_category.get(key)).for_each(|m| m.or_into(fail));
     }
     evaluation.barred_channels.extend(&scopes.channels);
     evaluation.barred_placements.extend(&scopes.placements);
 }
 
 /// Bars recently shown offers that a wide recency rule binds.
-fn bar_recent(case: &Case<'_>, evaluation: &mut FlowEvaluation<'_>, number: usize, rule: &Rule, scopes: &Scopes) {
+fn bar_recent(
+    ctx: &DecisionContext<'_>,
+    evaluation: &mut FlowEvaluation<'_>,
+    number: usize,
+    rule: &Rule,
+    scopes: &Scopes,
+) {
     if !scopes.channels.is_empty() || !scopes.placements.is_empty() {
         evaluation.late_by_slot.push(number);
     }
-    for global in case.history.seen.iter().filter_map(|seen| seen.global) {
-        if evaluation.binds(case, scopes, global, NOWHERE) && !evaluation.passes(case, rule, global) {
-            bitset::set(&mut evaluation.fail, global);
+    for offer_index in ctx.history.seen.iter().filter_map(|seen| seen.offer_index) {
+        if evaluation.binds(ctx, scopes, offer_index, NOWHERE) && !evaluation.passes(ctx, rule, offer_index) {
+            bitset::set(&mut evaluation.fail, offer_index);
         }
     }
 }
 
 /// Bars recently shown offers by rules that name them, and by their own `eligibility`.
 fn bar_recent_by_own_rules(
-    case: &Case<'_>,
+    ctx: &DecisionContext<'_>,
     evaluation: &mut FlowEvaluation<'_>,
     selector: &Selector<RuleKey>,
     rules: usize,
 ) {
     debug_assert_eq!(evaluation.flow.rules, Some(rules));
-    for seen in &case.history.seen {
-        let (Some(global), Some(last)) = (seen.global, seen.last) else { continue };
-        let (part, position) = case.locate(global);
-        let segment = &part.segment;
+    for seen in &ctx.history.seen {
+        let (Some(offer_index), Some(last)) = (seen.offer_index, seen.last) else { continue };
+        let (part, position) = ctx.locate(offer_index);
+        let block = &part.block;
         // Rules and offers of a history lie far apart in memory: a bit tells whether there is anything to look at.
-        if !segment.recency.as_ref().is_some_and(|asking| asking.has(position)) {
+        if !block.recency.as_ref().is_some_and(|asking| asking.has(position)) {
             continue;
         }
-        let own = segment.rules_of.of(position).iter().map(|number| &segment.rules[*number as usize]);
+        let own = block.rules_of.of(position).iter().map(|number| &block.rules[*number as usize]);
         let failing = own
-            .filter(|rule| matches!(rule.question, Question::Recency { .. }) && rule.effect == Effect::Hard)
+            .filter(|rule| matches!(rule.predicate, Predicate::Recency { .. }) && rule.effect == Effect::Hard)
             .filter(|rule| selector.selects(&rule.key))
-            .any(|rule| !evaluation.passes(case, rule, global));
-        let days = segment.offers[position as usize].body.eligibility.recency;
-        let elapsed = case.at.now.since_ms(last) as f64;
+            .any(|rule| !evaluation.passes(ctx, rule, offer_index));
+        let days = block.offers[position as usize].body.eligibility.recency;
+        let elapsed = ctx.at.now.since_ms(last) as f64;
         if failing || days.is_some_and(|days| elapsed < days * DAY_MS as f64) {
-            bitset::set(&mut evaluation.fail, global);
+            bitset::set(&mut evaluation.fail, offer_index);
         }
     }
 }

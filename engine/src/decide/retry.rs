@@ -3,7 +3,7 @@
 use crate::catalog::outcomes::IMPRESSION;
 use crate::decide::analysis::situation::Situation;
 use crate::decide::candidates::{Show, SlotContext};
-use crate::decide::case::{Case, Scratch};
+use crate::decide::context::{DecisionContext, Scratch};
 use crate::decide::filling::mandatory;
 use crate::decide::pools::Pools;
 use crate::decide::slots::{self, OpenSlot};
@@ -42,8 +42,8 @@ impl Situation<'_> {
         scratch: &mut Scratch,
     ) -> Result<Vec<(u16, RemovalReason)>, Spender> {
         let propositions = &first.decision.propositions;
-        let mut reasons: Vec<Option<RemovalReason>> = self.examine(binding, scratch.steps, |case, _, _| {
-            propositions.iter().zip(1..).map(|(proposition, rank)| lost_unit(case, proposition, (id, rank))).collect()
+        let mut reasons: Vec<Option<RemovalReason>> = self.examine(binding, scratch.steps, |ctx, _, _| {
+            propositions.iter().zip(1..).map(|(proposition, rank)| lost_unit(ctx, proposition, (id, rank))).collect()
         });
         let profile = self.subject.profile.map(|profile| self.before(profile, first, (id, decided_at)));
         let mut request = self.request.clone();
@@ -54,17 +54,16 @@ impl Situation<'_> {
         Situation { subject, request: &request, escrow: &PrepaidEscrow, ..*self }.examine(
             binding,
             scratch.steps,
-            |case, mut evaluation, binding| {
-                qualify::qualify(case, &mut evaluation, scratch);
-                contact::evaluate_policies(case, &mut evaluation, 0, scratch);
-                let is_active = evaluation.flow.active && slots::choose_flow(case.shared, case.request).is_some();
-                let lanes = slots::open(case, evaluation.flow, is_active);
-                let pools = Pools::new(case, &evaluation, lanes.len(), binding, scratch);
+            |ctx, mut evaluation, binding| {
+                qualify::qualify(ctx, &mut evaluation, scratch);
+                contact::evaluate_policies(ctx, &mut evaluation, 0, scratch);
+                let is_active = evaluation.flow.active && slots::choose_flow(ctx.shared, ctx.request).is_some();
+                let lanes = slots::open(ctx, evaluation.flow, is_active);
+                let pools = Pools::new(ctx, &evaluation, lanes.len(), binding, scratch);
                 for (proposition, reason) in propositions.iter().zip(&mut reasons) {
                     let lane = lanes.iter().find(|lane| lane.number == proposition.slot && lane.active);
-                    let context =
-                        lane.map(|lane| SlotContext::new(case, &evaluation, lane.slot_scope, lane.candidate_set));
-                    *reason = context
+                    let slot = lane.map(|lane| SlotContext::new(ctx, &evaluation, lane.slot_scope, lane.candidate_set));
+                    *reason = slot
                         .map_or(Some(RemovalReason::Status), |here| objection(&here, &pools.available, proposition))
                         .or(*reason);
                 }
@@ -103,8 +102,7 @@ impl Situation<'_> {
         let with_content = propositions.iter().filter(|proposition| proposition.creative != CreativeKey::NONE);
         let contents = with_content.flat_map(|proposition| {
             let place = self.snapshot.place(proposition.offer);
-            let all =
-                place.map_or(&[][..], |place| self.snapshot.parts[place.part].segment.contents.of(place.position));
+            let all = place.map_or(&[][..], |place| self.snapshot.parts[place.part].block.contents.of(place.position));
             all.iter().filter(|content| content.channel == proposition.channel)
         });
         contents
@@ -115,8 +113,8 @@ impl Situation<'_> {
 }
 
 /// Returns a cap whose reservation lapsed or was released before the proposition was shown. Others may take that unit at any time.
-fn lost_unit(case: &Case<'_>, proposition: &Proposition, which: (DecisionId, u16)) -> Option<RemovalReason> {
-    let interactions = case.profile?.interactions.as_ref()?;
+fn lost_unit(ctx: &DecisionContext<'_>, proposition: &Proposition, which: (DecisionId, u16)) -> Option<RemovalReason> {
+    let interactions = ctx.profile?.interactions.as_ref()?;
     if interactions.answers.iter().any(|answer| (answer.decision, answer.rank) == which) {
         return None;
     }
@@ -124,34 +122,34 @@ fn lost_unit(case: &Case<'_>, proposition: &Proposition, which: (DecisionId, u16
     let expired = interactions
         .reservations
         .iter()
-        .filter(|held| (held.decision, held.rank) == which && held.expires_at <= case.at.now);
+        .filter(|held| (held.decision, held.rank) == which && held.expires_at <= ctx.at.now);
     let lost: Vec<CapKey> = lapsed.map(|lapsed| lapsed.cap).chain(expired.map(|held| held.cap)).collect();
-    case.snapshot.caps(proposition.offer).iter().find(|cap| lost.contains(&cap.cap)).map(|cap| match cap.scope {
+    ctx.snapshot.caps(proposition.offer).iter().find(|cap| lost.contains(&cap.cap)).map(|cap| match cap.scope {
         CapScope::Profile => RemovalReason::ProfileCap(cap.cap),
         CapScope::Global => RemovalReason::GlobalCap(cap.cap),
     })
 }
 
 /// Returns the first stage that removes the proposition from its slot.
-fn objection(context: &SlotContext<'_, '_>, available: &[u64], proposition: &Proposition) -> Option<RemovalReason> {
-    let case = context.case;
-    let Some(global) = case.snapshot.global(proposition.offer) else { return Some(RemovalReason::Status) };
-    let (part, position) = case.locate(global);
+fn objection(slot: &SlotContext<'_, '_>, available: &[u64], proposition: &Proposition) -> Option<RemovalReason> {
+    let ctx = slot.ctx;
+    let Some(offer_index) = ctx.snapshot.offer_index(proposition.offer) else { return Some(RemovalReason::Status) };
+    let (part, position) = ctx.locate(offer_index);
     let (reason, show) = match proposition.kind {
         PropositionKind::Fallback if !part.live.has(position) => return Some(RemovalReason::Status),
         PropositionKind::Fallback if part.excluded.has(position) => return Some(RemovalReason::EmergencyExcluded),
         PropositionKind::Fallback => (
-            suppress::is_opted_out(case, global, context.slot_scope).then_some(RemovalReason::OptOut),
-            context.show_fallback(global),
+            suppress::is_opted_out(ctx, offer_index, slot.slot_scope).then_some(RemovalReason::OptOut),
+            slot.show_fallback(offer_index),
         ),
-        PropositionKind::Mandatory if mandatory::now_mandatory(case).contains(&global) => {
-            (mandatory::admit(context, available, global, &[]).err(), context.show_by(global, false))
+        PropositionKind::Mandatory if mandatory::now_mandatory(ctx).contains(&offer_index) => {
+            (mandatory::admit(slot, available, offer_index, &[]).err(), slot.show_by(offer_index, false))
         }
         PropositionKind::Mandatory | PropositionKind::Regular => {
             // `ZeroFactor` is what is left when no stage objects.
-            let reason =
-                Some(explain::reason(context, available, global)).filter(|reason| *reason != RemovalReason::ZeroFactor);
-            (reason, context.show(global))
+            let reason = Some(explain::reason(slot, available, offer_index))
+                .filter(|reason| *reason != RemovalReason::ZeroFactor);
+            (reason, slot.show(offer_index))
         }
     };
     let has_content = proposition.creative == CreativeKey::NONE
@@ -178,10 +176,10 @@ fn couple(lanes: &[OpenSlot], propositions: &[Proposition], reasons: &mut [Optio
 }
 
 /// Returns the metrics of impressions that a retry of `decision` may read.
-pub(super) fn impression_metrics(case: &Case<'_>, decision: &Decision) -> Vec<Series> {
+pub(super) fn impression_metrics(ctx: &DecisionContext<'_>, decision: &Decision) -> Vec<Series> {
     let was_given = |offer| decision.propositions.iter().any(|proposition| proposition.offer == offer);
     let is_read = |series: &Series| {
-        case.shared.impression_metrics.contains(&series.metric) && series.group.offer.is_none_or(was_given)
+        ctx.shared.impression_metrics.contains(&series.metric) && series.group.offer.is_none_or(was_given)
     };
-    case.profile.and_then(Profile::metrics).map_or(Vec::new(), |metrics| metrics.frozen(case.at.now, is_read))
+    ctx.profile.and_then(Profile::metrics).map_or(Vec::new(), |metrics| metrics.frozen(ctx.at.now, is_read))
 }

@@ -1,6 +1,6 @@
 //! Screening: offers that fail a filter of the flow or a hard guardrail of the tenant. Where there are none it costs nothing.
 
-use crate::decide::case::Case;
+use crate::decide::context::DecisionContext;
 use crate::decide::qualify::FlowEvaluation;
 use crate::profile::command::decision::RemovalReason;
 use crate::snapshot::bitset;
@@ -9,9 +9,9 @@ use crate::snapshot::logic::facts::OfferFacts;
 use crate::snapshot::logic::screens::Screen;
 
 /// Adds to what fails what request and stored fields alone make fail, and finds the tests that must be evaluated per offer.
-pub(crate) fn screen<'a>(case: &Case<'a>, evaluation: &mut FlowEvaluation<'a>) {
-    for screen in screens(case, evaluation.flow) {
-        let test = &case.shared.parts.tests.values()[screen.test];
+pub(crate) fn screen<'a>(ctx: &DecisionContext<'a>, evaluation: &mut FlowEvaluation<'a>) {
+    for screen in screens(ctx, evaluation.flow) {
+        let test = &ctx.shared.parts.tests.values()[screen.test];
         if !test.looks_at_offers() {
             if !evaluation.facts.meter.charge(screen.spender(), || test.holds_for_all(&evaluation.facts)) {
                 evaluation.fail.fill(u64::MAX);
@@ -19,8 +19,8 @@ pub(crate) fn screen<'a>(case: &Case<'a>, evaluation: &mut FlowEvaluation<'a>) {
             continue;
         }
         let mut is_late = false;
-        for part in &case.snapshot.parts {
-            let Some(column) = &part.segment.tests[screen.test] else { continue };
+        for part in &ctx.snapshot.parts {
+            let Some(column) = &part.block.tests[screen.test] else { continue };
             if let Some(failing) = &column.failing {
                 bitset::or(&mut evaluation.fail[part.range()], &failing.0);
             }
@@ -33,15 +33,15 @@ pub(crate) fn screen<'a>(case: &Case<'a>, evaluation: &mut FlowEvaluation<'a>) {
 }
 
 /// Clears from `left` what fails a test that is evaluated offer by offer.
-pub(crate) fn screen_late(case: &Case<'_>, evaluation: &FlowEvaluation<'_>, left: &mut [u64]) {
+pub(crate) fn screen_late(ctx: &DecisionContext<'_>, evaluation: &FlowEvaluation<'_>, left: &mut [u64]) {
     for screen in &evaluation.late_tests {
-        for part in &case.snapshot.parts {
-            let column = part.segment.tests[screen.test].as_ref();
+        for part in &ctx.snapshot.parts {
+            let column = part.block.tests[screen.test].as_ref();
             let Some(late) = column.and_then(|column| column.late.as_ref()) else { continue };
             for (word, late) in part.range().zip(&late.0) {
-                for global in bitset::ones_of(left[word] & late, word as u32 * 64) {
-                    if !holds(case, evaluation, screen, global) {
-                        bitset::clear(left, global);
+                for offer_index in bitset::ones_of(left[word] & late, word as u32 * 64) {
+                    if !holds(ctx, evaluation, screen, offer_index) {
+                        bitset::clear(left, offer_index);
                     }
                 }
             }
@@ -49,20 +49,25 @@ pub(crate) fn screen_late(case: &Case<'_>, evaluation: &FlowEvaluation<'_>, left
     }
 }
 
-/// The first filter or guardrail that the offer at `global` fails.
-pub(crate) fn failing(case: &Case<'_>, evaluation: &FlowEvaluation<'_>, global: u32) -> Option<RemovalReason> {
-    let fails = screens(case, evaluation.flow).find(|screen| !holds(case, evaluation, screen, global))?;
+/// The first filter or guardrail that the offer at `offer_index` fails.
+pub(crate) fn failing(
+    ctx: &DecisionContext<'_>,
+    evaluation: &FlowEvaluation<'_>,
+    offer_index: u32,
+) -> Option<RemovalReason> {
+    let fails = screens(ctx, evaluation.flow).find(|screen| !holds(ctx, evaluation, screen, offer_index))?;
     Some(fails.reason)
 }
 
-fn screens<'s>(case: &Case<'s>, flow: &'s Flow) -> impl Iterator<Item = &'s Screen> {
-    flow.screens.iter().chain(&case.shared.guardrails.hard)
+fn screens<'s>(ctx: &DecisionContext<'s>, flow: &'s Flow) -> impl Iterator<Item = &'s Screen> {
+    flow.screens.iter().chain(&ctx.shared.guardrails.hard)
 }
 
-fn holds(case: &Case<'_>, evaluation: &FlowEvaluation<'_>, screen: &Screen, global: u32) -> bool {
-    let (part, position) = case.locate(global);
-    let test = &case.shared.parts.tests.values()[screen.test];
-    evaluation.facts.meter.charge(screen.spender(), || {
-        test.holds(&OfferFacts::new(&evaluation.facts, case.shared, &part.segment, position))
-    })
+fn holds(ctx: &DecisionContext<'_>, evaluation: &FlowEvaluation<'_>, screen: &Screen, offer_index: u32) -> bool {
+    let (part, position) = ctx.locate(offer_index);
+    let test = &ctx.shared.parts.tests.values()[screen.test];
+    evaluation
+        .facts
+        .meter
+        .charge(screen.spender(), || test.holds(&OfferFacts::new(&evaluation.facts, ctx.shared, &part.block, position)))
 }

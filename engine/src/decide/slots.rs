@@ -3,7 +3,7 @@
 use smallvec::{SmallVec, smallvec};
 
 use crate::decide::candidates::CandidateSet;
-use crate::decide::case::{Case, SlotScope};
+use crate::decide::context::{DecisionContext, SlotScope};
 use crate::decide::request::{Request, SlotTarget};
 use crate::keys::{ActivityKey, ChannelKey, OfferKey, PlacementKey};
 use crate::snapshot::flows::Flow;
@@ -59,8 +59,8 @@ pub(crate) fn choose_flow<'a>(shared: &'a Shared, request: &Request) -> Option<&
 }
 
 /// The lanes of the case's request under `flow`.
-pub(crate) fn open(case: &Case<'_>, flow: &Flow, flow_active: bool) -> SmallVec<[OpenSlot; 2]> {
-    let request = case.request;
+pub(crate) fn open(ctx: &DecisionContext<'_>, flow: &Flow, flow_active: bool) -> SmallVec<[OpenSlot; 2]> {
+    let request = ctx.request;
     if request.slots.is_empty() {
         let channel = request.channel.unwrap_or(ChannelKey::NONE);
         return smallvec![OpenSlot {
@@ -68,7 +68,7 @@ pub(crate) fn open(case: &Case<'_>, flow: &Flow, flow_active: bool) -> SmallVec<
             activity: None,
             slot_scope: SlotScope { channel, placement: PlacementKey::NONE },
             limit: request.limit.unwrap_or(DEFAULT_LIMIT).min(flow.most) as usize,
-            active: flow_active && is_channel_open(case, channel),
+            active: flow_active && is_channel_open(ctx, channel),
             atomic: false,
             candidate_set: CandidateSet::All,
             fallback: None,
@@ -77,14 +77,14 @@ pub(crate) fn open(case: &Case<'_>, flow: &Flow, flow_active: bool) -> SmallVec<
     let slots = request.slots.iter().zip(0..);
     slots
         .map(|(slot, number)| {
-            let lane = lane(case, slot.target, slot.limit as usize, number);
+            let lane = lane(ctx, slot.target, slot.limit as usize, number);
             OpenSlot { active: lane.active && flow_active, ..lane }
         })
         .collect()
 }
 
-fn lane(case: &Case<'_>, target: SlotTarget, limit: usize, number: u16) -> OpenSlot {
-    let shared = case.shared;
+fn lane(ctx: &DecisionContext<'_>, target: SlotTarget, limit: usize, number: u16) -> OpenSlot {
+    let shared = ctx.shared;
     let (key, activity, placement) = match target {
         SlotTarget::Placement(placement) => (None, None, Some(placement)),
         SlotTarget::Activity(key) => {
@@ -101,7 +101,7 @@ fn lane(case: &Case<'_>, target: SlotTarget, limit: usize, number: u16) -> OpenS
         slot_scope: SlotScope { channel, placement: placement.unwrap_or(PlacementKey::NONE) },
         limit,
         active: placed.is_some_and(|placement| placement.active)
-            && is_channel_open(case, channel)
+            && is_channel_open(ctx, channel)
             && (key.is_none() || activity.is_some_and(|activity| activity.active)),
         atomic: shared.channels.get(&channel).is_some_and(|channel| channel.atomic),
         candidate_set: match (key, collection) {
@@ -113,6 +113,6 @@ fn lane(case: &Case<'_>, target: SlotTarget, limit: usize, number: u16) -> OpenS
     }
 }
 
-fn is_channel_open(case: &Case<'_>, channel: ChannelKey) -> bool {
-    channel == ChannelKey::NONE || case.shared.channels.get(&channel).is_some_and(|channel| channel.active)
+fn is_channel_open(ctx: &DecisionContext<'_>, channel: ChannelKey) -> bool {
+    channel == ChannelKey::NONE || ctx.shared.channels.get(&channel).is_some_and(|channel| channel.active)
 }

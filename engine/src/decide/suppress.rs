@@ -4,7 +4,7 @@
 use smallvec::SmallVec;
 
 use crate::budget::worth::Worth;
-use crate::decide::case::{Case, Chosen, LazyBitset, Scratch, SlotScope};
+use crate::decide::context::{Chosen, DecisionContext, LazyBitset, Scratch, SlotScope};
 use crate::decide::effects::next_period;
 use crate::keys::{CapKey, ChannelKey, OfferKey, PlacementKey};
 use crate::limits::OPEN_AHEAD_MS;
@@ -33,30 +33,30 @@ impl Suppression {
     }
 
     /// `left &= !suppressed here`.
-    pub(crate) fn suppress(&self, case: &Case<'_>, slot_scope: SlotScope, left: &mut [u64]) {
-        if is_opted_out_of_channel(case, slot_scope) {
+    pub(crate) fn suppress(&self, ctx: &DecisionContext<'_>, slot_scope: SlotScope, left: &mut [u64]) {
+        if is_opted_out_of_channel(ctx, slot_scope) {
             left.fill(0);
             return;
         }
         bitset::and_not(left, self.everywhere.read());
-        for (placement, global) in &self.single {
+        for (placement, offer_index) in &self.single {
             if placement.is_none_or(|only| only == slot_scope.placement) {
-                bitset::clear(left, *global);
+                bitset::clear(left, *offer_index);
             }
         }
     }
 
     /// Returns true if nothing is suppressed here.
-    pub(crate) fn is_idle(&self, case: &Case<'_>, slot_scope: SlotScope, left: &[u64]) -> bool {
-        let bars = |(placement, global): &(Option<PlacementKey>, u32)| {
-            placement.is_none_or(|only| only == slot_scope.placement) && bitset::has(left, *global)
+    pub(crate) fn is_idle(&self, ctx: &DecisionContext<'_>, slot_scope: SlotScope, left: &[u64]) -> bool {
+        let bars = |(placement, offer_index): &(Option<PlacementKey>, u32)| {
+            placement.is_none_or(|only| only == slot_scope.placement) && bitset::has(left, *offer_index)
         };
-        self.everywhere.is_blank() && !self.single.iter().any(bars) && !is_opted_out_of_channel(case, slot_scope)
+        self.everywhere.is_blank() && !self.single.iter().any(bars) && !is_opted_out_of_channel(ctx, slot_scope)
     }
 }
 
-fn is_opted_out_of_channel(case: &Case<'_>, slot_scope: SlotScope) -> bool {
-    case.profile.is_some_and(|profile| {
+fn is_opted_out_of_channel(ctx: &DecisionContext<'_>, slot_scope: SlotScope) -> bool {
+    ctx.profile.is_some_and(|profile| {
         profile
             .opt_outs()
             .iter()
@@ -70,27 +70,27 @@ fn may_go_to(slot_scope: SlotScope, channel: ChannelKey) -> bool {
 }
 
 /// Finds what opt-outs, excludes and profile caps suppress.
-pub(crate) fn find_suppressed(case: &Case<'_>, scratch: &mut Scratch) -> Suppression {
-    let mut found =
-        Suppression { everywhere: LazyBitset::new(scratch, case.snapshot.words()), single: SmallVec::new() };
+pub(crate) fn find_suppressed(ctx: &DecisionContext<'_>, scratch: &mut Scratch) -> Suppression {
+    let mut found = Suppression { everywhere: LazyBitset::new(scratch, ctx.snapshot.words()), single: SmallVec::new() };
     let single = &mut found.single;
-    single.extend(case.request.exclude_offers.iter().filter_map(|offer| Some((None, case.snapshot.global(*offer)?))));
-    for part in &case.snapshot.parts {
-        for position in &*part.segment.closed {
-            let caps = part.segment.caps.of(*position).iter();
+    single
+        .extend(ctx.request.exclude_offers.iter().filter_map(|offer| Some((None, ctx.snapshot.offer_index(*offer)?))));
+    for part in &ctx.snapshot.parts {
+        for position in &*part.block.closed {
+            let caps = part.block.caps.of(*position).iter();
             let closed = caps.filter(|cap| cap.scope == CapScope::Profile && cap.limit == 0);
             single.extend(closed.map(|cap| (cap.placement, part.first() + position)));
         }
     }
-    let Some(profile) = case.profile else { return found };
+    let Some(profile) = ctx.profile else { return found };
     for opt_out in profile.opt_outs() {
         match opt_out {
             OptOut::Offer(offer) => {
-                single.extend(case.snapshot.global(*offer).map(|global| (None, global)));
+                single.extend(ctx.snapshot.offer_index(*offer).map(|offer_index| (None, offer_index)));
             }
             OptOut::Category(category) => {
-                for part in &case.snapshot.parts {
-                    if let Some(members) = part.segment.by_category.get(category) {
+                for part in &ctx.snapshot.parts {
+                    if let Some(members) = part.block.by_category.get(category) {
                         members.or_into(&mut found.everywhere.write()[part.range()]);
                     }
                 }
@@ -100,79 +100,84 @@ pub(crate) fn find_suppressed(case: &Case<'_>, scratch: &mut Scratch) -> Suppres
         }
     }
     for touched in profile.caps_touched() {
-        for part in &case.snapshot.parts {
-            let Ok(index) = part.segment.cap_of.binary_search_by_key(&touched, |(cap, _, _)| *cap) else { continue };
-            let (_, position, place) = part.segment.cap_of[index];
-            let cap = &part.segment.caps.items()[place as usize];
-            if used(case, cap) >= cap.limit {
+        for part in &ctx.snapshot.parts {
+            let Ok(index) = part.block.cap_of.binary_search_by_key(&touched, |(cap, _, _)| *cap) else { continue };
+            let (_, position, place) = part.block.cap_of[index];
+            let cap = &part.block.caps.items()[place as usize];
+            if used(ctx, cap) >= cap.limit {
                 single.push((cap.placement, part.first() + position));
             }
         }
     }
-    if case.snapshot.parts.iter().any(|part| part.segment.has_backfills) {
-        single.extend(reached_by_history(case, profile));
+    if ctx.snapshot.parts.iter().any(|part| part.block.has_backfills) {
+        single.extend(reached_by_history(ctx, profile));
     }
     found
 }
 
 /// Returns the offers that a backfilled cap bars, each with the cap's placement.
-fn reached_by_history(case: &Case<'_>, profile: &Profile) -> Vec<(Option<PlacementKey>, u32)> {
-    let mut offers: Vec<OfferKey> = case.history.seen.iter().map(|seen| seen.offer).collect();
+fn reached_by_history(ctx: &DecisionContext<'_>, profile: &Profile) -> Vec<(Option<PlacementKey>, u32)> {
+    let mut offers: Vec<OfferKey> = ctx.history.seen.iter().map(|seen| seen.offer).collect();
     offers.extend(profile.outcomes().iter().map(|outcome| outcome.offer));
     offers.extend(
         profile.interactions.iter().flat_map(|interactions| interactions.reservations.iter()).map(|held| held.offer),
     );
     offers.sort_unstable();
     offers.dedup();
-    let caps = offers.into_iter().flat_map(|offer| case.snapshot.caps(offer));
-    let reached = caps.filter(|cap| cap.backfill.is_some() && used(case, cap) >= cap.limit);
-    reached.filter_map(|cap| Some((cap.placement, case.snapshot.global(cap.backfill?)?))).collect()
+    let caps = offers.into_iter().flat_map(|offer| ctx.snapshot.caps(offer));
+    let reached = caps.filter(|cap| cap.backfill.is_some() && used(ctx, cap) >= cap.limit);
+    reached.filter_map(|cap| Some((cap.placement, ctx.snapshot.offer_index(cap.backfill?)?))).collect()
 }
 
 /// Returns the uses and reservations from before a profile cap was added.
 #[inline]
-pub(crate) fn backfill(case: &Case<'_>, cap: &CapPlan, window: Window) -> u64 {
-    let (Some(offer), Some(count_on), Some(profile)) = (cap.backfill, cap.count_on, case.profile) else { return 0 };
+pub(crate) fn backfill(ctx: &DecisionContext<'_>, cap: &CapPlan, window: Window) -> u64 {
+    let (Some(offer), Some(count_on), Some(profile)) = (cap.backfill, cap.count_on, ctx.profile) else { return 0 };
     let backfill =
         Backfill { cap: cap.cap, offer, placement: cap.placement, count_on, return_on_refund: cap.return_on_refund };
-    backfill.uses(profile, window, case.at.now) + backfill.reservations(profile, case.at.now)
+    backfill.uses(profile, window, ctx.at.now) + backfill.reservations(profile, ctx.at.now)
 }
 
 /// Returns the units of a profile cap that are used or reserved.
-pub(crate) fn used(case: &Case<'_>, cap: &CapPlan) -> u64 {
-    let window = cap_window(cap.per, cap.window, &case.at.frame);
-    case.profile.map_or(0, |profile| profile.cap_used(cap.cap, window, case.at.now)) + backfill(case, cap, window)
+pub(crate) fn used(ctx: &DecisionContext<'_>, cap: &CapPlan) -> u64 {
+    let window = cap_window(cap.per, cap.window, &ctx.at.frame);
+    ctx.profile.map_or(0, |profile| profile.cap_used(cap.cap, window, ctx.at.now)) + backfill(ctx, cap, window)
 }
 
-/// The global cap of the offer at `global` that has no free unit for one more proposition here.
-pub(crate) fn exhausted(case: &Case<'_>, global: u32, slot_scope: SlotScope, chosen: &[Chosen]) -> Option<CapKey> {
-    let (part, position) = case.locate(global);
-    let segment = &part.segment;
-    if !segment.global_caps.as_ref().is_some_and(|capped| capped.has(position)) {
+/// The global cap of the offer at `offer_index` that has no free unit for one more proposition here.
+pub(crate) fn exhausted(
+    ctx: &DecisionContext<'_>,
+    offer_index: u32,
+    slot_scope: SlotScope,
+    chosen: &[Chosen],
+) -> Option<CapKey> {
+    let (part, position) = ctx.locate(offer_index);
+    let block = &part.block;
+    if !block.global_caps.as_ref().is_some_and(|capped| capped.has(position)) {
         return None;
     }
-    let key = segment.keys[position as usize];
-    let caps = segment.caps.of(position).iter();
+    let key = block.keys[position as usize];
+    let caps = block.caps.of(position).iter();
     let mut counting = caps.filter(|cap| cap.scope == CapScope::Global && cap.counts_in(slot_scope.placement));
-    let found = counting.find(|cap| is_short(case, cap, Some(slot_scope), taken(cap, key, chosen)));
+    let found = counting.find(|cap| is_short(ctx, cap, Some(slot_scope), taken(cap, key, chosen)));
     found.map(|cap| cap.cap)
 }
 
 /// Looks up each global cap of an offer once, before any choice. Returns `None` if one has no unit for a proposition.
 /// The flag is true if the result holds in every slot for the rest of the minute, while the escrow's stamp stays.
-pub(crate) fn units(case: &Case<'_>, caps: &[CapPlan], slot_scope: SlotScope) -> Option<(Stocked, bool)> {
+pub(crate) fn units(ctx: &DecisionContext<'_>, caps: &[CapPlan], slot_scope: SlotScope) -> Option<(Stocked, bool)> {
     let (mut sum, mut dearest, mut lasts) = (Worth::ZERO, None::<(CapKey, Worth)>, true);
     for cap in caps.iter().filter(|cap| cap.scope == CapScope::Global) {
         lasts &= cap.strict && cap.placement.is_none();
         if !cap.counts_in(slot_scope.placement) {
             continue;
         }
-        let free = case.escrow.free(cap.cap, case.at.now);
-        if lacks(case, cap, free.as_ref(), Some(slot_scope), 0) {
+        let free = ctx.escrow.free(cap.cap, ctx.at.now);
+        if lacks(ctx, cap, free.as_ref(), Some(slot_scope), 0) {
             return None;
         }
         let Some(free) = free else { continue };
-        let Span { from, until } = case.tenant_frame.valid;
+        let Span { from, until } = ctx.tenant_frame.valid;
         let sees_next_later = (from.plus_ms(1)..until).contains(&free.until.plus_ms(-OPEN_AHEAD_MS));
         let has_action = |amount| cap.cost <= free.unit && free.unit <= amount;
         lasts &= has_action(free.amount) && free.until >= until && !sees_next_later;
@@ -187,19 +192,25 @@ pub(crate) fn units(case: &Case<'_>, caps: &[CapPlan], slot_scope: SlotScope) ->
 
 /// Returns true if the shard's account of a strict global cap cannot pay for one more proposition beside those `taken`, or a soft one
 /// is known to be used up. With a `slot_scope`, a reservation there may need a unit of the next period too.
-pub(crate) fn is_short(case: &Case<'_>, cap: &CapPlan, slot_scope: Option<SlotScope>, taken: u64) -> bool {
-    lacks(case, cap, case.escrow.free(cap.cap, case.at.now).as_ref(), slot_scope, taken)
+pub(crate) fn is_short(ctx: &DecisionContext<'_>, cap: &CapPlan, slot_scope: Option<SlotScope>, taken: u64) -> bool {
+    lacks(ctx, cap, ctx.escrow.free(cap.cap, ctx.at.now).as_ref(), slot_scope, taken)
 }
 
 #[inline]
-fn lacks(case: &Case<'_>, cap: &CapPlan, free: Option<&Free>, slot_scope: Option<SlotScope>, taken: u64) -> bool {
-    if case.request.spared_caps.binary_search(&cap.cap).is_ok() {
+fn lacks(
+    ctx: &DecisionContext<'_>,
+    cap: &CapPlan,
+    free: Option<&Free>,
+    slot_scope: Option<SlotScope>,
+    taken: u64,
+) -> bool {
+    if ctx.request.spared_caps.binary_search(&cap.cap).is_ok() {
         return true;
     }
     let wanted = cap.cost.saturating_mul(taken + 1);
     match free {
         Some(free) => {
-            let next = slot_scope.and_then(|slot_scope| next_period(case, cap, slot_scope, free));
+            let next = slot_scope.and_then(|slot_scope| next_period(ctx, cap, slot_scope, free));
             !free.allows(wanted, cap.strict) || next.is_some_and(|(_, amount)| amount < wanted)
         }
         // A soft cap promises nothing: without an account it bars nothing.
@@ -214,36 +225,41 @@ fn taken(cap: &CapPlan, offer: OfferKey, chosen: &[Chosen]) -> u64 {
     chosen.iter().filter(same).count() as u64
 }
 
-/// The profile cap of the offer at `global` that has no unit left for one more proposition here.
-pub(crate) fn capped(case: &Case<'_>, global: u32, slot_scope: SlotScope, chosen: &[Chosen]) -> Option<CapKey> {
-    let (part, position) = case.locate(global);
-    let key = part.segment.keys[position as usize];
-    let caps = part.segment.caps.of(position).iter();
+/// The profile cap of the offer at `offer_index` that has no unit left for one more proposition here.
+pub(crate) fn capped(
+    ctx: &DecisionContext<'_>,
+    offer_index: u32,
+    slot_scope: SlotScope,
+    chosen: &[Chosen],
+) -> Option<CapKey> {
+    let (part, position) = ctx.locate(offer_index);
+    let key = part.block.keys[position as usize];
+    let caps = part.block.caps.of(position).iter();
     let mut counting = caps.filter(|cap| cap.scope == CapScope::Profile && cap.counts_in(slot_scope.placement));
-    let found = counting.find(|cap| used(case, cap) + taken(cap, key, chosen) >= cap.limit);
+    let found = counting.find(|cap| used(ctx, cap) + taken(cap, key, chosen) >= cap.limit);
     found.map(|cap| cap.cap)
 }
 
-/// Returns true if the customer opted out of the offer at `global` here.
-pub(crate) fn is_opted_out(case: &Case<'_>, global: u32, slot_scope: SlotScope) -> bool {
-    case.profile.is_some_and(|profile| {
+/// Returns true if the customer opted out of the offer at `offer_index` here.
+pub(crate) fn is_opted_out(ctx: &DecisionContext<'_>, offer_index: u32, slot_scope: SlotScope) -> bool {
+    ctx.profile.is_some_and(|profile| {
         profile.opt_outs().iter().any(|opt_out| match opt_out {
-            OptOut::Offer(barred) => *barred == case.offer(global),
-            OptOut::Category(category) => case.category(global) == Some(*category),
+            OptOut::Offer(barred) => *barred == ctx.offer(offer_index),
+            OptOut::Category(category) => ctx.category(offer_index) == Some(*category),
             OptOut::Channel(channel) => may_go_to(slot_scope, *channel),
             OptOut::All => true,
         })
     })
 }
 
-/// The first cap that bars the offer at `global` here: the profile's before global ones.
+/// The first cap that bars the offer at `offer_index` here: the profile's before global ones.
 pub(crate) fn cap_reached(
-    case: &Case<'_>,
-    global: u32,
+    ctx: &DecisionContext<'_>,
+    offer_index: u32,
     slot_scope: SlotScope,
     chosen: &[Chosen],
 ) -> Option<RemovalReason> {
-    capped(case, global, slot_scope, chosen)
+    capped(ctx, offer_index, slot_scope, chosen)
         .map(RemovalReason::ProfileCap)
-        .or_else(|| exhausted(case, global, slot_scope, chosen).map(RemovalReason::GlobalCap))
+        .or_else(|| exhausted(ctx, offer_index, slot_scope, chosen).map(RemovalReason::GlobalCap))
 }

@@ -9,7 +9,7 @@ use bincode::{Decode, Encode};
 
 use crate::catalog::ReferenceRow;
 use crate::codec::{self, DecodeError};
-use crate::decide::case::{Scratch, StrataRead, TauRead};
+use crate::decide::context::{Scratch, StrataRead, TauRead};
 use crate::decide::kernel::decide;
 use crate::decide::request::{Explain, Request};
 use crate::keys::{CapKey, FlowKey, OfferKey, Revision, SchemaKey, Symbol};

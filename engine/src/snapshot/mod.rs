@@ -1,6 +1,6 @@
 //! The catalog compiled for deciding: immutable, one per tenant, swapped whole.
 //!
-//! A [`Snapshot`] is a large segment of offers, a small one of what changed since, and overlay bits for status and emergency
+//! A [`Snapshot`] is a large block of offers, a small one of what changed since, and overlay bits for status and emergency
 //! exclusion; beside them what belongs to the tenant and not to an offer ([`shared`]). `update` makes the next snapshot
 //! from the last one at the cost of the change.
 //!
@@ -32,25 +32,25 @@ pub mod slots;
 mod tests;
 mod update;
 
-pub use offers::segment::CapPlan;
+pub use offers::block::CapPlan;
 pub use slots::Binding;
 
 use flows::Plan;
 use logic::policies::PolicyTable;
-use offers::segment::Segment;
+use offers::block::OfferBlock;
 use references::References;
 use shared::Shared;
 use slots::Names;
 
-/// One segment of a snapshot with what an overlay may have changed since it was compiled.
+/// One block of a snapshot with what an overlay may have changed since it was compiled.
 #[derive(Clone, Debug)]
 pub(crate) struct Part {
-    pub(crate) segment: Arc<Segment>,
+    pub(crate) block: Arc<OfferBlock>,
     /// First word of its positions in bitsets over the whole snapshot.
     pub(crate) offset: usize,
     /// Words of its bitsets.
     words: usize,
-    /// Positions that no later segment replaces and that were not deleted.
+    /// Positions that no later block replaces and that were not deleted.
     pub(crate) present: Bits,
     /// Present, active, in an active category and sub-category.
     pub(crate) live: Bits,
@@ -59,10 +59,10 @@ pub(crate) struct Part {
 }
 
 impl Part {
-    fn new(segment: Arc<Segment>, offset: usize) -> Self {
-        let present = Bits::all(segment.len);
-        let (live, excluded) = (Bits::clone(&segment.live), Bits::clone(&segment.excluded));
-        Part { words: words_for(segment.len), segment, offset, present, live, excluded }
+    fn new(block: Arc<OfferBlock>, offset: usize) -> Self {
+        let present = Bits::all(block.len);
+        let (live, excluded) = (Bits::clone(&block.live), Bits::clone(&block.excluded));
+        Part { words: words_for(block.len), block, offset, present, live, excluded }
     }
 
     /// Its words in a bitset over the whole snapshot.
@@ -75,9 +75,9 @@ impl Part {
         (self.offset * 64) as u32
     }
 
-    /// The position of the offer at `global`, if it is of this part.
-    pub(crate) fn position(&self, global: u32) -> Option<u32> {
-        global.checked_sub(self.first()).filter(|position| (*position as usize) < self.segment.len)
+    /// The position of the offer at `offer_index`, if it is of this part.
+    pub(crate) fn position(&self, offer_index: u32) -> Option<u32> {
+        offer_index.checked_sub(self.first()).filter(|position| (*position as usize) < self.block.len)
     }
 }
 
@@ -173,43 +173,43 @@ impl Snapshot {
     /// An offer as authored. O(1).
     pub fn offer(&self, key: OfferKey) -> Option<&Arc<Entity<OfferKey, Offer>>> {
         let place = self.place(key)?;
-        Some(&self.parts[place.part].segment.offers[place.position as usize])
+        Some(&self.parts[place.part].block.offers[place.position as usize])
     }
 
     /// The caps of an offer.
     pub fn caps(&self, key: OfferKey) -> &[CapPlan] {
-        self.place(key).map_or(&[], |place| self.parts[place.part].segment.caps.of(place.position))
+        self.place(key).map_or(&[], |place| self.parts[place.part].block.caps.of(place.position))
     }
 
     /// Returns the offers that have a cap of any scope. O(offers).
     pub fn capped_offers(&self) -> impl Iterator<Item = OfferKey> {
         self.parts.iter().flat_map(|part| {
-            let is_capped = |position: u32| !part.segment.caps.of(position).is_empty() && part.present.has(position);
-            part.segment.keys.iter().zip(0..).filter(move |(_, position)| is_capped(*position)).map(|(key, _)| *key)
+            let is_capped = |position: u32| !part.block.caps.of(position).is_empty() && part.present.has(position);
+            part.block.keys.iter().zip(0..).filter(move |(_, position)| is_capped(*position)).map(|(key, _)| *key)
         })
     }
 
     /// Returns each global cap with its offer. O(offers / 64 + global caps).
     pub fn global_caps(&self) -> impl Iterator<Item = (OfferKey, &CapPlan)> {
-        self.parts.iter().flat_map(|Part { segment, present, .. }| {
-            let words = segment.global_caps.iter().flat_map(|capped| capped.0.iter().zip(0..));
+        self.parts.iter().flat_map(|Part { block, present, .. }| {
+            let words = block.global_caps.iter().flat_map(|capped| capped.0.iter().zip(0..));
             let positions = words.flat_map(|(word, index)| bitset::ones_of(*word, index * 64));
             positions.filter(|position| present.has(*position)).flat_map(move |position| {
-                let global = segment.caps.of(position).iter().filter(|cap| cap.scope == CapScope::Global);
-                global.map(move |cap| (segment.keys[position as usize], cap))
+                let global = block.caps.of(position).iter().filter(|cap| cap.scope == CapScope::Global);
+                global.map(move |cap| (block.keys[position as usize], cap))
             })
         })
     }
 
     /// Returns the creatives on `channels` whose HTML can run code. O(creatives with such HTML).
     pub fn active_html(&self, channels: &[ChannelKey]) -> impl Iterator<Item = CreativeKey> {
-        self.parts.iter().flat_map(|Part { segment, present, .. }| {
-            let found = segment
+        self.parts.iter().flat_map(|Part { block, present, .. }| {
+            let found = block
                 .active_html
                 .iter()
                 .filter(|(channel, _)| channels.contains(channel))
                 .map(|(_, creative)| *creative);
-            found.filter(|creative| segment.content(*creative).is_some_and(|(position, _)| present.has(position)))
+            found.filter(|creative| block.content(*creative).is_some_and(|(position, _)| present.has(position)))
         })
     }
 
@@ -220,13 +220,13 @@ impl Snapshot {
 
     /// Returns true if an offer has a paced cap, or had one since the last full compilation. O(1).
     pub fn has_paced_caps(&self) -> bool {
-        self.parts.iter().any(|part| part.segment.has_paced_caps)
+        self.parts.iter().any(|part| part.block.has_paced_caps)
     }
 
     /// The category an offer is in now.
     pub fn category_of(&self, key: OfferKey) -> Option<CategoryKey> {
         let place = self.place(key)?;
-        self.parts[place.part].segment.categories[place.position as usize]
+        self.parts[place.part].block.categories[place.position as usize]
     }
 
     /// Returns true if an offer is emergency-excluded.
@@ -237,7 +237,7 @@ impl Snapshot {
     /// An active creative as authored. O(log n).
     pub fn creative(&self, key: CreativeKey) -> Option<&Arc<Entity<CreativeKey, Creative>>> {
         let found = self.parts.iter().find_map(|part| {
-            let (position, content) = part.segment.content(key)?;
+            let (position, content) = part.block.content(key)?;
             part.present.has(position).then_some(content)
         });
         found.map(|content| &content.entity)
@@ -267,25 +267,25 @@ impl Snapshot {
     /// Returns the position of an offer.
     pub(crate) fn place(&self, offer: OfferKey) -> Option<OfferPosition> {
         self.parts.iter().enumerate().rev().find_map(|(part, of)| {
-            let position = of.segment.position(offer)?;
+            let position = of.block.position(offer)?;
             of.present.has(position).then_some(OfferPosition { part, position })
         })
     }
 
     /// The position of an offer in bitsets over the whole snapshot.
-    pub(crate) fn global(&self, offer: OfferKey) -> Option<u32> {
+    pub(crate) fn offer_index(&self, offer: OfferKey) -> Option<u32> {
         let place = self.place(offer)?;
         Some(self.parts[place.part].first() + place.position)
     }
 
     /// The part that a position of the whole snapshot lies in, and the position there.
     #[inline]
-    pub(crate) fn locate(&self, global: u32) -> (&Part, u32) {
+    pub(crate) fn locate(&self, offer_index: u32) -> (&Part, u32) {
         let part = match &self.parts[..] {
-            [_, delta] if global >= delta.first() => delta,
+            [_, delta] if offer_index >= delta.first() => delta,
             [base, ..] => base,
             [] => unreachable!("a snapshot has a base"),
         };
-        (part, global - part.first())
+        (part, offer_index - part.first())
     }
 }

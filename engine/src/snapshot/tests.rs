@@ -7,8 +7,8 @@ use super::bitset::Bits;
 use crate::catalog::tests::{Fixture, json};
 use crate::catalog::{EntityKind, Op};
 use crate::keys::TenantId;
+use crate::snapshot::offers::block::OfferBlock;
 use crate::snapshot::offers::columns::PlanColumns;
-use crate::snapshot::offers::segment::Segment;
 
 /// A base of three offers and a fallback one, a wide rule that looks at offers, and a flow whose scores blend the margin.
 fn scene() -> (Fixture, Snapshot) {
@@ -71,16 +71,16 @@ fn edit(kind: EntityKind, id: &str, patch: &str) -> Op {
 }
 
 /// The base of each of two snapshots.
-fn bases<'a>(before: &'a Snapshot, after: &'a Snapshot) -> (&'a Segment, &'a Segment) {
-    (&before.parts[0].segment, &after.parts[0].segment)
+fn bases<'a>(before: &'a Snapshot, after: &'a Snapshot) -> (&'a OfferBlock, &'a OfferBlock) {
+    (&before.parts[0].block, &after.parts[0].block)
 }
 
-/// The pieces that follow from something beside the offers, by name, with whether both segments have the same.
-fn kept(before: &Segment, after: &Segment) -> Vec<(&'static str, bool)> {
+/// The pieces that follow from something beside the offers, by name, with whether both blocks have the same.
+fn kept(before: &OfferBlock, after: &OfferBlock) -> Vec<(&'static str, bool)> {
     fn same<T>(before: &[Arc<T>], after: &[Arc<T>]) -> bool {
         before.iter().zip(after).all(|(before, after)| Arc::ptr_eq(before, after))
     }
-    let wide = |segment: &Segment| segment.wide.iter().flatten().cloned().collect::<Vec<_>>();
+    let wide = |block: &OfferBlock| block.wide.iter().flatten().cloned().collect::<Vec<_>>();
     vec![
         ("hours", Arc::ptr_eq(&before.hours, &after.hours) && Arc::ptr_eq(&before.schedules, &after.schedules)),
         ("fatigue", Arc::ptr_eq(&before.fatigue, &after.fatigue)),
@@ -147,7 +147,7 @@ fn a_new_plan_comes_beside_those_that_are_there() {
     let drafted = after(&mut facts, &before, Op::Create { kind: EntityKind::Flow, id: "two".to_owned(), body });
     let published = after(&mut facts, &drafted, Op::PublishFlow { id: "two".to_owned() });
     assert_eq!(made_anew(&before, &published), Vec::<&str>::new());
-    assert_eq!(before.parts[0].segment.plans.len(), published.parts[0].segment.plans.len(), "equal plans are one");
+    assert_eq!(before.parts[0].block.plans.len(), published.parts[0].block.plans.len(), "equal plans are one");
 }
 
 #[test]
@@ -168,10 +168,10 @@ fn a_new_largest_margin_makes_only_the_plans_anew_that_blend_it() {
 fn an_edit_of_one_offer_leaves_the_base_alone() {
     let (mut facts, before) = scene();
     let after = after(&mut facts, &before, edit(EntityKind::Offer, "c", r#"{"priority":7}"#));
-    assert!(Arc::ptr_eq(&before.parts[0].segment, &after.parts[0].segment));
+    assert!(Arc::ptr_eq(&before.parts[0].block, &after.parts[0].block));
     assert!(Arc::ptr_eq(&before.shared, &after.shared));
     assert!(Arc::ptr_eq(&before.policies, &after.policies) && Arc::ptr_eq(&before.names, &after.names));
-    assert_eq!(after.parts[1].segment.len, 1);
+    assert_eq!(after.parts[1].block.len, 1);
 }
 
 #[test]
@@ -209,7 +209,7 @@ fn a_compile_leaves_cells_beyond_its_steps_to_decisions() {
     facts.create(EntityKind::Guardrail, "g", json(guardrail)).unwrap();
     let left = |facts: &Fixture| {
         let snapshot = Snapshot::compile(&TenantId::new("t"), facts.tenant(), facts.tenant().revision());
-        let column = snapshot.parts[0].segment.tests[0].clone().unwrap();
+        let column = snapshot.parts[0].block.tests[0].clone().unwrap();
         column.late.as_ref().map_or(0, |late| super::bitset::count(&late.0))
     };
     assert_eq!(left(&facts), 0);

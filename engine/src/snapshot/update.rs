@@ -80,15 +80,15 @@ impl Snapshot {
     /// Returns whether so much has changed since the last full compilation that a full recompilation is worthwhile.
     pub fn wants_rebuild(&self) -> bool {
         if let [base, delta] = &self.parts[..] {
-            let all = base.segment.len;
+            let all = base.block.len;
             let replaced = all - count(&base.present.0) as usize;
-            if replaced.max(delta.segment.len) > DELTA_FREE.max(all / REBUILD_SHARE) {
+            if replaced.max(delta.block.len) > DELTA_FREE.max(all / REBUILD_SHARE) {
                 return true;
             }
         }
         let Compiled { names, facts, fields, order } = &*self.compiled;
         let facts_left = (FACTS_MAX - facts) / 2;
-        let new_cells = (self.names.fields().len() - fields) * self.parts[0].segment.len;
+        let new_cells = (self.names.fields().len() - fields) * self.parts[0].block.len;
         // Names that are long gone are still bound, and would in the end keep new ones out. Fields also keep their columns.
         self.names.count() - names > NAMES_FREE.max(*names)
             || self.names.fact_count() - facts > facts_left
@@ -99,9 +99,9 @@ impl Snapshot {
     /// Makes all parts follow what belongs to no offer.
     fn follow(&mut self, catalog: &TenantCatalog, names: &Names, shared: Shared) {
         for part in &mut self.parts {
-            let mut segment = part.segment.as_ref().clone();
-            segment.derive(catalog, names, &shared, Some(&self.shared));
-            part.segment = Arc::new(segment);
+            let mut block = part.block.as_ref().clone();
+            block.derive(catalog, names, &shared, Some(&self.shared));
+            part.block = Arc::new(block);
             part.follow_statuses(catalog, &self.shared, &shared);
         }
         self.shared = Arc::new(shared);
@@ -112,11 +112,11 @@ impl Snapshot {
         if self.parts.len() > 1
             && let Some(delta) = self.parts.pop()
         {
-            offers.extend(delta.segment.keys.iter().copied());
+            offers.extend(delta.block.keys.iter().copied());
         }
         let base = &mut self.parts[0];
         for key in &offers {
-            if let Some(position) = base.segment.position(*key) {
+            if let Some(position) = base.block.position(*key) {
                 clear(&mut base.present.0, position);
                 clear(&mut base.live.0, position);
             }
@@ -140,12 +140,12 @@ impl Snapshot {
 impl Part {
     /// Looks again at the offers of categories and sub-categories that were switched on or off.
     fn follow_statuses(&mut self, catalog: &TenantCatalog, was: &Shared, shared: &Shared) {
-        let Part { segment, present, live, .. } = self;
-        let categories = segment.by_category.iter().filter(|(key, _)| {
+        let Part { block, present, live, .. } = self;
+        let categories = block.by_category.iter().filter(|(key, _)| {
             let is_active = |shared: &Shared| shared.categories.get(key).map(|category| category.body.status);
             is_active(was) != is_active(shared)
         });
-        let sub_categories = segment
+        let sub_categories = block
             .by_sub_category
             .iter()
             .filter(|(key, _)| was.sub_categories.get(key) != shared.sub_categories.get(key));
@@ -153,7 +153,7 @@ impl Part {
         let mut stale = vec![0; present.0.len()];
         switched.for_each(|members| members.or_into(&mut stale));
         for position in ones(&stale).filter(|position| has(&present.0, *position)) {
-            let offer = catalog.offers().get(segment.keys[position as usize]);
+            let offer = catalog.offers().get(block.keys[position as usize]);
             put(&mut live.0, position, offer.is_some_and(|offer| is_live(catalog, &offer.body)));
         }
     }

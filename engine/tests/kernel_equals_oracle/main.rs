@@ -55,7 +55,7 @@ fn plans() -> impl Strategy<Value = Plan> {
     plans_of(14, 1..=14, 24)
 }
 
-/// Ones with several blocks of offers, so that scoring can stop early.
+/// Ones with several chunks of offers, so that scoring can stop early.
 fn large_plans() -> impl Strategy<Value = Plan> {
     plans_of(1 << 40, 600..=1_500, 400)
 }

@@ -6,7 +6,7 @@ use bincode::{Decode, Encode};
 
 use crate::budget::worth::Worth;
 use crate::decide::analysis::situation::Situation;
-use crate::decide::case::Scratch;
+use crate::decide::context::Scratch;
 use crate::decide::kernel::decide;
 use crate::decide::rank::pacing::{score_before, worth_of};
 use crate::decide::request::{Explain, Request};
@@ -69,12 +69,9 @@ impl Situation<'_> {
         let mut request = Request { explain: Explain::Off, arbitration: Some(Arbitration::Optimal), ..request.clone() };
         // Without limits, a mandatory offer that the answer did not have would take a place and earn nothing.
         let mandatory = snapshot.parts.iter().flat_map(|part| {
-            let running = part
-                .segment
-                .mandatory
-                .iter()
-                .filter(|(position, until)| at.now < *until && part.present.has(*position));
-            running.map(|(position, _)| part.segment.keys[*position as usize])
+            let running =
+                part.block.mandatory.iter().filter(|(position, until)| at.now < *until && part.present.has(*position));
+            running.map(|(position, _)| part.block.keys[*position as usize])
         });
         request
             .exclude_offers

@@ -1,6 +1,6 @@
 //! The inputs of a decision, for questions about single offers.
 
-use crate::decide::case::{Case, measured, recent_history};
+use crate::decide::context::{DecisionContext, measured, recent_history};
 use crate::decide::qualify::{self, FlowEvaluation};
 use crate::decide::request::Request;
 use crate::decide::slots;
@@ -31,14 +31,14 @@ impl Situation<'_> {
         &self,
         binding: &mut Binding,
         steps: Option<u32>,
-        evaluate: impl for<'c> FnOnce(&Case<'c>, FlowEvaluation<'c>, &Binding) -> T,
+        evaluate: impl for<'c> FnOnce(&DecisionContext<'c>, FlowEvaluation<'c>, &Binding) -> T,
     ) -> T {
         let Situation { snapshot, subject, escrow, learned, request, at } = *self;
         binding.follow(&snapshot.names, subject.symbols);
-        binding.open.follow(snapshot.parts.iter().map(|part| &part.segment.schedules), at);
+        binding.open.follow(snapshot.parts.iter().map(|part| &part.block.schedules), at);
         let (shared, profile) = (&*snapshot.shared, subject.profile);
         let (measured, local) = (measured(snapshot, profile, request, at), snapshot.customer_instant(subject, at.now));
-        let case = Case {
+        let ctx = DecisionContext {
             snapshot,
             shared,
             profile,
@@ -53,7 +53,7 @@ impl Situation<'_> {
             measured: &measured,
         };
         let flow = slots::choose_flow(shared, request).unwrap_or(&shared.flows[shared.base_flow]);
-        let (flow, facts) = qualify::lead(&case, flow, subject, binding, &mut Vec::new());
-        evaluate(&case, FlowEvaluation::bare(flow, facts), binding)
+        let (flow, facts) = qualify::lead(&ctx, flow, subject, binding, &mut Vec::new());
+        evaluate(&ctx, FlowEvaluation::bare(flow, facts), binding)
     }
 }

@@ -6,19 +6,19 @@ mod history;
 
 use smallvec::SmallVec;
 
-use crate::decide::case::{Case, Chosen, LazyBitset, Scratch, Seen, SlotScope};
+use crate::decide::context::{Chosen, DecisionContext, LazyBitset, Scratch, Seen, SlotScope};
 use crate::decide::qualify::FlowEvaluation;
 use crate::expr::Spender;
 use crate::keys::{CreativeKey, OfferKey, OutcomeKey, PolicyKey};
 use crate::model::policy::OutcomeAction;
 use crate::profile::command::Counted;
 use crate::profile::state::OutcomeRecord;
-use crate::snapshot::logic::policies::{Counting, Limit, Policy, Restraint, Tally};
+use crate::snapshot::logic::policies::{Counting, Limit, Policy, PolicyCheck, Tally};
 use crate::snapshot::logic::rules::Scopes;
 use crate::time::Timestamp;
 
 pub(crate) use choices::{is_barred_by_choices, is_exhausted};
-pub(crate) use history::{is_idle, restrain};
+pub(crate) use history::{is_idle, remove_blocked};
 
 /// The policies of a request's flow, and what they bar wherever it would go.
 #[derive(Default)]
@@ -38,7 +38,7 @@ pub(crate) struct Contact<'a> {
 /// A candidate as a policy sees it.
 #[derive(Clone, Copy)]
 pub(crate) struct Candidate {
-    pub(crate) global: u32,
+    pub(crate) offer_index: u32,
     pub(crate) offer: OfferKey,
     pub(crate) creative: CreativeKey,
     pub(crate) slot_scope: SlotScope,
@@ -58,20 +58,20 @@ impl Contact<'_> {
 
 /// Finds what the policies of the evaluation's flow bar in every slot of an answer of `most` propositions or fewer.
 pub(crate) fn evaluate_policies<'a>(
-    case: &Case<'a>,
+    ctx: &DecisionContext<'a>,
     evaluation: &mut FlowEvaluation<'a>,
     most: usize,
     scratch: &mut Scratch,
 ) {
     let Some(number) = evaluation.flow.policies else { return };
-    let words = case.snapshot.words();
-    let selector = &case.shared.parts.policies.values()[number];
+    let words = ctx.snapshot.words();
+    let selector = &ctx.shared.parts.policies.values()[number];
     let bitset = |scratch: &mut Scratch| LazyBitset::new(scratch, words);
     let mut contact = Contact { blocked: bitset(scratch), lifted: bitset(scratch), ..Contact::default() };
     let mut set = bitset(scratch);
-    for policy in case.snapshot.policies.policies.iter().filter(|policy| selector.selects(&policy.key)) {
+    for policy in ctx.snapshot.policies.policies.iter().filter(|policy| selector.selects(&policy.key)) {
         // Most limits are far from what a history holds: their policies need no further look.
-        if !case.history.may_hold(policy.least, most as u64) {
+        if !ctx.history.may_hold(policy.least, most as u64) {
             continue;
         }
         contact.policies.push(policy);
@@ -79,17 +79,17 @@ pub(crate) fn evaluate_policies<'a>(
         if !scopes.channels.is_empty() || !scopes.placements.is_empty() || !scopes.creatives.is_empty() {
             contact.by_slot.push(policy);
         }
-        if policy.restraint.counts_choices() {
+        if policy.check.counts_choices() {
             contact.counting.push(policy);
         }
         let everywhere = evaluation.binds_everything(scopes);
-        if let Restraint::Override(_) = &policy.restraint {
+        if let PolicyCheck::Override(_) = &policy.check {
             contact.overrides = true;
             if lifts(evaluation, policy) {
-                history::bind(case, scopes, everywhere, &mut contact.lifted);
+                history::bind(ctx, scopes, everywhere, &mut contact.lifted);
             }
         } else {
-            history::bar(case, evaluation, policy, everywhere, &mut contact.blocked, &mut set);
+            history::bar(ctx, evaluation, policy, everywhere, &mut contact.blocked, &mut set);
         }
     }
     scratch.give(set.into_buffer());
@@ -98,7 +98,7 @@ pub(crate) fn evaluate_policies<'a>(
 
 /// The first policy that bars a candidate, after these choices of the same answer; mandatory offers pass some by.
 pub(crate) fn blocker(
-    case: &Case<'_>,
+    ctx: &DecisionContext<'_>,
     evaluation: &FlowEvaluation<'_>,
     candidate: &Candidate,
     chosen: &[Chosen],
@@ -108,36 +108,36 @@ pub(crate) fn blocker(
         return None;
     }
     let mut policies = evaluation.contact.policies.iter().filter(|policy| !(mandatory && policy.bypassable));
-    let found = policies.find(|policy| blocks(case, evaluation, policy, candidate, chosen))?;
-    (!is_lifted(case, evaluation, candidate)).then_some(found.key)
+    let found = policies.find(|policy| blocks(ctx, evaluation, policy, candidate, chosen))?;
+    (!is_lifted(ctx, evaluation, candidate)).then_some(found.key)
 }
 
-fn is_lifted(case: &Case<'_>, evaluation: &FlowEvaluation<'_>, candidate: &Candidate) -> bool {
-    let bound = |policy: &&&Policy| is_bound(case, evaluation, &policy.scopes, candidate);
+fn is_lifted(ctx: &DecisionContext<'_>, evaluation: &FlowEvaluation<'_>, candidate: &Candidate) -> bool {
+    let bound = |policy: &&&Policy| is_bound(ctx, evaluation, &policy.scopes, candidate);
     evaluation.contact.overrides
         && evaluation.contact.policies.iter().filter(bound).any(|policy| lifts(evaluation, policy))
 }
 
 /// Returns true if a policy lets through what others block, for this customer.
 pub(crate) fn lifts(evaluation: &FlowEvaluation<'_>, policy: &Policy) -> bool {
-    let Restraint::Override(segments) = &policy.restraint else { return false };
+    let PolicyCheck::Override(segments) = &policy.check else { return false };
     segments.iter().all(|segment| evaluation.facts.is_in(*segment))
 }
 
 /// Returns true if the scopes bind a candidate, its creative included.
 pub(crate) fn is_bound(
-    case: &Case<'_>,
+    ctx: &DecisionContext<'_>,
     evaluation: &FlowEvaluation<'_>,
     scopes: &Scopes,
     candidate: &Candidate,
 ) -> bool {
-    evaluation.binds(case, scopes, candidate.global, candidate.slot_scope)
+    evaluation.binds(ctx, scopes, candidate.offer_index, candidate.slot_scope)
         || scopes.creatives.contains(&candidate.creative)
 }
 
 /// Returns true if one policy bars one candidate.
 fn blocks(
-    case: &Case<'_>,
+    ctx: &DecisionContext<'_>,
     evaluation: &FlowEvaluation<'_>,
     policy: &Policy,
     candidate: &Candidate,
@@ -145,48 +145,48 @@ fn blocks(
 ) -> bool {
     let scopes = &policy.scopes;
     let another = |other: &Chosen| other.offer != candidate.offer;
-    match &policy.restraint {
-        Restraint::Impressions(counting) => {
+    match &policy.check {
+        PolicyCheck::Impressions(counting) => {
             let chosen = if counting.choices { chosen } else { &[] };
-            counts(case, evaluation, scopes, counting, candidate, chosen)
+            counts(ctx, evaluation, scopes, counting, candidate, chosen)
         }
-        Restraint::Override(_) => false,
-        _ if !is_bound(case, evaluation, scopes, candidate) => false,
-        Restraint::Budget { .. } => history::is_budget_exhausted(case, &policy.restraint, candidate.global),
-        Restraint::Outcomes { outcomes, lookback_ms, action } => {
-            recent_outcomes(case, outcomes, *lookback_ms).any(|record| match action {
+        PolicyCheck::Override(_) => false,
+        _ if !is_bound(ctx, evaluation, scopes, candidate) => false,
+        PolicyCheck::Budget { .. } => history::is_budget_exhausted(ctx, &policy.check, candidate.offer_index),
+        PolicyCheck::Outcomes { outcomes, lookback_ms, action } => {
+            recent_outcomes(ctx, outcomes, *lookback_ms).any(|record| match action {
                 OutcomeAction::SuppressOffer => record.offer == candidate.offer,
                 OutcomeAction::SuppressCategory => {
-                    record.category.is_some() && record.category == case.category(candidate.global)
+                    record.category.is_some() && record.category == ctx.category(candidate.offer_index)
                 }
                 OutcomeAction::SuppressAll => true,
             })
         }
-        Restraint::Segments(segments) => segments.iter().any(|segment| evaluation.facts.is_in(*segment)),
-        Restraint::Hours(hours) => !hours.are_open(&case.at.frame),
-        Restraint::Mutual { offers, lookback_ms } => {
+        PolicyCheck::Segments(segments) => segments.iter().any(|segment| evaluation.facts.is_in(*segment)),
+        PolicyCheck::Hours(hours) => !hours.are_open(&ctx.at.frame),
+        PolicyCheck::Mutual { offers, lookback_ms } => {
             let inside = |offer: &OfferKey| offers.binary_search(offer).is_ok();
             inside(&candidate.offer)
                 && (chosen.iter().any(|other| another(other) && inside(&other.offer))
-                    || shown_of(case, *lookback_ms, |seen| seen.offer != candidate.offer && inside(&seen.offer))
+                    || shown_of(ctx, *lookback_ms, |seen| seen.offer != candidate.offer && inside(&seen.offer))
                         .0
                         .is_some())
         }
-        Restraint::Category { lookback_ms } => case.category(candidate.global).is_some_and(|category| {
+        PolicyCheck::Category { lookback_ms } => ctx.category(candidate.offer_index).is_some_and(|category| {
             let seen_there =
-                |seen: &Seen| seen.offer != candidate.offer && case.category_of_seen(seen) == Some(category);
+                |seen: &Seen| seen.offer != candidate.offer && ctx.category_of_seen(seen) == Some(category);
             chosen.iter().any(|other| another(other) && other.category == Some(category))
-                || shown_of(case, *lookback_ms, seen_there).0.is_some()
+                || shown_of(ctx, *lookback_ms, seen_there).0.is_some()
         }),
-        Restraint::Question(question) => {
-            evaluation.holds(case, Spender::Policy(policy.key), question, candidate.global)
+        PolicyCheck::Predicate(predicate) => {
+            evaluation.holds(ctx, Spender::Policy(policy.key), predicate, candidate.offer_index)
         }
     }
 }
 
 /// Impressions for one candidate: by scope, each that binds it counts its own kind of thing.
 fn counts(
-    case: &Case<'_>,
+    ctx: &DecisionContext<'_>,
     evaluation: &FlowEvaluation<'_>,
     scopes: &Scopes,
     counting: &Counting,
@@ -195,21 +195,21 @@ fn counts(
 ) -> bool {
     let reached = |counted: Counted, of: &dyn Fn(&Chosen) -> bool| {
         let again = chosen.iter().filter(|other| of(other)).count() as u64;
-        counting.limits.iter().any(|limit| is_reached_after(case, limit, counted, again))
+        counting.limits.iter().any(|limit| is_reached_after(ctx, limit, counted, again))
     };
     let own = |other: &Chosen| other.offer == candidate.offer;
     match counting.tally {
         Tally::ByScope => {}
-        Tally::All => return is_bound(case, evaluation, scopes, candidate) && reached(Counted::All, &|_| true),
+        Tally::All => return is_bound(ctx, evaluation, scopes, candidate) && reached(Counted::All, &|_| true),
         Tally::Own => {
-            return is_bound(case, evaluation, scopes, candidate) && reached(Counted::Offer(candidate.offer), &own);
+            return is_bound(ctx, evaluation, scopes, candidate) && reached(Counted::Offer(candidate.offer), &own);
         }
     }
-    if !counting.limits.iter().any(|limit| case.could_reach(limit, Counted::All, chosen.len() as u64)) {
+    if !counting.limits.iter().any(|limit| ctx.could_reach(limit, Counted::All, chosen.len() as u64)) {
         return false;
     }
-    let (slot_scope, category) = (candidate.slot_scope, case.category(candidate.global));
-    let sub_category = case.sub_category(candidate.global);
+    let (slot_scope, category) = (candidate.slot_scope, ctx.category(candidate.offer_index));
+    let sub_category = ctx.sub_category(candidate.offer_index);
     evaluation.binds_everything(scopes) && reached(Counted::All, &|_| true)
         || scopes.channels.contains(&slot_scope.channel)
             && reached(Counted::Channel(slot_scope.channel), &|other| other.slot_scope.channel == slot_scope.channel)
@@ -227,41 +227,41 @@ fn counts(
                 && counting
                     .limits
                     .iter()
-                    .any(|limit| case.impressions_in_sub_category(sub, limit.stretch.at(case.at)) + again >= limit.most)
+                    .any(|limit| ctx.impressions_in_sub_category(sub, limit.window.at(ctx.at)) + again >= limit.most)
         })
         || scopes.offers.binary_search(&candidate.offer).is_ok() && reached(Counted::Offer(candidate.offer), &own)
         || scopes.creatives.contains(&candidate.creative)
             && reached(Counted::Creative(candidate.creative), &|other| other.creative == candidate.creative)
 }
 
-fn is_reached(case: &Case<'_>, limit: &Limit, counted: Counted) -> bool {
-    is_reached_after(case, limit, counted, 0)
+fn is_reached(ctx: &DecisionContext<'_>, limit: &Limit, counted: Counted) -> bool {
+    is_reached_after(ctx, limit, counted, 0)
 }
 
 /// Returns true if a limit is reached once `choices` of the same answer count too.
-fn is_reached_after(case: &Case<'_>, limit: &Limit, counted: Counted, choices: u64) -> bool {
-    case.could_reach(limit, counted, choices)
-        && case.impressions(counted, limit.stretch.at(case.at)) + choices >= limit.most
+fn is_reached_after(ctx: &DecisionContext<'_>, limit: &Limit, counted: Counted, choices: u64) -> bool {
+    ctx.could_reach(limit, counted, choices)
+        && ctx.impressions(counted, limit.window.at(ctx.at)) + choices >= limit.most
 }
 
-fn is_any_reached(case: &Case<'_>, limits: &[Limit], counted: Counted) -> bool {
-    limits.iter().any(|limit| is_reached(case, limit, counted))
+fn is_any_reached(ctx: &DecisionContext<'_>, limits: &[Limit], counted: Counted) -> bool {
+    limits.iter().any(|limit| is_reached(ctx, limit, counted))
 }
 
 fn recent_outcomes<'b>(
-    case: &'b Case<'_>,
+    ctx: &'b DecisionContext<'_>,
     outcomes: &'b [OutcomeKey],
     lookback_ms: i64,
 ) -> impl Iterator<Item = &'b OutcomeRecord> {
-    let records = case.profile.map_or(&[][..], |profile| profile.outcomes());
+    let records = ctx.profile.map_or(&[][..], |profile| profile.outcomes());
     records.iter().filter(move |record| {
-        !record.is_refund && outcomes.contains(&record.outcome) && case.at.now.since_ms(record.at) < lookback_ms
+        !record.is_refund && outcomes.contains(&record.outcome) && ctx.at.now.since_ms(record.at) < lookback_ms
     })
 }
 
 /// The first offer shown within the time of those that `holds`, and whether another one was.
-fn shown_of(case: &Case<'_>, lookback_ms: i64, holds: impl Fn(&Seen) -> bool) -> (Option<OfferKey>, bool) {
-    let within = |last: Option<Timestamp>| last.is_some_and(|last| case.at.now.since_ms(last) < lookback_ms);
-    let mut shown = case.history.seen.iter().filter(|seen| within(seen.last) && holds(seen));
+fn shown_of(ctx: &DecisionContext<'_>, lookback_ms: i64, holds: impl Fn(&Seen) -> bool) -> (Option<OfferKey>, bool) {
+    let within = |last: Option<Timestamp>| last.is_some_and(|last| ctx.at.now.since_ms(last) < lookback_ms);
+    let mut shown = ctx.history.seen.iter().filter(|seen| within(seen.last) && holds(seen));
     (shown.next().map(|seen| seen.offer), shown.next().is_some())
 }

@@ -50,11 +50,11 @@ pub enum Test {
 impl Situation<'_> {
     /// Returns the comparisons behind each of `removed`. Stages that compare no values have none. `catalog` is that of the snapshot.
     pub fn comparisons(&self, catalog: &TenantCatalog, removed: &[Removed]) -> Vec<Vec<Comparison>> {
-        self.examine(&mut Binding::new(), None, |case, evaluation, _| {
+        self.examine(&mut Binding::new(), None, |ctx, evaluation, _| {
             let of_one = |removed: &Removed| {
-                let (part, position) = case.locate(case.snapshot.global(removed.offer)?);
-                let at = OfferFacts::new(&evaluation.facts, case.shared, &part.segment, position);
-                Probe { at: &at, names: &case.snapshot.names }.removal(catalog, removed)
+                let (part, position) = ctx.locate(ctx.snapshot.offer_index(removed.offer)?);
+                let at = OfferFacts::new(&evaluation.facts, ctx.shared, &part.block, position);
+                Probe { at: &at, names: &ctx.snapshot.names }.removal(catalog, removed)
             };
             removed
                 .iter()
@@ -119,7 +119,7 @@ impl Probe<'_, '_, '_> {
     fn value(self, name: &Name) -> Value {
         match self.names.clone().resolve(name) {
             Source::Fact(slot) if usize::from(slot.0) < self.at.facts.facts.len() => self.at.fact(slot).clone(),
-            Source::Offer(field) if usize::from(field) < self.at.segment.fields.len() => self.at.offer(field),
+            Source::Offer(field) if usize::from(field) < self.at.block.fields.len() => self.at.offer(field),
             Source::Fact(_) | Source::Offer(_) | Source::Constant(_) => Value::Null,
         }
     }

@@ -1,7 +1,7 @@
 //! Finds out whether a model that could not score made a difference to the answer: to what is proposed, or to nothing being proposed.
 
 use crate::decide::candidates::SlotContext;
-use crate::decide::case::{Case, SlotScope};
+use crate::decide::context::{DecisionContext, SlotScope};
 use crate::decide::explain;
 use crate::decide::filling::Filled;
 use crate::decide::qualify::FlowEvaluation;
@@ -10,22 +10,22 @@ use crate::keys::RuleKey;
 use crate::profile::command::decision::{EmptyReason, PropositionKind, RemovalReason};
 use crate::snapshot::bitset;
 use crate::snapshot::logic::facts::OfferFacts;
-use crate::snapshot::logic::rules::{Effect, Question};
+use crate::snapshot::logic::rules::{Effect, Predicate};
 
 /// Returns true if any slot's answer rests on a model that could not score. `available` are the positions that status, schedule and emergency exclusion
 /// leave, `mandatory` those that do not compete.
 pub(crate) fn is_degraded<'a>(
-    case: &Case<'a>,
+    ctx: &DecisionContext<'a>,
     evaluation: &FlowEvaluation<'a>,
     (available, mandatory): (&[u64], &[u32]),
     lanes: &[OpenSlot],
     outcomes: &[Filled],
 ) -> bool {
-    !case.shared.models.is_empty()
+    !ctx.shared.models.is_empty()
         && lanes.iter().zip(outcomes).any(|(lane, filled)| {
             let mut regular = filled.picks.iter().filter(|pick| pick.kind == PropositionKind::Regular);
-            regular.any(|pick| rests_on_silence(case, evaluation, lane.slot_scope, pick.global))
-                || found_nothing(filled) && is_emptied_by_silence(case, evaluation, available, mandatory, lane)
+            regular.any(|pick| rests_on_silence(ctx, evaluation, lane.slot_scope, pick.offer_index))
+                || found_nothing(filled) && is_emptied_by_silence(ctx, evaluation, available, mandatory, lane)
         })
 }
 
@@ -36,59 +36,71 @@ fn found_nothing(filled: &Filled) -> bool {
 }
 
 /// Returns true if a P that the offer was scored or admitted by is one that a model should have given, and could not.
-fn rests_on_silence(case: &Case<'_>, evaluation: &FlowEvaluation<'_>, slot_scope: SlotScope, global: u32) -> bool {
-    let (part, position) = case.locate(global);
-    let segment = &part.segment;
-    let plan = &case.shared.parts.plans.values()[evaluation.plan_on(case, slot_scope)];
-    let set = plan.weights(&segment.offers[position as usize].body, segment.categories[position as usize]);
-    let at = OfferFacts::new(&evaluation.facts, case.shared, segment, position);
+fn rests_on_silence(
+    ctx: &DecisionContext<'_>,
+    evaluation: &FlowEvaluation<'_>,
+    slot_scope: SlotScope,
+    offer_index: u32,
+) -> bool {
+    let (part, position) = ctx.locate(offer_index);
+    let block = &part.block;
+    let plan = &ctx.shared.parts.plans.values()[evaluation.plan_on(ctx, slot_scope)];
+    let set = plan.weights(&block.offers[position as usize].body, block.categories[position as usize]);
+    let at = OfferFacts::new(&evaluation.facts, ctx.shared, block, position);
     plan.reads_propensity(set) && at.is_unscored(set.model)
         || evaluation.flow.rules.is_some()
-            && (at.is_gated_blindly() || at.is_expected_blindly() && is_compared(case, evaluation, slot_scope, global))
+            && (at.is_gated_blindly()
+                || at.is_expected_blindly() && is_compared(ctx, evaluation, slot_scope, offer_index))
 }
 
 /// Returns true if a rule compares P of the offer with a threshold, creatives aside.
-fn is_compared(case: &Case<'_>, evaluation: &FlowEvaluation<'_>, slot_scope: SlotScope, global: u32) -> bool {
-    let (part, position) = case.locate(global);
-    let segment = &part.segment;
-    let own = segment.rules_of.of(position).iter().map(|number| &segment.rules[*number as usize]);
-    let wide = case.shared.wide_rules.iter().filter(|(_, scopes)| evaluation.binds(case, scopes, global, slot_scope));
+fn is_compared(
+    ctx: &DecisionContext<'_>,
+    evaluation: &FlowEvaluation<'_>,
+    slot_scope: SlotScope,
+    offer_index: u32,
+) -> bool {
+    let (part, position) = ctx.locate(offer_index);
+    let block = &part.block;
+    let own = block.rules_of.of(position).iter().map(|number| &block.rules[*number as usize]);
+    let wide =
+        ctx.shared.wide_rules.iter().filter(|(_, scopes)| evaluation.binds(ctx, scopes, offer_index, slot_scope));
     own.chain(wide.map(|(rule, _)| rule)).any(|rule| {
-        matches!(rule.question, Question::Propensity { .. })
+        matches!(rule.predicate, Predicate::Propensity { .. })
             && (rule.effect == Effect::Hard || !evaluation.by_priority)
-            && evaluation.selects(case, rule.key)
+            && evaluation.selects(ctx, rule.key)
     })
 }
 
 /// Returns true if a threshold removed an offer from a slot by a P that a model should have given, and could not. Looks only at offers that have one;
 /// O(offers).
 fn is_emptied_by_silence<'a>(
-    case: &Case<'a>,
+    ctx: &DecisionContext<'a>,
     evaluation: &FlowEvaluation<'a>,
     available: &[u64],
     mandatory: &[u32],
     lane: &OpenSlot,
 ) -> bool {
     let Some(rules) = evaluation.flow.rules else { return false };
-    let context = SlotContext::new(case, evaluation, lane.slot_scope, lane.candidate_set);
+    let slot = SlotContext::new(ctx, evaluation, lane.slot_scope, lane.candidate_set);
     let may_ask_all = !evaluation.late_everywhere.is_empty() || !evaluation.late_by_slot.is_empty();
-    case.snapshot.parts.iter().any(|part| {
-        let (segment, columns) = (&part.segment, &part.segment.rule_columns[rules]);
+    ctx.snapshot.parts.iter().any(|part| {
+        let (block, columns) = (&part.block, &part.block.rule_columns[rules]);
         let asks = |position: u32| {
             may_ask_all
                 || columns.late.as_ref().is_some_and(|late| late.has(position))
                 || columns.late_creatives.binary_search(&position).is_ok()
         };
-        let competing = bitset::ones(&part.present.0).filter(|position| segment.general.has(*position));
+        let competing = bitset::ones(&part.present.0).filter(|position| block.general.has(*position));
         competing.filter(|position| asks(*position)).any(|position| {
-            let global = part.first() + position;
-            let at = OfferFacts::new(&evaluation.facts, case.shared, segment, position);
+            let offer_index = part.first() + position;
+            let at = OfferFacts::new(&evaluation.facts, ctx.shared, block, position);
             let (by_rule, by_own) = (at.is_expected_blindly(), at.is_gated_blindly());
-            if !(by_rule || by_own) || mandatory.contains(&global) {
+            if !(by_rule || by_own) || mandatory.contains(&offer_index) {
                 return false;
             }
-            match explain::reason(&context, available, global) {
-                RemovalReason::Rule(rule) => by_rule && is_threshold(case, rule),
+            match explain::reason(&slot, available, offer_index) {
+                RemovalReason::Rule(rule) => by_rule && is_threshold(ctx, rule),
                 RemovalReason::Eligibility => by_own && !at.is_likely_enough(),
                 RemovalReason::Status
                 | RemovalReason::Schedule
@@ -115,8 +127,8 @@ fn is_emptied_by_silence<'a>(
 }
 
 /// Returns true if a rule compares P with a threshold.
-fn is_threshold(case: &Case<'_>, rule: RuleKey) -> bool {
-    let of_offers = case.snapshot.parts.iter().flat_map(|part| part.segment.rules.iter());
-    let mut all = of_offers.chain(case.shared.wide_rules.iter().map(|(rule, _)| rule));
-    all.any(|known| known.key == rule && matches!(known.question, Question::Propensity { .. }))
+fn is_threshold(ctx: &DecisionContext<'_>, rule: RuleKey) -> bool {
+    let of_offers = ctx.snapshot.parts.iter().flat_map(|part| part.block.rules.iter());
+    let mut all = of_offers.chain(ctx.shared.wide_rules.iter().map(|(rule, _)| rule));
+    all.any(|known| known.key == rule && matches!(known.predicate, Predicate::Propensity { .. }))
 }

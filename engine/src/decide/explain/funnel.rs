@@ -1,6 +1,6 @@
 //! The funnel: how many distinct offers each step leaves, over all slots.
 
-use crate::decide::case::Scratch;
+use crate::decide::context::Scratch;
 use crate::profile::command::decision::Funnel;
 use crate::snapshot::bitset;
 
@@ -44,7 +44,7 @@ impl Counters {
     }
 
     /// Adds one offer to the steps that it `reaches`.
-    pub(crate) fn reach_alone(&mut self, global: u32, reaches: [bool; STEPS]) {
+    pub(crate) fn reach_alone(&mut self, offer_index: u32, reaches: [bool; STEPS]) {
         match self {
             Counters::Off => {}
             Counters::One(counts) => {
@@ -52,7 +52,7 @@ impl Counters {
             }
             Counters::Several(reached) => {
                 let steps = reached.iter_mut().zip(reaches);
-                steps.for_each(|(reached, reaches)| bitset::put_if(reached, global, reaches));
+                steps.for_each(|(reached, reaches)| bitset::put_if(reached, offer_index, reaches));
             }
         }
     }

@@ -8,8 +8,8 @@ pub(super) mod funnel;
 use std::collections::BTreeMap;
 
 use crate::decide::candidates::{Show, SlotContext};
-use crate::decide::case::Case;
 use crate::decide::contact::{self, Candidate};
+use crate::decide::context::DecisionContext;
 use crate::decide::filling::mandatory;
 use crate::decide::qualify::covers_slot;
 use crate::decide::rank::Scorer;
@@ -41,49 +41,49 @@ impl Reasons {
     }
 
     /// Keeps the furthest reason of an offer.
-    pub(crate) fn keep(&mut self, global: u32, reason: RemovalReason) {
-        let kept = &mut self.by_position[global as usize];
+    pub(crate) fn keep(&mut self, offer_index: u32, reason: RemovalReason) {
+        let kept = &mut self.by_position[offer_index as usize];
         if kept.is_none_or(|kept| depth(&reason) > depth(&kept)) {
             *kept = Some(reason);
         }
     }
 
     /// Notes a reason found while choosing.
-    pub(crate) fn note(&mut self, global: u32, reason: RemovalReason) {
-        self.notes.push((global, reason));
+    pub(crate) fn note(&mut self, offer_index: u32, reason: RemovalReason) {
+        self.notes.push((offer_index, reason));
     }
 
     /// Notes that pacing kept an offer out of a slot.
-    pub(crate) fn note_paced(&mut self, global: u32, score: PacedScore) {
-        self.paced.entry(global).or_insert(score);
-        self.note(global, RemovalReason::Paced(score.cap));
+    pub(crate) fn note_paced(&mut self, offer_index: u32, score: PacedScore) {
+        self.paced.entry(offer_index).or_insert(score);
+        self.note(offer_index, RemovalReason::Paced(score.cap));
     }
 
     /// Up to `limit` offers that are not `answered`, by key.
     pub(crate) fn removed(
         mut self,
-        case: &Case<'_>,
+        ctx: &DecisionContext<'_>,
         answered: impl Fn(OfferKey) -> bool,
         limit: usize,
     ) -> Vec<Removed> {
-        for (global, reason) in std::mem::take(&mut self.notes) {
-            self.keep(global, reason);
+        for (offer_index, reason) in std::mem::take(&mut self.notes) {
+            self.keep(offer_index, reason);
         }
         let mut removed: Vec<(OfferKey, RemovalReason)> = self
             .by_position
             .iter()
             .enumerate()
-            .filter_map(|(global, reason)| {
+            .filter_map(|(offer_index, reason)| {
                 // Positions are padded to whole words: only those with a reason hold an offer.
                 let reason = (*reason)?;
-                Some((case.offer(global as u32), reason))
+                Some((ctx.offer(offer_index as u32), reason))
             })
             .filter(|(offer, _)| !answered(*offer))
             .collect();
         // Where there is no room for all, those that came furthest are asked for.
         furthest(&mut removed, limit, |(offer, reason)| (*offer, reason));
         // The numbers of pacing come last. They would make each of thousands of entries several times as large.
-        let numbers = |offer| self.paced.get(&case.snapshot.global(offer)?).copied();
+        let numbers = |offer| self.paced.get(&ctx.snapshot.offer_index(offer)?).copied();
         let described = removed.into_iter().map(|(offer, reason)| {
             let pacing = if matches!(reason, RemovalReason::Paced(_)) { numbers(offer) } else { None };
             Removed { offer, reason, pacing }
@@ -94,89 +94,89 @@ impl Reasons {
 
 /// Keeps the reason of every general offer that does not compete in a slot. `left` are those that do.
 pub(crate) fn explain_slot(
-    context: &SlotContext<'_, '_>,
+    slot: &SlotContext<'_, '_>,
     available: &[u64],
     mandatory: &[u32],
     left: &[u64],
     reasons: &mut Reasons,
 ) {
-    for part in &context.case.snapshot.parts {
+    for part in &slot.ctx.snapshot.parts {
         for position in bitset::ones(&part.present.0) {
-            let global = part.first() + position;
-            let competes = bitset::has(left, global);
-            if part.segment.general.has(position) && !competes && !mandatory.contains(&global) {
-                reasons.keep(global, reason(context, available, global));
+            let offer_index = part.first() + position;
+            let competes = bitset::has(left, offer_index);
+            if part.block.general.has(position) && !competes && !mandatory.contains(&offer_index) {
+                reasons.keep(offer_index, reason(slot, available, offer_index));
             }
         }
     }
 }
 
 /// The first stage that removes an offer which does not compete.
-pub(crate) fn reason(context: &SlotContext<'_, '_>, available: &[u64], global: u32) -> RemovalReason {
-    let (case, evaluation, slot_scope) = (context.case, context.evaluation, context.slot_scope);
-    if !evaluation.facts.meter.spend(REASON_STEPS + case.shared.wide_rules.len() as u64)
-        || !bitset::has(available, global)
+pub(crate) fn reason(slot: &SlotContext<'_, '_>, available: &[u64], offer_index: u32) -> RemovalReason {
+    let (ctx, evaluation, slot_scope) = (slot.ctx, slot.evaluation, slot.slot_scope);
+    if !evaluation.facts.meter.spend(REASON_STEPS + ctx.shared.wide_rules.len() as u64)
+        || !bitset::has(available, offer_index)
     {
-        return mandatory::unavailable(case, global);
+        return mandatory::unavailable(ctx, offer_index);
     }
-    let (part, position) = case.locate(global);
-    if !part.segment.inventories[evaluation.flow.inventory].has(position) || !context.admits(global) {
+    let (part, position) = ctx.locate(offer_index);
+    if !part.block.inventories[evaluation.flow.inventory].has(position) || !slot.admits(offer_index) {
         return RemovalReason::Inventory;
     }
-    if context.needs_content() && !context.has_content(global) {
+    if slot.needs_content() && !slot.has_content(offer_index) {
         return RemovalReason::Creative;
     }
-    if let Some(rule) = failing_rule(context, global) {
+    if let Some(rule) = failing_rule(slot, offer_index) {
         return RemovalReason::Rule(rule);
     }
-    if evaluation.flow.rules.is_some() && !is_eligible(context, global) {
+    if evaluation.flow.rules.is_some() && !is_eligible(slot, offer_index) {
         return RemovalReason::Eligibility;
     }
-    if let Some(reason) = screen::failing(case, evaluation, global) {
+    if let Some(reason) = screen::failing(ctx, evaluation, offer_index) {
         return reason;
     }
-    if suppress::is_opted_out(case, global, slot_scope) {
+    if suppress::is_opted_out(ctx, offer_index, slot_scope) {
         return RemovalReason::OptOut;
     }
-    let show = context.show(global);
+    let show = slot.show(offer_index);
     let lost = match show {
         Show::Creative(_) | Show::Nothing => false,
         Show::LostToRule | Show::LostToRequest => true,
     };
-    if lost || case.request.exclude_offers.contains(&case.offer(global)) {
+    if lost || ctx.request.exclude_offers.contains(&ctx.offer(offer_index)) {
         return RemovalReason::Excluded;
     }
-    if let Some(reason) = suppress::cap_reached(case, global, slot_scope, &[]) {
+    if let Some(reason) = suppress::cap_reached(ctx, offer_index, slot_scope, &[]) {
         return reason;
     }
     let creative = match show {
         Show::Creative(content) => content.key,
         Show::Nothing | Show::LostToRule | Show::LostToRequest => CreativeKey::NONE,
     };
-    let candidate = Candidate { global, offer: case.offer(global), creative, slot_scope };
-    contact::blocker(case, evaluation, &candidate, &[], false).map_or(RemovalReason::ZeroFactor, RemovalReason::Policy)
+    let candidate = Candidate { offer_index, offer: ctx.offer(offer_index), creative, slot_scope };
+    contact::blocker(ctx, evaluation, &candidate, &[], false).map_or(RemovalReason::ZeroFactor, RemovalReason::Policy)
 }
 
 /// The first hard rule, by priority, then key, that removes the offer: it fails and binds it, or it takes its last creative.
-fn failing_rule(context: &SlotContext<'_, '_>, global: u32) -> Option<RuleKey> {
-    let (case, evaluation) = (context.case, context.evaluation);
-    let (part, position) = case.locate(global);
-    let segment = &part.segment;
-    let numbered = |number: &u32| &segment.rules[*number as usize];
-    let wide = case.shared.wide_rules.iter().filter(|(_, scopes)| {
-        evaluation.binds(case, scopes, global, context.slot_scope) || covers_slot(scopes, context.slot_scope)
+fn failing_rule(slot: &SlotContext<'_, '_>, offer_index: u32) -> Option<RuleKey> {
+    let (ctx, evaluation) = (slot.ctx, slot.evaluation);
+    let (part, position) = ctx.locate(offer_index);
+    let block = &part.block;
+    let numbered = |number: &u32| &block.rules[*number as usize];
+    let wide = ctx.shared.wide_rules.iter().filter(|(_, scopes)| {
+        evaluation.binds(ctx, scopes, offer_index, slot.slot_scope) || covers_slot(scopes, slot.slot_scope)
     });
     let is_failing = |rule: &&Rule| {
-        rule.effect == Effect::Hard && evaluation.selects(case, rule.key) && !evaluation.passes(case, rule, global)
+        rule.effect == Effect::Hard && evaluation.selects(ctx, rule.key) && !evaluation.passes(ctx, rule, offer_index)
     };
     // An offer's own rules are in order, so those after the first that fails need no answer.
-    let own = segment.rules_of.of(position).iter().map(numbered).find(is_failing);
+    let own = block.rules_of.of(position).iter().map(numbered).find(is_failing);
     let wide = wide.map(|(rule, _)| rule).filter(is_failing).min_by_key(|rule| rule.order());
     // Creatives fall in rule order until none is left that fits.
-    let mut of_contents: Vec<&Rule> = segment
+    let mut of_contents: Vec<&Rule> = block
         .contents
         .range(position)
-        .flat_map(|place| segment.rules_of_content.of(place as u32))
+        .flat_map(|place| block.rules_of_content.of(place as u32))
         .map(numbered)
         .filter(is_failing)
         .collect();
@@ -184,61 +184,60 @@ fn failing_rule(context: &SlotContext<'_, '_>, global: u32) -> Option<RuleKey> {
     of_contents.dedup_by_key(|rule| rule.key);
     let emptying = (1..=of_contents.len()).find_map(|count| {
         let fallen = &of_contents[..count];
-        context.is_emptied_by(global, fallen).then(|| of_contents[count - 1])
+        slot.is_emptied_by(offer_index, fallen).then(|| of_contents[count - 1])
     });
     [own, wide, emptying].into_iter().flatten().min_by_key(|rule| rule.order()).map(|rule| rule.key)
 }
 
-fn is_eligible(context: &SlotContext<'_, '_>, global: u32) -> bool {
-    let (case, evaluation) = (context.case, context.evaluation);
-    let (part, position) = case.locate(global);
-    let eligibility = &part.segment.offers[position as usize].body.eligibility;
+fn is_eligible(slot: &SlotContext<'_, '_>, offer_index: u32) -> bool {
+    let (ctx, evaluation) = (slot.ctx, slot.evaluation);
+    let (part, position) = ctx.locate(offer_index);
+    let eligibility = &part.block.offers[position as usize].body.eligibility;
     let recent_enough = |days: f64| {
-        let last = case.last_shown(case.offer(global));
-        last.is_none_or(|last| case.at.now.since_ms(last) as f64 >= days * DAY_MS as f64)
+        let last = ctx.last_shown(ctx.offer(offer_index));
+        last.is_none_or(|last| ctx.at.now.since_ms(last) as f64 >= days * DAY_MS as f64)
     };
-    evaluation.is_likely_enough(case, global)
+    evaluation.is_likely_enough(ctx, offer_index)
         && eligibility.recency.is_none_or(recent_enough)
-        && part.segment.required.of(position).iter().all(|segment| evaluation.facts.is_in(*segment))
+        && part.block.required.of(position).iter().all(|segment| evaluation.facts.is_in(*segment))
 }
 
 /// The factors of a regular proposition.
-pub(crate) fn factors(scorer: &Scorer<'_, '_, '_>, global: u32, creative: CreativeKey) -> Factors {
-    let (part, position) = scorer.context.case.locate(global);
-    let segment = &part.segment;
-    let weights = scorer.exponents(&segment.offers[position as usize].body, segment, position);
+pub(crate) fn factors(scorer: &Scorer<'_, '_, '_>, offer_index: u32, creative: CreativeKey) -> Factors {
+    let (part, position) = scorer.slot.ctx.locate(offer_index);
+    let block = &part.block;
+    let weights = scorer.exponents(&block.offers[position as usize].body, block, position);
     let modifiers = if scorer.plan.priority_only {
         Modifiers::NONE
     } else {
-        scorer.modifiers(segment, global, position, Some(creative))
+        scorer.modifiers(block, offer_index, position, Some(creative))
     };
-    let optimized = scorer.optimized(segment, global, position);
-    Factors { optimized, pacing: scorer.paced_score(global), ..assemble(scorer, global, modifiers, weights) }
+    let optimized = scorer.optimized(block, offer_index, position);
+    Factors { optimized, pacing: scorer.paced_score(offer_index), ..assemble(scorer, offer_index, modifiers, weights) }
 }
 
 /// The factors of what is not scored: mandatory and fallback offers.
-pub(crate) fn unscored(scorer: &Scorer<'_, '_, '_>, global: u32) -> Factors {
-    assemble(scorer, global, Modifiers::NONE, [0.0; 5])
+pub(crate) fn unscored(scorer: &Scorer<'_, '_, '_>, offer_index: u32) -> Factors {
+    assemble(scorer, offer_index, Modifiers::NONE, [0.0; 5])
 }
 
-fn assemble(scorer: &Scorer<'_, '_, '_>, global: u32, modifiers: Modifiers, weights: [f64; 5]) -> Factors {
-    let (part, position) = scorer.context.case.locate(global);
-    let segment = &part.segment;
-    let offer = &segment.offers[position as usize].body;
-    let evaluation = scorer.context.evaluation;
+fn assemble(scorer: &Scorer<'_, '_, '_>, offer_index: u32, modifiers: Modifiers, weights: [f64; 5]) -> Factors {
+    let (part, position) = scorer.slot.ctx.locate(offer_index);
+    let block = &part.block;
+    let offer = &block.offers[position as usize].body;
+    let evaluation = scorer.slot.evaluation;
     // A control group ranked by priority is still told what the flow's own plan would see.
-    let own =
-        &scorer.context.case.shared.parts.plans.values()[evaluation.flow.plan_on(scorer.context.slot_scope.channel)];
-    let set = own.weights(offer, segment.categories[position as usize]);
+    let own = &scorer.slot.ctx.shared.parts.plans.values()[evaluation.flow.plan_on(scorer.slot.slot_scope.channel)];
+    let set = own.weights(offer, block.categories[position as usize]);
     let seen = Scorer { plan: own, ..*scorer };
-    let case = scorer.context.case;
-    let propensity = seen.propensity(segment, position);
+    let ctx = scorer.slot.ctx;
+    let propensity = seen.propensity(block, position);
     let models = &evaluation.facts.models;
     let shadow = set.model.and_then(|model| models.shadow(model)).map(|shadow| {
-        let at = OfferFacts::new(&evaluation.facts, case.shared, segment, position);
+        let at = OfferFacts::new(&evaluation.facts, ctx.shared, block, position);
         (shadow, at.propensity_by(Some(shadow)).value)
     });
-    let prieu = own.factors(offer, set, seen.personal(segment, global, position), &case.shared.largest);
+    let prieu = own.factors(offer, set, seen.personal(block, offer_index, position), &ctx.shared.largest);
     Factors {
         propensity: prieu.propensity,
         source: propensity.source,

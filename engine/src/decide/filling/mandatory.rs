@@ -1,76 +1,76 @@
 //! Mandatory offers: prepended whatever the scores, past inventory, rules, opt-outs and bypassable policies.
 
 use crate::decide::candidates::{Show, SlotContext};
-use crate::decide::case::{Case, Chosen};
 use crate::decide::contact::{self, Candidate};
+use crate::decide::context::{Chosen, DecisionContext};
 use crate::decide::suppress;
 use crate::keys::{CreativeKey, OfferKey};
 use crate::profile::command::decision::RemovalReason;
 use crate::snapshot::bitset;
 
 /// Offers that are mandatory now, in the order they are prepended: by priority, business value and id.
-pub(crate) fn now_mandatory(case: &Case<'_>) -> Vec<u32> {
+pub(crate) fn now_mandatory(ctx: &DecisionContext<'_>) -> Vec<u32> {
     let mut found = Vec::new();
-    for part in &case.snapshot.parts {
-        let segment = &part.segment;
-        let current = segment.mandatory.iter().filter(|(position, until)| {
-            case.at.now < *until && part.present.has(*position) && segment.general.has(*position)
+    for part in &ctx.snapshot.parts {
+        let block = &part.block;
+        let current = block.mandatory.iter().filter(|(position, until)| {
+            ctx.at.now < *until && part.present.has(*position) && block.general.has(*position)
         });
         found.extend(current.map(|(position, _)| part.first() + position));
     }
-    found.sort_by_key(|global| {
-        let (part, position) = case.locate(*global);
-        (part.segment.standings[position as usize], &part.segment.offers[position as usize].id)
+    found.sort_by_key(|offer_index| {
+        let (part, position) = ctx.locate(*offer_index);
+        (part.block.standings[position as usize], &part.block.offers[position as usize].id)
     });
     found
 }
 
-/// Checks that the offer at `global` may be prepended here after these choices, and picks its creative. `available` are the
+/// Checks that the offer at `offer_index` may be prepended here after these choices, and picks its creative. `available` are the
 /// positions that status, schedule and emergency exclusion leave.
 pub(crate) fn admit(
-    context: &SlotContext<'_, '_>,
+    slot: &SlotContext<'_, '_>,
     available: &[u64],
-    global: u32,
+    offer_index: u32,
     chosen: &[Chosen],
 ) -> Result<CreativeKey, RemovalReason> {
-    let (case, evaluation) = (context.case, context.evaluation);
-    if !bitset::has(available, global) {
-        return Err(unavailable(case, global));
+    let (ctx, evaluation) = (slot.ctx, slot.evaluation);
+    if !bitset::has(available, offer_index) {
+        return Err(unavailable(ctx, offer_index));
     }
-    if !context.admits(global) {
+    if !slot.admits(offer_index) {
         return Err(RemovalReason::Inventory);
     }
-    if context.needs_content() && !context.has_content(global) {
+    if slot.needs_content() && !slot.has_content(offer_index) {
         return Err(RemovalReason::Creative);
     }
-    let creative = match context.show_by(global, false) {
+    let creative = match slot.show_by(offer_index, false) {
         Show::Creative(content) => content.key,
         Show::Nothing => CreativeKey::NONE,
         Show::LostToRule | Show::LostToRequest => return Err(RemovalReason::Excluded),
     };
-    let offer = case.offer(global);
-    if case.request.exclude_offers.contains(&offer) {
+    let offer = ctx.offer(offer_index);
+    if ctx.request.exclude_offers.contains(&offer) {
         return Err(RemovalReason::Excluded);
     }
-    if let Some(reason) = suppress::cap_reached(case, global, context.slot_scope, chosen) {
+    if let Some(reason) = suppress::cap_reached(ctx, offer_index, slot.slot_scope, chosen) {
         return Err(reason);
     }
-    if is_past_limit(case, offer, chosen) {
+    if is_past_limit(ctx, offer, chosen) {
         return Err(RemovalReason::MandatoryPerDay);
     }
-    let candidate = Candidate { global, offer, creative, slot_scope: context.slot_scope };
-    match contact::blocker(case, evaluation, &candidate, chosen, true) {
+    let candidate = Candidate { offer_index, offer, creative, slot_scope: slot.slot_scope };
+    match contact::blocker(ctx, evaluation, &candidate, chosen, true) {
         Some(policy) => Err(RemovalReason::Policy(policy)),
         None => Ok(creative),
     }
 }
 
 /// Returns the reason why an offer is not available at all.
-pub(crate) fn unavailable(case: &Case<'_>, global: u32) -> RemovalReason {
-    let (part, position) = case.locate(global);
+pub(crate) fn unavailable(ctx: &DecisionContext<'_>, offer_index: u32) -> RemovalReason {
+    let (part, position) = ctx.locate(offer_index);
     if !part.live.has(position) {
         RemovalReason::Status
-    } else if !part.segment.hours[position as usize].are_open(case.at.now, case.tenant_frame) {
+    } else if !part.block.hours[position as usize].are_open(ctx.at.now, ctx.tenant_frame) {
         RemovalReason::Schedule
     } else {
         RemovalReason::EmergencyExcluded
@@ -78,10 +78,10 @@ pub(crate) fn unavailable(case: &Case<'_>, global: u32) -> RemovalReason {
 }
 
 /// Returns true if the offer would be one distinct mandatory offer too many today.
-fn is_past_limit(case: &Case<'_>, offer: OfferKey, chosen: &[Chosen]) -> bool {
-    let mut today = case.profile.map_or(&[][..], |profile| profile.mandatory_today(case.at.now)).to_vec();
+fn is_past_limit(ctx: &DecisionContext<'_>, offer: OfferKey, chosen: &[Chosen]) -> bool {
+    let mut today = ctx.profile.map_or(&[][..], |profile| profile.mandatory_today(ctx.at.now)).to_vec();
     today.extend(chosen.iter().filter(|other| other.mandatory).map(|other| other.offer));
     today.sort_unstable();
     today.dedup();
-    !today.contains(&offer) && today.len() >= case.shared.mandatory_per_day as usize
+    !today.contains(&offer) && today.len() >= ctx.shared.mandatory_per_day as usize
 }

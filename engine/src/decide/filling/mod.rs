@@ -8,8 +8,8 @@ pub(super) mod sharing;
 use smallvec::SmallVec;
 
 use crate::decide::candidates::{Show, SlotContext};
-use crate::decide::case::{Case, Chosen, Scratch, SlotScope};
 use crate::decide::contact::{self, Candidate};
+use crate::decide::context::{Chosen, DecisionContext, Scratch, SlotScope};
 use crate::decide::explain::funnel::STEPS;
 use crate::decide::explain::{self, Reasons};
 use crate::decide::pools::Pools;
@@ -26,7 +26,7 @@ use crate::snapshot::bitset;
 
 /// One offer picked for one slot.
 pub(crate) struct Pick {
-    pub(crate) global: u32,
+    pub(crate) offer_index: u32,
     pub(crate) creative: CreativeKey,
     pub(crate) kind: PropositionKind,
     pub(crate) score: f64,
@@ -54,7 +54,7 @@ impl Filled {
 
 /// The state of choosing, from slot to slot.
 pub(crate) struct Filling<'a, 'b> {
-    pub(super) case: &'b Case<'a>,
+    pub(super) ctx: &'b DecisionContext<'a>,
     pub(super) evaluation: &'b FlowEvaluation<'a>,
     pub(crate) pools: Pools<'a, 'b>,
     pub(crate) mandatory: Vec<u32>,
@@ -72,26 +72,30 @@ pub(crate) struct Filling<'a, 'b> {
 impl<'a, 'b> Filling<'a, 'b> {
     /// Nothing chosen yet.
     pub(crate) fn new(
-        case: &'b Case<'a>,
+        ctx: &'b DecisionContext<'a>,
         evaluation: &'b FlowEvaluation<'a>,
         pools: Pools<'a, 'b>,
         scratch: &mut Scratch,
     ) -> Self {
-        let words = case.snapshot.words();
+        let words = ctx.snapshot.words();
         let mut seen = scratch.take(words);
-        case.history.seen.iter().filter_map(|seen| seen.global).for_each(|global| bitset::set(&mut seen, global));
+        ctx.history
+            .seen
+            .iter()
+            .filter_map(|seen| seen.offer_index)
+            .for_each(|offer_index| bitset::set(&mut seen, offer_index));
         Filling {
-            case,
+            ctx,
             evaluation,
             pools,
-            mandatory: mandatory::now_mandatory(case),
+            mandatory: mandatory::now_mandatory(ctx),
             seen,
             arrivals: KnownArrivals::default(),
             chosen: SmallVec::new(),
             filled: 0,
-            most: case.request.limit.map_or(usize::MAX, |limit| limit as usize),
+            most: ctx.request.limit.map_or(usize::MAX, |limit| limit as usize),
             budget_limited: false,
-            reasons: match case.request.explain {
+            reasons: match ctx.request.explain {
                 Explain::Off => None,
                 Explain::Full { .. } => Some(Reasons::new(words * 64)),
             },
@@ -104,14 +108,14 @@ impl<'a, 'b> Filling<'a, 'b> {
         self.pools.recycle(scratch);
     }
 
-    pub(super) fn context(&self, lane: &OpenSlot) -> SlotContext<'a, 'b> {
-        SlotContext::new(self.case, self.evaluation, lane.slot_scope, lane.candidate_set)
+    pub(super) fn slot_context(&self, lane: &OpenSlot) -> SlotContext<'a, 'b> {
+        SlotContext::new(self.ctx, self.evaluation, lane.slot_scope, lane.candidate_set)
     }
 
-    pub(crate) fn note(&mut self, global: u32, reason: RemovalReason) {
+    pub(crate) fn note(&mut self, offer_index: u32, reason: RemovalReason) {
         self.budget_limited |= matches!(reason, RemovalReason::GlobalCap(_));
         if let Some(reasons) = &mut self.reasons {
-            reasons.note(global, reason);
+            reasons.note(offer_index, reason);
         }
     }
 
@@ -120,40 +124,47 @@ impl<'a, 'b> Filling<'a, 'b> {
         let mandatory = std::mem::take(&mut self.mandatory);
         let mut admitted = Vec::with_capacity(mandatory.len() * lanes.len());
         for lane in lanes {
-            let context = self.context(lane);
-            for global in &mandatory {
-                let standing = lane.active.then(|| mandatory::admit(&context, &self.pools.available, *global, &[]));
+            let slot = self.slot_context(lane);
+            for offer_index in &mandatory {
+                let standing = lane.active.then(|| mandatory::admit(&slot, &self.pools.available, *offer_index, &[]));
                 admitted.push(matches!(standing, Some(Ok(_))));
                 let Some(standing) = standing else { continue };
                 let came = standing.map_or_else(|reason| depth(&reason), |_| u8::MAX);
-                self.pools.counters.reach_alone(*global, FIRST_AFTER.map(|first| came >= depth(&first)));
+                self.pools.counters.reach_alone(*offer_index, FIRST_AFTER.map(|first| came >= depth(&first)));
                 if let Err(reason) = standing {
                     self.budget_limited |= matches!(reason, RemovalReason::GlobalCap(_));
                     if let Some(reasons) = &mut self.reasons {
-                        reasons.keep(*global, reason);
+                        reasons.keep(*offer_index, reason);
                     }
                 }
             }
         }
-        for (index, global) in mandatory.iter().enumerate() {
+        for (index, offer_index) in mandatory.iter().enumerate() {
             for (number, (lane, filled)) in lanes.iter().zip(outcomes.iter_mut()).enumerate() {
                 if !admitted[number * mandatory.len() + index] {
                     continue;
                 }
                 if self.filled == self.most || filled.picks.len() == lane.limit {
-                    self.note(*global, RemovalReason::Outscored);
+                    self.note(*offer_index, RemovalReason::Outscored);
                     continue;
                 }
-                let context = self.context(lane);
-                match mandatory::admit(&context, &self.pools.available, *global, &self.chosen) {
+                let slot = self.slot_context(lane);
+                match mandatory::admit(&slot, &self.pools.available, *offer_index, &self.chosen) {
                     Ok(creative) => {
-                        self.choose(lane.slot_scope, *global, creative, true);
-                        let factors = self.unscored(&context, *global);
+                        self.choose(lane.slot_scope, *offer_index, creative, true);
+                        let factors = self.unscored(&slot, *offer_index);
                         let kind = PropositionKind::Mandatory;
-                        filled.picks.push(Pick { global: *global, creative, kind, score: 1.0, ranked: None, factors });
+                        filled.picks.push(Pick {
+                            offer_index: *offer_index,
+                            creative,
+                            kind,
+                            score: 1.0,
+                            ranked: None,
+                            factors,
+                        });
                         break;
                     }
-                    Err(reason) => self.note(*global, reason),
+                    Err(reason) => self.note(*offer_index, reason),
                 }
             }
         }
@@ -163,21 +174,21 @@ impl<'a, 'b> Filling<'a, 'b> {
     /// Counts a choice of an earlier decision for the same answer.
     #[cold]
     pub(crate) fn count_earlier(&mut self, earlier: &EarlierChoice) {
-        if let Some(global) = self.case.snapshot.global(earlier.offer) {
+        if let Some(offer_index) = self.ctx.snapshot.offer_index(earlier.offer) {
             let slot_scope = SlotScope { channel: earlier.channel, placement: earlier.placement };
-            self.choose(slot_scope, global, earlier.creative, earlier.mandatory);
+            self.choose(slot_scope, offer_index, earlier.creative, earlier.mandatory);
             // The request's limit is for its own propositions.
             self.filled -= 1;
         }
     }
 
-    fn choose(&mut self, slot_scope: SlotScope, global: u32, creative: CreativeKey, mandatory: bool) {
-        let case = self.case;
+    fn choose(&mut self, slot_scope: SlotScope, offer_index: u32, creative: CreativeKey, mandatory: bool) {
+        let ctx = self.ctx;
         self.chosen.push(Chosen {
-            global,
-            offer: case.offer(global),
-            category: case.category(global),
-            sub_category: case.sub_category(global),
+            offer_index,
+            offer: ctx.offer(offer_index),
+            category: ctx.category(offer_index),
+            sub_category: ctx.sub_category(offer_index),
             creative,
             slot_scope,
             mandatory,
@@ -185,14 +196,14 @@ impl<'a, 'b> Filling<'a, 'b> {
         self.filled += 1;
     }
 
-    fn unscored(&self, context: &SlotContext<'a, 'b>, global: u32) -> Option<Box<Factors>> {
-        self.reasons.as_ref().map(|_| Box::new(explain::unscored(&self.scorer(context), global)))
+    fn unscored(&self, slot: &SlotContext<'a, 'b>, offer_index: u32) -> Option<Box<Factors>> {
+        self.reasons.as_ref().map(|_| Box::new(explain::unscored(&self.scorer(slot), offer_index)))
     }
 
-    pub(super) fn scorer<'c>(&'c self, context: &'c SlotContext<'a, 'b>) -> Scorer<'a, 'b, 'c> {
-        let plan_number = self.evaluation.plan_on(self.case, context.slot_scope);
-        let plan = &self.case.shared.parts.plans.values()[plan_number];
-        Scorer { context, plan_number, plan, seen: &self.seen, paced: &self.pools.paced, arrivals: &self.arrivals }
+    pub(super) fn scorer<'c>(&'c self, slot: &'c SlotContext<'a, 'b>) -> Scorer<'a, 'b, 'c> {
+        let plan_number = self.evaluation.plan_on(self.ctx, slot.slot_scope);
+        let plan = &self.ctx.shared.parts.plans.values()[plan_number];
+        Scorer { slot, plan_number, plan, seen: &self.seen, paced: &self.pools.paced, arrivals: &self.arrivals }
     }
 
     /// Fills one slot with the best that nothing bars, else with its fallback offer.
@@ -202,20 +213,20 @@ impl<'a, 'b> Filling<'a, 'b> {
             return;
         };
         let had_room = self.filled < self.most;
-        let context = self.context(lane);
+        let slot = self.slot_context(lane);
         if let Some(mut reasons) = self.reasons.take() {
-            explain::explain_slot(&context, &self.pools.available, &self.mandatory, &left, &mut reasons);
+            explain::explain_slot(&slot, &self.pools.available, &self.mandatory, &left, &mut reasons);
             self.reasons = Some(reasons);
         }
         if !bitset::is_empty(&left) {
-            self.pick(lane, &context, &mut left, filled, scratch);
+            self.pick(lane, &slot, &mut left, filled, scratch);
         }
         if self.reasons.is_some() {
             self.explain_paced(lane, &left, filled);
         }
         scratch.give(left);
         if filled.picks.is_empty() {
-            self.fall_back(lane, &context, filled, had_room);
+            self.fall_back(lane, &slot, filled, had_room);
         }
     }
 
@@ -223,7 +234,7 @@ impl<'a, 'b> Filling<'a, 'b> {
     #[cold]
     pub(super) fn explain_paced(&mut self, lane: &OpenSlot, competitors: &[u64], filled: &Filled) {
         if let Some(mut reasons) = self.reasons.take() {
-            self.scorer(&self.context(lane)).explain_paced(competitors, filled, &mut reasons);
+            self.scorer(&self.slot_context(lane)).explain_paced(competitors, filled, &mut reasons);
             self.reasons = Some(reasons);
         }
     }
@@ -232,12 +243,12 @@ impl<'a, 'b> Filling<'a, 'b> {
     pub(super) fn pick(
         &mut self,
         lane: &OpenSlot,
-        context: &SlotContext<'a, 'b>,
+        slot: &SlotContext<'a, 'b>,
         left: &mut [u64],
         filled: &mut Filled,
         scratch: &mut Scratch,
     ) {
-        let case = self.case;
+        let ctx = self.ctx;
         let explained = self.reasons.is_some();
         let room = |filling: &Self, filled: &Filled| {
             (lane.limit.saturating_sub(filled.picks.len())).min(filling.most.saturating_sub(filling.filled))
@@ -250,12 +261,12 @@ impl<'a, 'b> Filling<'a, 'b> {
         while want > 0 {
             // An offer that may be chosen again can also run out of a global cap, which the answer must say.
             if !explained
-                && case.request.duplicates == Duplicates::Never
-                && contact::is_exhausted(case, self.evaluation, &self.chosen)
+                && ctx.request.duplicates == Duplicates::Never
+                && contact::is_exhausted(ctx, self.evaluation, &self.chosen)
             {
                 return;
             }
-            let ranked = self.scorer(context).best(left, want, scratch);
+            let ranked = self.scorer(slot).best(left, want, scratch);
             for candidate in &ranked[examined..] {
                 if room(self, filled) == 0 {
                     if !explained {
@@ -264,11 +275,11 @@ impl<'a, 'b> Filling<'a, 'b> {
                     let is_tied =
                         filled.picks.iter().flat_map(|pick| &pick.ranked).any(|pick| pick.ties_with(candidate));
                     self.note(
-                        candidate.global,
+                        candidate.offer_index,
                         if is_tied { RemovalReason::LostTie } else { RemovalReason::Outscored },
                     );
                 } else {
-                    self.consider(lane, context, *candidate, filled);
+                    self.consider(lane, slot, *candidate, filled);
                 }
             }
             if ranked.len() < want || room(self, filled) == 0 {
@@ -281,44 +292,45 @@ impl<'a, 'b> Filling<'a, 'b> {
 
     /// Returns true if an offer that was chosen may not be chosen for this slot as well.
     fn bars(&self, chosen: &Chosen, lane: &OpenSlot) -> bool {
-        self.case.request.duplicates.bar(chosen.slot_scope.placement, lane.slot_scope.placement)
+        self.ctx.request.duplicates.bar(chosen.slot_scope.placement, lane.slot_scope.placement)
     }
 
     /// Leaves of the offers for a slot those that may be chosen beside earlier choices, caps and policies aside.
     pub(super) fn clear_barred(&self, lane: &OpenSlot, left: &mut [u64]) {
         let barred = self.chosen.iter().filter(|chosen| self.bars(chosen, lane));
-        barred.for_each(|chosen| bitset::clear(left, chosen.global));
+        barred.for_each(|chosen| bitset::clear(left, chosen.offer_index));
     }
 
     /// Chooses a candidate unless earlier choices bar it.
     pub(super) fn consider(
         &mut self,
         lane: &OpenSlot,
-        context: &SlotContext<'a, 'b>,
+        slot: &SlotContext<'a, 'b>,
         ranked: Ranked,
         filled: &mut Filled,
     ) {
-        let (case, global) = (self.case, ranked.global);
-        if self.chosen.iter().any(|chosen| chosen.global == global && self.bars(chosen, lane)) {
+        let (ctx, offer_index) = (self.ctx, ranked.offer_index);
+        if self.chosen.iter().any(|chosen| chosen.offer_index == offer_index && self.bars(chosen, lane)) {
             return;
         }
-        let again = self.chosen.iter().any(|chosen| chosen.global == global);
-        if again && let Some(reason) = suppress::cap_reached(case, global, lane.slot_scope, &self.chosen) {
-            return self.note(global, reason);
+        let again = self.chosen.iter().any(|chosen| chosen.offer_index == offer_index);
+        if again && let Some(reason) = suppress::cap_reached(ctx, offer_index, lane.slot_scope, &self.chosen) {
+            return self.note(offer_index, reason);
         }
-        let creative = context.creative(global);
+        let creative = slot.creative(offer_index);
         if self.evaluation.contact.counts_choices() {
-            let candidate = Candidate { global, offer: case.offer(global), creative, slot_scope: lane.slot_scope };
-            if contact::is_barred_by_choices(case, self.evaluation, &candidate, &self.chosen) {
-                let policy = contact::blocker(case, self.evaluation, &candidate, &self.chosen, false);
-                return policy.map_or((), |policy| self.note(global, RemovalReason::Policy(policy)));
+            let candidate =
+                Candidate { offer_index, offer: ctx.offer(offer_index), creative, slot_scope: lane.slot_scope };
+            if contact::is_barred_by_choices(ctx, self.evaluation, &candidate, &self.chosen) {
+                let policy = contact::blocker(ctx, self.evaluation, &candidate, &self.chosen, false);
+                return policy.map_or((), |policy| self.note(offer_index, RemovalReason::Policy(policy)));
             }
         }
         let factors =
-            self.reasons.as_ref().map(|_| Box::new(explain::factors(&self.scorer(context), global, creative)));
-        self.choose(lane.slot_scope, global, creative, false);
+            self.reasons.as_ref().map(|_| Box::new(explain::factors(&self.scorer(slot), offer_index, creative)));
+        self.choose(lane.slot_scope, offer_index, creative, false);
         let (score, kind) = (score::score(ranked.log_score), PropositionKind::Regular);
-        filled.picks.push(Pick { global, creative, kind, score, ranked: Some(ranked), factors });
+        filled.picks.push(Pick { offer_index, creative, kind, score, ranked: Some(ranked), factors });
     }
 
     /// Puts the fallback offer of an empty slot in, if it may be shown: it obeys status, opt-outs, exclusion and what the request
@@ -326,7 +338,7 @@ impl<'a, 'b> Filling<'a, 'b> {
     pub(super) fn fall_back(
         &mut self,
         lane: &OpenSlot,
-        context: &SlotContext<'a, 'b>,
+        slot: &SlotContext<'a, 'b>,
         filled: &mut Filled,
         had_room: bool,
     ) {
@@ -338,25 +350,25 @@ impl<'a, 'b> Filling<'a, 'b> {
             filled.empty = Some(EmptyReason::NoCandidate);
             return;
         };
-        let case = self.case;
-        let shown = case.snapshot.global(fallback).and_then(|global| {
-            let (part, position) = case.locate(global);
+        let ctx = self.ctx;
+        let shown = ctx.snapshot.offer_index(fallback).and_then(|offer_index| {
+            let (part, position) = ctx.locate(offer_index);
             let barred = !part.live.has(position)
                 || part.excluded.has(position)
-                || case.request.exclude_offers.contains(&fallback)
-                || suppress::is_opted_out(case, global, lane.slot_scope);
-            match context.show_fallback(global) {
-                Show::Creative(content) if !barred => Some((global, content.key)),
+                || ctx.request.exclude_offers.contains(&fallback)
+                || suppress::is_opted_out(ctx, offer_index, lane.slot_scope);
+            match slot.show_fallback(offer_index) {
+                Show::Creative(content) if !barred => Some((offer_index, content.key)),
                 Show::Creative(_) | Show::Nothing | Show::LostToRule | Show::LostToRequest => None,
             }
         });
-        let Some((global, creative)) = shown else {
+        let Some((offer_index, creative)) = shown else {
             filled.empty = Some(EmptyReason::FallbackUnavailable);
             return;
         };
-        let factors = self.unscored(context, global);
+        let factors = self.unscored(slot, offer_index);
         filled.picks.push(Pick {
-            global,
+            offer_index,
             creative,
             kind: PropositionKind::Fallback,
             score: 0.0,

@@ -1,7 +1,7 @@
 //! Filling all slots at once: offers go where the scores of all slots together are highest. What earlier choices of the answer
 //! then bar is given up, and what that leaves open is filled slot by slot.
 
-use crate::decide::case::Scratch;
+use crate::decide::context::Scratch;
 use crate::decide::explain;
 use crate::decide::filling::assignment::{self, CHOSEN_MAX, Candidate, RankedSlot};
 use crate::decide::filling::{Filled, Filling};
@@ -15,14 +15,14 @@ use crate::snapshot::bitset;
 impl Filling<'_, '_> {
     /// Fills all slots, then empty ones with their fallback offers.
     pub(crate) fn share(&mut self, lanes: &[OpenSlot], outcomes: &mut [Filled], scratch: &mut Scratch) {
-        let case = self.case;
+        let ctx = self.ctx;
         let mut lefts: Vec<Option<Vec<u64>>> = Vec::with_capacity(lanes.len());
         for lane in lanes {
             let mut left = self.pools.competing(lane, scratch);
             if let Some(left) = &mut left {
                 if let Some(mut reasons) = self.reasons.take() {
-                    let context = self.context(lane);
-                    explain::explain_slot(&context, &self.pools.available, &self.mandatory, left, &mut reasons);
+                    let slot = self.slot_context(lane);
+                    explain::explain_slot(&slot, &self.pools.available, &self.mandatory, left, &mut reasons);
                     self.reasons = Some(reasons);
                 }
                 self.clear_barred(lane, left);
@@ -39,11 +39,11 @@ impl Filling<'_, '_> {
         for ((lane, left), (filled, slot)) in lanes.iter().zip(&lefts).zip(outcomes.iter().zip(0u16..)) {
             let best = left
                 .as_ref()
-                .map(|left| self.scorer(&self.context(lane)).best(left, most, scratch))
+                .map(|left| self.scorer(&self.slot_context(lane)).best(left, most, scratch))
                 .unwrap_or_default();
-            let copy = if case.request.duplicates == Duplicates::Never { 0 } else { slot };
+            let copy = if ctx.request.duplicates == Duplicates::Never { 0 } else { slot };
             let candidates = best.iter().map(|ranked| Candidate {
-                thing: (case.offer(ranked.global), copy),
+                thing: (ctx.offer(ranked.offer_index), copy),
                 score: score::score(ranked.log_score),
             });
             places.push(RankedSlot { slot, room: room(filled, lane), candidates: candidates.collect() });
@@ -54,16 +54,16 @@ impl Filling<'_, '_> {
 
         for (number, lane) in lanes.iter().enumerate() {
             let Some(left) = &mut lefts[number] else { continue };
-            let context = self.context(lane);
+            let slot = self.slot_context(lane);
             for index in &assigned[number] {
                 let candidate = ranked[number][*index];
-                self.consider(lane, &context, candidate, &mut outcomes[number]);
-                bitset::clear(left, candidate.global);
+                self.consider(lane, &slot, candidate, &mut outcomes[number]);
+                bitset::clear(left, candidate.offer_index);
             }
         }
         for ((lane, left), filled) in lanes.iter().zip(&mut lefts).zip(outcomes.iter_mut()) {
             if let Some(left) = left.as_mut().filter(|left| !bitset::is_empty(left)) {
-                self.pick(lane, &self.context(lane), left, filled, scratch);
+                self.pick(lane, &self.slot_context(lane), left, filled, scratch);
             }
         }
         for ((lane, competitors), filled) in lanes.iter().zip(&competitors).zip(&*outcomes) {
@@ -76,7 +76,7 @@ impl Filling<'_, '_> {
                     scratch.give(left);
                     if filled.picks.is_empty() {
                         let has_room = self.filled < self.most;
-                        self.fall_back(lane, &self.context(lane), filled, has_room);
+                        self.fall_back(lane, &self.slot_context(lane), filled, has_room);
                     }
                 }
             }

@@ -1,6 +1,6 @@
-//! Ranking: the best of a slot's survivors, found from blocks in the order of their bounds.
+//! Ranking: the best of a slot's survivors, found from chunks in the order of their bounds.
 //!
-//! Exact: a block is skipped only if the best offer that it could hold comes after the last of the wanted. Equal scores rank by priority, then
+//! Exact: a chunk is skipped only if the best offer that it could hold comes after the last of the wanted. Equal scores rank by priority, then
 //! business value. Offers that can at most tie with the last of the wanted are left to `ties`.
 
 pub(super) mod pacing;
@@ -11,7 +11,7 @@ use std::cmp::Ordering;
 use smallvec::SmallVec;
 
 use crate::decide::candidates::{Show, SlotContext};
-use crate::decide::case::Scratch;
+use crate::decide::context::Scratch;
 use crate::decide::rank::pacing::ShortLists;
 use crate::decide::rank::ties::{KnownArrivals, PassedTies, Tie};
 use crate::expr::Spender;
@@ -24,22 +24,22 @@ use crate::snapshot::bitset::{self, ones_of};
 use crate::snapshot::flows::Plan;
 use crate::snapshot::logic::facts::OfferFacts;
 use crate::snapshot::logic::rules::{Effect, Rule};
-use crate::snapshot::offers::columns::{BLOCK, BOUND_SLACK, FULL_WEIGHT, PlanColumns};
-use crate::snapshot::offers::segment::{Segment, Standing};
+use crate::snapshot::offers::block::{OfferBlock, Standing};
+use crate::snapshot::offers::columns::{BOUND_SLACK, CHUNK, FULL_WEIGHT, PlanColumns};
 
 /// A survivor with its log-score.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Ranked {
     pub(crate) log_score: f64,
-    pub(crate) global: u32,
+    pub(crate) offer_index: u32,
     pub(super) standing: Standing,
     /// Its arrival time divided by its split. NaN until the offer ties with another.
     pub(super) turn: f64,
 }
 
 impl Ranked {
-    pub(super) fn new(log_score: f64, global: u32, standing: Standing) -> Self {
-        Ranked { log_score, global, standing, turn: f64::NAN }
+    pub(super) fn new(log_score: f64, offer_index: u32, standing: Standing) -> Self {
+        Ranked { log_score, offer_index, standing, turn: f64::NAN }
     }
 
     /// Orders two offers by score, priority and business value, best first.
@@ -54,7 +54,7 @@ impl Ranked {
 
 /// Scores the offers that survive for a slot.
 pub(crate) struct Scorer<'a, 'b, 'c> {
-    pub(crate) context: &'c SlotContext<'a, 'b>,
+    pub(crate) slot: &'c SlotContext<'a, 'b>,
     pub(crate) plan_number: usize,
     pub(crate) plan: &'b Plan,
     /// Positions of offers in the history.
@@ -64,11 +64,11 @@ pub(crate) struct Scorer<'a, 'b, 'c> {
     pub(crate) arrivals: &'c KnownArrivals,
 }
 
-const WORDS: usize = BLOCK / 64;
+const WORDS: usize = CHUNK / 64;
 
-/// Returns the positions of a block that are set in `words`.
-pub(super) fn survivors(words: &[u64], block: u32) -> impl Iterator<Item = u32> {
-    let first = block as usize * WORDS;
+/// Returns the positions of a chunk that are set in `words`.
+pub(super) fn survivors(words: &[u64], chunk: u32) -> impl Iterator<Item = u32> {
+    let first = chunk as usize * WORDS;
     (first..(first + WORDS).min(words.len())).flat_map(|index| ones_of(words[index], index as u32 * 64))
 }
 
@@ -86,7 +86,7 @@ impl Scorer<'_, '_, '_> {
     /// The same where `left` has no paced offer.
     // Its helpers are always inlined. Pacing calls them too, and the compiler would then keep them apart: 7 % more instructions where P is learned.
     pub(super) fn best_unpaced(&self, left: &[u64], want: usize) -> SmallVec<[Ranked; 8]> {
-        let case = self.context.case;
+        let ctx = self.slot.ctx;
         let mut best = SmallVec::new();
         if want == 0 {
             return best;
@@ -94,16 +94,16 @@ impl Scorer<'_, '_, '_> {
         let all = want == usize::MAX;
         // The last of the wanted, once there are so many: what is worse is passed by.
         let (mut least, mut last) = (f64::NEG_INFINITY, Standing::AFTER_ALL);
-        for part in &case.snapshot.parts {
-            let segment = &part.segment;
-            let columns = &segment.plans[self.plan_number];
-            let lift = self.lift(segment, columns);
-            let (words, scores, standings) = (&left[part.range()], &columns.scores[..], &segment.standings[..]);
+        for part in &ctx.snapshot.parts {
+            let block = &part.block;
+            let columns = &block.plans[self.plan_number];
+            let lift = self.lift(block, columns);
+            let (words, scores, standings) = (&left[part.range()], &columns.scores[..], &block.standings[..]);
             let mut passed = PassedTies::default();
             let tie = |with: Ranked| Tie { part, columns, words, lift, want, with };
             let mut settled = None;
-            let blocks = columns.order.iter().zip(&columns.bounds).zip(&columns.standings).enumerate();
-            'blocks: for (number, ((block, bound), standing)) in blocks {
+            let chunks = columns.order.iter().zip(&columns.bounds).zip(&columns.standings).enumerate();
+            'chunks: for (number, ((chunk, bound), standing)) in chunks {
                 if bound + lift < least {
                     break;
                 }
@@ -113,9 +113,9 @@ impl Scorer<'_, '_, '_> {
                     }
                     break;
                 }
-                let first = *block as usize * WORDS;
-                let block_words = &words[first..(first + WORDS).min(words.len())];
-                for (index, word) in block_words.iter().enumerate() {
+                let first = *chunk as usize * WORDS;
+                let chunk_words = &words[first..(first + WORDS).min(words.len())];
+                for (index, word) in chunk_words.iter().enumerate() {
                     let mut positions = ones_of(*word, ((first + index) * 64) as u32);
                     // Most offers are passed by. A loop of their own keeps its values in registers.
                     while let Some(position) = positions.find(|position| {
@@ -129,12 +129,12 @@ impl Scorer<'_, '_, '_> {
                         }
                         !is_level || standing < last
                     }) {
-                        let global = part.first() + position;
-                        let log_score = self.log_score(segment, columns, global, position);
+                        let offer_index = part.first() + position;
+                        let log_score = self.log_score(block, columns, offer_index, position);
                         if log_score < least {
                             continue;
                         }
-                        let ranked = Ranked::new(log_score, global, standings[position as usize]);
+                        let ranked = Ranked::new(log_score, offer_index, standings[position as usize]);
                         if all {
                             best.push(ranked);
                             continue;
@@ -142,7 +142,7 @@ impl Scorer<'_, '_, '_> {
                         // Most of a large tie would be replaced again, so the search by time starts at its first member.
                         let is_large = log_score == bound + lift
                             && settled != Some((log_score, ranked.standing))
-                            && tie(ranked).leads_two_blocks(number);
+                            && tie(ranked).leads_two_chunks(number);
                         if is_large {
                             self.settle_tie(&tie(ranked), &mut best);
                             settled = Some((log_score, ranked.standing));
@@ -155,7 +155,7 @@ impl Scorer<'_, '_, '_> {
                             }
                             (least, last) = (*log_score, *standing);
                             if is_large && best[want - 1].ties_with(&ranked) {
-                                break 'blocks;
+                                break 'chunks;
                             }
                         }
                     }
@@ -190,85 +190,85 @@ impl Scorer<'_, '_, '_> {
 
     /// By how much boosts, P and τ can raise a log-score above what the columns say.
     #[inline(always)]
-    pub(super) fn lift(&self, segment: &Segment, columns: &PlanColumns) -> f64 {
-        let boosts = match self.context.evaluation.flow.rules {
-            Some(rules) if !self.plan.priority_only => segment.rule_columns[rules].boost_bound,
+    pub(super) fn lift(&self, block: &OfferBlock, columns: &PlanColumns) -> f64 {
+        let boosts = match self.slot.evaluation.flow.rules {
+            Some(rules) if !self.plan.priority_only => block.rule_columns[rules].boost_bound,
             Some(_) | None => 0.0,
         };
         // A sum of scores is a logarithm again, and not every rounding keeps their order.
         let lift = if self.plan.objectives.is_some() { boosts + BOUND_SLACK } else { boosts };
         let lift = if self.is_adapted(columns) { lift + self.plan.lift(self.ceiling(columns)) } else { lift };
         match self.is_uplifted(columns) {
-            true => lift + self.plan.uplift_lift(self.context.evaluation.facts.uplift().highest()),
+            true => lift + self.plan.uplift_lift(self.slot.evaluation.facts.uplift().highest()),
             false => lift,
         }
     }
 
     /// Returns true if scores are other than with τ = 0.
     fn is_uplifted(&self, columns: &PlanColumns) -> bool {
-        columns.uplifted && !self.context.evaluation.facts.uplift().is_empty()
+        columns.uplifted && !self.slot.evaluation.facts.uplift().is_empty()
     }
 
     /// No P is above this.
     fn ceiling(&self, columns: &PlanColumns) -> f64 {
-        if columns.modeled { 1.0 } else { self.context.case.learned.ceiling() }
+        if columns.modeled { 1.0 } else { self.slot.ctx.learned.ceiling() }
     }
 
     /// Returns true if scores are other than with P = 0.5.
     fn is_adapted(&self, columns: &PlanColumns) -> bool {
-        columns.adaptive && (columns.modeled || !self.context.case.learned.is_neutral())
+        columns.adaptive && (columns.modeled || !self.slot.ctx.learned.is_neutral())
     }
 
     /// Returns an offer's log-score before pacing.
     #[inline(always)]
-    pub(super) fn log_score(&self, segment: &Segment, columns: &PlanColumns, global: u32, position: u32) -> f64 {
+    pub(super) fn log_score(&self, block: &OfferBlock, columns: &PlanColumns, offer_index: u32, position: u32) -> f64 {
         if self.plan.priority_only {
             return columns.scores[position as usize];
         }
         let mut terms = columns.scores[position as usize];
         if self.plan.formula.is_some() {
-            terms = self.formula_terms(segment, global, position);
-            let optimized = self.optimized(segment, global, position);
+            terms = self.formula_terms(block, offer_index, position);
+            let optimized = self.optimized(block, offer_index, position);
             terms = optimized.map_or(terms, |sum| score::term(1.0, sum));
         } else {
-            let is_weighted = columns.weighted && segment.has_weights;
+            let is_weighted = columns.weighted && block.has_weights;
             let (is_adapted, is_uplifted) = (self.is_adapted(columns), self.is_uplifted(columns));
             if columns.relevant || is_weighted || is_adapted || is_uplifted {
-                let case = self.context.case;
-                let offer = &segment.offers[position as usize].body;
-                let category = segment.categories[position as usize];
+                let ctx = self.slot.ctx;
+                let offer = &block.offers[position as usize].body;
+                let category = block.categories[position as usize];
                 // What does not matter is not looked up.
                 let mut personal = Personal::NEUTRAL;
                 if is_adapted {
-                    personal.propensity = self.propensity(segment, position).value;
+                    personal.propensity = self.propensity(block, position).value;
                 }
                 if columns.relevant {
-                    personal.relevance = self.relevance(segment, global, position);
+                    personal.relevance = self.relevance(block, offer_index, position);
                 }
                 if is_uplifted {
-                    personal.tau = self.tau(segment, position);
+                    personal.tau = self.tau(block, position);
                 }
-                let weight = if is_weighted { self.weight(global) } else { FULL_WEIGHT };
-                terms = self.plan.terms(offer, category, personal, weight, &case.shared.largest);
+                let weight = if is_weighted { self.weight(offer_index) } else { FULL_WEIGHT };
+                terms = self.plan.terms(offer, category, personal, weight, &ctx.shared.largest);
             }
         }
-        if self.is_plain(segment, global, position) {
+        if self.is_plain(block, offer_index, position) {
             return terms;
         }
-        self.modifiers(segment, global, position, None).apply(terms)
+        self.modifiers(block, offer_index, position, None).apply(terms)
     }
 
     /// Returns true if nothing modifies the score.
-    fn is_plain(&self, segment: &Segment, global: u32, position: u32) -> bool {
-        let soft = match self.context.evaluation.flow.rules {
-            Some(rules) => segment.rule_columns[rules].soft.has(position) || !self.context.evaluation.soft.is_empty(),
+    fn is_plain(&self, block: &OfferBlock, offer_index: u32, position: u32) -> bool {
+        let soft = match self.slot.evaluation.flow.rules {
+            Some(rules) => block.rule_columns[rules].soft.has(position) || !self.slot.evaluation.soft.is_empty(),
             None => false,
         };
-        !soft && self.context.case.shared.guardrails.soft.is_empty() && !bitset::has(self.seen, global)
+        !soft && self.slot.ctx.shared.guardrails.soft.is_empty() && !bitset::has(self.seen, offer_index)
     }
 
-    fn weight(&self, global: u32) -> u8 {
-        match self.context.show(global) {
+    fn weight(&self, offer_index: u32) -> u8 {
+        match self.slot.show(offer_index) {
             Show::Creative(content) => content.weight,
             Show::Nothing | Show::LostToRule | Show::LostToRequest => FULL_WEIGHT,
         }
@@ -276,112 +276,112 @@ impl Scorer<'_, '_, '_> {
 
     /// P for this customer, by the model that scores the offer.
     #[inline(always)]
-    pub(crate) fn propensity(&self, segment: &Segment, position: u32) -> Propensity {
-        let (case, evaluation) = (self.context.case, self.context.evaluation);
-        let set = self.plan.weights(&segment.offers[position as usize].body, segment.categories[position as usize]);
-        OfferFacts::new(&evaluation.facts, case.shared, segment, position).propensity_by(set.model)
+    pub(crate) fn propensity(&self, block: &OfferBlock, position: u32) -> Propensity {
+        let (ctx, evaluation) = (self.slot.ctx, self.slot.evaluation);
+        let set = self.plan.weights(&block.offers[position as usize].body, block.categories[position as usize]);
+        OfferFacts::new(&evaluation.facts, ctx.shared, block, position).propensity_by(set.model)
     }
 
     /// τ for this customer.
-    fn tau(&self, segment: &Segment, position: u32) -> f64 {
-        self.context.evaluation.facts.uplift().tau(segment.keys[position as usize])
+    fn tau(&self, block: &OfferBlock, position: u32) -> f64 {
+        self.slot.evaluation.facts.uplift().tau(block.keys[position as usize])
     }
 
     /// P, R and τ for this customer.
-    pub(crate) fn personal(&self, segment: &Segment, global: u32, position: u32) -> Personal {
+    pub(crate) fn personal(&self, block: &OfferBlock, offer_index: u32, position: u32) -> Personal {
         Personal {
-            propensity: self.propensity(segment, position).value,
-            relevance: self.relevance(segment, global, position),
-            tau: self.tau(segment, position),
+            propensity: self.propensity(block, position).value,
+            relevance: self.relevance(block, offer_index, position),
+            tau: self.tau(block, position),
         }
     }
 
     /// R for this customer.
-    pub(crate) fn relevance(&self, segment: &Segment, global: u32, position: u32) -> f64 {
-        let case = self.context.case;
-        let preferred = segment.preferred.of(position);
+    pub(crate) fn relevance(&self, block: &OfferBlock, offer_index: u32, position: u32) -> f64 {
+        let ctx = self.slot.ctx;
+        let preferred = block.preferred.of(position);
         let signals = RelevanceSignals {
-            on_channel: segment.is_on_channel(position, self.context.slot_scope.channel),
-            last_shown: bitset::has(self.seen, global)
-                .then(|| case.last_shown(segment.keys[position as usize]))
+            on_channel: block.is_on_channel(position, self.slot.slot_scope.channel),
+            last_shown: bitset::has(self.seen, offer_index)
+                .then(|| ctx.last_shown(block.keys[position as usize]))
                 .flatten(),
             segments: (
-                preferred.iter().filter(|segment| self.context.evaluation.facts.is_in(**segment)).count(),
+                preferred.iter().filter(|segment| self.slot.evaluation.facts.is_in(**segment)).count(),
                 preferred.len(),
             ),
         };
-        score::relevance(&self.plan.relevance, &signals, case.at.now)
+        score::relevance(&self.plan.relevance, &signals, ctx.at.now)
     }
 
     /// Match, fatigue, boost. The creative shown is looked up unless given.
     pub(crate) fn modifiers(
         &self,
-        segment: &Segment,
-        global: u32,
+        block: &OfferBlock,
+        offer_index: u32,
         position: u32,
         creative: Option<CreativeKey>,
     ) -> Modifiers {
-        let case = self.context.case;
+        let ctx = self.slot.ctx;
         let mut modifiers = Modifiers::NONE;
-        if bitset::has(self.seen, global)
-            && let Some(profile) = case.profile
+        if bitset::has(self.seen, offer_index)
+            && let Some(profile) = ctx.profile
         {
-            let (half_life, strength) = segment.fatigue[position as usize];
-            let value = profile.fatigue(segment.keys[position as usize], half_life, case.at.now);
+            let (half_life, strength) = block.fatigue[position as usize];
+            let value = profile.fatigue(block.keys[position as usize], half_life, ctx.at.now);
             modifiers.fatigue = score::fatigue_factor(strength, value);
         }
-        if !self.context.evaluation.facts.meter.spend(self.context.evaluation.soft.len() as u64) {
+        if !self.slot.evaluation.facts.meter.spend(self.slot.evaluation.soft.len() as u64) {
             return modifiers;
         }
-        for rule in self.soft_rules(segment, global, position, creative) {
+        for rule in self.soft_rules(block, offer_index, position, creative) {
             match rule.effect {
                 Effect::Hard => {}
                 Effect::Match { multiplier } => {
-                    if !self.context.evaluation.passes(case, rule, global) {
+                    if !self.slot.evaluation.passes(ctx, rule, offer_index) {
                         modifiers.matching *= multiplier;
                     }
                 }
                 Effect::Ranking { boost } => {
-                    if self.context.evaluation.passes(case, rule, global) {
+                    if self.slot.evaluation.passes(ctx, rule, offer_index) {
                         modifiers.boost *= boost;
                     }
                 }
             }
         }
-        for (key, question, multiplier) in &case.shared.guardrails.soft {
-            if !self.context.evaluation.holds(case, Spender::Guardrail(*key), question, global) {
+        for (key, predicate, multiplier) in &ctx.shared.guardrails.soft {
+            if !self.slot.evaluation.holds(ctx, Spender::Guardrail(*key), predicate, offer_index) {
                 modifiers.matching *= multiplier;
             }
         }
         modifiers
     }
 
-    /// The soft rules that bind the offer at `global` here, each once, in order of application.
+    /// The soft rules that bind the offer at `offer_index` here, each once, in order of application.
     fn soft_rules<'s>(
         &'s self,
-        segment: &'s Segment,
-        global: u32,
+        block: &'s OfferBlock,
+        offer_index: u32,
         position: u32,
         creative: Option<CreativeKey>,
     ) -> SmallVec<[&'s Rule; 8]> {
-        let (case, evaluation) = (self.context.case, self.context.evaluation);
+        let (ctx, evaluation) = (self.slot.ctx, self.slot.evaluation);
         let mut rules = SmallVec::<[&Rule; 8]>::new();
         let Some(selection) = evaluation.flow.rules else { return rules };
-        if segment.rule_columns[selection].soft.has(position) {
-            let is_soft = |rule: &&Rule| rule.effect != Effect::Hard && evaluation.selects(case, rule.key);
-            let numbered = |number: &u32| &segment.rules[*number as usize];
-            rules.extend(segment.rules_of.of(position).iter().map(numbered).filter(is_soft));
-            let range = segment.contents.range(position);
-            if range.clone().any(|place| !segment.rules_of_content.of(place as u32).is_empty()) {
-                let creative = creative.unwrap_or_else(|| self.context.creative(global));
-                let shown = range.into_iter().find(|place| segment.contents.items()[*place].key == creative);
-                let numbers = shown.map_or(&[][..], |place| segment.rules_of_content.of(place as u32));
+        if block.rule_columns[selection].soft.has(position) {
+            let is_soft = |rule: &&Rule| rule.effect != Effect::Hard && evaluation.selects(ctx, rule.key);
+            let numbered = |number: &u32| &block.rules[*number as usize];
+            rules.extend(block.rules_of.of(position).iter().map(numbered).filter(is_soft));
+            let range = block.contents.range(position);
+            if range.clone().any(|place| !block.rules_of_content.of(place as u32).is_empty()) {
+                let creative = creative.unwrap_or_else(|| self.slot.creative(offer_index));
+                let shown = range.into_iter().find(|place| block.contents.items()[*place].key == creative);
+                let numbers = shown.map_or(&[][..], |place| block.rules_of_content.of(place as u32));
                 rules.extend(numbers.iter().map(numbered).filter(is_soft));
             }
         }
         for number in &evaluation.soft {
-            let (rule, scopes) = &case.shared.wide_rules[*number];
-            if evaluation.binds(case, scopes, global, self.context.slot_scope) {
+            let (rule, scopes) = &ctx.shared.wide_rules[*number];
+            if evaluation.binds(ctx, scopes, offer_index, self.slot.slot_scope) {
                 rules.push(rule);
             }
         }
@@ -390,33 +390,33 @@ impl Scorer<'_, '_, '_> {
         rules
     }
 
-    /// The log-sum of the plan's formula for the offer at `global`; of nothing without one.
-    fn formula_terms(&self, segment: &Segment, global: u32, position: u32) -> f64 {
+    /// The log-sum of the plan's formula for the offer at `offer_index`; of nothing without one.
+    fn formula_terms(&self, block: &OfferBlock, offer_index: u32, position: u32) -> f64 {
         let Some(program) = &self.plan.formula else { return f64::NEG_INFINITY };
-        let (case, evaluation) = (self.context.case, self.context.evaluation);
-        let offer = &segment.offers[position as usize].body;
-        let set = self.plan.weights(offer, segment.categories[position as usize]);
-        let factors = self.plan.factors(offer, set, self.personal(segment, global, position), &case.shared.largest);
-        self.plan.formula_terms(program, &OfferFacts::new(&evaluation.facts, case.shared, segment, position), &factors)
+        let (ctx, evaluation) = (self.slot.ctx, self.slot.evaluation);
+        let offer = &block.offers[position as usize].body;
+        let set = self.plan.weights(offer, block.categories[position as usize]);
+        let factors = self.plan.factors(offer, set, self.personal(block, offer_index, position), &ctx.shared.largest);
+        self.plan.formula_terms(program, &OfferFacts::new(&evaluation.facts, ctx.shared, block, position), &factors)
     }
 
-    /// Returns the score that the objectives give the offer at `global`, if there are any objectives.
-    pub(crate) fn optimized(&self, segment: &Segment, global: u32, position: u32) -> Option<f64> {
+    /// Returns the score that the objectives give the offer at `offer_index`, if there are any objectives.
+    pub(crate) fn optimized(&self, block: &OfferBlock, offer_index: u32, position: u32) -> Option<f64> {
         self.plan.objectives.as_ref()?;
-        let offer = &segment.offers[position as usize].body;
-        let category = segment.categories[position as usize];
-        let largest = &self.context.case.shared.largest;
-        let personal = self.personal(segment, global, position);
+        let offer = &block.offers[position as usize].body;
+        let category = block.categories[position as usize];
+        let largest = &self.slot.ctx.shared.largest;
+        let personal = self.personal(block, offer_index, position);
         let terms = match &self.plan.formula {
-            Some(_) => self.formula_terms(segment, global, position),
-            None => self.plan.method_terms(offer, category, personal, self.weight(global), largest),
+            Some(_) => self.formula_terms(block, offer_index, position),
+            None => self.plan.method_terms(offer, category, personal, self.weight(offer_index), largest),
         };
         self.plan.optimized(offer, self.plan.weights(offer, category), terms, personal, largest)
     }
 
     /// Exponents that an offer is scored by.
-    pub(crate) fn exponents(&self, offer: &Offer, segment: &Segment, position: u32) -> [f64; 5] {
-        let set = self.plan.weights(offer, segment.categories[position as usize]);
+    pub(crate) fn exponents(&self, offer: &Offer, block: &OfferBlock, position: u32) -> [f64; 5] {
+        let set = self.plan.weights(offer, block.categories[position as usize]);
         match set.method {
             _ if self.plan.priority_only => BY_PRIORITY,
             _ if self.plan.formula.is_some() => [0.0; 5],

@@ -1,6 +1,6 @@
 //! Paced offers: the worth of a unit is subtracted from their score (docs/reference/pacing.md).
 //!
-//! They leave the block order for a short list. Their bounds in the blocks ignore the worth, and would delay the early stop.
+//! They leave the chunk order for a short list. Their bounds in the chunks ignore the worth, and would delay the early stop.
 //! They are scored in the order of their bounds after pacing, whether the cache has sorted them or not.
 //! So the cache never changes which rules a decision evaluates, and a replay spends the same work.
 
@@ -10,7 +10,7 @@ use std::collections::BinaryHeap;
 use smallvec::SmallVec;
 
 use crate::budget::worth::Worth;
-use crate::decide::case::{Scratch, SlotScope};
+use crate::decide::context::{Scratch, SlotScope};
 use crate::decide::explain::Reasons;
 use crate::decide::filling::Filled;
 use crate::decide::rank::{Ranked, Scorer};
@@ -49,7 +49,7 @@ impl ShortList {
     /// Returns the dearest cap and the worth of a survivor, if it is paced.
     fn find(&self, stocks: &[Option<Stock>; 2], part: &Part, position: u32) -> Option<Stocked> {
         if let Some((stock, _)) = self.cached(stocks).filter(|(_, paced)| bitset::has(paced, position)) {
-            return Some(stock.get(&part.segment, position));
+            return Some(stock.get(&part.block, position));
         }
         let index = self.uncached.binary_search_by_key(&position, |(position, _)| *position).ok()?;
         Some(self.uncached[index].1)
@@ -59,8 +59,8 @@ impl ShortList {
 impl Scorer<'_, '_, '_> {
     /// Returns the short lists of this slot scope, each with its part.
     fn short_lists(&self) -> impl Iterator<Item = (&Part, &ShortList)> {
-        let here = self.paced.lists.iter().filter(|list| list.slot_scope == self.context.slot_scope);
-        here.map(|list| (&self.context.case.snapshot.parts[list.part], list))
+        let here = self.paced.lists.iter().filter(|list| list.slot_scope == self.slot.slot_scope);
+        here.map(|list| (&self.slot.ctx.snapshot.parts[list.part], list))
     }
 
     /// Calls `visit` for each paced offer of `left`, by position in the whole snapshot.
@@ -90,7 +90,7 @@ impl Scorer<'_, '_, '_> {
         let mut best = self.best_unpaced(&unpaced, want);
         scratch.give(unpaced);
         if want == usize::MAX {
-            self.each_paced(left, |global, (_, worth)| best.extend(self.after_pacing(global, worth)));
+            self.each_paced(left, |offer_index, (_, worth)| best.extend(self.after_pacing(offer_index, worth)));
             self.sort(&mut best);
         } else {
             for (part, list) in self.short_lists() {
@@ -104,9 +104,9 @@ impl Scorer<'_, '_, '_> {
     fn add_best(&self, part: &Part, list: &ShortList, left: &[u64], best: &mut SmallVec<[Ranked; 8]>, want: usize) {
         // A score below this cannot enter.
         let floor = |best: &[Ranked]| best.get(want - 1).map_or(0.0, |last| score::score(last.log_score - BOUND_SLACK));
-        let (segment, mut least) = (&*part.segment, floor(best));
-        let columns = &segment.plans[self.plan_number];
-        let lift = libm::exp(self.lift(segment, columns) + BOUND_SLACK);
+        let (block, mut least) = (&*part.block, floor(best));
+        let columns = &block.plans[self.plan_number];
+        let lift = libm::exp(self.lift(block, columns) + BOUND_SLACK);
         let bounded = |(position, (_, worth)): (u32, Stocked)| {
             Bounded::new(&columns.linear, lift, position, worth).filter(|offer| offer.most() >= least)
         };
@@ -115,9 +115,9 @@ impl Scorer<'_, '_, '_> {
         let mut stocks = self.paced.stock.borrow_mut();
         let mut sorted = &[][..];
         if let Some(stock) = stocks[list.part].as_mut().filter(|_| list.has_cached) {
-            match stock.sort(segment, &columns.linear, lift) {
+            match stock.sort(block, &columns.linear, lift) {
                 Some(number) => sorted = stock.order(number),
-                None => unsorted.extend(stock.paced_among(segment, left).filter_map(bounded)),
+                None => unsorted.extend(stock.paced_among(block, left).filter_map(bounded)),
             }
         }
         let mut unsorted = BinaryHeap::from(unsorted);
@@ -130,37 +130,39 @@ impl Scorer<'_, '_, '_> {
     }
 
     #[inline(never)]
-    fn before_pacing(&self, global: u32) -> f64 {
-        let (part, position) = self.context.case.locate(global);
-        self.log_score(&part.segment, &part.segment.plans[self.plan_number], global, position)
+    fn before_pacing(&self, offer_index: u32) -> f64 {
+        let (part, position) = self.slot.ctx.locate(offer_index);
+        self.log_score(&part.block, &part.block.plans[self.plan_number], offer_index, position)
     }
 
-    fn after_pacing(&self, global: u32, worth: Worth) -> Option<Ranked> {
-        let log_score = score::after_pacing(self.before_pacing(global), worth.score())?;
-        let (part, position) = self.context.case.locate(global);
-        Some(Ranked::new(log_score, global, part.segment.standings[position as usize]))
+    fn after_pacing(&self, offer_index: u32, worth: Worth) -> Option<Ranked> {
+        let log_score = score::after_pacing(self.before_pacing(offer_index), worth.score())?;
+        let (part, position) = self.slot.ctx.locate(offer_index);
+        Some(Ranked::new(log_score, offer_index, part.block.standings[position as usize]))
     }
 
-    fn describe(&self, global: u32, (cap, unit_worth): Stocked) -> PacedScore {
-        PacedScore { cap, before: score::score(self.before_pacing(global)), unit_worth }
+    fn describe(&self, offer_index: u32, (cap, unit_worth): Stocked) -> PacedScore {
+        PacedScore { cap, before: score::score(self.before_pacing(offer_index)), unit_worth }
     }
 
     /// Returns the effect of pacing on a survivor's score here, if it has any.
-    pub(crate) fn paced_score(&self, global: u32) -> Option<PacedScore> {
+    pub(crate) fn paced_score(&self, offer_index: u32) -> Option<PacedScore> {
         let stocks = self.paced.stock.borrow();
-        let stocked = self.short_lists().find_map(|(part, list)| list.find(&stocks, part, part.position(global)?))?;
-        Some(self.describe(global, stocked))
+        let stocked =
+            self.short_lists().find_map(|(part, list)| list.find(&stocks, part, part.position(offer_index)?))?;
+        Some(self.describe(offer_index, stocked))
     }
 
     /// Notes the competitors of a filled slot that pacing kept out: nothing was left of their score, or they would have beaten its last pick.
     pub(crate) fn explain_paced(&self, competitors: &[u64], filled: &Filled, reasons: &mut Reasons) {
         let regular = filled.picks.iter().filter(|pick| pick.kind == PropositionKind::Regular);
         let last = regular.map(|pick| pick.score).reduce(f64::min);
-        self.each_paced(competitors, |global, stocked| {
-            let described = self.describe(global, stocked);
-            let after = self.after_pacing(global, described.unit_worth).map(|ranked| score::score(ranked.log_score));
+        self.each_paced(competitors, |offer_index, stocked| {
+            let described = self.describe(offer_index, stocked);
+            let after =
+                self.after_pacing(offer_index, described.unit_worth).map(|ranked| score::score(ranked.log_score));
             if after.is_none_or(|after| last.is_some_and(|last| after <= last && last < described.before)) {
-                reasons.note_paced(global, described);
+                reasons.note_paced(offer_index, described);
             }
         });
     }

@@ -9,8 +9,8 @@ use smallvec::SmallVec;
 use crate::decide::rank::{Ranked, Scorer, survivors};
 use crate::keys::OfferKey;
 use crate::primitives::arrivals::{Arrivals, Point, ROUNDS, Round};
+use crate::snapshot::offers::block::Positions;
 use crate::snapshot::offers::columns::{BOUND_SLACK, PlanColumns};
-use crate::snapshot::offers::segment::Positions;
 use crate::snapshot::{Part, bitset};
 
 /// A smaller split counts as this one, so that its turn is finite.
@@ -39,7 +39,7 @@ impl PassedTies {
         self.count = self.count.wrapping_add(1);
     }
 
-    /// Notes that whole blocks were passed by.
+    /// Notes that whole chunks were passed by.
     pub(crate) fn note_many(&mut self) {
         self.count = usize::MAX;
     }
@@ -58,23 +58,23 @@ pub(crate) struct Tie<'a> {
 }
 
 impl Tie<'_> {
-    /// Orders the best offer that a block could hold against the tie. `number` is the block's place in the order of bounds.
-    fn compare_block(&self, number: usize) -> Ordering {
+    /// Orders the best offer that a chunk could hold against the tie. `number` is the chunk's place in the order of bounds.
+    fn compare_chunk(&self, number: usize) -> Ordering {
         Ranked::new(self.columns.bounds[number] + self.lift, 0, self.columns.standings[number]).compare(&self.with)
     }
 
-    /// Returns true if the bounds of a block and of the next one both equal the tie.
+    /// Returns true if the bounds of a chunk and of the next one both equal the tie.
     #[inline]
-    pub(crate) fn leads_two_blocks(&self, number: usize) -> bool {
+    pub(crate) fn leads_two_chunks(&self, number: usize) -> bool {
         number + 1 < self.columns.bounds.len()
-            && self.compare_block(number + 1).is_eq()
-            && self.compare_block(number).is_eq()
+            && self.compare_chunk(number + 1).is_eq()
+            && self.compare_chunk(number).is_eq()
     }
 
     fn is_level(&self, position: u32) -> bool {
         let most = self.columns.scores[position as usize] + self.lift;
         most.to_bits() == self.with.log_score.to_bits()
-            && self.part.segment.standings[position as usize] == self.with.standing
+            && self.part.block.standings[position as usize] == self.with.standing
     }
 
     fn has(&self, position: u32) -> bool {
@@ -82,8 +82,8 @@ impl Tie<'_> {
     }
 
     fn members(&self) -> impl Iterator<Item = u32> {
-        let blocks = (0..self.columns.order.len()).take_while(|number| self.compare_block(*number).is_le());
-        let all = blocks.flat_map(|number| survivors(self.words, self.columns.order[number]));
+        let chunks = (0..self.columns.order.len()).take_while(|number| self.compare_chunk(*number).is_le());
+        let all = chunks.flat_map(|number| survivors(self.words, self.columns.order[number]));
         all.filter(|position| self.is_level(*position))
     }
 }
@@ -117,7 +117,7 @@ impl EarlyArrivals {
         let is_last_step = self.is_begun || cells.len() <= CELLS_AT_ONCE;
         let from = if self.is_begun { Point::DOUBLED } else { Point::START };
         let until = if is_last_step { Point::END } else { Point::DOUBLED };
-        match (&part.segment.positions, failed) {
+        match (&part.block.positions, failed) {
             // The usual case has a loop of its own. A key without an offer has a position beyond `failed`.
             (Positions::Dense(positions), Some(failed)) => {
                 let positions = &positions[..];
@@ -167,12 +167,12 @@ impl EarlyArrivals {
 
 /// Returns the cells that hold the keys of a part.
 fn cells(part: &Part, round: Round) -> Range<u32> {
-    let cells = round.cells(&part.segment.key_range);
+    let cells = round.cells(&part.block.key_range);
     *cells.start()..*cells.end() + 1
 }
 
 fn split(part: &Part, position: u32) -> f64 {
-    part.segment.offers[position as usize].body.split.max(SPLIT_MIN)
+    part.block.offers[position as usize].body.split.max(SPLIT_MIN)
 }
 
 /// Returns the latest arrival time with which an offer of this split can come before `turn`.
@@ -182,24 +182,24 @@ fn latest(turn: f64, split: f64) -> f64 {
 
 impl Scorer<'_, '_, '_> {
     fn arrivals(&self) -> Arrivals {
-        let case = self.context.case;
-        *self.arrivals.customer.get_or_init(|| Arrivals::of(&case.request.tenant, case.bucketing_id()))
+        let ctx = self.slot.ctx;
+        *self.arrivals.customer.get_or_init(|| Arrivals::of(&ctx.request.tenant, ctx.bucketing_id()))
     }
 
     /// Returns an offer's turn, and keeps it. A turn after `before` may be returned as infinity.
     #[inline(always)]
     fn turn(&self, ranked: &mut Ranked, before: f64) -> f64 {
         if ranked.turn.is_nan() {
-            let (part, position) = self.context.case.locate(ranked.global);
+            let (part, position) = self.slot.ctx.locate(ranked.offer_index);
             let split = split(part, position);
-            ranked.turn = self.arrivals().time(part.segment.keys[position as usize], latest(before, split)) / split;
+            ranked.turn = self.arrivals().time(part.block.keys[position as usize], latest(before, split)) / split;
         }
         ranked.turn
     }
 
     /// Orders two tied offers whose turns are known.
     fn by_turn(&self, left: &Ranked, right: &Ranked) -> Ordering {
-        let key = |ranked: &Ranked| self.context.case.offer(ranked.global);
+        let key = |ranked: &Ranked| self.slot.ctx.offer(ranked.offer_index);
         left.turn.total_cmp(&right.turn).then_with(|| key(left).cmp(&key(right)))
     }
 
@@ -221,7 +221,7 @@ impl Scorer<'_, '_, '_> {
         self.turn(&mut ranked, last.map_or(f64::INFINITY, |last| last.turn));
         let is_before = |other: &Ranked| other.ties_with(&ranked) && self.by_turn(other, &ranked).is_lt();
         let place = first + best[first..].partition_point(is_before);
-        if place < want && best.get(place).is_none_or(|other| other.global != ranked.global) {
+        if place < want && best.get(place).is_none_or(|other| other.offer_index != ranked.offer_index) {
             best.truncate(want - 1);
             best.insert(place, ranked);
         }
@@ -229,15 +229,15 @@ impl Scorer<'_, '_, '_> {
 
     /// Scores a member of a tie, and puts it among the best if it belongs there. `time` is its first arrival that was not considered, or NaN.
     fn consider(&self, tie: &Tie, best: &mut SmallVec<[Ranked; 8]>, position: u32, time: f64) {
-        let global = tie.part.first() + position;
+        let offer_index = tie.part.first() + position;
         // A repeated arrival either finds its offer among the best, or loses as the first did. Searching a long list would cost more than it saves.
         let is_short = best.len() <= FEW;
-        if is_short && best.iter().any(|other| other.global == global) {
+        if is_short && best.iter().any(|other| other.offer_index == offer_index) {
             return;
         }
-        let log_score = self.log_score(&tie.part.segment, tie.columns, global, position);
+        let log_score = self.log_score(&tie.part.block, tie.columns, offer_index, position);
         let turn = if is_short { time / split(tie.part, position) } else { f64::NAN };
-        self.insert(best, tie.want, Ranked { log_score, global, standing: tie.with.standing, turn });
+        self.insert(best, tie.want, Ranked { log_score, offer_index, standing: tie.with.standing, turn });
     }
 
     /// Considers the offers that the ranking passed by. They can at most tie with the last of `best`, which is full.
@@ -275,7 +275,7 @@ impl Scorer<'_, '_, '_> {
         mut has_members: impl FnMut(usize) -> bool,
     ) -> bool {
         let part = tie.part;
-        let alike = part.segment.by_split(tie.with.standing);
+        let alike = part.block.by_split(tie.with.standing);
         let usual = split(part, alike[HEAVY_MAX.min(alike.len() - 1)]);
         let heavy = alike.iter().copied().take_while(|position| split(part, *position) > usual);
         heavy.filter(|position| tie.has(*position)).for_each(|position| self.consider(tie, best, position, f64::NAN));
@@ -302,7 +302,7 @@ impl Scorer<'_, '_, '_> {
             if !ROUNDS.get(early.rounds).is_some_and(|round| has_members(cells(part, *round).len() / CELLS_PER_OFFER)) {
                 return false;
             }
-            early.extend(self.arrivals(), part, self.context.evaluation.fail.get(part.range()));
+            early.extend(self.arrivals(), part, self.slot.evaluation.fail.get(part.range()));
         }
     }
 }

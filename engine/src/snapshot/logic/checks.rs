@@ -1,4 +1,4 @@
-//! A compiled question about customer and request, the same for every offer.
+//! A compiled predicate about customer and request, the same for every offer.
 
 use std::sync::Arc;
 
@@ -6,7 +6,7 @@ use super::facts::{RequestFacts, is_true};
 use crate::expr::{Condition, Program};
 use crate::keys::Slot;
 
-/// A question that one request answers once for all offers.
+/// A predicate that one request answers once for all offers.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Check {
     /// `fact operator expected`.

@@ -13,7 +13,7 @@ use crate::limits::CELL_STEPS_MAX;
 use crate::model::category::OutputType;
 use crate::snapshot::flows::Plan;
 use crate::snapshot::models::Models;
-use crate::snapshot::offers::segment::Segment;
+use crate::snapshot::offers::block::OfferBlock;
 use crate::snapshot::shared::{ComputedField, Shared};
 use crate::time::Timestamp;
 use crate::value::Value;
@@ -63,9 +63,9 @@ impl<'a> RequestFacts<'a> {
         }
     }
 
-    /// The same with the budget for compiling one column of `segment`. Offers beyond that budget are left to decisions.
-    pub(crate) fn of_column(shared: &'a Shared, segment: &Segment) -> Self {
-        let steps = shared.cell_steps.saturating_mul(segment.len as u32).saturating_add(CELL_STEPS_MAX);
+    /// The same with the budget for compiling one column of `block`. Offers beyond that budget are left to decisions.
+    pub(crate) fn of_column(shared: &'a Shared, block: &OfferBlock) -> Self {
+        let steps = shared.cell_steps.saturating_mul(block.len as u32).saturating_add(CELL_STEPS_MAX);
         RequestFacts { meter: Meter::new(steps), ..RequestFacts::of_nothing(&shared.calendar) }
     }
 
@@ -115,7 +115,7 @@ impl Environment for RequestFacts<'_> {
 pub struct OfferFacts<'a, 'b> {
     pub(crate) facts: &'b RequestFacts<'a>,
     pub(crate) shared: &'b Shared,
-    pub(crate) segment: &'b Segment,
+    pub(crate) block: &'b OfferBlock,
     pub(crate) position: u32,
     /// Values of computed fields that others read, by number: without them a chain of fields, each reading the one before
     /// twice, costs two to the power of its length.
@@ -123,9 +123,9 @@ pub struct OfferFacts<'a, 'b> {
 }
 
 impl<'a, 'b> OfferFacts<'a, 'b> {
-    /// The offer at `position` of `segment`. Allocates nothing until a computed field is read that others build on.
-    pub(crate) fn new(facts: &'b RequestFacts<'a>, shared: &'b Shared, segment: &'b Segment, position: u32) -> Self {
-        OfferFacts { facts, shared, segment, position, known: RefCell::default() }
+    /// The offer at `position` of `block`. Allocates nothing until a computed field is read that others build on.
+    pub(crate) fn new(facts: &'b RequestFacts<'a>, shared: &'b Shared, block: &'b OfferBlock, position: u32) -> Self {
+        OfferFacts { facts, shared, block, position, known: RefCell::default() }
     }
 
     /// The value of computed field number `index` of the offer's category; one of another type than declared is null. A
@@ -149,7 +149,7 @@ impl<'a, 'b> OfferFacts<'a, 'b> {
     /// The offer and its category.
     pub(crate) fn who(&self) -> (OfferKey, Option<CategoryKey>) {
         let position = self.position as usize;
-        (self.segment.keys[position], self.segment.categories[position])
+        (self.block.keys[position], self.block.categories[position])
     }
 
     /// P of the offer, as rules look at it.
@@ -161,7 +161,7 @@ impl<'a, 'b> OfferFacts<'a, 'b> {
     pub(crate) fn rules_model(&self) -> Option<ModelKey> {
         let position = self.position as usize;
         let plan = self.facts.plan?;
-        plan.weights(&self.segment.offers[position].body, self.segment.categories[position]).model
+        plan.weights(&self.block.offers[position].body, self.block.categories[position]).model
     }
 
     fn recall(&self, index: u32) -> Option<Value> {
@@ -187,12 +187,12 @@ impl Environment for OfferFacts<'_, '_> {
     }
 
     fn offer(&self, field: u16) -> Value {
-        match &self.segment.fields[usize::from(field)].cells[self.position as usize] {
-            crate::snapshot::offers::segment::Cell::Stored(value) => value.clone(),
-            crate::snapshot::offers::segment::Cell::Computed(index) => self.computed(*index),
-            crate::snapshot::offers::segment::Cell::Metric(reading) => {
+        match &self.block.fields[usize::from(field)].cells[self.position as usize] {
+            crate::snapshot::offers::block::Cell::Stored(value) => value.clone(),
+            crate::snapshot::offers::block::Cell::Computed(index) => self.computed(*index),
+            crate::snapshot::offers::block::Cell::Metric(reading) => {
                 let position = self.position as usize;
-                let candidate = (self.segment.keys[position], self.segment.categories[position]);
+                let candidate = (self.block.keys[position], self.block.categories[position]);
                 self.facts.measures.value(reading, Some(candidate))
             }
         }

@@ -1,6 +1,6 @@
 //! Guardrails, compiled: hard ones are tests like those of filters, soft ones are asked of each offer that is scored.
 
-use super::rules::{Question, compile_expression};
+use super::rules::{Predicate, compile_expression};
 use super::screens::{Screen, Test};
 use crate::catalog::TenantCatalog;
 use crate::keys::GuardrailKey;
@@ -16,7 +16,7 @@ pub struct Guardrails {
     /// An offer that fails one is removed.
     pub hard: Vec<Screen>,
     /// The soft guardrails, each with its condition and the factor by which a failure multiplies the score.
-    pub soft: Vec<(GuardrailKey, Question, f64)>,
+    pub soft: Vec<(GuardrailKey, Predicate, f64)>,
 }
 
 impl Guardrails {
@@ -27,13 +27,13 @@ impl Guardrails {
         rows.sort_by_key(|row| (std::cmp::Reverse(row.body.priority), row.key));
         let mut found = Guardrails::default();
         for row in rows {
-            let question = compile_expression(names, &row.body.expression);
+            let predicate = compile_expression(names, &row.body.expression);
             match row.body.mode {
                 GuardrailMode::Hard => {
-                    let test = parts.tests.number(Test::Question(question));
+                    let test = parts.tests.number(Test::Predicate(predicate));
                     found.hard.push(Screen { test, reason: RemovalReason::Guardrail(row.key) });
                 }
-                GuardrailMode::Soft => found.soft.push((row.key, question, row.body.multiplier)),
+                GuardrailMode::Soft => found.soft.push((row.key, predicate, row.body.multiplier)),
             }
         }
         found

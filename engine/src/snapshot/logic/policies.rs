@@ -1,7 +1,7 @@
 //! Contact policies, compiled.
 
 use super::checks::Check;
-use super::rules::{Question, Scopes, compare_name};
+use super::rules::{Predicate, Scopes, compare_name};
 use crate::catalog::TenantCatalog;
 use crate::keys::{OfferKey, OutcomeKey, PolicyKey};
 use crate::model::offer::{CapWindow, Enforcement};
@@ -15,7 +15,7 @@ use crate::time::Period;
 
 /// A stretch of time that becomes a [`Window`] at an instant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Stretch {
+pub enum WindowKind {
     /// For ever.
     Lifetime,
     /// The calendar period around now.
@@ -24,20 +24,20 @@ pub enum Stretch {
     Rolling(i64),
 }
 
-impl Stretch {
+impl WindowKind {
     fn of(period: Period, window: CapWindow) -> Self {
         match window {
-            CapWindow::Calendar => Stretch::Calendar(period),
-            CapWindow::Rolling => Stretch::Rolling(rolling_ms(period)),
+            CapWindow::Calendar => WindowKind::Calendar(period),
+            CapWindow::Rolling => WindowKind::Rolling(rolling_ms(period)),
         }
     }
 
     /// The window around `at`.
     pub fn at(&self, at: &Instant) -> Window {
         match self {
-            Stretch::Lifetime => Window::Lifetime,
-            Stretch::Calendar(period) => Window::Calendar(at.frame.span(*period)),
-            Stretch::Rolling(ms) => Window::Rolling { ms: *ms },
+            WindowKind::Lifetime => Window::Lifetime,
+            WindowKind::Calendar(period) => Window::Calendar(at.frame.span(*period)),
+            WindowKind::Rolling(ms) => Window::Rolling { ms: *ms },
         }
     }
 }
@@ -48,7 +48,7 @@ pub struct Limit {
     /// Blocks once so many are counted.
     pub most: u64,
     /// In this stretch.
-    pub stretch: Stretch,
+    pub window: WindowKind,
 }
 
 /// The set of impressions that limits apply to.
@@ -75,7 +75,7 @@ pub struct Counting {
 
 /// The condition that a policy checks.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Restraint {
+pub enum PolicyCheck {
     /// Impressions.
     Impressions(Counting),
     /// Budgets without a free unit.
@@ -113,27 +113,27 @@ pub enum Restraint {
     /// Lets through what others block, for customers in all of these segments.
     Override(Vec<u32>),
     /// Blocks the candidates for which a metric comparison is true.
-    Question(Question),
+    Predicate(Predicate),
 }
 
-impl Restraint {
+impl PolicyCheck {
     /// Returns true if later choices of one answer look at earlier ones.
     pub(crate) fn counts_choices(&self) -> bool {
         match self {
-            Restraint::Impressions(counting) => counting.choices,
-            Restraint::Mutual { .. } | Restraint::Category { .. } => true,
-            Restraint::Budget { .. }
-            | Restraint::Outcomes { .. }
-            | Restraint::Segments(_)
-            | Restraint::Hours(_)
-            | Restraint::Override(_)
-            | Restraint::Question(_) => false,
+            PolicyCheck::Impressions(counting) => counting.choices,
+            PolicyCheck::Mutual { .. } | PolicyCheck::Category { .. } => true,
+            PolicyCheck::Budget { .. }
+            | PolicyCheck::Outcomes { .. }
+            | PolicyCheck::Segments(_)
+            | PolicyCheck::Hours(_)
+            | PolicyCheck::Override(_)
+            | PolicyCheck::Predicate(_) => false,
         }
     }
 
     /// Fewest impressions, choices included, with which it can bar anything.
     fn least(&self) -> u64 {
-        let Restraint::Impressions(counting) = self else { return 0 };
+        let PolicyCheck::Impressions(counting) = self else { return 0 };
         counting.limits.iter().map(|limit| limit.most).min().unwrap_or(u64::MAX)
     }
 }
@@ -150,7 +150,7 @@ pub struct Policy {
     /// True if it reserves.
     pub strict: bool,
     /// The condition that the policy checks.
-    pub restraint: Restraint,
+    pub check: PolicyCheck,
     /// The scopes that the policy applies to.
     pub scopes: Scopes,
     /// Fewest impressions, choices of the same answer included, with which it can bar anything.
@@ -164,14 +164,14 @@ impl Policy {
         policy: &Entity<PolicyKey, ContactPolicy>,
     ) -> Option<Self> {
         let config = catalog.policy_config(policy.key)?;
-        let restraint = restrain(catalog, names, config);
+        let check = compile_check(catalog, names, config);
         Some(Policy {
-            least: restraint.least(),
+            least: check.least(),
             key: policy.key,
             priority: policy.body.priority.0,
             bypassable: policy.body.is_bypassable(),
             strict: enforcement(config) == Enforcement::Strict,
-            restraint,
+            check,
             scopes: Scopes::new(catalog, names, &policy.body.all_scopes()),
         })
     }
@@ -211,30 +211,30 @@ fn enforcement(config: &PolicyConfig) -> Enforcement {
     }
 }
 
-fn count(limits: Vec<Limit>, tally: Tally, choices: bool) -> Restraint {
-    Restraint::Impressions(Counting { limits, tally, choices })
+fn count(limits: Vec<Limit>, tally: Tally, choices: bool) -> PolicyCheck {
+    PolicyCheck::Impressions(Counting { limits, tally, choices })
 }
 
-fn restrain(catalog: &TenantCatalog, names: &mut Names, config: &PolicyConfig) -> Restraint {
+fn compile_check(catalog: &TenantCatalog, names: &mut Names, config: &PolicyConfig) -> PolicyCheck {
     match config {
         PolicyConfig::FrequencyCap(config) => {
-            let per = |most: Option<u64>, stretch| most.map(|most| Limit { most, stretch });
+            let per = |most: Option<u64>, window| most.map(|most| Limit { most, window });
             let limits = [
-                per(config.max_per_day, Stretch::of(Period::Day, config.window)),
-                per(config.max_per_week, Stretch::of(Period::Week, config.window)),
-                per(config.max_per_month, Stretch::of(Period::Month, config.window)),
-                per(config.max_total, Stretch::Lifetime),
+                per(config.max_per_day, WindowKind::of(Period::Day, config.window)),
+                per(config.max_per_week, WindowKind::of(Period::Week, config.window)),
+                per(config.max_per_month, WindowKind::of(Period::Month, config.window)),
+                per(config.max_total, WindowKind::Lifetime),
             ];
             count(limits.into_iter().flatten().collect(), Tally::ByScope, true)
         }
         PolicyConfig::Cooldown(config) => {
-            let limit = Limit { most: 1, stretch: Stretch::Rolling(hours_ms(config.cooldown_hours)) };
+            let limit = Limit { most: 1, window: WindowKind::Rolling(hours_ms(config.cooldown_hours)) };
             count(vec![limit], Tally::ByScope, false)
         }
         PolicyConfig::BudgetExhausted(config) => {
-            Restraint::Budget { impressions: config.check_impressions, daily: config.check_daily_budget }
+            PolicyCheck::Budget { impressions: config.check_impressions, daily: config.check_daily_budget }
         }
-        PolicyConfig::OutcomeBased(config) => Restraint::Outcomes {
+        PolicyConfig::OutcomeBased(config) => PolicyCheck::Outcomes {
             outcomes: config
                 .outcomes
                 .iter()
@@ -244,39 +244,41 @@ fn restrain(catalog: &TenantCatalog, names: &mut Names, config: &PolicyConfig) -
             action: config.action,
         },
         PolicyConfig::SegmentExclusion(config) => {
-            Restraint::Segments(config.exclude_segments.iter().map(|name| names.segment(name)).collect())
+            PolicyCheck::Segments(config.exclude_segments.iter().map(|name| names.segment(name)).collect())
         }
-        PolicyConfig::TimeWindow(config) => Restraint::Hours(LocalHours::of_policy(config)),
+        PolicyConfig::TimeWindow(config) => PolicyCheck::Hours(LocalHours::of_policy(config)),
         PolicyConfig::MutualExclusion(config) => {
             let mut offers: Vec<OfferKey> =
                 config.offer_ids.iter().filter_map(|id| catalog.offers().key_of(&id.0)).collect();
             offers.sort_unstable();
             offers.dedup();
-            Restraint::Mutual { offers, lookback_ms: days_ms(config.lookback_days) }
+            PolicyCheck::Mutual { offers, lookback_ms: days_ms(config.lookback_days) }
         }
         PolicyConfig::CrossChannelCap(config) => {
-            let stretch = Stretch::Rolling(days_ms(config.period_days));
-            count(vec![Limit { most: config.max_total, stretch }], Tally::Own, true)
+            let window = WindowKind::Rolling(days_ms(config.period_days));
+            count(vec![Limit { most: config.max_total, window }], Tally::Own, true)
         }
         PolicyConfig::CustomerTotalCap(config) => {
-            let stretch = match config.period_type {
-                TotalPeriod::Daily => Stretch::of(Period::Day, config.window),
-                TotalPeriod::Weekly => Stretch::of(Period::Week, config.window),
-                TotalPeriod::Monthly => Stretch::of(Period::Month, config.window),
-                TotalPeriod::Alltime => Stretch::Lifetime,
+            let window = match config.period_type {
+                TotalPeriod::Daily => WindowKind::of(Period::Day, config.window),
+                TotalPeriod::Weekly => WindowKind::of(Period::Week, config.window),
+                TotalPeriod::Monthly => WindowKind::of(Period::Month, config.window),
+                TotalPeriod::Alltime => WindowKind::Lifetime,
             };
-            count(vec![Limit { most: config.max_total, stretch }], Tally::All, true)
+            count(vec![Limit { most: config.max_total, window }], Tally::All, true)
         }
         PolicyConfig::AllowOverride(config) => {
-            Restraint::Override(config.required_segments.iter().map(|name| names.segment(name)).collect())
+            PolicyCheck::Override(config.required_segments.iter().map(|name| names.segment(name)).collect())
         }
-        PolicyConfig::CategorySuppression(config) => Restraint::Category { lookback_ms: days_ms(config.lookback_days) },
+        PolicyConfig::CategorySuppression(config) => {
+            PolicyCheck::Category { lookback_ms: days_ms(config.lookback_days) }
+        }
         PolicyConfig::MetricCondition(config) => {
             // Pausing a metric must not lift a policy.
             let is_counted =
                 catalog.metrics().by_name(&config.metric).is_some_and(|row| row.body.status == Status::Active);
-            let question = compare_name(names, config.condition());
-            Restraint::Question(if is_counted { question } else { Question::Request(Check::Constant(true)) })
+            let predicate = compare_name(names, config.condition());
+            PolicyCheck::Predicate(if is_counted { predicate } else { Predicate::Request(Check::Constant(true)) })
         }
     }
 }

@@ -35,7 +35,7 @@ pub enum Effect {
 
 /// The condition of a rule.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Question {
+pub enum Predicate {
     /// The same for every offer.
     Request(Check),
     /// An expression that reads the offer is true.
@@ -59,51 +59,51 @@ pub enum Question {
     },
 }
 
-impl Question {
+impl Predicate {
     /// The answer for one offer.
     pub(crate) fn holds(&self, at: &OfferFacts<'_, '_>, profile: Option<&Profile>) -> bool {
         match self {
-            Question::Request(check) => check.holds(at.facts),
-            Question::Program(program) => is_true(&program.eval(at)),
-            Question::Field { field, condition } => {
+            Predicate::Request(check) => check.holds(at.facts),
+            Predicate::Program(program) => is_true(&program.eval(at)),
+            Predicate::Field { field, condition } => {
                 at.facts.meter.holds(condition, &expr::Environment::offer(at, *field), at.facts.calendar)
             }
-            Question::Recency { days } => {
-                let last = profile.and_then(|profile| profile.last_shown(at.segment.keys[at.position as usize]));
+            Predicate::Recency { days } => {
+                let last = profile.and_then(|profile| profile.last_shown(at.block.keys[at.position as usize]));
                 last.is_none_or(|last| at.facts.now.since_ms(last) as f64 >= days * DAY_MS as f64)
             }
-            Question::Propensity { least } => at.propensity().value >= *least,
+            Predicate::Propensity { least } => at.propensity().value >= *least,
         }
     }
 
     /// Returns true if the answer depends on which offer it is, its history aside.
     pub(crate) fn looks_at_offers(&self) -> bool {
         match self {
-            Question::Program(_) | Question::Field { .. } | Question::Propensity { .. } => true,
-            Question::Request(_) | Question::Recency { .. } => false,
+            Predicate::Program(_) | Predicate::Field { .. } | Predicate::Propensity { .. } => true,
+            Predicate::Request(_) | Predicate::Recency { .. } => false,
         }
     }
 
     /// Returns true if any of these fields of the offer is read, except by computed ones.
     pub(crate) fn reads_any(&self, fields: &[u16]) -> bool {
         match self {
-            Question::Program(program) => program.offer_fields().iter().any(|field| fields.contains(field)),
-            Question::Field { field, .. } => fields.contains(field),
-            Question::Request(_) | Question::Recency { .. } | Question::Propensity { .. } => false,
+            Predicate::Program(program) => program.offer_fields().iter().any(|field| fields.contains(field)),
+            Predicate::Field { field, .. } => fields.contains(field),
+            Predicate::Request(_) | Predicate::Recency { .. } | Predicate::Propensity { .. } => false,
         }
     }
 
     /// The answer, if offer `at` alone decides it: no fact, time or history is read.
     pub(crate) fn answer_from_offer(&self, at: &OfferFacts<'_, '_>) -> Option<bool> {
         let reads_only_stored =
-            |fields: &[u16]| fields.iter().all(|field| at.segment.fields[usize::from(*field)].is_stored(at.position));
+            |fields: &[u16]| fields.iter().all(|field| at.block.fields[usize::from(*field)].is_stored(at.position));
         let settled = match self {
-            Question::Request(Check::Constant(_)) => true,
-            Question::Request(_) | Question::Recency { .. } | Question::Propensity { .. } => false,
-            Question::Program(program) => {
+            Predicate::Request(Check::Constant(_)) => true,
+            Predicate::Request(_) | Predicate::Recency { .. } | Predicate::Propensity { .. } => false,
+            Predicate::Program(program) => {
                 program.facts().is_empty() && !program.reads_time() && reads_only_stored(program.offer_fields())
             }
-            Question::Field { field, .. } => reads_only_stored(std::slice::from_ref(field)),
+            Predicate::Field { field, .. } => reads_only_stored(std::slice::from_ref(field)),
         };
         settled.then(|| at.facts.meter.lend(CELL_STEPS_MAX, || self.holds(at, None)))?
     }
@@ -119,7 +119,7 @@ pub struct Rule {
     /// The effect of the rule.
     pub effect: Effect,
     /// The condition of the rule.
-    pub question: Question,
+    pub predicate: Predicate,
 }
 
 impl Rule {
@@ -135,8 +135,8 @@ impl Rule {
             RuleStage::Match => Effect::Match { multiplier: config.multiplier() },
             RuleStage::Ranking => Effect::Ranking { boost: config.boost() },
         };
-        let question = compile_question(names, config);
-        Some(Rule { key: rule.key, priority: rule.body.priority.0, effect, question })
+        let predicate = compile_predicate(names, config);
+        Some(Rule { key: rule.key, priority: rule.body.priority.0, effect, predicate })
     }
 
     /// Sorts as rules are applied: priority, then key.
@@ -145,32 +145,32 @@ impl Rule {
     }
 }
 
-fn compile_question(names: &mut Names, config: &RuleConfig) -> Question {
+fn compile_predicate(names: &mut Names, config: &RuleConfig) -> Predicate {
     match config {
-        RuleConfig::SegmentRequired(config) => Question::Request(require_segments(names, &config.required_segments)),
+        RuleConfig::SegmentRequired(config) => Predicate::Request(require_segments(names, &config.required_segments)),
         RuleConfig::AttributeCondition(config) => compare_name(names, config.condition()),
         RuleConfig::Expression(config) => compile_expression(names, &config.expression),
         RuleConfig::PropensityThreshold(config) => {
             // 0 is below every P.
             match config.min_propensity {
-                ..=0.0 => Question::Request(Check::Constant(true)),
-                least => Question::Propensity { least },
+                ..=0.0 => Predicate::Request(Check::Constant(true)),
+                least => Predicate::Propensity { least },
             }
         }
-        RuleConfig::RecencyCheck(config) => Question::Recency { days: config.min_days },
+        RuleConfig::RecencyCheck(config) => Predicate::Recency { days: config.min_days },
         RuleConfig::MetricCondition(config) => compare_name(names, config.condition()),
         RuleConfig::OfferAttribute(config) => compare_name(names, config.condition()),
     }
 }
 
-/// Compiles the question whether an expression is true.
-pub(crate) fn compile_expression(names: &mut Names, expression: &str) -> Question {
+/// Compiles the predicate whether an expression is true.
+pub(crate) fn compile_expression(names: &mut Names, expression: &str) -> Predicate {
     match program(names, expression) {
-        None => Question::Request(Check::Constant(false)),
+        None => Predicate::Request(Check::Constant(false)),
         Some(program) => match program.constant() {
-            Some(value) => Question::Request(Check::Constant(is_true(value))),
-            None if program.reads_offer() => Question::Program(Arc::new(program)),
-            None => Question::Request(Check::Program(Arc::new(program))),
+            Some(value) => Predicate::Request(Check::Constant(is_true(value))),
+            None if program.reads_offer() => Predicate::Program(Arc::new(program)),
+            None => Predicate::Request(Check::Program(Arc::new(program))),
         },
     }
 }
@@ -183,13 +183,13 @@ pub(crate) fn require_segments(names: &mut Names, segments: &[String]) -> Check 
     if numbers.is_empty() { Check::Constant(true) } else { Check::Segments(numbers.into()) }
 }
 
-/// `name operator expected`, as a question.
-pub(crate) fn compare_name(names: &mut Names, (name, condition): (Name, Condition)) -> Question {
+/// `name operator expected`, as a predicate.
+pub(crate) fn compare_name(names: &mut Names, (name, condition): (Name, Condition)) -> Predicate {
     match names.resolve(&name) {
-        Source::Offer(field) => Question::Field { field, condition },
-        Source::Fact(slot) => Question::Request(Check::Condition { slot, condition }),
+        Source::Offer(field) => Predicate::Field { field, condition },
+        Source::Fact(slot) => Predicate::Request(Check::Condition { slot, condition }),
         // An unknown name is null, in any zone.
-        Source::Constant(null) => Question::Request(Check::Constant(condition.holds(&null, &UTC))),
+        Source::Constant(null) => Predicate::Request(Check::Constant(condition.holds(&null, &UTC))),
     }
 }
 

@@ -1,4 +1,4 @@
-//! Filter conditions on offers, compiled to tests and, over a segment, to bitsets. Tests that depend only on stored fields are evaluated once. Tests
+//! Filter conditions on offers, compiled to tests and, over a block, to bitsets. Tests that depend only on stored fields are evaluated once. Tests
 //! that depend on no offer are evaluated once per request. Only the rest is evaluated per offer.
 
 use std::collections::BTreeMap;
@@ -6,13 +6,13 @@ use std::sync::Arc;
 
 use super::checks::Check;
 use super::facts::{OfferFacts, RequestFacts};
-use super::rules::{Question, compare_name};
+use super::rules::{Predicate, compare_name};
 use crate::expr::{Environment, Pattern, Resolver, Source, Spender};
 use crate::limits::CELL_STEPS_MAX;
 use crate::model::filter::{Combinator, FilterCondition, FilterGroup, FilterTerm};
 use crate::profile::command::decision::RemovalReason;
 use crate::snapshot::bitset::{Bits, put};
-use crate::snapshot::offers::segment::Segment;
+use crate::snapshot::offers::block::OfferBlock;
 use crate::snapshot::shared::Shared;
 use crate::snapshot::slots::Names;
 
@@ -34,11 +34,11 @@ impl Screen {
     }
 }
 
-/// A question about offer, customer and request together.
+/// A predicate about offer, customer and request together.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Test {
-    /// One question.
-    Question(Question),
+    /// One predicate.
+    Predicate(Predicate),
     /// A pattern is in a value.
     Matches {
         /// The source of the value.
@@ -81,13 +81,13 @@ impl Test {
 
     fn of_condition(names: &mut Names, patterns: &mut Patterns, condition: &FilterCondition) -> Test {
         if let Some(test) = condition.condition() {
-            return Test::Question(compare_name(names, (condition.name(), test)));
+            return Test::Predicate(compare_name(names, (condition.name(), test)));
         }
         let source = names.resolve(&condition.name());
         let text = condition.pattern_text();
         // None is stored that does not compile.
         let Some(pattern) = patterns.get(&text).cloned().or_else(|| Pattern::new(&text).ok().map(Arc::new)) else {
-            return Test::Question(Question::Request(Check::Constant(false)));
+            return Test::Predicate(Predicate::Request(Check::Constant(false)));
         };
         patterns.insert(text, Arc::clone(&pattern));
         Test::Matches { source, pattern }
@@ -96,7 +96,7 @@ impl Test {
     /// The answer for one offer.
     pub(crate) fn holds(&self, at: &OfferFacts<'_, '_>) -> bool {
         match self {
-            Test::Question(question) => question.holds(at, None),
+            Test::Predicate(predicate) => predicate.holds(at, None),
             Test::Matches { source, pattern } => match source {
                 Source::Fact(slot) => at.facts.meter.matches(pattern, at.facts.value(*slot)),
                 Source::Offer(field) => at.facts.meter.matches(pattern, &at.offer(*field)),
@@ -110,7 +110,7 @@ impl Test {
     /// Returns true if the answer can differ from offer to offer.
     pub(crate) fn looks_at_offers(&self) -> bool {
         match self {
-            Test::Question(question) => question.looks_at_offers(),
+            Test::Predicate(predicate) => predicate.looks_at_offers(),
             Test::Matches { source, .. } => matches!(source, Source::Offer(_)),
             Test::All(parts) | Test::Any(parts) => parts.iter().any(Test::looks_at_offers),
         }
@@ -119,9 +119,12 @@ impl Test {
     /// The answer for every offer, of a test that looks at none.
     pub(crate) fn holds_for_all(&self, facts: &RequestFacts<'_>) -> bool {
         match self {
-            Test::Question(Question::Request(check)) => check.holds(facts),
-            Test::Question(
-                Question::Program(_) | Question::Field { .. } | Question::Recency { .. } | Question::Propensity { .. },
+            Test::Predicate(Predicate::Request(check)) => check.holds(facts),
+            Test::Predicate(
+                Predicate::Program(_)
+                | Predicate::Field { .. }
+                | Predicate::Recency { .. }
+                | Predicate::Propensity { .. },
             ) => false,
             Test::Matches { source, pattern } => match source {
                 Source::Fact(slot) => facts.meter.matches(pattern, facts.value(*slot)),
@@ -136,7 +139,7 @@ impl Test {
     /// Returns true if any of these fields of the offer is read, except by computed ones.
     fn reads_any(&self, fields: &[u16]) -> bool {
         match self {
-            Test::Question(question) => question.reads_any(fields),
+            Test::Predicate(predicate) => predicate.reads_any(fields),
             Test::Matches { source: Source::Offer(field), .. } => fields.contains(field),
             Test::Matches { source: Source::Fact(_) | Source::Constant(_), .. } => false,
             Test::All(parts) | Test::Any(parts) => parts.iter().any(|part| part.reads_any(fields)),
@@ -146,11 +149,11 @@ impl Test {
     /// The answer, if offer `at` alone decides it.
     pub(crate) fn answer_from_offer(&self, at: &OfferFacts<'_, '_>) -> Option<bool> {
         match self {
-            Test::Question(question) => question.answer_from_offer(at),
+            Test::Predicate(predicate) => predicate.answer_from_offer(at),
             Test::Matches { source, pattern } => match source {
                 Source::Fact(_) => None,
                 Source::Offer(field) => {
-                    let column = &at.segment.fields[usize::from(*field)];
+                    let column = &at.block.fields[usize::from(*field)];
                     column.is_stored(at.position).then(|| at.facts.meter.lend(CELL_STEPS_MAX, || self.holds(at)))?
                 }
                 Source::Constant(value) => Some(pattern.is_in(value)),
@@ -174,7 +177,7 @@ fn combine_answers(parts: impl Iterator<Item = Option<bool>>, decisive: bool) ->
     answer
 }
 
-/// A test that looks at offers, over a segment.
+/// A test that looks at offers, over a block.
 #[derive(Clone, Debug)]
 pub struct TestColumn {
     /// Positions whose stored fields alone fail it, if there are any.
@@ -184,11 +187,11 @@ pub struct TestColumn {
 }
 
 impl TestColumn {
-    fn new(segment: &Segment, shared: &Shared, test: &Test) -> Self {
-        let facts = RequestFacts::of_column(shared, segment);
-        let (mut failing, mut late) = (Bits::none(segment.len), Bits::none(segment.len));
-        for position in 0..segment.len as u32 {
-            match test.answer_from_offer(&OfferFacts::new(&facts, shared, segment, position)) {
+    fn new(block: &OfferBlock, shared: &Shared, test: &Test) -> Self {
+        let facts = RequestFacts::of_column(shared, block);
+        let (mut failing, mut late) = (Bits::none(block.len), Bits::none(block.len));
+        for position in 0..block.len as u32 {
+            match test.answer_from_offer(&OfferFacts::new(&facts, shared, block, position)) {
                 Some(true) => {}
                 Some(false) => put(&mut failing.0, position, true),
                 None => put(&mut late.0, position, true),
@@ -201,7 +204,7 @@ impl TestColumn {
 /// The columns of all tests of `shared`; of those that look at no offer there is none. Those of `was` are kept whose test is
 /// the same and reads none of the fields `changed`.
 pub(crate) fn test_columns(
-    segment: &Segment,
+    block: &OfferBlock,
     shared: &Shared,
     was: Option<&Shared>,
     changed: &[u16],
@@ -211,9 +214,9 @@ pub(crate) fn test_columns(
             return None;
         }
         let known = was.and_then(|was| was.parts.tests.values().iter().position(|known| known == test));
-        match known.and_then(|known| segment.tests[known].as_ref()) {
+        match known.and_then(|known| block.tests[known].as_ref()) {
             Some(known) if !test.reads_any(changed) => Some(Arc::clone(known)),
-            Some(_) | None => Some(Arc::new(TestColumn::new(segment, shared, test))),
+            Some(_) | None => Some(Arc::new(TestColumn::new(block, shared, test))),
         }
     });
     columns.collect()

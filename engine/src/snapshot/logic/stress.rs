@@ -3,7 +3,7 @@
 use smallvec::SmallVec;
 
 use super::facts::{OfferFacts, RequestFacts};
-use super::rules::Question;
+use super::rules::Predicate;
 use super::screens::{Screen, Test};
 use crate::expr::{Meter, Spender};
 use crate::keys::CustomerId;
@@ -43,16 +43,12 @@ impl<'w, 'a> Stress<'w, 'a> {
         let shared = &*self.snapshot.shared;
         match spender {
             Spender::Rule(key) => match shared.wide_rules.iter().find(|(rule, _)| rule.key == key) {
-                Some((rule, _)) => self.question(&rule.question),
+                Some((rule, _)) => self.predicate(&rule.predicate),
                 None => {
                     for at in self.offers() {
-                        let own = at
-                            .segment
-                            .rules_of
-                            .of(at.position)
-                            .iter()
-                            .map(|number| &at.segment.rules[*number as usize]);
-                        own.filter(|rule| rule.key == key).for_each(|rule| _ = rule.question.holds(&at, None));
+                        let own =
+                            at.block.rules_of.of(at.position).iter().map(|number| &at.block.rules[*number as usize]);
+                        own.filter(|rule| rule.key == key).for_each(|rule| _ = rule.predicate.holds(&at, None));
                     }
                 }
             },
@@ -68,7 +64,7 @@ impl<'w, 'a> Stress<'w, 'a> {
                     .soft
                     .iter()
                     .filter(|(known, ..)| *known == key)
-                    .for_each(|(_, question, _)| self.question(question));
+                    .for_each(|(_, predicate, _)| self.predicate(predicate));
             }
             Spender::Flow(key) => shared.flows.iter().filter(|flow| flow.key == key).for_each(|flow| self.flow(flow)),
             Spender::Model(key) => self.offers().for_each(|at| _ = at.estimate(key)),
@@ -85,8 +81,8 @@ impl<'w, 'a> Stress<'w, 'a> {
         self.test(&self.snapshot.shared.parts.tests.values()[screen.test]);
     }
 
-    fn question(self, question: &Question) {
-        self.test(&Test::Question(question.clone()));
+    fn predicate(self, predicate: &Predicate) {
+        self.test(&Test::Predicate(predicate.clone()));
     }
 
     fn test(self, test: &Test) {
@@ -102,7 +98,7 @@ impl<'w, 'a> Stress<'w, 'a> {
         let Stress { snapshot, facts } = self;
         let all = snapshot.parts.iter().flat_map(move |part| {
             bitset::ones(&part.live.0)
-                .map(move |position| OfferFacts::new(facts, &snapshot.shared, &part.segment, position))
+                .map(move |position| OfferFacts::new(facts, &snapshot.shared, &part.block, position))
         });
         all.take_while(|_| !facts.meter.is_exceeded())
     }

@@ -127,7 +127,7 @@ impl OfferFacts<'_, '_> {
         }
         let (meter, spender) = (&self.facts.meter, Spender::Model(model.key));
         let head = (*models.found(place).head.get_or_init(|| meter.charge(spender, || estimator.head(self.facts))))?;
-        let tail = match &self.segment.tails[place] {
+        let tail = match &self.block.tails[place] {
             Some(tails) if tails.open.as_ref().is_none_or(|open| !open.has(self.position)) => {
                 Some(tails.sums[self.position as usize]).filter(|sum| !sum.is_nan())
             }
@@ -179,7 +179,7 @@ impl OfferFacts<'_, '_> {
     /// Returns true if the offer's own `eligibility` finds it likely enough for the customer: by what the model that it names says, else by what is
     /// expected of the offer.
     pub(crate) fn is_likely_enough(&self) -> bool {
-        let eligibility = &self.segment.offers[self.position as usize].body.eligibility;
+        let eligibility = &self.block.offers[self.position as usize].body.eligibility;
         let Some(least) = eligibility.propensity_threshold else { return true };
         let named = eligibility.model_reference.as_deref().and_then(|name| self.facts.models.named(name));
         let likely = match named.map(|model| (model, &model.kind)) {
@@ -225,7 +225,7 @@ impl OfferFacts<'_, '_> {
 
     /// The same of the P that the offer's own `eligibility` looks at, if at any.
     pub(crate) fn is_gated_blindly(&self) -> bool {
-        let eligibility = &self.segment.offers[self.position as usize].body.eligibility;
+        let eligibility = &self.block.offers[self.position as usize].body.eligibility;
         let asks = eligibility.propensity_threshold.is_some_and(|least| least > 0.0);
         let named = || eligibility.model_reference.as_deref().and_then(|name| self.facts.models.named(name));
         asks && named().map_or_else(|| self.is_expected_blindly(), |model| self.is_silent(model))

@@ -1,4 +1,4 @@
-//! The contributions of a segment's offers to estimators. They are kept as columns, as far as each offer's stored fields determine them.
+//! The contributions of a block's offers to estimators. They are kept as columns, as far as each offer's stored fields determine them.
 
 use std::sync::Arc;
 
@@ -7,10 +7,10 @@ use crate::limits::CELL_STEPS_MAX;
 use crate::snapshot::bitset::{Bits, put};
 use crate::snapshot::flows::Plan;
 use crate::snapshot::logic::facts::{OfferFacts, RequestFacts};
-use crate::snapshot::offers::segment::Segment;
+use crate::snapshot::offers::block::OfferBlock;
 use crate::snapshot::shared::Shared;
 
-/// The contributions of a segment's offers to a model's sum.
+/// The contributions of a block's offers to a model's sum.
 #[derive(Clone, Debug)]
 pub struct Tails {
     /// By position; NaN where a value is missing.
@@ -20,13 +20,13 @@ pub struct Tails {
 }
 
 impl Tails {
-    fn new(segment: &Segment, shared: &Shared, estimator: &Estimator) -> Self {
-        let facts = RequestFacts::of_column(shared, segment);
-        let (mut sums, mut open) = (vec![0.0; segment.len], Bits::none(segment.len));
+    fn new(block: &OfferBlock, shared: &Shared, estimator: &Estimator) -> Self {
+        let facts = RequestFacts::of_column(shared, block);
+        let (mut sums, mut open) = (vec![0.0; block.len], Bits::none(block.len));
         let is_timeless = estimator.is_timeless();
-        for position in 0..segment.len as u32 {
-            let is_stored = |field: u16| segment.fields[usize::from(field)].is_stored(position);
-            let tail = || estimator.tail(&OfferFacts::new(&facts, shared, segment, position));
+        for position in 0..block.len as u32 {
+            let is_stored = |field: u16| block.fields[usize::from(field)].is_stored(position);
+            let tail = || estimator.tail(&OfferFacts::new(&facts, shared, block, position));
             if is_timeless
                 && estimator.offer_fields().all(is_stored)
                 && let Some(sum) = facts.meter.lend(CELL_STEPS_MAX, tail)
@@ -40,10 +40,10 @@ impl Tails {
     }
 }
 
-/// Computes the contributions of a segment's offers to each model that a flow of `shared` scores by. Other models and bandits have none. Reuses the
+/// Computes the contributions of a block's offers to each model that a flow of `shared` scores by. Other models and bandits have none. Reuses the
 /// columns of `was` whose model is unchanged and reads none of the fields `changed`.
 pub(crate) fn tails(
-    segment: &Segment,
+    block: &OfferBlock,
     shared: &Shared,
     was: Option<&Shared>,
     changed: &[u16],
@@ -57,9 +57,9 @@ pub(crate) fn tails(
         }
         let same = |known: &Model| matches!(&known.kind, ModelKind::Estimator(known) if known == estimator);
         let known = was.and_then(|was| was.models.iter().position(same));
-        match known.and_then(|known| segment.tails[known].as_ref()) {
+        match known.and_then(|known| block.tails[known].as_ref()) {
             Some(known) if !estimator.reads_any(changed) => Some(Arc::clone(known)),
-            Some(_) | None => Some(Arc::new(Tails::new(segment, shared, estimator))),
+            Some(_) | None => Some(Arc::new(Tails::new(block, shared, estimator))),
         }
     });
     columns.collect()

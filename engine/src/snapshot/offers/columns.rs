@@ -1,8 +1,8 @@
-//! Scores as columns: per scoring plan the log-sum that no customer changes, and per block of offers an upper bound.
+//! Scores as columns: per scoring plan the log-sum that no customer changes, and per chunk of offers an upper bound.
 
 use std::sync::Arc;
 
-use super::segment::{Segment, Standing};
+use super::block::{OfferBlock, Standing};
 use crate::calendar::Calendar;
 use crate::expr::{Environment, Meter, Program};
 use crate::keys::{CategoryKey, ModelKey, Slot};
@@ -20,8 +20,8 @@ use crate::snapshot::slots::FACTORS_FROM;
 use crate::time::Timestamp;
 use crate::value::Value;
 
-/// Offers per block: eight words of a bitset.
-pub const BLOCK: usize = 512;
+/// Offers per chunk: eight words of a bitset.
+pub const CHUNK: usize = 512;
 
 /// More than logarithms and sums can be off by.
 pub(crate) const BOUND_SLACK: f64 = 1e-9;
@@ -214,13 +214,13 @@ impl Environment for Scored<'_, '_, '_> {
     }
 }
 
-/// One scoring plan over a segment.
+/// One scoring plan over a block.
 #[derive(Clone, Debug)]
 pub struct PlanColumns {
     /// Log-sum with R = 1, full creative weight, P = 0.5 and τ = 0: exact where none of them matters or differs, else an upper bound
     /// (but for P and τ: [`Plan::lift`]); infinite where a formula scores.
     pub scores: Box<[f64]>,
-    /// The exp of `scores`, for the bounds of paced offers. Empty if the segment has none.
+    /// The exp of `scores`, for the bounds of paced offers. Empty if the block has none.
     pub linear: Arc<[f64]>,
     /// Offers with a factor 0 that removes them, if there are any.
     pub zero: Option<Bits>,
@@ -234,23 +234,23 @@ pub struct PlanColumns {
     pub modeled: bool,
     /// Offers whose score depends on τ.
     pub uplifted: bool,
-    /// Upper bound by block, in `order`.
+    /// Upper bound by chunk, in `order`.
     pub bounds: Box<[f64]>,
-    /// By block, in `order`, the best standing of the offers that may reach the bound.
+    /// By chunk, in `order`, the best standing of the offers that may reach the bound.
     pub standings: Box<[Standing]>,
-    /// Blocks by descending bound, and then by that standing.
+    /// Chunks by descending bound, and then by that standing.
     pub order: Box<[u32]>,
 }
 
 impl PlanColumns {
-    /// The columns of `plan` over a segment.
-    pub(crate) fn new(plan: &Plan, segment: &Segment, largest: &LargestValues) -> Self {
-        let len = segment.len;
+    /// The columns of `plan` over a block.
+    pub(crate) fn new(plan: &Plan, block: &OfferBlock, largest: &LargestValues) -> Self {
+        let len = block.len;
         let (mut weighted, mut relevant, mut adaptive, mut uplifted) = (false, false, false, false);
         let mut zero = Vec::new();
         let mut scores = vec![0.0; len];
-        for (position, offer) in segment.by_key() {
-            let (offer, category) = (&offer.body, segment.categories[position as usize]);
+        for (position, offer) in block.by_key() {
+            let (offer, category) = (&offer.body, block.categories[position as usize]);
             if plan.formula.is_some() {
                 scores[position as usize] = f64::INFINITY;
                 continue;
@@ -279,9 +279,9 @@ impl PlanColumns {
             let reaching = scores.iter().zip(standings).filter(|(score, _)| **score >= bound);
             (bound, reaching.map(|(_, standing)| *standing).min().unwrap_or(Standing::AFTER_ALL))
         };
-        let blocks = scores.chunks(BLOCK).zip(segment.standings.chunks(BLOCK));
-        let mut blocks: Vec<((f64, Standing), u32)> = blocks.map(best).zip(0..).collect();
-        blocks.sort_by(|((left, first), _), ((right, other), _)| right.total_cmp(left).then(first.cmp(other)));
+        let chunks = scores.chunks(CHUNK).zip(block.standings.chunks(CHUNK));
+        let mut chunks: Vec<((f64, Standing), u32)> = chunks.map(best).zip(0..).collect();
+        chunks.sort_by(|((left, first), _), ((right, other), _)| right.total_cmp(left).then(first.cmp(other)));
         PlanColumns {
             zero: Bits::of(len, zero).if_any(),
             weighted,
@@ -289,10 +289,10 @@ impl PlanColumns {
             adaptive,
             modeled: plan.models().next().is_some(),
             uplifted,
-            bounds: blocks.iter().map(|((bound, _), _)| *bound).collect(),
-            standings: blocks.iter().map(|((_, first), _)| *first).collect(),
-            order: blocks.iter().map(|block| block.1).collect(),
-            linear: scores.iter().filter(|_| segment.has_paced_caps).map(|score| libm::exp(*score)).collect(),
+            bounds: chunks.iter().map(|((bound, _), _)| *bound).collect(),
+            standings: chunks.iter().map(|((_, first), _)| *first).collect(),
+            order: chunks.iter().map(|chunk| chunk.1).collect(),
+            linear: scores.iter().filter(|_| block.has_paced_caps).map(|score| libm::exp(*score)).collect(),
             scores: scores.into(),
         }
     }

@@ -1,4 +1,4 @@
-//! From the catalog to a segment: the columns that follow from the offers alone. Offers are walked by key, which is how
+//! From the catalog to a block: the columns that follow from the offers alone. Offers are walked by key, which is how
 //! they lie in memory, and what is found is put in its position.
 
 use std::collections::BTreeMap;
@@ -6,11 +6,11 @@ use std::sync::Arc;
 
 use hashbrown::HashMap;
 
+use super::block::{
+    CapPlan, ChannelContent, Collected, Content, Lists, OfferBlock, Placeholders, Positions, Standing, TypedContent,
+};
 use super::columns::FULL_WEIGHT;
 use super::schedule::Schedules;
-use super::segment::{
-    CapPlan, ChannelContent, Collected, Content, Lists, Placeholders, Positions, Segment, Standing, TypedContent,
-};
 use crate::catalog::tenant::OfferUser;
 use crate::catalog::{CapDefinition, TenantCatalog};
 use crate::keys::{CategoryKey, ChannelKey, CreativeKey, OfferKey, PlacementKey, RuleKey, SubCategoryKey};
@@ -22,14 +22,14 @@ use crate::primitives::score::Personal;
 use crate::profile::command::CountEvent;
 use crate::snapshot::bitset::{Bits, Members, put};
 use crate::snapshot::logic::checks::Check;
-use crate::snapshot::logic::rules::{Effect, Question, Rule, program, require_segments};
+use crate::snapshot::logic::rules::{Effect, Predicate, Rule, program, require_segments};
 use crate::snapshot::shared::Shared;
 use crate::snapshot::slots::Names;
 
 type OfferRow = Arc<Entity<OfferKey, Offer>>;
 
 /// Compiles `rows`, which come by key, against `shared`.
-pub(crate) fn compile(catalog: &TenantCatalog, shared: &Shared, names: &mut Names, rows: &[OfferRow]) -> Segment {
+pub(crate) fn compile(catalog: &TenantCatalog, shared: &Shared, names: &mut Names, rows: &[OfferRow]) -> OfferBlock {
     let len = rows.len();
     let homes: Vec<_> =
         rows.iter().map(|row| (category(catalog, &row.body), sub_category(catalog, &row.body))).collect();
@@ -51,7 +51,7 @@ pub(crate) fn compile(catalog: &TenantCatalog, shared: &Shared, names: &mut Name
     };
     let rules_of = rules_of.arrange(&order);
     let recency = recency(rows, &order, &rules, &rules_of);
-    let mut segment = Segment {
+    let mut block = OfferBlock {
         len,
         offers: order.iter().map(|row| Arc::clone(&rows[*row as usize])).collect(),
         keys: order.iter().map(|row| keys[*row as usize]).collect(),
@@ -102,11 +102,11 @@ pub(crate) fn compile(catalog: &TenantCatalog, shared: &Shared, names: &mut Name
         fatigue: Arc::default(),
         plans: Box::default(),
     };
-    segment.derive(catalog, names, shared, None);
-    segment
+    block.derive(catalog, names, shared, None);
+    block
 }
 
-/// Rows by position: best first by the tenant's default flow, so that blocks of positions have falling bounds. What ties
+/// Rows by position: best first by the tenant's default flow, so that chunks of positions have falling bounds. What ties
 /// goes by [`Standing`]; who comes first in the end is not decided here.
 fn in_score_order(
     shared: &Shared,
@@ -396,7 +396,7 @@ fn at_placement(len: usize, contents: &Lists<Content>) -> BTreeMap<PlacementKey,
 fn recency(rows: &[OfferRow], order: &[u32], rules: &[Rule], rules_of: &Lists<u32>) -> Option<Arc<Bits>> {
     let asks = |number: &u32| {
         let rule = &rules[*number as usize];
-        matches!(rule.question, Question::Recency { .. }) && rule.effect == Effect::Hard
+        matches!(rule.predicate, Predicate::Recency { .. }) && rule.effect == Effect::Hard
     };
     let barred = |position: &u32| {
         let offer = &rows[order[*position as usize] as usize].body;

@@ -1,12 +1,12 @@
-//! The columns of a segment that depend on more than its offers: made from the shared part, and made again only where that
+//! The columns of a block that depend on more than its offers: made from the shared part, and made again only where that
 //! differs from the one they were made from.
 
 use std::sync::Arc;
 
+use super::block::{Cell, Column, OfferBlock};
 use super::columns::PlanColumns;
 use super::rule_columns::{rule_columns, wide_columns};
 use super::schedule::Schedules;
-use super::segment::{Cell, Column, Segment};
 use crate::catalog::TenantCatalog;
 use crate::fields::record::Field as _;
 use crate::keys::CategoryKey;
@@ -22,7 +22,7 @@ use crate::snapshot::slots::{Field, Names};
 use crate::time::HOUR_MS;
 use crate::value::Value;
 
-impl Segment {
+impl OfferBlock {
     /// Builds the columns derived from `shared`. Columns built from `was` are kept, and shared with their other owners, if none of their inputs has
     /// changed. O(shared + stale columns).
     pub(crate) fn derive(&mut self, catalog: &TenantCatalog, names: &Names, shared: &Shared, was: Option<&Shared>) {

@@ -21,15 +21,15 @@ use crate::value::Value;
 
 /// Bounds that are compared at once.
 const GROUP: usize = 16;
-/// Most blocks of a threshold list: bounds memory to about this many bits per offer and list.
-const BLOCKS_MAX: usize = 128;
+/// Most buckets of a threshold list: bounds memory to about this many bits per offer and list.
+const BUCKETS_MAX: usize = 128;
 
 /// Numeric bounds on one fact, lower and upper ones together.
 ///
 /// Walking up the axis, each bound changes sides once: `>= t` begins to pass and `< t` begins to fail where the value reaches
 /// t; `> t` and `<= t` do so at the next number after it. That number is the bound's key. A lower bound fails before its
 /// key, an upper one from it on. So what fails at a value are the lower bounds with later keys and the upper ones with keys
-/// up to it: one row has all but those of the value's own block, whose bounds are looked at one by one.
+/// up to it: one row has all but those of the value's own bucket, whose bounds are looked at one by one.
 #[derive(Clone, Debug)]
 struct Thresholds {
     slot: Slot,
@@ -37,13 +37,13 @@ struct Thresholds {
     all: Bits,
     /// The bounds by key.
     groups: Box<[Group]>,
-    /// Groups of a block.
-    block: usize,
-    /// Last key of each block.
+    /// Groups of a bucket.
+    bucket: usize,
+    /// Last key of each bucket.
     last_keys: Box<[f64]>,
     /// Words of a row.
     words: usize,
-    /// One row a block: the lower bounds of later blocks and the upper ones of earlier blocks. One more for values past all.
+    /// One row a bucket: the lower bounds of later buckets and the upper ones of earlier buckets. One more for values past all.
     rows: Box<[u64]>,
 }
 
@@ -91,21 +91,21 @@ impl Thresholds {
             let order = |bound: &Bound| (bound.is_lower, bound.position);
             left.key.total_cmp(&right.key).then_with(|| order(left).cmp(&order(right)))
         });
-        let block = bounds.len().div_ceil(BLOCKS_MAX).next_multiple_of(GROUP);
+        let bucket = bounds.len().div_ceil(BUCKETS_MAX).next_multiple_of(GROUP);
         let words = bitset::words_for(len);
-        let count = bounds.len().div_ceil(block) + 1;
+        let count = bounds.len().div_ceil(bucket) + 1;
         let mut rows = vec![0; count * words];
         let row = |number: usize| number * words..(number + 1) * words;
         let mut earlier = vec![0; words];
-        for (number, block) in bounds.chunks(block).enumerate() {
-            let upper = block.iter().filter(|bound| !bound.is_lower);
+        for (number, bucket) in bounds.chunks(bucket).enumerate() {
+            let upper = bucket.iter().filter(|bound| !bound.is_lower);
             upper.for_each(|bound| bitset::set(&mut earlier, bound.position));
             rows[row(number + 1)].copy_from_slice(&earlier);
         }
         let mut later = vec![0; words];
-        for (number, block) in bounds.chunks(block).enumerate().rev() {
+        for (number, bucket) in bounds.chunks(bucket).enumerate().rev() {
             bitset::or(&mut rows[row(number)], &later);
-            let lower = block.iter().filter(|bound| bound.is_lower);
+            let lower = bucket.iter().filter(|bound| bound.is_lower);
             lower.for_each(|bound| bitset::set(&mut later, bound.position));
         }
         Thresholds {
@@ -113,8 +113,8 @@ impl Thresholds {
             missing_passes: key.missing_passes,
             all: Bits::of(len, bounds.iter().map(|bound| bound.position)),
             groups: bounds.chunks(GROUP).map(Group::new).collect(),
-            block: block / GROUP,
-            last_keys: bounds.chunks(block).map(|block| block[block.len() - 1].key).collect(),
+            bucket: bucket / GROUP,
+            last_keys: bounds.chunks(bucket).map(|bucket| bucket[bucket.len() - 1].key).collect(),
             words,
             rows: rows.into(),
         }
@@ -132,7 +132,7 @@ impl Thresholds {
         };
         let number = self.last_keys.partition_point(|key| *key <= value);
         let row = &self.rows[number * self.words..(number + 1) * self.words];
-        let (first, end) = (number * self.block, (number + 1) * self.block);
+        let (first, end) = (number * self.bucket, (number + 1) * self.bucket);
         let groups = self.groups.get(first..end.min(self.groups.len())).unwrap_or(&[]);
         Failing { row, groups, value }
     }

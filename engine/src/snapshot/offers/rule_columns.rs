@@ -1,19 +1,19 @@
-//! The rule conditions of each offer, as columns over a segment. They are built once for a selection's own rules and once for each wide rule that
+//! The rule conditions of each offer, as columns over a block. They are built once for a selection's own rules and once for each wide rule that
 //! reads the offer, and then combined.
 
 use std::sync::Arc;
 
+use super::block::OfferBlock;
 use super::columns::BOUND_SLACK;
 use super::predicates::{Builder, PredicateIndex};
-use super::segment::Segment;
 use crate::keys::RuleKey;
 use crate::snapshot::bitset::{self, Bits, put};
 use crate::snapshot::logic::checks::Check;
 use crate::snapshot::logic::facts::{OfferFacts, RequestFacts};
-use crate::snapshot::logic::rules::{Effect, Question, Rule, Scopes, Selector};
+use crate::snapshot::logic::rules::{Effect, Predicate, Rule, Scopes, Selector};
 use crate::snapshot::shared::Shared;
 
-/// Rules of one selection over a segment.
+/// Rules of one selection over a block.
 #[derive(Clone, Debug)]
 pub struct RuleColumns {
     /// Hard tests that read no offer, by position, and what is known to fail.
@@ -39,7 +39,7 @@ struct OwnRules {
     boost: f64,
 }
 
-/// A wide hard rule that looks at the offer, over a segment.
+/// A wide hard rule that looks at the offer, over a block.
 #[derive(Clone, Debug)]
 pub struct WideColumn {
     /// Positions whose stored fields alone fail it, if there are any.
@@ -77,19 +77,19 @@ impl PartialEq for WideRules<'_> {
 /// The columns of all wide rules of `shared`. Those of `was` are kept whose rule is the same and reads none of the fields
 /// `changed`.
 pub(crate) fn wide_columns(
-    segment: &Segment,
+    block: &OfferBlock,
     shared: &Shared,
     was: Option<&Shared>,
     changed: &[u16],
 ) -> Box<[Option<Arc<WideColumn>>]> {
     let columns = shared.wide_rules.iter().enumerate().map(|(number, (rule, scopes))| {
-        if rule.effect != Effect::Hard || !rule.question.looks_at_offers() {
+        if rule.effect != Effect::Hard || !rule.predicate.looks_at_offers() {
             return None;
         }
         let known = was.and_then(|was| was.same_wide_rule(shared, number));
-        match known.and_then(|known| segment.wide[known].as_ref()) {
-            Some(known) if !rule.question.reads_any(changed) => Some(Arc::clone(known)),
-            Some(_) | None => Some(Arc::new(WideColumn::new(segment, shared, rule, scopes))),
+        match known.and_then(|known| block.wide[known].as_ref()) {
+            Some(known) if !rule.predicate.reads_any(changed) => Some(Arc::clone(known)),
+            Some(_) | None => Some(Arc::new(WideColumn::new(block, shared, rule, scopes))),
         }
     });
     columns.collect()
@@ -98,23 +98,23 @@ pub(crate) fn wide_columns(
 /// The columns of all selections of `shared`, given the columns of its wide rules. Those of `was` are kept where nothing
 /// they are made of differs.
 pub(crate) fn rule_columns(
-    segment: &Segment,
+    block: &OfferBlock,
     shared: &Shared,
     wide: &[Option<Arc<WideColumn>>],
     was: Option<&Shared>,
     changed: &[u16],
 ) -> Box<[Arc<RuleColumns>]> {
-    let own_is_stale = !changed.is_empty() && segment.rules.iter().any(|rule| rule.question.reads_any(changed));
+    let own_is_stale = !changed.is_empty() && block.rules.iter().any(|rule| rule.predicate.reads_any(changed));
     let columns = shared.parts.rules.values().iter().map(|selector| {
         let now = WideRules::new(shared, wide, selector);
         let known = was.filter(|_| !own_is_stale).and_then(|was| {
             let number = was.parts.rules.values().iter().position(|known| known == selector)?;
-            Some((&segment.rule_columns[number], WideRules::new(was, &segment.wide, selector)))
+            Some((&block.rule_columns[number], WideRules::new(was, &block.wide, selector)))
         });
         match known {
             Some((columns, before)) if before == now => Arc::clone(columns),
             Some((columns, _)) => Arc::new(columns.under(&now)),
-            None => Arc::new(RuleColumns::new(segment, shared, selector).under(&now)),
+            None => Arc::new(RuleColumns::new(block, shared, selector).under(&now)),
         }
     });
     columns.collect()
@@ -122,21 +122,21 @@ pub(crate) fn rule_columns(
 
 impl RuleColumns {
     /// Without the wide rules.
-    fn new(segment: &Segment, shared: &Shared, selector: &Selector<RuleKey>) -> Self {
-        let facts = RequestFacts::of_column(shared, segment);
-        let mut index = Builder::new(segment.len);
-        let mut late = Bits::none(segment.len);
-        let mut soft = Bits::none(segment.len);
-        let mut boosts = vec![0.0f64; segment.len];
-        for (position, offer) in segment.by_key() {
-            for number in segment.rules_of.of(position) {
-                let rule = &segment.rules[*number as usize];
-                match (rule.effect, &rule.question) {
+    fn new(block: &OfferBlock, shared: &Shared, selector: &Selector<RuleKey>) -> Self {
+        let facts = RequestFacts::of_column(shared, block);
+        let mut index = Builder::new(block.len);
+        let mut late = Bits::none(block.len);
+        let mut soft = Bits::none(block.len);
+        let mut boosts = vec![0.0f64; block.len];
+        for (position, offer) in block.by_key() {
+            for number in block.rules_of.of(position) {
+                let rule = &block.rules[*number as usize];
+                match (rule.effect, &rule.predicate) {
                     _ if !selector.selects(&rule.key) => {}
-                    (Effect::Hard, Question::Request(check)) => index.require(check, position),
-                    (Effect::Hard, Question::Recency { .. }) => {}
-                    (Effect::Hard, Question::Program(_) | Question::Field { .. } | Question::Propensity { .. }) => {
-                        match rule.question.answer_from_offer(&OfferFacts::new(&facts, shared, segment, position)) {
+                    (Effect::Hard, Predicate::Request(check)) => index.require(check, position),
+                    (Effect::Hard, Predicate::Recency { .. }) => {}
+                    (Effect::Hard, Predicate::Program(_) | Predicate::Field { .. } | Predicate::Propensity { .. }) => {
+                        match rule.predicate.answer_from_offer(&OfferFacts::new(&facts, shared, block, position)) {
                             Some(passes) => index.require(&Check::Constant(passes), position),
                             None => put(&mut late.0, position, true),
                         }
@@ -148,7 +148,7 @@ impl RuleColumns {
                     }
                 }
             }
-            let required = segment.required.of(position);
+            let required = block.required.of(position);
             if !required.is_empty() {
                 index.require(&Check::Segments(required.into()), position);
             }
@@ -156,7 +156,7 @@ impl RuleColumns {
                 put(&mut late.0, position, true);
             }
         }
-        let (creative_index, late_creatives) = index_creatives(segment, selector, &mut soft, &mut boosts);
+        let (creative_index, late_creatives) = index_creatives(block, selector, &mut soft, &mut boosts);
         let (index, late) = (index.build(), late.if_any().map(Arc::new));
         RuleColumns {
             own: OwnRules {
@@ -204,15 +204,15 @@ fn unite(into: &mut Bits, more: &Bits) {
 }
 
 impl WideColumn {
-    fn new(segment: &Segment, shared: &Shared, rule: &Rule, scopes: &Scopes) -> Self {
-        let facts = RequestFacts::of_column(shared, segment);
-        let mut members = if scopes.global { Bits::all(segment.len) } else { Bits::none(segment.len) };
-        let (categories, sub_categories) = (&segment.by_category, &segment.by_sub_category);
+    fn new(block: &OfferBlock, shared: &Shared, rule: &Rule, scopes: &Scopes) -> Self {
+        let facts = RequestFacts::of_column(shared, block);
+        let mut members = if scopes.global { Bits::all(block.len) } else { Bits::none(block.len) };
+        let (categories, sub_categories) = (&block.by_category, &block.by_sub_category);
         scopes.categories.iter().filter_map(|key| categories.get(key)).for_each(|m| m.or_into(&mut members.0));
         scopes.sub_categories.iter().filter_map(|key| sub_categories.get(key)).for_each(|m| m.or_into(&mut members.0));
-        let (mut failing, mut late) = (Bits::none(segment.len), Bits::none(segment.len));
+        let (mut failing, mut late) = (Bits::none(block.len), Bits::none(block.len));
         for position in bitset::ones(&members.0) {
-            match rule.question.answer_from_offer(&OfferFacts::new(&facts, shared, segment, position)) {
+            match rule.predicate.answer_from_offer(&OfferFacts::new(&facts, shared, block, position)) {
                 Some(true) => {}
                 Some(false) => put(&mut failing.0, position, true),
                 None => put(&mut late.0, position, true),
@@ -227,30 +227,30 @@ fn raise(boost: f64) -> f64 {
 }
 
 fn index_creatives(
-    segment: &Segment,
+    block: &OfferBlock,
     selector: &Selector<RuleKey>,
     soft: &mut Bits,
     boosts: &mut [f64],
 ) -> (PredicateIndex, Arc<[u32]>) {
-    if segment.rules_of_content.items().is_empty() {
+    if block.rules_of_content.items().is_empty() {
         return (PredicateIndex::default(), Arc::default());
     }
-    let mut index = Builder::new(segment.contents.items().len());
+    let mut index = Builder::new(block.contents.items().len());
     let mut late = Vec::new();
-    for position in 0..segment.len as u32 {
+    for position in 0..block.len as u32 {
         let mut best = 0.0f64;
-        for place in segment.contents.range(position) {
+        for place in block.contents.range(position) {
             let mut raised = 0.0;
-            for number in segment.rules_of_content.of(place as u32) {
-                let rule = &segment.rules[*number as usize];
-                match (&rule.question, rule.effect) {
+            for number in block.rules_of_content.of(place as u32) {
+                let rule = &block.rules[*number as usize];
+                match (&rule.predicate, rule.effect) {
                     _ if !selector.selects(&rule.key) => {}
-                    (Question::Request(check), Effect::Hard) => index.require(check, place as u32),
+                    (Predicate::Request(check), Effect::Hard) => index.require(check, place as u32),
                     (
-                        Question::Program(_)
-                        | Question::Field { .. }
-                        | Question::Recency { .. }
-                        | Question::Propensity { .. },
+                        Predicate::Program(_)
+                        | Predicate::Field { .. }
+                        | Predicate::Recency { .. }
+                        | Predicate::Propensity { .. },
                         Effect::Hard,
                     ) => late.push(position),
                     (_, Effect::Match { .. }) => put(&mut soft.0, position, true),

@@ -7,7 +7,7 @@ use crate::profile::state::view::Instant;
 use crate::snapshot::bitset::{Bits, Members};
 use crate::time::{Span, Timestamp};
 
-/// The distinct schedules of a segment.
+/// The distinct schedules of a block.
 #[derive(Clone, Debug)]
 pub struct Schedules {
     always: Bits,
@@ -64,7 +64,7 @@ pub(crate) struct OpenCache {
 }
 
 impl OpenCache {
-    /// Makes the cache hold at `at` for these segments.
+    /// Makes the cache hold at `at` for these blocks.
     pub(crate) fn follow<'a>(&mut self, schedules: impl Iterator<Item = &'a Arc<Schedules>> + Clone, at: &Instant) {
         let same = self.of.iter().map(|(known, _)| Arc::as_ptr(known)).eq(schedules.clone().map(Arc::as_ptr));
         let (day, minute) = (at.frame.weekday, at.frame.minute_of_day);
@@ -76,7 +76,7 @@ impl OpenCache {
         self.valid = Some((valid, day, minute));
     }
 
-    /// Returns the bitset of open offers in segment number `index`.
+    /// Returns the bitset of open offers in block number `index`.
     pub(crate) fn of(&self, index: usize) -> &[u64] {
         &self.of[index].1.0
     }

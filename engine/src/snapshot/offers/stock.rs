@@ -1,12 +1,12 @@
 //! A cache of the offers whose global caps all have a unit in this shard, with the worth of those units.
 //!
 //! A lookup in the escrow costs as much as ranking an offer, and a decision needs one for each survivor with a global cap.
-//! The cache fills as decisions ask. It empties when the escrow's [stamp](crate::profile::state::view::EscrowView::stamp), the minute or the segment changes.
+//! The cache fills as decisions ask. It empties when the escrow's [stamp](crate::profile::state::view::EscrowView::stamp), the minute or the block changes.
 //! It also keeps the paced offers sorted by their bounds, so that a decision looks only at the first few.
 
 use std::sync::Arc;
 
-use super::segment::Segment;
+use super::block::OfferBlock;
 use crate::budget::worth::Worth;
 use crate::keys::CapKey;
 use crate::snapshot::bitset::{self, Bits};
@@ -70,16 +70,16 @@ impl Order {
     }
 }
 
-/// The cache of one segment.
+/// The cache of one block.
 #[derive(Clone, Debug)]
 pub(crate) struct Stock {
-    /// The segment's offers with a global cap. The pointer identifies the segment.
+    /// The block's offers with a global cap. The pointer identifies the block.
     capped: Arc<Bits>,
     /// The stamp and the minute for which the entries hold.
     valid: Option<(u64, Span)>,
     /// The positions that have an entry.
     known: Vec<u64>,
-    /// An offer's entry has the index of its first cap among the segment's caps.
+    /// An offer's entry has the index of its first cap among the block's caps.
     entries: Vec<Stocked>,
     /// The positions whose entry has a worth above 0.
     paced: Vec<u64>,
@@ -89,21 +89,21 @@ pub(crate) struct Stock {
 }
 
 impl Stock {
-    /// Returns the cache of a segment in `slot`, empty unless it was filled under the same stamp in this minute. O(1), or O(words) if it empties.
-    /// Returns `None` if the segment has no global cap.
+    /// Returns the cache of a block in `slot`, empty unless it was filled under the same stamp in this minute. O(1), or O(words) if it empties.
+    /// Returns `None` if the block has no global cap.
     pub(crate) fn follow<'s>(
         slot: &'s mut Option<Stock>,
-        segment: &Segment,
+        block: &OfferBlock,
         stamp: u64,
         minute: Span,
     ) -> Option<&'s mut Stock> {
-        let capped = segment.global_caps.as_ref()?;
+        let capped = block.global_caps.as_ref()?;
         slot.take_if(|stock| !Arc::ptr_eq(&stock.capped, capped));
         let stock = slot.get_or_insert_with(|| Stock {
             capped: Arc::clone(capped),
             valid: None,
             known: vec![0; capped.0.len()],
-            entries: vec![(CapKey(0), Worth::ZERO); segment.caps.items().len()],
+            entries: vec![(CapKey(0), Worth::ZERO); block.caps.items().len()],
             paced: vec![0; capped.0.len()],
             arrivals: Vec::new(),
             orders: Vec::new(),
@@ -131,13 +131,13 @@ impl Stock {
 
     /// Returns the entry of a position that has one.
     #[inline]
-    pub(crate) fn get(&self, segment: &Segment, position: u32) -> Stocked {
-        self.entries[segment.caps.range(position).start]
+    pub(crate) fn get(&self, block: &OfferBlock, position: u32) -> Stocked {
+        self.entries[block.caps.range(position).start]
     }
 
     /// Notes that all global caps of an offer without an entry have a unit, in every slot and for the whole minute.
-    pub(crate) fn put(&mut self, segment: &Segment, position: u32, stocked: Stocked) {
-        self.entries[segment.caps.range(position).start] = stocked;
+    pub(crate) fn put(&mut self, block: &OfferBlock, position: u32, stocked: Stocked) {
+        self.entries[block.caps.range(position).start] = stocked;
         bitset::set(&mut self.known, position);
         if stocked.1 != Worth::ZERO {
             bitset::set(&mut self.paced, position);
@@ -146,15 +146,15 @@ impl Stock {
     }
 
     /// Returns the paced offers among `left`, with their entries.
-    pub(crate) fn paced_among(&self, segment: &Segment, left: &[u64]) -> impl Iterator<Item = (u32, Stocked)> {
+    pub(crate) fn paced_among(&self, block: &OfferBlock, left: &[u64]) -> impl Iterator<Item = (u32, Stocked)> {
         let words = left.iter().zip(&self.paced).enumerate();
         let positions = words.flat_map(|(index, (left, paced))| bitset::ones_of(left & paced, index as u32 * 64));
-        positions.map(|position| (position, self.get(segment, position)))
+        positions.map(|position| (position, self.get(block, position)))
     }
 
     /// Sorts the paced offers for a plan and a lift. O(1) unless entries were added.
     /// Returns the number of the order, or `None` if there is no room for another.
-    pub(crate) fn sort(&mut self, segment: &Segment, linear: &Arc<[f64]>, lift: f64) -> Option<usize> {
+    pub(crate) fn sort(&mut self, block: &OfferBlock, linear: &Arc<[f64]>, lift: f64) -> Option<usize> {
         let fits = |order: &Order| Arc::ptr_eq(&order.linear, linear) && order.lift.to_bits() == lift.to_bits();
         let number = self.orders.iter().position(fits).unwrap_or(self.orders.len());
         if number == ORDERS_MAX {
@@ -165,7 +165,7 @@ impl Stock {
         }
         let seen = std::mem::replace(&mut self.orders[number].seen, self.arrivals.len());
         if seen < self.arrivals.len() {
-            let bounded = |position: &u32| Bounded::new(linear, lift, *position, self.get(segment, *position).1);
+            let bounded = |position: &u32| Bounded::new(linear, lift, *position, self.get(block, *position).1);
             let new = self.arrivals[seen..].iter().filter_map(bounded).collect();
             self.orders[number].add(new);
         }

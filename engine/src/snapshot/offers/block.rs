@@ -98,7 +98,7 @@ impl<T> Collected<T> {
 /// Positions by offer key.
 #[derive(Clone, Debug)]
 pub enum Positions {
-    /// By key, `u32::MAX` for none: a large segment has most keys.
+    /// By key, `u32::MAX` for none: a large block has most keys.
     Dense(Arc<[u32]>),
     /// Sorted by key: a small one has few.
     Sparse(Arc<[(OfferKey, u32)]>),
@@ -263,7 +263,7 @@ impl Standing {
 /// Columns are shared: a clone copies pointers, and a snapshot that differs in some columns has the others
 /// in common with the last one.
 #[derive(Clone, Debug)]
-pub struct Segment {
+pub struct OfferBlock {
     pub(crate) len: usize,
     pub(crate) offers: Arc<[Arc<Entity<OfferKey, Offer>>]>,
     pub(crate) keys: Arc<[OfferKey]>,
@@ -327,7 +327,7 @@ pub struct Segment {
     pub(crate) preferred: Lists<u32>,
     /// Segments that the offer itself requires.
     pub(crate) required: Lists<u32>,
-    /// By number of the field; a field that only later segments read may be missing.
+    /// By number of the field; a field that only later blocks read may be missing.
     pub(crate) fields: Box<[Arc<Column>]>,
     pub(crate) caps: Lists<CapPlan>,
     /// Position and place in `caps` of profile caps, sorted by cap.
@@ -346,7 +346,7 @@ pub struct Segment {
     pub(crate) plans: Box<[Arc<PlanColumns>]>,
 }
 
-impl Segment {
+impl OfferBlock {
     /// The position of an offer.
     #[inline]
     pub fn position(&self, offer: OfferKey) -> Option<u32> {

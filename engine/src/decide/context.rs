@@ -105,7 +105,7 @@ impl Scratch {
     }
 }
 
-/// A bitset over the snapshot that is made when first written: most restraints bar nothing.
+/// A bitset over the snapshot that is made when first written: most policy checks bar nothing.
 #[derive(Debug, Default)]
 pub(crate) struct LazyBitset {
     words: Vec<u64>,
@@ -162,7 +162,7 @@ impl LazyBitset {
 pub(crate) struct Seen {
     pub(crate) offer: OfferKey,
     /// Its position in the whole snapshot, if it is still there.
-    pub(crate) global: Option<u32>,
+    pub(crate) offer_index: Option<u32>,
     /// The last impression, if there was one (a strict hold alone is none).
     pub(crate) last: Option<Timestamp>,
     /// The category of that impression.
@@ -172,7 +172,7 @@ pub(crate) struct Seen {
 }
 
 /// The inputs of a decision.
-pub(crate) struct Case<'a> {
+pub(crate) struct DecisionContext<'a> {
     pub(crate) snapshot: &'a Snapshot,
     pub(crate) shared: &'a Shared,
     pub(crate) profile: Option<&'a Profile>,
@@ -216,7 +216,7 @@ impl History {
     }
 }
 
-impl<'a> Case<'a> {
+impl<'a> DecisionContext<'a> {
     /// Returns the id that the customer's creatives and models are drawn by.
     pub(crate) fn bucketing_id(&self) -> &'a CustomerId {
         self.profile.and_then(Profile::bucketing_id).unwrap_or(&self.request.customer)
@@ -251,7 +251,7 @@ pub(crate) fn measured(
     read.map(|(slot, reading)| (*slot, measures.value(reading, None))).collect()
 }
 
-impl Case<'_> {
+impl DecisionContext<'_> {
     /// Returns true if a limit may be reached once `choices` of the same answer count too: no window holds more than the whole
     /// history, so most limits are out of reach before anything is counted.
     pub(crate) fn could_reach(&self, limit: &Limit, counted: Counted, choices: u64) -> bool {
@@ -277,7 +277,9 @@ impl Case<'_> {
 
     /// Impressions in `window` of offers that are in a sub-category now.
     pub(crate) fn impressions_in_sub_category(&self, sub_category: SubCategoryKey, window: Window) -> u64 {
-        let inside = |seen: &&Seen| seen.global.is_some_and(|global| self.sub_category(global) == Some(sub_category));
+        let inside = |seen: &&Seen| {
+            seen.offer_index.is_some_and(|offer_index| self.sub_category(offer_index) == Some(sub_category))
+        };
         self.history.seen.iter().filter(inside).map(|seen| self.impressions(Counted::Offer(seen.offer), window)).sum()
     }
 
@@ -289,29 +291,29 @@ impl Case<'_> {
 
     /// Category of a past impression's offer: the one then, else the one now.
     pub(crate) fn category_of_seen(&self, seen: &Seen) -> Option<CategoryKey> {
-        seen.category.or_else(|| seen.global.and_then(|global| self.category(global)))
+        seen.category.or_else(|| seen.offer_index.and_then(|offer_index| self.category(offer_index)))
     }
 
-    pub(crate) fn locate(&self, global: u32) -> (&Part, u32) {
-        self.snapshot.locate(global)
-    }
-
-    #[inline]
-    pub(crate) fn offer(&self, global: u32) -> OfferKey {
-        let (part, position) = self.locate(global);
-        part.segment.keys[position as usize]
+    pub(crate) fn locate(&self, offer_index: u32) -> (&Part, u32) {
+        self.snapshot.locate(offer_index)
     }
 
     #[inline]
-    pub(crate) fn category(&self, global: u32) -> Option<CategoryKey> {
-        let (part, position) = self.locate(global);
-        part.segment.categories[position as usize]
+    pub(crate) fn offer(&self, offer_index: u32) -> OfferKey {
+        let (part, position) = self.locate(offer_index);
+        part.block.keys[position as usize]
     }
 
     #[inline]
-    pub(crate) fn sub_category(&self, global: u32) -> Option<SubCategoryKey> {
-        let (part, position) = self.locate(global);
-        part.segment.sub_categories[position as usize]
+    pub(crate) fn category(&self, offer_index: u32) -> Option<CategoryKey> {
+        let (part, position) = self.locate(offer_index);
+        part.block.categories[position as usize]
+    }
+
+    #[inline]
+    pub(crate) fn sub_category(&self, offer_index: u32) -> Option<SubCategoryKey> {
+        let (part, position) = self.locate(offer_index);
+        part.block.sub_categories[position as usize]
     }
 }
 
@@ -327,7 +329,7 @@ pub(crate) struct SlotScope {
 /// An offer chosen earlier in the same answer.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Chosen {
-    pub(crate) global: u32,
+    pub(crate) offer_index: u32,
     pub(crate) offer: OfferKey,
     pub(crate) category: Option<CategoryKey>,
     pub(crate) sub_category: Option<SubCategoryKey>,
@@ -344,7 +346,7 @@ pub(crate) fn recent_history(snapshot: &Snapshot, profile: Option<&Profile>) -> 
     let mut seen: SmallVec<[Seen; HISTORY]> = latest
         .map(|past| Seen {
             offer: past.offer,
-            global: None,
+            offer_index: None,
             last: Some(past.at()),
             category: past.category(),
             times: 1,
@@ -357,7 +359,7 @@ pub(crate) fn recent_history(snapshot: &Snapshot, profile: Option<&Profile>) -> 
         for counted in held.chain(interactions.older.iter().map(|(counted, _)| *counted)) {
             match counted {
                 Counted::Offer(offer) => {
-                    seen.push(Seen { offer, global: None, last: None, category: None, times: 0 });
+                    seen.push(Seen { offer, offer_index: None, last: None, category: None, times: 0 });
                 }
                 Counted::All
                 | Counted::Creative(_)
@@ -373,6 +375,6 @@ pub(crate) fn recent_history(snapshot: &Snapshot, profile: Option<&Profile>) -> 
         kept.times += if same { later.times } else { 0 };
         same
     });
-    seen.iter_mut().for_each(|seen| seen.global = snapshot.global(seen.offer));
+    seen.iter_mut().for_each(|seen| seen.offer_index = snapshot.offer_index(seen.offer));
     History { seen, past: profile.exposures.len() as u64, complete }
 }
