@@ -159,7 +159,8 @@ pub(crate) fn exhausted(
     let key = block.keys[position as usize];
     let caps = block.caps.of(position).iter();
     let mut counting = caps.filter(|cap| cap.scope == CapScope::Global && cap.counts_in(slot_scope.placement));
-    let found = counting.find(|cap| is_short(ctx, cap, Some(slot_scope), taken(cap, key, chosen)));
+    let free = |cap: &CapPlan| ctx.escrow.free(cap.cap, ctx.at.now);
+    let found = counting.find(|cap| is_short(ctx, cap, free(cap).as_ref(), slot_scope, taken(cap, key, chosen)));
     found.map(|cap| cap.cap)
 }
 
@@ -173,7 +174,7 @@ pub(crate) fn units(ctx: &DecisionContext<'_>, caps: &[CapPlan], slot_scope: Slo
             continue;
         }
         let free = ctx.escrow.free(cap.cap, ctx.at.now);
-        if lacks(ctx, cap, free.as_ref(), Some(slot_scope), 0) {
+        if is_short(ctx, cap, free.as_ref(), slot_scope, 0) {
             return None;
         }
         let Some(free) = free else { continue };
@@ -190,27 +191,17 @@ pub(crate) fn units(ctx: &DecisionContext<'_>, caps: &[CapPlan], slot_scope: Slo
     Some(((dearest.map_or(CapKey(0), |(cap, _)| cap), sum), lasts))
 }
 
-/// Returns true if the shard's account of a strict global cap cannot pay for one more proposition beside those `taken`, or a soft one
-/// is known to be used up. With a `slot_scope`, a reservation there may need a unit of the next period too.
-pub(crate) fn is_short(ctx: &DecisionContext<'_>, cap: &CapPlan, slot_scope: Option<SlotScope>, taken: u64) -> bool {
-    lacks(ctx, cap, ctx.escrow.free(cap.cap, ctx.at.now).as_ref(), slot_scope, taken)
-}
-
+/// Returns true if the shard's account of a strict global cap cannot pay for one more proposition beside those `taken`,
+/// or a soft cap is known to be used up. A reservation in `slot_scope` may need a unit of the next period too.
 #[inline]
-fn lacks(
-    ctx: &DecisionContext<'_>,
-    cap: &CapPlan,
-    free: Option<&Free>,
-    slot_scope: Option<SlotScope>,
-    taken: u64,
-) -> bool {
+fn is_short(ctx: &DecisionContext<'_>, cap: &CapPlan, free: Option<&Free>, slot_scope: SlotScope, taken: u64) -> bool {
     if ctx.request.spared_caps.binary_search(&cap.cap).is_ok() {
         return true;
     }
     let wanted = cap.cost.saturating_mul(taken + 1);
     match free {
         Some(free) => {
-            let next = slot_scope.and_then(|slot_scope| next_period(ctx, cap, slot_scope, free));
+            let next = next_period(ctx, cap, slot_scope, free);
             !free.allows(wanted, cap.strict) || next.is_some_and(|(_, amount)| amount < wanted)
         }
         // A soft cap promises nothing: without an account it bars nothing.

@@ -56,8 +56,7 @@ fn newly_blocks(
             category.is_some() && chosen.iter().any(|other| other.category == category && !same_offer(other))
         }
         PolicyCheck::Mutual { .. } => true,
-        PolicyCheck::Budget { .. }
-        | PolicyCheck::Outcomes { .. }
+        PolicyCheck::Outcomes { .. }
         | PolicyCheck::Segments(_)
         | PolicyCheck::Hours(_)
         | PolicyCheck::Override(_)

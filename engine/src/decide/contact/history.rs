@@ -1,11 +1,9 @@
 //! Determines what a profile's history bars, as bitsets over the snapshot.
 
 use super::{Candidate, blocks, is_any_reached, lifts, recent_outcomes, shown_of};
-use crate::catalog::CapOrigin;
 use crate::decide::candidates::SlotContext;
 use crate::decide::context::{DecisionContext, LazyBitset, Scratch, SlotScope};
 use crate::decide::qualify::{FlowEvaluation, covers_slot};
-use crate::decide::suppress;
 use crate::expr::Spender;
 use crate::keys::{CategoryKey, CreativeKey, OfferKey};
 use crate::model::policy::OutcomeAction;
@@ -234,8 +232,7 @@ fn gather(
     policy: &Policy,
     set: &mut LazyBitset,
 ) -> Gathered {
-    let check = &policy.check;
-    match check {
+    match &policy.check {
         PolicyCheck::Impressions(Counting { limits, tally, choices: _ }) => match tally {
             // Each scope has its own answer.
             Tally::ByScope => return Gathered::Set,
@@ -287,16 +284,6 @@ fn gather(
             }
         }
         PolicyCheck::Category { lookback_ms } => gather_categories(ctx, *lookback_ms, set),
-        PolicyCheck::Budget { .. } => {
-            for part in &ctx.snapshot.parts {
-                for position in part.block.global_caps.iter().flat_map(|capped| bitset::ones(&capped.0)) {
-                    let offer_index = part.first() + position;
-                    if part.present.has(position) && is_budget_exhausted(ctx, check, offer_index) {
-                        bitset::set(set.write(), offer_index);
-                    }
-                }
-            }
-        }
         PolicyCheck::Override(_) => {}
     }
     Gathered::Set
@@ -317,22 +304,6 @@ fn gather_categories(ctx: &DecisionContext<'_>, lookback_ms: i64, set: &mut Lazy
             bitset::clear(set.write(), spared);
         }
     }
-}
-
-pub(super) fn is_budget_exhausted(ctx: &DecisionContext<'_>, check: &PolicyCheck, offer_index: u32) -> bool {
-    let PolicyCheck::Budget { impressions, daily } = check else { return false };
-    let (part, position) = ctx.locate(offer_index);
-    part.block.caps.of(position).iter().any(|cap| {
-        let looked_at = match cap.origin {
-            CapOrigin::BudgetImpressions => *impressions,
-            CapOrigin::BudgetDaily => *daily,
-            CapOrigin::Caps(_)
-            | CapOrigin::FrequencyDaily
-            | CapOrigin::FrequencyWeekly
-            | CapOrigin::FrequencyMonthly => false,
-        };
-        looked_at && suppress::is_short(ctx, cap, None, 0)
-    })
 }
 
 /// Adds the offers that scopes bind whatever the slot.

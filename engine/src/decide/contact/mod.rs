@@ -152,7 +152,6 @@ fn blocks(
         }
         PolicyCheck::Override(_) => false,
         _ if !is_bound(ctx, evaluation, scopes, candidate) => false,
-        PolicyCheck::Budget { .. } => history::is_budget_exhausted(ctx, &policy.check, candidate.offer_index),
         PolicyCheck::Outcomes { outcomes, lookback_ms, action } => {
             recent_outcomes(ctx, outcomes, *lookback_ms).any(|record| match action {
                 OutcomeAction::SuppressOffer => record.offer == candidate.offer,

@@ -78,13 +78,6 @@ pub struct Counting {
 pub enum PolicyCheck {
     /// Impressions.
     Impressions(Counting),
-    /// Budgets without a free unit.
-    Budget {
-        /// Lifetime impressions.
-        impressions: bool,
-        /// The day's money.
-        daily: bool,
-    },
     /// Outcomes within the time.
     Outcomes {
         /// Any of these.
@@ -122,8 +115,7 @@ impl PolicyCheck {
         match self {
             PolicyCheck::Impressions(counting) => counting.choices,
             PolicyCheck::Mutual { .. } | PolicyCheck::Category { .. } => true,
-            PolicyCheck::Budget { .. }
-            | PolicyCheck::Outcomes { .. }
+            PolicyCheck::Outcomes { .. }
             | PolicyCheck::Segments(_)
             | PolicyCheck::Hours(_)
             | PolicyCheck::Override(_)
@@ -164,7 +156,7 @@ impl Policy {
         policy: &Entity<PolicyKey, ContactPolicy>,
     ) -> Option<Self> {
         let config = catalog.policy_config(policy.key)?;
-        let check = compile_check(catalog, names, config);
+        let check = compile_check(catalog, names, config)?;
         Some(Policy {
             least: check.least(),
             key: policy.key,
@@ -215,8 +207,9 @@ fn count(limits: Vec<Limit>, tally: Tally, choices: bool) -> PolicyCheck {
     PolicyCheck::Impressions(Counting { limits, tally, choices })
 }
 
-fn compile_check(catalog: &TenantCatalog, names: &mut Names, config: &PolicyConfig) -> PolicyCheck {
-    match config {
+/// Returns `None` for a policy that cannot block anything.
+fn compile_check(catalog: &TenantCatalog, names: &mut Names, config: &PolicyConfig) -> Option<PolicyCheck> {
+    Some(match config {
         PolicyConfig::FrequencyCap(config) => {
             let per = |most: Option<u64>, window| most.map(|most| Limit { most, window });
             let limits = [
@@ -231,9 +224,8 @@ fn compile_check(catalog: &TenantCatalog, names: &mut Names, config: &PolicyConf
             let limit = Limit { most: 1, window: WindowKind::Rolling(hours_ms(config.cooldown_hours)) };
             count(vec![limit], Tally::ByScope, false)
         }
-        PolicyConfig::BudgetExhausted(config) => {
-            PolicyCheck::Budget { impressions: config.check_impressions, daily: config.check_daily_budget }
-        }
+        // Budgets remove their offers before any policy runs.
+        PolicyConfig::BudgetExhausted(_) => return None,
         PolicyConfig::OutcomeBased(config) => PolicyCheck::Outcomes {
             outcomes: config
                 .outcomes
@@ -280,5 +272,5 @@ fn compile_check(catalog: &TenantCatalog, names: &mut Names, config: &PolicyConf
             let predicate = compare_name(names, config.condition());
             PolicyCheck::Predicate(if is_counted { predicate } else { Predicate::Request(Check::Constant(true)) })
         }
-    }
+    })
 }

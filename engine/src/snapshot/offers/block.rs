@@ -10,7 +10,6 @@ use hashbrown::HashMap;
 use super::columns::PlanColumns;
 use super::rule_columns::{RuleColumns, WideColumn};
 use super::schedule::Schedules;
-use crate::catalog::CapOrigin;
 use crate::expr::Program;
 use crate::keys::{CapKey, CategoryKey, ChannelKey, CreativeKey, OfferKey, PlacementKey, SubCategoryKey};
 use crate::model::Entity;
@@ -211,8 +210,6 @@ pub struct CapPlan {
     pub paced: bool,
     /// Duration of a reservation, in seconds.
     pub reservation_seconds: Option<u32>,
-    /// The place where the cap is defined.
-    pub origin: CapOrigin,
     /// Its offer, if the profile's history of that offer counts too.
     pub backfill: Option<OfferKey>,
     /// True if fully refunded orders in that history do not count.

@@ -339,7 +339,6 @@ fn plan_cap(catalog: &TenantCatalog, offer: OfferKey, cap: &CapDefinition) -> Ca
         strict: cap.enforcement == Enforcement::Strict,
         paced: cap.pacing != Pacing::Asap,
         reservation_seconds: cap.reservation_seconds,
-        origin: cap.origin,
         backfill: cap.is_backfilled.then_some(offer),
         return_on_refund: cap.return_on_refund,
     }
