@@ -55,68 +55,47 @@ record! {
     }
 }
 
-choice! {
-    /// Operators of filters.
-    pub enum FilterOperator {
-        /// Equal.
-        Eq => "eq",
-        /// Not equal.
-        Neq => "neq",
-        /// Greater.
-        Gt => "gt",
-        /// Greater or equal.
-        Gte => "gte",
-        /// Less.
-        Lt => "lt",
-        /// Less or equal.
-        Lte => "lte",
-        /// One of a list.
-        In => "in",
-        /// None of a list.
-        NotIn => "not_in",
-        /// Substring, or member of a list.
-        Contains => "contains",
-        /// Prefix of a string.
-        StartsWith => "starts_with",
-        /// A regular expression matches somewhere in a string.
-        Regex => "regex",
-        /// Missing or null.
-        IsNull => "is_null",
-        /// Present and not null.
-        IsNotNull => "is_not_null",
-        /// Neither a substring nor a member of a list.
-        NotContains => "not_contains",
-        /// Suffix of a string.
-        EndsWith => "ends_with",
-        /// A list has at least one of these values. The same as `in`.
-        AnyOf => "any_of",
-        /// A list has all of these values.
-        AllOf => "all_of",
+/// The operator of a filter condition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, bincode::Encode, bincode::Decode)]
+pub enum FilterOperator {
+    /// An operator of rules. Filters spell `not_exists` as `is_null`, and `exists` as `is_not_null`.
+    Compare(Operator),
+    /// A regular expression matches somewhere in a string.
+    Regex,
+}
+
+/// The operators that filters accept.
+const OPERATORS: &str = "eq neq gt gte lt lte in not_in contains starts_with regex is_null is_not_null \
+    not_contains ends_with any_of all_of";
+
+impl FilterOperator {
+    /// Returns the operator as filters spell it.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            FilterOperator::Compare(Operator::NotExists) => "is_null",
+            FilterOperator::Compare(Operator::Exists) => "is_not_null",
+            FilterOperator::Compare(operator) => operator.as_str(),
+            FilterOperator::Regex => "regex",
+        }
     }
 }
 
-impl FilterOperator {
-    /// The operator of rules that means the same; `None` for `regex`, which rules do not have.
-    pub fn as_rule_operator(self) -> Option<Operator> {
-        Some(match self {
-            FilterOperator::Eq => Operator::Eq,
-            FilterOperator::Neq => Operator::Neq,
-            FilterOperator::Gt => Operator::Gt,
-            FilterOperator::Gte => Operator::Gte,
-            FilterOperator::Lt => Operator::Lt,
-            FilterOperator::Lte => Operator::Lte,
-            FilterOperator::In => Operator::In,
-            FilterOperator::NotIn => Operator::NotIn,
-            FilterOperator::Contains => Operator::Contains,
-            FilterOperator::StartsWith => Operator::StartsWith,
-            FilterOperator::NotContains => Operator::NotContains,
-            FilterOperator::EndsWith => Operator::EndsWith,
-            FilterOperator::AnyOf => Operator::AnyOf,
-            FilterOperator::AllOf => Operator::AllOf,
-            FilterOperator::Regex => return None,
-            FilterOperator::IsNull => Operator::NotExists,
-            FilterOperator::IsNotNull => Operator::Exists,
-        })
+impl Field for FilterOperator {
+    fn read(value: &Value, faults: &mut Faults) -> Option<Self> {
+        let word = OPERATORS.split(' ').find(|word| value.as_text() == Some(*word));
+        if word.is_none() {
+            faults.add(format!("must be one of {OPERATORS}"));
+        }
+        let mut all = Operator::ALL.iter().copied().map(FilterOperator::Compare).chain([FilterOperator::Regex]);
+        all.find(|operator| Some(operator.as_str()) == word)
+    }
+
+    fn write(&self) -> Value {
+        Value::text(self.as_str())
+    }
+
+    fn shape() -> Shape {
+        Shape::Words(OPERATORS.split(' ').collect())
     }
 }
 
@@ -128,10 +107,8 @@ impl FilterCondition {
 
     /// Returns the condition on that name; `None` for `regex`.
     pub fn condition(&self) -> Option<Condition> {
-        Some(Condition {
-            ignore_case: self.ignore_case,
-            ..Condition::new(self.operator.as_rule_operator()?, &self.value)
-        })
+        let FilterOperator::Compare(operator) = self.operator else { return None };
+        Some(Condition { ignore_case: self.ignore_case, ..Condition::new(operator, &self.value) })
     }
 
     /// Compiles the value of a `regex` condition.

@@ -7,6 +7,7 @@ use crate::catalog::tables::index::EntityRef;
 use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::validate::common::{condition, text};
 use crate::catalog::write::publish;
+use crate::expr::operator::Operator;
 use crate::expr::{Ast, Namespace};
 use crate::fields::fault::Faults;
 use crate::keys::MetricKey;
@@ -146,15 +147,17 @@ fn check_filters(filters: &FilterGroup, faults: &mut Faults) {
                         faults.add_at("field", format!("must be one of {facts}, or properties. and a name"));
                         return;
                     };
-                    match (condition.operator, condition.operator.as_rule_operator()) {
-                        (FilterOperator::IsNull | FilterOperator::IsNotNull, _) => {
+                    match condition.operator {
+                        FilterOperator::Compare(Operator::Exists | Operator::NotExists) => {
                             if !condition.value.is_null() {
                                 let word = condition.operator.as_str();
                                 faults.add_at("value", format!("{word} takes no value"));
                             }
                         }
-                        (_, Some(operator)) => condition::check(operator, &condition.value, kind, faults),
-                        (_, None) => faults.add_at("operator", "filters of metrics know no regular expressions"),
+                        FilterOperator::Compare(operator) => condition::check(operator, &condition.value, kind, faults),
+                        FilterOperator::Regex => {
+                            faults.add_at("operator", "filters of metrics know no regular expressions")
+                        }
                     }
                 }
             });

@@ -7,6 +7,7 @@ use crate::catalog::validate::common::condition;
 use crate::catalog::validate::common::lookups::Lookups;
 use crate::catalog::validate::{metric, rule};
 use crate::expr::Namespace;
+use crate::expr::operator::Operator;
 use crate::fields::fault::Faults;
 use crate::limits;
 use crate::model::filter::{FilterCondition, FilterGroup, FilterOperator, FilterTerm};
@@ -56,14 +57,14 @@ fn check_condition(lookups: &Lookups<'_>, condition: &FilterCondition, faults: &
             lookups.kind_of_attribute(&name.to_string())
         }
     };
-    match (condition.operator, condition.operator.as_rule_operator()) {
-        (FilterOperator::IsNull | FilterOperator::IsNotNull, _) => {
+    match condition.operator {
+        FilterOperator::Compare(Operator::Exists | Operator::NotExists) => {
             if !condition.value.is_null() {
                 faults.add_at("value", format!("{} takes no value", condition.operator.as_str()));
             }
         }
-        (_, Some(operator)) => condition::check(operator, &condition.value, kind, faults),
-        (_, None) => check_pattern(condition, kind, faults),
+        FilterOperator::Compare(operator) => condition::check(operator, &condition.value, kind, faults),
+        FilterOperator::Regex => check_pattern(condition, kind, faults),
     }
 }
 
