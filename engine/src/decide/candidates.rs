@@ -6,7 +6,8 @@ use crate::decide::variant;
 use crate::keys::{ChannelKey, CreativeKey, PlacementKey};
 use crate::model::flow::PlacementMatchMode;
 use crate::snapshot::bitset;
-use crate::snapshot::logic::rules::{Effect, Predicate, Rule};
+use crate::snapshot::logic::predicate::Predicate;
+use crate::snapshot::logic::rules::{Effect, Rule};
 use crate::snapshot::offers::block::Content;
 
 /// A slot's channel and placement, and the rules for content there.

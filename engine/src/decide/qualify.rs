@@ -17,12 +17,12 @@ use crate::keys::{ChannelKey, PlacementKey, RuleKey, SchemaKey, Slot, Symbol};
 use crate::profile::state::view::Subject;
 use crate::snapshot::flows::{Flow, Loading};
 use crate::snapshot::logic::facts::{NULL, OfferFacts, RequestFacts};
-use crate::snapshot::logic::rules::{Effect, Predicate, Rule, Scopes, Selector};
+use crate::snapshot::logic::predicate::Predicate;
+use crate::snapshot::logic::rules::{Effect, Rule, Scopes, Selector};
 use crate::snapshot::logic::screens::Screen;
 use crate::snapshot::models::Models;
 use crate::snapshot::slots::{ATTRIBUTES, CONTEXT, CUSTOMER, UNREAD};
 use crate::snapshot::{Binding, Part, Snapshot, bitset};
-use crate::time::DAY_MS;
 use crate::value::Value;
 
 /// A request under its flow: shared by all its slots.
@@ -128,13 +128,22 @@ impl<'a> FlowEvaluation<'a> {
     ) -> bool {
         let (part, position) = ctx.locate(offer_index);
         let at = OfferFacts::new(&self.facts, ctx.shared, &part.block, position);
-        self.facts.meter.charge(spender, || predicate.holds(&at, ctx.profile))
+        self.facts.meter.charge(spender, || predicate.holds(&at, &|offer| ctx.last_shown(offer)))
     }
 
-    /// Returns true if P of the offer at `offer_index` is what its own `eligibility` wants.
-    pub(crate) fn is_likely_enough(&self, ctx: &DecisionContext<'_>, offer_index: u32) -> bool {
+    /// Returns true if an offer passes the predicates of its own `eligibility` that `wanted` selects.
+    pub(crate) fn is_eligible(
+        &self,
+        ctx: &DecisionContext<'_>,
+        offer_index: u32,
+        wanted: fn(&Predicate) -> bool,
+    ) -> bool {
         let (part, position) = ctx.locate(offer_index);
-        OfferFacts::new(&self.facts, ctx.shared, &part.block, position).is_likely_enough()
+        let mut predicates = part.block.eligibility.of(position).iter().filter(|predicate| wanted(predicate));
+        predicates.all(|predicate| {
+            let at = OfferFacts::new(&self.facts, ctx.shared, &part.block, position);
+            predicate.holds(&at, &|offer| ctx.last_shown(offer))
+        })
     }
 
     /// Returns true if the offer at `offer_index` fails a rule that is evaluated offer by offer, wherever it would go.
@@ -147,26 +156,16 @@ impl<'a> FlowEvaluation<'a> {
         let selector = &ctx.shared.parts.rules.values()[rules];
         let (part, position) = ctx.locate(offer_index);
         let block = &part.block;
-        let mut failing = false;
-        if block.rule_columns[rules].late.as_ref().is_some_and(|late| late.has(position)) {
-            let own = block.rules_of.of(position).iter().map(|number| &block.rules[*number as usize]);
-            failing = !self.is_likely_enough(ctx, offer_index)
-                || own
-                    .filter(|rule| is_late(rule) && selector.selects(&rule.key))
-                    .any(|rule| !self.passes(ctx, rule, offer_index));
-            failing = failing
-                || ctx.shared.wide_rules.iter().any(|(rule, scopes)| {
-                    is_late(rule)
-                        && selector.selects(&rule.key)
-                        && self.binds(ctx, scopes, offer_index, NOWHERE)
-                        && !self.passes(ctx, rule, offer_index)
-                });
-        }
-        failing
-            || self.late_everywhere.iter().any(|number| {
-                let (rule, _) = &ctx.shared.wide_rules[*number];
-                !self.passes(ctx, rule, offer_index)
-            })
+        let applies = |rule: &Rule| rule.is_hard_per_offer() && selector.selects(&rule.key);
+        let fails = |rule: &Rule| !self.passes(ctx, rule, offer_index);
+        let fails_wide = |(rule, scopes): &(Rule, Scopes)| {
+            applies(rule) && self.binds(ctx, scopes, offer_index, NOWHERE) && fails(rule)
+        };
+        block.rule_columns[rules].late.as_ref().is_some_and(|late| late.has(position))
+            && (!self.is_eligible(ctx, offer_index, Predicate::looks_at_offers)
+                || block.own_rules(position).any(|rule| applies(rule) && fails(rule))
+                || ctx.shared.wide_rules.iter().any(fails_wide))
+            || self.late_everywhere.iter().any(|number| fails(&ctx.shared.wide_rules[*number].0))
     }
 
     /// Returns true if the offer at `offer_index` fails a rule of `slot_scope` that is evaluated offer by offer.
@@ -198,14 +197,6 @@ impl<'a> FlowEvaluation<'a> {
 
 /// A slot scope that no scope means.
 pub(crate) const NOWHERE: SlotScope = SlotScope { channel: ChannelKey::NONE, placement: PlacementKey::NONE };
-
-fn is_late(rule: &Rule) -> bool {
-    rule.effect == Effect::Hard
-        && match rule.predicate {
-            Predicate::Program(_) | Predicate::Field { .. } | Predicate::Propensity { .. } => true,
-            Predicate::Request(_) | Predicate::Recency { .. } => false,
-        }
-}
 
 pub(crate) fn covers_slot(scopes: &Scopes, slot_scope: SlotScope) -> bool {
     scopes.channels.contains(&slot_scope.channel) || scopes.placements.contains(&slot_scope.placement)
@@ -362,17 +353,17 @@ pub(crate) fn qualify(ctx: &DecisionContext<'_>, evaluation: &mut FlowEvaluation
                     bar(ctx, evaluation, scopes);
                 }
             }
-            (Predicate::Program(_) | Predicate::Field { .. } | Predicate::Propensity { .. }, Effect::Hard) => {
+            (Predicate::Recency { .. }, Effect::Hard) => bar_recent(ctx, evaluation, number, rule, scopes),
+            (_, Effect::Hard) => {
                 if !scopes.global && scopes.segments.iter().any(|segment| evaluation.facts.is_in(*segment)) {
                     evaluation.late_everywhere.push(number);
                 } else if !scopes.channels.is_empty() || !scopes.placements.is_empty() {
                     evaluation.late_by_slot.push(number);
                 }
             }
-            (Predicate::Recency { .. }, Effect::Hard) => bar_recent(ctx, evaluation, number, rule, scopes),
         }
     }
-    bar_recent_by_own_rules(ctx, evaluation, selector, rules);
+    bar_recent_by_own_rules(ctx, evaluation, selector);
     for (part, lost) in ctx.snapshot.parts.iter().zip(&evaluation.lost) {
         let position = |place: u32| part.block.content_positions[place as usize];
         evaluation.recheck.extend(bitset::ones(lost.read()).map(|place| part.first() + position(place)));
@@ -398,10 +389,7 @@ fn bar(ctx: &DecisionContext<'_>, evaluation: &mut FlowEvaluation<'_>, scopes: &
         evaluation.fail.fill(u64::MAX);
     }
     for part in &ctx.snapshot.parts {
-        let fail = &mut evaluation.fail[part.range()];
-        let block = &part.block;
-        scopes.categories.iter().filter_map(|key| block.by_category.get(key)).for_each(|m| m.or_into(fail));
-        scopes.sub_categories.iter().filter_map(|key| block.by_sub_category.get(key)).for_each(|m| m.or_into(fail));
+        part.block.add_categories(scopes, &mut evaluation.fail[part.range()]);
     }
     evaluation.barred_channels.extend(&scopes.channels);
     evaluation.barred_placements.extend(&scopes.placements);
@@ -425,30 +413,23 @@ fn bar_recent(
     }
 }
 
-/// Bars recently shown offers by rules that name them, and by their own `eligibility`.
+/// Bars recently shown offers by the rules that name them, and by their own `eligibility`.
 fn bar_recent_by_own_rules(
     ctx: &DecisionContext<'_>,
     evaluation: &mut FlowEvaluation<'_>,
     selector: &Selector<RuleKey>,
-    rules: usize,
 ) {
-    debug_assert_eq!(evaluation.flow.rules, Some(rules));
     for seen in &ctx.history.seen {
-        let (Some(offer_index), Some(last)) = (seen.offer_index, seen.last) else { continue };
-        let (part, position) = ctx.locate(offer_index);
-        let block = &part.block;
+        let (Some(offer_index), Some(_)) = (seen.offer_index, seen.last) else { continue };
+        let (Part { block, .. }, position) = ctx.locate(offer_index);
         // Rules and offers of a history lie far apart in memory: a bit tells whether there is anything to look at.
         if !block.recency.as_ref().is_some_and(|asking| asking.has(position)) {
             continue;
         }
-        let own = block.rules_of.of(position).iter().map(|number| &block.rules[*number as usize]);
-        let failing = own
-            .filter(|rule| matches!(rule.predicate, Predicate::Recency { .. }) && rule.effect == Effect::Hard)
-            .filter(|rule| selector.selects(&rule.key))
-            .any(|rule| !evaluation.passes(ctx, rule, offer_index));
-        let days = block.offers[position as usize].body.eligibility.recency;
-        let elapsed = ctx.at.now.since_ms(last) as f64;
-        if failing || days.is_some_and(|days| elapsed < days * DAY_MS as f64) {
+        let mut own = block.own_rules(position).filter(|rule| rule.is_hard_recency() && selector.selects(&rule.key));
+        if own.any(|rule| !evaluation.passes(ctx, rule, offer_index))
+            || !evaluation.is_eligible(ctx, offer_index, Predicate::is_recency)
+        {
             bitset::set(&mut evaluation.fail, offer_index);
         }
     }

@@ -5,7 +5,6 @@ use crate::decide::qualify::FlowEvaluation;
 use crate::profile::command::decision::RemovalReason;
 use crate::snapshot::bitset;
 use crate::snapshot::flows::Flow;
-use crate::snapshot::logic::facts::OfferFacts;
 use crate::snapshot::logic::screens::Screen;
 
 /// Adds to what fails what request and stored fields alone make fail, and finds the tests that must be evaluated per offer.
@@ -64,10 +63,5 @@ fn screens<'s>(ctx: &DecisionContext<'s>, flow: &'s Flow) -> impl Iterator<Item 
 }
 
 fn holds(ctx: &DecisionContext<'_>, evaluation: &FlowEvaluation<'_>, screen: &Screen, offer_index: u32) -> bool {
-    let (part, position) = ctx.locate(offer_index);
-    let test = &ctx.shared.parts.tests.values()[screen.test];
-    evaluation
-        .facts
-        .meter
-        .charge(screen.spender(), || test.holds(&OfferFacts::new(&evaluation.facts, ctx.shared, &part.block, position)))
+    evaluation.holds(ctx, screen.spender(), &ctx.shared.parts.tests.values()[screen.test], offer_index)
 }

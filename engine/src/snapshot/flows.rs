@@ -26,10 +26,11 @@ use crate::model::flow::{
 use crate::model::schema::SchemaEntity;
 use crate::model::{Entity, Ref, Status};
 use crate::profile::command::decision::RemovalReason;
-use crate::snapshot::logic::checks::Check;
 use crate::snapshot::logic::facts::RequestFacts;
-use crate::snapshot::logic::rules::{Selector, program};
-use crate::snapshot::logic::screens::{Patterns, Screen, Test};
+use crate::snapshot::logic::lower::{Patterns, lower_filter, program};
+use crate::snapshot::logic::predicate::{Check, Predicate};
+use crate::snapshot::logic::rules::Selector;
+use crate::snapshot::logic::screens::Screen;
 
 /// A compiled flow.
 #[derive(Clone, Debug)]
@@ -282,7 +283,7 @@ pub struct Parts {
     /// Scoring plans.
     pub plans: Interner<Plan>,
     /// Tests of filters.
-    pub tests: Interner<Test>,
+    pub tests: Interner<Predicate>,
     /// Their regular expressions.
     pub patterns: Patterns,
     /// Reference rows that are loaded.
@@ -486,7 +487,7 @@ impl Compiler<'_> {
                     select(&mut policies, selection, |id| catalog.policies().key_of(id));
                 }
                 Node::Filter(filter) => {
-                    let tests = Test::conjuncts(names, &mut parts.patterns, filter);
+                    let tests = lower_filter(names, &mut parts.patterns, filter);
                     let tests = tests.into_iter().map(|test| parts.tests.number(test));
                     let node = catalog.current_version(step.flow).map_or(u16::MAX, |of| of.config.place_of(step.id));
                     let reason = RemovalReason::Filter { flow: step.flow, node };

@@ -23,8 +23,9 @@ use crate::model::settings::GLOBAL_HOLDOUT;
 use crate::model::{Entity, Status};
 use crate::primitives::score::LargestValues;
 use crate::snapshot::logic::guardrails::Guardrails;
+use crate::snapshot::logic::lower::program;
 use crate::snapshot::logic::metrics::{self, Metric};
-use crate::snapshot::logic::rules::{Rule, Scopes, program};
+use crate::snapshot::logic::rules::{Rule, Scopes};
 use crate::value::Value;
 
 /// Different values, numbered.

@@ -8,12 +8,13 @@ use hashbrown::HashMap;
 
 use crate::catalog::TenantCatalog;
 use crate::expr::compare::fold_case;
-use crate::expr::{Name, Namespace, Source};
+use crate::expr::{Name, Namespace, Resolver, Source};
 use crate::keys::{MetricKey, Slot};
 use crate::profile::store::symbols::Symbols;
 use crate::snapshot::logic::metrics::Reading;
 use crate::snapshot::offers::schedule::OpenCache;
 use crate::snapshot::offers::stock::Stock;
+use crate::value::Value;
 
 /// Slots for facts: more than [`NAMES_READ_MAX`](crate::limits::NAMES_READ_MAX), which writes keep to, and past updates of
 /// one snapshot need; names past it read as null.
@@ -167,6 +168,14 @@ impl Names {
         number
     }
 
+    /// Returns the numbers of these segments, sorted and without duplicates.
+    pub fn segments(&mut self, names: &[String]) -> Vec<u32> {
+        let mut numbers: Vec<u32> = names.iter().map(|name| self.segment(name)).collect();
+        numbers.sort_unstable();
+        numbers.dedup();
+        numbers
+    }
+
     /// The number of an offer field, given now if it is new.
     pub fn field(&mut self, field: Field) -> Option<u16> {
         if let Some(number) = self.0.field_numbers.get(&field) {
@@ -227,6 +236,20 @@ impl Names {
     /// Offer fields by number.
     pub fn fields(&self) -> &[Field] {
         &self.0.fields
+    }
+}
+
+impl Resolver for Names {
+    fn resolve(&mut self, name: &Name) -> Source {
+        let found = match &name.namespace {
+            Namespace::Bare => self.field(Field::of_offer(&name.path, false)).map(Source::Offer),
+            Namespace::Offer => self.field(Field::of_offer(&name.path, true)).map(Source::Offer),
+            Namespace::Customer | Namespace::Attributes | Namespace::Context | Namespace::Other(_) => {
+                self.fact(name).map(Source::Fact)
+            }
+            Namespace::Metric => self.metric(&name.path),
+        };
+        found.unwrap_or(Source::Constant(Value::Null))
     }
 }
 

@@ -10,7 +10,8 @@ use crate::model::policy::OutcomeAction;
 use crate::profile::command::Counted;
 use crate::snapshot::bitset;
 use crate::snapshot::logic::policies::{Counting, Limit, Policy, PolicyCheck, Tally};
-use crate::snapshot::logic::rules::{Predicate, Scopes};
+use crate::snapshot::logic::predicate::Predicate;
+use crate::snapshot::logic::rules::Scopes;
 use crate::snapshot::offers::block::OfferBlock;
 
 /// Returns true if no policy bars anything in a slot.

@@ -10,7 +10,8 @@ use crate::keys::RuleKey;
 use crate::profile::command::decision::{EmptyReason, PropositionKind, RemovalReason};
 use crate::snapshot::bitset;
 use crate::snapshot::logic::facts::OfferFacts;
-use crate::snapshot::logic::rules::{Effect, Predicate};
+use crate::snapshot::logic::predicate::Predicate;
+use crate::snapshot::logic::rules::Effect;
 
 /// Returns true if any slot's answer rests on a model that could not score. `available` are the positions that status, schedule and emergency exclusion
 /// leave, `mandatory` those that do not compete.
@@ -61,8 +62,7 @@ fn is_compared(
     offer_index: u32,
 ) -> bool {
     let (part, position) = ctx.locate(offer_index);
-    let block = &part.block;
-    let own = block.rules_of.of(position).iter().map(|number| &block.rules[*number as usize]);
+    let own = part.block.own_rules(position);
     let wide =
         ctx.shared.wide_rules.iter().filter(|(_, scopes)| evaluation.binds(ctx, scopes, offer_index, slot_scope));
     own.chain(wide.map(|(rule, _)| rule)).any(|rule| {
@@ -101,7 +101,9 @@ fn is_emptied_by_silence<'a>(
             }
             match explain::reason(&slot, available, offer_index) {
                 RemovalReason::Rule(rule) => by_rule && is_threshold(ctx, rule),
-                RemovalReason::Eligibility => by_own && !at.is_likely_enough(),
+                RemovalReason::Eligibility => {
+                    by_own && !evaluation.is_eligible(ctx, offer_index, Predicate::looks_at_offers)
+                }
                 RemovalReason::Status
                 | RemovalReason::Schedule
                 | RemovalReason::EmergencyExcluded

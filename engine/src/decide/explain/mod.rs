@@ -20,7 +20,6 @@ use crate::profile::command::decision::{Factors, PacedScore, RemovalReason, Remo
 use crate::snapshot::bitset;
 use crate::snapshot::logic::facts::OfferFacts;
 use crate::snapshot::logic::rules::{Effect, Rule};
-use crate::time::DAY_MS;
 
 /// Steps of finding the reason for one offer, beside one for each wide rule.
 const REASON_STEPS: u64 = 10;
@@ -129,7 +128,7 @@ pub(crate) fn reason(slot: &SlotContext<'_, '_>, available: &[u64], offer_index:
     if let Some(rule) = failing_rule(slot, offer_index) {
         return RemovalReason::Rule(rule);
     }
-    if evaluation.flow.rules.is_some() && !is_eligible(slot, offer_index) {
+    if evaluation.flow.rules.is_some() && !evaluation.is_eligible(ctx, offer_index, |_| true) {
         return RemovalReason::Eligibility;
     }
     if let Some(reason) = screen::failing(ctx, evaluation, offer_index) {
@@ -170,7 +169,7 @@ fn failing_rule(slot: &SlotContext<'_, '_>, offer_index: u32) -> Option<RuleKey>
         rule.effect == Effect::Hard && evaluation.selects(ctx, rule.key) && !evaluation.passes(ctx, rule, offer_index)
     };
     // An offer's own rules are in order, so those after the first that fails need no answer.
-    let own = block.rules_of.of(position).iter().map(numbered).find(is_failing);
+    let own = block.own_rules(position).find(is_failing);
     let wide = wide.map(|(rule, _)| rule).filter(is_failing).min_by_key(|rule| rule.order());
     // Creatives fall in rule order until none is left that fits.
     let mut of_contents: Vec<&Rule> = block
@@ -187,19 +186,6 @@ fn failing_rule(slot: &SlotContext<'_, '_>, offer_index: u32) -> Option<RuleKey>
         slot.is_emptied_by(offer_index, fallen).then(|| of_contents[count - 1])
     });
     [own, wide, emptying].into_iter().flatten().min_by_key(|rule| rule.order()).map(|rule| rule.key)
-}
-
-fn is_eligible(slot: &SlotContext<'_, '_>, offer_index: u32) -> bool {
-    let (ctx, evaluation) = (slot.ctx, slot.evaluation);
-    let (part, position) = ctx.locate(offer_index);
-    let eligibility = &part.block.offers[position as usize].body.eligibility;
-    let recent_enough = |days: f64| {
-        let last = ctx.last_shown(ctx.offer(offer_index));
-        last.is_none_or(|last| ctx.at.now.since_ms(last) as f64 >= days * DAY_MS as f64)
-    };
-    evaluation.is_likely_enough(ctx, offer_index)
-        && eligibility.recency.is_none_or(recent_enough)
-        && part.block.required.of(position).iter().all(|segment| evaluation.facts.is_in(*segment))
 }
 
 /// The factors of a regular proposition.

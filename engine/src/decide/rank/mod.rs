@@ -370,7 +370,7 @@ impl Scorer<'_, '_, '_> {
         if block.rule_columns[selection].soft.has(position) {
             let is_soft = |rule: &&Rule| rule.effect != Effect::Hard && evaluation.selects(ctx, rule.key);
             let numbered = |number: &u32| &block.rules[*number as usize];
-            rules.extend(block.rules_of.of(position).iter().map(numbered).filter(is_soft));
+            rules.extend(block.own_rules(position).filter(is_soft));
             let range = block.contents.range(position);
             if range.clone().any(|place| !block.rules_of_content.of(place as u32).is_empty()) {
                 let creative = creative.unwrap_or_else(|| self.slot.creative(offer_index));

@@ -152,11 +152,6 @@ impl<'a, 'b> OfferFacts<'a, 'b> {
         (self.block.keys[position], self.block.categories[position])
     }
 
-    /// P of the offer, as rules look at it.
-    pub(crate) fn propensity(&self) -> Propensity {
-        self.expected_by(self.rules_model())
-    }
-
     /// The model that gives it.
     pub(crate) fn rules_model(&self) -> Option<ModelKey> {
         let position = self.position as usize;
@@ -209,9 +204,4 @@ impl Environment for OfferFacts<'_, '_> {
     fn meter(&self) -> Option<&Meter> {
         self.facts.meter()
     }
-}
-
-/// Returns true if `value` is true and nothing else.
-pub(crate) fn is_true(value: &Value) -> bool {
-    matches!(value, Value::Bool(true))
 }

@@ -1,7 +1,8 @@
 //! Guardrails, compiled: hard ones are tests like those of filters, soft ones are asked of each offer that is scored.
 
-use super::rules::{Predicate, compile_expression};
-use super::screens::{Screen, Test};
+use super::lower::lower_expression;
+use super::predicate::Predicate;
+use super::screens::Screen;
 use crate::catalog::TenantCatalog;
 use crate::keys::GuardrailKey;
 use crate::model::Status;
@@ -27,10 +28,10 @@ impl Guardrails {
         rows.sort_by_key(|row| (std::cmp::Reverse(row.body.priority), row.key));
         let mut found = Guardrails::default();
         for row in rows {
-            let predicate = compile_expression(names, &row.body.expression);
+            let predicate = lower_expression(names, &row.body.expression);
             match row.body.mode {
                 GuardrailMode::Hard => {
-                    let test = parts.tests.number(Test::Predicate(predicate));
+                    let test = parts.tests.number(predicate);
                     found.hard.push(Screen { test, reason: RemovalReason::Guardrail(row.key) });
                 }
                 GuardrailMode::Soft => found.soft.push((row.key, predicate, row.body.multiplier)),

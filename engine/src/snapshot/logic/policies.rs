@@ -1,7 +1,8 @@
 //! Contact policies, compiled.
 
-use super::checks::Check;
-use super::rules::{Predicate, Scopes, compare_name};
+use super::lower::{ALWAYS, lower_comparison};
+use super::predicate::Predicate;
+use super::rules::Scopes;
 use crate::catalog::TenantCatalog;
 use crate::keys::{OfferKey, OutcomeKey, PolicyKey};
 use crate::model::offer::{CapWindow, Enforcement};
@@ -235,9 +236,7 @@ fn compile_check(catalog: &TenantCatalog, names: &mut Names, config: &PolicyConf
             lookback_ms: days_ms(config.lookback_days),
             action: config.action,
         },
-        PolicyConfig::SegmentExclusion(config) => {
-            PolicyCheck::Segments(config.exclude_segments.iter().map(|name| names.segment(name)).collect())
-        }
+        PolicyConfig::SegmentExclusion(config) => PolicyCheck::Segments(names.segments(&config.exclude_segments)),
         PolicyConfig::TimeWindow(config) => PolicyCheck::Hours(LocalHours::of_policy(config)),
         PolicyConfig::MutualExclusion(config) => {
             let mut offers: Vec<OfferKey> =
@@ -259,9 +258,7 @@ fn compile_check(catalog: &TenantCatalog, names: &mut Names, config: &PolicyConf
             };
             count(vec![Limit { most: config.max_total, window }], Tally::All, true)
         }
-        PolicyConfig::AllowOverride(config) => {
-            PolicyCheck::Override(config.required_segments.iter().map(|name| names.segment(name)).collect())
-        }
+        PolicyConfig::AllowOverride(config) => PolicyCheck::Override(names.segments(&config.required_segments)),
         PolicyConfig::CategorySuppression(config) => {
             PolicyCheck::Category { lookback_ms: days_ms(config.lookback_days) }
         }
@@ -269,8 +266,8 @@ fn compile_check(catalog: &TenantCatalog, names: &mut Names, config: &PolicyConf
             // Pausing a metric must not lift a policy.
             let is_counted =
                 catalog.metrics().by_name(&config.metric).is_some_and(|row| row.body.status == Status::Active);
-            let predicate = compare_name(names, config.condition());
-            PolicyCheck::Predicate(if is_counted { predicate } else { Predicate::Request(Check::Constant(true)) })
+            let predicate = lower_comparison(names, config.condition());
+            PolicyCheck::Predicate(if is_counted { predicate } else { ALWAYS })
         }
     })
 }

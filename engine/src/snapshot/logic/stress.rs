@@ -2,9 +2,10 @@
 
 use smallvec::SmallVec;
 
+use super::evaluate::NEVER_SHOWN;
 use super::facts::{OfferFacts, RequestFacts};
-use super::rules::Predicate;
-use super::screens::{Screen, Test};
+use super::predicate::Predicate;
+use super::screens::Screen;
 use crate::expr::{Meter, Spender};
 use crate::keys::CustomerId;
 use crate::limits::{LIST_ITEMS_MAX, REQUEST_TEXT_BYTES_MAX};
@@ -43,12 +44,11 @@ impl<'w, 'a> Stress<'w, 'a> {
         let shared = &*self.snapshot.shared;
         match spender {
             Spender::Rule(key) => match shared.wide_rules.iter().find(|(rule, _)| rule.key == key) {
-                Some((rule, _)) => self.predicate(&rule.predicate),
+                Some((rule, _)) => self.test(&rule.predicate),
                 None => {
                     for at in self.offers() {
-                        let own =
-                            at.block.rules_of.of(at.position).iter().map(|number| &at.block.rules[*number as usize]);
-                        own.filter(|rule| rule.key == key).for_each(|rule| _ = rule.predicate.holds(&at, None));
+                        let own = at.block.own_rules(at.position);
+                        own.filter(|rule| rule.key == key).for_each(|rule| _ = rule.predicate.holds(&at, NEVER_SHOWN));
                     }
                 }
             },
@@ -64,7 +64,7 @@ impl<'w, 'a> Stress<'w, 'a> {
                     .soft
                     .iter()
                     .filter(|(known, ..)| *known == key)
-                    .for_each(|(_, predicate, _)| self.predicate(predicate));
+                    .for_each(|(_, predicate, _)| self.test(predicate));
             }
             Spender::Flow(key) => shared.flows.iter().filter(|flow| flow.key == key).for_each(|flow| self.flow(flow)),
             Spender::Model(key) => self.offers().for_each(|at| _ = at.estimate(key)),
@@ -81,13 +81,11 @@ impl<'w, 'a> Stress<'w, 'a> {
         self.test(&self.snapshot.shared.parts.tests.values()[screen.test]);
     }
 
-    fn predicate(self, predicate: &Predicate) {
-        self.test(&Test::Predicate(predicate.clone()));
-    }
-
-    fn test(self, test: &Test) {
+    fn test(self, test: &Predicate) {
         if test.looks_at_offers() {
-            self.offers().filter(|at| test.answer_from_offer(at).is_none()).for_each(|at| _ = test.holds(&at));
+            self.offers()
+                .filter(|at| test.answer_from_offer(at).is_none())
+                .for_each(|at| _ = test.holds(&at, NEVER_SHOWN));
         } else {
             test.holds_for_all(self.facts);
         }

@@ -8,7 +8,7 @@ use crate::catalog::{TenantCatalog, is_of_offer};
 use crate::expr::{Program, compare};
 use crate::model::algorithm::{Bayesian, Gaussian, LogisticRegression, Normal, Scorecard};
 use crate::snapshot::logic::facts::{OfferFacts, RequestFacts};
-use crate::snapshot::logic::rules::program;
+use crate::snapshot::logic::lower::program;
 use crate::snapshot::slots::Names;
 use crate::value::Value;
 

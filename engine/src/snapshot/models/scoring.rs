@@ -12,6 +12,7 @@ use crate::primitives::challenge::is_challenged;
 use crate::profile::command::decision::PropensitySource;
 use crate::profile::tallies::receptions::{FeatureBins, Groups, Level};
 use crate::snapshot::logic::facts::OfferFacts;
+use crate::snapshot::logic::predicate::Predicate;
 use crate::snapshot::shared::Shared;
 
 /// The models of a tenant as one decision asks them. One that asks none pays nothing for them.
@@ -176,26 +177,15 @@ impl OfferFacts<'_, '_> {
         }
     }
 
-    /// Returns true if the offer's own `eligibility` finds it likely enough for the customer: by what the model that it names says, else by what is
-    /// expected of the offer.
-    pub(crate) fn is_likely_enough(&self) -> bool {
-        let eligibility = &self.block.offers[self.position as usize].body.eligibility;
-        let Some(least) = eligibility.propensity_threshold else { return true };
-        let named = eligibility.model_reference.as_deref().and_then(|name| self.facts.models.named(name));
-        let likely = match named.map(|model| (model, &model.kind)) {
-            Some((model, ModelKind::Estimator(_) | ModelKind::Versus { .. })) => {
-                self.estimate(model.key).unwrap_or(UNKNOWN)
+    /// Returns the propensity that a threshold is compared with: by the model named `model`, else by the flow's model.
+    pub(crate) fn threshold_propensity(&self, model: Option<&str>) -> f64 {
+        match model.and_then(|name| self.facts.models.named(name)) {
+            Some(Model { key, kind: ModelKind::Estimator(_) | ModelKind::Versus { .. }, .. }) => {
+                self.estimate(*key).unwrap_or(UNKNOWN)
             }
-            Some((
-                model,
-                ModelKind::Thompson { .. }
-                | ModelKind::EpsilonGreedy { .. }
-                | ModelKind::Learner(_)
-                | ModelKind::Uplift(_),
-            )) => self.expected_by(Some(model.key)).value,
-            None => self.propensity().value,
-        };
-        likely >= least
+            Some(model) => self.expected_by(Some(model.key)).value,
+            None => self.expected_by(self.rules_model()).value,
+        }
     }
 
     /// Returns true if the model could say nothing of what is expected of the offer. Bandits have nothing to say of that, and what an online learner
@@ -223,12 +213,13 @@ impl OfferFacts<'_, '_> {
         found.is_some_and(|model| self.is_silent(model))
     }
 
-    /// The same of the P that the offer's own `eligibility` looks at, if at any.
+    /// Returns true if the offer's own `eligibility` has a propensity threshold whose model could not score the offer.
     pub(crate) fn is_gated_blindly(&self) -> bool {
-        let eligibility = &self.block.offers[self.position as usize].body.eligibility;
-        let asks = eligibility.propensity_threshold.is_some_and(|least| least > 0.0);
-        let named = || eligibility.model_reference.as_deref().and_then(|name| self.facts.models.named(name));
-        asks && named().map_or_else(|| self.is_expected_blindly(), |model| self.is_silent(model))
+        self.block.eligibility.of(self.position).iter().any(|predicate| {
+            let Predicate::Propensity { model, .. } = predicate else { return false };
+            let named = model.as_deref().and_then(|name| self.facts.models.named(name));
+            named.map_or_else(|| self.is_expected_blindly(), |model| self.is_silent(model))
+        })
     }
 }
 

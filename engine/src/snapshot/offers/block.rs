@@ -8,7 +8,7 @@ use std::sync::Arc;
 use hashbrown::HashMap;
 
 use super::columns::PlanColumns;
-use super::rule_columns::{RuleColumns, WideColumn};
+use super::rule_columns::{PredicateColumn, RuleColumns};
 use super::schedule::Schedules;
 use crate::expr::Program;
 use crate::keys::{CapKey, CategoryKey, ChannelKey, CreativeKey, OfferKey, PlacementKey, SubCategoryKey};
@@ -19,8 +19,8 @@ use crate::primitives::schedule::OpenHours;
 use crate::profile::command::CountEvent;
 use crate::snapshot::bitset::{Bits, Members};
 use crate::snapshot::logic::metrics::Reading;
-use crate::snapshot::logic::rules::Rule;
-use crate::snapshot::logic::screens::TestColumn;
+use crate::snapshot::logic::predicate::Predicate;
+use crate::snapshot::logic::rules::{Rule, Scopes};
 use crate::snapshot::models::Tails;
 use crate::time::Timestamp;
 use crate::value::Value;
@@ -313,17 +313,17 @@ pub struct OfferBlock {
     /// Positions that a recency rule of their own, or their eligibility, may bar, if there are any.
     pub(crate) recency: Option<Arc<Bits>>,
     /// By number of the wide rule: what it removes, where that takes a look at the offer.
-    pub(crate) wide: Box<[Option<Arc<WideColumn>>]>,
+    pub(crate) wide: Box<[Option<Arc<PredicateColumn>>]>,
     /// By number of the selection.
     pub(crate) rule_columns: Box<[Arc<RuleColumns>]>,
     /// By number of the test: what it removes, where that takes a look at the offer.
-    pub(crate) tests: Box<[Option<Arc<TestColumn>>]>,
+    pub(crate) tests: Box<[Option<Arc<PredicateColumn>>]>,
     /// By number of the model.
     pub(crate) tails: Box<[Option<Arc<Tails>>]>,
     /// Segments that `segmentMatch` looks at.
     pub(crate) preferred: Lists<u32>,
-    /// Segments that the offer itself requires.
-    pub(crate) required: Lists<u32>,
+    /// The predicates of each offer's own `eligibility`, by position.
+    pub(crate) eligibility: Lists<Predicate>,
     /// By number of the field; a field that only later blocks read may be missing.
     pub(crate) fields: Box<[Arc<Column>]>,
     pub(crate) caps: Lists<CapPlan>,
@@ -367,6 +367,19 @@ impl OfferBlock {
         let index = self.content_of.binary_search_by_key(&creative, |entry| entry.0).ok()?;
         let (_, position, place) = self.content_of[index];
         Some((position, &self.contents.items()[place as usize]))
+    }
+
+    /// Sets the bits of the offers in the categories and sub-categories of `scopes`.
+    pub(crate) fn add_categories(&self, scopes: &Scopes, into: &mut [u64]) {
+        let categories = scopes.categories.iter().filter_map(|key| self.by_category.get(key));
+        let sub_categories = scopes.sub_categories.iter().filter_map(|key| self.by_sub_category.get(key));
+        categories.chain(sub_categories).for_each(|members| members.or_into(into));
+    }
+
+    /// Returns the rules that name the offer at `position`, in order of application.
+    #[inline]
+    pub(crate) fn own_rules(&self, position: u32) -> impl Iterator<Item = &Rule> {
+        self.rules_of.of(position).iter().map(|number| &self.rules[*number as usize])
     }
 
     /// Returns true if the offer at `position` has an active creative on `channel`.

@@ -21,8 +21,9 @@ use crate::model::{Entity, Status};
 use crate::primitives::score::Personal;
 use crate::profile::command::CountEvent;
 use crate::snapshot::bitset::{Bits, Members, put};
-use crate::snapshot::logic::checks::Check;
-use crate::snapshot::logic::rules::{Effect, Predicate, Rule, program, require_segments};
+use crate::snapshot::logic::lower::{lower_eligibility, program};
+use crate::snapshot::logic::predicate::Predicate;
+use crate::snapshot::logic::rules::Rule;
 use crate::snapshot::shared::Shared;
 use crate::snapshot::slots::Names;
 
@@ -50,7 +51,8 @@ pub(crate) fn compile(catalog: &TenantCatalog, shared: &Shared, names: &mut Name
         (0..len as u32).filter(move |position| caps.of(*position).iter().any(holds))
     };
     let rules_of = rules_of.arrange(&order);
-    let recency = recency(rows, &order, &rules, &rules_of);
+    let eligibility = facts.eligibility.arrange(&order);
+    let recency = recency(len, &eligibility, &rules, &rules_of);
     let mut block = OfferBlock {
         len,
         offers: order.iter().map(|row| Arc::clone(&rows[*row as usize])).collect(),
@@ -91,7 +93,7 @@ pub(crate) fn compile(catalog: &TenantCatalog, shared: &Shared, names: &mut Name
         tests: Box::default(),
         tails: Box::default(),
         preferred: facts.preferred.arrange(&order),
-        required: facts.required.arrange(&order),
+        eligibility,
         fields: Box::default(),
         cap_of: places(&caps, |cap: &CapPlan| (cap.scope == CapScope::Profile).then_some(cap.cap)),
         has_backfills: caps.items().iter().any(|cap| cap.backfill.is_some()),
@@ -149,7 +151,7 @@ struct Facts {
     live: Bits,
     excluded: Bits,
     tagged: HashMap<Box<str>, Members>,
-    required: Collected<u32>,
+    eligibility: Collected<Predicate>,
     preferred: Collected<u32>,
 }
 
@@ -159,7 +161,7 @@ impl Facts {
         let (mut general, mut live, mut excluded) = (Bits::none(len), Bits::none(len), Bits::none(len));
         let mut numbers = HashMap::<&str, usize>::new();
         let mut tags = Vec::<(&str, Vec<u32>)>::new();
-        let (mut required, mut preferred) = (Collected::new(), Collected::new());
+        let (mut eligibility, mut preferred) = (Collected::new(), Collected::new());
         for ((row, offer), position) in rows.iter().enumerate().zip(positions) {
             let offer = &offer.body;
             put(&mut general.0, *position, offer.kind == OfferKind::General);
@@ -172,16 +174,11 @@ impl Facts {
                 });
                 tags[number].1.push(*position);
             }
-            if let Check::Segments(segments) = require_segments(names, &offer.eligibility.required_segments) {
-                segments.iter().for_each(|segment| required.push(row, *segment));
-            }
-            let mut liked: Vec<u32> = offer.preferred_segments.iter().map(|segment| names.segment(segment)).collect();
-            liked.sort_unstable();
-            liked.dedup();
-            liked.into_iter().for_each(|segment| preferred.push(row, segment));
+            lower_eligibility(names, &offer.eligibility).for_each(|predicate| eligibility.push(row, predicate));
+            names.segments(&offer.preferred_segments).into_iter().for_each(|segment| preferred.push(row, segment));
         }
         let tagged = tags.into_iter().map(|(tag, positions)| (Box::from(tag), Members::new(len, positions))).collect();
-        Facts { general, live, excluded, tagged, required, preferred }
+        Facts { general, live, excluded, tagged, eligibility, preferred }
     }
 }
 
@@ -391,15 +388,11 @@ fn at_placement(len: usize, contents: &Lists<Content>) -> BTreeMap<PlacementKey,
     placements
 }
 
-/// Offers that a hard recency rule of their own may bar, or their `eligibility`.
-fn recency(rows: &[OfferRow], order: &[u32], rules: &[Rule], rules_of: &Lists<u32>) -> Option<Arc<Bits>> {
-    let asks = |number: &u32| {
-        let rule = &rules[*number as usize];
-        matches!(rule.predicate, Predicate::Recency { .. }) && rule.effect == Effect::Hard
+/// Returns the positions that have a hard recency predicate, in a rule of their own or in their `eligibility`.
+fn recency(len: usize, eligibility: &Lists<Predicate>, rules: &[Rule], rules_of: &Lists<u32>) -> Option<Arc<Bits>> {
+    let has_recency = |position: &u32| {
+        eligibility.of(*position).iter().any(Predicate::is_recency)
+            || rules_of.of(*position).iter().any(|number| rules[*number as usize].is_hard_recency())
     };
-    let barred = |position: &u32| {
-        let offer = &rows[order[*position as usize] as usize].body;
-        offer.eligibility.recency.is_some() || rules_of.of(*position).iter().any(asks)
-    };
-    Bits::of(rows.len(), (0..rows.len() as u32).filter(barred)).if_any().map(Arc::new)
+    Bits::of(len, (0..len as u32).filter(has_recency)).if_any().map(Arc::new)
 }

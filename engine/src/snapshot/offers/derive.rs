@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::block::{Cell, Column, OfferBlock};
 use super::columns::PlanColumns;
-use super::rule_columns::{rule_columns, wide_columns};
+use super::rule_columns::{rule_columns, test_columns, wide_columns};
 use super::schedule::Schedules;
 use crate::catalog::TenantCatalog;
 use crate::fields::record::Field as _;
@@ -15,7 +15,6 @@ use crate::model::collection::Collection;
 use crate::primitives::schedule::OpenHours;
 use crate::snapshot::bitset::{Bits, Members, and, put};
 use crate::snapshot::flows::CompiledInventory;
-use crate::snapshot::logic::screens::test_columns;
 use crate::snapshot::models::tails;
 use crate::snapshot::shared::Shared;
 use crate::snapshot::slots::{Field, Names};

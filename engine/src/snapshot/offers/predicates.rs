@@ -15,8 +15,8 @@ use crate::expr::Condition;
 use crate::expr::operator::{OnMissing, Operator};
 use crate::keys::Slot;
 use crate::snapshot::bitset::{self, Bits, Members};
-use crate::snapshot::logic::checks::Check;
 use crate::snapshot::logic::facts::RequestFacts;
+use crate::snapshot::logic::predicate::Check;
 use crate::value::Value;
 
 /// Bounds that are compared at once.
@@ -287,7 +287,8 @@ pub struct Builder {
     layers: BTreeMap<(Slot, bool), HashMap<u32, u32>>,
     segments: Vec<BTreeMap<u32, Vec<u32>>>,
     segment_layers: HashMap<u32, u32>,
-    others: BTreeMap<Vec<u8>, (Check, Vec<u32>)>,
+    /// The checks that have no index of their own, by their debug text, which identifies equal checks.
+    others: BTreeMap<String, (Check, Vec<u32>)>,
     failing: Option<Bits>,
 }
 
@@ -324,7 +325,7 @@ impl Builder {
                 let failing = self.failing.get_or_insert_with(|| Bits::none(self.len));
                 bitset::set(&mut failing.0, position);
             }
-            Check::Program(_) => self.require_other(test, position),
+            Check::Program(_) | Check::Matches { .. } => self.require_other(test, position),
         }
     }
 
@@ -383,7 +384,7 @@ impl Builder {
     }
 
     fn require_other(&mut self, test: &Check, position: u32) {
-        self.others.entry(test.identity()).or_insert_with(|| (test.clone(), Vec::new())).1.push(position);
+        self.others.entry(format!("{test:?}")).or_insert_with(|| (test.clone(), Vec::new())).1.push(position);
     }
 
     /// The index.

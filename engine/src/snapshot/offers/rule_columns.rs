@@ -8,9 +8,9 @@ use super::columns::BOUND_SLACK;
 use super::predicates::{Builder, PredicateIndex};
 use crate::keys::RuleKey;
 use crate::snapshot::bitset::{self, Bits, put};
-use crate::snapshot::logic::checks::Check;
 use crate::snapshot::logic::facts::{OfferFacts, RequestFacts};
-use crate::snapshot::logic::rules::{Effect, Predicate, Rule, Scopes, Selector};
+use crate::snapshot::logic::predicate::{Check, Predicate};
+use crate::snapshot::logic::rules::{Effect, Rule, Scopes, Selector};
 use crate::snapshot::shared::Shared;
 
 /// Rules of one selection over a block.
@@ -39,23 +39,23 @@ struct OwnRules {
     boost: f64,
 }
 
-/// A wide hard rule that looks at the offer, over a block.
+/// The results of one predicate over a block, as far as the offers' stored fields determine them.
 #[derive(Clone, Debug)]
-pub struct WideColumn {
-    /// Positions whose stored fields alone fail it, if there are any.
-    failing: Option<Bits>,
-    /// Positions it must be evaluated for, if there are any.
-    late: Option<Bits>,
+pub struct PredicateColumn {
+    /// The positions that fail for every request, if there are any.
+    pub(crate) failing: Option<Bits>,
+    /// The positions for which each decision must evaluate the predicate, if there are any.
+    pub(crate) late: Option<Bits>,
 }
 
 /// The wide rules of a selection, as far as they are part of its columns.
 struct WideRules<'a> {
-    columns: Vec<&'a Arc<WideColumn>>,
+    columns: Vec<&'a Arc<PredicateColumn>>,
     boost: f64,
 }
 
 impl<'a> WideRules<'a> {
-    fn new(shared: &Shared, columns: &'a [Option<Arc<WideColumn>>], selector: &Selector<RuleKey>) -> Self {
+    fn new(shared: &Shared, columns: &'a [Option<Arc<PredicateColumn>>], selector: &Selector<RuleKey>) -> Self {
         let selected = || shared.wide_rules.iter().zip(columns).filter(|((rule, _), _)| selector.selects(&rule.key));
         let boosts = selected().map(|((rule, _), _)| match rule.effect {
             Effect::Ranking { boost } => raise(boost),
@@ -67,7 +67,7 @@ impl<'a> WideRules<'a> {
 
 impl PartialEq for WideRules<'_> {
     fn eq(&self, other: &Self) -> bool {
-        let same = |(left, right): (&&Arc<WideColumn>, &&Arc<WideColumn>)| Arc::ptr_eq(left, right);
+        let same = |(left, right): (&&Arc<PredicateColumn>, &&Arc<PredicateColumn>)| Arc::ptr_eq(left, right);
         self.boost == other.boost
             && self.columns.len() == other.columns.len()
             && self.columns.iter().zip(&other.columns).all(same)
@@ -81,15 +81,36 @@ pub(crate) fn wide_columns(
     shared: &Shared,
     was: Option<&Shared>,
     changed: &[u16],
-) -> Box<[Option<Arc<WideColumn>>]> {
+) -> Box<[Option<Arc<PredicateColumn>>]> {
     let columns = shared.wide_rules.iter().enumerate().map(|(number, (rule, scopes))| {
-        if rule.effect != Effect::Hard || !rule.predicate.looks_at_offers() {
+        if !rule.is_hard_per_offer() {
             return None;
         }
         let known = was.and_then(|was| was.same_wide_rule(shared, number));
         match known.and_then(|known| block.wide[known].as_ref()) {
             Some(known) if !rule.predicate.reads_any(changed) => Some(Arc::clone(known)),
-            Some(_) | None => Some(Arc::new(WideColumn::new(block, shared, rule, scopes))),
+            Some(_) | None => Some(Arc::new(PredicateColumn::of_wide_rule(block, shared, rule, scopes))),
+        }
+    });
+    columns.collect()
+}
+
+/// Returns the column of each filter and guardrail test of `shared` that reads offers. Reuses a column of `was` if its
+/// test is unchanged and reads none of the `changed` fields.
+pub(crate) fn test_columns(
+    block: &OfferBlock,
+    shared: &Shared,
+    was: Option<&Shared>,
+    changed: &[u16],
+) -> Box<[Option<Arc<PredicateColumn>>]> {
+    let columns = shared.parts.tests.values().iter().map(|test| {
+        if !test.looks_at_offers() {
+            return None;
+        }
+        let known = was.and_then(|was| was.parts.tests.values().iter().position(|known| known == test));
+        match known.and_then(|known| block.tests[known].as_ref()) {
+            Some(known) if !test.reads_any(changed) => Some(Arc::clone(known)),
+            Some(_) | None => Some(Arc::new(PredicateColumn::new(block, shared, test, 0..block.len as u32))),
         }
     });
     columns.collect()
@@ -100,7 +121,7 @@ pub(crate) fn wide_columns(
 pub(crate) fn rule_columns(
     block: &OfferBlock,
     shared: &Shared,
-    wide: &[Option<Arc<WideColumn>>],
+    wide: &[Option<Arc<PredicateColumn>>],
     was: Option<&Shared>,
     changed: &[u16],
 ) -> Box<[Arc<RuleColumns>]> {
@@ -128,33 +149,28 @@ impl RuleColumns {
         let mut late = Bits::none(block.len);
         let mut soft = Bits::none(block.len);
         let mut boosts = vec![0.0f64; block.len];
-        for (position, offer) in block.by_key() {
-            for number in block.rules_of.of(position) {
-                let rule = &block.rules[*number as usize];
-                match (rule.effect, &rule.predicate) {
-                    _ if !selector.selects(&rule.key) => {}
-                    (Effect::Hard, Predicate::Request(check)) => index.require(check, position),
-                    (Effect::Hard, Predicate::Recency { .. }) => {}
-                    (Effect::Hard, Predicate::Program(_) | Predicate::Field { .. } | Predicate::Propensity { .. }) => {
-                        match rule.predicate.answer_from_offer(&OfferFacts::new(&facts, shared, block, position)) {
-                            Some(passes) => index.require(&Check::Constant(passes), position),
-                            None => put(&mut late.0, position, true),
-                        }
-                    }
-                    (Effect::Match { .. }, _) => put(&mut soft.0, position, true),
-                    (Effect::Ranking { boost }, _) => {
+        let mut require = |predicate: &Predicate, position: u32| {
+            if let Predicate::Request(check) = predicate {
+                index.require(check, position);
+            } else if predicate.looks_at_offers() {
+                match predicate.answer_from_offer(&OfferFacts::new(&facts, shared, block, position)) {
+                    Some(passes) => index.require(&Check::Constant(passes), position),
+                    None => put(&mut late.0, position, true),
+                }
+            }
+        };
+        for (position, _) in block.by_key() {
+            for rule in block.own_rules(position).filter(|rule| selector.selects(&rule.key)) {
+                match rule.effect {
+                    Effect::Hard => require(&rule.predicate, position),
+                    Effect::Match { .. } => put(&mut soft.0, position, true),
+                    Effect::Ranking { boost } => {
                         put(&mut soft.0, position, true);
                         boosts[position as usize] += raise(boost);
                     }
                 }
             }
-            let required = block.required.of(position);
-            if !required.is_empty() {
-                index.require(&Check::Segments(required.into()), position);
-            }
-            if offer.body.eligibility.propensity_threshold.is_some_and(|least| least > 0.0) {
-                put(&mut late.0, position, true);
-            }
+            block.eligibility.of(position).iter().for_each(|predicate| require(predicate, position));
         }
         let (creative_index, late_creatives) = index_creatives(block, selector, &mut soft, &mut boosts);
         let (index, late) = (index.build(), late.if_any().map(Arc::new));
@@ -203,22 +219,25 @@ fn unite(into: &mut Bits, more: &Bits) {
     }
 }
 
-impl WideColumn {
-    fn new(block: &OfferBlock, shared: &Shared, rule: &Rule, scopes: &Scopes) -> Self {
+impl PredicateColumn {
+    fn new(block: &OfferBlock, shared: &Shared, predicate: &Predicate, positions: impl Iterator<Item = u32>) -> Self {
         let facts = RequestFacts::of_column(shared, block);
-        let mut members = if scopes.global { Bits::all(block.len) } else { Bits::none(block.len) };
-        let (categories, sub_categories) = (&block.by_category, &block.by_sub_category);
-        scopes.categories.iter().filter_map(|key| categories.get(key)).for_each(|m| m.or_into(&mut members.0));
-        scopes.sub_categories.iter().filter_map(|key| sub_categories.get(key)).for_each(|m| m.or_into(&mut members.0));
         let (mut failing, mut late) = (Bits::none(block.len), Bits::none(block.len));
-        for position in bitset::ones(&members.0) {
-            match rule.predicate.answer_from_offer(&OfferFacts::new(&facts, shared, block, position)) {
+        for position in positions {
+            match predicate.answer_from_offer(&OfferFacts::new(&facts, shared, block, position)) {
                 Some(true) => {}
                 Some(false) => put(&mut failing.0, position, true),
                 None => put(&mut late.0, position, true),
             }
         }
-        WideColumn { failing: failing.if_any(), late: late.if_any() }
+        PredicateColumn { failing: failing.if_any(), late: late.if_any() }
+    }
+
+    /// Evaluates a wide rule for the offers in its global, category and sub-category scopes.
+    fn of_wide_rule(block: &OfferBlock, shared: &Shared, rule: &Rule, scopes: &Scopes) -> Self {
+        let mut members = if scopes.global { Bits::all(block.len) } else { Bits::none(block.len) };
+        block.add_categories(scopes, &mut members.0);
+        PredicateColumn::new(block, shared, &rule.predicate, bitset::ones(&members.0))
     }
 }
 
@@ -246,13 +265,7 @@ fn index_creatives(
                 match (&rule.predicate, rule.effect) {
                     _ if !selector.selects(&rule.key) => {}
                     (Predicate::Request(check), Effect::Hard) => index.require(check, place as u32),
-                    (
-                        Predicate::Program(_)
-                        | Predicate::Field { .. }
-                        | Predicate::Recency { .. }
-                        | Predicate::Propensity { .. },
-                        Effect::Hard,
-                    ) => late.push(position),
+                    (_, Effect::Hard) => late.push(position),
                     (_, Effect::Match { .. }) => put(&mut soft.0, position, true),
                     (_, Effect::Ranking { boost }) => {
                         put(&mut soft.0, position, true);

@@ -1,0 +1,88 @@
+//! Evaluates checks and predicates against the facts of a request and an offer.
+
+use super::facts::{OfferFacts, RequestFacts};
+use super::predicate::{Check, Predicate, is_true};
+use crate::expr::Environment;
+use crate::keys::OfferKey;
+use crate::limits::CELL_STEPS_MAX;
+use crate::time::{DAY_MS, Timestamp};
+
+/// Looks up the time at which the customer last saw an offer.
+pub(crate) type LastShown<'a> = &'a dyn Fn(OfferKey) -> Option<Timestamp>;
+
+/// The history of a customer who has seen no offer.
+pub(crate) const NEVER_SHOWN: LastShown<'static> = &|_| None;
+
+impl Check {
+    /// Evaluates the check for a request.
+    pub(crate) fn holds(&self, facts: &RequestFacts<'_>) -> bool {
+        match self {
+            Check::Condition { slot, condition } => facts.meter.holds(condition, facts.value(*slot), facts.calendar),
+            Check::Matches { slot, pattern } => facts.meter.matches(pattern, facts.value(*slot)),
+            Check::Segments(segments) => segments.iter().all(|segment| facts.is_in(*segment)),
+            Check::Program(program) => is_true(&program.eval(facts)),
+            Check::Constant(answer) => *answer,
+        }
+    }
+}
+
+impl Predicate {
+    /// Evaluates the predicate for one offer.
+    pub(crate) fn holds(&self, at: &OfferFacts<'_, '_>, last_shown: LastShown<'_>) -> bool {
+        let facts = at.facts;
+        match self {
+            Self::Request(check) => check.holds(facts),
+            Self::Program(program) => is_true(&program.eval(at)),
+            Self::Field { field, condition } => facts.meter.holds(condition, &at.offer(*field), facts.calendar),
+            Self::Matches { field, pattern } => facts.meter.matches(pattern, &at.offer(*field)),
+            Self::Recency { days } => {
+                let last = last_shown(at.block.keys[at.position as usize]);
+                last.is_none_or(|last| facts.now.since_ms(last) as f64 >= days * DAY_MS as f64)
+            }
+            Self::Propensity { least, model } => at.threshold_propensity(model.as_deref()) >= *least,
+            Self::All(parts) => parts.iter().all(|part| part.holds(at, last_shown)),
+            Self::Any(parts) => parts.iter().any(|part| part.holds(at, last_shown)),
+        }
+    }
+
+    /// Evaluates a predicate that reads no offer, once for all offers.
+    pub(crate) fn holds_for_all(&self, facts: &RequestFacts<'_>) -> bool {
+        match self {
+            Self::Request(check) => check.holds(facts),
+            Self::Recency { .. } => false,
+            Self::Program(_) | Self::Field { .. } | Self::Matches { .. } | Self::Propensity { .. } => false,
+            Self::All(parts) => parts.iter().all(|part| part.holds_for_all(facts)),
+            Self::Any(parts) => parts.iter().any(|part| part.holds_for_all(facts)),
+        }
+    }
+
+    /// Returns the result if the offer's stored fields alone determine it, whatever the facts, time and history.
+    pub(crate) fn answer_from_offer(&self, at: &OfferFacts<'_, '_>) -> Option<bool> {
+        let is_stored = |field: &u16| at.block.fields[usize::from(*field)].is_stored(at.position);
+        let answer = |part: &Predicate| part.answer_from_offer(at);
+        let settled = match self {
+            Self::Request(Check::Constant(_)) => true,
+            Self::Request(_) | Self::Recency { .. } | Self::Propensity { .. } => false,
+            Self::Program(program) => {
+                program.facts().is_empty() && !program.reads_time() && program.offer_fields().iter().all(is_stored)
+            }
+            Self::Field { field, .. } | Self::Matches { field, .. } => is_stored(field),
+            Self::All(parts) => return combine_answers(parts.iter().map(answer), false),
+            Self::Any(parts) => return combine_answers(parts.iter().map(answer), true),
+        };
+        settled.then(|| at.facts.meter.lend(CELL_STEPS_MAX, || self.holds(at, NEVER_SHOWN)))?
+    }
+}
+
+/// Combines the results of parts. A single part that equals `decisive` determines the result.
+fn combine_answers(parts: impl Iterator<Item = Option<bool>>, decisive: bool) -> Option<bool> {
+    let mut answer = Some(!decisive);
+    for part in parts {
+        match part {
+            Some(part) if part == decisive => return Some(decisive),
+            Some(_) => {}
+            None => answer = None,
+        }
+    }
+    answer
+}
