@@ -3,15 +3,13 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::budget::message::AccountId;
 use crate::decide::contact::{self, Candidate};
 use crate::decide::context::{DecisionContext, History, SlotScope, measured};
 use crate::decide::qualify::{self, FlowEvaluation};
 use crate::decide::rank::pacing::score_before;
 use crate::decide::request::Request;
-use crate::decide::retry::impression_metrics;
 use crate::decide::slots;
-use crate::decide::suppress::backfill;
+use crate::decide::suppress::{backfill, cap_expiry, expiry, next_period};
 use crate::keys::ChannelKey;
 use crate::learn::NOTHING;
 use crate::model::offer::CapScope;
@@ -21,15 +19,15 @@ use crate::profile::command::{
     CapTake, CountEvent, Counted, DecisionId, FirstAnswer, Idempotency, PolicyTake, Take, TakeAccount, TakenProposition,
 };
 use crate::profile::state::Profile;
+use crate::profile::state::metrics::Series;
 use crate::profile::state::pages::PageKey;
-use crate::profile::state::view::{EscrowView, Free, Instant, Subject};
+use crate::profile::state::view::{EscrowView, Instant, Subject};
 use crate::profile::tallies::evidence_rules::Provenance;
 use crate::profile::tallies::experiments::{Enrollment, ExperimentId, Experiments};
 use crate::profile::tallies::phases::Phase;
 use crate::snapshot::flows::Flow;
 use crate::snapshot::logic::policies::{Policy, PolicyCheck, Tally};
 use crate::snapshot::{Binding, CapPlan, Snapshot};
-use crate::time::{SECOND_MS, Timestamp};
 
 /// Returns the units that a proposition of the offer at `offer_index` takes: one of each strict cap that counts in this slot.
 pub(crate) fn takes(ctx: &DecisionContext<'_>, offer_index: u32, slot_scope: SlotScope) -> Vec<CapTake> {
@@ -65,32 +63,6 @@ fn units(
         }
     }
     units
-}
-
-/// Returns the next period's account and its free units, if a reservation made now may end there.
-#[inline]
-pub(crate) fn next_period(
-    ctx: &DecisionContext<'_>,
-    cap: &CapPlan,
-    slot_scope: SlotScope,
-    free: &Free,
-) -> Option<(AccountId, u64)> {
-    let is_reserved = || match cap.count_on {
-        Some(CountEvent::Impression) => {
-            !ctx.shared.channels.get(&slot_scope.channel).is_some_and(|channel| channel.implicit)
-        }
-        Some(CountEvent::Outcome(_)) => true,
-        Some(CountEvent::Decision) | None => false,
-    };
-    free.next.filter(|_| cap.strict && is_reserved() && cap_expiry(ctx, cap, slot_scope) > free.until)
-}
-
-fn cap_expiry(ctx: &DecisionContext<'_>, cap: &CapPlan, slot_scope: SlotScope) -> Timestamp {
-    expiry(ctx.at.now, cap.reservation_seconds.unwrap_or_else(|| ctx.snapshot.reservation_seconds(slot_scope.channel)))
-}
-
-fn expiry(now: Timestamp, seconds: u32) -> Timestamp {
-    now.plus_ms(i64::from(seconds) * SECOND_MS)
 }
 
 /// Identity of a taking decision, drawn and given by the caller.
@@ -352,4 +324,13 @@ fn counted_by(
         Tally::Own => Counted::Offer(candidate.offer),
     };
     if contact::is_bound(ctx, evaluation, scopes, candidate) { vec![one] } else { Vec::new() }
+}
+
+/// Returns the metrics of impressions that a retry of `decision` may read.
+fn impression_metrics(ctx: &DecisionContext<'_>, decision: &Decision) -> Vec<Series> {
+    let was_given = |offer| decision.propositions.iter().any(|proposition| proposition.offer == offer);
+    let is_read = |series: &Series| {
+        ctx.shared.impression_metrics.contains(&series.metric) && series.group.offer.is_none_or(was_given)
+    };
+    ctx.profile.and_then(Profile::metrics).map_or(Vec::new(), |metrics| metrics.frozen(ctx.at.now, is_read))
 }

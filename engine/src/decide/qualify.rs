@@ -212,7 +212,7 @@ pub(crate) fn lead<'a>(
 ) -> (&'a Flow, RequestFacts<'a>) {
     let facts = gather_facts(ctx, flow, subject, binding, read);
     let Some(fork) = flow.fork.as_ref() else { return (flow, facts) };
-    let way = fork.choose(&facts);
+    let way = fork.choose(|when| when.holds(&facts));
     let mut facts = if way.enrich == flow.enrich {
         facts
     } else {

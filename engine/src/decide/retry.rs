@@ -11,10 +11,9 @@ use crate::decide::{contact, explain, qualify, suppress};
 use crate::expr::Spender;
 use crate::keys::{CapKey, CreativeKey};
 use crate::model::offer::CapScope;
-use crate::profile::command::decision::{Decision, Proposition, PropositionKind, RemovalReason};
+use crate::profile::command::decision::{Proposition, PropositionKind, RemovalReason};
 use crate::profile::command::{DecisionId, FirstAnswer};
 use crate::profile::state::Profile;
-use crate::profile::state::metrics::Series;
 use crate::profile::state::view::{EscrowView, Free, Subject};
 use crate::snapshot::Binding;
 use crate::time::Timestamp;
@@ -173,13 +172,4 @@ fn couple(lanes: &[OpenSlot], propositions: &[Proposition], reasons: &mut [Optio
             siblings.for_each(|(_, reason)| _ = reason.get_or_insert(RemovalReason::Coupled));
         }
     }
-}
-
-/// Returns the metrics of impressions that a retry of `decision` may read.
-pub(super) fn impression_metrics(ctx: &DecisionContext<'_>, decision: &Decision) -> Vec<Series> {
-    let was_given = |offer| decision.propositions.iter().any(|proposition| proposition.offer == offer);
-    let is_read = |series: &Series| {
-        ctx.shared.impression_metrics.contains(&series.metric) && series.group.offer.is_none_or(was_given)
-    };
-    ctx.profile.and_then(Profile::metrics).map_or(Vec::new(), |metrics| metrics.frozen(ctx.at.now, is_read))
 }

@@ -3,9 +3,9 @@
 
 use smallvec::SmallVec;
 
+use crate::budget::message::AccountId;
 use crate::budget::worth::Worth;
 use crate::decide::context::{Chosen, DecisionContext, LazyBitset, Scratch, SlotScope};
-use crate::decide::effects::next_period;
 use crate::keys::{CapKey, ChannelKey, OfferKey, PlacementKey};
 use crate::limits::OPEN_AHEAD_MS;
 use crate::model::offer::CapScope;
@@ -17,7 +17,7 @@ use crate::profile::state::backfill::Backfill;
 use crate::profile::state::view::Free;
 use crate::snapshot::offers::stock::Stocked;
 use crate::snapshot::{CapPlan, bitset};
-use crate::time::Span;
+use crate::time::{SECOND_MS, Span, Timestamp};
 
 /// The offers suppressed in every slot, and those suppressed only in some slots.
 pub(crate) struct Suppression {
@@ -253,4 +253,31 @@ pub(crate) fn cap_reached(
     capped(ctx, offer_index, slot_scope, chosen)
         .map(RemovalReason::ProfileCap)
         .or_else(|| exhausted(ctx, offer_index, slot_scope, chosen).map(RemovalReason::GlobalCap))
+}
+
+/// Returns the next period's account and its free units, if a reservation made now may end there.
+#[inline]
+pub(crate) fn next_period(
+    ctx: &DecisionContext<'_>,
+    cap: &CapPlan,
+    slot_scope: SlotScope,
+    free: &Free,
+) -> Option<(AccountId, u64)> {
+    let is_reserved = || match cap.count_on {
+        Some(CountEvent::Impression) => {
+            !ctx.shared.channels.get(&slot_scope.channel).is_some_and(|channel| channel.implicit)
+        }
+        Some(CountEvent::Outcome(_)) => true,
+        Some(CountEvent::Decision) | None => false,
+    };
+    free.next.filter(|_| cap.strict && is_reserved() && cap_expiry(ctx, cap, slot_scope) > free.until)
+}
+
+/// Returns the time at which a reservation of `cap` made now expires.
+pub(crate) fn cap_expiry(ctx: &DecisionContext<'_>, cap: &CapPlan, slot_scope: SlotScope) -> Timestamp {
+    expiry(ctx.at.now, cap.reservation_seconds.unwrap_or_else(|| ctx.snapshot.reservation_seconds(slot_scope.channel)))
+}
+
+pub(crate) fn expiry(now: Timestamp, seconds: u32) -> Timestamp {
+    now.plus_ms(i64::from(seconds) * SECOND_MS)
 }

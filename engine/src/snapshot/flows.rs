@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use super::interner::Interner;
 use super::references::ReferenceSource;
-use super::shared::Interner;
 use super::slots::{CUSTOMER, FACTORS_FROM, Names};
 use crate::catalog::TenantCatalog;
 use crate::catalog::unroll::{InForce, Unrolled};
@@ -26,7 +26,6 @@ use crate::model::flow::{
 use crate::model::schema::SchemaEntity;
 use crate::model::{Entity, Ref, Status};
 use crate::profile::command::decision::RemovalReason;
-use crate::snapshot::logic::facts::RequestFacts;
 use crate::snapshot::logic::lower::{Patterns, lower_filter, program};
 use crate::snapshot::logic::predicate::{Check, Predicate};
 use crate::snapshot::logic::rules::Selector;
@@ -380,10 +379,10 @@ pub(super) enum BranchTarget {
 
 impl Fork {
     /// The flow as it is for a request. O(conditions).
-    pub(crate) fn choose(&self, facts: &RequestFacts<'_>) -> &Flow {
+    pub(crate) fn choose(&self, holds: impl Fn(&Check) -> bool) -> &Flow {
         let mut fork = self;
         loop {
-            let taken = fork.whens.iter().position(|when| when.holds(facts)).unwrap_or(fork.whens.len());
+            let taken = fork.whens.iter().position(&holds).unwrap_or(fork.whens.len());
             match &fork.targets[taken] {
                 BranchTarget::Fork(next) => fork = next,
                 BranchTarget::Way(flow) => return flow,

@@ -20,8 +20,10 @@ use crate::model::offer::{CapScope, Offer};
 use crate::profile::state::view::{Instant, Subject};
 use crate::time::Timestamp;
 
+mod binding;
 pub mod bitset;
 pub mod flows;
+mod interner;
 pub mod logic;
 pub mod models;
 pub mod offers;
@@ -32,8 +34,8 @@ pub mod slots;
 mod tests;
 mod update;
 
+pub use binding::Binding;
 pub use offers::block::CapPlan;
-pub use slots::Binding;
 
 use flows::Plan;
 use logic::policies::PolicyTable;

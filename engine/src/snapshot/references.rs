@@ -1,6 +1,6 @@
 //! Reference rows as decisions read them: the tables of the catalog, and which of their columns become which facts.
 
-use super::shared::Interner;
+use super::interner::Interner;
 use super::slots::Names;
 use crate::catalog::{ReferenceRow, ReferenceTable, TenantCatalog};
 use crate::keys::{SchemaKey, Slot};

@@ -28,31 +28,6 @@ use crate::snapshot::logic::metrics::{self, Metric};
 use crate::snapshot::logic::rules::{Rule, Scopes};
 use crate::value::Value;
 
-/// Different values, numbered.
-#[derive(Clone, Debug)]
-pub struct Interner<T>(Vec<T>);
-
-impl<T> Default for Interner<T> {
-    fn default() -> Self {
-        Interner(Vec::new())
-    }
-}
-
-impl<T: PartialEq> Interner<T> {
-    /// The number of `value`.
-    pub fn number(&mut self, value: T) -> usize {
-        self.0.iter().position(|known| *known == value).unwrap_or_else(|| {
-            self.0.push(value);
-            self.0.len() - 1
-        })
-    }
-
-    /// All of them by number.
-    pub fn values(&self) -> &[T] {
-        &self.0
-    }
-}
-
 /// A channel as decisions see it.
 #[derive(Clone, Debug)]
 pub struct Channel {

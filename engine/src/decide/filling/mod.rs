@@ -234,7 +234,10 @@ impl<'a, 'b> Filling<'a, 'b> {
     #[cold]
     pub(super) fn explain_paced(&mut self, lane: &OpenSlot, competitors: &[u64], filled: &Filled) {
         if let Some(mut reasons) = self.reasons.take() {
-            self.scorer(&self.slot_context(lane)).explain_paced(competitors, filled, &mut reasons);
+            let regular = filled.picks.iter().filter(|pick| pick.kind == PropositionKind::Regular);
+            let last = regular.map(|pick| pick.score).reduce(f64::min);
+            let note = |offer_index, score| reasons.note_paced(offer_index, score);
+            self.scorer(&self.slot_context(lane)).each_paced_out(competitors, last, note);
             self.reasons = Some(reasons);
         }
     }

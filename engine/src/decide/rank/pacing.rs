@@ -11,11 +11,9 @@ use smallvec::SmallVec;
 
 use crate::budget::worth::Worth;
 use crate::decide::context::{Scratch, SlotScope};
-use crate::decide::explain::Reasons;
-use crate::decide::filling::Filled;
 use crate::decide::rank::{Ranked, Scorer};
 use crate::primitives::score;
-use crate::profile::command::decision::{PacedScore, Proposition, PropositionKind};
+use crate::profile::command::decision::{PacedScore, Proposition};
 use crate::profile::state::view::{EscrowView, Free};
 use crate::snapshot::offers::columns::BOUND_SLACK;
 use crate::snapshot::offers::stock::{Bounded, Stock, Stocked};
@@ -153,16 +151,15 @@ impl Scorer<'_, '_, '_> {
         Some(self.describe(offer_index, stocked))
     }
 
-    /// Notes the competitors of a filled slot that pacing kept out: nothing was left of their score, or they would have beaten its last pick.
-    pub(crate) fn explain_paced(&self, competitors: &[u64], filled: &Filled, reasons: &mut Reasons) {
-        let regular = filled.picks.iter().filter(|pick| pick.kind == PropositionKind::Regular);
-        let last = regular.map(|pick| pick.score).reduce(f64::min);
+    /// Calls `note` for each competitor that pacing kept out of a slot: it has no score left, or it would have beaten
+    /// `last`, the score of the slot's last pick.
+    pub(crate) fn each_paced_out(&self, competitors: &[u64], last: Option<f64>, mut note: impl FnMut(u32, PacedScore)) {
         self.each_paced(competitors, |offer_index, stocked| {
             let described = self.describe(offer_index, stocked);
             let after =
                 self.after_pacing(offer_index, described.unit_worth).map(|ranked| score::score(ranked.log_score));
             if after.is_none_or(|after| last.is_some_and(|last| after <= last && last < described.before)) {
-                reasons.note_paced(offer_index, described);
+                note(offer_index, described);
             }
         });
     }

@@ -73,7 +73,7 @@ impl<'w, 'a> Stress<'w, 'a> {
     }
 
     fn flow(self, flow: &Flow) {
-        let way = flow.fork.as_ref().map_or(flow, |fork| fork.choose(self.facts));
+        let way = flow.fork.as_ref().map_or(flow, |fork| fork.choose(|when| when.holds(self.facts)));
         way.screens.iter().for_each(|screen| self.screen(screen));
     }
 

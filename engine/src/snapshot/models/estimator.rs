@@ -5,9 +5,8 @@ use std::sync::Arc;
 
 use crate::calendar::{Calendar, UTC};
 use crate::catalog::{TenantCatalog, is_of_offer};
-use crate::expr::{Program, compare};
+use crate::expr::{Environment, Program, compare};
 use crate::model::algorithm::{Bayesian, Gaussian, LogisticRegression, Normal, Scorecard};
-use crate::snapshot::logic::facts::{OfferFacts, RequestFacts};
 use crate::snapshot::logic::lower::program;
 use crate::snapshot::slots::Names;
 use crate::value::Value;
@@ -112,16 +111,13 @@ impl Term {
         Some(Term { steps, program: Arc::new(program(names, expression)?), measure, missing })
     }
 
-    /// Returns the contribution of a term that reads no offer.
-    pub(super) fn for_request(&self, facts: &RequestFacts<'_>) -> Option<f64> {
-        self.add(&self.program.eval(facts), facts)
-    }
-
-    fn add(&self, value: &Value, facts: &RequestFacts<'_>) -> Option<f64> {
-        if !facts.meter.spend(self.steps) {
+    /// Returns the term's contribution to the sum; `None` if a required value is missing or the work budget is exceeded.
+    pub(super) fn contribution(&self, facts: &impl Environment) -> Option<f64> {
+        let value = self.program.eval(facts);
+        if facts.meter().is_some_and(|meter| !meter.spend(self.steps)) {
             return None;
         }
-        self.measure.of(value, facts.calendar).or(self.missing)
+        self.measure.of(&value, facts.calendar()).or(self.missing)
     }
 }
 
@@ -212,13 +208,13 @@ pub(super) fn bayesian(catalog: &TenantCatalog, names: &mut Names, config: &Baye
 
 impl Estimator {
     /// The sum of what is the same for all offers; `None` if a value is missing.
-    pub(super) fn head(&self, facts: &RequestFacts<'_>) -> Option<f64> {
-        self.of_request.iter().try_fold(self.constant, |sum, term| Some(sum + term.for_request(facts)?))
+    pub(super) fn head(&self, facts: &impl Environment) -> Option<f64> {
+        self.of_request.iter().try_fold(self.constant, |sum, term| Some(sum + term.contribution(facts)?))
     }
 
     /// The sum of what the offer adds.
-    pub(super) fn tail(&self, at: &OfferFacts<'_, '_>) -> Option<f64> {
-        self.of_offer.iter().try_fold(0.0, |sum, term| Some(sum + term.add(&term.program.eval(at), at.facts)?))
+    pub(super) fn tail(&self, at: &impl Environment) -> Option<f64> {
+        self.of_offer.iter().try_fold(0.0, |sum, term| Some(sum + term.contribution(at)?))
     }
 
     /// P of a whole sum; `None` if it is not finite.

@@ -1,18 +1,14 @@
-//! Online learners as decisions ask them (docs/adr/0026): a customer's groups, and their effects on each offer.
+//! Reads what was learned about the customer's groups: online learners (docs/adr/0026) and uplift (docs/adr/0024).
 
-use super::scoring::Models;
+use super::selection::Known;
 use super::{Model, ModelKind};
+use crate::catalog::outcomes::CONVERSION;
 use crate::keys::ModelKey;
-use crate::learn::FeatureEffects;
+use crate::learn::{FeatureEffects, Uplift};
+use crate::model::algorithm::Learner;
 use crate::profile::tallies::receptions::{FeatureBins, Groups};
+use crate::profile::tallies::strata::Stratum;
 use crate::snapshot::logic::facts::RequestFacts;
-
-/// A learner's state for the customer of a decision.
-#[derive(Clone, Debug)]
-pub(super) struct Known<'a> {
-    groups: Groups,
-    effects: FeatureEffects<'a>,
-}
 
 impl<'a> RequestFacts<'a> {
     /// Returns the state that the model at `place` has for the customer; `None` if the model is not a learner or is inactive.
@@ -40,15 +36,29 @@ impl<'a> RequestFacts<'a> {
         });
         seen.collect()
     }
-}
 
-impl Models<'_> {
-    /// The learners and calibrated models that said something, ascending.
-    pub(crate) fn learners_used(&self) -> Vec<ModelKey> {
-        let found = self.found.get().into_iter().flatten().zip(self.all);
-        let found = found.filter(|(found, model)| {
-            found.known.get().is_some() || model.calibrated.is_some() && found.head.get().is_some()
-        });
-        found.map(|(_, model)| model.key).collect()
+    /// Returns the customer's uplift stratum and the learner; `None` if the model is inactive, in which case the customer is not counted.
+    fn place_in_strata(&self) -> Option<(Stratum, Learner)> {
+        let Some(key) = self.plan.and_then(|plan| plan.uplift) else {
+            return Some((Stratum { model: None, number: 0, outcome: CONVERSION }, Learner::T));
+        };
+        let Model { active: true, kind: ModelKind::Uplift(strata), .. } = self.models.get(key)? else { return None };
+        Some((Stratum { model: Some(key), number: strata.number(self), outcome: strata.outcome }, strata.learner))
+    }
+
+    /// Returns the customer's uplift stratum.
+    pub(crate) fn stratum(&self) -> Option<Stratum> {
+        self.place_in_strata().map(|(stratum, _)| stratum)
+    }
+
+    /// Returns the uplift of offers for the customer, computed on first use.
+    pub(crate) fn uplift(&self) -> &Uplift<'a> {
+        self.uplift.get_or_init(|| {
+            let uplifts = self.learned.uplifts();
+            let place = if uplifts.is_empty() { None } else { self.place_in_strata() };
+            place.map_or(Uplift::default(), |(Stratum { model, number, .. }, learner)| {
+                uplifts.of(model, learner, number)
+            })
+        })
     }
 }

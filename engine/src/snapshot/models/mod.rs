@@ -7,12 +7,12 @@ mod estimator;
 mod learner;
 mod parting;
 mod scoring;
+mod selection;
 mod strata;
 pub(super) mod tails;
 
 use smallvec::{SmallVec, smallvec};
 
-use super::shared::Shared;
 use super::slots::Names;
 use crate::catalog::TenantCatalog;
 use crate::keys::ModelKey;
@@ -21,7 +21,7 @@ use crate::model::algorithm::ModelConfig;
 
 pub use estimator::Estimator;
 pub use parting::Parting;
-pub use scoring::Models;
+pub use selection::Models;
 pub use strata::Strata;
 pub use tails::Tails;
 pub(crate) use tails::tails;
@@ -106,16 +106,16 @@ pub(crate) fn compile(catalog: &TenantCatalog, names: &mut Names) -> Box<[Model]
 }
 
 /// The models that may score where this one is named.
-fn members(shared: &Shared, model: ModelKey) -> SmallVec<[&Model; 2]> {
-    let Ok(place) = shared.models.binary_search_by_key(&model, |model| model.key) else { return SmallVec::new() };
-    match &shared.models[place].kind {
+fn members(models: &[Model], model: ModelKey) -> SmallVec<[&Model; 2]> {
+    let Ok(place) = models.binary_search_by_key(&model, |model| model.key) else { return SmallVec::new() };
+    match &models[place].kind {
         ModelKind::Versus { champion, challenger, .. } => {
-            smallvec![&shared.models[*champion], &shared.models[*challenger]]
+            smallvec![&models[*champion], &models[*challenger]]
         }
         ModelKind::Estimator(_)
         | ModelKind::Thompson { .. }
         | ModelKind::EpsilonGreedy { .. }
         | ModelKind::Learner(_)
-        | ModelKind::Uplift(_) => smallvec![&shared.models[place]],
+        | ModelKind::Uplift(_) => smallvec![&models[place]],
     }
 }

@@ -1,8 +1,8 @@
 //! Binned features that divide customers into groups. Uplift models and online learners use them.
 
 use super::estimator::{Bin, Measure, Term};
+use crate::expr::Environment;
 use crate::model::algorithm::StratumFeature;
-use crate::snapshot::logic::facts::RequestFacts;
 use crate::snapshot::slots::Names;
 
 /// The features in order, each with its number of groups: its bins, plus one for customers in no bin. A term's contribution is the number of the
@@ -28,7 +28,7 @@ impl Parting {
     }
 
     /// By feature: in which group the customer is, of how many.
-    pub(super) fn groups(&self, facts: &RequestFacts<'_>) -> impl Iterator<Item = (u8, u8)> {
-        self.0.iter().map(|(term, ways)| (term.for_request(facts).unwrap_or_default() as u8, *ways))
+    pub(super) fn groups(&self, facts: &impl Environment) -> impl Iterator<Item = (u8, u8)> {
+        self.0.iter().map(|(term, ways)| (term.contribution(facts).unwrap_or_default() as u8, *ways))
     }
 }

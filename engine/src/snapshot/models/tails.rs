@@ -51,7 +51,7 @@ pub(crate) fn tails(
     let columns = shared.models.iter().map(|model| {
         let ModelKind::Estimator(estimator) = &model.kind else { return None };
         let scoring = shared.parts.plans.values().iter().flat_map(Plan::models);
-        let mut scoring = scoring.flat_map(|named| members(shared, named));
+        let mut scoring = scoring.flat_map(|named| members(&shared.models, named));
         if !estimator.looks_at_offers() || !scoring.any(|named| named.key == model.key) {
             return None;
         }

@@ -1,0 +1,110 @@
+//! Selects the model that scores a customer, and caches what is the same for all offers of one decision.
+
+use std::cell::OnceCell;
+
+use super::{Model, ModelKind};
+use crate::keys::{CustomerId, ModelKey, TenantId};
+use crate::learn::FeatureEffects;
+use crate::primitives::challenge::is_challenged;
+use crate::profile::tallies::receptions::Groups;
+use crate::snapshot::shared::Shared;
+
+/// The models of a tenant as one decision asks them. One that asks none pays nothing for them.
+#[derive(Debug, Default)]
+pub struct Models<'a> {
+    pub(super) all: &'a [Model],
+    /// Tenant and bucketing id.
+    customer: Option<(&'a TenantId, &'a CustomerId)>,
+    pub(super) seed: u64,
+    /// By place, made when the first model is asked.
+    found: OnceCell<Box<[Found<'a>]>>,
+    /// The draw that decides, for each model, if this decision explores.
+    pub(super) explores: OnceCell<f64>,
+}
+
+/// Values that are the same for all offers of a decision, computed on first use.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Found<'a> {
+    /// The part of an estimator's sum that comes from the request.
+    pub(super) head: OnceCell<Option<f64>>,
+    /// True if the challenger scores this customer.
+    is_challenged: OnceCell<bool>,
+    /// An online learner's state for the customer. Few models are online learners.
+    pub(super) known: OnceCell<Box<Known<'a>>>,
+}
+
+/// A learner's state for the customer of a decision.
+#[derive(Clone, Debug)]
+pub(super) struct Known<'a> {
+    pub(super) groups: Groups,
+    pub(super) effects: FeatureEffects<'a>,
+}
+
+impl<'a> Models<'a> {
+    /// Returns the models of `shared` for the decision with `seed` for `customer`.
+    pub(crate) fn new(shared: &'a Shared, seed: u64, customer: (&'a TenantId, &'a CustomerId)) -> Self {
+        Models { all: &shared.models, customer: Some(customer), seed, ..Models::default() }
+    }
+
+    pub(super) fn found(&self, place: usize) -> &Found<'a> {
+        &self.found.get_or_init(|| vec![Found::default(); self.all.len()].into())[place]
+    }
+
+    /// Returns, for an active model that delegates to two others, the one that scores this customer and the one that does not.
+    #[inline]
+    fn scorer_and_shadow(&self, place: usize) -> Option<(usize, usize)> {
+        let ModelKind::Versus { champion, challenger, percent } = self.all[place].kind else { return None };
+        Some(if self.is_challenged(place, percent)? { (challenger, champion) } else { (champion, challenger) })
+    }
+
+    /// Returns true if the challenger scores this customer; `None` if the model is not in force. Few models have one, so it stays out of line.
+    #[inline(never)]
+    fn is_challenged(&self, place: usize, percent: f64) -> Option<bool> {
+        let model = &self.all[place];
+        let (tenant, customer) = self.customer.filter(|_| model.active)?;
+        Some(*self.found(place).is_challenged.get_or_init(|| is_challenged(tenant, &model.name, customer, percent)))
+    }
+
+    /// Returns the index of the model with this key.
+    pub(super) fn named_place(&self, model: ModelKey) -> Option<usize> {
+        self.all.binary_search_by_key(&model, |model| model.key).ok()
+    }
+
+    /// Returns the index of the model that scores this customer when `model` is named.
+    pub(super) fn place(&self, model: ModelKey) -> Option<usize> {
+        let place = self.named_place(model)?;
+        Some(self.scorer_and_shadow(place).map_or(place, |(scores, _)| scores))
+    }
+
+    /// The model that scores this customer where `model` is named.
+    pub(crate) fn scoring(&self, model: ModelKey) -> ModelKey {
+        self.place(model).map_or(model, |place| self.all[place].key)
+    }
+
+    /// The one that only tells what it would say.
+    pub(crate) fn shadow(&self, model: ModelKey) -> Option<ModelKey> {
+        let (_, shadow) = self.scorer_and_shadow(self.named_place(model)?)?;
+        Some(self.all[shadow].key)
+    }
+
+    /// A model as it is.
+    pub(super) fn get(&self, model: ModelKey) -> Option<&'a Model> {
+        let place = self.all.binary_search_by_key(&model, |model| model.key).ok()?;
+        Some(&self.all[place])
+    }
+
+    /// The model that scores this customer where the one of this name is meant.
+    pub(crate) fn named(&self, name: &str) -> Option<&'a Model> {
+        let named = self.all.iter().find(|model| model.name == name)?;
+        Some(&self.all[self.place(named.key)?])
+    }
+
+    /// The learners and calibrated models that said something, ascending.
+    pub(crate) fn learners_used(&self) -> Vec<ModelKey> {
+        let found = self.found.get().into_iter().flatten().zip(self.all);
+        let found = found.filter(|(found, model)| {
+            found.known.get().is_some() || model.calibrated.is_some() && found.head.get().is_some()
+        });
+        found.map(|(_, model)| model.key).collect()
+    }
+}
