@@ -7,6 +7,7 @@ use smallvec::SmallVec;
 
 use crate::decide::compute::{compute, compute_without_profile};
 use crate::decide::context::{DecisionContext, Scratch, StrataRead, TauRead, measured, recent_history};
+use crate::decide::explain::Reasons;
 use crate::decide::explain::degraded::is_degraded;
 use crate::decide::filling::{Filled, Filling, Pick};
 use crate::decide::holdout::is_held_out;
@@ -27,7 +28,7 @@ use crate::profile::state::view::{EscrowView, Instant, Subject};
 use crate::profile::tallies::experiments::ExperimentId;
 use crate::profile::tallies::receptions::FeatureBins;
 use crate::snapshot::flows::{CompiledExperiment, Flow, Plan};
-use crate::snapshot::logic::facts::OfferFacts;
+use crate::snapshot::logic::facts::{OfferFacts, RequestFacts};
 use crate::snapshot::{Binding, Part, Snapshot};
 
 /// Decides `request` for `subject` at `at`. Deterministic: the same arguments give the same bytes. `binding` belongs to the
@@ -68,81 +69,146 @@ pub fn decide(
         history: recent_history(snapshot, subject.profile),
         measured: &measured,
     };
-    let named = slots::choose_flow(&snapshot.shared, request);
-    let flow = named.unwrap_or(&snapshot.shared.flows[snapshot.shared.base_flow]);
-    let assigned = assign(&ctx, named);
-    let control = assigned.filter(|(_, control)| *control).map(|(experiment, _)| experiment.action);
+
+    run_stages(&ctx, subject, binding, scratch)
+}
+
+/// Runs the stages of a decision in order.
+fn run_stages<'a>(
+    ctx: &DecisionContext<'a>,
+    subject: Subject<'a>,
+    binding: &Binding,
+    scratch: &mut Scratch,
+) -> Decision {
+    // Route: choose the flow and the experiment group, load the facts, and open the slots.
+    let routing = Routing::of(ctx);
     scratch.rows.clear();
-    let (flow, facts) = qualify::lead(&ctx, flow, subject, binding, &mut scratch.rows);
-    // A holdout that is ranked by priority is proposed offers too: it is no control for them.
-    // The global holdout is left out too: customers of a flow's own experiment would count twice.
-    let teaches_uplift = |experiment: &CompiledExperiment| {
-        experiment.action == ControlGroupAction::NoOffers && experiment.key != GLOBAL_HOLDOUT
-    };
-    let arm = assigned.map(|(experiment, control)| Arm {
-        experiment: experiment.key.clone(),
-        control,
-        stratum: if teaches_uplift(experiment) { facts.stratum() } else { None },
-    });
+    let flow = routing.flow.unwrap_or(&ctx.shared.flows[ctx.shared.base_flow]);
+    let (flow, facts) = qualify::lead(ctx, flow, subject, binding, &mut scratch.rows);
+    let arm = routing.arm(&facts);
+    let lanes = slots::open(ctx, flow, flow.active && routing.flow.is_some());
+
+    // Evaluate: find what rules, filters and contact policies remove from every slot.
     let mut evaluation = FlowEvaluation::bare(flow, facts);
-    evaluation.by_priority = control == Some(ControlGroupAction::PriorityOnly);
-    qualify::qualify(&ctx, &mut evaluation, scratch);
-    screen::screen(&ctx, &mut evaluation);
-    let lanes = slots::open(&ctx, flow, flow.active && named.is_some());
-    let most = lanes.iter().map(|lane| lane.limit).sum::<usize>() + request.earlier.len();
-    contact::evaluate_policies(&ctx, &mut evaluation, most, scratch);
-    recheck_excluded_creatives(&ctx, &mut evaluation);
-    let pools = Pools::new(&ctx, &evaluation, lanes.len(), binding, scratch);
-    let mut filling = Filling::new(&ctx, &evaluation, pools, scratch);
+    evaluation.by_priority = routing.control() == Some(ControlGroupAction::PriorityOnly);
+    evaluate(ctx, &mut evaluation, &lanes, scratch);
+
+    // Fill: rank the remaining offers and choose among them.
+    let pools = Pools::new(ctx, &evaluation, lanes.len(), binding, scratch);
+    let mut filling = Filling::new(ctx, &evaluation, pools, scratch);
     let mut outcomes: SmallVec<[Filled; 1]> = lanes.iter().map(|_| Filled::default()).collect();
+    fill(&mut filling, &lanes, &mut outcomes, scratch);
+
+    // Answer: turn the picks into propositions, and note what learning and traces need.
+    let mut decision = assemble(&mut filling, routing, arm, &lanes, &mut outcomes);
+    if ctx.request.hides_profile {
+        compute_without_profile(ctx, &evaluation, subject, binding, &mut decision.propositions, &mut scratch.rows);
+    }
+    if routing.control().is_none() && decision.propositions.iter().any(|one| one.kind == PropositionKind::Regular) {
+        decision.feature_bins = feature_bins(ctx, &evaluation, &lanes, &outcomes);
+    }
+    if evaluation.facts.meter.is_exceeded() {
+        discard(&mut decision, &evaluation);
+    }
+    scratch.strata = StrataRead { tau: tau_read(ctx, &evaluation), learners: evaluation.facts.models.learners_used() };
+
+    filling.recycle(scratch);
+    evaluation.recycle(scratch);
+    decision
+}
+
+/// The flow and the experiment that apply to a request.
+#[derive(Clone, Copy)]
+struct Routing<'a> {
+    /// The flow that decides; `None` if the request names a flow that does not exist.
+    flow: Option<&'a Flow>,
+    /// The customer's experiment, with true if the customer is in its control group.
+    experiment: Option<(&'a CompiledExperiment, bool)>,
+}
+
+impl<'a> Routing<'a> {
+    /// Chooses the flow and draws the customer's group. A customer in the global holdout joins no other experiment.
+    fn of(ctx: &DecisionContext<'a>) -> Self {
+        let flow = slots::choose_flow(ctx.shared, ctx.request);
+        let draw = |experiment: &'a CompiledExperiment| {
+            let merged = ctx.profile.and_then(|profile| profile.bucketing_id_in(ExperimentId::of(&experiment.key)));
+            let customer = merged.unwrap_or(&ctx.request.customer);
+            (experiment, is_held_out(&ctx.request.tenant, &experiment.key, customer, experiment.percent))
+        };
+        let global = ctx.shared.global_holdout.as_ref().map(draw);
+        let held_out = global.filter(|(_, control)| *control);
+        Routing { flow, experiment: held_out.or_else(|| flow?.experiment.as_ref().map(draw)).or(global) }
+    }
+
+    /// Returns the action of the customer's control group, if the customer is in one.
+    fn control(self) -> Option<ControlGroupAction> {
+        self.experiment.filter(|(_, control)| *control).map(|(experiment, _)| experiment.action)
+    }
+
+    /// Returns the experiment group that the decision reports.
+    fn arm(self, facts: &RequestFacts<'_>) -> Option<Arm> {
+        let (experiment, control) = self.experiment?;
+        // A holdout that is ranked by priority gets offers too, so it is no control for them.
+        // The global holdout is left out too: customers of a flow's own experiment would count twice.
+        let teaches_uplift = experiment.action == ControlGroupAction::NoOffers && experiment.key != GLOBAL_HOLDOUT;
+        let stratum = if teaches_uplift { facts.stratum() } else { None };
+        Some(Arm { experiment: experiment.key.clone(), control, stratum })
+    }
+}
+
+/// Evaluates the rules, filters, guardrails and contact policies that are the same for all slots.
+fn evaluate<'a>(
+    ctx: &DecisionContext<'a>,
+    evaluation: &mut FlowEvaluation<'a>,
+    lanes: &[OpenSlot],
+    scratch: &mut Scratch,
+) {
+    qualify::qualify(ctx, evaluation, scratch);
+    screen::screen(ctx, evaluation);
+    let most = lanes.iter().map(|lane| lane.limit).sum::<usize>() + ctx.request.earlier.len();
+    contact::evaluate_policies(ctx, evaluation, most, scratch);
+    recheck_excluded_creatives(ctx, evaluation);
+}
+
+/// Fills the slots: mandatory offers first, then ranked offers. Empties atomic channels that have an empty slot.
+fn fill(filling: &mut Filling<'_, '_>, lanes: &[OpenSlot], outcomes: &mut [Filled], scratch: &mut Scratch) {
+    let request = filling.ctx.request;
     request.earlier.iter().for_each(|earlier| filling.count_earlier(earlier));
-    filling.prepend_mandatory(&lanes, &mut outcomes);
-    filling.pools.fill(&lanes, &filling.mandatory, scratch);
-    let arbitration = request.arbitration.unwrap_or(flow.arbitration);
+    filling.prepend_mandatory(lanes, outcomes);
+    filling.pools.fill(lanes, &filling.mandatory, scratch);
+    let arbitration = request.arbitration.unwrap_or(filling.evaluation.flow.arbitration);
     if arbitration == Arbitration::Optimal && lanes.len() > 1 {
-        filling.share(&lanes, &mut outcomes, scratch);
+        filling.share(lanes, outcomes, scratch);
     } else {
-        for (lane, filled) in lanes.iter().zip(&mut outcomes) {
+        for (lane, filled) in lanes.iter().zip(outcomes.iter_mut()) {
             filling.fill(lane, filled, scratch);
         }
     }
     if !scratch.ignores_coupling {
-        couple(&lanes, &mut outcomes, |offer_index| filling.note(offer_index, RemovalReason::Coupled));
+        couple(lanes, outcomes, |offer_index| filling.note(offer_index, RemovalReason::Coupled));
     }
-    let standing = (&filling.pools.available[..], &filling.mandatory[..]);
-    let degraded = is_degraded(&ctx, &evaluation, standing, &lanes, &outcomes);
-    let ghosts = if control == Some(ControlGroupAction::NoOffers) { withhold(&ctx, &mut outcomes) } else { Vec::new() };
-    let funnel = filling.pools.counters.funnel();
+}
+
+/// Builds the decision from the filled slots. A control group without offers gets ghosts instead of regular picks.
+fn assemble(
+    filling: &mut Filling<'_, '_>,
+    routing: Routing<'_>,
+    arm: Option<Arm>,
+    lanes: &[OpenSlot],
+    outcomes: &mut [Filled],
+) -> Decision {
+    let (ctx, evaluation) = (filling.ctx, filling.evaluation);
+    let (request, flow) = (ctx.request, evaluation.flow);
+    let degraded = is_degraded(ctx, evaluation, (&filling.pools.available, &filling.mandatory), lanes, outcomes);
+    let is_withheld = routing.control() == Some(ControlGroupAction::NoOffers);
+    let ghosts = if is_withheld { withhold(ctx, outcomes) } else { Vec::new() };
+    let propositions = propositions(ctx, evaluation, lanes, outcomes);
+    let explanation = filling.reasons.take().map(|reasons| explain(ctx, reasons, outcomes, &propositions, &ghosts));
     let budget_limited = filling.budget_limited || filling.pools.budget_limited;
-    let mut propositions = propositions(&ctx, &evaluation, &lanes, &outcomes);
-    if request.hides_profile {
-        compute_without_profile(&ctx, &evaluation, subject, binding, &mut propositions, &mut scratch.rows);
-    }
-    let is_evidence = control.is_none() && propositions.iter().any(|one| one.kind == PropositionKind::Regular);
-    let feature_bins = if is_evidence { feature_bins(&ctx, &evaluation, &lanes, &outcomes) } else { Vec::new() };
-    let explanation = filling.reasons.take().map(|reasons| {
-        let answered = |offer: OfferKey| {
-            propositions.iter().any(|proposition| proposition.offer == offer)
-                || ghosts.iter().any(|ghost| ghost.offer == offer)
-                || request.earlier.iter().any(|choice| choice.offer == offer)
-        };
-        let limit = match request.explain {
-            Explain::Off => 0,
-            Explain::Full { limit } => limit as usize,
-        };
-        Box::new(Explanation {
-            factors: outcomes
-                .iter()
-                .flat_map(|filled| filled.picks.iter().map(|pick| pick.factors.as_deref().copied()))
-                .flatten()
-                .collect(),
-            removed: reasons.removed(&ctx, answered, limit),
-        })
-    });
-    let slots = lanes.iter().zip(&outcomes).filter(|(lane, _)| lane.number.is_some());
-    let mut decision = Decision {
-        revision: snapshot.revision,
-        flow: match named {
+    let slots = lanes.iter().zip(&*outcomes).filter(|(lane, _)| lane.number.is_some());
+    Decision {
+        revision: ctx.snapshot.revision,
+        flow: match routing.flow {
             Some(_) => FlowChoice { key: flow.key, version: flow.version, compact: flow.compact },
             // Drafts and deleted flows are not in the snapshot.
             None => FlowChoice { key: request.flow, version: 0, compact: false },
@@ -150,20 +216,35 @@ pub fn decide(
         slots: slots.map(|(_, filled)| filled.outcome()).collect(),
         empty: outcomes.first().filter(|_| request.slots.is_empty()).and_then(|filled| filled.empty),
         propositions,
-        funnel,
+        funnel: filling.pools.counters.funnel(),
         arm,
         ghosts,
-        feature_bins,
+        feature_bins: Vec::new(),
         remarks: Remarks { budget_limited, degraded, over_budget: None },
         explanation,
-    };
-    if evaluation.facts.meter.is_exceeded() {
-        discard(&mut decision, &evaluation);
     }
-    filling.recycle(scratch);
-    scratch.strata = StrataRead { tau: tau_read(&ctx, &evaluation), learners: evaluation.facts.models.learners_used() };
-    evaluation.recycle(scratch);
-    decision
+}
+
+/// Returns the score factors of the picks, and the removal reasons of the other offers.
+fn explain(
+    ctx: &DecisionContext<'_>,
+    reasons: Reasons,
+    outcomes: &[Filled],
+    propositions: &[Proposition],
+    ghosts: &[Ghost],
+) -> Box<Explanation> {
+    let answered = |offer: OfferKey| {
+        propositions.iter().any(|proposition| proposition.offer == offer)
+            || ghosts.iter().any(|ghost| ghost.offer == offer)
+            || ctx.request.earlier.iter().any(|choice| choice.offer == offer)
+    };
+    let limit = match ctx.request.explain {
+        Explain::Off => 0,
+        Explain::Full { limit } => limit as usize,
+    };
+    let picks = outcomes.iter().flat_map(|filled| &filled.picks);
+    let factors = picks.filter_map(|pick| pick.factors.as_deref().copied()).collect();
+    Box::new(Explanation { factors, removed: reasons.removed(ctx, answered, limit) })
 }
 
 /// Copies the profile without the policy holds and implied impressions of `earlier`. Those would count each choice twice.
@@ -214,24 +295,6 @@ fn feature_bins(
 fn discard(decision: &mut Decision, evaluation: &FlowEvaluation<'_>) {
     (decision.propositions, decision.ghosts, decision.explanation) = Default::default();
     decision.remarks.over_budget = evaluation.over_budget();
-}
-
-/// Returns the experiment that decides about the customer, and true for its control group. The global control group joins no other.
-fn assign<'a>(ctx: &DecisionContext<'a>, flow: Option<&'a Flow>) -> Option<(&'a CompiledExperiment, bool)> {
-    let draw = |experiment: &'a CompiledExperiment| {
-        let merged = ctx.profile.and_then(|profile| profile.bucketing_id_in(ExperimentId::of(&experiment.key)));
-        (
-            experiment,
-            is_held_out(
-                &ctx.request.tenant,
-                &experiment.key,
-                merged.unwrap_or(&ctx.request.customer),
-                experiment.percent,
-            ),
-        )
-    };
-    let global = ctx.shared.global_holdout.as_ref().map(draw);
-    global.filter(|(_, control)| *control).or_else(|| flow?.experiment.as_ref().map(draw)).or(global)
 }
 
 /// Returns the strata in which τ was looked up, if τ counts on any channel.
