@@ -5,8 +5,9 @@
 
 use smallvec::SmallVec;
 
-use crate::decide::case::{Case, Scratch, StrataRead, TauRead, measured, recent_history};
 use crate::decide::compute::{compute, compute_without_profile};
+use crate::decide::context::{DecisionContext, Scratch, StrataRead, TauRead, measured, recent_history};
+use crate::decide::explain::Reasons;
 use crate::decide::explain::degraded::is_degraded;
 use crate::decide::filling::{Filled, Filling, Pick};
 use crate::decide::holdout::is_held_out;
@@ -27,7 +28,7 @@ use crate::profile::state::view::{EscrowView, Instant, Subject};
 use crate::profile::tallies::experiments::ExperimentId;
 use crate::profile::tallies::receptions::FeatureBins;
 use crate::snapshot::flows::{CompiledExperiment, Flow, Plan};
-use crate::snapshot::logic::facts::OfferFacts;
+use crate::snapshot::logic::facts::{OfferFacts, RequestFacts};
 use crate::snapshot::{Binding, Part, Snapshot};
 
 /// Decides `request` for `subject` at `at`. Deterministic: the same arguments give the same bytes. `binding` belongs to the
@@ -51,10 +52,10 @@ pub fn decide(
     let before = before.map(|profile| before_answer(snapshot, profile, &request.earlier));
     let subject = Subject { profile: before.as_deref().or(subject.profile), ..subject };
     binding.follow(&snapshot.names, subject.symbols);
-    binding.open.follow(snapshot.parts.iter().map(|part| &part.segment.schedules), at);
+    binding.open.follow(snapshot.parts.iter().map(|part| &part.block.schedules), at);
     let measured = measured(snapshot, subject.profile, request, at);
     let local = snapshot.customer_instant(subject, at.now);
-    let case = Case {
+    let ctx = DecisionContext {
         snapshot,
         shared: &snapshot.shared,
         profile: subject.profile,
@@ -68,82 +69,146 @@ pub fn decide(
         history: recent_history(snapshot, subject.profile),
         measured: &measured,
     };
-    let named = slots::choose_flow(&snapshot.shared, request);
-    let flow = named.unwrap_or(&snapshot.shared.flows[snapshot.shared.base_flow]);
-    let assigned = assign(&case, named);
-    let control = assigned.filter(|(_, control)| *control).map(|(experiment, _)| experiment.action);
+
+    run_stages(&ctx, subject, binding, scratch)
+}
+
+/// Runs the stages of a decision in order.
+fn run_stages<'a>(
+    ctx: &DecisionContext<'a>,
+    subject: Subject<'a>,
+    binding: &Binding,
+    scratch: &mut Scratch,
+) -> Decision {
+    // Route: choose the flow and the experiment group, load the facts, and open the slots.
+    let routing = Routing::of(ctx);
     scratch.rows.clear();
-    let (flow, facts) = qualify::lead(&case, flow, subject, binding, &mut scratch.rows);
-    // A holdout that is ranked by priority is proposed offers too: it is no control for them.
-    // The global holdout is left out too: customers of a flow's own experiment would count twice.
-    let teaches_uplift = |experiment: &CompiledExperiment| {
-        experiment.action == ControlGroupAction::NoOffers && experiment.key != GLOBAL_HOLDOUT
-    };
-    let arm = assigned.map(|(experiment, control)| Arm {
-        experiment: experiment.key.clone(),
-        control,
-        stratum: if teaches_uplift(experiment) { facts.stratum() } else { None },
-    });
+    let flow = routing.flow.unwrap_or(&ctx.shared.flows[ctx.shared.base_flow]);
+    let (flow, facts) = qualify::lead(ctx, flow, subject, binding, &mut scratch.rows);
+    let arm = routing.arm(&facts);
+    let lanes = slots::open(ctx, flow, flow.active && routing.flow.is_some());
+
+    // Evaluate: find what rules, filters and contact policies remove from every slot.
     let mut evaluation = FlowEvaluation::bare(flow, facts);
-    evaluation.by_priority = control == Some(ControlGroupAction::PriorityOnly);
-    qualify::qualify(&case, &mut evaluation, scratch);
-    screen::screen(&case, &mut evaluation);
-    let lanes = slots::open(&case, flow, flow.active && named.is_some());
-    let most = lanes.iter().map(|lane| lane.limit).sum::<usize>() + request.earlier.len();
-    contact::evaluate_policies(&case, &mut evaluation, most, scratch);
-    recheck_excluded_creatives(&case, &mut evaluation);
-    let pools = Pools::new(&case, &evaluation, lanes.len(), binding, scratch);
-    let mut filling = Filling::new(&case, &evaluation, pools, scratch);
+    evaluation.by_priority = routing.control() == Some(ControlGroupAction::PriorityOnly);
+    evaluate(ctx, &mut evaluation, &lanes, scratch);
+
+    // Fill: rank the remaining offers and choose among them.
+    let pools = Pools::new(ctx, &evaluation, lanes.len(), binding, scratch);
+    let mut filling = Filling::new(ctx, &evaluation, pools, scratch);
     let mut outcomes: SmallVec<[Filled; 1]> = lanes.iter().map(|_| Filled::default()).collect();
+    fill(&mut filling, &lanes, &mut outcomes, scratch);
+
+    // Answer: turn the picks into propositions, and note what learning and traces need.
+    let mut decision = assemble(&mut filling, routing, arm, &lanes, &mut outcomes);
+    if ctx.request.hides_profile {
+        compute_without_profile(ctx, &evaluation, subject, binding, &mut decision.propositions, &mut scratch.rows);
+    }
+    if routing.control().is_none() && decision.propositions.iter().any(|one| one.kind == PropositionKind::Regular) {
+        decision.feature_bins = feature_bins(ctx, &evaluation, &lanes, &outcomes);
+    }
+    if evaluation.facts.meter.is_exceeded() {
+        discard(&mut decision, &evaluation);
+    }
+    scratch.strata = StrataRead { tau: tau_read(ctx, &evaluation), learners: evaluation.facts.models.learners_used() };
+
+    filling.recycle(scratch);
+    evaluation.recycle(scratch);
+    decision
+}
+
+/// The flow and the experiment that apply to a request.
+#[derive(Clone, Copy)]
+struct Routing<'a> {
+    /// The flow that decides; `None` if the request names a flow that does not exist.
+    flow: Option<&'a Flow>,
+    /// The customer's experiment, with true if the customer is in its control group.
+    experiment: Option<(&'a CompiledExperiment, bool)>,
+}
+
+impl<'a> Routing<'a> {
+    /// Chooses the flow and draws the customer's group. A customer in the global holdout joins no other experiment.
+    fn of(ctx: &DecisionContext<'a>) -> Self {
+        let flow = slots::choose_flow(ctx.shared, ctx.request);
+        let draw = |experiment: &'a CompiledExperiment| {
+            let merged = ctx.profile.and_then(|profile| profile.bucketing_id_in(ExperimentId::of(&experiment.key)));
+            let customer = merged.unwrap_or(&ctx.request.customer);
+            (experiment, is_held_out(&ctx.request.tenant, &experiment.key, customer, experiment.percent))
+        };
+        let global = ctx.shared.global_holdout.as_ref().map(draw);
+        let held_out = global.filter(|(_, control)| *control);
+        Routing { flow, experiment: held_out.or_else(|| flow?.experiment.as_ref().map(draw)).or(global) }
+    }
+
+    /// Returns the action of the customer's control group, if the customer is in one.
+    fn control(self) -> Option<ControlGroupAction> {
+        self.experiment.filter(|(_, control)| *control).map(|(experiment, _)| experiment.action)
+    }
+
+    /// Returns the experiment group that the decision reports.
+    fn arm(self, facts: &RequestFacts<'_>) -> Option<Arm> {
+        let (experiment, control) = self.experiment?;
+        // A holdout that is ranked by priority gets offers too, so it is no control for them.
+        // The global holdout is left out too: customers of a flow's own experiment would count twice.
+        let teaches_uplift = experiment.action == ControlGroupAction::NoOffers && experiment.key != GLOBAL_HOLDOUT;
+        let stratum = if teaches_uplift { facts.stratum() } else { None };
+        Some(Arm { experiment: experiment.key.clone(), control, stratum })
+    }
+}
+
+/// Evaluates the rules, filters, guardrails and contact policies that are the same for all slots.
+fn evaluate<'a>(
+    ctx: &DecisionContext<'a>,
+    evaluation: &mut FlowEvaluation<'a>,
+    lanes: &[OpenSlot],
+    scratch: &mut Scratch,
+) {
+    qualify::qualify(ctx, evaluation, scratch);
+    screen::screen(ctx, evaluation);
+    let most = lanes.iter().map(|lane| lane.limit).sum::<usize>() + ctx.request.earlier.len();
+    contact::evaluate_policies(ctx, evaluation, most, scratch);
+    recheck_excluded_creatives(ctx, evaluation);
+}
+
+/// Fills the slots: mandatory offers first, then ranked offers. Empties atomic channels that have an empty slot.
+fn fill(filling: &mut Filling<'_, '_>, lanes: &[OpenSlot], outcomes: &mut [Filled], scratch: &mut Scratch) {
+    let request = filling.ctx.request;
     request.earlier.iter().for_each(|earlier| filling.count_earlier(earlier));
-    filling.prepend_mandatory(&lanes, &mut outcomes);
-    filling.pools.fill(&lanes, &filling.mandatory, scratch);
-    let arbitration = request.arbitration.unwrap_or(flow.arbitration);
+    filling.prepend_mandatory(lanes, outcomes);
+    filling.pools.fill(lanes, &filling.mandatory, scratch);
+    let arbitration = request.arbitration.unwrap_or(filling.evaluation.flow.arbitration);
     if arbitration == Arbitration::Optimal && lanes.len() > 1 {
-        filling.share(&lanes, &mut outcomes, scratch);
+        filling.share(lanes, outcomes, scratch);
     } else {
-        for (lane, filled) in lanes.iter().zip(&mut outcomes) {
+        for (lane, filled) in lanes.iter().zip(outcomes.iter_mut()) {
             filling.fill(lane, filled, scratch);
         }
     }
     if !scratch.ignores_coupling {
-        couple(&lanes, &mut outcomes, |global| filling.note(global, RemovalReason::Coupled));
+        couple(lanes, outcomes, |offer_index| filling.note(offer_index, RemovalReason::Coupled));
     }
-    let standing = (&filling.pools.available[..], &filling.mandatory[..]);
-    let degraded = is_degraded(&case, &evaluation, standing, &lanes, &outcomes);
-    let ghosts =
-        if control == Some(ControlGroupAction::NoOffers) { withhold(&case, &mut outcomes) } else { Vec::new() };
-    let funnel = filling.pools.counters.funnel();
+}
+
+/// Builds the decision from the filled slots. A control group without offers gets ghosts instead of regular picks.
+fn assemble(
+    filling: &mut Filling<'_, '_>,
+    routing: Routing<'_>,
+    arm: Option<Arm>,
+    lanes: &[OpenSlot],
+    outcomes: &mut [Filled],
+) -> Decision {
+    let (ctx, evaluation) = (filling.ctx, filling.evaluation);
+    let (request, flow) = (ctx.request, evaluation.flow);
+    let degraded = is_degraded(ctx, evaluation, (&filling.pools.available, &filling.mandatory), lanes, outcomes);
+    let is_withheld = routing.control() == Some(ControlGroupAction::NoOffers);
+    let ghosts = if is_withheld { withhold(ctx, outcomes) } else { Vec::new() };
+    let propositions = propositions(ctx, evaluation, lanes, outcomes);
+    let explanation = filling.reasons.take().map(|reasons| explain(ctx, reasons, outcomes, &propositions, &ghosts));
     let budget_limited = filling.budget_limited || filling.pools.budget_limited;
-    let mut propositions = propositions(&case, &evaluation, &lanes, &outcomes);
-    if request.hides_profile {
-        compute_without_profile(&case, &evaluation, subject, binding, &mut propositions, &mut scratch.rows);
-    }
-    let is_evidence = control.is_none() && propositions.iter().any(|one| one.kind == PropositionKind::Regular);
-    let feature_bins = if is_evidence { feature_bins(&case, &evaluation, &lanes, &outcomes) } else { Vec::new() };
-    let explanation = filling.reasons.take().map(|reasons| {
-        let answered = |offer: OfferKey| {
-            propositions.iter().any(|proposition| proposition.offer == offer)
-                || ghosts.iter().any(|ghost| ghost.offer == offer)
-                || request.earlier.iter().any(|choice| choice.offer == offer)
-        };
-        let limit = match request.explain {
-            Explain::Off => 0,
-            Explain::Full { limit } => limit as usize,
-        };
-        Box::new(Explanation {
-            factors: outcomes
-                .iter()
-                .flat_map(|filled| filled.picks.iter().map(|pick| pick.factors.as_deref().copied()))
-                .flatten()
-                .collect(),
-            removed: reasons.removed(&case, answered, limit),
-        })
-    });
-    let slots = lanes.iter().zip(&outcomes).filter(|(lane, _)| lane.number.is_some());
-    let mut decision = Decision {
-        revision: snapshot.revision,
-        flow: match named {
+    let slots = lanes.iter().zip(&*outcomes).filter(|(lane, _)| lane.number.is_some());
+    Decision {
+        revision: ctx.snapshot.revision,
+        flow: match routing.flow {
             Some(_) => FlowChoice { key: flow.key, version: flow.version, compact: flow.compact },
             // Drafts and deleted flows are not in the snapshot.
             None => FlowChoice { key: request.flow, version: 0, compact: false },
@@ -151,21 +216,35 @@ pub fn decide(
         slots: slots.map(|(_, filled)| filled.outcome()).collect(),
         empty: outcomes.first().filter(|_| request.slots.is_empty()).and_then(|filled| filled.empty),
         propositions,
-        funnel,
+        funnel: filling.pools.counters.funnel(),
         arm,
         ghosts,
-        feature_bins,
+        feature_bins: Vec::new(),
         remarks: Remarks { budget_limited, degraded, over_budget: None },
         explanation,
-    };
-    if evaluation.facts.meter.is_exceeded() {
-        discard(&mut decision, &evaluation);
     }
-    filling.recycle(scratch);
-    scratch.strata =
-        StrataRead { tau: tau_read(&case, &evaluation), learners: evaluation.facts.models.learners_used() };
-    evaluation.recycle(scratch);
-    decision
+}
+
+/// Returns the score factors of the picks, and the removal reasons of the other offers.
+fn explain(
+    ctx: &DecisionContext<'_>,
+    reasons: Reasons,
+    outcomes: &[Filled],
+    propositions: &[Proposition],
+    ghosts: &[Ghost],
+) -> Box<Explanation> {
+    let answered = |offer: OfferKey| {
+        propositions.iter().any(|proposition| proposition.offer == offer)
+            || ghosts.iter().any(|ghost| ghost.offer == offer)
+            || ctx.request.earlier.iter().any(|choice| choice.offer == offer)
+    };
+    let limit = match ctx.request.explain {
+        Explain::Off => 0,
+        Explain::Full { limit } => limit as usize,
+    };
+    let picks = outcomes.iter().flat_map(|filled| &filled.picks);
+    let factors = picks.filter_map(|pick| pick.factors.as_deref().copied()).collect();
+    Box::new(Explanation { factors, removed: reasons.removed(ctx, answered, limit) })
 }
 
 /// Copies the profile without the policy holds and implied impressions of `earlier`. Those would count each choice twice.
@@ -188,21 +267,21 @@ fn before_answer(snapshot: &Snapshot, profile: &Profile, earlier: &[EarlierChoic
 
 /// Returns the groups in which outcomes will count: the customer's for each online learner, then each regular pick's for a calibrated model.
 fn feature_bins(
-    case: &Case<'_>,
+    ctx: &DecisionContext<'_>,
     evaluation: &FlowEvaluation<'_>,
     lanes: &[OpenSlot],
     outcomes: &[Filled],
 ) -> Vec<FeatureBins> {
     let mut all = evaluation.facts.feature_bins(&evaluation.flow.learners);
-    if case.shared.models.iter().all(|model| model.calibrated.is_none()) {
+    if ctx.shared.models.iter().all(|model| model.calibrated.is_none()) {
         return all;
     }
     for (lane, filled) in lanes.iter().zip(outcomes) {
-        let plan = &case.shared.parts.plans.values()[evaluation.plan_on(case, lane.slot_scope)];
+        let plan = &ctx.shared.parts.plans.values()[evaluation.plan_on(ctx, lane.slot_scope)];
         for pick in filled.picks.iter().filter(|pick| pick.kind == PropositionKind::Regular) {
-            let (Part { segment, .. }, position) = case.locate(pick.global);
-            let set = plan.weights(&segment.offers[position as usize].body, segment.categories[position as usize]);
-            let at = OfferFacts::new(&evaluation.facts, case.shared, segment, position);
+            let (Part { block, .. }, position) = ctx.locate(pick.offer_index);
+            let set = plan.weights(&block.offers[position as usize].body, block.categories[position as usize]);
+            let at = OfferFacts::new(&evaluation.facts, ctx.shared, block, position);
             let bins = set.model.and_then(|model| at.calibration_bins(model));
             // An offer that is in several slots has one entry, so that each of its outcomes counts once.
             all.extend(bins.filter(|bins| !all.contains(bins)));
@@ -218,39 +297,21 @@ fn discard(decision: &mut Decision, evaluation: &FlowEvaluation<'_>) {
     decision.remarks.over_budget = evaluation.over_budget();
 }
 
-/// Returns the experiment that decides about the customer, and true for its control group. The global control group joins no other.
-fn assign<'a>(case: &Case<'a>, flow: Option<&'a Flow>) -> Option<(&'a CompiledExperiment, bool)> {
-    let draw = |experiment: &'a CompiledExperiment| {
-        let merged = case.profile.and_then(|profile| profile.bucketing_id_in(ExperimentId::of(&experiment.key)));
-        (
-            experiment,
-            is_held_out(
-                &case.request.tenant,
-                &experiment.key,
-                merged.unwrap_or(&case.request.customer),
-                experiment.percent,
-            ),
-        )
-    };
-    let global = case.shared.global_holdout.as_ref().map(draw);
-    global.filter(|(_, control)| *control).or_else(|| flow?.experiment.as_ref().map(draw)).or(global)
-}
-
 /// Returns the strata in which τ was looked up, if τ counts on any channel.
-fn tau_read(case: &Case<'_>, evaluation: &FlowEvaluation<'_>) -> TauRead {
+fn tau_read(ctx: &DecisionContext<'_>, evaluation: &FlowEvaluation<'_>) -> TauRead {
     let Some(plan) = evaluation.facts.plan.filter(|_| evaluation.facts.uplift.get().is_some()) else {
         return TauRead::None;
     };
     let plans = std::iter::once(&evaluation.flow.plan).chain(evaluation.flow.channel_plans.values());
-    let mut plans = plans.map(|number| &case.shared.parts.plans.values()[*number]);
+    let mut plans = plans.map(|number| &ctx.shared.parts.plans.values()[*number]);
     if plans.any(Plan::reads_uplift) { TauRead::Of(plan.uplift) } else { TauRead::None }
 }
 
 /// Creatives that the request excludes leave their offers with fewer.
-fn recheck_excluded_creatives(case: &Case<'_>, evaluation: &mut FlowEvaluation<'_>) {
-    for creative in &case.request.exclude_creatives {
-        for part in &case.snapshot.parts {
-            if let Some((position, _)) = part.segment.content(*creative) {
+fn recheck_excluded_creatives(ctx: &DecisionContext<'_>, evaluation: &mut FlowEvaluation<'_>) {
+    for creative in &ctx.request.exclude_creatives {
+        for part in &ctx.snapshot.parts {
+            if let Some((position, _)) = part.block.content(*creative) {
                 evaluation.recheck.push(part.first() + position);
             }
         }
@@ -270,21 +331,21 @@ fn couple(lanes: &[OpenSlot], outcomes: &mut [Filled], mut note: impl FnMut(u32)
     for (lane, filled) in lanes.iter().zip(outcomes) {
         if broken.contains(&lane.slot_scope.channel) && !filled.picks.is_empty() {
             let competed = |pick: &Pick| pick.kind != PropositionKind::Fallback;
-            filled.picks.drain(..).filter(competed).for_each(|pick| note(pick.global));
+            filled.picks.drain(..).filter(competed).for_each(|pick| note(pick.offer_index));
             filled.empty = Some(EmptyReason::Coupling);
         }
     }
 }
 
 /// Turns regular picks into ghosts.
-fn withhold(case: &Case<'_>, outcomes: &mut [Filled]) -> Vec<Ghost> {
+fn withhold(ctx: &DecisionContext<'_>, outcomes: &mut [Filled]) -> Vec<Ghost> {
     let mut ghosts = Vec::new();
     for filled in outcomes {
         let before = ghosts.len();
         filled.picks.retain(|pick| {
             let regular = pick.kind == PropositionKind::Regular;
             if regular {
-                ghosts.push(Ghost { offer: case.offer(pick.global), creative: pick.creative });
+                ghosts.push(Ghost { offer: ctx.offer(pick.offer_index), creative: pick.creative });
             }
             !regular
         });
@@ -296,7 +357,7 @@ fn withhold(case: &Case<'_>, outcomes: &mut [Filled]) -> Vec<Ghost> {
 }
 
 fn propositions(
-    case: &Case<'_>,
+    ctx: &DecisionContext<'_>,
     evaluation: &FlowEvaluation<'_>,
     lanes: &[OpenSlot],
     outcomes: &[Filled],
@@ -304,7 +365,7 @@ fn propositions(
     let mut propositions = Vec::with_capacity(outcomes.iter().map(|filled| filled.picks.len()).sum());
     for (lane, filled) in lanes.iter().zip(outcomes) {
         propositions.extend(filled.picks.iter().map(|pick| Proposition {
-            offer: case.offer(pick.global),
+            offer: ctx.offer(pick.offer_index),
             creative: pick.creative,
             channel: lane.slot_scope.channel,
             placement: lane.slot_scope.placement,
@@ -314,13 +375,13 @@ fn propositions(
             kind: pick.kind,
             takes: match pick.kind {
                 PropositionKind::Regular | PropositionKind::Mandatory => {
-                    effects::takes(case, pick.global, lane.slot_scope)
+                    effects::takes(ctx, pick.offer_index, lane.slot_scope)
                 }
                 PropositionKind::Fallback => Vec::new(),
             },
-            computed: match case.request.hides_profile {
+            computed: match ctx.request.hides_profile {
                 true => Vec::new(),
-                false => compute(case, evaluation.flow, &evaluation.facts, pick.global, pick.creative),
+                false => compute(ctx, evaluation.flow, &evaluation.facts, pick.offer_index, pick.creative),
             },
         }));
     }

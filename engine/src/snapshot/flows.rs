@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use super::interner::Interner;
 use super::references::ReferenceSource;
-use super::shared::Interner;
 use super::slots::{CUSTOMER, FACTORS_FROM, Names};
 use crate::catalog::TenantCatalog;
 use crate::catalog::unroll::{InForce, Unrolled};
@@ -26,10 +26,10 @@ use crate::model::flow::{
 use crate::model::schema::SchemaEntity;
 use crate::model::{Entity, Ref, Status};
 use crate::profile::command::decision::RemovalReason;
-use crate::snapshot::logic::checks::Check;
-use crate::snapshot::logic::facts::RequestFacts;
-use crate::snapshot::logic::rules::{Selector, program};
-use crate::snapshot::logic::screens::{Patterns, Screen, Test};
+use crate::snapshot::logic::lower::{Patterns, lower_filter, program};
+use crate::snapshot::logic::predicate::{Check, Predicate};
+use crate::snapshot::logic::rules::Selector;
+use crate::snapshot::logic::screens::Screen;
 
 /// A compiled flow.
 #[derive(Clone, Debug)]
@@ -282,7 +282,7 @@ pub struct Parts {
     /// Scoring plans.
     pub plans: Interner<Plan>,
     /// Tests of filters.
-    pub tests: Interner<Test>,
+    pub tests: Interner<Predicate>,
     /// Their regular expressions.
     pub patterns: Patterns,
     /// Reference rows that are loaded.
@@ -379,10 +379,10 @@ pub(super) enum BranchTarget {
 
 impl Fork {
     /// The flow as it is for a request. O(conditions).
-    pub(crate) fn choose(&self, facts: &RequestFacts<'_>) -> &Flow {
+    pub(crate) fn choose(&self, holds: impl Fn(&Check) -> bool) -> &Flow {
         let mut fork = self;
         loop {
-            let taken = fork.whens.iter().position(|when| when.holds(facts)).unwrap_or(fork.whens.len());
+            let taken = fork.whens.iter().position(&holds).unwrap_or(fork.whens.len());
             match &fork.targets[taken] {
                 BranchTarget::Fork(next) => fork = next,
                 BranchTarget::Way(flow) => return flow,
@@ -486,7 +486,7 @@ impl Compiler<'_> {
                     select(&mut policies, selection, |id| catalog.policies().key_of(id));
                 }
                 Node::Filter(filter) => {
-                    let tests = Test::conjuncts(names, &mut parts.patterns, filter);
+                    let tests = lower_filter(names, &mut parts.patterns, filter);
                     let tests = tests.into_iter().map(|test| parts.tests.number(test));
                     let node = catalog.current_version(step.flow).map_or(u16::MAX, |of| of.config.place_of(step.id));
                     let reason = RemovalReason::Filter { flow: step.flow, node };

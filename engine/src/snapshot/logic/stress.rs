@@ -2,9 +2,10 @@
 
 use smallvec::SmallVec;
 
+use super::evaluate::NEVER_SHOWN;
 use super::facts::{OfferFacts, RequestFacts};
-use super::rules::Question;
-use super::screens::{Screen, Test};
+use super::predicate::Predicate;
+use super::screens::Screen;
 use crate::expr::{Meter, Spender};
 use crate::keys::CustomerId;
 use crate::limits::{LIST_ITEMS_MAX, REQUEST_TEXT_BYTES_MAX};
@@ -43,16 +44,11 @@ impl<'w, 'a> Stress<'w, 'a> {
         let shared = &*self.snapshot.shared;
         match spender {
             Spender::Rule(key) => match shared.wide_rules.iter().find(|(rule, _)| rule.key == key) {
-                Some((rule, _)) => self.question(&rule.question),
+                Some((rule, _)) => self.test(&rule.predicate),
                 None => {
                     for at in self.offers() {
-                        let own = at
-                            .segment
-                            .rules_of
-                            .of(at.position)
-                            .iter()
-                            .map(|number| &at.segment.rules[*number as usize]);
-                        own.filter(|rule| rule.key == key).for_each(|rule| _ = rule.question.holds(&at, None));
+                        let own = at.block.own_rules(at.position);
+                        own.filter(|rule| rule.key == key).for_each(|rule| _ = rule.predicate.holds(&at, NEVER_SHOWN));
                     }
                 }
             },
@@ -68,7 +64,7 @@ impl<'w, 'a> Stress<'w, 'a> {
                     .soft
                     .iter()
                     .filter(|(known, ..)| *known == key)
-                    .for_each(|(_, question, _)| self.question(question));
+                    .for_each(|(_, predicate, _)| self.test(predicate));
             }
             Spender::Flow(key) => shared.flows.iter().filter(|flow| flow.key == key).for_each(|flow| self.flow(flow)),
             Spender::Model(key) => self.offers().for_each(|at| _ = at.estimate(key)),
@@ -77,7 +73,7 @@ impl<'w, 'a> Stress<'w, 'a> {
     }
 
     fn flow(self, flow: &Flow) {
-        let way = flow.fork.as_ref().map_or(flow, |fork| fork.choose(self.facts));
+        let way = flow.fork.as_ref().map_or(flow, |fork| fork.choose(|when| when.holds(self.facts)));
         way.screens.iter().for_each(|screen| self.screen(screen));
     }
 
@@ -85,13 +81,11 @@ impl<'w, 'a> Stress<'w, 'a> {
         self.test(&self.snapshot.shared.parts.tests.values()[screen.test]);
     }
 
-    fn question(self, question: &Question) {
-        self.test(&Test::Question(question.clone()));
-    }
-
-    fn test(self, test: &Test) {
+    fn test(self, test: &Predicate) {
         if test.looks_at_offers() {
-            self.offers().filter(|at| test.answer_from_offer(at).is_none()).for_each(|at| _ = test.holds(&at));
+            self.offers()
+                .filter(|at| test.answer_from_offer(at).is_none())
+                .for_each(|at| _ = test.holds(&at, NEVER_SHOWN));
         } else {
             test.holds_for_all(self.facts);
         }
@@ -102,7 +96,7 @@ impl<'w, 'a> Stress<'w, 'a> {
         let Stress { snapshot, facts } = self;
         let all = snapshot.parts.iter().flat_map(move |part| {
             bitset::ones(&part.live.0)
-                .map(move |position| OfferFacts::new(facts, &snapshot.shared, &part.segment, position))
+                .map(move |position| OfferFacts::new(facts, &snapshot.shared, &part.block, position))
         });
         all.take_while(|_| !facts.meter.is_exceeded())
     }

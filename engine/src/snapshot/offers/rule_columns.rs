@@ -1,19 +1,19 @@
-//! The rule conditions of each offer, as columns over a segment. They are built once for a selection's own rules and once for each wide rule that
+//! The rule conditions of each offer, as columns over a block. They are built once for a selection's own rules and once for each wide rule that
 //! reads the offer, and then combined.
 
 use std::sync::Arc;
 
+use super::block::OfferBlock;
 use super::columns::BOUND_SLACK;
 use super::predicates::{Builder, PredicateIndex};
-use super::segment::Segment;
 use crate::keys::RuleKey;
 use crate::snapshot::bitset::{self, Bits, put};
-use crate::snapshot::logic::checks::Check;
 use crate::snapshot::logic::facts::{OfferFacts, RequestFacts};
-use crate::snapshot::logic::rules::{Effect, Question, Rule, Scopes, Selector};
+use crate::snapshot::logic::predicate::{Check, Predicate};
+use crate::snapshot::logic::rules::{Effect, Rule, Scopes, Selector};
 use crate::snapshot::shared::Shared;
 
-/// Rules of one selection over a segment.
+/// Rules of one selection over a block.
 #[derive(Clone, Debug)]
 pub struct RuleColumns {
     /// Hard tests that read no offer, by position, and what is known to fail.
@@ -39,23 +39,23 @@ struct OwnRules {
     boost: f64,
 }
 
-/// A wide hard rule that looks at the offer, over a segment.
+/// The results of one predicate over a block, as far as the offers' stored fields determine them.
 #[derive(Clone, Debug)]
-pub struct WideColumn {
-    /// Positions whose stored fields alone fail it, if there are any.
-    failing: Option<Bits>,
-    /// Positions it must be evaluated for, if there are any.
-    late: Option<Bits>,
+pub struct PredicateColumn {
+    /// The positions that fail for every request, if there are any.
+    pub(crate) failing: Option<Bits>,
+    /// The positions for which each decision must evaluate the predicate, if there are any.
+    pub(crate) late: Option<Bits>,
 }
 
 /// The wide rules of a selection, as far as they are part of its columns.
 struct WideRules<'a> {
-    columns: Vec<&'a Arc<WideColumn>>,
+    columns: Vec<&'a Arc<PredicateColumn>>,
     boost: f64,
 }
 
 impl<'a> WideRules<'a> {
-    fn new(shared: &Shared, columns: &'a [Option<Arc<WideColumn>>], selector: &Selector<RuleKey>) -> Self {
+    fn new(shared: &Shared, columns: &'a [Option<Arc<PredicateColumn>>], selector: &Selector<RuleKey>) -> Self {
         let selected = || shared.wide_rules.iter().zip(columns).filter(|((rule, _), _)| selector.selects(&rule.key));
         let boosts = selected().map(|((rule, _), _)| match rule.effect {
             Effect::Ranking { boost } => raise(boost),
@@ -67,7 +67,7 @@ impl<'a> WideRules<'a> {
 
 impl PartialEq for WideRules<'_> {
     fn eq(&self, other: &Self) -> bool {
-        let same = |(left, right): (&&Arc<WideColumn>, &&Arc<WideColumn>)| Arc::ptr_eq(left, right);
+        let same = |(left, right): (&&Arc<PredicateColumn>, &&Arc<PredicateColumn>)| Arc::ptr_eq(left, right);
         self.boost == other.boost
             && self.columns.len() == other.columns.len()
             && self.columns.iter().zip(&other.columns).all(same)
@@ -77,19 +77,40 @@ impl PartialEq for WideRules<'_> {
 /// The columns of all wide rules of `shared`. Those of `was` are kept whose rule is the same and reads none of the fields
 /// `changed`.
 pub(crate) fn wide_columns(
-    segment: &Segment,
+    block: &OfferBlock,
     shared: &Shared,
     was: Option<&Shared>,
     changed: &[u16],
-) -> Box<[Option<Arc<WideColumn>>]> {
+) -> Box<[Option<Arc<PredicateColumn>>]> {
     let columns = shared.wide_rules.iter().enumerate().map(|(number, (rule, scopes))| {
-        if rule.effect != Effect::Hard || !rule.question.looks_at_offers() {
+        if !rule.is_hard_per_offer() {
             return None;
         }
         let known = was.and_then(|was| was.same_wide_rule(shared, number));
-        match known.and_then(|known| segment.wide[known].as_ref()) {
-            Some(known) if !rule.question.reads_any(changed) => Some(Arc::clone(known)),
-            Some(_) | None => Some(Arc::new(WideColumn::new(segment, shared, rule, scopes))),
+        match known.and_then(|known| block.wide[known].as_ref()) {
+            Some(known) if !rule.predicate.reads_any(changed) => Some(Arc::clone(known)),
+            Some(_) | None => Some(Arc::new(PredicateColumn::of_wide_rule(block, shared, rule, scopes))),
+        }
+    });
+    columns.collect()
+}
+
+/// Returns the column of each filter and guardrail test of `shared` that reads offers. Reuses a column of `was` if its
+/// test is unchanged and reads none of the `changed` fields.
+pub(crate) fn test_columns(
+    block: &OfferBlock,
+    shared: &Shared,
+    was: Option<&Shared>,
+    changed: &[u16],
+) -> Box<[Option<Arc<PredicateColumn>>]> {
+    let columns = shared.parts.tests.values().iter().map(|test| {
+        if !test.looks_at_offers() {
+            return None;
+        }
+        let known = was.and_then(|was| was.parts.tests.values().iter().position(|known| known == test));
+        match known.and_then(|known| block.tests[known].as_ref()) {
+            Some(known) if !test.reads_any(changed) => Some(Arc::clone(known)),
+            Some(_) | None => Some(Arc::new(PredicateColumn::new(block, shared, test, 0..block.len as u32))),
         }
     });
     columns.collect()
@@ -98,23 +119,23 @@ pub(crate) fn wide_columns(
 /// The columns of all selections of `shared`, given the columns of its wide rules. Those of `was` are kept where nothing
 /// they are made of differs.
 pub(crate) fn rule_columns(
-    segment: &Segment,
+    block: &OfferBlock,
     shared: &Shared,
-    wide: &[Option<Arc<WideColumn>>],
+    wide: &[Option<Arc<PredicateColumn>>],
     was: Option<&Shared>,
     changed: &[u16],
 ) -> Box<[Arc<RuleColumns>]> {
-    let own_is_stale = !changed.is_empty() && segment.rules.iter().any(|rule| rule.question.reads_any(changed));
+    let own_is_stale = !changed.is_empty() && block.rules.iter().any(|rule| rule.predicate.reads_any(changed));
     let columns = shared.parts.rules.values().iter().map(|selector| {
         let now = WideRules::new(shared, wide, selector);
         let known = was.filter(|_| !own_is_stale).and_then(|was| {
             let number = was.parts.rules.values().iter().position(|known| known == selector)?;
-            Some((&segment.rule_columns[number], WideRules::new(was, &segment.wide, selector)))
+            Some((&block.rule_columns[number], WideRules::new(was, &block.wide, selector)))
         });
         match known {
             Some((columns, before)) if before == now => Arc::clone(columns),
             Some((columns, _)) => Arc::new(columns.under(&now)),
-            None => Arc::new(RuleColumns::new(segment, shared, selector).under(&now)),
+            None => Arc::new(RuleColumns::new(block, shared, selector).under(&now)),
         }
     });
     columns.collect()
@@ -122,41 +143,36 @@ pub(crate) fn rule_columns(
 
 impl RuleColumns {
     /// Without the wide rules.
-    fn new(segment: &Segment, shared: &Shared, selector: &Selector<RuleKey>) -> Self {
-        let facts = RequestFacts::of_column(shared, segment);
-        let mut index = Builder::new(segment.len);
-        let mut late = Bits::none(segment.len);
-        let mut soft = Bits::none(segment.len);
-        let mut boosts = vec![0.0f64; segment.len];
-        for (position, offer) in segment.by_key() {
-            for number in segment.rules_of.of(position) {
-                let rule = &segment.rules[*number as usize];
-                match (rule.effect, &rule.question) {
-                    _ if !selector.selects(&rule.key) => {}
-                    (Effect::Hard, Question::Request(check)) => index.require(check, position),
-                    (Effect::Hard, Question::Recency { .. }) => {}
-                    (Effect::Hard, Question::Program(_) | Question::Field { .. } | Question::Propensity { .. }) => {
-                        match rule.question.answer_from_offer(&OfferFacts::new(&facts, shared, segment, position)) {
-                            Some(passes) => index.require(&Check::Constant(passes), position),
-                            None => put(&mut late.0, position, true),
-                        }
-                    }
-                    (Effect::Match { .. }, _) => put(&mut soft.0, position, true),
-                    (Effect::Ranking { boost }, _) => {
+    fn new(block: &OfferBlock, shared: &Shared, selector: &Selector<RuleKey>) -> Self {
+        let facts = RequestFacts::of_column(shared, block);
+        let mut index = Builder::new(block.len);
+        let mut late = Bits::none(block.len);
+        let mut soft = Bits::none(block.len);
+        let mut boosts = vec![0.0f64; block.len];
+        let mut require = |predicate: &Predicate, position: u32| {
+            if let Predicate::Request(check) = predicate {
+                index.require(check, position);
+            } else if predicate.looks_at_offers() {
+                match predicate.answer_from_offer(&OfferFacts::new(&facts, shared, block, position)) {
+                    Some(passes) => index.require(&Check::Constant(passes), position),
+                    None => put(&mut late.0, position, true),
+                }
+            }
+        };
+        for (position, _) in block.by_key() {
+            for rule in block.own_rules(position).filter(|rule| selector.selects(&rule.key)) {
+                match rule.effect {
+                    Effect::Hard => require(&rule.predicate, position),
+                    Effect::Match { .. } => put(&mut soft.0, position, true),
+                    Effect::Ranking { boost } => {
                         put(&mut soft.0, position, true);
                         boosts[position as usize] += raise(boost);
                     }
                 }
             }
-            let required = segment.required.of(position);
-            if !required.is_empty() {
-                index.require(&Check::Segments(required.into()), position);
-            }
-            if offer.body.eligibility.propensity_threshold.is_some_and(|least| least > 0.0) {
-                put(&mut late.0, position, true);
-            }
+            block.eligibility.of(position).iter().for_each(|predicate| require(predicate, position));
         }
-        let (creative_index, late_creatives) = index_creatives(segment, selector, &mut soft, &mut boosts);
+        let (creative_index, late_creatives) = index_creatives(block, selector, &mut soft, &mut boosts);
         let (index, late) = (index.build(), late.if_any().map(Arc::new));
         RuleColumns {
             own: OwnRules {
@@ -203,22 +219,25 @@ fn unite(into: &mut Bits, more: &Bits) {
     }
 }
 
-impl WideColumn {
-    fn new(segment: &Segment, shared: &Shared, rule: &Rule, scopes: &Scopes) -> Self {
-        let facts = RequestFacts::of_column(shared, segment);
-        let mut members = if scopes.global { Bits::all(segment.len) } else { Bits::none(segment.len) };
-        let (categories, sub_categories) = (&segment.by_category, &segment.by_sub_category);
-        scopes.categories.iter().filter_map(|key| categories.get(key)).for_each(|m| m.or_into(&mut members.0));
-        scopes.sub_categories.iter().filter_map(|key| sub_categories.get(key)).for_each(|m| m.or_into(&mut members.0));
-        let (mut failing, mut late) = (Bits::none(segment.len), Bits::none(segment.len));
-        for position in bitset::ones(&members.0) {
-            match rule.question.answer_from_offer(&OfferFacts::new(&facts, shared, segment, position)) {
+impl PredicateColumn {
+    fn new(block: &OfferBlock, shared: &Shared, predicate: &Predicate, positions: impl Iterator<Item = u32>) -> Self {
+        let facts = RequestFacts::of_column(shared, block);
+        let (mut failing, mut late) = (Bits::none(block.len), Bits::none(block.len));
+        for position in positions {
+            match predicate.answer_from_offer(&OfferFacts::new(&facts, shared, block, position)) {
                 Some(true) => {}
                 Some(false) => put(&mut failing.0, position, true),
                 None => put(&mut late.0, position, true),
             }
         }
-        WideColumn { failing: failing.if_any(), late: late.if_any() }
+        PredicateColumn { failing: failing.if_any(), late: late.if_any() }
+    }
+
+    /// Evaluates a wide rule for the offers in its global, category and sub-category scopes.
+    fn of_wide_rule(block: &OfferBlock, shared: &Shared, rule: &Rule, scopes: &Scopes) -> Self {
+        let mut members = if scopes.global { Bits::all(block.len) } else { Bits::none(block.len) };
+        block.add_categories(scopes, &mut members.0);
+        PredicateColumn::new(block, shared, &rule.predicate, bitset::ones(&members.0))
     }
 }
 
@@ -227,32 +246,26 @@ fn raise(boost: f64) -> f64 {
 }
 
 fn index_creatives(
-    segment: &Segment,
+    block: &OfferBlock,
     selector: &Selector<RuleKey>,
     soft: &mut Bits,
     boosts: &mut [f64],
 ) -> (PredicateIndex, Arc<[u32]>) {
-    if segment.rules_of_content.items().is_empty() {
+    if block.rules_of_content.items().is_empty() {
         return (PredicateIndex::default(), Arc::default());
     }
-    let mut index = Builder::new(segment.contents.items().len());
+    let mut index = Builder::new(block.contents.items().len());
     let mut late = Vec::new();
-    for position in 0..segment.len as u32 {
+    for position in 0..block.len as u32 {
         let mut best = 0.0f64;
-        for place in segment.contents.range(position) {
+        for place in block.contents.range(position) {
             let mut raised = 0.0;
-            for number in segment.rules_of_content.of(place as u32) {
-                let rule = &segment.rules[*number as usize];
-                match (&rule.question, rule.effect) {
+            for number in block.rules_of_content.of(place as u32) {
+                let rule = &block.rules[*number as usize];
+                match (&rule.predicate, rule.effect) {
                     _ if !selector.selects(&rule.key) => {}
-                    (Question::Request(check), Effect::Hard) => index.require(check, place as u32),
-                    (
-                        Question::Program(_)
-                        | Question::Field { .. }
-                        | Question::Recency { .. }
-                        | Question::Propensity { .. },
-                        Effect::Hard,
-                    ) => late.push(position),
+                    (Predicate::Request(check), Effect::Hard) => index.require(check, place as u32),
+                    (_, Effect::Hard) => late.push(position),
                     (_, Effect::Match { .. }) => put(&mut soft.0, position, true),
                     (_, Effect::Ranking { boost }) => {
                         put(&mut soft.0, position, true);
