@@ -17,11 +17,10 @@ use proffer_engine::model::settings::currency::Amount;
 use proffer_engine::profile::command::decision::{Decision, RemovalReason};
 use proffer_engine::profile::command::trust::Trust;
 use proffer_engine::profile::command::{DecisionId, OptOut, Position};
-use proffer_engine::profile::state::Exposure;
 use proffer_engine::profile::state::orders::OrderReport;
 use proffer_engine::profile::state::pages::PageKey;
+use proffer_engine::profile::state::{Exposure, InteractionHistory};
 use proffer_engine::profile::store::shard::CHUNKS;
-use proffer_engine::profile::store::whole::WholeHistory;
 use proffer_engine::profile::tallies::evidence_rules::Provenance;
 use proffer_engine::profile::tallies::experiment_tally::PhasedTally;
 use proffer_engine::profile::tallies::receptions::FeatureBins;
@@ -398,7 +397,7 @@ pub struct ProfileView {
     /// Impressions, oldest first.
     pub exposures: Vec<Exposure>,
     /// Outcomes, opt-outs, reservations, keys.
-    pub interactions: Option<WholeHistory>,
+    pub interactions: Option<Box<InteractionHistory>>,
     /// The last recorded visit of a visitor; `None` for a customer.
     pub last_visit: Option<Timestamp>,
 }

@@ -6,7 +6,7 @@ use proffer_engine::keys::{
 };
 use proffer_engine::profile::apply::{Outcome, apply};
 use proffer_engine::profile::command::{
-    DecisionId, Leader, Position, PutProfile, ShardCommand, ShardCommandV1, ShardOp, Take, TakenProposition,
+    DecisionId, Leader, Position, PutProfile, ShardCommand, ShardOp, Take, TakenProposition,
 };
 use proffer_engine::profile::store::shard::ShardState;
 use proffer_engine::time::{HOUR_MS, Timestamp};
@@ -26,8 +26,8 @@ const START: Timestamp = Timestamp(400_000 * HOUR_MS);
 const TARGET: f64 = 250.0;
 
 fn run(state: &mut ShardState, now: Timestamp, op: ShardOp) {
-    let command = ShardCommandV1 { now, leader: LEADER, revision: Revision(1), op, caller: Default::default() };
-    let outcome = apply(state, Position { leader: LEADER, index: 1 }, &ShardCommand::V1(command));
+    let command = ShardCommand { now, leader: LEADER, revision: Revision(1), op, caller: Default::default() };
+    let outcome = apply(state, Position { leader: LEADER, index: 1 }, &command);
     assert!(!matches!(outcome, Outcome::Refused(_)), "{outcome:?}");
 }
 
@@ -83,6 +83,8 @@ fn show(number: u32, exposures: u32, now: Timestamp) -> ShardOp {
         answer: None,
         answerable_until: now.plus_ms(HOUR_MS),
         page: None,
+        metrics: Default::default(),
+        enrollments: Vec::new(),
     }))
 }
 

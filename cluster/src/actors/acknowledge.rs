@@ -69,7 +69,7 @@ async fn tell(context: &Context, notices: Vec<(ShardId, EscrowMessage)>, generat
         // A later generation leaves it be: it holds nothing that it could give back.
         let generation = generations.get(&shard).copied().unwrap_or(0);
         let messages = messages.chunks(ESCROW_MESSAGES_MAX);
-        let escrow = messages.map(|messages| ShardOp::escrow(generation, messages.to_vec()));
+        let escrow = messages.map(|messages| ShardOp::Escrow { generation, messages: messages.to_vec() });
         (shard, escrow.collect::<Vec<_>>())
     });
     let mut waiting: Vec<_> = ops.map(|(shard, ops)| (shard, order(context, shard, ops.clone()), ops)).collect();

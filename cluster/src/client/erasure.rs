@@ -68,8 +68,8 @@ impl Handle {
     ///
     /// A full list is an error: a restore would bring an unlisted customer back.
     pub(crate) async fn list_erasure(&self, tenant: &TenantId, id: &CustomerId, call: Call) -> Result<(), Error> {
-        let (digests, is_visitor) = (vec![self.inner.router.digest(tenant, id)], id.is_visitor());
-        self.write_one(tenant, id, ShardOp::ListErasures { tenant: tenant.clone(), digests, is_visitor }, call).await
+        let (digest, is_visitor) = (self.inner.router.digest(tenant, id), id.is_visitor());
+        self.write_one(tenant, id, ShardOp::ListErasure { tenant: tenant.clone(), digest, is_visitor }, call).await
     }
 }
 

@@ -14,7 +14,7 @@ use proffer_engine::limits::EXPLANATION_BUDGETS;
 use proffer_engine::profile::apply::Outcome;
 use proffer_engine::profile::command::decision::{Decision, Explanation, Proposition};
 use proffer_engine::profile::command::patch::ProfilePatch;
-use proffer_engine::profile::command::{DecisionId, Leader, Position, ShardCommand, ShardCommandV1, ShardOp};
+use proffer_engine::profile::command::{DecisionId, Leader, Position, ShardCommand, ShardOp};
 use proffer_engine::profile::state::view::Instant as Moment;
 use proffer_engine::profile::store::access::{ProfileId, StateReader};
 use proffer_engine::profile::store::overlay::Overlay;
@@ -179,14 +179,14 @@ impl Inputs {
             patch: Box::new(ProfilePatch { attributes, ..Default::default() }),
         };
         let position = Position { leader: Leader { term: 0, replica: 0 }, index: 0 };
-        let command = ShardCommandV1 {
+        let command = ShardCommand {
             now: self.at.now,
             leader: position.leader,
             revision: self.view.revision,
             op,
             caller: Default::default(),
         };
-        match self.overlay.apply(&self.state, position, &ShardCommand::V1(command)) {
+        match self.overlay.apply(&self.state, position, &command) {
             (_, Outcome::Refused(_)) => {
                 Err(Error::Invalid("the profile has no room for the assumed attributes".to_owned()))
             }

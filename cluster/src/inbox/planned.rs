@@ -8,7 +8,6 @@ use proffer_engine::profile::command::Take;
 use proffer_engine::profile::state::Profile;
 use proffer_engine::profile::state::view::{EscrowView, Free};
 use proffer_engine::profile::store::access::{ProfileId, StateReader};
-use proffer_engine::profile::tallies::experiments::Enrollment;
 use proffer_engine::time::{SECOND_MS, Timestamp};
 
 use crate::inbox::dry_run::Draft;
@@ -21,7 +20,6 @@ use crate::types::limits::MISSES_MAX;
 pub(crate) struct Plan {
     pub(crate) draft: Box<Draft>,
     pub(crate) take: Option<Box<Take>>,
-    pub(crate) enrollments: Vec<Enrollment>,
     /// Accounts in which it found no unit.
     pub(crate) missed: Vec<AccountId>,
 }

@@ -98,7 +98,7 @@ impl ShardLeader {
     /// Waits for units, answers with the plan, or proposes what it takes.
     fn carry_out(
         &mut self,
-        Plan { draft, take, enrollments, missed }: Plan,
+        Plan { draft, take, missed }: Plan,
         revision: Revision,
         Params { id, call, .. }: Params,
         attempts: &Attempts,
@@ -125,7 +125,6 @@ impl ShardLeader {
             return after_commit(read.filter(|_| !is(InjectedFault::AnsweredFromOverlay)), Ok(Served::Decision(draft)));
         };
         let op = self.measure_take(take, &id, &draft.decided.view, draft.decided.at);
-        let op = enrollments.into_iter().fold(op, ShardOp::enrolling);
         Ok(Step::Take { op, revision, id, draft, supersedes: call.supersedes.is_some() })
     }
 

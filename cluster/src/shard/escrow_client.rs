@@ -10,8 +10,7 @@ use proffer_engine::budget::escrow::{EscrowAccount, EscrowReport};
 use proffer_engine::budget::message::{AccountId, EscrowMessage, Recall};
 use proffer_engine::keys::{CustomerId, TenantId};
 use proffer_engine::profile::apply::merging::MergeStep;
-use proffer_engine::profile::command::measured::{Measured, MeasuredOp};
-use proffer_engine::profile::command::{CountEvent, Respond, ShardCommand, ShardCommandV1, ShardOp, Take, TakeAccount};
+use proffer_engine::profile::command::{CountEvent, Respond, ShardCommand, ShardOp, Take, TakeAccount};
 use proffer_engine::profile::state::orders::{Counter, Order, OrderRecord};
 use proffer_engine::profile::store::access::{ProfileId, StateReader};
 use proffer_engine::profile::store::shard::ShardState;
@@ -75,7 +74,7 @@ impl EscrowClient {
 
     /// `command` is about to be applied: notes the accounts that it may change.
     pub fn note(&mut self, state: &ShardState, command: &ShardCommand) {
-        let ShardCommand::V1(ShardCommandV1 { op, now, caller, .. }) = command;
+        let ShardCommand { op, now, caller, .. } = command;
         if let Some(evictions) = &caller.evictions
             && let Some((tenant, _)) = op.growth()
         {
@@ -84,8 +83,10 @@ impl EscrowClient {
         match op {
             ShardOp::Take(take) => self.note_take(state, take),
             ShardOp::Respond(respond) => self.note_respond(state, respond),
-            ShardOp::Measured(measured) => self.note_measured(state, measured),
-            ShardOp::Enrolled(enrolled) => self.note_measured(state, &enrolled.measured),
+            ShardOp::Event(event) => {
+                self.note_held(state, &event.tenant, &event.customer);
+                self.note_refund(state, &event.tenant, &event.customer, event.order.as_deref());
+            }
             ShardOp::Release(release) => self.note_held(state, &release.tenant, &release.customer),
             ShardOp::PutProfile(put) => self.note_held(state, &put.tenant, &put.customer),
             ShardOp::PutRow(put) => self.note_held(state, &put.tenant, &put.customer),
@@ -96,7 +97,7 @@ impl EscrowClient {
             }
             ShardOp::Tick => self.note_due(state, (*now).max(state.log_time())),
             ShardOp::Lapse(through) => self.note_due(state, (*now).max(state.log_time()).min(*through)),
-            ShardOp::Escrow(messages) | ShardOp::EscrowOf { messages, .. } => {
+            ShardOp::Escrow { messages, .. } => {
                 for message in messages {
                     self.touched.insert(message.account);
                     self.requested.remove(&message.account);
@@ -122,18 +123,7 @@ impl EscrowClient {
                     self.note_returns(transfer.interactions.iter().flat_map(|history| history.orders.records()));
                 }
             }
-            ShardOp::Fence(_) | ShardOp::Level(_) | ShardOp::ListErasures { .. } | ShardOp::KeepUpEvidence { .. } => {}
-        }
-    }
-
-    fn note_measured(&mut self, state: &ShardState, measured: &Measured) {
-        match &measured.op {
-            MeasuredOp::Take(take) => self.note_take(state, take),
-            MeasuredOp::Respond(respond) => self.note_respond(state, respond),
-            MeasuredOp::Event(event) => {
-                self.note_held(state, &event.tenant, &event.customer);
-                self.note_refund(state, &event.tenant, &event.customer, event.order.as_deref());
-            }
+            ShardOp::Fence(_) | ShardOp::Level(_) | ShardOp::ListErasure { .. } | ShardOp::KeepUpEvidence { .. } => {}
         }
     }
 
@@ -319,7 +309,7 @@ impl EscrowClient {
             freed.contains(&message.account) && state.account(message.account).is_some_and(|held| held.free() > 0)
         };
         let again: Vec<_> = self.recalled.values().filter(has_free).take(ESCROW_MESSAGES_MAX).copied().collect();
-        (!again.is_empty()).then(|| ShardOp::escrow(state.generation(), again))
+        (!again.is_empty()).then(|| ShardOp::Escrow { generation: state.generation(), messages: again })
     }
 
     /// Remembers whether the account is recalled; says what was known of that before.
@@ -388,14 +378,9 @@ mod tests {
 
     fn commit(escrow_client: &mut EscrowClient, state: &mut ShardState, message: EscrowMessage) {
         let leader = Leader { term: 1, replica: 1 };
-        let op = ShardOp::Escrow(vec![message]);
-        let command = ShardCommand::V1(ShardCommandV1 {
-            op,
-            now: Timestamp(1),
-            revision: Default::default(),
-            leader,
-            caller: Default::default(),
-        });
+        let op = ShardOp::Escrow { generation: 0, messages: vec![message] };
+        let command =
+            ShardCommand { op, now: Timestamp(1), revision: Default::default(), leader, caller: Default::default() };
         escrow_client.note(state, &command);
         apply(state, Position { leader, index: 1 }, &command);
     }

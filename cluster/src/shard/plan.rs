@@ -12,7 +12,7 @@ use proffer_engine::keys::{Revision, TenantId};
 use proffer_engine::learn::Learned;
 use proffer_engine::model::channel::ImpressionMode;
 use proffer_engine::profile::command::decision::{Decision, Proposition};
-use proffer_engine::profile::command::{CapTake, CountEvent, DecisionId};
+use proffer_engine::profile::command::{CapTake, CountEvent, DecisionId, Take};
 use proffer_engine::profile::state::view::{EscrowView, Instant as Moment};
 use proffer_engine::profile::store::access::{ProfileId, StateReader};
 use proffer_engine::profile::store::overlay::Overlay;
@@ -132,7 +132,7 @@ impl Planner<'_> {
         #[cfg(test)]
         assert_ne!(self.params.seed, PANICKING_SEED);
         match self.repeat() {
-            Some(draft) => Ok(Plan { draft: draft?, take: None, enrollments: Vec::new(), missed: Vec::new() }),
+            Some(draft) => Ok(Plan { draft: draft?, take: None, missed: Vec::new() }),
             None => self.decide(),
         }
     }
@@ -222,7 +222,8 @@ impl Planner<'_> {
             inputs,
             took: Times::default(),
         };
-        Ok(Plan { draft: Box::new(draft), take: take.map(Box::new), enrollments, missed })
+        let take = take.map(|take| Box::new(Take { enrollments, ..take }));
+        Ok(Plan { draft: Box::new(draft), take, missed })
     }
 }
 

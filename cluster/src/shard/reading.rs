@@ -11,7 +11,6 @@ use proffer_engine::profile::state::view::Instant as Moment;
 use proffer_engine::profile::store::access::{ProfileId, StateReader};
 use proffer_engine::profile::store::overlay::Overlay;
 use proffer_engine::profile::store::shard::ShardState;
-use proffer_engine::profile::store::whole::WholeHistory;
 use proffer_engine::time::Timestamp;
 use proffer_engine::value::Value;
 
@@ -76,7 +75,7 @@ fn view_profile(state: &ShardState, id: &ProfileId) -> Option<ProfileView> {
         segments,
         rows: profile.rows.iter().map(|(schema, row)| (*schema, named(row))).collect(),
         exposures: profile.exposures.to_vec(),
-        interactions: profile.interactions.map(WholeHistory),
+        interactions: profile.interactions,
         last_visit: profile.visitor.map(|visitor| visitor.last_visit),
     })
 }

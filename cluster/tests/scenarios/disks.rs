@@ -6,7 +6,7 @@ use std::time::Duration;
 use proffer_engine::catalog::Op;
 use proffer_engine::keys::{Revision, ShardId};
 use proffer_engine::profile::apply::{Outcome, apply};
-use proffer_engine::profile::command::{Leader, Position, PutProfile, ShardCommand, ShardCommandV1, ShardOp};
+use proffer_engine::profile::command::{Leader, Position, PutProfile, ShardCommand, ShardOp};
 use proffer_engine::profile::store::shard::ShardState;
 use proffer_engine::time::Timestamp;
 use proffer_engine::value::Value;
@@ -270,9 +270,8 @@ pub(super) async fn put(propose: &ProposeShard, number: usize) {
     let op =
         ShardOp::PutProfile(PutProfile { tenant: tenant(), customer: customer(number), attributes, segments: None });
     let leader: Leader = propose.leader().borrow().expect("it leads");
-    let command =
-        ShardCommandV1 { now: Timestamp(NOON), leader, revision: Revision(0), op, caller: Default::default() };
-    let proposed = propose.propose(vec![Arc::new(ShardCommand::V1(command))], leader).await;
+    let command = ShardCommand { now: Timestamp(NOON), leader, revision: Revision(0), op, caller: Default::default() };
+    let proposed = propose.propose(vec![Arc::new(command)], leader).await;
     assert!(matches!(proposed, Proposed::Applied(_)), "{proposed:?}");
 }
 

@@ -7,7 +7,7 @@ use proffer_engine::budget::message::{AccountId, EscrowMessage, Recall};
 use proffer_engine::catalog::{self, Op};
 use proffer_engine::keys::{ChannelKey, CreativeKey, OfferKey, PlacementKey, ShardId};
 use proffer_engine::profile::apply::Outcome;
-use proffer_engine::profile::command::{Leader, Position, PutProfile, ShardCommand, ShardCommandV1, ShardOp};
+use proffer_engine::profile::command::{Leader, Position, PutProfile, ShardCommand, ShardOp};
 use proffer_engine::profile::store::shard::ShardState;
 use proffer_engine::time::{Span, Timestamp};
 use proffer_engine::value::Value;
@@ -225,7 +225,7 @@ impl Bench {
             soft: None,
             quote: None,
         };
-        self.write(vec![ShardOp::escrow(0, vec![message])]);
+        self.write(vec![ShardOp::Escrow { generation: 0, messages: vec![message] }]);
         self.run_until_idle();
         message
     }
@@ -242,7 +242,7 @@ pub(super) fn put<const N: usize>(number: usize, attributes: [(&str, Value); N])
 }
 
 pub(super) fn op_of(command: &Command) -> &ShardOp {
-    let ShardCommand::V1(ShardCommandV1 { op, .. }) = &**command;
+    let ShardCommand { op, .. } = &**command;
     op
 }
 

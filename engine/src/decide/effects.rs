@@ -244,6 +244,8 @@ pub fn take_of(
         feature_bins: decision.feature_bins.clone(),
         answer: idempotency
             .map(|_| Arc::new(FirstAnswer::of(decision, taking.contended, impression_metrics(&case, decision)))),
+        metrics: Default::default(),
+        enrollments: Vec::new(),
     })
 }
 

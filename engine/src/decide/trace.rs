@@ -15,7 +15,6 @@ use crate::decide::request::{Explain, Request};
 use crate::keys::{CapKey, FlowKey, OfferKey, Revision, SchemaKey, Symbol};
 use crate::learn::{Learned, Tallies};
 use crate::profile::command::decision::{Decision, EmptyReason, Proposition, PropositionKind};
-use crate::profile::state::metrics::{Metrics, Series};
 use crate::profile::state::view::{EscrowView, Free, Instant, Subject};
 use crate::profile::state::{Named, Profile};
 use crate::profile::store::symbols::Symbols;
@@ -101,10 +100,8 @@ pub struct Recorded {
     pub seed: u64,
     /// Names of the profile's symbols, which are counted from 0 here.
     names: Vec<Arc<str>>,
-    /// The customer, without answered keys; `None` for one never seen.
+    /// The customer, without answered keys, experiments and merges; `None` for one never seen.
     profile: Option<Profile>,
-    /// The counts of the customer's metrics.
-    metrics: Vec<Series>,
     /// The units that the shard could spend, for the caps that were looked up.
     escrow: Vec<(CapKey, Option<Free>)>,
     /// The part of the decision that remained after contention.
@@ -195,12 +192,13 @@ impl Trace {
     /// The trace of `decision`, which was made of `request` for `subject`. O(profile).
     pub fn new(subject: Subject<'_>, request: &Request, read: Read, decision: &Decision) -> Self {
         let Read { at, seed, escrow, refused, contention, learned, rows, strata } = read;
-        let (mut names, mut metrics) = (Vec::new(), Vec::new());
+        let mut names = Vec::new();
         let profile = subject.profile.map(|profile| {
             let mut profile = profile.clone();
             if let Some(interactions) = profile.interactions.as_mut() {
                 interactions.keyed = Default::default();
-                metrics = interactions.metrics.series().to_vec();
+                interactions.experiments = Default::default();
+                interactions.merges = Default::default();
             }
             names = rename(&mut profile, subject.symbols);
             profile
@@ -214,7 +212,6 @@ impl Trace {
             seed,
             names,
             profile,
-            metrics,
             escrow,
             contention,
             decision: Decision { explanation: None, ..decision.clone() },
@@ -254,16 +251,12 @@ impl Trace {
 
     /// Returns the customer as the decision found them, and the names of their symbols.
     pub(super) fn customer(&self) -> (Option<Profile>, Symbols) {
-        let Recorded { names, profile, metrics, .. } = &self.recorded;
-        let mut profile = profile.clone();
-        if let Some(metrics) = Metrics::restored(metrics.clone()).filter(|metrics| !metrics.series().is_empty()) {
-            profile.get_or_insert_default().interactions.get_or_insert_default().metrics = metrics;
-        }
+        let Recorded { names, profile, .. } = &self.recorded;
         let mut symbols = Symbols::default();
         for name in names {
             symbols.intern(name);
         }
-        (profile, symbols)
+        (profile.clone(), symbols)
     }
 
     /// Returns the learned statistics that the decision read.

@@ -20,8 +20,7 @@ use proffer_engine::primitives::counting::Window;
 use proffer_engine::profile::apply::{Outcome, Refusal, apply};
 use proffer_engine::profile::command::measuring::{EventRequest, measure_event};
 use proffer_engine::profile::command::{
-    CountEvent, Counted, DecisionId, Idempotency, Leader, OptOut, Position, ShardCommand, ShardCommandV1, ShardOp,
-    Take, TakeAccount,
+    CountEvent, Counted, DecisionId, Idempotency, Leader, OptOut, Position, ShardCommand, ShardOp, Take, TakeAccount,
 };
 use proffer_engine::profile::state::bucketing::BucketingId;
 use proffer_engine::profile::state::metrics::Metrics;
@@ -129,13 +128,7 @@ impl Inputs {
         self.escrow.open(&mut state, self.at.now);
         let leader = Leader { term: 1, replica: 1 };
         let op = ShardOp::Take(Box::new(take));
-        let command = ShardCommand::V1(ShardCommandV1 {
-            now: self.at.now,
-            leader,
-            revision: Revision(1),
-            op,
-            caller: Default::default(),
-        });
+        let command = ShardCommand { now: self.at.now, leader, revision: Revision(1), op, caller: Default::default() };
         match apply(&mut state, Position { leader, index: 1 }, &command) {
             Outcome::Refused(refusal) => Err(refusal),
             Outcome::Took(_) | Outcome::Responded(_) | Outcome::Released { .. } | Outcome::Done => Ok(Inputs {
@@ -368,8 +361,7 @@ fn measured(catalog: &TenantCatalog, at: &Instant, dice: &mut Dice) -> Metrics {
         let moment = Instant { now, frame: calendar.frame(now) };
         let op = measure_event(catalog, state.profile(&id), &request, idempotency, &moment);
         let leader = Leader { term: 1, replica: 1 };
-        let command =
-            ShardCommand::V1(ShardCommandV1 { now, leader, revision: Revision(1), op, caller: Default::default() });
+        let command = ShardCommand { now, leader, revision: Revision(1), op, caller: Default::default() };
         let outcome = apply(&mut state, Position { leader, index: 1 }, &command);
         assert!(matches!(outcome, Outcome::Responded(_)), "{outcome:?}");
     }

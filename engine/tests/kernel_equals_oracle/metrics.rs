@@ -5,7 +5,7 @@ use proffer_engine::catalog::{EntityKind, Op};
 use proffer_engine::keys::{ChannelKey, CustomerId, Revision};
 use proffer_engine::profile::apply::apply;
 use proffer_engine::profile::command::measuring::{EventRequest, measure_event};
-use proffer_engine::profile::command::{Idempotency, Leader, Position, ShardCommand, ShardCommandV1};
+use proffer_engine::profile::command::{Idempotency, Leader, Position, ShardCommand};
 use proffer_engine::profile::store::access::{ProfileId, StateReader, StateWriter};
 use proffer_engine::profile::store::shard::ShardState;
 use proffer_engine::time::{DAY_MS, HOUR_MS, Timestamp};
@@ -46,8 +46,7 @@ fn did(scene: &mut Scene, actions: &[Action<'_>]) {
         let idempotency = Idempotency { key, body: 1, until: now.plus_ms(DAY_MS) };
         let op = measure_event(scene.catalog(), state.profile(&id), &request, idempotency, &at);
         let leader = Leader::default();
-        let command =
-            ShardCommand::V1(ShardCommandV1 { now, leader, revision: Revision(1), op, caller: Default::default() });
+        let command = ShardCommand { now, leader, revision: Revision(1), op, caller: Default::default() };
         apply(&mut state, Position { leader, index: 1 }, &command);
     }
     scene.profile = state.profile(&id).cloned().unwrap_or_default();

@@ -7,8 +7,8 @@ use proffer_engine::keys::{
 };
 use proffer_engine::profile::apply::{Outcome, apply};
 use proffer_engine::profile::command::{
-    CapTake, CountEvent, DecisionId, Leader, Position, Release, ShardCommand, ShardCommandV1, ShardOp, Take,
-    TakeAccount, TakenProposition,
+    CapTake, CountEvent, DecisionId, Leader, Position, Release, ShardCommand, ShardOp, Take, TakeAccount,
+    TakenProposition,
 };
 use proffer_engine::profile::store::access::StateReader;
 use proffer_engine::profile::store::shard::ShardState;
@@ -90,13 +90,7 @@ struct Shard {
 impl Shard {
     fn apply(&mut self, now: Timestamp, op: ShardOp) -> Outcome {
         let index = self.log.len() as u64;
-        let command = ShardCommand::V1(ShardCommandV1 {
-            now,
-            leader: LEADER,
-            revision: Revision(1 << 40),
-            op,
-            caller: Default::default(),
-        });
+        let command = ShardCommand { now, leader: LEADER, revision: Revision(1 << 40), op, caller: Default::default() };
         self.log.push(command.clone());
         apply(&mut self.state, Position { leader: LEADER, index }, &command)
     }
@@ -176,7 +170,7 @@ impl Fixture {
         match mail {
             Mail::ToShard(shard, generation, message) => {
                 let number = usize::from(shard.0);
-                let op = ShardOp::escrow(generation, vec![message]);
+                let op = ShardOp::Escrow { generation, messages: vec![message] };
                 let lost = self.lost.iter_mut().filter(|(of, _)| *of == number).map(|(_, lost)| lost);
                 for held in self.shards[number].iter_mut().chain(lost) {
                     held.apply(self.now, op.clone());
@@ -248,6 +242,8 @@ impl Fixture {
             feature_bins: Vec::new(),
             answer: None,
             page: None,
+            metrics: Default::default(),
+            enrollments: Vec::new(),
         };
         if let Outcome::Took(_) = shard.apply(self.now, ShardOp::Take(Box::new(take))) {
             self.sold[account] += 1;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use proffer_engine::keys::Revision;
 use proffer_engine::profile::apply::Outcome;
-use proffer_engine::profile::command::{Leader, Position, ShardCommand, ShardCommandV1, ShardOp};
+use proffer_engine::profile::command::{Leader, Position, ShardCommand, ShardOp};
 use proffer_engine::time::Timestamp;
 use tokio::time::Instant;
 
@@ -44,7 +44,7 @@ impl Machine<Command, Outcome> for Marks {
         Box::pin(async move {
             let mut applied = self.applied.lock().unwrap();
             for command in &commands {
-                let ShardCommand::V1(ShardCommandV1 { now, .. }) = &**command;
+                let ShardCommand { now, .. } = &**command;
                 applied.push((position.index, now.0));
             }
             Ok(vec![Outcome::Done; commands.len()])
@@ -81,7 +81,7 @@ pub(super) fn decode(pieces: &[Vec<u8>]) -> Vec<(u64, i64)> {
 /// A command that says which it is.
 pub(super) fn marked(mark: i64, leader: Leader) -> Command {
     let (now, revision) = (Timestamp(mark), Revision(0));
-    Arc::new(ShardCommand::V1(ShardCommandV1 { now, leader, revision, op: ShardOp::Tick, caller: Default::default() }))
+    Arc::new(ShardCommand { now, leader, revision, op: ShardOp::Tick, caller: Default::default() })
 }
 
 /// Carries messages to the replicas of this process, unless the way is cut.

@@ -8,11 +8,11 @@ use proffer_engine::keys::Revision;
 use proffer_engine::profile::apply::usage::Allowance;
 use proffer_engine::profile::apply::{Outcome, Refusal, Took};
 use proffer_engine::profile::command::trust::{Caller, Trust};
-use proffer_engine::profile::command::{Leader, Position, ShardCommand, ShardCommandV1, ShardOp};
+use proffer_engine::profile::command::{Leader, Position, ShardCommand, ShardOp};
 use proffer_engine::profile::store::access::{ProfileId, StateReader};
 use proffer_engine::profile::store::overlay::Sequence;
 
-use super::{Effect, ShardLeader, op_of};
+use super::{Effect, ShardLeader};
 use crate::catalog::view::TenantView;
 use crate::inbox::pending::{CallStage, Pending, Served};
 use crate::inbox::shard_request::{ShardAnswer, ShardRequest, TrafficClass};
@@ -51,7 +51,7 @@ impl Proposal {
 /// Makes a call ready to begin again. A write gets its operation back from the command.
 fn rewind(mut pending: Box<Pending>, command: &Command) -> Box<Pending> {
     if let ShardRequest::Write { ops, .. } = &mut pending.request {
-        ops.push(op_of(command).clone());
+        ops.push(command.op.clone());
     }
     pending.stage = CallStage::Ready;
     pending
@@ -69,7 +69,7 @@ impl ShardLeader {
     ) {
         let revision = if is(InjectedFault::FenceSkipped) { Revision(u64::MAX) } else { revision };
         let caller = Caller { trust: pending.request.trust(), ..Caller::default() };
-        let mut command = ShardCommand::V1(ShardCommandV1 { now: self.log_time(), leader, revision, op, caller });
+        let mut command = ShardCommand { now: self.log_time(), leader, revision, op, caller };
         let (ran, command) = (self.apply_speculatively(&mut command, leader), Arc::new(command));
         match ran {
             Err(error) => self.answer(pending, Err(error)),
@@ -124,7 +124,7 @@ impl ShardLeader {
         leader: Leader,
     ) -> Result<(Sequence, Outcome), Error> {
         let (position, in_force) = (Position { leader, index: self.applied.index }, self.context.views.load());
-        let view = op_of(command).growth().and_then(|(tenant, _)| in_force.tenants.get(tenant));
+        let view = command.op.growth().and_then(|(tenant, _)| in_force.tenants.get(tenant));
         let allowance = view.map(|view| self.allowance(view));
         let ran = catch_unwind(AssertUnwindSafe(|| match allowance {
             Some(allowance) => self.overlay.apply_within(&self.state, position, command, allowance),
@@ -247,7 +247,7 @@ impl ShardLeader {
 
     /// Ends a call whose command has been applied.
     fn finish(&mut self, pending: Option<Box<Pending>>, command: &Command, outcome: Outcome) {
-        let ShardCommand::V1(ShardCommandV1 { caller, .. }) = &**command;
+        let ShardCommand { caller, .. } = &**command;
         if let Some(evictions) = caller.evictions.as_ref().filter(|_| !matches!(outcome, Outcome::Refused(_))) {
             self.effects.push(Effect::Evicted(evictions.visitors.len()));
         }
@@ -316,7 +316,7 @@ impl ShardLeader {
     fn retry_entry(&mut self, entry: Vec<Proposal>) {
         self.start_over();
         for proposal in entry.into_iter().rev() {
-            let is_tick = matches!(op_of(&proposal.command), ShardOp::Tick | ShardOp::Lapse(_));
+            let is_tick = matches!(proposal.command.op, ShardOp::Tick | ShardOp::Lapse(_));
             match proposal.into_call() {
                 // A tick falls due again by itself.
                 Some(pending) if is_tick && !pending.has_caller() => self.tick_pending = false,

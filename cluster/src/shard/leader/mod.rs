@@ -18,7 +18,7 @@ use std::sync::Arc;
 use proffer_engine::budget::escrow::EscrowReport;
 use proffer_engine::keys::{Revision, ShardId};
 use proffer_engine::profile::apply::{Outcome, apply};
-use proffer_engine::profile::command::{Leader, Position, ShardCommand, ShardCommandV1, ShardOp};
+use proffer_engine::profile::command::{Leader, Position, ShardCommand, ShardOp};
 use proffer_engine::profile::store::access::{ProfileId, StateReader};
 use proffer_engine::profile::store::overlay::Overlay;
 use proffer_engine::profile::store::shard::ShardState;
@@ -259,7 +259,7 @@ impl ShardLeader {
         if notice.generation == self.state.generation() {
             let news = self.escrow_client.receive(&self.overlay.view(&self.state), notice);
             if !news.is_empty() {
-                self.propose_own(ShardOp::escrow(self.state.generation(), news), leader);
+                self.propose_own(ShardOp::Escrow { generation: self.state.generation(), messages: news }, leader);
             }
             self.resume_if_idle();
         }
@@ -275,9 +275,8 @@ impl ShardLeader {
         let mut outcomes = Vec::with_capacity(commands.len());
         for command in commands {
             self.escrow_client.note(&self.state, command);
-            let is_kept = !is(InjectedFault::EscrowPerNode)
-                || self.leads()
-                || !matches!(op_of(command), ShardOp::Escrow(_) | ShardOp::EscrowOf { .. });
+            let is_kept =
+                !is(InjectedFault::EscrowPerNode) || self.leads() || !matches!(command.op, ShardOp::Escrow { .. });
             outcomes.push(if is_kept { apply(&mut self.state, position, command) } else { Outcome::Done });
         }
         self.check_growth("the fence", fence.0, self.state.fence().0)?;
@@ -435,8 +434,4 @@ impl From<ShardAnswer> for Step {
     fn from(answer: ShardAnswer) -> Self {
         Step::Answer(Served::Answer(answer))
     }
-}
-
-fn op_of(ShardCommand::V1(ShardCommandV1 { op, .. }): &ShardCommand) -> &ShardOp {
-    op
 }

@@ -4,19 +4,17 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::budget::escrow::EscrowAccount;
-use crate::keys::{MetricKey, Revision, TenantId};
-use crate::level::Level;
-
 use crate::budget::message::AccountId;
+use crate::keys::{Revision, TenantId};
+use crate::level::Level;
 use crate::profile::apply::Refusal;
 use crate::profile::command::TakeAccount;
 use crate::profile::command::trust::Trust;
 use crate::profile::state::Profile;
-use crate::profile::state::metrics::Feed;
 use crate::profile::store::access::{ProfileId, StateReader, StateWriter};
 use crate::profile::store::key_table::{KeyEntry, KeyKind};
 use crate::profile::tallies::evidence::{Observation, Upkeep};
-use crate::profile::tallies::experiments::{Enrollment, Participation};
+use crate::profile::tallies::experiments::Participation;
 use crate::profile::tallies::strata::Contribution;
 use crate::time::Timestamp;
 
@@ -28,12 +26,6 @@ pub(crate) struct Draft<'a, L> {
     writes: Writes,
     /// The trust level of the call that the command serves.
     pub(crate) trust: Trust,
-    /// The command's inputs to metrics.
-    pub(crate) feeds: Vec<Feed>,
-    /// Metrics that are no more.
-    pub(crate) gone: Vec<MetricKey>,
-    /// The places in experiments that the command gives its customer.
-    pub(crate) enrollments: Vec<Enrollment>,
 }
 
 /// The changes themselves, free of the state they were read from.
@@ -54,8 +46,7 @@ pub(crate) struct Writes {
 
 impl<'a, L: StateReader> Draft<'a, L> {
     pub(crate) fn new(reader: &'a L, now: Timestamp) -> Self {
-        let (writes, trust, feeds, gone, enrollments) = Default::default();
-        Draft { reader, now, writes, trust, feeds, gone, enrollments }
+        Draft { reader, now, writes: Writes::default(), trust: Trust::default() }
     }
 
     pub(crate) fn reader(&self) -> &'a L {

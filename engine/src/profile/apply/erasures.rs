@@ -39,14 +39,12 @@ pub fn was_erased_since(reader: &impl StateReader, tenant: &TenantId, digest: u6
 }
 
 impl<L: StateReader> Draft<'_, L> {
-    pub(crate) fn list_erasures(&mut self, tenant: &TenantId, digests: &[u64], is_visitor: bool) {
+    pub(crate) fn list_erasure(&mut self, tenant: &TenantId, digest: u64, is_visitor: bool) {
         let kind = if is_visitor { KeyKind::VisitorErasure } else { KeyKind::Erasure };
         let time_of_day = self.now().0.rem_euclid(DAY_MS);
         let (tag, until) =
             ((time_of_day / ERASURE_TICK_MS + 1) as u16, self.now().plus_ms(ERASURE_LISTED_MS - time_of_day));
-        self.writes()
-            .keys
-            .extend(digests.iter().map(|&digest| (tenant.clone(), kind, KeyEntry { digest, tag, until })));
+        self.writes().keys.push((tenant.clone(), kind, KeyEntry { digest, tag, until }));
     }
 
     /// Removes a profile and gives back the units that it holds.
@@ -82,7 +80,7 @@ impl ShardState {
         let now = self.log_time;
         // Listing rounds the time up, and `at` is rounded already.
         let mut draft = Draft::new(&*self, at.plus_ms(-1));
-        draft.list_erasures(&id.tenant, &[digest], id.customer.is_visitor());
+        draft.list_erasure(&id.tenant, digest, id.customer.is_visitor());
         draft.finish().commit(self, now);
     }
 
@@ -111,7 +109,7 @@ impl ShardState {
         }
         let mut draft = Draft::new(&*self, now);
         for (digest, id) in found {
-            draft.list_erasures(&id.tenant, &[digest], id.customer.is_visitor());
+            draft.list_erasure(&id.tenant, digest, id.customer.is_visitor());
             draft.erase(id);
         }
         draft.finish().commit(self, now);

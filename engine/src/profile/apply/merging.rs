@@ -2,6 +2,8 @@
 //!
 //! Every step names the merge that it belongs to and looks at how far its profile is: said again, late or out of order it changes nothing.
 
+use bincode::de::Decoder;
+use bincode::error::DecodeError;
 use bincode::{Decode, Encode};
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -12,12 +14,10 @@ use crate::profile::apply::draft::Draft;
 use crate::profile::apply::{Names, Outcome, Refusal};
 use crate::profile::command::trust::Trust;
 use crate::profile::command::{OptOut, TakeAccount};
-use crate::profile::state::metrics::{Metrics, Series};
 use crate::profile::state::{Exposures, InteractionHistory, Lapsed, Profile, Reservation};
 use crate::profile::store::access::{ProfileId, StateReader};
 use crate::profile::store::shard::ShardState;
 use crate::profile::store::symbols::Symbols;
-use crate::profile::tallies::experiments::{Experiments, Participation};
 use crate::time::Timestamp;
 use crate::value::Value;
 
@@ -78,12 +78,8 @@ pub struct ProfileTransfer {
     pub rows: Vec<(SchemaKey, Vec<(String, Value)>)>,
     /// Impressions, oldest first.
     pub exposures: Exposures,
-    /// The rest, but for what follows.
+    /// The interaction history, without the merge state.
     pub interactions: Option<Box<InteractionHistory>>,
-    /// The series of the behavioral metrics.
-    pub metrics: Vec<Series>,
-    /// Experiments.
-    pub experiments: Vec<Participation>,
     /// The reservations of global caps that the profile held before it was sealed.
     pub held: Vec<Reservation>,
 }
@@ -107,8 +103,8 @@ pub enum Unmergeable {
     GivenUp,
 }
 
-/// The merge state of a profile; empty for most. Stored beside the rest of the profile: see `profile/store/stored.rs`.
-#[derive(Clone, Debug, Default, PartialEq)]
+/// The merge state of a profile; empty for most.
+#[derive(Clone, Debug, Default, PartialEq, Encode)]
 pub struct Merges(Option<Box<Known>>);
 
 /// See [`Merges`].
@@ -200,17 +196,18 @@ pub fn key_scope(customer: &CustomerId) -> u128 {
     xxh3_128(customer.0.as_bytes())
 }
 
+impl<C> Decode<C> for Merges {
+    fn decode<D: Decoder<Context = C>>(decoder: &mut D) -> Result<Self, DecodeError> {
+        let known = Option::<Box<Known>>::decode(decoder)?;
+        let is_sound = known.as_ref().is_none_or(|known| {
+            known.away.is_none() != known.arrivals.is_empty() && known.arrivals.len() <= MERGES_PER_PROFILE
+        });
+        if is_sound { Ok(Merges(known)) } else { Err(DecodeError::Other("merges that contradict each other")) }
+    }
+}
+bincode::impl_borrow_decode!(Merges);
+
 impl Merges {
-    /// Restores the stored merge state; `None` if it is inconsistent.
-    pub(crate) fn restored(known: Known) -> Option<Self> {
-        let is_sound = known.away.is_none() != known.arrivals.is_empty() && known.arrivals.len() <= MERGES_PER_PROFILE;
-        is_sound.then(|| Merges(Some(Box::new(known))))
-    }
-
-    pub(crate) fn known(&self) -> Option<&Known> {
-        self.0.as_deref()
-    }
-
     /// Returns the merge that moved this profile into another, or is about to.
     pub fn away(&self) -> Option<&Away> {
         self.0.as_ref()?.away.as_ref()
@@ -313,21 +310,19 @@ impl ProfileTransfer {
         let name = |symbol: &Symbol| symbols.name(*symbol).to_string();
         let named =
             |values: &[(Symbol, Value)]| values.iter().map(|(symbol, value)| (name(symbol), value.clone())).collect();
-        let interactions = profile.interactions.as_deref();
-        let held = interactions.and_then(|interactions| match &interactions.merges.away()?.leaving {
-            Leaving::Sealed(held) => Some(held.clone()),
-            Leaving::Gone(..) | Leaving::Unlinked(_) => None,
-        });
+        let mut interactions = profile.interactions.clone();
+        let merges = interactions.as_mut().map(|interactions| std::mem::take(&mut interactions.merges));
+        let held = match merges.as_ref().and_then(Merges::away) {
+            Some(Away { leaving: Leaving::Sealed(held), .. }) => held.clone(),
+            Some(_) | None => Vec::new(),
+        };
         ProfileTransfer {
             attributes: named(&profile.attributes),
             segments: profile.segments.iter().map(name).collect(),
             rows: profile.rows.iter().map(|(schema, row)| (*schema, named(row))).collect(),
             exposures: profile.exposures.clone(),
-            interactions: profile.interactions.clone(),
-            metrics: interactions.map_or(Vec::new(), |interactions| interactions.metrics.series().to_vec()),
-            experiments: interactions
-                .map_or(Vec::new(), |interactions| interactions.experiments.participations().to_vec()),
-            held: held.unwrap_or_default(),
+            interactions,
+            held,
         }
     }
 
@@ -342,16 +337,7 @@ impl ProfileTransfer {
             .map(|(schema, columns)| Ok((*schema, names.sort(columns)?)));
         let rows = rows.collect::<Result<Vec<_>, Refusal>>()?;
         let attributes = names.sort(&self.attributes)?;
-        let mut interactions = self.interactions.clone();
-        if let Some(interactions) = &mut interactions {
-            let unsound = || Refusal::Malformed("what a profile held contradicts itself".to_owned());
-            interactions.merges = Merges::default();
-            interactions.metrics = Metrics::restored(self.metrics.clone()).ok_or_else(unsound)?;
-            if !self.experiments.is_empty() {
-                interactions.experiments = Experiments::restored(self.experiments.clone()).ok_or_else(unsound)?;
-            }
-        }
-        let exposures = self.exposures.clone();
+        let (exposures, interactions) = (self.exposures.clone(), self.interactions.clone());
         Ok(Profile { attributes, segments: segments.into(), rows, exposures, interactions, visitor: None })
     }
 }

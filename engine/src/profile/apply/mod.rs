@@ -2,6 +2,7 @@
 
 pub(super) mod draft;
 pub mod erasures;
+mod events;
 pub(super) mod generation;
 pub mod merging;
 pub mod opt_outs;
@@ -30,9 +31,7 @@ use crate::model::settings::quotas::ShardTable;
 use crate::profile::apply::draft::Draft;
 use crate::profile::apply::merging::Unmergeable;
 use crate::profile::apply::refunds::OrderError;
-use crate::profile::command::{
-    DecisionId, FirstAnswer, Position, PutProfile, PutRow, ShardCommand, ShardCommandV1, ShardOp,
-};
+use crate::profile::command::{DecisionId, FirstAnswer, Position, PutProfile, PutRow, ShardCommand, ShardOp};
 use crate::profile::state::combining::fill;
 use crate::profile::state::{Named, Profile};
 use crate::profile::store::access::{ProfileId, StateReader, StateWriter};
@@ -145,7 +144,6 @@ pub enum Refusal {
 /// Applies the command that stands at `position`. A refusal changes nothing, not even log time. Cost: the profile's own
 /// history and what the command touches; a tick costs what has fallen due.
 pub fn apply<C: StateWriter>(writer: &mut C, position: Position, command: &ShardCommand) -> Outcome {
-    let ShardCommand::V1(command) = command;
     match prepare(&*writer, position, command) {
         Ok((draft, outcome)) => {
             let now = draft.now();
@@ -160,7 +158,7 @@ pub fn apply<C: StateWriter>(writer: &mut C, position: Position, command: &Shard
 pub(super) fn prepare<'a, L: StateReader>(
     reader: &'a L,
     position: Position,
-    command: &ShardCommandV1,
+    command: &ShardCommand,
 ) -> Result<(Draft<'a, L>, Outcome), Refusal> {
     let mut draft = Draft::new(reader, command.now.max(reader.log_time()));
     draft.trust = command.caller.trust;
@@ -177,7 +175,7 @@ pub(super) fn prepare<'a, L: StateReader>(
 fn run<L: StateReader>(
     draft: &mut Draft<'_, L>,
     position: Position,
-    command: &ShardCommandV1,
+    command: &ShardCommand,
 ) -> Result<Outcome, Refusal> {
     if command.leader != position.leader {
         return Err(Refusal::WrongLeader);
@@ -201,8 +199,8 @@ fn run<L: StateReader>(
             draft.erase(id);
             Ok(Outcome::Done)
         }
-        ShardOp::ListErasures { tenant, digests, is_visitor } => {
-            draft.list_erasures(tenant, digests, *is_visitor);
+        ShardOp::ListErasure { tenant, digest, is_visitor } => {
+            draft.list_erasure(tenant, *digest, *is_visitor);
             Ok(Outcome::Done)
         }
         ShardOp::TrimHistory { tenant, customer, age_ms } => {
@@ -218,6 +216,7 @@ fn run<L: StateReader>(
         }
         ShardOp::Take(take) => draft.take(take),
         ShardOp::Respond(respond) => draft.respond(respond),
+        ShardOp::Event(event) => draft.record_event(event),
         ShardOp::Release(release) => {
             let id = ProfileId { tenant: release.tenant.clone(), customer: release.customer.clone() };
             let mut profile = draft.open_active(&id)?;
@@ -239,10 +238,7 @@ fn run<L: StateReader>(
             draft.writes().level = Some(*to);
             Ok(Outcome::Done)
         }
-        ShardOp::Escrow(messages) => Ok(receive_all(draft, 0, messages)),
-        ShardOp::EscrowOf { generation, messages } => Ok(receive_all(draft, *generation, messages)),
-        ShardOp::Measured(measured) => draft.measured(measured),
-        ShardOp::Enrolled(enrolled) => draft.enrolled(enrolled),
+        ShardOp::Escrow { generation, messages } => Ok(receive_all(draft, *generation, messages)),
         ShardOp::Merge(merge) => draft.merge(merge),
     }
 }
@@ -253,10 +249,9 @@ fn was_decided(op: &ShardOp) -> bool {
         ShardOp::Tick
         | ShardOp::Lapse(_)
         | ShardOp::Fence(_)
-        | ShardOp::Escrow(_)
-        | ShardOp::EscrowOf { .. }
+        | ShardOp::Escrow { .. }
         | ShardOp::Level(_)
-        | ShardOp::ListErasures { .. }
+        | ShardOp::ListErasure { .. }
         | ShardOp::TrimHistory { .. }
         | ShardOp::KeepUpEvidence { .. }
         | ShardOp::Merge(_) => false,
@@ -267,8 +262,7 @@ fn was_decided(op: &ShardOp) -> bool {
         | ShardOp::Respond(_)
         | ShardOp::Release(_)
         | ShardOp::PatchProfile { .. }
-        | ShardOp::Measured(_)
-        | ShardOp::Enrolled(_) => true,
+        | ShardOp::Event(_) => true,
     }
 }
 

@@ -57,6 +57,7 @@ impl<L: StateReader> Draft<'_, L> {
         history: &mut InteractionHistory,
         order: &Order,
         refund: &Refund,
+        feeds: &[Feed],
     ) -> Result<Refunded, OrderError> {
         let now = self.now();
         let record = history.orders.0.iter_mut().find(|record| record.hash == order.hash);
@@ -82,7 +83,7 @@ impl<L: StateReader> Draft<'_, L> {
             |entry| matches!(entry.counter, Counter::Report(known) if known.event_type == order.reporter.event_type),
         );
         let is_occurrence = !has_order_type && !refund.has_positive_type;
-        let feeds = || self.feeds.iter().filter(|feed| feed.trigger == Trigger::Itself);
+        let feeds = || feeds.iter().filter(|feed| feed.trigger == Trigger::Itself);
         for entry in &mut record.entries {
             // A property falls by the refund's own negative number for it, and by all of its rest at a full refund.
             let rest = if matches!(entry.counter, Counter::Metric { is_value: false, .. }) && after.0 > 0 {

@@ -38,7 +38,7 @@ impl<L: StateReader> Draft<'_, L> {
         let responded = match respond.order.as_deref() {
             Some(order @ Order { refund: Some(refund), .. }) => {
                 let history = profile.interactions.get_or_insert_default();
-                let refunded = self.refund(history, order, refund)?;
+                let refunded = self.refund(history, order, refund, &respond.metrics.feeds)?;
                 if refunded.is_occurrence {
                     history.note_outcome(OutcomeRecord { value: None, ..respond.record(self.now()) });
                 }
@@ -82,7 +82,7 @@ impl<L: StateReader> Draft<'_, L> {
             respond.note_unit(profile, Counter::History, now);
         } else if respond.order.is_some() && !respond.withheld {
             // One proposition may lead to several orders.
-            self.feed(profile, Trigger::Itself, respond.order.as_deref());
+            profile.update_metrics(&respond.metrics, Trigger::Itself, respond.order.as_deref(), self.now());
         }
         if is_heard {
             self.hear(profile, respond);
@@ -141,7 +141,7 @@ impl<L: StateReader> Draft<'_, L> {
                 && self.may_count(id, respond.provenance, respond.day(self.now()))
                 && respond.is_first_of_day(profile, self.now(), |answer| answer.is_evidence);
             self.note_answer(profile, respond, IMPRESSION, false, is_evidence);
-            self.feed(profile, Trigger::Impression(0), None);
+            profile.update_metrics(&respond.metrics, Trigger::Impression(0), None, self.now());
             if is_evidence {
                 observe(self, true, false);
             }
@@ -160,7 +160,7 @@ impl<L: StateReader> Draft<'_, L> {
                 observe(self, false, true);
             }
             self.note_answer(profile, respond, respond.outcome, positive, false);
-            self.feed(profile, Trigger::Itself, respond.order.as_deref());
+            profile.update_metrics(&respond.metrics, Trigger::Itself, respond.order.as_deref(), self.now());
         }
         if respond.sentiment == Sentiment::Positive {
             let now = self.now();

@@ -115,6 +115,9 @@ fn put_on_page(profile: &mut Profile, take: &Take, now: Timestamp, missing: &mut
 
 impl<L: StateReader> Draft<'_, L> {
     pub(crate) fn take(&mut self, take: &Take) -> Result<Outcome, Refusal> {
+        if take.enrollments.iter().any(|enrollment| enrollment.offers.len() > PROPOSITIONS_PER_TAKE) {
+            return Err(Refusal::Malformed("too many offers".to_owned()));
+        }
         let sizes = [take.propositions.len(), take.ghosts.len(), take.policies.len(), take.counts.len()];
         if sizes.into_iter().any(|len| len > PROPOSITIONS_PER_TAKE) {
             return Err(Refusal::Malformed("too many propositions".to_owned()));
@@ -166,22 +169,26 @@ impl<L: StateReader> Draft<'_, L> {
                 interactions.ghosts.push((*ghost, self.now()));
             }
         }
-        let mut enrollments = std::mem::take(&mut self.enrollments);
-        if !enrollments.is_empty() && !self.may_count(&id, take.provenance, Day::of(self.now())) {
-            enrollments
-                .drain(..)
-                .for_each(|enrollment| profile.note_arm(enrollment.experiment, &id.customer, self.now()));
-        }
-        let interactions = profile.interactions.get_or_insert_default();
-        for enrollment in &enrollments {
-            let joined = interactions.experiments.enroll(enrollment, take.provenance.source(), self.now());
-            self.writes().contribution.extend(joined.into_iter().map(|seen| (take.tenant.clone(), seen)));
-        }
         if let Some(keyed) = keyed {
             interactions.keyed.push(keyed);
         }
+        self.enroll(&id, &mut profile, take);
         self.store_profile(id, profile);
         Ok(Outcome::Took(Took { decision: take.decision, at: self.now(), first_answer: None }))
+    }
+
+    /// Enrolls the customer in the take's experiments. If the decision may not count, only the arms are noted.
+    fn enroll(&mut self, id: &ProfileId, profile: &mut Profile, take: &Take) {
+        let now = self.now();
+        for enrollment in &take.enrollments {
+            if self.may_count(id, take.provenance, Day::of(now)) {
+                let experiments = &mut profile.interactions.get_or_insert_default().experiments;
+                let joined = experiments.enroll(enrollment, take.provenance.source(), now);
+                self.writes().contribution.extend(joined.into_iter().map(|seen| (take.tenant.clone(), seen)));
+            } else {
+                profile.note_arm(enrollment.experiment, &id.customer, now);
+            }
+        }
     }
 
     fn take_units(&mut self, id: &ProfileId, profile: &mut Profile, take: &Take) -> Missing {
@@ -322,7 +329,7 @@ impl<L: StateReader> Draft<'_, L> {
     fn show(&mut self, id: &ProfileId, profile: &mut Profile, take: &Take, rank: u16, shown: &TakenProposition) {
         let exposure = Exposure::new(self.now(), shown.offer, shown.creative, shown.channel, shown.placement);
         profile.expose(exposure.in_category(shown.category));
-        self.feed(profile, Trigger::Impression(rank), None);
+        profile.update_metrics(&take.metrics, Trigger::Impression(rank), None, self.now());
         let interactions = profile.interactions.get_or_insert_default();
         let (offer, day) = (shown.offer, Day::of(self.now()));
         let is_evidence = shown.evidence

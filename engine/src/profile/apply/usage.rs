@@ -17,7 +17,6 @@ use crate::profile::apply::draft::Draft;
 use crate::profile::apply::merging::MergeStep;
 use crate::profile::apply::visitors::Evictions;
 use crate::profile::command::ShardOp;
-use crate::profile::command::measured::MeasuredOp;
 use crate::profile::command::trust::Trust;
 use crate::profile::state::Profile;
 use crate::profile::store::access::{ProfileId, StateReader};
@@ -55,7 +54,7 @@ impl Usage {
 /// Returns the room that a profile takes in each table.
 fn sizes(customer: &str, profile: &Profile) -> [(ShardTable, u64); 3] {
     let count = u64::from(profile.has_data());
-    let (bytes, keyed) = (count * (customer.len() + profile.bytes()) as u64, profile.keyed_bytes());
+    let (bytes, keyed) = (count * (customer.len() + profile.weight()) as u64, profile.keyed_bytes());
     if profile.visitor.is_none() {
         return [
             (ShardTable::Profiles, count),
@@ -124,47 +123,35 @@ impl ShardOp {
     /// Returns the tenant whose tables this may fill.
     pub fn growth(&self) -> Option<(&TenantId, Priority)> {
         let or_opt_out = |other, is_opt_out| if is_opt_out { Priority::OptOut } else { other };
-        let measured = match self {
-            ShardOp::PutProfile(put) => return Some((&put.tenant, Priority::Data)),
-            ShardOp::PutRow(put) => return Some((&put.tenant, Priority::Data)),
+        // No wildcard: a new operation must state whether quotas apply to it.
+        match self {
+            ShardOp::PutProfile(put) => Some((&put.tenant, Priority::Data)),
+            ShardOp::PutRow(put) => Some((&put.tenant, Priority::Data)),
             ShardOp::PatchProfile { tenant, patch, .. } => {
-                return Some((tenant, or_opt_out(Priority::Data, !patch.opt_outs.add.is_empty())));
+                Some((tenant, or_opt_out(Priority::Data, !patch.opt_outs.add.is_empty())))
+            }
+            ShardOp::Merge(merge) if matches!(merge.step, MergeStep::Expect { .. } | MergeStep::Seal { .. }) => {
+                Some((&merge.tenant, Priority::Data))
             }
             ShardOp::Merge(merge) => {
-                return match merge.step {
-                    MergeStep::Expect { .. } | MergeStep::Seal { .. } => Some((&merge.tenant, Priority::Data)),
-                    MergeStep::Receive(_) => Some((&merge.tenant, Priority::Transfer)),
-                    MergeStep::Leave
-                    | MergeStep::Settle
-                    | MergeStep::Abandon
-                    | MergeStep::Reopen
-                    | MergeStep::Forget
-                    | MergeStep::Unlink => None,
-                };
+                matches!(merge.step, MergeStep::Receive(_)).then_some((&merge.tenant, Priority::Transfer))
             }
-            ShardOp::ListErasures { tenant, .. } => return Some((tenant, Priority::Traffic)),
-            ShardOp::Take(take) => return Some((&take.tenant, Priority::Traffic)),
+            ShardOp::ListErasure { tenant, .. } => Some((tenant, Priority::Traffic)),
+            ShardOp::Take(take) => Some((&take.tenant, Priority::Traffic)),
             ShardOp::Respond(respond) => {
-                return Some((&respond.tenant, or_opt_out(Priority::Traffic, respond.opt_out.is_some())));
+                Some((&respond.tenant, or_opt_out(Priority::Traffic, respond.opt_out.is_some())))
             }
-            ShardOp::Measured(measured) => &measured.op,
-            ShardOp::Enrolled(enrolled) => &enrolled.measured.op,
+            ShardOp::Event(event) => Some((&event.tenant, Priority::Traffic)),
             ShardOp::DeleteProfile { .. }
             | ShardOp::TrimHistory { .. }
             | ShardOp::KeepUpEvidence { .. }
             | ShardOp::Release(_)
             | ShardOp::Tick
             | ShardOp::Fence(_)
-            | ShardOp::Escrow(_)
+            | ShardOp::Escrow { .. }
             | ShardOp::Lapse(_)
-            | ShardOp::EscrowOf { .. }
-            | ShardOp::Level(_) => return None,
-        };
-        Some(match measured {
-            MeasuredOp::Take(take) => (&take.tenant, Priority::Traffic),
-            MeasuredOp::Respond(respond) => (&respond.tenant, or_opt_out(Priority::Traffic, respond.opt_out.is_some())),
-            MeasuredOp::Event(event) => (&event.tenant, Priority::Traffic),
-        })
+            | ShardOp::Level(_) => None,
+        }
     }
 }
 

@@ -13,7 +13,6 @@ use crate::limits::{ALIAS_UNEVICTABLE_MS, VISIT_GRAIN_MS, VISITOR_OPT_OUT_MS};
 use crate::primitives::counting::Window;
 use crate::profile::apply::draft::Draft;
 use crate::profile::apply::merging::{Merges, unlink};
-use crate::profile::command::measured::MeasuredOp;
 use crate::profile::command::trust::Caller;
 use crate::profile::command::{OptOut, ShardOp, TakeAccount};
 use crate::profile::state::{InteractionHistory, Profile};
@@ -107,13 +106,10 @@ impl Visitor {
 
 /// Returns the end of the longest window of a profile cap or strict contact policy that `op` counts in. Lifetime windows are ignored.
 fn windows_end(op: &ShardOp, now: Timestamp) -> Option<Timestamp> {
-    let wrapped = if let ShardOp::Enrolled(enrolled) = op { Some(&enrolled.measured.op) } else { None };
-    let measured = if let ShardOp::Measured(measured) = op { Some(&measured.op) } else { wrapped };
-    let (propositions, counts, policies) = match (op, measured) {
-        (ShardOp::Take(take), _) | (_, Some(MeasuredOp::Take(take))) => {
-            (&take.propositions[..], &take.counts, &take.policies[..])
-        }
-        (ShardOp::Respond(respond), _) | (_, Some(MeasuredOp::Respond(respond))) => (&[][..], &respond.counts, &[][..]),
+    #[expect(clippy::wildcard_enum_match_arm, reason = "only takes and outcomes count in windows")]
+    let (propositions, counts, policies) = match op {
+        ShardOp::Take(take) => (&take.propositions[..], &take.counts, &take.policies[..]),
+        ShardOp::Respond(respond) => (&[][..], &respond.counts, &[][..]),
         _ => return None,
     };
     let units = propositions.iter().flat_map(|proposition| &proposition.takes).chain(counts);

@@ -43,7 +43,7 @@ pub struct Decision {
     pub explanation: Option<Box<Explanation>>,
 }
 
-/// Flags about a decision as a whole. Encoded as one byte, so decisions stored when there was only one flag decode unchanged.
+/// Flags about a decision as a whole. The stored flags are encoded as one byte.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Remarks {
     /// An offer was passed over because its shard held no unit of a global cap.
@@ -382,14 +382,13 @@ mod tests {
     use crate::codec;
 
     #[test]
-    fn remarks_are_the_byte_that_the_first_of_them_was() {
+    fn remarks_take_one_byte() {
         for (budget_limited, degraded, byte) in [(false, false, 0), (true, false, 1), (false, true, 2), (true, true, 3)]
         {
             let remarks = Remarks { budget_limited, degraded, over_budget: None };
             let bytes = codec::encode(&remarks);
             assert_eq!(bytes, [byte]);
             assert_eq!(codec::decode::<Remarks>("remarks", &bytes).unwrap(), remarks);
-            assert!(degraded || bytes == codec::encode(&budget_limited), "as before there was a second one");
         }
         assert!(codec::decode::<Remarks>("remarks", &[4]).is_err());
     }

@@ -15,10 +15,9 @@ use crate::model::filter::{Combinator, FilterCondition, FilterGroup, FilterTerm}
 use crate::model::metric::{Aggregation, BehavioralMetric, Dimension, PROPERTIES, VALUE};
 use crate::model::settings::currency::Amount;
 use crate::primitives::counting::cap_window;
-use crate::profile::command::measured::{Event, Measured, MeasuredOp};
-use crate::profile::command::{Idempotency, Respond, ShardOp, Take};
+use crate::profile::command::{Event, Idempotency, Respond, ShardOp, Take};
 use crate::profile::state::Profile;
-use crate::profile::state::metrics::{Feed, Group, GroupRef, Metrics, Trigger, aggregate};
+use crate::profile::state::metrics::{Feed, Group, GroupRef, MetricUpdates, Metrics, Trigger, aggregate};
 use crate::profile::state::orders::{Order, OrderReport};
 use crate::profile::state::view::Instant;
 use crate::time::Timestamp;
@@ -77,7 +76,12 @@ fn metric_value(amount: Option<Amount>, order: Option<&Order>) -> Option<Micros>
 }
 
 /// The command that records an outcome, with what metrics count then. O(metrics).
-pub fn measure_respond(catalog: &TenantCatalog, profile: Option<&Profile>, respond: Respond, at: &Instant) -> ShardOp {
+pub fn measure_respond(
+    catalog: &TenantCatalog,
+    profile: Option<&Profile>,
+    mut respond: Respond,
+    at: &Instant,
+) -> ShardOp {
     let value = metric_value(respond.value, respond.order.as_deref());
     let happening = |what| MetricEvent {
         what: EventKind::Outcome(what),
@@ -95,15 +99,14 @@ pub fn measure_respond(catalog: &TenantCatalog, profile: Option<&Profile>, respo
     if let Some(word) = catalog.outcomes().word(respond.outcome).filter(|_| respond.outcome != IMPRESSION) {
         feeds_of(catalog, &happening(word), Trigger::Itself, at, &mut feeds);
     }
-    if feeds.is_empty() {
-        return ShardOp::Respond(Box::new(respond));
+    if !feeds.is_empty() {
+        respond.metrics = MetricUpdates { feeds, deleted: gone(catalog, profile) };
     }
-    let gone = gone(catalog, profile);
-    ShardOp::Measured(Box::new(Measured { op: MeasuredOp::Respond(Box::new(respond)), feeds, gone }))
+    ShardOp::Respond(Box::new(respond))
 }
 
 /// The command that takes what a decision proposed, with what metrics count of what is shown by that. O(metrics · propositions).
-pub fn measure_take(catalog: &TenantCatalog, profile: Option<&Profile>, take: Box<Take>, at: &Instant) -> ShardOp {
+pub fn measure_take(catalog: &TenantCatalog, profile: Option<&Profile>, mut take: Box<Take>, at: &Instant) -> ShardOp {
     let mut feeds = Vec::new();
     for (proposition, rank) in take.propositions.iter().zip(1..).filter(|(shown, _)| shown.implied_impression) {
         let shown = MetricEvent {
@@ -117,10 +120,10 @@ pub fn measure_take(catalog: &TenantCatalog, profile: Option<&Profile>, take: Bo
         };
         feeds_of(catalog, &shown, Trigger::Impression(rank), at, &mut feeds);
     }
-    if feeds.is_empty() {
-        return ShardOp::Take(take);
+    if !feeds.is_empty() {
+        take.metrics = MetricUpdates { feeds, deleted: gone(catalog, profile) };
     }
-    ShardOp::Measured(Box::new(Measured { op: MeasuredOp::Take(take), feeds, gone: gone(catalog, profile) }))
+    ShardOp::Take(take)
 }
 
 /// Returns the costliest metric, if filters would take more than [`EVENT_STEPS_MAX`] for the properties of an event.
@@ -169,8 +172,9 @@ pub fn measure_event(
     };
     let mut feeds = Vec::new();
     feeds_of(catalog, &happening, Trigger::Itself, at, &mut feeds);
-    let event = Event { tenant: request.tenant.clone(), customer: request.customer.clone(), idempotency, order };
-    ShardOp::Measured(Box::new(Measured { op: MeasuredOp::Event(event), feeds, gone: gone(catalog, profile) }))
+    let (tenant, customer) = (request.tenant.clone(), request.customer.clone());
+    let metrics = MetricUpdates { feeds, deleted: gone(catalog, profile) };
+    ShardOp::Event(Box::new(Event { tenant, customer, idempotency, order, metrics }))
 }
 
 /// A metric in force, and what it is worth at `now`: once, or for each of its groups that anything was counted of.

@@ -2,7 +2,6 @@
 //! clock nor catalog.
 
 pub mod decision;
-pub mod measured;
 pub mod measuring;
 pub mod patch;
 pub mod planning;
@@ -25,10 +24,9 @@ use crate::model::settings::currency::Amount;
 use crate::primitives::counting::Window;
 use crate::profile::apply::merging::{Merge, MergeId};
 use crate::profile::command::decision::{Decision, Ghost};
-use crate::profile::command::measured::{Enrolled, Measured, MeasuredOp};
 use crate::profile::command::patch::ProfilePatch;
 use crate::profile::command::trust::Caller;
-use crate::profile::state::metrics::Series;
+use crate::profile::state::metrics::{MetricUpdates, Series};
 use crate::profile::state::orders::Order;
 use crate::profile::state::pages::PageKey;
 use crate::profile::tallies::evidence::Upkeep;
@@ -38,16 +36,9 @@ use crate::profile::tallies::receptions::FeatureBins;
 use crate::time::{Span, Timestamp};
 use crate::value::Value;
 
-/// A log entry of a shard.
+/// A log entry of a shard: an operation, with the authority under which it was decided.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
-pub enum ShardCommand {
-    /// First version of the format.
-    V1(ShardCommandV1),
-}
-
-/// An operation on the shard, with the authority under which it was decided.
-#[derive(Clone, Debug, PartialEq, Encode, Decode)]
-pub struct ShardCommandV1 {
+pub struct ShardCommand {
     /// Cluster time at the proposer. Log time becomes the maximum of it and the last.
     pub now: Timestamp,
     /// Leader that decided it; `apply` refuses another's. Opaque here: compared for equality with the position's.
@@ -113,31 +104,27 @@ pub enum ShardOp {
     Tick,
     /// Refuse what was decided under an older revision.
     Fence(Revision),
-    /// Escrow: the ledger's totals for accounts of this shard.
-    Escrow(Vec<EscrowMessage>),
-    /// As [`ShardOp::Tick`], but only for what has fallen due by this instant: after a downtime, one entry does not do it all.
-    Lapse(Timestamp),
-    /// As [`ShardOp::Escrow`], for one generation of the shard, counted from 0: another's state is left as it is. `Escrow` is for the first.
-    EscrowOf {
-        /// The shard generation that the totals are for.
+    /// Apply the ledger's totals to the shard's escrow accounts.
+    Escrow {
+        /// The shard generation that the totals are for, from 0. A shard of another generation ignores them.
         generation: u64,
         /// The totals.
         messages: Vec<EscrowMessage>,
     },
+    /// As [`ShardOp::Tick`], but only for what has fallen due by this instant: after a downtime, one entry does not do it all.
+    Lapse(Timestamp),
+    /// Record a customer event.
+    Event(Box<Event>),
     /// Commands are applied as from this feature level on; every node can it.
     Level(Level),
-    /// A command that metrics look at.
-    Measured(Box<Measured>),
-    /// A command that enrolls its customer in an experiment.
-    Enrolled(Box<Enrolled>),
     /// A step of a merge of two profiles.
     Merge(Box<Merge>),
-    /// List customers as erased.
-    ListErasures {
-        /// Their tenant.
+    /// Add a customer to the list of erasures.
+    ListErasure {
+        /// The tenant.
         tenant: TenantId,
-        /// Keyed hashes of their ids.
-        digests: Vec<u64>,
+        /// A keyed hash of the customer's id.
+        digest: u64,
         /// True if a visitor is erased. Visitors have a list of their own, so that they cannot fill that of customers.
         is_visitor: bool,
     },
@@ -157,43 +144,6 @@ pub enum ShardOp {
         /// The change.
         upkeep: Box<Upkeep>,
     },
-}
-
-impl ShardOp {
-    /// The same command, which enrolls its customer too if it is a take. Nothing else enrolls.
-    #[must_use]
-    pub fn enrolling(self, enrollment: Enrollment) -> Self {
-        let measured = match self {
-            ShardOp::Take(take) => Measured { op: MeasuredOp::Take(take), feeds: Vec::new(), gone: Vec::new() },
-            ShardOp::Measured(measured) => *measured,
-            ShardOp::Enrolled(mut enrolled) => {
-                enrolled.enrollments.push(enrollment);
-                return ShardOp::Enrolled(enrolled);
-            }
-            other @ (ShardOp::PutProfile(_)
-            | ShardOp::PutRow(_)
-            | ShardOp::DeleteProfile { .. }
-            | ShardOp::Respond(_)
-            | ShardOp::Release(_)
-            | ShardOp::PatchProfile { .. }
-            | ShardOp::Tick
-            | ShardOp::Fence(_)
-            | ShardOp::Escrow(_)
-            | ShardOp::Lapse(_)
-            | ShardOp::EscrowOf { .. }
-            | ShardOp::Level(_)
-            | ShardOp::ListErasures { .. }
-            | ShardOp::TrimHistory { .. }
-            | ShardOp::KeepUpEvidence { .. }
-            | ShardOp::Merge(_)) => return other,
-        };
-        ShardOp::Enrolled(Box::new(Enrolled { measured, enrollments: vec![enrollment] }))
-    }
-
-    /// The ledger's totals for one generation of a shard.
-    pub fn escrow(generation: u64, messages: Vec<EscrowMessage>) -> Self {
-        if generation == 0 { ShardOp::Escrow(messages) } else { ShardOp::EscrowOf { generation, messages } }
-    }
 }
 
 /// See [`ShardOp::PutProfile`].
@@ -273,6 +223,10 @@ pub struct Take {
     pub feature_bins: Vec<FeatureBins>,
     /// With an idempotency key: what a retry is answered.
     pub answer: Option<Arc<FirstAnswer>>,
+    /// The changes to behavioral metrics, for propositions that count as shown at once.
+    pub metrics: MetricUpdates,
+    /// The customer's enrollments in the global holdout and in the flow's experiment.
+    pub enrollments: Vec<Enrollment>,
 }
 
 /// The answer to a keyed decision, kept so that a retry gets all of it again.
@@ -453,6 +407,23 @@ pub struct Respond {
     pub opt_out: Option<OptOut>,
     /// It was withheld from a held-out customer, who did it all the same: recorded, but nobody was shown anything.
     pub withheld: bool,
+    /// The changes to behavioral metrics, for the outcome and for the impression that it may imply.
+    pub metrics: MetricUpdates,
+}
+
+/// A customer event that is not the outcome of a proposition. Only behavioral metrics and orders record it.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct Event {
+    /// The tenant.
+    pub tenant: TenantId,
+    /// The customer.
+    pub customer: CustomerId,
+    /// The key under which the event counts once.
+    pub idempotency: Idempotency,
+    /// The order or refund that the event reports.
+    pub order: Option<Box<Order>>,
+    /// The changes to behavioral metrics.
+    pub metrics: MetricUpdates,
 }
 
 /// The scope that an opt-out blocks.

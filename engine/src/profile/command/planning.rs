@@ -12,6 +12,7 @@ use crate::primitives::counting::cap_window;
 use crate::profile::command::{CapTake, CountEvent, DecisionId, Idempotency, OptOut, Respond, TakeAccount};
 use crate::profile::state::Profile;
 use crate::profile::state::backfill::Backfill;
+use crate::profile::state::metrics::MetricUpdates;
 use crate::profile::state::orders::{Order, OrderReport};
 use crate::profile::state::view::{EscrowView, Instant};
 use crate::profile::tallies::evidence_rules::Provenance;
@@ -140,6 +141,7 @@ pub fn plan_respond(
         counts,
         opt_out: request.opt_out,
         withheld: request.withheld,
+        metrics: MetricUpdates::default(),
     }
 }
 

@@ -105,7 +105,7 @@ impl<T> IntoIterator for ByCap<T> {
     }
 }
 
-// Sorted again: the first builds kept these lists in the order in which things came, and bytes promise nothing.
+// Decoding sorts the list, so that damaged bytes cannot break the binary searches.
 impl<C, T: OfCap + Decode<C>> Decode<C> for ByCap<T> {
     fn decode<D: Decoder<Context = C>>(decoder: &mut D) -> Result<Self, DecodeError> {
         Vec::decode(decoder).map(Self::from_iter)

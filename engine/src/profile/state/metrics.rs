@@ -7,8 +7,7 @@
 use std::collections::BTreeMap;
 
 use bincode::de::Decoder;
-use bincode::enc::Encoder;
-use bincode::error::{DecodeError, EncodeError};
+use bincode::error::DecodeError;
 use bincode::{Decode, Encode};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -41,6 +40,15 @@ impl Group {
     pub fn digest(&self) -> u64 {
         xxh3_64(&encode(self))
     }
+}
+
+/// The changes that a command makes to the customer's behavioral metrics, as planned by the leader.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+pub struct MetricUpdates {
+    /// The occurrences to count.
+    pub feeds: Vec<Feed>,
+    /// Metrics that were deleted from the catalog, and that the profile still has series of.
+    pub deleted: Vec<MetricKey>,
 }
 
 /// One occurrence as one metric counts it, with everything that `apply` needs to know about the metric.
@@ -253,19 +261,22 @@ fn coarsen(buckets: &mut Vec<(Timestamp, Tally)>, grain: i64) {
     *buckets = fewer;
 }
 
-/// All series of a profile, by metric and group. They are stored beside the rest of the profile: see `profile/store/stored.rs`.
-#[derive(Clone, Debug, Default, PartialEq)]
+/// All series of a profile, sorted by metric and group.
+#[derive(Clone, Debug, Default, PartialEq, Encode)]
 pub struct Metrics(Vec<Series>);
 
-impl Metrics {
-    /// The series as they were stored; `None` if they are none that ever were.
-    pub(crate) fn restored(series: Vec<Series>) -> Option<Self> {
+impl<C> Decode<C> for Metrics {
+    fn decode<D: Decoder<Context = C>>(decoder: &mut D) -> Result<Self, DecodeError> {
+        let series = Vec::<Series>::decode(decoder)?;
         let is_sound = series.len() <= METRIC_SERIES_PER_PROFILE
             && series.iter().all(|series| series.kept.is_sound())
             && series.windows(2).all(|pair| key(&pair[0]) < key(&pair[1]));
-        is_sound.then_some(Metrics(series))
+        if is_sound { Ok(Metrics(series)) } else { Err(DecodeError::Other("inconsistent metric series")) }
     }
+}
+bincode::impl_borrow_decode!(Metrics);
 
+impl Metrics {
     /// By metric and group.
     pub fn series(&self) -> &[Series] {
         &self.0
@@ -434,17 +445,3 @@ impl<'a> GroupRef<'a> {
         GroupRef { offer: *offer, category: *category, channel: *channel, property: property.as_deref() }
     }
 }
-
-// Kept out of the bytes of interactions, which are as they were before there were metrics.
-impl Encode for Metrics {
-    fn encode<E: Encoder>(&self, _: &mut E) -> Result<(), EncodeError> {
-        Ok(())
-    }
-}
-
-impl<C> Decode<C> for Metrics {
-    fn decode<D: Decoder<Context = C>>(_: &mut D) -> Result<Self, DecodeError> {
-        Ok(Metrics::default())
-    }
-}
-bincode::impl_borrow_decode!(Metrics);

@@ -9,8 +9,8 @@ use crate::keys::{OfferKey, Symbol};
 use crate::limits::{
     ANSWERS_PER_PROFILE, EXPERIMENTS_PER_PROFILE, EXPOSURES_PER_PROFILE, INTERACTIONS_PER_PROFILE,
     KEYED_BYTES_PER_PROFILE, MANDATORY_PER_PROFILE, MERGES_PER_PROFILE, METRIC_BUCKETS_PER_SERIES, METRIC_GROUP_BYTES,
-    METRIC_SERIES_PER_PROFILE, MODELS_MAX, OLDER_PER_PROFILE, OUTCOMES_PER_EXPERIMENT, PIECE_BYTES,
-    REACTIONS_PER_EXPERIMENT, ROLLING_TIMES_PER_PROFILE, VALUE_BYTES_PER_PROFILE,
+    METRIC_SERIES_PER_PROFILE, MODELS_MAX, OLDER_PER_PROFILE, OUTCOMES_PER_EXPERIMENT, REACTIONS_PER_EXPERIMENT,
+    ROLLING_TIMES_PER_PROFILE, VALUE_BYTES_PER_PROFILE,
 };
 use crate::profile::apply::merging::Arrival;
 use crate::profile::command::decision::Ghost;
@@ -48,44 +48,34 @@ const INTERACTION_BYTES_MAX: usize = size_of::<InteractionHistory>()
     + MANDATORY_PER_PROFILE as usize * size_of::<OfferKey>()
     + ANSWERS_PER_PROFILE * (size_of::<Answer>() + size_of::<Lapsed>())
     + (EXPERIMENTS_PER_PROFILE + 1) * (size_of::<BucketingId>() + ID_BYTES)
-    + KEYED_BYTES_PER_PROFILE as usize;
+    + KEYED_BYTES_PER_PROFILE as usize
+    + METRIC_BYTES_MAX
+    + EXPERIMENT_BYTES_MAX
+    + MERGE_BYTES_MAX;
 
-// Every profile can be read again, with room to spare for what is in a piece beside it.
+const METRIC_BYTES_MAX: usize = METRIC_SERIES_PER_PROFILE
+    * (size_of::<Series>() + METRIC_GROUP_BYTES + METRIC_BUCKETS_PER_SERIES * size_of::<(Timestamp, Tally)>());
+
+const EXPERIMENT_BYTES_MAX: usize = EXPERIMENTS_PER_PROFILE
+    * (size_of::<Participation>()
+        + MODELS_MAX * size_of::<Side>()
+        + (REACTIONS_PER_EXPERIMENT + OUTCOMES_PER_EXPERIMENT) * size_of::<Reaction>())
+    + INTERACTIONS_PER_PROFILE * size_of::<Opened>();
+
+const MERGE_BYTES_MAX: usize =
+    MERGES_PER_PROFILE * (size_of::<Arrival>() + ID_BYTES) + INTERACTIONS_PER_PROFILE * size_of::<Reservation>();
+
+// The largest profile can be decoded. It is alone in its stored piece, so the margin is for its id and the framing.
 const _: () = assert!(
     size_of::<Profile>()
         + VALUE_BYTES_PER_PROFILE
         + EXPOSURES_PER_PROFILE * size_of::<Exposure>()
         + INTERACTION_BYTES_MAX
-        + PIECE_BYTES
+        + MARGIN_BYTES
         < MAX_ENCODED_BYTES
 );
 
-// And what its metrics counted, which is a piece of its own.
-const _: () = assert!(
-    METRIC_SERIES_PER_PROFILE
-        * (size_of::<Series>() + METRIC_GROUP_BYTES + METRIC_BUCKETS_PER_SERIES * size_of::<(Timestamp, Tally)>())
-        + PIECE_BYTES
-        < MAX_ENCODED_BYTES
-);
-
-// And its part in experiments.
-const _: () = assert!(
-    EXPERIMENTS_PER_PROFILE
-        * (size_of::<Participation>()
-            + MODELS_MAX * size_of::<Side>()
-            + (REACTIONS_PER_EXPERIMENT + OUTCOMES_PER_EXPERIMENT) * size_of::<Reaction>())
-        + INTERACTIONS_PER_PROFILE * size_of::<Opened>()
-        + PIECE_BYTES
-        < MAX_ENCODED_BYTES
-);
-
-// And what it knows of merges, where ids are no longer than an id may be.
-const _: () = assert!(
-    MERGES_PER_PROFILE * (size_of::<Arrival>() + ID_BYTES)
-        + INTERACTIONS_PER_PROFILE * size_of::<Reservation>()
-        + PIECE_BYTES
-        < MAX_ENCODED_BYTES
-);
+const MARGIN_BYTES: usize = 128 * 1_024;
 
 /// More than the id of a customer has.
 const ID_BYTES: usize = 1_024;
@@ -95,15 +85,6 @@ impl Profile {
     pub(crate) fn value_weight(&self) -> usize {
         let rows = self.rows.iter().map(|row| size_of_val(row) + of_named(&row.1)).sum::<usize>();
         of_named(&self.attributes) + size_of_val(&*self.segments) + rows
-    }
-
-    /// Returns its bytes in memory, with the parts that are stored apart.
-    pub(crate) fn bytes(&self) -> usize {
-        self.weight()
-            + self
-                .interactions
-                .as_ref()
-                .map_or(0, |of| of.metrics.weight() + of.experiments.weight() + of.merges.weight())
     }
 
     /// All of it. O(values and caps).
@@ -141,6 +122,9 @@ impl InteractionHistory {
             + self.orders.weight()
             + self.bucketing_ids.iter().map(|known| size_of_val(known) + known.id.0.len()).sum::<usize>()
             + self.keyed.bytes() as usize
+            + self.metrics.weight()
+            + self.experiments.weight()
+            + self.merges.weight()
     }
 }
 

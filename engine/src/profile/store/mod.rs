@@ -8,4 +8,3 @@ pub mod shard;
 pub mod stored;
 pub mod survey;
 pub mod symbols;
-pub mod whole;

@@ -79,7 +79,7 @@ impl Overlay {
         &mut self,
         base: &ShardState,
         position: Position,
-        ShardCommand::V1(command): &mut ShardCommand,
+        command: &mut ShardCommand,
         allowance: Allowance<'_>,
     ) -> (Sequence, Outcome) {
         command.caller.idle_seconds = allowance.quotas.visitor_idle_seconds;

@@ -5,8 +5,7 @@
 //! added up from it when somebody asks ([`ShardState::experiment`]); there is no second counter that could disagree.
 
 use bincode::de::Decoder;
-use bincode::enc::Encoder;
-use bincode::error::{DecodeError, EncodeError};
+use bincode::error::DecodeError;
 use bincode::{Decode, Encode};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -119,7 +118,7 @@ pub struct Slice {
 }
 
 /// A profile's experiments, by id.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode)]
 pub struct Experiments(Vec<Participation>);
 
 impl Opened {
@@ -223,18 +222,24 @@ fn key(reaction: &Reaction) -> (Option<OfferKey>, OutcomeKey) {
     (reaction.offer, reaction.outcome)
 }
 
-impl Experiments {
-    /// Restores stored participations; `None` if they are inconsistent.
-    pub(crate) fn restored(participations: Vec<Participation>) -> Option<Self> {
-        let windows: usize = participations.iter().map(|of| of.windows.len()).sum();
-        let is_sound = !participations.is_empty()
-            && participations.len() <= EXPERIMENTS_PER_PROFILE
+impl<C> Decode<C> for Experiments {
+    fn decode<D: Decoder<Context = C>>(decoder: &mut D) -> Result<Self, DecodeError> {
+        let parts = Vec::<Participation>::decode(decoder)?;
+        let windows: usize = parts.iter().map(|part| part.windows.len()).sum();
+        let is_sound = parts.len() <= EXPERIMENTS_PER_PROFILE
             && windows <= INTERACTIONS_PER_PROFILE
-            && participations.iter().all(Participation::is_sound)
-            && participations.windows(2).all(|pair| pair[0].experiment < pair[1].experiment);
-        is_sound.then_some(Experiments(participations))
+            && parts.iter().all(Participation::is_sound)
+            && parts.windows(2).all(|pair| pair[0].experiment < pair[1].experiment);
+        if is_sound {
+            Ok(Experiments(parts))
+        } else {
+            Err(DecodeError::Other("inconsistent experiment participations"))
+        }
     }
+}
+bincode::impl_borrow_decode!(Experiments);
 
+impl Experiments {
     /// By experiment.
     pub fn participations(&self) -> &[Participation] {
         &self.0
@@ -440,17 +445,3 @@ impl ShardState {
         tally
     }
 }
-
-// Kept out of the bytes of interactions, which are as they were before there were results.
-impl Encode for Experiments {
-    fn encode<E: Encoder>(&self, _: &mut E) -> Result<(), EncodeError> {
-        Ok(())
-    }
-}
-
-impl<C> Decode<C> for Experiments {
-    fn decode<D: Decoder<Context = C>>(_: &mut D) -> Result<Self, DecodeError> {
-        Ok(Experiments::default())
-    }
-}
-bincode::impl_borrow_decode!(Experiments);

@@ -8,10 +8,9 @@ use crate::limits::{METRIC_BUCKETS_PER_SERIES, METRIC_SERIES_PER_PROFILE};
 use crate::model::metric::Aggregation;
 use crate::primitives::counting::Window;
 use crate::profile::apply::{Outcome, Refusal, Responded, apply};
-use crate::profile::command::measured::{Event, Measured, MeasuredOp};
 use crate::profile::command::*;
 use crate::profile::state::Profile;
-use crate::profile::state::metrics::{Feed, Group, GroupRef, Tally, Trigger, aggregate};
+use crate::profile::state::metrics::{Feed, Group, GroupRef, MetricUpdates, Tally, Trigger, aggregate};
 use crate::profile::store::access::{ProfileId, StateReader};
 use crate::profile::store::overlay::Overlay;
 use crate::profile::store::shard::ShardState;
@@ -65,9 +64,9 @@ fn feeds(now: Timestamp, of: u32, number: i64) -> Vec<Feed> {
 fn event(now: Timestamp, key: u128, feeds: Vec<Feed>) -> ShardCommand {
     let ProfileId { tenant, customer } = ann();
     let idempotency = Idempotency { key, body: 1, until: now.plus_ms(HOUR_MS) };
-    let op = MeasuredOp::Event(Event { tenant, customer, idempotency, order: None });
-    let op = ShardOp::Measured(Box::new(Measured { op, feeds, gone: Vec::new() }));
-    ShardCommand::V1(ShardCommandV1 { now, leader: LEADER, revision: Revision(1), op, caller: Default::default() })
+    let metrics = MetricUpdates { feeds, deleted: Vec::new() };
+    let op = ShardOp::Event(Box::new(Event { tenant, customer, idempotency, order: None, metrics }));
+    ShardCommand { now, leader: LEADER, revision: Revision(1), op, caller: Default::default() }
 }
 
 fn run(state: &mut ShardState, command: &ShardCommand) -> Outcome {
@@ -262,11 +261,11 @@ fn what_another_meaning_counted_and_what_a_metric_that_is_gone_did_is_forgotten(
     // A leader that did not know better yet.
     run(&mut state, &event(START, 3, vec![feed(1, 1, 3)]));
     assert_eq!(held(&state), [(1, 2), (2, 0)]);
-    let ShardCommand::V1(mut command) = event(START, 4, vec![feed(1, 2, 3)]);
-    if let ShardOp::Measured(measured) = &mut command.op {
-        measured.gone.push(MetricKey(2));
+    let mut command = event(START, 4, vec![feed(1, 2, 3)]);
+    if let ShardOp::Event(event) = &mut command.op {
+        event.metrics.deleted.push(MetricKey(2));
     }
-    run(&mut state, &ShardCommand::V1(command));
+    run(&mut state, &command);
     assert_eq!(held(&state), [(1, 2)]);
 }
 
@@ -279,22 +278,14 @@ fn a_deleted_profile_forgets_what_was_counted_and_not_which_events_were() {
     let op = ShardOp::DeleteProfile { tenant, customer, unlinked: Vec::new() };
     run(
         &mut state,
-        &ShardCommand::V1(ShardCommandV1 {
-            now: START,
-            leader: LEADER,
-            revision: Revision(1),
-            op,
-            caller: Default::default(),
-        }),
+        &ShardCommand { now: START, leader: LEADER, revision: Revision(1), op, caller: Default::default() },
     );
     assert_eq!(tally(&state, 0, 0, START), None);
     assert_eq!(run(&mut state, &command), Outcome::Responded(Responded { duplicate: true, ..Responded::default() }));
     assert_eq!(tally(&state, 0, 0, START), None);
-    let ShardCommand::V1(mut other) = command;
-    if let ShardOp::Measured(measured) = &mut other.op
-        && let MeasuredOp::Event(event) = &mut measured.op
-    {
+    let mut other = command;
+    if let ShardOp::Event(event) = &mut other.op {
         event.idempotency.body = 2;
     }
-    assert_eq!(run(&mut state, &ShardCommand::V1(other)), Outcome::Refused(Refusal::IdempotencyConflict));
+    assert_eq!(run(&mut state, &other), Outcome::Refused(Refusal::IdempotencyConflict));
 }

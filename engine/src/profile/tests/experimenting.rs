@@ -38,7 +38,7 @@ fn experiment(number: u8) -> ExperimentId {
 }
 
 fn command(now: Timestamp, op: ShardOp) -> ShardCommand {
-    ShardCommand::V1(ShardCommandV1 { now, leader: LEADER, revision: Revision(1), op, caller: Default::default() })
+    ShardCommand { now, leader: LEADER, revision: Revision(1), op, caller: Default::default() }
 }
 
 fn at() -> Position {
@@ -78,8 +78,10 @@ fn taking(customer: u8, decision: u64, now: Timestamp, enrollment: Enrollment) -
         feature_bins: Vec::new(),
         answer: None,
         page: None,
+        metrics: Default::default(),
+        enrollments: Vec::new(),
     };
-    ShardOp::Take(Box::new(take)).enrolling(enrollment)
+    ShardOp::Take(Box::new(Take { enrollments: vec![enrollment], ..take }))
 }
 
 fn responding(customer: u8, key: u128, now: Timestamp, offer: u32, outcome: u16, value: Option<i64>) -> Respond {
@@ -112,6 +114,7 @@ fn responding(customer: u8, key: u128, now: Timestamp, offer: u32, outcome: u16,
         opt_out: None,
         withheld: key.is_multiple_of(3),
         order: None,
+        metrics: Default::default(),
     }
 }
 

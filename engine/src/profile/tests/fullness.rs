@@ -13,7 +13,6 @@ use crate::model::settings::quotas::ShardTable;
 use crate::primitives::counting::Window;
 use crate::profile::apply::{Outcome, Refusal, apply};
 use crate::profile::command::decision::{Decision, FlowChoice, Funnel, Ghost, Proposition, PropositionKind, Remarks};
-use crate::profile::command::measured::{Event, Measured, MeasuredOp};
 use crate::profile::command::*;
 use crate::profile::state::keyed::Keyed;
 use crate::profile::state::*;
@@ -32,8 +31,8 @@ fn ann() -> ProfileId {
 }
 
 fn run(state: &mut ShardState, now: Timestamp, op: ShardOp) -> Outcome {
-    let command = ShardCommandV1 { now, leader: LEADER, revision: Revision(5), op, caller: Default::default() };
-    apply(state, Position { leader: LEADER, index: 1 }, &ShardCommand::V1(command))
+    let command = ShardCommand { now, leader: LEADER, revision: Revision(5), op, caller: Default::default() };
+    apply(state, Position { leader: LEADER, index: 1 }, &command)
 }
 
 /// Every piece can be read, and the whole is what it was.
@@ -111,6 +110,8 @@ fn take(decision: u64, now: Timestamp, propositions: Vec<TakenProposition>) -> T
         feature_bins: Vec::new(),
         answer: None,
         page: None,
+        metrics: Default::default(),
+        enrollments: Vec::new(),
     }
 }
 
@@ -138,6 +139,7 @@ fn respond(key: u128, now: Timestamp, offer: u32, outcome: OutcomeKey) -> Respon
         opt_out: None,
         withheld: false,
         order: None,
+        metrics: Default::default(),
     }
 }
 
@@ -206,8 +208,8 @@ fn events_leave_room_for_what_is_more_than_counted() {
     let idempotency = |key: usize| Idempotency { key: key as u128, body: 1, until: NOW.plus_ms(HOLD_MS) };
     let event = |key: usize| {
         let ProfileId { tenant, customer } = ann();
-        let event = Event { tenant, customer, idempotency: idempotency(key), order: None };
-        ShardOp::Measured(Box::new(Measured { op: MeasuredOp::Event(event), feeds: Vec::new(), gone: Vec::new() }))
+        let event = Event { tenant, customer, idempotency: idempotency(key), order: None, metrics: Default::default() };
+        ShardOp::Event(Box::new(event))
     };
     for key in 0..INTERACTIONS_PER_PROFILE {
         assert!(matches!(run(&mut state, NOW, event(key)), Outcome::Responded(_)));

@@ -6,7 +6,7 @@ use super::golden::{LEADER, command, commands};
 use crate::codec::{decode, encode};
 use crate::keys::{ModelKey, OfferKey, OutcomeKey};
 use crate::profile::apply::{Outcome, apply};
-use crate::profile::command::{Position, ShardCommand, ShardCommandV1, ShardOp};
+use crate::profile::command::{Position, ShardCommand, ShardOp};
 use crate::profile::store::shard::ShardState;
 use crate::profile::tallies::experiments::{Enrollment, ExperimentId};
 use crate::profile::tallies::phases::{Contest, Phase, Side};
@@ -41,7 +41,7 @@ fn run(bytes: &[u8]) {
     let written = encode(&read);
     let again: ShardCommand = decode("a command", &written).expect("what is written is read");
     assert_eq!(encode(&again), written);
-    let ShardCommand::V1(ShardCommandV1 { leader, .. }) = &read;
+    let ShardCommand { leader, .. } = &read;
     let mut state = state();
     let before = state.hash();
     let outcome = apply(&mut state, Position { leader: *leader, index: 1 }, &read);
@@ -80,8 +80,7 @@ fn go_on(mut state: ShardState) {
         assert!(u128::from(report.free) <= u128::from(report.granted_seen) + u128::from(report.minted));
     }
     for now in [state.next_due().unwrap_or_default(), Timestamp::FOREVER] {
-        let ShardCommand::V1(tick) = command(ShardOp::Tick);
-        let tick = ShardCommand::V1(ShardCommandV1 { now, ..tick });
+        let tick = ShardCommand { now, ..command(ShardOp::Tick) };
         apply(&mut state, Position { leader: LEADER, index: 2 }, &tick);
     }
 }
@@ -98,7 +97,13 @@ fn actions() -> Vec<ShardOp> {
         moved: false,
     }];
     let enrollment = Enrollment { experiment, control: true, phase, sides, window_days: 30, offers, stratum };
-    commands().into_iter().map(|(_, op)| op.enrolling(enrollment.clone())).collect()
+    let mut ops: Vec<ShardOp> = commands().into_iter().map(|(_, op)| op).collect();
+    for op in &mut ops {
+        if let ShardOp::Take(take) = op {
+            take.enrollments.push(enrollment.clone());
+        }
+    }
+    ops
 }
 
 /// Returns the state that the commands produce.

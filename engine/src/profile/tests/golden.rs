@@ -1,4 +1,4 @@
-//! Bytes on disk and on the wire: a change here needs a new version variant, never a new snapshot of these.
+//! Bytes on disk and on the wire: a change here needs a new format number.
 
 use std::fmt::Write;
 use std::sync::Arc;
@@ -9,18 +9,17 @@ use crate::keys::*;
 use crate::level::Level;
 use crate::model::settings::Sentiment;
 use crate::primitives::counting::Window;
-use crate::profile::apply::merging::{Merge, MergeId, MergeStep};
+use crate::profile::apply::merging::{Merge, MergeId, MergeStep, Merges};
 use crate::profile::apply::{Outcome, apply};
 use crate::profile::command::decision::{
     Arm, Decision, FlowChoice, Funnel, Ghost, Proposition, PropositionKind, Remarks, SlotOutcome,
 };
-use crate::profile::command::measured::{Event, Measured, MeasuredOp};
 use crate::profile::command::patch::{ProfilePatch, SetPatch};
 use crate::profile::command::*;
-use crate::profile::state::metrics::{Feed, Group, Trigger};
+use crate::profile::state::metrics::{Feed, Group, MetricUpdates, Metrics, Trigger};
 use crate::profile::store::access::{ProfileId, StateReader};
 use crate::profile::store::shard::ShardState;
-use crate::profile::tallies::experiments::{Enrollment, ExperimentId};
+use crate::profile::tallies::experiments::{Enrollment, ExperimentId, Experiments};
 use crate::profile::tallies::phases::{Contest, Phase, Side};
 use crate::profile::tallies::receptions::{FeatureBins, Groups};
 use crate::profile::tallies::strata::Stratum;
@@ -165,6 +164,8 @@ pub(crate) fn commands() -> Vec<(&'static str, ShardOp)> {
         feature_bins: vec![feature_bins()],
         answer: Some(Arc::new(answer(vec![global, own]))),
         page: None,
+        metrics: Default::default(),
+        enrollments: Vec::new(),
     };
     let respond = Respond {
         tenant: tenant.clone(),
@@ -189,13 +190,14 @@ pub(crate) fn commands() -> Vec<(&'static str, ShardOp)> {
         opt_out: Some(OptOut::Category(CategoryKey(5))),
         withheld: false,
         order: None,
+        metrics: Default::default(),
     };
     let release =
         Release { tenant: tenant.clone(), customer: customer.clone(), decision: DecisionId(0xfeed), ranks: vec![2] };
     vec![
         ("PutProfile", ShardOp::PutProfile(put)),
         ("PutRow", ShardOp::PutRow(row)),
-        ("Escrow", ShardOp::Escrow(vec![escrow, other, soft])),
+        ("Escrow", ShardOp::Escrow { generation: 0, messages: vec![escrow, other, soft] }),
         ("Take", ShardOp::Take(Box::new(take))),
         ("Respond", ShardOp::Respond(Box::new(respond))),
         ("Release", ShardOp::Release(release)),
@@ -221,13 +223,7 @@ pub(crate) fn commands() -> Vec<(&'static str, ShardOp)> {
 }
 
 pub(crate) fn command(op: ShardOp) -> ShardCommand {
-    ShardCommand::V1(ShardCommandV1 {
-        now: Timestamp(1_000),
-        leader: LEADER,
-        revision: Revision(300),
-        op,
-        caller: Default::default(),
-    })
+    ShardCommand { now: Timestamp(1_000), leader: LEADER, revision: Revision(300), op, caller: Default::default() }
 }
 
 #[test]
@@ -247,7 +243,7 @@ fn a_level_keeps_its_bytes_and_outlives_a_start() {
     let raise = ShardOp::Level(Level(3));
     assert_eq!(encode(&raise), [12, 3]);
     assert_eq!(decode::<ShardOp>("level", &[12, 3]).unwrap(), raise);
-    assert!(decode::<ShardOp>("a later release's", &[13, 3]).is_err());
+    assert!(decode::<ShardOp>("an unknown operation", &[99, 3]).is_err());
     let mut state = ShardState::new();
     let at = |index| Position { leader: LEADER, index };
     assert_eq!(apply(&mut state, at(1), &command(raise)), Outcome::Done);
@@ -281,33 +277,31 @@ fn a_stored_shard_keeps_its_bytes() {
         assert!(ShardState::decode_chunks(&pieces[..cut]).is_err(), "cut after {cut} pieces");
     }
     let mut unknown = pieces.clone();
-    unknown[0][0] = 1;
-    assert!(ShardState::decode_chunks(&unknown).is_err(), "an unknown version stops the replica");
+    unknown[0][0] = 99;
+    assert!(ShardState::decode_chunks(&unknown).is_err(), "an unknown piece stops the replica");
 }
 
 #[test]
-fn totals_for_a_generation_keep_their_bytes_and_those_for_the_first_are_as_ever() {
-    let totals = ShardOp::escrow(300, Vec::new());
-    assert_eq!(encode(&totals), [11, 251, 44, 1, 0]);
-    assert_eq!(decode::<ShardOp>("totals", &[11, 251, 44, 1, 0]).unwrap(), totals);
-    assert_eq!(encode(&ShardOp::escrow(0, Vec::new())), encode(&ShardOp::Escrow(Vec::new())));
+fn totals_for_a_generation_keep_their_bytes() {
+    let totals = ShardOp::Escrow { generation: 300, messages: Vec::new() };
+    assert_eq!(encode(&totals), [9, 251, 44, 1, 0]);
+    assert_eq!(decode::<ShardOp>("totals", &[9, 251, 44, 1, 0]).unwrap(), totals);
 }
 
 #[test]
 fn a_shard_that_was_begun_anew_is_stored_with_its_generation() {
     let mut state = ShardState::new();
-    let before = state.encode_chunks().count();
     state.begin_generation(3, (&crate::budget::ledger::Ledger::default(), ShardId(0)), Revision(7), Timestamp(5));
     let pieces: Vec<Vec<u8>> = state.encode_chunks().collect();
-    assert_eq!((pieces.len(), &pieces[1][..]), (before + 1, &[0, 8, 3][..]));
+    assert!(pieces[0].ends_with(&encode(&(Revision(7), 3_u64, Level::FIRST))));
     let restored = ShardState::decode_chunks(&pieces).unwrap();
-    assert_eq!(restored.hash(), state.hash());
-    let doubled = [&pieces[..2], &pieces[1..]].concat();
+    assert_eq!((restored.generation(), restored.hash()), (3, state.hash()));
+    let doubled = [&pieces[..1], &pieces[..]].concat();
     assert!(ShardState::decode_chunks(&doubled).is_err(), "it has one generation");
 }
 
 /// A week's clicks of one offer, the sum of an hour's purchases, and what is counted of a metric that is gone.
-fn measured(op: MeasuredOp) -> ShardOp {
+fn metrics() -> MetricUpdates {
     let week = Span { from: Timestamp(0), until: Timestamp(604_800_000) };
     let group = Group { offer: Some(OfferKey(70)), property: Some("red".into()), ..Group::default() };
     let feed = |trigger, metric, group, number, window| Feed {
@@ -324,12 +318,12 @@ fn measured(op: MeasuredOp) -> ShardOp {
         feed(Trigger::Itself, 3, Group::default(), -1_500_000, Window::Rolling { ms: 3_600_000 }),
         feed(Trigger::Impression(0), 4, Group { channel: Some(ChannelKey(7)), ..group }, 0, Window::Lifetime),
     ];
-    ShardOp::Measured(Box::new(Measured { op, feeds, gone: vec![MetricKey(9)] }))
+    MetricUpdates { feeds, deleted: vec![MetricKey(9)] }
 }
 
 fn event() -> ShardOp {
     let (tenant, customer) = (TenantId::new("acme"), CustomerId::new("ann"));
-    measured(MeasuredOp::Event(Event { tenant, customer, idempotency: idempotency(3), order: None }))
+    ShardOp::Event(Box::new(Event { tenant, customer, idempotency: idempotency(3), order: None, metrics: metrics() }))
 }
 
 #[test]
@@ -337,13 +331,13 @@ fn what_metrics_count_keeps_its_bytes() {
     let mut lines = String::new();
     for (name, op) in commands() {
         let op = if let ShardOp::Take(take) = op {
-            measured(MeasuredOp::Take(take))
+            ShardOp::Take(Box::new(Take { metrics: metrics(), ..*take }))
         } else if let ShardOp::Respond(respond) = op {
-            measured(MeasuredOp::Respond(respond))
+            ShardOp::Respond(Box::new(Respond { metrics: metrics(), ..*respond }))
         } else {
             continue;
         };
-        // What is inside is as ever: the beginning says that something is.
+        // The updates are at the end of the command.
         let bytes = encode(&op);
         assert_eq!(decode::<ShardOp>(name, &bytes).unwrap(), op);
         writeln!(lines, "{name} {} … {}", hex(&bytes[..4]), hex(&bytes[bytes.len() - 48..])).unwrap();
@@ -360,22 +354,14 @@ fn what_metrics_count_keeps_its_bytes() {
     let outcome = apply(&mut state, Position { leader: LEADER, index: 2 }, &command(event()));
     assert!(!matches!(outcome, Outcome::Refused(_)), "{outcome:?}");
     let pieces: Vec<Vec<u8>> = state.encode_chunks().collect();
-    assert_eq!(pieces.len(), without + 2, "one for the key, and a piece before the profile's own");
-    let (piece, profile) = (&pieces[pieces.len() - 3], &pieces[pieces.len() - 2]);
-    writeln!(lines, "Piece {}\nProfile {}", hex(piece), hex(profile)).unwrap();
+    assert_eq!(pieces.len(), without + 1, "one for the key");
+    writeln!(lines, "Profile {}", hex(&pieces[pieces.len() - 2])).unwrap();
     insta::assert_snapshot!(lines);
 
     let restored = ShardState::decode_chunks(&pieces).unwrap();
     assert_eq!(restored.hash(), state.hash());
     let id = ProfileId { tenant: TenantId::new("acme"), customer: CustomerId::new("ann") };
     assert_eq!(restored.profile(&id), state.profile(&id));
-    // Each piece is needed, once, before its profile.
-    let mut late = pieces.clone();
-    late.swap(pieces.len() - 3, pieces.len() - 2);
-    assert!(ShardState::decode_chunks(&late).is_err());
-    let mut twice = pieces.clone();
-    twice.insert(pieces.len() - 3, piece.clone());
-    assert!(ShardState::decode_chunks(&twice).is_err());
 }
 
 #[test]
@@ -397,12 +383,12 @@ fn what_experiments_keep_keeps_its_bytes() {
     let mut lines = String::new();
     let mut state = ShardState::new();
     let at = |index| Position { leader: LEADER, index };
-    for (name, op) in commands() {
+    for (name, mut op) in commands() {
         let is_respond = matches!(op, ShardOp::Respond(_));
-        let is_row = matches!(op, ShardOp::PutProfile(_) | ShardOp::PutRow(_) | ShardOp::Escrow(_));
-        let op = if let ShardOp::Take(_) = op { op.enrolling(enrollment.clone()) } else { op };
-        if let ShardOp::Enrolled(_) = op {
-            // What is inside is as ever: the beginning says that something is, and its place comes last.
+        let is_row = matches!(op, ShardOp::PutProfile(_) | ShardOp::PutRow(_) | ShardOp::Escrow { .. });
+        if let ShardOp::Take(take) = &mut op {
+            take.enrollments.push(enrollment.clone());
+            // The enrollments are at the end of the command.
             let bytes = encode(&op);
             assert_eq!(decode::<ShardOp>(name, &bytes).unwrap(), op);
             writeln!(lines, "{name} {} … {}", hex(&bytes[..4]), hex(&bytes[bytes.len() - 26..])).unwrap();
@@ -412,25 +398,14 @@ fn what_experiments_keep_keeps_its_bytes() {
         let outcome = apply(&mut state, at(1), &command(op));
         assert!(!matches!(outcome, Outcome::Refused(_)), "{outcome:?}");
     }
-    let other = ShardOp::Tick.enrolling(enrollment);
-    assert_eq!(other, ShardOp::Tick, "what takes nothing enrolls nobody");
 
     let pieces: Vec<Vec<u8>> = state.encode_chunks().collect();
-    let piece = &pieces[pieces.len() - 3];
-    writeln!(lines, "Piece {}", hex(piece)).unwrap();
+    let id = ProfileId { tenant: TenantId::new("acme"), customer: CustomerId::new("ann") };
+    let experiments = state.profile(&id).unwrap().experiments().unwrap();
+    writeln!(lines, "Experiments {}", hex(&encode(experiments))).unwrap();
     insta::assert_snapshot!(lines);
     let restored = ShardState::decode_chunks(&pieces).unwrap();
-    let id = ProfileId { tenant: TenantId::new("acme"), customer: CustomerId::new("ann") };
     assert_eq!((restored.hash(), restored.profile(&id)), (state.hash(), state.profile(&id)));
-    // Each piece is needed, once, before its profile.
-    let mut late = pieces.clone();
-    late.swap(pieces.len() - 3, pieces.len() - 2);
-    assert!(ShardState::decode_chunks(&late).is_err());
-    let mut twice = pieces.clone();
-    twice.insert(pieces.len() - 3, piece.clone());
-    assert!(ShardState::decode_chunks(&twice).is_err());
-    let without: Vec<_> = pieces.iter().filter(|other| *other != piece).collect();
-    assert_ne!(ShardState::decode_chunks(without).unwrap().hash(), state.hash());
 }
 
 #[test]
@@ -442,7 +417,7 @@ fn what_merges_say_and_keep_keeps_its_bytes() {
     let steps: [(MergeStep, &[u8]); 9] = [
         (expect.clone(), b"\0\x03bob"),
         (seal.clone(), b"\x01\x03bob"),
-        (MergeStep::Receive(Box::default()), b"\x02\0\0\0\0\0\0\0\0"),
+        (MergeStep::Receive(Box::default()), b"\x02\0\0\0\0\0\0"),
         (MergeStep::Leave, b"\x03"),
         (MergeStep::Settle, b"\x04"),
         (MergeStep::Abandon, b"\x05"),
@@ -451,7 +426,7 @@ fn what_merges_say_and_keep_keeps_its_bytes() {
         (MergeStep::Unlink, b"\x08"),
     ];
     for (step, bytes) in steps {
-        let bytes = [b"\x0f\x04acme\x03ann\x07", bytes].concat();
+        let bytes = [b"\x0d\x04acme\x03ann\x07", bytes].concat();
         assert_eq!(encode(&merge(step.clone())), bytes);
         assert_eq!(decode::<ShardOp>("merge", &bytes).unwrap(), merge(step));
     }
@@ -471,11 +446,24 @@ fn what_merges_say_and_keep_keeps_its_bytes() {
             assert_eq!(outcome, Outcome::Done);
         }
         let pieces: Vec<Vec<u8>> = state.encode_chunks().collect();
-        assert_eq!(pieces[pieces.len() - 3], [b"\0\x0c\x01\0\x03ann", bytes].concat());
+        let id = ProfileId { tenant: TenantId::new("acme"), customer: ann.clone() };
+        assert_eq!(encode(state.profile(&id).unwrap().merges().unwrap()), [b"\x01", bytes].concat());
         let restored = ShardState::decode_chunks(&pieces).unwrap();
         assert_eq!((restored.hash(), restored.is_merging()), (state.hash(), state.is_merging()));
-        let mut late = pieces.clone();
-        late.swap(pieces.len() - 3, pieces.len() - 2);
-        assert!(ShardState::decode_chunks(&late).is_err());
+        assert_eq!(restored.profile(&id), state.profile(&id));
     }
+}
+
+#[test]
+fn inconsistent_metrics_experiments_and_merges_do_not_decode() {
+    let mut state = ShardState::new();
+    apply(&mut state, Position { leader: LEADER, index: 1 }, &command(event()));
+    let id = ProfileId { tenant: TenantId::new("acme"), customer: CustomerId::new("ann") };
+    let mut series = state.profile(&id).unwrap().metrics().unwrap().series().to_vec();
+    assert!(decode::<Metrics>("sorted series", &encode(&series)).is_ok());
+    series.reverse();
+    assert!(decode::<Metrics>("unsorted series", &encode(&series)).is_err());
+    let without_windows = decode::<Experiments>("a participation", &[1, 7, 0, 0, 0, 0, 0, 0, 0, 0]);
+    assert!(without_windows.unwrap_err().to_string().contains("inconsistent"));
+    assert!(decode::<Merges>("neither source nor target", &[1, 0, 0]).is_err());
 }

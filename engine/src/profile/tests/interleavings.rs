@@ -130,13 +130,7 @@ impl Fixture {
     }
 
     fn command(&self, op: ShardOp) -> ShardCommand {
-        ShardCommand::V1(ShardCommandV1 {
-            now: self.now,
-            leader: LEADER,
-            revision: Revision(4),
-            op,
-            caller: Default::default(),
-        })
+        ShardCommand { now: self.now, leader: LEADER, revision: Revision(4), op, caller: Default::default() }
     }
 
     fn propose(&mut self, shard: usize, op: ShardOp) -> Outcome {
@@ -195,6 +189,7 @@ impl Fixture {
             opt_out: None,
             withheld: false,
             order: None,
+            metrics: Default::default(),
         };
         Some((sold.shard, respond))
     }
@@ -244,6 +239,8 @@ impl Fixture {
                     feature_bins: Vec::new(),
                     answer: None,
                     page: None,
+                    metrics: Default::default(),
+                    enrollments: Vec::new(),
                 };
                 let decision = take.decision;
                 let outcome = self.propose(shard, ShardOp::Take(Box::new(take)));
@@ -315,7 +312,7 @@ impl Fixture {
                 let view = self.shards[shard].overlay.view(&self.shards[shard].base);
                 let seen = view.account(ACCOUNT).map_or(0, |account| account.granted_seen());
                 let message = self.ledger.grant(ACCOUNT, ShardId(shard as u16), seen, SHARDS as u64, self.now).unwrap();
-                self.propose(shard, ShardOp::Escrow(vec![message]));
+                self.propose(shard, ShardOp::Escrow { generation: 0, messages: vec![message] });
             }
             Step::Report(shard) => {
                 for report in self.shards[shard].base.reports().collect::<Vec<_>>() {

@@ -17,7 +17,7 @@ use proffer_engine::catalog::{Actor, Command, CommandV1, EntityKind, Op};
 use proffer_engine::codec::encode;
 use proffer_engine::keys::{CapKey, Revision, ShardId, TenantId};
 use proffer_engine::profile::apply::{Outcome, apply};
-use proffer_engine::profile::command::{CountEvent, Leader, Position, ShardCommand, ShardCommandV1, ShardOp};
+use proffer_engine::profile::command::{CountEvent, Leader, Position, ShardCommand, ShardOp};
 use proffer_engine::profile::store::access::StateReader;
 use proffer_engine::profile::store::shard::ShardState;
 use proffer_engine::time::{Span, Timestamp};
@@ -97,7 +97,7 @@ impl Shard {
     pub(super) fn forget(&mut self) {
         self.state = ShardState::clone(&self.base);
         self.bytes = None;
-        let is_escrow = |op: &&ShardOp| matches!(op, ShardOp::Escrow(_) | ShardOp::EscrowOf { .. });
+        let is_escrow = |op: &&ShardOp| matches!(op, ShardOp::Escrow { .. });
         for op in self.log.iter().filter(is_escrow) {
             run(&mut self.state, NOW, op.clone());
         }
@@ -132,13 +132,7 @@ fn seal(shard: &mut Arc<Shard>) {
 }
 
 fn run(state: &mut ShardState, now: Timestamp, op: ShardOp) -> Outcome {
-    let command = ShardCommand::V1(ShardCommandV1 {
-        now,
-        leader: LEADER,
-        revision: Revision(1 << 40),
-        op,
-        caller: Default::default(),
-    });
+    let command = ShardCommand { now, leader: LEADER, revision: Revision(1 << 40), op, caller: Default::default() };
     apply(state, Position { leader: LEADER, index: 1 }, &command)
 }
 
@@ -205,7 +199,7 @@ impl State {
             for mail in state.commit(op) {
                 let Mail::ToShard(shard, generation, message) = mail else { continue };
                 let of = state.shard(shard).expect("none is lost yet");
-                of.commit(NOW, ShardOp::escrow(generation, vec![message]), true);
+                of.commit(NOW, ShardOp::Escrow { generation, messages: vec![message] }, true);
             }
         }
         state.seal();

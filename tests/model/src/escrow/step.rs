@@ -210,7 +210,11 @@ impl Escrow {
                     let message = EscrowMessage { granted, ..message };
                     let named =
                         if self.keeps(Rule::TotalsNameTheirGeneration) { generation } else { of.state().generation() };
-                    Arc::make_mut(of).commit(now, ShardOp::escrow(named, vec![message]), is_logged);
+                    Arc::make_mut(of).commit(
+                        now,
+                        ShardOp::Escrow { generation: named, messages: vec![message] },
+                        is_logged,
+                    );
                 }
             }
         }
@@ -371,5 +375,7 @@ fn take(decision: u64, count_on: CountEvent) -> ShardOp {
         feature_bins: Vec::new(),
         answer: None,
         page: None,
+        metrics: Default::default(),
+        enrollments: Vec::new(),
     }))
 }

@@ -14,9 +14,7 @@ use proffer_engine::profile::apply::merging::{
     Arrival, Arriving, Leaving, Merge, MergeId, MergeStep, Merges as Known, OpenMerge,
 };
 use proffer_engine::profile::apply::{Outcome, Refusal, Responded, apply};
-use proffer_engine::profile::command::{
-    Counted, Idempotency, Leader, Position, Respond, ShardCommand, ShardCommandV1, ShardOp,
-};
+use proffer_engine::profile::command::{Counted, Idempotency, Leader, Position, Respond, ShardCommand, ShardOp};
 use proffer_engine::profile::state::Profile;
 use proffer_engine::profile::store::access::{ProfileId, StateReader};
 use proffer_engine::profile::store::shard::ShardState;
@@ -70,13 +68,7 @@ fn number(customer: &CustomerId) -> usize {
 }
 
 fn run(state: &mut ShardState, op: ShardOp) -> Outcome {
-    let command = ShardCommand::V1(ShardCommandV1 {
-        now: NOW,
-        leader: LEADER,
-        revision: Revision(1),
-        op,
-        caller: Default::default(),
-    });
+    let command = ShardCommand { now: NOW, leader: LEADER, revision: Revision(1), op, caller: Default::default() };
     apply(state, Position { leader: LEADER, index: 1 }, &command)
 }
 
@@ -110,6 +102,7 @@ fn impression(customer: usize, key: u64) -> ShardOp {
         opt_out: None,
         withheld: false,
         order: None,
+        metrics: Default::default(),
     }))
 }
 

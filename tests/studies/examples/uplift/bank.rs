@@ -15,7 +15,7 @@ use proffer_engine::profile::apply::{Outcome, apply};
 use proffer_engine::profile::command::decision::Decision;
 use proffer_engine::profile::command::planning::{Proposed, RespondRequest, plan_respond};
 use proffer_engine::profile::command::{
-    DecisionId, Idempotency, Leader, Position, PutRow, ShardCommand, ShardCommandV1, ShardOp,
+    DecisionId, Idempotency, Leader, Position, PutRow, ShardCommand, ShardOp, Take,
 };
 use proffer_engine::profile::state::view::{EscrowView, Free, Instant, Subject};
 use proffer_engine::profile::store::access::{ProfileId, StateReader};
@@ -274,13 +274,7 @@ impl Bank {
     fn apply(&mut self, now: Timestamp, op: ShardOp) {
         self.calls += 1;
         let leader = Leader { term: 1, replica: 1 };
-        let command = ShardCommand::V1(ShardCommandV1 {
-            now,
-            leader,
-            revision: Revision(self.revision),
-            op,
-            caller: Default::default(),
-        });
+        let command = ShardCommand { now, leader, revision: Revision(self.revision), op, caller: Default::default() };
         let outcome = apply(&mut self.shard, Position { leader, index: self.calls }, &command);
         assert!(!matches!(outcome, Outcome::Refused(_)), "{outcome:?}");
     }
@@ -356,8 +350,7 @@ impl Bank {
         let subject = Subject { profile: self.shard.profile(&profile), symbols };
         let take = take_of(&self.snapshot, subject, &mut self.binding, &NoEscrow, &request, &decision, &at, taking);
         if let Some(take) = take {
-            let take = ShardOp::Take(Box::new(take));
-            self.apply(now, enrollments.into_iter().fold(take, ShardOp::enrolling));
+            self.apply(now, ShardOp::Take(Box::new(Take { enrollments, ..take })));
         }
         (decision, taking.decision)
     }

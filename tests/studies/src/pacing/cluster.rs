@@ -17,7 +17,7 @@ use proffer_engine::calendar::Calendar;
 use proffer_engine::keys::{Revision, ShardId, TenantId};
 use proffer_engine::limits::OPEN_AHEAD_MS;
 use proffer_engine::profile::apply::{Outcome, apply};
-use proffer_engine::profile::command::{Position, ShardCommand, ShardCommandV1, ShardOp};
+use proffer_engine::profile::command::{Position, ShardCommand, ShardOp};
 use proffer_engine::profile::store::shard::ShardState;
 use proffer_engine::time::Timestamp;
 use tokio::time::Instant;
@@ -103,13 +103,13 @@ impl Cluster {
     /// Applies a command of a shard, and does what its leader does after a commit.
     pub(super) fn commit(&mut self, number: ShardId, op: ShardOp) {
         let (shard, position) = (&mut self.shards[usize::from(number.0)], Position::default());
-        let command = ShardCommand::V1(ShardCommandV1 {
+        let command = ShardCommand {
             now: self.now,
             leader: position.leader,
             revision: Revision(0),
             op,
             caller: Default::default(),
-        });
+        };
         shard.client.note(&shard.state, &command);
         let outcome = apply(&mut shard.state, position, &command);
         assert!(!matches!(outcome, Outcome::Refused(_)), "{outcome:?}");
@@ -169,7 +169,7 @@ impl Cluster {
                 let shard = &mut self.shards[usize::from(number.0)];
                 let news = shard.client.receive(&shard.state, notice);
                 if !news.is_empty() {
-                    self.commit(number, ShardOp::escrow(0, news));
+                    self.commit(number, ShardOp::Escrow { generation: 0, messages: news });
                 }
             }
             None => {}

@@ -315,7 +315,7 @@ fn entry(at: Option<Timestamp>, span: Option<Span>, tally: &Tally) -> TallyEntry
 fn contact_counts<'a>(names: &Names<'a>, profile: &ProfileView, now: Timestamp) -> Vec<Count<'a>> {
     let history = Profile {
         exposures: profile.exposures.iter().copied().collect(),
-        interactions: profile.interactions.clone().map(|whole| whole.0),
+        interactions: profile.interactions.clone(),
         ..Profile::default()
     };
     let older =

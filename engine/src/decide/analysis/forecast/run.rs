@@ -14,9 +14,7 @@ use crate::model::settings::Sentiment;
 use crate::profile::apply::apply;
 use crate::profile::command::decision::{Proposition, PropositionKind};
 use crate::profile::command::planning::{Proposed, RespondRequest, plan_respond};
-use crate::profile::command::{
-    DecisionId, Idempotency, Position, ShardCommand, ShardCommandV1, ShardOp, Take, TakeAccount,
-};
+use crate::profile::command::{DecisionId, Idempotency, Position, ShardCommand, ShardOp, Take, TakeAccount};
 use crate::profile::state::Profile;
 use crate::profile::state::view::{Instant, Subject};
 use crate::profile::store::access::{ProfileId, StateReader, StateWriter};
@@ -192,13 +190,7 @@ impl Run {
         apply(
             &mut self.histories,
             position,
-            &ShardCommand::V1(ShardCommandV1 {
-                now,
-                leader: position.leader,
-                revision,
-                op,
-                caller: Default::default(),
-            }),
+            &ShardCommand { now, leader: position.leader, revision, op, caller: Default::default() },
         );
     }
 }

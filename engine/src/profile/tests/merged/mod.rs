@@ -17,10 +17,9 @@ use crate::model::settings::Sentiment;
 use crate::primitives::counting::Window;
 use crate::profile::apply::merging::*;
 use crate::profile::apply::{Outcome, Refusal, Responded, apply};
-use crate::profile::command::measured::{Event, Measured, MeasuredOp};
 use crate::profile::command::*;
 use crate::profile::state::Profile;
-use crate::profile::state::metrics::{Feed, Group, GroupRef, Trigger};
+use crate::profile::state::metrics::{Feed, Group, GroupRef, MetricUpdates, Trigger};
 use crate::profile::store::access::{ProfileId, StateReader};
 use crate::profile::store::shard::ShardState;
 use crate::time::{DAY_MS, HOUR_MS, Span, Timestamp};
@@ -37,8 +36,7 @@ fn id(customer: &str) -> ProfileId {
 }
 
 fn run(state: &mut ShardState, now: Timestamp, op: ShardOp) -> Outcome {
-    let command =
-        ShardCommand::V1(ShardCommandV1 { now, leader: LEADER, revision: Revision(1), op, caller: Default::default() });
+    let command = ShardCommand { now, leader: LEADER, revision: Revision(1), op, caller: Default::default() };
     apply(state, Position { leader: LEADER, index: 1 }, &command)
 }
 
@@ -109,6 +107,8 @@ fn taking(customer: &str, decision: u64, offer: u32, now: Timestamp, takes: Vec<
         feature_bins: Vec::new(),
         answer: None,
         page: None,
+        metrics: Default::default(),
+        enrollments: Vec::new(),
     }))
 }
 
@@ -144,6 +144,7 @@ fn responding(
         opt_out: None,
         withheld: false,
         order: None,
+        metrics: Default::default(),
     }
 }
 
@@ -160,8 +161,8 @@ fn viewing(customer: &str, key: u128, number: i64, now: Timestamp) -> ShardOp {
     };
     let feeds = (0..).zip(windows(now)).map(feed).collect();
     let idempotency = Idempotency { key, body: 1, until: now.plus_ms(DAY_MS) };
-    let op = MeasuredOp::Event(Event { tenant, customer, idempotency, order: None });
-    ShardOp::Measured(Box::new(Measured { op, feeds, gone: Vec::new() }))
+    let metrics = MetricUpdates { feeds, deleted: Vec::new() };
+    ShardOp::Event(Box::new(Event { tenant, customer, idempotency, order: None, metrics }))
 }
 
 fn grant(state: &mut ShardState, now: Timestamp, granted: u64) {
@@ -177,7 +178,7 @@ fn grant(state: &mut ShardState, now: Timestamp, granted: u64) {
         soft: None,
         quote: None,
     };
-    run(state, now, ShardOp::Escrow(vec![message]));
+    run(state, now, ShardOp::Escrow { generation: 0, messages: vec![message] });
 }
 
 fn account(state: &ShardState) -> &EscrowAccount {

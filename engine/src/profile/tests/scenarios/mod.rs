@@ -61,8 +61,8 @@ impl Fixture {
 
     fn run(&mut self, op: ShardOp) -> Outcome {
         let command =
-            ShardCommandV1 { now: self.now, leader: LEADER, revision: Revision(5), op, caller: Default::default() };
-        apply(&mut self.state, Position { leader: LEADER, index: 1 }, &ShardCommand::V1(command))
+            ShardCommand { now: self.now, leader: LEADER, revision: Revision(5), op, caller: Default::default() };
+        apply(&mut self.state, Position { leader: LEADER, index: 1 }, &command)
     }
 
     fn wait(&mut self, ms: i64) {
@@ -86,6 +86,8 @@ impl Fixture {
             feature_bins: Vec::new(),
             answer: None,
             page: None,
+            metrics: Default::default(),
+            enrollments: Vec::new(),
         }
     }
 
@@ -118,6 +120,7 @@ impl Fixture {
             opt_out: None,
             withheld: false,
             order: None,
+            metrics: Default::default(),
         }
     }
 
@@ -154,7 +157,7 @@ impl Fixture {
             soft: None,
             quote: None,
         };
-        assert_eq!(self.run(ShardOp::Escrow(vec![message])), Outcome::Done);
+        assert_eq!(self.run(ShardOp::Escrow { generation: 0, messages: vec![message] }), Outcome::Done);
     }
 
     fn ann(&self) -> &Profile {

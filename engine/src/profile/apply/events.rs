@@ -1,0 +1,76 @@
+//! Records customer events, and updates behavioral metrics for events, outcomes and impressions.
+
+use crate::profile::apply::draft::Draft;
+use crate::profile::apply::{Outcome, Refusal, Responded};
+use crate::profile::command::Event;
+use crate::profile::state::metrics::{Feed, MetricUpdates, Trigger};
+use crate::profile::state::orders::{Counter, Entry, Order};
+use crate::profile::state::{InteractionHistory, Profile};
+use crate::profile::store::access::{ProfileId, StateReader};
+use crate::profile::store::key_table::KeyKind;
+use crate::time::Timestamp;
+
+impl<L: StateReader> Draft<'_, L> {
+    pub(crate) fn record_event(&mut self, event: &Event) -> Result<Outcome, Refusal> {
+        let id = ProfileId { tenant: event.tenant.clone(), customer: event.customer.clone() };
+        if let Some(first) = self.first_answer(KeyKind::Event, &id, &event.idempotency)? {
+            return Ok(Outcome::Responded(first));
+        }
+        let mut profile = self.open_active(&id)?;
+        let mut answer = Responded::default();
+        match event.order.as_deref() {
+            Some(order @ Order { refund: Some(refund), .. }) => {
+                let history = profile.interactions.get_or_insert_default();
+                answer = self.refund(history, order, refund, &event.metrics.feeds)?.answer;
+            }
+            Some(order) => {
+                profile.interactions.get_or_insert_default().orders.open(order, self.now());
+                profile.update_metrics(&event.metrics, Trigger::Itself, Some(order), self.now());
+            }
+            None => profile.update_metrics(&event.metrics, Trigger::Itself, None, self.now()),
+        }
+        self.keep_answer(KeyKind::Event, &id, &event.idempotency, answer);
+        self.store_profile(id, profile);
+        Ok(Outcome::Responded(answer))
+    }
+}
+
+impl Profile {
+    /// Counts the feeds that have this `trigger`, and drops deleted metrics. Each metric counts an `order` once.
+    pub(crate) fn update_metrics(
+        &mut self,
+        updates: &MetricUpdates,
+        trigger: Trigger,
+        order: Option<&Order>,
+        now: Timestamp,
+    ) {
+        if updates.feeds.is_empty() && updates.deleted.is_empty() {
+            return;
+        }
+        let InteractionHistory { metrics, orders, .. } = &mut **self.interactions.get_or_insert_default();
+        metrics.forget(&updates.deleted);
+        let mut record = order.map(|order| orders.open(order, now));
+        for feed in updates.feeds.iter().filter(|feed| feed.trigger == trigger) {
+            let Some(record) = &mut record else {
+                metrics.feed(feed, now);
+                continue;
+            };
+            let entry = Entry { counter: feed.counter(), source: None, at: now, value: feed.number };
+            if let Some(net) = record.count_once(entry) {
+                metrics.feed(&Feed { number: net, ..feed.clone() }, now);
+            }
+        }
+    }
+}
+
+impl Feed {
+    /// Returns the counter under which an order's record lists this feed.
+    pub(crate) fn counter(&self) -> Counter {
+        Counter::Metric {
+            metric: self.metric,
+            generation: self.generation,
+            group: self.group.digest(),
+            is_value: self.is_value,
+        }
+    }
+}
