@@ -18,7 +18,7 @@ use std::sync::Arc;
 use proffer_engine::budget::escrow::EscrowReport;
 use proffer_engine::keys::{Revision, ShardId};
 use proffer_engine::profile::apply::{Outcome, apply};
-use proffer_engine::profile::command::{Leader, Position, ShardCommand, ShardOp};
+use proffer_engine::profile::command::{Leader, Position, ShardOp};
 use proffer_engine::profile::store::access::{ProfileId, StateReader};
 use proffer_engine::profile::store::overlay::Overlay;
 use proffer_engine::profile::store::shard::ShardState;
