@@ -8,7 +8,7 @@ use super::metrics::Measures;
 use crate::calendar::Calendar;
 use crate::expr::{Environment, Meter};
 use crate::keys::{CategoryKey, ModelKey, OfferKey, Slot};
-use crate::learn::{Learned, NOTHING, Propensity, Uplift};
+use crate::learn::{Learned, NOTHING, Uplift};
 use crate::limits::CELL_STEPS_MAX;
 use crate::model::category::OutputType;
 use crate::snapshot::flows::Plan;
@@ -152,7 +152,7 @@ impl<'a, 'b> OfferFacts<'a, 'b> {
         (self.block.keys[position], self.block.categories[position])
     }
 
-    /// The model that gives it.
+    /// Returns the model from which rules read the offer's propensity.
     pub(crate) fn rules_model(&self) -> Option<ModelKey> {
         let position = self.position as usize;
         let plan = self.facts.plan?;
