@@ -10,7 +10,8 @@ pub use crate::handlers::decisions::why_not::WhyNot;
 pub use crate::handlers::insights::budgets::{BudgetEntry, BudgetState, Budgets, Certificate, Outlook};
 pub use crate::handlers::pages::PageOf;
 pub use crate::problem::{BadLine, Document, FaultDocument};
-pub use crate::wire::answer::{Answer, Entry, RankingScores, RemovedEntry, StandardEntry};
+pub use crate::wire::answer::scores::RankingScores;
+pub use crate::wire::answer::{Answer, Entry, RemovedEntry, StandardEntry};
 pub use crate::wire::value::{Number, Opaque};
 
 /// Answers of `/api-keys`.

@@ -1,6 +1,8 @@
 //! The response of `recommend`, `decisions` and `simulate`. It resolves a decision's keys to ids and names, which it
 //! borrows from the catalog that the decision used.
 
+pub mod scores;
+
 use std::borrow::Cow;
 
 use proffer_cluster::requests::Decided;
@@ -12,16 +14,17 @@ use proffer_engine::model::creative::Creative;
 use proffer_engine::model::creative::template::{self, Escape};
 use proffer_engine::model::offer::Offer;
 use proffer_engine::profile::command::decision::{
-    Arm, EmptyReason, Factors, Funnel, PLACEHOLDERS, PROPERTIES, PropensitySource, Proposition, PropositionKind,
-    RemovalReason, Removed, SlotOutcome,
+    Arm, EmptyReason, Factors, Funnel, PLACEHOLDERS, PROPERTIES, Proposition, PropositionKind, RemovalReason, Removed,
+    SlotOutcome,
 };
 use proffer_engine::time::Timestamp;
 use proffer_engine::value::Value;
 use serde::ser::{Serialize, SerializeMap, Serializer};
 
+use crate::wire::answer::scores::RankingScores;
 use crate::wire::comparison::Compared;
 use crate::wire::pacing::PacingEntry;
-use crate::wire::value::{Computed, Json, Number, looks_like, round_score, round_significant};
+use crate::wire::value::{Computed, Json, Number, looks_like, round_score};
 
 /// The result of a decision.
 #[derive(Debug, schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
@@ -178,60 +181,6 @@ pub struct EntryExplanation<'a> {
     /// The factors of the score.
     #[serde(borrow)]
     pub ranking_scores: RankingScores<'a>,
-}
-
-/// The factors of a score.
-#[derive(Debug, schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct RankingScores<'a> {
-    /// Estimated probability that the customer responds.
-    pub propensity: Number,
-    propensity_source: &'a str,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    model: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    shadow: Option<Shadow<'a>>,
-    /// Relevance of the offer to the request.
-    pub relevance: Number,
-    /// Factor for the offer's business value.
-    pub impact: Number,
-    /// Factor for the offer's priority.
-    pub emphasis: Number,
-    /// The uplift factor of the score.
-    uplift: Number,
-    /// The estimated effect of the offer on the customer's outcome rate.
-    tau: Number,
-    /// Multiplier for how well the offer matches the customer.
-    #[serde(rename = "match")]
-    pub matching: Number,
-    /// Multiplier for earlier exposures to the offer.
-    pub fatigue: Number,
-    /// Multiplier from boosts.
-    pub boost: Number,
-    weights: Weights,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    optimized: Option<Number>,
-    /// The effect of a paced budget on the score.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub pacing: Option<PacingEntry<'a>>,
-}
-
-/// The propensity from the champion or challenger model that was not chosen for this customer.
-#[derive(Debug, schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Shadow<'a> {
-    model: &'a str,
-    propensity: Number,
-}
-
-#[derive(Debug, schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Weights {
-    propensity: Number,
-    relevance: Number,
-    impact: Number,
-    emphasis: Number,
-    uplift: Number,
 }
 
 /// The result for one slot.
@@ -566,42 +515,6 @@ impl<'a> Words<'a> {
     fn cap(self, offer: OfferKey, cap: proffer_engine::keys::CapKey) -> Cow<'a, str> {
         let known = self.catalog.caps(offer).iter().find(|known| known.cap == cap);
         known.map_or("a cap".into(), |known| known.key.as_str().into())
-    }
-}
-
-impl<'a> RankingScores<'a> {
-    fn new(factors: &Factors, catalog: &'a TenantCatalog, offer: OfferKey) -> Self {
-        let number = |factor| Number(round_significant(factor));
-        let name = |model| catalog.models().get(model).and_then(|row| row.body.key.as_deref());
-        let [propensity, relevance, impact, emphasis, uplift] = factors.weights.map(number);
-        RankingScores {
-            propensity: number(factors.propensity),
-            propensity_source: word_of(factors.source),
-            model: factors.model.and_then(name),
-            shadow: factors.shadow.and_then(|(model, p)| Some(Shadow { model: name(model)?, propensity: number(p) })),
-            relevance: number(factors.relevance),
-            impact: number(factors.impact),
-            emphasis: number(factors.emphasis),
-            uplift: number(factors.uplift),
-            tau: number(factors.tau),
-            matching: number(factors.matching),
-            fatigue: number(factors.fatigue),
-            boost: number(factors.boost),
-            weights: Weights { propensity, relevance, impact, emphasis, uplift },
-            optimized: factors.optimized.map(number),
-            pacing: factors.pacing.map(|paced| PacingEntry::new(catalog, offer, paced)),
-        }
-    }
-}
-
-/// Returns the name of a propensity's source.
-pub fn word_of(source: PropensitySource) -> &'static str {
-    match source {
-        PropensitySource::Offer => "offer",
-        PropensitySource::Category => "category",
-        PropensitySource::Global => "global",
-        PropensitySource::Default => "default",
-        PropensitySource::Model => "model",
     }
 }
 

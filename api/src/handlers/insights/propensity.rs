@@ -9,7 +9,7 @@ use proffer_engine::profile::tallies::evidence::Tally;
 use crate::context::request::{HandlerResult, RequestContext};
 use crate::problem::Problem;
 use crate::response::json;
-use crate::wire::answer::word_of;
+use crate::wire::answer::scores::word_of;
 use crate::wire::value::{Number, round_significant};
 
 #[derive(schemars::JsonSchema, serde::Serialize)]
