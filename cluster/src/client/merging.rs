@@ -12,11 +12,10 @@ use futures_util::future::try_join_all;
 use futures_util::stream::FuturesUnordered;
 use proffer_engine::keys::{CustomerId, ShardId, TenantId};
 use proffer_engine::profile::apply::Refusal;
-use proffer_engine::profile::apply::merging::{
-    Arrival, Arriving, Merge, MergeId, MergeStep, OpenMerge, ProfileTransfer, Unmergeable,
-};
-use proffer_engine::profile::command::ShardOp;
+use proffer_engine::profile::apply::merging::{OpenMerge, Unmergeable};
 use proffer_engine::profile::command::trust::Trust;
+use proffer_engine::profile::command::{Merge, MergeStep, ProfileTransfer, ShardOp};
+use proffer_engine::profile::state::merges::{Arrival, Arriving, MergeId};
 use tokio::time::{Instant, sleep};
 
 use crate::client::handle::{Handle, Inner};

@@ -6,8 +6,8 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use proffer_engine::keys::TenantId;
 use proffer_engine::model::settings::quotas::{ShardTable, TableUse};
-use proffer_engine::profile::apply::usage::Usage;
 use proffer_engine::profile::store::access::StateReader;
+use proffer_engine::profile::store::usage::Usage;
 use tokio::time::Instant;
 
 use crate::catalog::view::TenantView;

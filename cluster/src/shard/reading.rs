@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use proffer_engine::decide::request::Request;
 use proffer_engine::keys::{CustomerId, OfferKey, Symbol, TenantId};
-use proffer_engine::profile::apply::merging::Merges;
 use proffer_engine::profile::command::{Counted, OptOut};
 use proffer_engine::profile::state::Profile;
+use proffer_engine::profile::state::merges::Merges;
 use proffer_engine::profile::state::view::Instant as Moment;
 use proffer_engine::profile::store::access::{ProfileId, StateReader};
 use proffer_engine::profile::store::overlay::Overlay;

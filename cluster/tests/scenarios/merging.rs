@@ -4,7 +4,8 @@ use futures_util::future::join_all;
 use proffer_engine::catalog::Op;
 use proffer_engine::keys::CustomerId;
 use proffer_engine::limits::ATTRIBUTE_BYTES;
-use proffer_engine::profile::apply::merging::{MergeId, MergeStep};
+use proffer_engine::profile::command::MergeStep;
+use proffer_engine::profile::state::merges::MergeId;
 use proffer_engine::value::Value;
 use tokio::time::{Duration, Instant, sleep, timeout};
 

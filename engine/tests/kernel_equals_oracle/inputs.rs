@@ -22,11 +22,11 @@ use proffer_engine::profile::command::measuring::{EventRequest, measure_event};
 use proffer_engine::profile::command::{
     CountEvent, Counted, DecisionId, Idempotency, Leader, OptOut, Position, ShardCommand, ShardOp, Take, TakeAccount,
 };
-use proffer_engine::profile::state::bucketing::BucketingId;
 use proffer_engine::profile::state::metrics::Metrics;
 use proffer_engine::profile::state::view::{EscrowView, Free, Instant};
 use proffer_engine::profile::state::{
-    CapUse, Exposure, Exposures, InteractionHistory, Named, OutcomeRecord, PolicyHold, Profile, Reservation, Used,
+    BucketingId, CapUse, Exposure, Exposures, InteractionHistory, Named, OutcomeRecord, PolicyHold, Profile,
+    Reservation, Used,
 };
 use proffer_engine::profile::store::access::{ProfileId, StateReader, StateWriter};
 use proffer_engine::profile::store::shard::ShardState;

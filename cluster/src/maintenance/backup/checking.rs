@@ -7,7 +7,7 @@ use proffer_engine::budget::escrow::EscrowAccount;
 use proffer_engine::budget::ledger::AccountState;
 use proffer_engine::keys::ShardId;
 use proffer_engine::limits::MERGED_MS;
-use proffer_engine::profile::apply::merging::{Arriving, MergeId, Merges};
+use proffer_engine::profile::state::merges::{Arriving, MergeId, Merges};
 use proffer_engine::profile::store::access::StateReader;
 use proffer_engine::profile::store::shard::ShardState;
 use proffer_engine::time::Timestamp;

@@ -2,87 +2,23 @@
 //!
 //! Every step names the merge that it belongs to and looks at how far its profile is: said again, late or out of order it changes nothing.
 
-use bincode::de::Decoder;
-use bincode::error::DecodeError;
 use bincode::{Decode, Encode};
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::codec::encode;
-use crate::keys::{CustomerId, SchemaKey, Symbol, TenantId};
+use crate::keys::{CustomerId, Symbol, TenantId};
 use crate::limits::{MERGED_MS, MERGES_PER_PROFILE, PROFILE_TRANSFER_BYTES};
 use crate::profile::apply::draft::Draft;
 use crate::profile::apply::{Names, Outcome, Refusal};
 use crate::profile::command::trust::Trust;
-use crate::profile::command::{OptOut, TakeAccount};
-use crate::profile::state::{Exposures, InteractionHistory, Lapsed, Profile, Reservation};
+use crate::profile::command::{Merge, MergeStep, ProfileTransfer, TakeAccount};
+use crate::profile::state::merges::{Arrival, Arriving, Away, Leaving, MergeId, Merges, unlink};
+use crate::profile::state::{InteractionHistory, Lapsed, Profile, Reservation};
 use crate::profile::store::access::{ProfileId, StateReader};
 use crate::profile::store::shard::ShardState;
 use crate::profile::store::symbols::Symbols;
 use crate::time::Timestamp;
 use crate::value::Value;
-
-/// Names one merge, for ever.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
-pub struct MergeId(pub u64);
-
-/// One step of a merge, at one of the two profiles.
-#[derive(Clone, Debug, PartialEq, Encode, Decode)]
-pub struct Merge {
-    /// The tenant.
-    pub tenant: TenantId,
-    /// The profile that the step is taken at.
-    pub customer: CustomerId,
-    /// The id of the merge.
-    pub merge: MergeId,
-    /// The step to take.
-    pub step: MergeStep,
-}
-
-/// See docs/adr/0023.
-#[derive(Clone, Debug, PartialEq, Encode, Decode)]
-pub enum MergeStep {
-    /// At the target: this profile will be added.
-    Expect {
-        /// The source.
-        from: CustomerId,
-    },
-    /// At the source: nothing is done to it any more.
-    Seal {
-        /// The target.
-        into: CustomerId,
-    },
-    /// At the target: here is what the source held.
-    Receive(Box<ProfileTransfer>),
-    /// At the source: the target has everything.
-    Leave,
-    /// At the target: the source has left.
-    Settle,
-    /// At the target: it cannot be.
-    Abandon,
-    /// At the source: the target does not know of it.
-    Reopen,
-    /// At either profile: the record of this merge goes, if the merge is complete. The source's id then no longer leads to the target.
-    Forget,
-    /// At the source: the alias ends. The id is an empty profile again, with the opt-outs that it had. The default id stands for any merge.
-    Unlink,
-}
-
-/// The contents of a profile, in a form that another shard can read.
-#[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
-pub struct ProfileTransfer {
-    /// By name.
-    pub attributes: Vec<(String, Value)>,
-    /// By name.
-    pub segments: Vec<String>,
-    /// By schema, columns by name.
-    pub rows: Vec<(SchemaKey, Vec<(String, Value)>)>,
-    /// Impressions, oldest first.
-    pub exposures: Exposures,
-    /// The interaction history, without the merge state.
-    pub interactions: Option<Box<InteractionHistory>>,
-    /// The reservations of global caps that the profile held before it was sealed.
-    pub held: Vec<Reservation>,
-}
 
 /// The reason why two profiles cannot be merged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode, thiserror::Error)]
@@ -101,77 +37,6 @@ pub enum Unmergeable {
     /// The target no longer waits for it.
     #[error("the merge was given up")]
     GivenUp,
-}
-
-/// The merge state of a profile; empty for most.
-#[derive(Clone, Debug, Default, PartialEq, Encode)]
-pub struct Merges(Option<Box<Known>>);
-
-/// See [`Merges`].
-#[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
-pub(crate) struct Known {
-    away: Option<Away>,
-    arrivals: Vec<Arrival>,
-}
-
-/// A profile that is another one's now, or soon will be.
-#[derive(Clone, Debug, PartialEq, Encode, Decode)]
-pub struct Away {
-    /// The id of the merge.
-    pub merge: MergeId,
-    /// The customer that the profile is merged into.
-    pub into: CustomerId,
-    /// Since when it is sealed.
-    pub at: Timestamp,
-    /// The progress of the merge at the source.
-    pub leaving: Leaving,
-}
-
-/// The progress of a merge at its source.
-#[derive(Clone, Debug, PartialEq, Encode, Decode)]
-pub enum Leaving {
-    /// It is sealed, with what it held of global caps.
-    Sealed(Vec<Reservation>),
-    /// The id is an alias of the target until then. It keeps its own opt-outs for [`MergeStep::Unlink`].
-    Gone(Timestamp, Vec<OptOut>),
-    /// The alias has ended early, and the profile is active. This record lasts until then, so that a backup can match the target's.
-    Unlinked(Timestamp),
-}
-
-impl Leaving {
-    /// Returns the expiry time of the record; `None` while the source is sealed.
-    pub fn until(&self) -> Option<Timestamp> {
-        match self {
-            Leaving::Sealed(_) => None,
-            Leaving::Gone(until, _) | Leaving::Unlinked(until) => Some(*until),
-        }
-    }
-}
-
-/// A profile that was, or will be, added to this one.
-#[derive(Clone, Debug, PartialEq, Encode, Decode)]
-pub struct Arrival {
-    /// The id of the merge.
-    pub merge: MergeId,
-    /// The id it had.
-    pub from: CustomerId,
-    /// Time when `arriving` was last set.
-    pub at: Timestamp,
-    /// The progress of the merge at the target.
-    pub arriving: Arriving,
-    /// The trust level of the call that began the merge. It decides the room for the transfer, whoever completes the merge.
-    pub trust: Trust,
-}
-
-/// The progress of a merge at its target.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
-pub enum Arriving {
-    /// Nothing has come.
-    Expected,
-    /// Everything has; the source may not know.
-    Received,
-    /// The source has left.
-    Settled,
 }
 
 /// A merge that is not over, as a shard's leader finds it.
@@ -196,95 +61,7 @@ pub fn key_scope(customer: &CustomerId) -> u128 {
     xxh3_128(customer.0.as_bytes())
 }
 
-impl<C> Decode<C> for Merges {
-    fn decode<D: Decoder<Context = C>>(decoder: &mut D) -> Result<Self, DecodeError> {
-        let known = Option::<Box<Known>>::decode(decoder)?;
-        let is_sound = known.as_ref().is_none_or(|known| {
-            known.away.is_none() != known.arrivals.is_empty() && known.arrivals.len() <= MERGES_PER_PROFILE
-        });
-        if is_sound { Ok(Merges(known)) } else { Err(DecodeError::Other("merges that contradict each other")) }
-    }
-}
-bincode::impl_borrow_decode!(Merges);
-
-impl Merges {
-    /// Returns the merge that moved this profile into another, or is about to.
-    pub fn away(&self) -> Option<&Away> {
-        self.0.as_ref()?.away.as_ref()
-    }
-
-    /// Profiles that were merged into this one in the last 30 days, and those that are being.
-    pub fn arrivals(&self) -> &[Arrival] {
-        self.0.as_ref().map_or(&[], |known| &known.arrivals)
-    }
-
-    /// Returns the profiles that are already part of this one. A profile that is only expected is still a separate customer with its own activity.
-    pub fn joined(&self) -> impl Iterator<Item = &Arrival> {
-        self.arrivals().iter().filter(|arrival| arrival.arriving != Arriving::Expected)
-    }
-
-    /// Adds an opt-out to those that an alias keeps. Returns false if the id is no alias.
-    pub(crate) fn keep_in_alias(&mut self, opt_out: OptOut) -> bool {
-        let away = self.0.as_mut().and_then(|known| known.away.as_mut());
-        let Some(Away { leaving: Leaving::Gone(_, kept), .. }) = away else { return false };
-        if let Err(index) = kept.binary_search(&opt_out) {
-            kept.insert(index, opt_out);
-        }
-        true
-    }
-
-    /// Returns true if something is left to do.
-    fn is_open(&self) -> bool {
-        self.away().is_some_and(|away| matches!(away.leaving, Leaving::Sealed(_)))
-            || self.arrivals().iter().any(|arrival| arrival.arriving != Arriving::Settled)
-    }
-
-    /// Forgets ids that lead nowhere any more.
-    pub(crate) fn lapse(&mut self, now: Timestamp) {
-        let Some(known) = &mut self.0 else { return };
-        known.away.take_if(|away| away.leaving.until().is_some_and(|until| until <= now));
-        let is_over = |arrival: &Arrival| arrival.arriving == Arriving::Settled && arrival.at.plus_ms(MERGED_MS) <= now;
-        known.arrivals.retain(|arrival| !is_over(arrival));
-        self.tidy();
-    }
-
-    /// Returns the time when [`Merges::lapse`] next has work to do.
-    pub(crate) fn due(&self) -> Option<Timestamp> {
-        let gone = self.away().and_then(|away| away.leaving.until());
-        let settled = self.arrivals().iter().filter(|arrival| arrival.arriving == Arriving::Settled);
-        gone.into_iter().chain(settled.map(|arrival| arrival.at.plus_ms(MERGED_MS))).min()
-    }
-
-    /// Bytes that reading them claims, no less.
-    pub(crate) fn weight(&self) -> usize {
-        let away = self.away().map_or(0, |away| {
-            away.into.0.len()
-                + match &away.leaving {
-                    Leaving::Sealed(held) => size_of_val(held.as_slice()),
-                    Leaving::Gone(_, opt_outs) => size_of_val(opt_outs.as_slice()),
-                    Leaving::Unlinked(_) => 0,
-                }
-        });
-        let arrivals = self.arrivals().iter().map(|arrival| size_of::<Arrival>() + arrival.from.0.len());
-        size_of::<Known>() + away + arrivals.sum::<usize>()
-    }
-
-    fn change(&mut self, change: impl FnOnce(&mut Known)) {
-        change(self.0.get_or_insert_default());
-        self.tidy();
-    }
-
-    fn tidy(&mut self) {
-        self.0.take_if(|known| **known == Known::default());
-    }
-}
-
 impl Profile {
-    /// Returns the profile's merge state.
-    pub fn merges(&self) -> Option<&Merges> {
-        self.interactions.as_ref().map(|interactions| &interactions.merges)
-    }
-
     /// Checks that this profile answers the calls about its customer.
     ///
     /// # Errors
@@ -297,11 +74,6 @@ impl Profile {
             }
             Some(_) | None => Ok(()),
         }
-    }
-
-    /// Returns true if a merge that it takes part in is not over.
-    pub(crate) fn is_merging(&self) -> bool {
-        self.merges().is_some_and(Merges::is_open)
     }
 }
 
@@ -554,15 +326,6 @@ impl<L: StateReader> Draft<'_, L> {
                 interactions.lapsed.push(Lapsed { decision: unit.decision, rank: unit.rank, cap: unit.cap });
             }
         }
-    }
-}
-
-/// Ends an alias, and restores the opt-outs that the id had before the merge.
-pub(crate) fn unlink(profile: &mut Profile) {
-    let Some(InteractionHistory { merges, opt_outs, .. }) = profile.interactions.as_deref_mut() else { return };
-    let Some(Away { leaving, .. }) = merges.0.as_mut().and_then(|known| known.away.as_mut()) else { return };
-    if let Leaving::Gone(until, kept) = leaving {
-        (*opt_outs, *leaving) = (std::mem::take(kept), Leaving::Unlinked(*until));
     }
 }
 

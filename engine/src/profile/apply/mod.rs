@@ -6,6 +6,7 @@ mod events;
 pub(super) mod generation;
 pub mod merging;
 pub mod opt_outs;
+mod patch;
 pub mod refunds;
 pub mod respond;
 pub(super) mod retries;

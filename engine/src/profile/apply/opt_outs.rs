@@ -3,10 +3,10 @@
 use crate::keys::{CustomerId, TenantId};
 use crate::model::settings::quotas::Quotas;
 use crate::profile::apply::draft::Draft;
-use crate::profile::apply::merging::{Away, Leaving, Merges, unlink};
 use crate::profile::command::trust::Caller;
 use crate::profile::command::{OptOut, ShardOp};
 use crate::profile::state::Profile;
+use crate::profile::state::merges::{Away, Leaving, Merges, unlink};
 use crate::profile::store::access::ProfileId;
 use crate::profile::store::shard::{CHUNKS, ShardState};
 use crate::time::Timestamp;

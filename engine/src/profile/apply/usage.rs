@@ -1,70 +1,23 @@
-//! A tenant's use of a shard's tables, and the check against its quotas (docs/reference/limits.md).
-
-use std::ops::{Index, IndexMut};
-
-use bincode::{Decode, Encode};
+//! Checks a command's writes against its tenant's quotas (docs/reference/limits.md).
 
 use crate::codec::encode;
 use crate::keys::TenantId;
 use crate::limits::{
     ATTRIBUTE_BYTES, ATTRIBUTES_PER_PROFILE, EVICTIONS_PER_COMMAND, INTERACTIONS_PER_PROFILE, KEYED_BYTES_PER_PROFILE,
-    MERGES_PER_PROFILE, OPT_OUTS_PER_ENTRY, ROLLING_TIMES_PER_PROFILE, SEGMENTS_PER_PROFILE, VALUE_BYTES_PER_PROFILE,
-    VISITOR_BYTES_FLOOR, VISITOR_BYTES_STEP,
+    MERGES_PER_PROFILE, ROLLING_TIMES_PER_PROFILE, SEGMENTS_PER_PROFILE, VALUE_BYTES_PER_PROFILE, VISITOR_BYTES_FLOOR,
+    VISITOR_BYTES_STEP,
 };
 use crate::model::settings::quotas::{Quotas, ShardTable};
 use crate::profile::apply::Refusal;
 use crate::profile::apply::draft::Draft;
-use crate::profile::apply::merging::MergeStep;
-use crate::profile::apply::visitors::Evictions;
-use crate::profile::command::ShardOp;
-use crate::profile::command::trust::Trust;
+use crate::profile::command::trust::{Evictions, Trust};
+use crate::profile::command::{MergeStep, ShardOp};
 use crate::profile::state::Profile;
 use crate::profile::store::access::{ProfileId, StateReader};
 use crate::profile::store::overlay::View;
 
 /// The room that a decision without a key needs for its outcomes. A new profile with three impressions takes about half of it.
 const IMPRESSION_BYTES: u64 = 2_048;
-
-/// Entries or bytes in each [`ShardTable`].
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
-pub struct Usage([u64; ShardTable::ALL.len()]);
-
-impl Index<ShardTable> for Usage {
-    type Output = u64;
-
-    fn index(&self, table: ShardTable) -> &u64 {
-        &self.0[table as usize]
-    }
-}
-
-impl IndexMut<ShardTable> for Usage {
-    fn index_mut(&mut self, table: ShardTable) -> &mut u64 {
-        &mut self.0[table as usize]
-    }
-}
-
-impl Usage {
-    /// Counts the profile `new` in place of `old`. O(their values).
-    pub(crate) fn replace(&mut self, customer: &str, old: Option<&Profile>, new: &Profile) {
-        old.into_iter().flat_map(|old| sizes(customer, old)).for_each(|(table, size)| self[table] -= size);
-        sizes(customer, new).into_iter().for_each(|(table, size)| self[table] += size);
-    }
-}
-
-/// Returns the room that a profile takes in each table.
-fn sizes(customer: &str, profile: &Profile) -> [(ShardTable, u64); 3] {
-    let count = u64::from(profile.has_data());
-    let (bytes, keyed) = (count * (customer.len() + profile.weight()) as u64, profile.keyed_bytes());
-    if profile.visitor.is_none() {
-        return [
-            (ShardTable::Profiles, count),
-            (ShardTable::ProfileBytes, bytes - keyed),
-            (ShardTable::DecisionKeyBytes, keyed),
-        ];
-    }
-    let opt_outs = profile.own_opt_outs().len().div_ceil(OPT_OUTS_PER_ENTRY) as u64;
-    [(ShardTable::Visitors, count), (ShardTable::VisitorBytes, bytes), (ShardTable::VisitorOptOuts, opt_outs)]
-}
 
 /// Returns the length and the limit of each part of a profile that refuses calls when it is full.
 fn lengths(profile: &Profile, priority: Priority) -> [(usize, usize); 10] {

@@ -5,17 +5,15 @@
 
 use std::collections::BTreeSet;
 
-use bincode::{Decode, Encode};
-
 use crate::catalog::outcomes::IMPRESSION;
 use crate::keys::{CustomerId, TenantId};
 use crate::limits::{ALIAS_UNEVICTABLE_MS, VISIT_GRAIN_MS, VISITOR_OPT_OUT_MS};
 use crate::primitives::counting::Window;
 use crate::profile::apply::draft::Draft;
-use crate::profile::apply::merging::{Merges, unlink};
-use crate::profile::command::trust::Caller;
-use crate::profile::command::{OptOut, ShardOp, TakeAccount};
-use crate::profile::state::{InteractionHistory, Profile};
+use crate::profile::command::trust::{Caller, Evictions};
+use crate::profile::command::{ShardOp, TakeAccount};
+use crate::profile::state::merges::{Merges, unlink};
+use crate::profile::state::{InteractionHistory, Profile, Visitor};
 use crate::profile::store::access::{ProfileId, StateReader};
 use crate::profile::store::key_table::KeyKind;
 use crate::time::{DAY_MS, Day, SECOND_MS, Timestamp};
@@ -28,26 +26,6 @@ impl CustomerId {
     pub fn is_visitor(&self) -> bool {
         self.0.starts_with(VISITOR_PREFIX)
     }
-}
-
-/// The part of a profile that only a visitor has.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
-pub struct Visitor {
-    /// Time of the last recorded visit.
-    pub last_visit: Timestamp,
-    /// Expiry time of everything but the opt-outs.
-    until: Timestamp,
-    /// The opt-outs, while the profile has no other interactions.
-    pub(crate) opt_outs: Box<[OptOut]>,
-}
-
-/// The visitors and keys that a command drops to make room. The leader chooses them, so replicas need no quotas.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
-pub struct Evictions {
-    /// The visitors, of the command's tenant.
-    pub visitors: Vec<CustomerId>,
-    /// True if `siteOutcomeKeys` has room for the command's own key, and for the recent impressions of the visitors.
-    pub keeps_keys: bool,
 }
 
 impl Profile {

@@ -22,13 +22,14 @@ use crate::limits::KEPT_ANSWER_BYTES;
 use crate::model::settings::Sentiment;
 use crate::model::settings::currency::Amount;
 use crate::primitives::counting::Window;
-use crate::profile::apply::merging::{Merge, MergeId};
 use crate::profile::command::decision::{Decision, Ghost};
 use crate::profile::command::patch::ProfilePatch;
 use crate::profile::command::trust::Caller;
+use crate::profile::state::merges::MergeId;
 use crate::profile::state::metrics::{MetricUpdates, Series};
 use crate::profile::state::orders::Order;
 use crate::profile::state::pages::PageKey;
+use crate::profile::state::{Exposures, InteractionHistory, Reservation};
 use crate::profile::tallies::evidence::Upkeep;
 use crate::profile::tallies::evidence_rules::Provenance;
 use crate::profile::tallies::experiments::Enrollment;
@@ -450,4 +451,63 @@ pub struct Release {
     pub decision: DecisionId,
     /// The ranks to release (from 1); empty = all.
     pub ranks: Vec<u16>,
+}
+
+/// One step of a merge, at one of the two profiles.
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
+pub struct Merge {
+    /// The tenant.
+    pub tenant: TenantId,
+    /// The profile that the step is taken at.
+    pub customer: CustomerId,
+    /// The id of the merge.
+    pub merge: MergeId,
+    /// The step to take.
+    pub step: MergeStep,
+}
+
+/// See docs/adr/0023.
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
+pub enum MergeStep {
+    /// At the target: this profile will be added.
+    Expect {
+        /// The source.
+        from: CustomerId,
+    },
+    /// At the source: nothing is done to it any more.
+    Seal {
+        /// The target.
+        into: CustomerId,
+    },
+    /// At the target: here is what the source held.
+    Receive(Box<ProfileTransfer>),
+    /// At the source: the target has everything.
+    Leave,
+    /// At the target: the source has left.
+    Settle,
+    /// At the target: it cannot be.
+    Abandon,
+    /// At the source: the target does not know of it.
+    Reopen,
+    /// At either profile: the record of this merge goes, if the merge is complete. The source's id then no longer leads to the target.
+    Forget,
+    /// At the source: the alias ends. The id is an empty profile again, with the opt-outs that it had. The default id stands for any merge.
+    Unlink,
+}
+
+/// The contents of a profile, in a form that another shard can read.
+#[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
+pub struct ProfileTransfer {
+    /// By name.
+    pub attributes: Vec<(String, Value)>,
+    /// By name.
+    pub segments: Vec<String>,
+    /// By schema, columns by name.
+    pub rows: Vec<(SchemaKey, Vec<(String, Value)>)>,
+    /// Impressions, oldest first.
+    pub exposures: Exposures,
+    /// The interaction history, without the merge state.
+    pub interactions: Option<Box<InteractionHistory>>,
+    /// The reservations of global caps that the profile held before it was sealed.
+    pub held: Vec<Reservation>,
 }

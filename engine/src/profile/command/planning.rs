@@ -1,5 +1,7 @@
 //! Determines which of the catalog's caps an outcome counts on. The leader plans this; `apply` checks it again.
 
+use xxhash_rust::xxh3::xxh3_64;
+
 use crate::budget::message::AccountId;
 use crate::catalog::caps::CapDefinition;
 use crate::catalog::outcomes::IMPRESSION;
@@ -13,7 +15,7 @@ use crate::profile::command::{CapTake, CountEvent, DecisionId, Idempotency, OptO
 use crate::profile::state::Profile;
 use crate::profile::state::backfill::Backfill;
 use crate::profile::state::metrics::MetricUpdates;
-use crate::profile::state::orders::{Order, OrderReport};
+use crate::profile::state::orders::{Counter, Order, OrderReport, Refund, RefundId, Reporter};
 use crate::profile::state::view::{EscrowView, Instant};
 use crate::profile::tallies::evidence_rules::Provenance;
 use crate::profile::tallies::receptions::FeatureBins;
@@ -164,6 +166,36 @@ pub fn take_account(escrow: &impl EscrowView, cap: &CapDefinition, at: &Instant)
             let account = escrow.free(cap.cap, at.now).map_or(AccountId::nowhere(cap.cap), |free| free.account);
             TakeAccount::Global { account, amount: cap.cost }
         }
+    }
+}
+
+impl Order {
+    /// Plans the report of an order or refund under an outcome's key or an event's type. O(the profile's orders).
+    pub(crate) fn plan(
+        catalog: &TenantCatalog,
+        profile: Option<&Profile>,
+        report: &OrderReport,
+        (event_type, offer, amount): (&str, Option<OfferKey>, Option<Amount>),
+        now: Timestamp,
+    ) -> Box<Self> {
+        let hash = xxh3_64(report.id.as_bytes());
+        let refund = report.refund.as_ref().map(|refund| {
+            let (RefundId::Given(id) | RefundId::Key(id)) = refund;
+            let record = profile.and_then(|profile| profile.interactions.as_ref()?.orders.get(hash));
+            let entries = record.iter().flat_map(|record| &record.entries);
+            let offers = entries.filter(|entry| entry.counter == Counter::Offer).filter_map(|entry| entry.source);
+            let caps = offers.flat_map(|source| catalog.caps(source.offer));
+            let outcome = catalog.outcomes().get(event_type);
+            Refund {
+                id: xxh3_64(id.as_bytes()),
+                is_keyed: matches!(refund, RefundId::Key(_)),
+                has_positive_type: outcome.is_some_and(|outcome| outcome.sentiment == Sentiment::Positive),
+                kept_caps: caps.filter(|cap| !cap.return_on_refund).map(|cap| cap.cap).collect(),
+            }
+        });
+        let until = now.plus_ms(catalog.outcome_window_ms());
+        let reporter = Reporter { event_type: xxh3_64(event_type.as_bytes()), offer };
+        Box::new(Order { hash, until, reporter, amount, refund })
     }
 }
 

@@ -2,8 +2,7 @@
 
 use bincode::{Decode, Encode};
 
-use crate::keys::SiteRowKey;
-use crate::profile::apply::visitors::Evictions;
+use crate::keys::{CustomerId, SiteRowKey};
 
 /// The proof of identity behind a call.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
@@ -33,4 +32,13 @@ pub struct Caller {
     pub idle_seconds: u32,
     /// The visitors who make room for the command.
     pub evictions: Option<Box<Evictions>>,
+}
+
+/// The visitors and keys that a command drops to make room. The leader chooses them, so replicas need no quotas.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+pub struct Evictions {
+    /// The visitors, of the command's tenant.
+    pub visitors: Vec<CustomerId>,
+    /// True if `siteOutcomeKeys` has room for the command's own key, and for the recent impressions of the visitors.
+    pub keeps_keys: bool,
 }

@@ -1,25 +1,12 @@
 //! Bucketing ids: a visitor who signs in keeps the arms and variants that were drawn for the visitor's id.
 
-use bincode::{Decode, Encode};
-
 use crate::keys::CustomerId;
 use crate::limits::{EXPERIMENTS_PER_PROFILE, RETENTION_MS};
-use crate::profile::state::{Exposure, Profile};
+use crate::profile::state::{BucketingId, Exposure, Profile};
 use crate::profile::tallies::experiments::ExperimentId;
 use crate::time::Timestamp;
 
 const UNASSIGNED: (Timestamp, Timestamp) = (Timestamp::FOREVER, Timestamp::FOREVER);
-
-/// The id that draws use for a customer: an earlier one after a merge, or that of a visitor who got an arm but was not enrolled.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
-pub struct BucketingId {
-    /// The experiment that it holds for. `None`: creatives and challengers.
-    pub experiment: Option<ExperimentId>,
-    /// The id.
-    pub id: CustomerId,
-    /// The time when the id got its arm, if that was without an enrollment. Otherwise the enrollment has the time.
-    pub unenrolled_at: Option<Timestamp>,
-}
 
 impl Profile {
     /// Returns the earlier id that creatives and challengers are drawn by, if a merge brought one.

@@ -8,24 +8,11 @@ use bincode::error::DecodeError;
 use bincode::{Decode, Encode};
 
 use crate::keys::CapKey;
-use crate::profile::state::{CapUse, Reservation};
 
 /// An item that belongs to one cap.
 pub trait OfCap {
     /// Returns the cap.
     fn cap(&self) -> CapKey;
-}
-
-impl OfCap for CapUse {
-    fn cap(&self) -> CapKey {
-        self.cap
-    }
-}
-
-impl OfCap for Reservation {
-    fn cap(&self) -> CapKey {
-        self.cap
-    }
 }
 
 /// A list sorted by cap. What is of the same cap stands in the order in which it came.
@@ -124,7 +111,7 @@ mod tests {
 
     use super::*;
     use crate::codec;
-    use crate::profile::state::Used;
+    use crate::profile::state::{CapUse, Used};
 
     fn uses(all: &[(u32, u64)]) -> Vec<CapUse> {
         all.iter().map(|(cap, count)| CapUse { cap: CapKey(*cap), used: Used::Lifetime(*count) }).collect()

@@ -1,15 +1,10 @@
 //! Expiry in a profile: reservations lapse, answered keys and old history are dropped, vectors shrink.
 
-use bincode::de::Decoder;
-use bincode::enc::Encoder;
-use bincode::error::{DecodeError, EncodeError};
-use bincode::{Decode, Encode};
-
 use crate::limits::RETENTION_MS;
 use crate::profile::apply::draft::Draft;
-use crate::profile::apply::merging::unlink;
 use crate::profile::command::{Counted, DecisionId};
-use crate::profile::state::{DecisionRecord, Exposure, InteractionHistory, Lapsed, Profile, Reservation, Used};
+use crate::profile::state::merges::unlink;
+use crate::profile::state::{DecisionRecord, Due, Exposure, InteractionHistory, Lapsed, Profile, Reservation, Used};
 use crate::profile::store::access::StateReader;
 use crate::time::Timestamp;
 
@@ -133,29 +128,6 @@ impl Profile {
         interactions.answered.retain(|(offer, _)| shown.contains(offer));
     }
 }
-
-/// Time when something falls due. It is derived: not stored, and ignored in comparisons.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Due(Option<Timestamp>);
-
-impl PartialEq for Due {
-    fn eq(&self, _: &Self) -> bool {
-        true
-    }
-}
-
-impl Encode for Due {
-    fn encode<E: Encoder>(&self, _: &mut E) -> Result<(), EncodeError> {
-        Ok(())
-    }
-}
-
-impl<C> Decode<C> for Due {
-    fn decode<D: Decoder<Context = C>>(_: &mut D) -> Result<Self, DecodeError> {
-        Ok(Due::default())
-    }
-}
-bincode::impl_borrow_decode!(Due);
 
 impl InteractionHistory {
     fn find_due(&self) -> Due {

@@ -5,38 +5,39 @@
 //! counter that could disagree with it.
 
 pub mod backfill;
-pub mod bucketing;
+mod bucketing;
 pub mod by_cap;
 pub(super) mod caps;
 pub(super) mod combining;
 pub mod keyed;
 pub(super) mod lapse;
+pub mod merges;
 pub mod metrics;
 pub mod orders;
 pub mod pages;
+mod queries;
 pub(super) mod room;
 pub mod view;
 pub(super) mod weight;
 
+use bincode::de::Decoder;
+use bincode::enc::Encoder;
+use bincode::error::{DecodeError, EncodeError};
 use bincode::{Decode, Encode};
 
 use crate::keys::{
-    CapKey, CategoryKey, ChannelKey, CreativeKey, OfferKey, OutcomeKey, PlacementKey, SchemaKey, Symbol,
+    CapKey, CategoryKey, ChannelKey, CreativeKey, CustomerId, OfferKey, OutcomeKey, PlacementKey, SchemaKey, Symbol,
 };
 use crate::model::settings::currency::Amount;
-use crate::primitives::counting::Window;
-use crate::profile::apply::merging::Merges;
-use crate::profile::apply::visitors::Visitor;
 use crate::profile::command::decision::Ghost;
 use crate::profile::command::{CountEvent, Counted, DecisionId, OptOut, TakeAccount};
-use crate::profile::state::bucketing::BucketingId;
-use crate::profile::state::by_cap::ByCap;
+use crate::profile::state::by_cap::{ByCap, OfCap};
 use crate::profile::state::keyed::KeyedCalls;
-use crate::profile::state::lapse::Due;
+use crate::profile::state::merges::Merges;
 use crate::profile::state::metrics::Metrics;
 use crate::profile::state::orders::Orders;
 use crate::profile::state::pages::PageOffer;
-use crate::profile::tallies::experiments::Experiments;
+use crate::profile::tallies::experiments::{ExperimentId, Experiments};
 use crate::time::{Day, Span, Timestamp};
 use crate::value::Value;
 
@@ -58,6 +59,17 @@ pub struct Profile {
     pub interactions: Option<Box<InteractionHistory>>,
     /// The last visit and expiry of a visitor; `None` for a customer.
     pub visitor: Option<Box<Visitor>>,
+}
+
+/// The part of a profile that only a visitor has.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct Visitor {
+    /// Time of the last recorded visit.
+    pub last_visit: Timestamp,
+    /// Expiry time of everything but the opt-outs.
+    pub(crate) until: Timestamp,
+    /// The opt-outs, while the profile has no other interactions.
+    pub(crate) opt_outs: Box<[OptOut]>,
 }
 
 /// One confirmed impression, 20 bytes: a profile keeps thousands of them.
@@ -316,6 +328,18 @@ pub struct Reservation {
     pub expires_at: Timestamp,
 }
 
+impl OfCap for CapUse {
+    fn cap(&self) -> CapKey {
+        self.cap
+    }
+}
+
+impl OfCap for Reservation {
+    fn cap(&self) -> CapKey {
+        self.cap
+    }
+}
+
 /// A strict contact policy's hold: counts as an impression of what it counts until shown or lapsed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct PolicyHold {
@@ -370,164 +394,36 @@ pub struct Lapsed {
     pub cap: CapKey,
 }
 
-impl InteractionHistory {
-    /// Returns true if no answer to the propositions of `offer` on `day` matches. False if answers of that day were forgotten for lack of room.
-    pub(crate) fn has_none_on(&self, offer: OfferKey, day: Day, matches: impl Fn(&Answer) -> bool) -> bool {
-        let is_whole = self.forgotten_until == Timestamp::default() || Day::of(self.forgotten_until) < day;
-        is_whole && !self.answers.iter().any(|answer| (answer.offer, answer.day) == (offer, day) && matches(answer))
-    }
+/// The id that draws use for a customer: an earlier one after a merge, or that of a visitor who got an arm but was not enrolled.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct BucketingId {
+    /// The experiment that it holds for. `None`: creatives and challengers.
+    pub experiment: Option<ExperimentId>,
+    /// The id.
+    pub id: CustomerId,
+    /// The time when the id got its arm, if that was without an enrollment. Otherwise the enrollment has the time.
+    pub unenrolled_at: Option<Timestamp>,
+}
 
-    /// Impressions of `counted` that have left the history.
-    pub(crate) fn older(&self, counted: Counted) -> u32 {
-        let known = self.older.iter().find(|(what, _)| *what == counted).map(|(_, count)| *count);
-        known.unwrap_or(if counted == Counted::All { 0 } else { self.older_rest })
+/// Time when something falls due. It is derived: not stored, and ignored in comparisons.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Due(Option<Timestamp>);
+
+impl PartialEq for Due {
+    fn eq(&self, _: &Self) -> bool {
+        true
     }
 }
 
-impl Profile {
-    /// Returns the customer as if no offer had been shown or reserved: no cap or policy binds, and nothing fatigues.
-    #[must_use]
-    pub fn without_contacts(&self) -> Profile {
-        let interactions = self.interactions.as_deref().map(|all| InteractionHistory {
-            outcomes: all.outcomes.clone(),
-            opt_outs: all.opt_outs.clone(),
-            mandatory: all.mandatory.clone(),
-            bucketing_ids: all.bucketing_ids.clone(),
-            metrics: all.metrics.clone(),
-            ..InteractionHistory::default()
-        });
-        Profile { exposures: Exposures::default(), interactions: interactions.map(Box::new), ..self.clone() }
-    }
-
-    /// Impressions that `counted` counts in `window` at `now`, plus live holds of strict policies. O(history).
-    pub fn impressions(&self, counted: Counted, window: Window, now: Timestamp) -> u64 {
-        let inside = |at: Timestamp| window.contains(at, now);
-        let shown = self.exposures.iter().filter(|seen| self.counts(counted, seen) && inside(seen.at())).count() as u64;
-        let Some(interactions) = &self.interactions else { return shown };
-        let crowds = interactions.crowds.iter().filter(|(last, _)| inside(last.at()) && self.counts(counted, last));
-        let crowded = crowds.map(|(_, times)| u64::from(*times)).sum::<u64>();
-        let older = if inside(interactions.older_until) { u64::from(interactions.older(counted)) } else { 0 };
-        let held =
-            interactions.policy_holds.iter().filter(|hold| hold.counted == counted && now < hold.expires_at).count();
-        shown + crowded + older + held as u64
-    }
-
-    /// Returns true if `counted` counts this impression.
-    pub fn counts(&self, counted: Counted, seen: &Exposure) -> bool {
-        match counted {
-            Counted::All => true,
-            Counted::Offer(offer) => seen.offer == offer,
-            Counted::Creative(creative) => seen.creative == creative,
-            Counted::Channel(channel) => seen.channel == channel,
-            Counted::Placement(placement) => seen.placement() == placement,
-            Counted::Category(category) => seen.category() == Some(category),
-        }
-    }
-
-    /// The category an exposed offer had when it was last shown.
-    pub fn category_of(&self, offer: OfferKey) -> Option<CategoryKey> {
-        self.exposures.iter().rev().find(|seen| seen.offer == offer)?.category()
-    }
-
-    /// The last impression of `offer`.
-    pub fn last_shown(&self, offer: OfferKey) -> Option<Timestamp> {
-        self.exposures.iter().rev().find(|seen| seen.offer == offer).map(Exposure::at)
-    }
-
-    /// Unanswered exposures of `offer`, each weighing `2^(-age / half_life)`, summed oldest first.
-    pub fn fatigue(&self, offer: OfferKey, half_life_ms: f64, now: Timestamp) -> f64 {
-        let answered = self.answered_at(offer);
-        let weighs = |seen: &Exposure| seen.offer == offer && answered.is_none_or(|at| seen.at() > at);
-        let weight = |seen: &Exposure| libm::exp2(-(now.since_ms(seen.at()).max(0) as f64) / half_life_ms);
-        let single: f64 = self.exposures.iter().filter(|seen| weighs(seen)).map(weight).sum();
-        let crowds = self.interactions.iter().flat_map(|interactions| &interactions.crowds);
-        crowds
-            .filter(|(last, _)| weighs(last))
-            .fold(single, |sum, (last, times)| sum + f64::from(*times) * weight(last))
-    }
-
-    /// Returns true if [`Profile::exposures`] are all that count as impressions: none is counted otherwise, and no policy holds any.
-    pub fn is_history_whole(&self) -> bool {
-        self.interactions.as_ref().is_none_or(|interactions| {
-            interactions.policy_holds.is_empty() && interactions.older.is_empty() && interactions.crowds.is_empty()
-        })
-    }
-
-    fn answered_at(&self, offer: OfferKey) -> Option<Timestamp> {
-        let answered = &self.interactions.as_ref()?.answered;
-        let index = answered.binary_search_by_key(&offer, |(offer, _)| *offer).ok()?;
-        Some(answered[index].1)
-    }
-
-    /// Confirmed use of profile cap `cap` in `window` at `now` plus its live reservations. A reservation takes room in every
-    /// period in which it is open. O(log n), and what this cap alone has.
-    pub fn cap_used(&self, cap: CapKey, window: Window, now: Timestamp) -> u64 {
-        let Some(interactions) = &self.interactions else { return 0 };
-        let reserved = interactions
-            .reservations
-            .of(cap)
-            .iter()
-            .filter(|held| now < held.expires_at && matches!(held.account, TakeAccount::Profile { .. }));
-        self.cap_confirmed(cap, window, now) + reserved.count() as u64
-    }
-
-    /// The same without reservations.
-    #[inline]
-    pub(crate) fn cap_confirmed(&self, cap: CapKey, window: Window, now: Timestamp) -> u64 {
-        let Some(interactions) = &self.interactions else { return 0 };
-        interactions.cap_uses.of(cap).first().map_or(0, |use_of| match (&use_of.used, window) {
-            (Used::Lifetime(count), Window::Lifetime) => *count,
-            (Used::Calendar(span, count), Window::Calendar(asked)) if span.overlaps(&asked) && now < span.until => {
-                *count
-            }
-            (Used::Rolling(times), Window::Rolling { ms }) => {
-                times.iter().filter(|at| now.since_ms(**at) < ms).count() as u64
-            }
-            (Used::Lifetime(_) | Used::Calendar(..) | Used::Rolling(_), _) => 0,
-        })
-    }
-
-    /// Caps that this profile has used or holds units of (some twice): the only ones that can bar anything.
-    pub fn caps_touched(&self) -> impl Iterator<Item = CapKey> + '_ {
-        self.interactions.iter().flat_map(|interactions| {
-            let held = interactions.reservations.chunk_by(|one, next| one.cap == next.cap).map(|of_one| of_one[0].cap);
-            interactions.cap_uses.iter().map(|use_of| use_of.cap).chain(held)
-        })
-    }
-
-    /// Mandatory offers already proposed in the calendar day around `now`.
-    pub fn mandatory_today(&self, now: Timestamp) -> &[OfferKey] {
-        match self.interactions.as_ref().and_then(|interactions| interactions.mandatory.as_ref()) {
-            Some((day, offers)) if day.contains(now) => offers,
-            _ => &[],
-        }
-    }
-
-    /// Returns the counts of the behavioral metrics.
-    pub fn metrics(&self) -> Option<&Metrics> {
-        self.interactions.as_ref().map(|interactions| &interactions.metrics)
-    }
-
-    /// Returns the customer's enrollments and outcomes in experiments.
-    pub fn experiments(&self) -> Option<&Experiments> {
-        self.interactions.as_ref().map(|interactions| &interactions.experiments)
-    }
-
-    /// Returns the customer's opt-outs.
-    pub fn opt_outs(&self) -> &[OptOut] {
-        match &self.visitor {
-            Some(visitor) if !visitor.opt_outs.is_empty() => &visitor.opt_outs,
-            _ => self.interactions.as_ref().map_or(&[], |interactions| &interactions.opt_outs),
-        }
-    }
-
-    /// Outcomes other than impressions, oldest first.
-    pub fn outcomes(&self) -> &[OutcomeRecord] {
-        self.interactions.as_ref().map_or(&[], |interactions| &interactions.outcomes)
-    }
-
-    /// The customer's row of `schema`.
-    pub fn row(&self, schema: SchemaKey) -> Option<&Named> {
-        self.rows.iter().find(|(key, _)| *key == schema).map(|(_, row)| row)
+impl Encode for Due {
+    fn encode<E: Encoder>(&self, _: &mut E) -> Result<(), EncodeError> {
+        Ok(())
     }
 }
+
+impl<C> Decode<C> for Due {
+    fn decode<D: Decoder<Context = C>>(_: &mut D) -> Result<Self, DecodeError> {
+        Ok(Due::default())
+    }
+}
+bincode::impl_borrow_decode!(Due);

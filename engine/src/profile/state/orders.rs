@@ -5,16 +5,12 @@
 use std::collections::BTreeMap;
 
 use bincode::{Decode, Encode};
-use xxhash_rust::xxh3::xxh3_64;
 
 use crate::budget::message::AccountId;
-use crate::catalog::TenantCatalog;
 use crate::keys::{CapKey, MetricKey, Micros, OfferKey, OutcomeKey};
 use crate::limits::INTERACTIONS_PER_PROFILE;
-use crate::model::settings::Sentiment;
 use crate::model::settings::currency::Amount;
 use crate::profile::command::DecisionId;
-use crate::profile::state::Profile;
 use crate::profile::tallies::experiments::ExperimentId;
 use crate::time::Timestamp;
 
@@ -71,36 +67,6 @@ pub struct Refund {
     pub has_positive_type: bool,
     /// The caps of the order's offers that have `returnOnRefund: false`.
     pub kept_caps: Vec<CapKey>,
-}
-
-impl Order {
-    /// Plans the report of an order or refund under an outcome's key or an event's type. O(the profile's orders).
-    pub(crate) fn plan(
-        catalog: &TenantCatalog,
-        profile: Option<&Profile>,
-        report: &OrderReport,
-        (event_type, offer, amount): (&str, Option<OfferKey>, Option<Amount>),
-        now: Timestamp,
-    ) -> Box<Self> {
-        let hash = xxh3_64(report.id.as_bytes());
-        let refund = report.refund.as_ref().map(|refund| {
-            let (RefundId::Given(id) | RefundId::Key(id)) = refund;
-            let record = profile.and_then(|profile| profile.interactions.as_ref()?.orders.get(hash));
-            let entries = record.iter().flat_map(|record| &record.entries);
-            let offers = entries.filter(|entry| entry.counter == Counter::Offer).filter_map(|entry| entry.source);
-            let caps = offers.flat_map(|source| catalog.caps(source.offer));
-            let outcome = catalog.outcomes().get(event_type);
-            Refund {
-                id: xxh3_64(id.as_bytes()),
-                is_keyed: matches!(refund, RefundId::Key(_)),
-                has_positive_type: outcome.is_some_and(|outcome| outcome.sentiment == Sentiment::Positive),
-                kept_caps: caps.filter(|cap| !cap.return_on_refund).map(|cap| cap.cap).collect(),
-            }
-        });
-        let until = now.plus_ms(catalog.outcome_window_ms());
-        let reporter = Reporter { event_type: xxh3_64(event_type.as_bytes()), offer };
-        Box::new(Order { hash, until, reporter, amount, refund })
-    }
 }
 
 /// One order of a customer.

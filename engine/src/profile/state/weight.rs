@@ -4,24 +4,24 @@
 //! item of a list its size in memory (room is made for it, and it is no less than the item's own numbers claim) and the
 //! weight of what hangs on it.
 
-use crate::codec::MAX_ENCODED_BYTES;
+use crate::codec::{MAX_ENCODED_BYTES, encode};
 use crate::keys::{OfferKey, Symbol};
 use crate::limits::{
-    ANSWERS_PER_PROFILE, EXPERIMENTS_PER_PROFILE, EXPOSURES_PER_PROFILE, INTERACTIONS_PER_PROFILE,
-    KEYED_BYTES_PER_PROFILE, MANDATORY_PER_PROFILE, MERGES_PER_PROFILE, METRIC_BUCKETS_PER_SERIES, METRIC_GROUP_BYTES,
-    METRIC_SERIES_PER_PROFILE, MODELS_MAX, OLDER_PER_PROFILE, OUTCOMES_PER_EXPERIMENT, REACTIONS_PER_EXPERIMENT,
-    ROLLING_TIMES_PER_PROFILE, VALUE_BYTES_PER_PROFILE,
+    ANSWERS_PER_PROFILE, ATTRIBUTE_BYTES, ATTRIBUTES_PER_PROFILE, EXPERIMENTS_PER_PROFILE, EXPOSURES_PER_PROFILE,
+    INTERACTIONS_PER_PROFILE, KEYED_BYTES_PER_PROFILE, MANDATORY_PER_PROFILE, MERGES_PER_PROFILE,
+    METRIC_BUCKETS_PER_SERIES, METRIC_GROUP_BYTES, METRIC_SERIES_PER_PROFILE, MODELS_MAX, OLDER_PER_PROFILE,
+    OUTCOMES_PER_EXPERIMENT, REACTIONS_PER_EXPERIMENT, ROLLING_TIMES_PER_PROFILE, ROWS_PER_PROFILE,
+    SEGMENTS_PER_PROFILE, VALUE_BYTES_PER_PROFILE,
 };
-use crate::profile::apply::merging::Arrival;
 use crate::profile::command::decision::Ghost;
 use crate::profile::command::{Counted, OptOut};
-use crate::profile::state::bucketing::BucketingId;
+use crate::profile::state::merges::Arrival;
 use crate::profile::state::metrics::{Series, Tally};
 use crate::profile::state::orders::{Entry, OrderRecord};
 use crate::profile::state::pages::PageOffer;
 use crate::profile::state::{
-    Answer, CapUse, DecisionRecord, Exposure, InteractionHistory, Lapsed, Named, OutcomeRecord, PolicyHold, Profile,
-    Reservation, Used,
+    Answer, BucketingId, CapUse, DecisionRecord, Exposure, InteractionHistory, Lapsed, Named, OutcomeRecord,
+    PolicyHold, Profile, Reservation, Used,
 };
 use crate::profile::tallies::experiments::{Opened, Participation, Reaction};
 use crate::profile::tallies::phases::Side;
@@ -93,6 +93,15 @@ impl Profile {
         let visitor =
             self.visitor.as_deref().map_or(0, |visitor| size_of_val(visitor) + size_of_val(&*visitor.opt_outs));
         size_of::<Profile>() + self.value_weight() + size_of_val(&*self.exposures) + interactions + visitor
+    }
+
+    /// Returns true if attributes, segments or rows are past a limit.
+    pub(crate) fn has_too_many_values(&self) -> bool {
+        self.attributes.len() > ATTRIBUTES_PER_PROFILE
+            || encode(&self.attributes).len() > ATTRIBUTE_BYTES
+            || self.segments.len() > SEGMENTS_PER_PROFILE
+            || self.rows.len() > ROWS_PER_PROFILE
+            || self.value_weight() > VALUE_BYTES_PER_PROFILE
     }
 }
 

@@ -2,9 +2,11 @@
 
 pub mod access;
 pub mod attributes;
+mod experiments;
 pub mod key_table;
 pub mod overlay;
 pub mod shard;
 pub mod stored;
 pub mod survey;
 pub mod symbols;
+pub mod usage;

@@ -2,23 +2,20 @@
 //! opened.
 //!
 //! Everything here is said by commands: an [`Enrollment`] opens windows, an outcome is heard in those that are open. Results are
-//! added up from it when somebody asks ([`ShardState::experiment`]); there is no second counter that could disagree.
+//! added up from it when somebody asks (`ShardState::experiment`); there is no second counter that could disagree.
 
 use bincode::de::Decoder;
 use bincode::error::DecodeError;
 use bincode::{Decode, Encode};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::keys::{Micros, OfferKey, OutcomeKey, TenantId};
+use crate::keys::{Micros, OfferKey, OutcomeKey};
 use crate::limits::{
     EXPERIMENTS_PER_PROFILE, INTERACTIONS_PER_PROFILE, MODELS_MAX, OUTCOMES_PER_EXPERIMENT, REACTIONS_PER_EXPERIMENT,
     RETENTION_MS,
 };
 use crate::model::settings::GLOBAL_HOLDOUT;
-use crate::profile::store::access::StateReader;
-use crate::profile::store::shard::ShardState;
 use crate::profile::tallies::evidence_rules::{Provenance, Source};
-use crate::profile::tallies::experiment_tally::PhasedTally;
 use crate::profile::tallies::phases::{Contest, Phase, Side};
 use crate::profile::tallies::strata::{Contribution, Stratum, StratumKey};
 use crate::time::{DAY_MS, Day, Timestamp};
@@ -415,33 +412,5 @@ impl Experiments {
             size_of_val(&*part.sides) + size_of_val(&*part.windows) + size_of_val(&*part.reactions)
         };
         size_of_val(&*self.0) + self.0.iter().map(lists).sum::<usize>()
-    }
-}
-
-impl ShardState {
-    /// Returns the results of an experiment, or of a slice of it, for the customers of this shard, by phase and as of log time.
-    /// With a `contest`, only treated customers count: those scored by its challenger form the treatment group, the others the control group.
-    /// It leaves out the customers whose enrollment is dropped evidence. The sums are exact, so order does not matter. O(profiles).
-    pub fn experiment(
-        &self,
-        tenant: &TenantId,
-        experiment: ExperimentId,
-        slice: Slice,
-        contest: Option<Contest>,
-    ) -> PhasedTally {
-        let Some(number) = self.numbers.get(tenant) else { return PhasedTally::default() };
-        let (now, own) = (self.log_time(), &self.tenants[*number as usize]);
-        let is_counted =
-            |source, day| slice.source.is_none_or(|asked| asked == source) && own.evidence.rules().counts(source, day);
-        let counts = |part: &&Participation| part.began().is_some_and(|at| is_counted(part.source, Day::of(at)));
-        let mut tally = own.departed.tally(experiment, slice, contest, is_counted, now);
-        for entry in self.unsorted().filter(|entry| entry.tenant == *number) {
-            let interactions = entry.profile.interactions.as_ref();
-            let part = interactions.and_then(|interactions| interactions.experiments.participation(experiment, now));
-            if let Some(part) = part.filter(counts) {
-                tally.count(part, slice, contest, now);
-            }
-        }
-        tally
     }
 }

@@ -9,13 +9,14 @@ use crate::keys::*;
 use crate::level::Level;
 use crate::model::settings::Sentiment;
 use crate::primitives::counting::Window;
-use crate::profile::apply::merging::{Merge, MergeId, MergeStep, Merges};
 use crate::profile::apply::{Outcome, apply};
 use crate::profile::command::decision::{
     Arm, Decision, FlowChoice, Funnel, Ghost, Proposition, PropositionKind, Remarks, SlotOutcome,
 };
 use crate::profile::command::patch::{ProfilePatch, SetPatch};
 use crate::profile::command::*;
+use crate::profile::command::{Merge, MergeStep};
+use crate::profile::state::merges::{MergeId, Merges};
 use crate::profile::state::metrics::{Feed, Group, MetricUpdates, Metrics, Trigger};
 use crate::profile::store::access::{ProfileId, StateReader};
 use crate::profile::store::shard::ShardState;

@@ -10,12 +10,13 @@ use proffer_engine::codec::encode;
 use proffer_engine::keys::{ChannelKey, CreativeKey, CustomerId, OfferKey, PlacementKey, Revision, TenantId};
 use proffer_engine::model::settings::Sentiment;
 use proffer_engine::primitives::counting::Window;
-use proffer_engine::profile::apply::merging::{
-    Arrival, Arriving, Leaving, Merge, MergeId, MergeStep, Merges as Known, OpenMerge,
-};
+use proffer_engine::profile::apply::merging::OpenMerge;
 use proffer_engine::profile::apply::{Outcome, Refusal, Responded, apply};
-use proffer_engine::profile::command::{Counted, Idempotency, Leader, Position, Respond, ShardCommand, ShardOp};
+use proffer_engine::profile::command::{
+    Counted, Idempotency, Leader, Merge, MergeStep, Position, Respond, ShardCommand, ShardOp,
+};
 use proffer_engine::profile::state::Profile;
+use proffer_engine::profile::state::merges::{Arrival, Arriving, Leaving, MergeId, Merges as Known};
 use proffer_engine::profile::store::access::{ProfileId, StateReader};
 use proffer_engine::profile::store::shard::ShardState;
 use proffer_engine::time::Timestamp;

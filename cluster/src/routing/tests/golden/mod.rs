@@ -23,11 +23,11 @@ use proffer_engine::keys::{
 use proffer_engine::level::Level;
 use proffer_engine::model::settings::quotas::ShardTable;
 use proffer_engine::profile::apply::erasures::Erasure;
-use proffer_engine::profile::apply::merging::{Arriving, MergeId};
 use proffer_engine::profile::command::OptOut;
 use proffer_engine::profile::command::decision::{Decision, FlowChoice, RemovalReason};
 use proffer_engine::profile::command::measuring::EventRequest;
 use proffer_engine::profile::command::{DecisionId, Leader, Position, ShardOp};
+use proffer_engine::profile::state::merges::{Arriving, MergeId};
 use proffer_engine::profile::store::attributes::AttributeType;
 use proffer_engine::profile::store::survey::Survey;
 use proffer_engine::profile::tallies::experiment_tally::{ArmTally, ExperimentTally, PhaseTally, PhasedTally};

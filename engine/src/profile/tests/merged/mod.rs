@@ -19,6 +19,7 @@ use crate::profile::apply::merging::*;
 use crate::profile::apply::{Outcome, Refusal, Responded, apply};
 use crate::profile::command::*;
 use crate::profile::state::Profile;
+use crate::profile::state::merges::*;
 use crate::profile::state::metrics::{Feed, Group, GroupRef, MetricUpdates, Trigger};
 use crate::profile::store::access::{ProfileId, StateReader};
 use crate::profile::store::shard::ShardState;

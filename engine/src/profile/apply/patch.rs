@@ -1,0 +1,71 @@
+//! Applies a [`ProfilePatch`].
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::expr::compare::fold_case;
+use crate::keys::{CustomerId, Symbol, TenantId};
+use crate::limits::INTERACTIONS_PER_PROFILE;
+use crate::profile::apply::draft::Draft;
+use crate::profile::apply::{Names, Outcome, Refusal, Responded};
+use crate::profile::command::patch::{ProfilePatch, SetPatch};
+use crate::profile::state::{Named, Profile};
+use crate::profile::store::access::{ProfileId, StateReader};
+use crate::profile::store::key_table::KeyKind;
+use crate::value::Value;
+
+impl<L: StateReader> Draft<'_, L> {
+    pub(crate) fn patch(
+        &mut self,
+        tenant: &TenantId,
+        customer: &CustomerId,
+        patch: &ProfilePatch,
+    ) -> Result<Outcome, Refusal> {
+        let id = ProfileId { tenant: tenant.clone(), customer: customer.clone() };
+        if let Some(call) = &patch.idempotency {
+            if self.first_answer(KeyKind::Event, &id, call)?.is_some() {
+                return Ok(Outcome::Done);
+            }
+            self.keep_answer(KeyKind::Event, &id, call, Responded::default());
+        }
+        let mut profile = self.open_active(&id)?;
+        let mut names = Names::of(self.reader(), tenant);
+        profile.attributes = patch.attributes_of(&profile, &mut names)?;
+        profile.segments = patch.segments_of(&profile, &mut names)?;
+        if patch.opt_outs != SetPatch::default() {
+            let interactions = profile.interactions.get_or_insert_default();
+            interactions.opt_outs.retain(|known| !patch.opt_outs.clear && !patch.opt_outs.remove.contains(known));
+            patch.opt_outs.add.iter().for_each(|opt_out| interactions.bar(*opt_out));
+        }
+        let has_grown = !patch.attributes.is_empty() || !patch.segments.add.is_empty();
+        if has_grown && profile.has_too_many_values() || profile.opt_outs().len() > INTERACTIONS_PER_PROFILE {
+            return Err(Refusal::ProfileTooLarge);
+        }
+        self.writes().names = names.fresh();
+        self.store_profile(id, profile);
+        Ok(Outcome::Done)
+    }
+}
+
+impl ProfilePatch {
+    fn attributes_of(&self, profile: &Profile, names: &mut Names<'_>) -> Result<Named, Refusal> {
+        let mut all: BTreeMap<Symbol, Value> =
+            profile.attributes.iter().filter(|_| !self.clear_attributes).cloned().collect();
+        for (name, patch) in &self.attributes {
+            if !patch.is_null() {
+                let value = all.entry(names.symbol(name)?).or_default();
+                *value = value.merge_patch(patch);
+            } else if let Some(symbol) = names.find(name) {
+                all.remove(&symbol);
+            }
+        }
+        Ok(all.into_iter().collect())
+    }
+
+    fn segments_of(&self, profile: &Profile, names: &mut Names<'_>) -> Result<Box<[Symbol]>, Refusal> {
+        let SetPatch { clear, remove, add } = &self.segments;
+        let mut all: Vec<Symbol> = profile.segments.iter().filter(|_| !clear).copied().collect();
+        let removed: BTreeSet<_> = remove.iter().map(|name| fold_case(name)).collect();
+        all.retain(|symbol| !removed.contains(&fold_case(names.name(*symbol))));
+        names.add_segments(all, add)
+    }
+}

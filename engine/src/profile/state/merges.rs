@@ -1,0 +1,191 @@
+//! A profile's merge state: the id that it was merged into, or the ids that were merged into it (docs/adr/0023).
+
+use bincode::de::Decoder;
+use bincode::error::DecodeError;
+use bincode::{Decode, Encode};
+
+use crate::keys::CustomerId;
+use crate::limits::{MERGED_MS, MERGES_PER_PROFILE};
+use crate::profile::command::OptOut;
+use crate::profile::command::trust::Trust;
+use crate::profile::state::{InteractionHistory, Profile, Reservation};
+use crate::time::Timestamp;
+
+/// Names one merge, for ever.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
+pub struct MergeId(pub u64);
+
+/// The merge state of a profile; empty for most.
+#[derive(Clone, Debug, Default, PartialEq, Encode)]
+pub struct Merges(Option<Box<Known>>);
+
+/// See [`Merges`].
+#[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
+pub(crate) struct Known {
+    pub(crate) away: Option<Away>,
+    pub(crate) arrivals: Vec<Arrival>,
+}
+
+/// A profile that is another one's now, or soon will be.
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
+pub struct Away {
+    /// The id of the merge.
+    pub merge: MergeId,
+    /// The customer that the profile is merged into.
+    pub into: CustomerId,
+    /// Since when it is sealed.
+    pub at: Timestamp,
+    /// The progress of the merge at the source.
+    pub leaving: Leaving,
+}
+
+/// The progress of a merge at its source.
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
+pub enum Leaving {
+    /// It is sealed, with what it held of global caps.
+    Sealed(Vec<Reservation>),
+    /// The id is an alias of the target until then. It keeps its own opt-outs for [`MergeStep::Unlink`].
+    Gone(Timestamp, Vec<OptOut>),
+    /// The alias has ended early, and the profile is active. This record lasts until then, so that a backup can match the target's.
+    Unlinked(Timestamp),
+}
+
+impl Leaving {
+    /// Returns the expiry time of the record; `None` while the source is sealed.
+    pub fn until(&self) -> Option<Timestamp> {
+        match self {
+            Leaving::Sealed(_) => None,
+            Leaving::Gone(until, _) | Leaving::Unlinked(until) => Some(*until),
+        }
+    }
+}
+
+/// A profile that was, or will be, added to this one.
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
+pub struct Arrival {
+    /// The id of the merge.
+    pub merge: MergeId,
+    /// The id it had.
+    pub from: CustomerId,
+    /// Time when `arriving` was last set.
+    pub at: Timestamp,
+    /// The progress of the merge at the target.
+    pub arriving: Arriving,
+    /// The trust level of the call that began the merge. It decides the room for the transfer, whoever completes the merge.
+    pub trust: Trust,
+}
+
+/// The progress of a merge at its target.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub enum Arriving {
+    /// Nothing has come.
+    Expected,
+    /// Everything has; the source may not know.
+    Received,
+    /// The source has left.
+    Settled,
+}
+
+impl<C> Decode<C> for Merges {
+    fn decode<D: Decoder<Context = C>>(decoder: &mut D) -> Result<Self, DecodeError> {
+        let known = Option::<Box<Known>>::decode(decoder)?;
+        let is_sound = known.as_ref().is_none_or(|known| {
+            known.away.is_none() != known.arrivals.is_empty() && known.arrivals.len() <= MERGES_PER_PROFILE
+        });
+        if is_sound { Ok(Merges(known)) } else { Err(DecodeError::Other("merges that contradict each other")) }
+    }
+}
+bincode::impl_borrow_decode!(Merges);
+
+impl Merges {
+    /// Returns the merge that moved this profile into another, or is about to.
+    pub fn away(&self) -> Option<&Away> {
+        self.0.as_ref()?.away.as_ref()
+    }
+
+    /// Profiles that were merged into this one in the last 30 days, and those that are being.
+    pub fn arrivals(&self) -> &[Arrival] {
+        self.0.as_ref().map_or(&[], |known| &known.arrivals)
+    }
+
+    /// Returns the profiles that are already part of this one. A profile that is only expected is still a separate customer with its own activity.
+    pub fn joined(&self) -> impl Iterator<Item = &Arrival> {
+        self.arrivals().iter().filter(|arrival| arrival.arriving != Arriving::Expected)
+    }
+
+    /// Adds an opt-out to those that an alias keeps. Returns false if the id is no alias.
+    pub(crate) fn keep_in_alias(&mut self, opt_out: OptOut) -> bool {
+        let away = self.0.as_mut().and_then(|known| known.away.as_mut());
+        let Some(Away { leaving: Leaving::Gone(_, kept), .. }) = away else { return false };
+        if let Err(index) = kept.binary_search(&opt_out) {
+            kept.insert(index, opt_out);
+        }
+        true
+    }
+
+    /// Returns true if something is left to do.
+    fn is_open(&self) -> bool {
+        self.away().is_some_and(|away| matches!(away.leaving, Leaving::Sealed(_)))
+            || self.arrivals().iter().any(|arrival| arrival.arriving != Arriving::Settled)
+    }
+
+    /// Forgets ids that lead nowhere any more.
+    pub(crate) fn lapse(&mut self, now: Timestamp) {
+        let Some(known) = &mut self.0 else { return };
+        known.away.take_if(|away| away.leaving.until().is_some_and(|until| until <= now));
+        let is_over = |arrival: &Arrival| arrival.arriving == Arriving::Settled && arrival.at.plus_ms(MERGED_MS) <= now;
+        known.arrivals.retain(|arrival| !is_over(arrival));
+        self.tidy();
+    }
+
+    /// Returns the time when [`Merges::lapse`] next has work to do.
+    pub(crate) fn due(&self) -> Option<Timestamp> {
+        let gone = self.away().and_then(|away| away.leaving.until());
+        let settled = self.arrivals().iter().filter(|arrival| arrival.arriving == Arriving::Settled);
+        gone.into_iter().chain(settled.map(|arrival| arrival.at.plus_ms(MERGED_MS))).min()
+    }
+
+    /// Bytes that reading them claims, no less.
+    pub(crate) fn weight(&self) -> usize {
+        let away = self.away().map_or(0, |away| {
+            away.into.0.len()
+                + match &away.leaving {
+                    Leaving::Sealed(held) => size_of_val(held.as_slice()),
+                    Leaving::Gone(_, opt_outs) => size_of_val(opt_outs.as_slice()),
+                    Leaving::Unlinked(_) => 0,
+                }
+        });
+        let arrivals = self.arrivals().iter().map(|arrival| size_of::<Arrival>() + arrival.from.0.len());
+        size_of::<Known>() + away + arrivals.sum::<usize>()
+    }
+
+    pub(crate) fn change(&mut self, change: impl FnOnce(&mut Known)) {
+        change(self.0.get_or_insert_default());
+        self.tidy();
+    }
+
+    fn tidy(&mut self) {
+        self.0.take_if(|known| **known == Known::default());
+    }
+}
+
+impl Profile {
+    /// Returns the profile's merge state.
+    pub fn merges(&self) -> Option<&Merges> {
+        self.interactions.as_ref().map(|interactions| &interactions.merges)
+    }
+
+    /// Returns true if a merge that it takes part in is not over.
+    pub(crate) fn is_merging(&self) -> bool {
+        self.merges().is_some_and(Merges::is_open)
+    }
+}
+
+/// Ends an alias, and restores the opt-outs that the id had before the merge.
+pub(crate) fn unlink(profile: &mut Profile) {
+    let Some(InteractionHistory { merges, opt_outs, .. }) = profile.interactions.as_deref_mut() else { return };
+    let Some(Away { leaving, .. }) = merges.0.as_mut().and_then(|known| known.away.as_mut()) else { return };
+    if let Leaving::Gone(until, kept) = leaving {
+        (*opt_outs, *leaving) = (std::mem::take(kept), Leaving::Unlinked(*until));
+    }
+}

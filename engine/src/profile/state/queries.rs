@@ -1,0 +1,171 @@
+//! The questions that a decision asks of a profile: impressions, fatigue and the use of caps.
+
+use crate::keys::{CapKey, CategoryKey, OfferKey, SchemaKey};
+use crate::primitives::counting::Window;
+use crate::profile::command::{Counted, OptOut, TakeAccount};
+use crate::profile::state::metrics::Metrics;
+use crate::profile::state::{Answer, Exposure, Exposures, InteractionHistory, Named, OutcomeRecord, Profile, Used};
+use crate::profile::tallies::experiments::Experiments;
+use crate::time::{Day, Timestamp};
+
+impl InteractionHistory {
+    /// Returns true if no answer to the propositions of `offer` on `day` matches. False if answers of that day were forgotten for lack of room.
+    pub(crate) fn has_none_on(&self, offer: OfferKey, day: Day, matches: impl Fn(&Answer) -> bool) -> bool {
+        let is_whole = self.forgotten_until == Timestamp::default() || Day::of(self.forgotten_until) < day;
+        is_whole && !self.answers.iter().any(|answer| (answer.offer, answer.day) == (offer, day) && matches(answer))
+    }
+
+    /// Impressions of `counted` that have left the history.
+    pub(crate) fn older(&self, counted: Counted) -> u32 {
+        let known = self.older.iter().find(|(what, _)| *what == counted).map(|(_, count)| *count);
+        known.unwrap_or(if counted == Counted::All { 0 } else { self.older_rest })
+    }
+}
+
+impl Profile {
+    /// Returns the customer as if no offer had been shown or reserved: no cap or policy binds, and nothing fatigues.
+    #[must_use]
+    pub fn without_contacts(&self) -> Profile {
+        let interactions = self.interactions.as_deref().map(|all| InteractionHistory {
+            outcomes: all.outcomes.clone(),
+            opt_outs: all.opt_outs.clone(),
+            mandatory: all.mandatory.clone(),
+            bucketing_ids: all.bucketing_ids.clone(),
+            metrics: all.metrics.clone(),
+            ..InteractionHistory::default()
+        });
+        Profile { exposures: Exposures::default(), interactions: interactions.map(Box::new), ..self.clone() }
+    }
+
+    /// Impressions that `counted` counts in `window` at `now`, plus live holds of strict policies. O(history).
+    pub fn impressions(&self, counted: Counted, window: Window, now: Timestamp) -> u64 {
+        let inside = |at: Timestamp| window.contains(at, now);
+        let shown = self.exposures.iter().filter(|seen| self.counts(counted, seen) && inside(seen.at())).count() as u64;
+        let Some(interactions) = &self.interactions else { return shown };
+        let crowds = interactions.crowds.iter().filter(|(last, _)| inside(last.at()) && self.counts(counted, last));
+        let crowded = crowds.map(|(_, times)| u64::from(*times)).sum::<u64>();
+        let older = if inside(interactions.older_until) { u64::from(interactions.older(counted)) } else { 0 };
+        let held =
+            interactions.policy_holds.iter().filter(|hold| hold.counted == counted && now < hold.expires_at).count();
+        shown + crowded + older + held as u64
+    }
+
+    /// Returns true if `counted` counts this impression.
+    pub fn counts(&self, counted: Counted, seen: &Exposure) -> bool {
+        match counted {
+            Counted::All => true,
+            Counted::Offer(offer) => seen.offer == offer,
+            Counted::Creative(creative) => seen.creative == creative,
+            Counted::Channel(channel) => seen.channel == channel,
+            Counted::Placement(placement) => seen.placement() == placement,
+            Counted::Category(category) => seen.category() == Some(category),
+        }
+    }
+
+    /// The category an exposed offer had when it was last shown.
+    pub fn category_of(&self, offer: OfferKey) -> Option<CategoryKey> {
+        self.exposures.iter().rev().find(|seen| seen.offer == offer)?.category()
+    }
+
+    /// The last impression of `offer`.
+    pub fn last_shown(&self, offer: OfferKey) -> Option<Timestamp> {
+        self.exposures.iter().rev().find(|seen| seen.offer == offer).map(Exposure::at)
+    }
+
+    /// Unanswered exposures of `offer`, each weighing `2^(-age / half_life)`, summed oldest first.
+    pub fn fatigue(&self, offer: OfferKey, half_life_ms: f64, now: Timestamp) -> f64 {
+        let answered = self.answered_at(offer);
+        let weighs = |seen: &Exposure| seen.offer == offer && answered.is_none_or(|at| seen.at() > at);
+        let weight = |seen: &Exposure| libm::exp2(-(now.since_ms(seen.at()).max(0) as f64) / half_life_ms);
+        let single: f64 = self.exposures.iter().filter(|seen| weighs(seen)).map(weight).sum();
+        let crowds = self.interactions.iter().flat_map(|interactions| &interactions.crowds);
+        crowds
+            .filter(|(last, _)| weighs(last))
+            .fold(single, |sum, (last, times)| sum + f64::from(*times) * weight(last))
+    }
+
+    /// Returns true if [`Profile::exposures`] are all that count as impressions: none is counted otherwise, and no policy holds any.
+    pub fn is_history_whole(&self) -> bool {
+        self.interactions.as_ref().is_none_or(|interactions| {
+            interactions.policy_holds.is_empty() && interactions.older.is_empty() && interactions.crowds.is_empty()
+        })
+    }
+
+    fn answered_at(&self, offer: OfferKey) -> Option<Timestamp> {
+        let answered = &self.interactions.as_ref()?.answered;
+        let index = answered.binary_search_by_key(&offer, |(offer, _)| *offer).ok()?;
+        Some(answered[index].1)
+    }
+
+    /// Confirmed use of profile cap `cap` in `window` at `now` plus its live reservations. A reservation takes room in every
+    /// period in which it is open. O(log n), and what this cap alone has.
+    pub fn cap_used(&self, cap: CapKey, window: Window, now: Timestamp) -> u64 {
+        let Some(interactions) = &self.interactions else { return 0 };
+        let reserved = interactions
+            .reservations
+            .of(cap)
+            .iter()
+            .filter(|held| now < held.expires_at && matches!(held.account, TakeAccount::Profile { .. }));
+        self.cap_confirmed(cap, window, now) + reserved.count() as u64
+    }
+
+    /// The same without reservations.
+    #[inline]
+    pub(crate) fn cap_confirmed(&self, cap: CapKey, window: Window, now: Timestamp) -> u64 {
+        let Some(interactions) = &self.interactions else { return 0 };
+        interactions.cap_uses.of(cap).first().map_or(0, |use_of| match (&use_of.used, window) {
+            (Used::Lifetime(count), Window::Lifetime) => *count,
+            (Used::Calendar(span, count), Window::Calendar(asked)) if span.overlaps(&asked) && now < span.until => {
+                *count
+            }
+            (Used::Rolling(times), Window::Rolling { ms }) => {
+                times.iter().filter(|at| now.since_ms(**at) < ms).count() as u64
+            }
+            (Used::Lifetime(_) | Used::Calendar(..) | Used::Rolling(_), _) => 0,
+        })
+    }
+
+    /// Caps that this profile has used or holds units of (some twice): the only ones that can bar anything.
+    pub fn caps_touched(&self) -> impl Iterator<Item = CapKey> + '_ {
+        self.interactions.iter().flat_map(|interactions| {
+            let held = interactions.reservations.chunk_by(|one, next| one.cap == next.cap).map(|of_one| of_one[0].cap);
+            interactions.cap_uses.iter().map(|use_of| use_of.cap).chain(held)
+        })
+    }
+
+    /// Mandatory offers already proposed in the calendar day around `now`.
+    pub fn mandatory_today(&self, now: Timestamp) -> &[OfferKey] {
+        match self.interactions.as_ref().and_then(|interactions| interactions.mandatory.as_ref()) {
+            Some((day, offers)) if day.contains(now) => offers,
+            _ => &[],
+        }
+    }
+
+    /// Returns the counts of the behavioral metrics.
+    pub fn metrics(&self) -> Option<&Metrics> {
+        self.interactions.as_ref().map(|interactions| &interactions.metrics)
+    }
+
+    /// Returns the customer's enrollments and outcomes in experiments.
+    pub fn experiments(&self) -> Option<&Experiments> {
+        self.interactions.as_ref().map(|interactions| &interactions.experiments)
+    }
+
+    /// Returns the customer's opt-outs.
+    pub fn opt_outs(&self) -> &[OptOut] {
+        match &self.visitor {
+            Some(visitor) if !visitor.opt_outs.is_empty() => &visitor.opt_outs,
+            _ => self.interactions.as_ref().map_or(&[], |interactions| &interactions.opt_outs),
+        }
+    }
+
+    /// Outcomes other than impressions, oldest first.
+    pub fn outcomes(&self) -> &[OutcomeRecord] {
+        self.interactions.as_ref().map_or(&[], |interactions| &interactions.outcomes)
+    }
+
+    /// The customer's row of `schema`.
+    pub fn row(&self, schema: SchemaKey) -> Option<&Named> {
+        self.rows.iter().find(|(key, _)| *key == schema).map(|(_, row)| row)
+    }
+}

@@ -1,0 +1,37 @@
+//! Adds up the results of an experiment over a shard's customers.
+
+use crate::keys::TenantId;
+use crate::profile::store::access::StateReader;
+use crate::profile::store::shard::ShardState;
+use crate::profile::tallies::experiment_tally::PhasedTally;
+use crate::profile::tallies::experiments::{ExperimentId, Participation, Slice};
+use crate::profile::tallies::phases::Contest;
+use crate::time::Day;
+
+impl ShardState {
+    /// Returns the results of an experiment, or of a slice of it, for the customers of this shard, by phase and as of log time.
+    /// With a `contest`, only treated customers count: those scored by its challenger form the treatment group, the others the control group.
+    /// It leaves out the customers whose enrollment is dropped evidence. The sums are exact, so order does not matter. O(profiles).
+    pub fn experiment(
+        &self,
+        tenant: &TenantId,
+        experiment: ExperimentId,
+        slice: Slice,
+        contest: Option<Contest>,
+    ) -> PhasedTally {
+        let Some(number) = self.numbers.get(tenant) else { return PhasedTally::default() };
+        let (now, own) = (self.log_time(), &self.tenants[*number as usize]);
+        let is_counted =
+            |source, day| slice.source.is_none_or(|asked| asked == source) && own.evidence.rules().counts(source, day);
+        let counts = |part: &&Participation| part.began().is_some_and(|at| is_counted(part.source, Day::of(at)));
+        let mut tally = own.departed.tally(experiment, slice, contest, is_counted, now);
+        for entry in self.unsorted().filter(|entry| entry.tenant == *number) {
+            let interactions = entry.profile.interactions.as_ref();
+            let part = interactions.and_then(|interactions| interactions.experiments.participation(experiment, now));
+            if let Some(part) = part.filter(counts) {
+                tally.count(part, slice, contest, now);
+            }
+        }
+        tally
+    }
+}

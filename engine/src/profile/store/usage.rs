@@ -1,0 +1,50 @@
+//! A tenant's use of each of a shard's tables.
+
+use std::ops::{Index, IndexMut};
+
+use bincode::{Decode, Encode};
+
+use crate::limits::OPT_OUTS_PER_ENTRY;
+use crate::model::settings::quotas::ShardTable;
+use crate::profile::state::Profile;
+
+/// Entries or bytes in each [`ShardTable`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
+pub struct Usage([u64; ShardTable::ALL.len()]);
+
+impl Index<ShardTable> for Usage {
+    type Output = u64;
+
+    fn index(&self, table: ShardTable) -> &u64 {
+        &self.0[table as usize]
+    }
+}
+
+impl IndexMut<ShardTable> for Usage {
+    fn index_mut(&mut self, table: ShardTable) -> &mut u64 {
+        &mut self.0[table as usize]
+    }
+}
+
+impl Usage {
+    /// Counts the profile `new` in place of `old`. O(their values).
+    pub(crate) fn replace(&mut self, customer: &str, old: Option<&Profile>, new: &Profile) {
+        old.into_iter().flat_map(|old| sizes(customer, old)).for_each(|(table, size)| self[table] -= size);
+        sizes(customer, new).into_iter().for_each(|(table, size)| self[table] += size);
+    }
+}
+
+/// Returns the room that a profile takes in each table.
+fn sizes(customer: &str, profile: &Profile) -> [(ShardTable, u64); 3] {
+    let count = u64::from(profile.has_data());
+    let (bytes, keyed) = (count * (customer.len() + profile.weight()) as u64, profile.keyed_bytes());
+    if profile.visitor.is_none() {
+        return [
+            (ShardTable::Profiles, count),
+            (ShardTable::ProfileBytes, bytes - keyed),
+            (ShardTable::DecisionKeyBytes, keyed),
+        ];
+    }
+    let opt_outs = profile.own_opt_outs().len().div_ceil(OPT_OUTS_PER_ENTRY) as u64;
+    [(ShardTable::Visitors, count), (ShardTable::VisitorBytes, bytes), (ShardTable::VisitorOptOuts, opt_outs)]
+}
