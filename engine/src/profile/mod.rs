@@ -1,10 +1,11 @@
 //! A shard's profile state, as a pure state machine: commands in, outcomes out.
 //!
-//! [`apply::apply`] runs a [`command::ShardCommand`] on [`store::access::StateWriter`]: the committed [`store::shard::ShardState`], or the leader's
-//! [`store::overlay::Overlay`] of what is proposed and not yet committed. The same code on both, so they agree.
+//! [`apply::apply`] runs a [`command::ShardCommand`] on a [`store::access::StateWriter`]. The writer is either the
+//! committed [`store::shard::ShardState`] or the leader's [`store::overlay::Overlay`] of proposed commands. Both run
+//! the same code, so they agree.
 //!
-//! Invariant: `apply` and what it calls know no catalog: what they need of it comes in the command. Only [`planning`],
-//! which makes commands, does.
+//! Invariant: `apply` never reads the catalog. The leader puts everything that `apply` needs into the command, in
+//! [`command::planning`] and [`command::measuring`].
 
 pub mod store;
 pub mod tallies;

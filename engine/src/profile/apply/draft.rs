@@ -1,4 +1,4 @@
-//! A command at work: copies of what it touches, stored together once nothing can be refused any more.
+//! The working copy of a command: changes are collected here, and stored together once the command cannot be refused.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,7 +28,7 @@ pub(crate) struct Draft<'a, L> {
     pub(crate) trust: Trust,
 }
 
-/// The changes themselves, free of the state they were read from.
+/// The writes of one command, detached from the state that the command read.
 #[derive(Debug, Default)]
 pub(crate) struct Writes {
     pub(crate) profiles: Vec<(ProfileId, Profile)>,
@@ -66,17 +66,17 @@ impl<'a, L: StateReader> Draft<'a, L> {
         self.writes
     }
 
-    /// A copy of the profile (a new one for a customer never seen) with everything that is past taken out of it.
+    /// Returns a copy of a profile without its expired data, or an empty profile for an unknown customer.
     pub(crate) fn open_profile(&mut self, id: &ProfileId) -> Profile {
         let mut profile = self.reader.profile(id).cloned().unwrap_or_default();
         profile.lapse(self);
         profile
     }
 
-    /// The same, for whatever is done on behalf of the customer.
+    /// Like [`Draft::open_profile`], for a call on behalf of the customer.
     ///
     /// # Errors
-    /// The profile is another's now, or soon will be.
+    /// The profile was merged into another, or is being merged.
     pub(crate) fn open_active(&mut self, id: &ProfileId) -> Result<Profile, Refusal> {
         let profile = self.open_profile(id);
         profile.check_active(self.now)?;
@@ -89,7 +89,7 @@ impl<'a, L: StateReader> Draft<'a, L> {
         self.writes.profiles.push((id, profile));
     }
 
-    /// The account, settled up to now; `None` if this shard never heard of it.
+    /// Returns an escrow account, advanced to the command's time; `None` if the shard does not have it.
     pub(crate) fn account(&mut self, id: AccountId) -> Option<&mut EscrowAccount> {
         if !self.writes.accounts.contains_key(&id) {
             let mut account = self.reader.account(id)?.clone();
@@ -108,7 +108,7 @@ impl<'a, L: StateReader> Draft<'a, L> {
         self.writes.forgotten.push(id);
     }
 
-    /// Returns a held unit to where it came from. A profile's own needs nothing: it is gone with its reservation.
+    /// Returns a reserved unit to its global account. A unit of a profile cap is freed by removing its reservation.
     pub(crate) fn give_back(&mut self, account: TakeAccount) {
         if let TakeAccount::Global { account, amount } = account {
             let now = self.now;
@@ -120,7 +120,7 @@ impl<'a, L: StateReader> Draft<'a, L> {
 }
 
 impl Writes {
-    /// Stores it all.
+    /// Applies all writes to `writer`, and advances its log time to `now`.
     pub(crate) fn commit<C: StateWriter>(self, writer: &mut C, now: Timestamp) {
         writer.advance(now);
         if let Some(fence) = self.fence {

@@ -13,7 +13,8 @@ use crate::profile::store::key_table::{KeyEntry, KeyKind};
 use crate::profile::store::shard::ShardState;
 use crate::time::{DAY_MS, Timestamp};
 
-/// The list has a bucket for each day. The tag is the time of day in this unit, rounded up.
+/// The resolution of erasure times. The list has a bucket for each day, and a tag is the time of day in this unit,
+/// rounded up.
 pub const ERASURE_TICK_MS: i64 = 2_000;
 /// The lists of erased customers and of erased visitors.
 const LISTS: [KeyKind; 2] = [KeyKind::Erasure, KeyKind::VisitorErasure];
@@ -58,7 +59,8 @@ impl<L: StateReader> Draft<'_, L> {
 }
 
 impl ShardState {
-    /// Returns about `enough` erasures of all tenants at or after `since`, from part `first` of 256 on, and the part to go on with.
+    /// Returns about `enough` erasures of all tenants at or after `since`, from part `first` of 256 on, and the part to
+    /// go on with.
     pub fn erasures(&self, first: u8, since: Timestamp, enough: usize) -> (Vec<Erasure>, Option<u8>) {
         let mut found = Vec::new();
         for prefix in first..=u8::MAX {
@@ -85,8 +87,8 @@ impl ShardState {
         draft.finish().commit(self, now);
     }
 
-    /// Erases the customers for which `erased` returns a digest, lists the erasures and returns their number. Only for a state that no replica runs
-    /// yet. O(profiles).
+    /// Erases the customers for which `erased` returns a digest, lists the erasures and returns their number. Only for
+    /// a state that no replica runs yet. O(profiles).
     pub fn erase_where(&mut self, erased: impl Fn(&ProfileId) -> Option<u64>) -> usize {
         let ids = self.unsorted().map(|entry| ProfileId {
             tenant: self.tenants[entry.tenant as usize].id.clone(),

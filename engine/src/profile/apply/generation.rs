@@ -1,5 +1,5 @@
-//! Restarts a shard after the permanent loss of a majority of its replicas. One survivor's state continues. Units of global accounts that the lost
-//! replicas may have used count as used (docs/adr/0012).
+//! Restarts a shard after the permanent loss of a majority of its replicas. One survivor's state continues. Units of
+//! global accounts that the lost replicas may have used count as used (docs/adr/0012).
 
 use std::sync::Arc;
 
@@ -12,18 +12,19 @@ use crate::profile::store::shard::ShardState;
 use crate::time::Timestamp;
 
 impl ShardState {
-    /// Resets the generation, so that the state can start a shard of another cluster, whose shards are in their first generation.
+    /// Resets the generation, so that the state can start a shard of another cluster, whose shards are in their first
+    /// generation.
     pub fn forget_generations(&mut self) {
         self.generation = 0;
     }
 
-    /// Makes a survivor's state, with all of its log applied, the one that generation `generation` of `shard` begins with. `ledger` is
-    /// as the entry left it that began the generation, or later, as long as nothing was granted to the shard since. Nothing that the
-    /// generation before took was taken after `spent_by`. O(profiles + accounts).
+    /// Turns a survivor's state, with all of its log applied, into the first state of a new `generation` of `shard`.
+    /// `ledger` must include the entry that began the generation, and no later grant to the shard. `spent_by` is the
+    /// latest time at which the old generation can have used a unit. O(profiles + accounts).
     ///
-    /// Per account, all that the ledger does not know to have come back is spent; of units that profiles hold, settling one takes none
-    /// and letting it go gives none back. Nor does the refund of an earlier order, which the lost replicas may have applied.
-    /// Accounts that the ledger has closed are forgotten.
+    /// All units that the ledger has not seen returned count as spent. So confirming an existing reservation uses no
+    /// unit, and releasing one returns none. Refunds of earlier orders return none either, because the lost replicas
+    /// may have applied them. Accounts that the ledger has closed are dropped.
     pub fn begin_generation(
         &mut self,
         generation: u64,

@@ -1,6 +1,6 @@
-//! Two profiles of one person become one (docs/adr/0023): what each knows of that, and the steps of it.
+//! Merges two profiles of one person, step by step (docs/adr/0023).
 //!
-//! Every step names the merge that it belongs to and looks at how far its profile is: said again, late or out of order it changes nothing.
+//! Each step names its merge and checks the profile's progress, so a repeated, late or reordered step changes nothing.
 
 use bincode::{Decode, Encode};
 use xxhash_rust::xxh3::xxh3_128;
@@ -23,40 +23,41 @@ use crate::value::Value;
 /// The reason why two profiles cannot be merged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode, thiserror::Error)]
 pub enum Unmergeable {
-    /// Source and target are one.
+    /// The source and the target are the same profile.
     #[error("a profile cannot be merged into itself")]
     Itself,
-    /// Ids of others lead to the source.
+    /// The source is itself the target of recent merges.
     #[error(
         "other profiles were merged into this one within 30 days, or are being merged into it: their ids would lead nowhere"
     )]
     Chained,
-    /// The target has taken in as many as it may.
+    /// The target has reached its limit of recent merges.
     #[error("as many profiles were merged into this one within 30 days as may be")]
     TooMany,
-    /// The target no longer waits for it.
+    /// The target no longer expects the merge.
     #[error("the merge was given up")]
     GivenUp,
 }
 
-/// A merge that is not over, as a shard's leader finds it.
+/// An unfinished merge, as a shard's leader sees it.
 #[derive(Clone, Debug, PartialEq)]
 pub struct OpenMerge {
-    /// The profile that the shard has.
+    /// The profile of the merge that is in this shard.
     pub id: ProfileId,
     /// The id of the merge.
     pub merge: MergeId,
-    /// The other profile.
+    /// The customer id of the merge's other profile.
     pub other: CustomerId,
     /// The progress of the merge at this profile; `None`: this profile is the source, and is sealed.
     pub arriving: Option<Arriving>,
-    /// Since when.
+    /// The time of the merge's last step at this profile.
     pub at: Timestamp,
     /// The trust level of the call that began the merge. A source does not know it, and has [`Trust::Key`].
     pub trust: Trust,
 }
 
-/// Returns the value that is mixed into the key of a call once the customer id it was made under has been merged into another.
+/// Returns the value that is mixed into the key of a call once the customer id it was made under has been merged into
+/// another.
 pub fn key_scope(customer: &CustomerId) -> u128 {
     xxh3_128(customer.0.as_bytes())
 }
@@ -65,7 +66,7 @@ impl Profile {
     /// Checks that this profile answers the calls about its customer.
     ///
     /// # Errors
-    /// [`Refusal::Moving`] while it is being merged into another, [`Refusal::Moved`] once it was.
+    /// [`Refusal::Moving`] while the profile is being merged into another, and [`Refusal::Moved`] afterward.
     pub fn check_active(&self, now: Timestamp) -> Result<(), Refusal> {
         match self.merges().and_then(Merges::away) {
             Some(Away { leaving: Leaving::Sealed(_), .. }) => Err(Refusal::Moving),
@@ -98,7 +99,7 @@ impl ProfileTransfer {
         }
     }
 
-    /// The profile again, in the numbers of this shard. Rows that `target` has too are left out, and their names with them.
+    /// Rebuilds the profile with this shard's symbols. Skips the rows of schemas that `target` already has a row of.
     fn unpack(&self, target: &Profile, names: &mut Names<'_>) -> Result<Profile, Refusal> {
         let mut segments = self.segments.iter().map(|name| names.symbol(name)).collect::<Result<Vec<_>, _>>()?;
         segments.sort_unstable();
@@ -132,7 +133,7 @@ impl ShardState {
         }
     }
 
-    /// Merges that are not over, by profile. O(their number).
+    /// Returns the unfinished merges, sorted by profile. O(unfinished merges).
     pub fn open_merges(&self) -> Vec<OpenMerge> {
         let mut open = Vec::new();
         for id in self.merging() {
@@ -292,7 +293,7 @@ impl<L: StateReader> Draft<'_, L> {
         self.take_anew(profile, &held);
     }
 
-    /// Goes from one state of an arrival to the next; `None`: it is forgotten.
+    /// Moves an arrival from state `from` to state `to`, or removes it if `to` is `None`.
     fn arrive(&self, profile: &mut Profile, merge: MergeId, from: Arriving, to: Option<Arriving>) {
         let Some(interactions) =
             profile.interactions.as_mut().filter(|interactions| !interactions.merges.arrivals().is_empty())
@@ -310,7 +311,7 @@ impl<L: StateReader> Draft<'_, L> {
         });
     }
 
-    /// Holds units again that were given back elsewhere, as far as this shard has some free; the others have lapsed.
+    /// Reserves again the units that a sealed profile gave back. A unit that this shard cannot supply counts as lapsed.
     fn take_anew(&mut self, profile: &mut Profile, held: &[Reservation]) {
         for unit in held {
             let TakeAccount::Global { account, amount } = unit.account else { continue };

@@ -1,4 +1,5 @@
-//! One command, one outcome: the same on every replica and on the leader's pending view. A refused command changes nothing.
+//! Applies commands to a shard. A command has the same outcome on every replica and on the leader's pending view. A
+//! refused command changes nothing.
 
 pub(super) mod draft;
 pub mod erasures;
@@ -49,36 +50,37 @@ pub enum Outcome {
     Responded(Responded),
     /// The result of a release: the number of units returned.
     Released {
-        /// Reservations that no longer are.
+        /// The number of reservations that were released.
         units: u32,
     },
-    /// A profile, a row, a fence, escrow totals or the passing of time: done.
+    /// The command succeeded, and has no result to report.
     Done,
-    /// Nothing was changed.
+    /// The command was refused, and changed nothing.
     Refused(Refusal),
 }
 
-/// See [`Outcome::Took`].
+/// The result of a take that succeeded, or that was recognized as a retry.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct Took {
     /// The decision that holds the units: the first one if this is a retry.
     pub decision: DecisionId,
-    /// Time of that decision.
+    /// The time of the decision that holds the units.
     pub at: Timestamp,
     /// The first answer, if this is a retry. `None`: the command's own answer was taken.
     pub first_answer: Option<Arc<FirstAnswer>>,
 }
 
-/// See [`Outcome::Responded`]; fields as on the wire. `recorded` is always true.
+/// The result of recording an outcome or event. The API returns these flags under the same names.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Responded {
-    /// The key was answered before: this is that answer, nothing was counted again.
+    /// True if the idempotency key was used before. The other flags are then the first answer, and nothing was counted
+    /// again.
     pub duplicate: bool,
-    /// A unit it would have used had lapsed.
+    /// True if a reservation that the outcome would have used had expired or been released.
     pub late: bool,
-    /// The proposition had this outcome already: stored, uncounted.
+    /// True if the proposition already had this outcome. The outcome is stored, but not counted.
     pub repeat: bool,
-    /// A limit had no unit left: stored, uncounted there.
+    /// True if a cap had no unit left. The outcome is stored, but does not count against that cap.
     pub over_cap: bool,
     /// The refund asked for more than was left of its order, and counted only the rest.
     pub exceeds_order: bool,
@@ -87,30 +89,30 @@ pub struct Responded {
 /// The reason why a command changed nothing.
 #[derive(Clone, Debug, PartialEq, Encode, Decode, thiserror::Error)]
 pub enum Refusal {
-    /// Another leader's entry.
+    /// The command was decided by one leader and written to the log by another.
     #[error("decided by another leader than the one that wrote it")]
     WrongLeader,
-    /// Decided under a catalog too old: decide again.
+    /// The command was decided under a catalog revision older than the shard's fence. The caller must decide again.
     #[error("decided under a revision before {need}")]
     Fenced {
-        /// Oldest revision that will do.
+        /// The oldest catalog revision that the shard accepts.
         need: Revision,
     },
-    /// Units are gone: decide again without these offers.
+    /// A cap or policy has no unit left. The caller must decide again without the affected offers.
     #[error("a cap or policy has no unit left for {} offers", offers.len())]
     CapRefused {
-        /// Offers to mask.
+        /// The offers to exclude from the next attempt.
         offers: Vec<OfferKey>,
         /// Caps without a unit (policies and the mandatory limit are not among them).
         caps: Vec<CapKey>,
     },
-    /// The key was used with another body.
+    /// The idempotency key was used before with another request body.
     #[error("idempotency key was used with another body")]
     IdempotencyConflict,
     /// The decision is in the log already.
     #[error("decision is already applied")]
     DecisionRepeated,
-    /// The profile holds as many answered keys as it may.
+    /// The profile has reached its limit of idempotency keys for decisions.
     #[error("as many idempotency keys are held as may be")]
     KeyTableFull,
     /// The tenant's share of a table is full.
@@ -122,16 +124,16 @@ pub enum Refusal {
     /// The command contradicts itself.
     #[error("malformed command: {0}")]
     Malformed(String),
-    /// The profile is being merged: soon it is known what holds of it.
+    /// The profile is being merged. The caller should retry shortly.
     #[error("the profile is being merged")]
     Moving,
-    /// The profile is another one's now.
+    /// The profile was merged into another profile.
     #[error("the profile was merged into {:?}", into.0)]
     Moved {
         /// The customer that the profile was merged into.
         into: CustomerId,
     },
-    /// Two profiles stay two.
+    /// The two profiles cannot be merged.
     #[error(transparent)]
     Unmergeable(Unmergeable),
     /// The leader is close to its memory limit.
@@ -142,8 +144,8 @@ pub enum Refusal {
     Order(#[from] OrderError),
 }
 
-/// Applies the command that stands at `position`. A refusal changes nothing, not even log time. Cost: the profile's own
-/// history and what the command touches; a tick costs what has fallen due.
+/// Applies the command at log `position`. A refusal changes nothing, not even log time. The cost depends on the
+/// profile's history and on what the command touches; that of a tick depends on what is due.
 pub fn apply<C: StateWriter>(writer: &mut C, position: Position, command: &ShardCommand) -> Outcome {
     match prepare(&*writer, position, command) {
         Ok((draft, outcome)) => {
@@ -244,7 +246,7 @@ fn run<L: StateReader>(
     }
 }
 
-/// Returns true if a catalog was looked at to say so.
+/// Returns true if the operation was planned from the catalog, so that the fence applies to it.
 fn was_decided(op: &ShardOp) -> bool {
     match op {
         ShardOp::Tick
@@ -267,7 +269,7 @@ fn was_decided(op: &ShardOp) -> bool {
     }
 }
 
-/// Takes in the ledger's totals for a generation of the shard; they are nothing to any other.
+/// Applies the ledger's totals, unless they are for another generation of the shard.
 fn receive_all<L: StateReader>(draft: &mut Draft<'_, L>, generation: u64, messages: &[EscrowMessage]) -> Outcome {
     if generation == draft.reader().generation() {
         for message in messages {
@@ -277,7 +279,7 @@ fn receive_all<L: StateReader>(draft: &mut Draft<'_, L>, generation: u64, messag
     Outcome::Done
 }
 
-/// Takes out what has lapsed of all that fell due by `through`.
+/// Removes expired data from the profiles and accounts that were due by `through`.
 fn lapse<L: StateReader>(draft: &mut Draft<'_, L>, through: Timestamp) -> Outcome {
     let due = draft.reader().due(through);
     for id in due.profiles {
@@ -294,7 +296,7 @@ fn lapse<L: StateReader>(draft: &mut Draft<'_, L>, through: Timestamp) -> Outcom
     Outcome::Done
 }
 
-/// Takes in the ledger's totals of one account.
+/// Applies the ledger's totals to one account.
 fn receive<L: StateReader>(draft: &mut Draft<'_, L>, message: &EscrowMessage) {
     let id = message.account;
     if id.ordinal < draft.reader().closed_below(id.tenant, id.cap) {
@@ -313,7 +315,8 @@ fn receive<L: StateReader>(draft: &mut Draft<'_, L>, message: &EscrowMessage) {
     }
 }
 
-/// Returns true if a profile can hold these attributes, or a row these columns. For callers that must know before they write.
+/// Returns true if a profile can hold these attributes, or a row these columns. For callers that must know before they
+/// write.
 pub fn are_values_storable(values: &[(String, Value)]) -> bool {
     values.len() <= ATTRIBUTES_PER_PROFILE && encode(&values).len() <= ATTRIBUTE_BYTES
 }
@@ -370,7 +373,7 @@ fn put_row<L: StateReader>(draft: &mut Draft<'_, L>, put: &PutRow) -> Result<Out
     Ok(Outcome::Done)
 }
 
-/// Looks names up and foresees the symbols that new ones will get.
+/// Resolves names to symbols for one command, and predicts the symbols that new names will get.
 pub(crate) struct Names<'a> {
     tenant: TenantId,
     known: Option<&'a Symbols>,
@@ -398,7 +401,7 @@ impl<'a> Names<'a> {
         self.known.map_or("", |known| known.name(symbol))
     }
 
-    /// Adds to a profile's `segments` those of `names` that it has in no spelling, and sorts them.
+    /// Adds `names` to `segments`, skipping duplicates that differ only in case, and returns the sorted list.
     pub(crate) fn add_segments(
         &mut self,
         mut segments: Vec<Symbol>,
@@ -428,7 +431,7 @@ impl<'a> Names<'a> {
         Ok(symbol)
     }
 
-    /// Named values in symbol order; of a name given twice the last value holds.
+    /// Returns the values sorted by symbol. If a name occurs twice, its last value wins.
     pub(crate) fn sort(&mut self, named: &[(String, Value)]) -> Result<Named, Refusal> {
         let mut sorted = BTreeMap::new();
         for (name, value) in named {

@@ -22,7 +22,8 @@ impl Profile {
 }
 
 impl ShardState {
-    /// Returns a tenant's opt-outs in one of the shard's [`CHUNKS`] parts. Every table that holds opt-outs must be listed here.
+    /// Returns a tenant's opt-outs in one of the shard's [`CHUNKS`] parts. Every table that holds opt-outs must be
+    /// listed here.
     fn opt_outs_in(&self, tenant: &TenantId, part: usize) -> impl Iterator<Item = (&str, OptOut)> {
         let number = self.numbers.get(tenant).copied();
         let entries = self.sorted_chunk(part).into_iter().filter(move |entry| Some(entry.tenant) == number);
@@ -34,7 +35,8 @@ impl ShardState {
         })
     }
 
-    /// Returns a tenant's opt-outs in whole parts from `first` on, until there are `enough`, and the part to go on with.
+    /// Returns a tenant's opt-outs in whole parts from `first` on, until there are `enough`, and the part to go on
+    /// with.
     pub fn opt_outs_of(
         &self,
         tenant: &TenantId,

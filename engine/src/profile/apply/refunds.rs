@@ -1,4 +1,5 @@
-//! Applies a refund: it lowers the values that its order added, and a full refund returns the order's units (docs/adr/0052).
+//! Applies a refund: it lowers the values that its order added, and a full refund returns the order's units
+//! (docs/adr/0052).
 
 use std::collections::BTreeMap;
 
@@ -37,11 +38,12 @@ pub enum OrderError {
 /// The result of a refund.
 pub(crate) struct Refunded {
     pub(crate) answer: Responded,
-    /// True if the refund is new, and was sent under a type of its own such as `refund`. It is then also an occurrence of that type.
+    /// True if the refund is new, and was sent under a type of its own such as `refund`. It is then also an occurrence
+    /// of that type.
     pub(crate) is_occurrence: bool,
 }
 
-/// The result of a refund that has counted before.
+/// The result of a refund that was already counted.
 const REPEAT: Refunded = Refunded {
     answer: Responded { duplicate: false, late: false, repeat: true, over_cap: false, exceeds_order: false },
     is_occurrence: false,
@@ -51,7 +53,7 @@ impl<L: StateReader> Draft<'_, L> {
     /// Applies the refund that `order` reports. O(orders + the order's entries · metric series).
     ///
     /// # Errors
-    /// See [`OrderError`].
+    /// The order is unknown, or the refund's amount cannot be compared with the order's.
     pub(crate) fn refund(
         &mut self,
         history: &mut InteractionHistory,
@@ -121,7 +123,8 @@ impl<L: StateReader> Draft<'_, L> {
         Ok(Refunded { answer, is_occurrence })
     }
 
-    /// Makes one record of an order that both profiles of a merge have counted, and undoes what was counted twice. O(orders · log).
+    /// Makes one record of an order that both profiles of a merge have counted, and undoes what was counted twice.
+    /// O(orders · log).
     pub(crate) fn unite_orders(&mut self, history: &mut InteractionHistory) {
         let (now, mut places) = (self.now(), BTreeMap::new());
         for mut other in std::mem::take(&mut history.orders.0) {
@@ -175,7 +178,8 @@ impl<L: StateReader> Draft<'_, L> {
     }
 }
 
-/// Lowers the value of an entry to `rest`, and with it the experiment or metric that counted the value. Returns a metric's tally.
+/// Lowers the value of an entry to `rest`, and with it the experiment or metric that counted the value. Returns a
+/// metric's tally.
 fn lower<'a>(
     entry: &mut Entry,
     rest: Micros,
@@ -210,7 +214,8 @@ fn is_unit(entry: &Entry) -> bool {
 }
 
 impl InteractionHistory {
-    /// Marks the outcome that was recorded `at` as refunded. A full history keeps similar outcomes under the time of the last.
+    /// Marks the outcome that was recorded `at` as refunded. A full history keeps similar outcomes under the time of
+    /// the last.
     fn mark_refunded(&mut self, source: Source, at: Timestamp) {
         let record = self.outcomes.iter_mut().find(|record| {
             (record.offer, record.outcome) == (source.offer, source.outcome)

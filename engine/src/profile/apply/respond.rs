@@ -1,4 +1,4 @@
-//! Recording what happened to a proposition (`respond`).
+//! Records the outcome of a proposition (`respond`).
 
 use crate::budget::message::AccountId;
 use crate::catalog::outcomes::IMPRESSION;
@@ -95,8 +95,9 @@ impl<L: StateReader> Draft<'_, L> {
         Ok(responded)
     }
 
-    /// Counts an outcome in experiments. It counts once per key, and equally in both arms. An outcome that is a repeat, late, past a cap or withheld
-    /// counts like any other, because a ghost's outcome is never a repeat, late or past a cap. Only treated customers have impressions.
+    /// Counts an outcome in experiments. It counts once per key, and equally in both arms. An outcome that is a repeat,
+    /// late, past a cap or withheld counts like any other, because a ghost's outcome is never a repeat, late or past a
+    /// cap. Only treated customers have impressions.
     fn hear(&mut self, profile: &mut Profile, respond: &Respond) {
         if let Some(interactions) = profile.interactions.as_mut().filter(|_| respond.outcome != IMPRESSION) {
             let positive = respond.sentiment == Sentiment::Positive;
@@ -118,7 +119,7 @@ impl<L: StateReader> Draft<'_, L> {
         }
     }
 
-    /// The impression, given or implied, then the outcome itself unless it repeats an order.
+    /// Counts the reported or implied impression, and then the outcome itself unless it repeats an order.
     fn count(&mut self, id: &ProfileId, profile: &mut Profile, respond: &Respond, responded: &mut Responded) {
         let is_impression = respond.outcome == IMPRESSION;
         let observe = |draft: &mut Self, shown, positive| {
@@ -172,9 +173,8 @@ impl<L: StateReader> Draft<'_, L> {
         }
     }
 
-    /// Turns what the proposition holds for this event into use, and takes a fresh unit of each of the offer's caps that
-    /// it holds none of. A unit of a cap that is not the answered offer's is not this outcome's to use, whatever rank it is
-    /// held for: it lapses.
+    /// Confirms the units that the proposition has reserved for `event`, and uses a new unit of each cap that has no
+    /// reservation. Reservations for caps of other offers are left to expire.
     fn use_cap_units(
         &mut self,
         profile: &mut Profile,
@@ -326,8 +326,8 @@ fn answers<'a>(profile: &'a Profile, respond: &Respond) -> impl Iterator<Item = 
     answers.filter(move |answer| Some((answer.decision, answer.rank)) == proposition)
 }
 
-/// Returns true if the proposition had this very outcome, or may have had it and that was forgotten. Without a proposition nothing
-/// repeats.
+/// Returns true if the proposition already had this outcome, or if its outcomes were dropped for lack of room. An
+/// outcome without a proposition is never a repeat.
 fn is_repeat(profile: &Profile, respond: &Respond) -> bool {
     answers(profile, respond).any(|answer| answer.outcome == respond.outcome) || is_forgotten(profile, respond)
 }
@@ -345,7 +345,8 @@ fn had_good_news(profile: &Profile, respond: &Respond) -> bool {
     answers(profile, respond).any(|answer| answer.positive)
 }
 
-/// Returns true if an outcome implies no impression: the proposition has one, or, where none is named, the offer does.
+/// Returns true if the proposition already has an impression. Without a proposition, any impression of the offer
+/// counts.
 fn was_shown(profile: &Profile, respond: &Respond) -> bool {
     match respond.proposition {
         Some(_) => answers(profile, respond).any(|answer| answer.outcome == IMPRESSION),

@@ -26,7 +26,7 @@ fn impression_digest(id: &ProfileId, (decision, rank): (DecisionId, u16)) -> u64
     xxh3_64_with_seed(&proposition.to_le_bytes(), !xxh3_64(id.customer.0.as_bytes()))
 }
 
-/// No proposition has the rank 0, so this is never the digest of an impression.
+/// Returns the digest that marks a closed day. It uses rank 0, which no proposition has.
 fn day_digest(id: &ProfileId, day: Day) -> u64 {
     impression_digest(id, (DecisionId(day.0.into()), 0))
 }
@@ -92,22 +92,24 @@ impl<L: StateReader> Draft<'_, L> {
         self.writes().keys.push((id.tenant.clone(), KeyKind::SiteOutcome, entry));
     }
 
-    /// Returns true if a decision of `day` may be evidence and enroll: its address was within its limit, and [`Draft::close_day`] was not called.
+    /// Returns true if a decision of `day` may be evidence and enroll: its address was within its limit, and
+    /// [`Draft::close_day`] was not called.
     pub(crate) fn may_count(&self, id: &ProfileId, provenance: Provenance, day: Day) -> bool {
         let is_closed =
             || self.reader().key(&id.tenant, KeyKind::SiteOutcome, day_digest(id, day), self.now()).is_some();
         !(provenance.is_excess || provenance.trust.is_anonymous() && is_closed())
     }
 
-    /// Remembers for a day that a dropped visitor saw a proposition. Otherwise a later click would imply a second impression.
-    /// The click is evidence only if the impression was.
+    /// Remembers for a day that a dropped visitor saw a proposition. Otherwise a later click would imply a second
+    /// impression. The click is evidence only if the impression was.
     pub(crate) fn keep_impression(&mut self, id: &ProfileId, proposition: (DecisionId, u16), is_evidence: bool) {
         let until = bucket_end(self.now().plus_ms(DAY_MS), self.now());
         let entry = KeyEntry { digest: impression_digest(id, proposition), tag: is_evidence.into(), until };
         self.writes().keys.push((id.tenant.clone(), KeyKind::SiteOutcome, entry));
     }
 
-    /// Returns whether an impression that [`Draft::keep_impression`] has remembered was evidence; `None` for any other proposition.
+    /// Returns whether an impression that [`Draft::keep_impression`] has remembered was evidence; `None` for any other
+    /// proposition.
     pub(crate) fn kept_impression(&self, id: &ProfileId, proposition: (DecisionId, u16)) -> Option<bool> {
         let tag =
             self.reader().key(&id.tenant, KeyKind::SiteOutcome, impression_digest(id, proposition), self.now())?;

@@ -1,4 +1,4 @@
-//! Taking what a decision proposed: every unit is checked again, and all are taken or none.
+//! Applies a decision's take: checks every unit again, and takes either all units or none.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -39,10 +39,10 @@ impl Missing {
 }
 
 impl Profile {
-    /// The first answer to a key, if it is still known.
+    /// Returns the stored answer for an idempotency key, if the profile still has it.
     ///
     /// # Errors
-    /// If the key came with another body.
+    /// The key was used before with another request body.
     pub fn answered(&self, key: &Idempotency) -> Result<Option<&Keyed>, Refusal> {
         let keyed = self
             .interactions
@@ -61,14 +61,14 @@ impl Profile {
             && self.keyed_bytes() + keyed.bytes() <= KEYED_BYTES_PER_PROFILE
     }
 
-    /// Bytes that answered keys count for. O(1).
+    /// Returns the bytes that the stored answers for retries count against the quota. O(1).
     pub fn keyed_bytes(&self) -> u64 {
         self.interactions.as_ref().map_or(0, |interactions| interactions.keyed.bytes())
     }
 }
 
-/// Ranks for which a strict policy has no unit: those past what its limit leaves after earlier answers. Ranks under one limit
-/// are counted against each other, in whatever order they were chosen; what no limit binds was counted when it was decided.
+/// Returns the ranks of the propositions that exceed a strict policy. Propositions under the same limit count against
+/// each other and against earlier impressions. Exempt propositions were counted when the decision was made.
 fn past_policies(profile: &Profile, take: &Take, now: Timestamp) -> Vec<u16> {
     let mut past = Vec::new();
     // Per thing counted: limit, window, the last rank that they bind and how many there are up to that.
@@ -97,7 +97,7 @@ fn past_policies(profile: &Profile, take: &Take, now: Timestamp) -> Vec<u16> {
     past
 }
 
-/// Remembers the offers for the decision's page. Those that another decision put there are missing.
+/// Records the offers on the decision's page. An offer that another decision put there is added to `missing`.
 fn put_on_page(profile: &mut Profile, take: &Take, now: Timestamp, missing: &mut Missing) {
     let Some(page) = take.page else { return };
     let earlier: Vec<OfferKey> = profile.offers_on(page, now).collect();
@@ -285,7 +285,7 @@ impl<L: StateReader> Draft<'_, L> {
         can
     }
 
-    /// Uses a unit that nobody holds; `false` if there is none.
+    /// Uses a unit without a reservation. Returns false if the cap has none left.
     pub(crate) fn use_unit(&mut self, profile: &mut Profile, unit: &CapTake) -> bool {
         let now = self.now();
         match unit.account {
@@ -325,7 +325,7 @@ impl<L: StateReader> Draft<'_, L> {
         }
     }
 
-    /// A proposition on a channel where the decision counts as shown.
+    /// Records the implied impression of a proposition, on a channel where a decision counts as shown.
     fn show(&mut self, id: &ProfileId, profile: &mut Profile, take: &Take, rank: u16, shown: &TakenProposition) {
         let exposure = Exposure::new(self.now(), shown.offer, shown.creative, shown.channel, shown.placement);
         profile.expose(exposure.in_category(shown.category));

@@ -16,7 +16,8 @@ use crate::profile::state::Profile;
 use crate::profile::store::access::{ProfileId, StateReader};
 use crate::profile::store::overlay::View;
 
-/// The room that a decision without a key needs for its outcomes. A new profile with three impressions takes about half of it.
+/// The room that a decision without a key needs for its outcomes. A new profile with three impressions takes about half
+/// of it.
 const IMPRESSION_BYTES: u64 = 2_048;
 
 /// Returns the length and the limit of each part of a profile that refuses calls when it is full.
@@ -41,18 +42,19 @@ fn lengths(profile: &Profile, priority: Priority) -> [(usize, usize); 10] {
 /// The importance of a write when room is short, lowest first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Priority {
-    /// Attributes, segments, rows and merges.
+    /// A write of attributes, segments or rows, or the start of a merge.
     Data,
-    /// Decisions, outcomes and events.
+    /// A decision, an outcome or an event.
     Traffic,
-    /// Opt-outs.
+    /// A write that adds an opt-out.
     OptOut,
     /// The step of a merge that moves the data. It is never refused if a call with a key began the merge.
     Transfer,
 }
 
 impl Priority {
-    /// Returns the refusal of a write that found no room. That of a transfer is final, so that its source does not stay sealed.
+    /// Returns the refusal of a write that found no room. A merge's transfer gets a final refusal, so that its source
+    /// does not stay sealed.
     pub(crate) fn refusal(self, cause: Refusal) -> Refusal {
         if self == Priority::Transfer { Refusal::ProfileTooLarge } else { cause }
     }
@@ -73,7 +75,7 @@ pub enum Pressure {
 }
 
 impl ShardOp {
-    /// Returns the tenant whose tables this may fill.
+    /// Returns the tenant whose tables the operation may fill, and the priority of the write.
     pub fn growth(&self) -> Option<(&TenantId, Priority)> {
         let or_opt_out = |other, is_opt_out| if is_opt_out { Priority::OptOut } else { other };
         // No wildcard: a new operation must state whether quotas apply to it.
@@ -108,20 +110,22 @@ impl ShardOp {
     }
 }
 
-/// The room that a shard's leader gives one command. This is the only place where a caller's trust level limits storage.
+/// The room that a shard's leader gives one command. This is the only place where a caller's trust level limits
+/// storage.
 #[derive(Clone, Copy, Debug)]
 pub struct Allowance<'a> {
     /// The quotas of the command's tenant.
     pub quotas: &'a Quotas,
-    /// The number of shards that share them.
+    /// The number of shards that share the quotas.
     pub shards: u16,
     /// The shortage of memory on this node.
     pub pressure: Pressure,
 }
 
 impl Allowance<'_> {
-    /// Refuses writes that add to a full table, and returns the visitors and keys to drop, if any. With a key, the write that fills a table
-    /// passes, except for names. O(1) for a call with a key about a customer, while there is room.
+    /// Refuses writes that add to a full table, and returns the visitors and keys to drop, if any. With a key, the
+    /// write that fills a table passes, except for names. O(1) for a call with a key about a customer, while there is
+    /// room.
     pub(crate) fn check(
         &self,
         tenant: &TenantId,
@@ -210,16 +214,19 @@ impl Allowance<'_> {
         Ok((drops_key || !visitors.is_empty()).then_some(Evictions { visitors, keeps_keys }))
     }
 
-    /// Returns true if the keys of pages' outcomes are stored. Without them, an evicted visitor's replay looks like a new outcome.
+    /// Returns true if the keys of pages' outcomes are stored. Without them, an evicted visitor's replay looks like a
+    /// new outcome.
     pub fn has_room_for_site_keys(&self, reader: View<'_>, tenant: &TenantId) -> bool {
         let table = ShardTable::SiteOutcomeKeys;
         reader.usage(tenant)[table] < self.share(table) && self.pressure < Pressure::Scarce
     }
 
-    /// Checks that the impression of a decision without a key could be stored. Otherwise its offers would be shown past their soft caps.
+    /// Checks that the impression of a decision without a key could be stored. Otherwise its offers would be shown past
+    /// their soft caps.
     ///
     /// # Errors
-    /// [`Refusal::QuotaExceeded`] if the profile is a customer's, and pages have used their room. A visitor evicts others instead.
+    /// [`Refusal::QuotaExceeded`] if the profile is a customer's, and pages have used their room. A visitor evicts
+    /// others instead.
     pub fn check_room_for_impression(&self, reader: View<'_>, id: &ProfileId, trust: Trust) -> Result<(), Refusal> {
         let profile = reader.profile(id);
         if profile.map_or(id.customer.is_visitor() || trust.is_anonymous(), |profile| profile.visitor.is_some()) {

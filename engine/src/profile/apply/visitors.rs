@@ -1,7 +1,7 @@
 //! Visitors: profiles that expire when idle, and are evicted when their table is full (docs/adr/0055).
 //!
-//! A profile becomes a visitor's when it is created under a `visitor:` id, or by an anonymous call. When a visitor is dropped, only
-//! the opt-outs remain. They stay in the same table, as a profile without an [`InteractionHistory`].
+//! A profile becomes a visitor's when it is created under a `visitor:` id, or by an anonymous call. When a visitor is
+//! dropped, only the opt-outs remain. They stay in the same table, as a profile without an [`InteractionHistory`].
 
 use std::collections::BTreeSet;
 
@@ -67,7 +67,8 @@ impl Profile {
         }
     }
 
-    /// Moves a visitor's packed opt-outs into the interactions, where commands and readers of a whole history expect them.
+    /// Moves a visitor's packed opt-outs into the interactions, where commands and readers of a whole history expect
+    /// them.
     pub fn unpack_opt_outs(&mut self) {
         if let Some(visitor) = self.visitor.as_mut().filter(|visitor| !visitor.opt_outs.is_empty()) {
             self.interactions.get_or_insert_default().opt_outs = std::mem::take(&mut visitor.opt_outs).into();
@@ -76,13 +77,15 @@ impl Profile {
 }
 
 impl Visitor {
-    /// The extra day covers visits that were too close to the last one to be recorded.
+    /// Returns the expiry time of the opt-outs. An extra day covers visits that were too close to the last one to be
+    /// recorded.
     fn opt_out_expiry(&self) -> Timestamp {
         self.last_visit.plus_ms(VISITOR_OPT_OUT_MS + DAY_MS)
     }
 }
 
-/// Returns the end of the longest window of a profile cap or strict contact policy that `op` counts in. Lifetime windows are ignored.
+/// Returns the end of the longest window of a profile cap or strict contact policy that `op` counts in. Lifetime
+/// windows are ignored.
 fn windows_end(op: &ShardOp, now: Timestamp) -> Option<Timestamp> {
     #[expect(clippy::wildcard_enum_match_arm, reason = "only takes and outcomes count in windows")]
     let (propositions, counts, policies) = match op {
@@ -142,7 +145,8 @@ impl<L: StateReader> Draft<'_, L> {
         }
     }
 
-    /// Removes all of a visitor but unexpired opt-outs. Reserved units go back, and experiments keep the visitor in their sums.
+    /// Removes all of a visitor but unexpired opt-outs. Reserved units go back, and experiments keep the visitor in
+    /// their sums.
     pub(crate) fn drop_visitor(&mut self, id: ProfileId, keeps_keys: bool) {
         let (mut profile, now) = (self.open_profile(&id), self.now());
         unlink(&mut profile);
@@ -169,7 +173,8 @@ impl<L: StateReader> Draft<'_, L> {
         self.writes().profiles.push((id, Profile { visitor, ..Profile::default() }));
     }
 
-    /// Closes today and yesterday for a visitor whose history goes away, if the visitor was evidence or was enrolled then.
+    /// Closes today and yesterday for a visitor whose history goes away, if the visitor was evidence or was enrolled
+    /// then.
     pub(crate) fn close_counted_days(&mut self, id: &ProfileId, history: &InteractionHistory) {
         let enrolled = history.experiments.participations().iter().filter_map(|part| part.began()).map(Day::of);
         let counted = history.answers.iter().filter(|answer| answer.is_evidence).map(|answer| answer.day);

@@ -16,16 +16,16 @@ use crate::profile::tallies::receptions::FeatureBins;
 use crate::profile::tallies::strata::Stratum;
 use crate::value::Value;
 
-/// An answer. The same snapshot, profile, escrow view, request, now and seed give the same bytes.
+/// The result of a decision. The same snapshot, profile, escrow view, request, time and seed give the same bytes.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct Decision {
-    /// Catalog revision it was decided under.
+    /// The catalog revision that the decision was made under.
     pub revision: Revision,
-    /// Flow that decided.
+    /// The flow that made the decision.
     pub flow: FlowChoice,
-    /// In slot order; rank is the position from 1.
+    /// The proposed offers, in slot order. A proposition's rank is its position, from 1.
     pub propositions: Vec<Proposition>,
-    /// One per requested slot.
+    /// The result of each requested slot.
     pub slots: Vec<SlotOutcome>,
     /// The reason why nothing is proposed, if nothing is and the request named no slots.
     pub empty: Option<EmptyReason>,
@@ -35,22 +35,23 @@ pub struct Decision {
     pub arm: Option<Arm>,
     /// The propositions that a held-out customer would have received.
     pub ghosts: Vec<Ghost>,
-    /// The customer's feature bins for the online learners that this decision will train, if any proposition is evidence.
+    /// The customer's feature bins for the online learners that this decision will train, if any proposition is
+    /// evidence.
     pub feature_bins: Vec<FeatureBins>,
     /// Flags about the decision as a whole.
     pub remarks: Remarks,
-    /// On request.
+    /// The explanation of the decision, if the request asked for one.
     pub explanation: Option<Box<Explanation>>,
 }
 
 /// Flags about a decision as a whole. The stored flags are encoded as one byte.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Remarks {
-    /// An offer was passed over because its shard held no unit of a global cap.
+    /// True if an offer was skipped because the shard held no unit of one of its global caps.
     pub budget_limited: bool,
-    /// A model could not score what is proposed: 0.5 stood in its place.
+    /// True if a model could not score a proposed offer, so that a propensity of 0.5 was used.
     pub degraded: bool,
-    /// The work budget was exceeded, mostly by this. Such a decision proposes nothing, and is never stored.
+    /// The largest consumer, if the work budget was exceeded. Such a decision proposes nothing and is never stored.
     pub over_budget: Option<Spender>,
 }
 
@@ -74,64 +75,63 @@ bincode::impl_borrow_decode!(Remarks);
 /// The flow that made the decision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct FlowChoice {
-    /// `None`: the base flow.
+    /// The key of the flow; `None` for the base flow.
     pub key: Option<FlowKey>,
-    /// Published version; 0 for the base flow.
+    /// The flow's published version; 0 for the base flow.
     pub version: u32,
-    /// `compact` asks for ids, scores and ranks only.
+    /// True if the response has only ids, scores and ranks.
     pub compact: bool,
 }
 
 /// One offer chosen for one slot.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct Proposition {
-    /// The offer.
+    /// The key of the offer.
     pub offer: OfferKey,
-    /// Its content, or [`CreativeKey::NONE`].
+    /// The creative to show, or [`CreativeKey::NONE`].
     pub creative: CreativeKey,
-    /// Channel it goes to, or [`ChannelKey::NONE`].
+    /// The channel that the offer is shown on, or [`ChannelKey::NONE`].
     pub channel: ChannelKey,
-    /// Placement it fills, or [`PlacementKey::NONE`].
+    /// The placement that the offer fills, or [`PlacementKey::NONE`].
     pub placement: PlacementKey,
-    /// Activity it answers.
+    /// The activity that the offer was chosen for, if any.
     pub activity: Option<ActivityKey>,
     /// Index into the request's slots.
     pub slot: Option<u16>,
-    /// exp of the log-sum score, less the worth of a paced unit; 1 for mandatory, 0 for fallback offers.
+    /// The offer's score, less the worth of its paced units; 1 for mandatory offers and 0 for fallback offers.
     pub score: f64,
     /// The way the offer entered the answer.
     pub kind: PropositionKind,
-    /// Units it takes.
+    /// The cap units that the proposition reserves or uses.
     pub takes: Vec<CapTake>,
-    /// Computed fields of its category, evaluated for this customer, in declaration order: (field index, value). After them
-    /// what the flow sets beside them, as one map under [`PROPERTIES`].
+    /// The computed fields of the offer's category for this customer, as (field index, value) in declaration order. The
+    /// properties that the flow sets follow as one map under [`PROPERTIES`].
     pub computed: Vec<(u16, Value)>,
 }
 
-/// The number under which a proposition's computed values hold the properties that the flow sets: no category has so many
-/// fields.
+/// The field index of the flow's properties in [`Proposition::computed`]. No category has this many fields.
 pub const PROPERTIES: u16 = u16::MAX;
 
-/// The same for the values of the creative's placeholders, as one map by their source.
+/// The field index of the creative's placeholder values in [`Proposition::computed`]: one map, keyed by expression.
 pub const PLACEHOLDERS: u16 = u16::MAX - 1;
 
 /// The way a proposition entered the answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum PropositionKind {
-    /// Won its place by score.
+    /// The offer won its place by score.
     Regular,
-    /// Prepended.
+    /// The offer is mandatory, and comes before the ranked offers.
     Mandatory,
-    /// Nothing else was left.
+    /// The offer is the fallback, because no other offer was left.
     Fallback,
 }
 
 /// The result for one requested slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct SlotOutcome {
-    /// Propositions in it.
+    /// The number of propositions in the slot.
     pub count: u32,
-    /// Filled by the fallback offer.
+    /// True if the fallback offer filled the slot.
     pub fallback: bool,
     /// The reason why the slot is empty, if it is.
     pub empty: Option<EmptyReason>,
@@ -146,7 +146,7 @@ pub enum EmptyReason {
     Inactive,
     /// The fallback offer may not be shown (status, exclusion, excluded by the request, no creative).
     FallbackUnavailable,
-    /// A sibling of an atomic channel stayed empty.
+    /// Another slot of the same atomic channel stayed empty.
     Coupling,
     /// The answer's limit was used up by earlier slots.
     Limit,
@@ -157,22 +157,22 @@ pub enum EmptyReason {
 /// Distinct offers left after each step, over the union of all slots.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Funnel {
-    /// After status, schedule, exclusion, inventory, collection, creative match.
+    /// Offers left after the checks of status, schedule, exclusion, inventory, collection and creative.
     pub total_candidates: u32,
-    /// After hard rules.
+    /// Offers left after the hard qualification rules.
     pub after_qualification: u32,
-    /// After opt-outs, excludes, caps, budgets, escrow.
+    /// Offers left after opt-outs, the request's exclusions, caps and budgets.
     pub after_suppression: u32,
-    /// After contact policies.
+    /// Offers left after contact policies.
     pub after_contact_policy: u32,
 }
 
-/// A customer's place in an experiment.
+/// A customer's arm in an experiment.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Arm {
     /// Name of the experiment.
     pub experiment: String,
-    /// Held out.
+    /// True if the customer is held out (in the control arm).
     pub control: bool,
     /// The stratum in which the customer counts for uplift; `None`: the customer is not counted.
     pub stratum: Option<Stratum>,
@@ -183,39 +183,39 @@ pub struct Arm {
 pub struct Ghost {
     /// The offer that would have been proposed.
     pub offer: OfferKey,
-    /// With which content.
+    /// The creative that would have been shown.
     pub creative: CreativeKey,
 }
 
 /// The explanation of why a decision gave this answer.
 #[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
 pub struct Explanation {
-    /// One per proposition, same order.
+    /// The score factors of each proposition, in the order of the propositions.
     pub factors: Vec<Factors>,
     /// Offers that were removed or outscored, by offer key, up to the limit asked for.
     pub removed: Vec<Removed>,
 }
 
-/// Factors of a score: the log-sum's terms as plain numbers.
+/// The factors that make up an offer's score.
 #[derive(Clone, Copy, Debug, PartialEq, Encode, Decode)]
 pub struct Factors {
-    /// P.
+    /// The propensity P: the estimated probability of a positive outcome.
     pub propensity: f64,
-    /// The source of P.
+    /// The source of the propensity.
     pub source: PropensitySource,
     /// The model that scores the offer for this customer, if one does.
     pub model: Option<ModelKey>,
-    /// The one that does so for others, and the P that it would give.
+    /// The model that scores the offer for other customers, and the propensity that it would give this one.
     pub shadow: Option<(ModelKey, f64)>,
-    /// R.
+    /// The relevance factor R.
     pub relevance: f64,
-    /// I.
+    /// The impact factor I.
     pub impact: f64,
-    /// E.
+    /// The emphasis factor E.
     pub emphasis: f64,
-    /// τ; 0 while there is no estimate.
+    /// The estimated uplift τ; 0 while there is no estimate.
     pub tau: f64,
-    /// Uplift base 1 + t.
+    /// The uplift factor, before its exponent is applied.
     pub uplift: f64,
     /// Product of failed match rules' multipliers.
     pub matching: f64,
@@ -223,7 +223,7 @@ pub struct Factors {
     pub fatigue: f64,
     /// Product of ranking rules' boosts.
     pub boost: f64,
-    /// Exponents: Wp, Wr, Wi, We, Wu (those of the method, for the others as it implies).
+    /// The exponents of propensity, relevance, impact, emphasis and uplift, as the ranking method sets or implies them.
     pub weights: [f64; 5],
     /// The value of the flow's objectives, which replaces the method's score.
     pub optimized: Option<f64>,
@@ -231,7 +231,7 @@ pub struct Factors {
     pub pacing: Option<PacedScore>,
 }
 
-/// The effect of pacing on a score: `before − unit_worth` ranks.
+/// The effect of pacing on a score: the offer is ranked by `before − unit_worth`.
 #[derive(Clone, Copy, Debug, PartialEq, Encode, Decode)]
 pub struct PacedScore {
     /// The paced cap whose unit is worth most.
@@ -245,9 +245,9 @@ pub struct PacedScore {
 /// One offer that is not in the answer.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct Removed {
-    /// The offer.
+    /// The key of the offer.
     pub offer: OfferKey,
-    /// By what; the first in pipeline order.
+    /// The first step of the pipeline that removed the offer.
     pub reason: RemovalReason,
     /// The numbers behind [`RemovalReason::Paced`].
     pub pacing: Option<PacedScore>,
@@ -256,58 +256,59 @@ pub struct Removed {
 /// The first step that removed an offer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub enum RemovalReason {
-    /// Not active, or its category is not.
+    /// The offer or its category is not active.
     Status,
-    /// Outside its dates, days or hours.
+    /// The time is outside the offer's dates, days or hours.
     Schedule,
-    /// Emergency exclusion.
+    /// An emergency exclusion covers the offer.
     EmergencyExcluded,
-    /// Not in the flow's inventory or the slot's collection.
+    /// The offer is not in the flow's inventory or the slot's collection.
     Inventory,
-    /// No creative for the channel or placement.
+    /// The offer has no creative for the channel or placement.
     Creative,
-    /// A qualification rule.
+    /// A qualification rule removed the offer.
     Rule(RuleKey),
-    /// Its own `eligibility` object.
+    /// The customer does not meet the offer's `eligibility`.
     Eligibility,
     /// The customer opted out.
     OptOut,
-    /// The request excluded it.
+    /// The request excluded the offer.
     Excluded,
-    /// A profile cap.
+    /// The customer has reached a profile cap of the offer.
     ProfileCap(CapKey),
-    /// A global cap or budget with nothing free here.
+    /// The shard has no free unit of a global cap or budget.
     GlobalCap(CapKey),
-    /// Too many mandatory offers today.
+    /// The customer has reached the daily limit of mandatory offers.
     MandatoryPerDay,
-    /// A contact policy.
+    /// A contact policy blocked the offer.
     Policy(PolicyKey),
-    /// A factor of 0 in its score.
+    /// A factor of the offer's score is 0.
     ZeroFactor,
-    /// Others scored higher.
+    /// Other offers scored higher.
     Outscored,
-    /// It was chosen, and its slot emptied with another of its atomic channel.
+    /// The offer was chosen, but its slot was emptied because another slot of its atomic channel stayed empty.
     Coupled,
-    /// It was chosen, and others took its last unit first.
+    /// The offer was chosen, but other decisions took its last cap unit first.
     Contended,
-    /// A filter.
+    /// A filter node of a flow removed the offer.
     Filter {
         /// The flow that contains the filter.
         flow: FlowKey,
-        /// Its place among all nodes of the flow.
+        /// The filter's index among all nodes of the flow.
         node: u16,
     },
-    /// A hard guardrail.
+    /// A hard guardrail removed the offer.
     Guardrail(GuardrailKey),
-    /// A unit of this cap is worth its whole score, or so much that it lost its place.
+    /// Pacing of this cap lowered the offer's score to 0, or enough to cost the offer its place.
     Paced(CapKey),
-    /// It equals a chosen offer in score, priority and business value, and the tie went to that offer for this customer.
+    /// The offer tied with a chosen offer in score, priority and business value, and lost the tie-break for this
+    /// customer.
     LostTie,
 }
 
 impl Explanation {
-    /// Accounts for offers that were `lost` after they had been chosen, and are not `answered`: they came further than any
-    /// other. At most `limit` are listed.
+    /// Lists the `lost` offers that are not `answered` as [`RemovalReason::Contended`], then keeps the `limit` removed
+    /// offers that got furthest.
     pub fn account_for(&mut self, lost: &[OfferKey], answered: impl Fn(OfferKey) -> bool, limit: usize) {
         let mut lost: Vec<OfferKey> = lost.iter().copied().filter(|offer| !answered(*offer)).collect();
         lost.sort_unstable();
@@ -322,7 +323,7 @@ impl Explanation {
     }
 }
 
-/// Leaves the `limit` offers that came furthest, by key.
+/// Keeps the `limit` offers that got furthest in the pipeline, sorted by key.
 pub(crate) fn furthest<T>(removed: &mut Vec<T>, limit: usize, read: impl Fn(&T) -> (OfferKey, &RemovalReason)) {
     if limit < removed.len() {
         removed.select_nth_unstable_by_key(limit, |removed| {
@@ -370,7 +371,7 @@ pub enum PropensitySource {
     Category,
     /// The outcomes of all offers.
     Global,
-    /// Nothing: there are too few.
+    /// The default propensity, because there are too few outcomes.
     Default,
     /// A model's prediction or sample.
     Model,

@@ -23,27 +23,27 @@ use crate::profile::state::view::Instant;
 use crate::time::Timestamp;
 use crate::value::{Members, Value};
 
-/// Numbers beyond this, either side of 0, are counted by no metric but a count.
+/// The largest absolute number that metrics aggregate. Only count metrics count an event with a larger one.
 pub const NUMBER_MAX: f64 = 1e12;
 
 /// An event as the channel reports it, names resolved to keys.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct EventRequest {
-    /// The tenant.
+    /// The id of the tenant.
     pub tenant: TenantId,
-    /// The customer.
+    /// The id of the customer.
     pub customer: CustomerId,
     /// The event type.
     pub event_type: String,
-    /// Its number, at most [`NUMBER_MAX`] either side of 0.
+    /// The event's value; at most [`NUMBER_MAX`] in absolute terms.
     pub value: Option<Amount>,
-    /// The offer it is about.
+    /// The offer that the event is about.
     pub offer: Option<OfferKey>,
-    /// The channel it happened on.
+    /// The channel that the event happened on.
     pub channel: Option<ChannelKey>,
-    /// More about it, by name.
+    /// The event's properties, by name.
     pub properties: Members,
-    /// The order or refund that it reports.
+    /// The order or refund that the call reports, if any.
     pub order: Option<OrderReport>,
 }
 
@@ -64,7 +64,7 @@ enum EventKind<'a> {
     Event(&'a str),
 }
 
-/// A number in micro-units, rounded; `None` beyond what metrics count.
+/// Converts a number to rounded micro-units; `None` if it exceeds [`NUMBER_MAX`].
 pub fn micros(number: f64) -> Option<Micros> {
     (libm::fabs(number) <= NUMBER_MAX).then(|| Micros(libm::round(number * 1e6) as i64))
 }
@@ -75,7 +75,7 @@ fn metric_value(amount: Option<Amount>, order: Option<&Order>) -> Option<Micros>
     amount.map(|amount| amount.value).or(is_refund.then_some(Micros(0)))
 }
 
-/// The command that records an outcome, with what metrics count then. O(metrics).
+/// Returns the operation that records an outcome, with its metric updates. O(metrics).
 pub fn measure_respond(
     catalog: &TenantCatalog,
     profile: Option<&Profile>,
@@ -105,7 +105,8 @@ pub fn measure_respond(
     ShardOp::Respond(Box::new(respond))
 }
 
-/// The command that takes what a decision proposed, with what metrics count of what is shown by that. O(metrics · propositions).
+/// Returns the operation that applies a take, with the metric updates of its implied impressions. O(metrics ·
+/// propositions).
 pub fn measure_take(catalog: &TenantCatalog, profile: Option<&Profile>, mut take: Box<Take>, at: &Instant) -> ShardOp {
     let mut feeds = Vec::new();
     for (proposition, rank) in take.propositions.iter().zip(1..).filter(|(shown, _)| shown.implied_impression) {
@@ -149,7 +150,7 @@ pub fn metric_over_budget(catalog: &TenantCatalog, request: &EventRequest) -> Op
     meter.top_spender().filter(|_| !is_paid)
 }
 
-/// The command that records an event, with what metrics count of it. O(metrics).
+/// Returns the operation that records an event, with its metric updates. O(metrics).
 pub fn measure_event(
     catalog: &TenantCatalog,
     profile: Option<&Profile>,
@@ -177,7 +178,7 @@ pub fn measure_event(
     ShardOp::Event(Box::new(Event { tenant, customer, idempotency, order, metrics }))
 }
 
-/// A metric in force, and what it is worth at `now`: once, or for each of its groups that anything was counted of.
+/// Returns each active metric with its value at `now`: one value, or one for each group that has counts.
 pub fn values<'a>(
     catalog: &'a TenantCatalog,
     metrics: Option<&'a Metrics>,
@@ -200,8 +201,8 @@ pub fn values<'a>(
     })
 }
 
-/// Metrics that the profile holds something of, and that were deleted. One that this catalog has not heard of yet was not: the profile
-/// was fed by a newer one.
+/// Returns the deleted metrics that the profile still has series of. A metric that is newer than `catalog` does not
+/// count as deleted.
 pub(crate) fn gone(catalog: &TenantCatalog, profile: Option<&Profile>) -> Vec<MetricKey> {
     let series = profile.and_then(Profile::metrics).map_or(&[][..], |metrics| metrics.series());
     let is_known = |metric: &MetricKey| catalog.metrics().next_key().is_none_or(|next| *metric < next);

@@ -1,5 +1,5 @@
-//! Commands of a shard: everything `apply` needs, times, limits and calendar spans included, so that replicas need neither
-//! clock nor catalog.
+//! The commands of a shard. Each carries everything that `apply` needs, including times, limits and calendar spans, so
+//! that replicas need neither a clock nor the catalog.
 
 pub mod decision;
 pub mod measuring;
@@ -40,89 +40,91 @@ use crate::value::Value;
 /// A log entry of a shard: an operation, with the authority under which it was decided.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct ShardCommand {
-    /// Cluster time at the proposer. Log time becomes the maximum of it and the last.
+    /// Cluster time at the proposer. The shard's log time advances to this time, but never goes back.
     pub now: Timestamp,
-    /// Leader that decided it; `apply` refuses another's. Opaque here: compared for equality with the position's.
+    /// The leader that decided the command. `apply` refuses the command if another leader wrote it to the log.
     pub leader: Leader,
-    /// Catalog revision it was decided under; `apply` refuses one older than the shard's fence.
+    /// The catalog revision that the command was decided under. `apply` refuses one older than the shard's fence.
     pub revision: Revision,
-    /// The operation.
+    /// The operation to apply.
     pub op: ShardOp,
-    /// The caller.
+    /// The caller's trust level, and the evictions that make room for the command.
     pub caller: Caller,
 }
 
-/// Whole leader id of a shard: term *and* replica (two leaders in one term are legal in openraft).
+/// Identifies a shard's leader by term and replica, because openraft allows two leaders in one term.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
 pub struct Leader {
-    /// Term.
+    /// The Raft term.
     pub term: u64,
-    /// Replica.
+    /// The id of the leader's replica.
     pub replica: u64,
 }
 
 /// The position of a command in the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
 pub struct Position {
-    /// Leader that wrote it.
+    /// The leader that wrote the log entry.
     pub leader: Leader,
-    /// Index.
+    /// The index of the log entry.
     pub index: u64,
 }
 
-/// The commands.
+/// The operations that change a shard.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub enum ShardOp {
     /// Replace attributes and segments of a profile; `None` leaves that part alone.
     PutProfile(PutProfile),
     /// Upsert the customer's row of a schema.
     PutRow(PutRow),
-    /// Remove a profile with all it owns.
+    /// Remove a profile, and release its reserved units.
     DeleteProfile {
-        /// The tenant.
+        /// The id of the tenant.
         tenant: TenantId,
-        /// The customer.
+        /// The id of the customer.
         customer: CustomerId,
-        /// The merges into it whose old ids no longer lead here. If it has another, the deletion is refused: that id would outlive it.
+        /// The merges into the profile whose aliases have ended. The deletion is refused if the profile has any other,
+        /// because that alias would outlive it.
         unlinked: Vec<MergeId>,
     },
-    /// Take what a decision proposed.
+    /// Record a decision, and reserve or use its cap units.
     Take(Box<Take>),
     /// Record an outcome.
     Respond(Box<Respond>),
-    /// Give unshown units back.
+    /// Release the units reserved for propositions that were not shown.
     Release(Release),
     /// Change some attributes, segments or opt-outs.
     PatchProfile {
-        /// The tenant.
+        /// The id of the tenant.
         tenant: TenantId,
-        /// The customer.
+        /// The id of the customer.
         customer: CustomerId,
-        /// The change.
+        /// The change to the profile.
         patch: Box<ProfilePatch>,
     },
     /// Advance log time: expire reservations, close accounts.
     Tick,
-    /// Refuse what was decided under an older revision.
+    /// Refuse all further commands that were decided under an older catalog revision than this one.
     Fence(Revision),
     /// Apply the ledger's totals to the shard's escrow accounts.
     Escrow {
         /// The shard generation that the totals are for, from 0. A shard of another generation ignores them.
         generation: u64,
-        /// The totals.
+        /// The ledger's totals, one message for each account.
         messages: Vec<EscrowMessage>,
     },
-    /// As [`ShardOp::Tick`], but only for what has fallen due by this instant: after a downtime, one entry does not do it all.
+    /// Like [`ShardOp::Tick`], but only for what was due by this time. It splits the backlog after a downtime into
+    /// several log entries.
     Lapse(Timestamp),
     /// Record a customer event.
     Event(Box<Event>),
-    /// Commands are applied as from this feature level on; every node can it.
+    /// Raise the shard's feature level to one that every node supports.
     Level(Level),
     /// A step of a merge of two profiles.
     Merge(Box<Merge>),
     /// Add a customer to the list of erasures.
     ListErasure {
-        /// The tenant.
+        /// The id of the tenant.
         tenant: TenantId,
         /// A keyed hash of the customer's id.
         digest: u64,
@@ -131,47 +133,47 @@ pub enum ShardOp {
     },
     /// Drop old impressions and outcomes of a profile, for a tenant with a short `historySeconds`.
     TrimHistory {
-        /// The tenant.
+        /// The id of the tenant.
         tenant: TenantId,
-        /// The customer.
+        /// The id of the customer.
         customer: CustomerId,
-        /// The age from which they go.
+        /// The age in milliseconds at which impressions and outcomes are dropped.
         age_ms: i64,
     },
     /// Age, weight or drop evidence.
     KeepUpEvidence {
-        /// Its tenant.
+        /// The id of the tenant.
         tenant: TenantId,
-        /// The change.
+        /// The change to the tenant's evidence.
         upkeep: Box<Upkeep>,
     },
 }
 
-/// See [`ShardOp::PutProfile`].
+/// Replaces the attributes or segments of a profile.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct PutProfile {
-    /// The tenant.
+    /// The id of the tenant.
     pub tenant: TenantId,
-    /// The customer.
+    /// The id of the customer.
     pub customer: CustomerId,
-    /// By name.
+    /// The new attributes, by name; `None` keeps the current ones.
     pub attributes: Option<Vec<(String, Value)>>,
-    /// By name.
+    /// The names of the new segments; `None` keeps the current ones.
     pub segments: Option<Vec<String>>,
 }
 
-/// See [`ShardOp::PutRow`].
+/// Inserts or replaces a customer's row of a schema.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct PutRow {
-    /// The tenant.
+    /// The id of the tenant.
     pub tenant: TenantId,
-    /// The customer.
+    /// The id of the customer.
     pub customer: CustomerId,
-    /// Table.
+    /// The schema that the row belongs to.
     pub schema: SchemaKey,
-    /// Column name → value.
+    /// The row's values, by column name.
     pub columns: Vec<(String, Value)>,
-    /// Keeps the columns that are not given.
+    /// True to keep the stored columns that are not given.
     pub merge: bool,
 }
 
@@ -182,9 +184,9 @@ pub struct DecisionId(pub u64);
 /// Two hashes that make a keyed call recognizable: 128 bits of the idempotency key, XXH3-64 of the canonical body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
 pub struct Idempotency {
-    /// Hash of the key.
+    /// Hash of the idempotency key.
     pub key: u128,
-    /// Hash of the body.
+    /// Hash of the request body.
     pub body: u64,
     /// Time when the key expires.
     pub until: Timestamp,
@@ -193,36 +195,36 @@ pub struct Idempotency {
 /// The units that a decision takes: applied atomically.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct Take {
-    /// The tenant.
+    /// The id of the tenant.
     pub tenant: TenantId,
-    /// The customer.
+    /// The id of the customer.
     pub customer: CustomerId,
-    /// The decision.
+    /// The id of the decision.
     pub decision: DecisionId,
-    /// Key of a retry.
+    /// The idempotency key of the call, if it has one.
     pub idempotency: Option<Idempotency>,
-    /// An earlier decision whose unshown units are given back in the same turn.
+    /// An earlier decision whose unshown units are released by the same command.
     pub supersedes: Option<DecisionId>,
-    /// The page that the offers go on. One that is there already is refused.
+    /// The page that the offers are shown on. The take is refused if one of its offers is on that page already.
     pub page: Option<PageKey>,
-    /// The propositions, by rank from 1. Those that take nothing are there too (they may be answered).
+    /// The propositions in rank order, including those that take no units, because any of them can get an outcome.
     pub propositions: Vec<TakenProposition>,
     /// The withheld propositions.
     pub ghosts: Vec<Ghost>,
-    /// The calendar day in which mandatory offers are counted, and at most how many distinct ones.
+    /// The calendar day in which mandatory offers are counted, and the limit on distinct mandatory offers in that day.
     pub mandatory: Option<(Span, u32)>,
     /// Strict contact policies to re-check and hold.
     pub policies: Vec<PolicyTake>,
-    /// Units of soft caps that count at once, on the decision or on an impression it implies: used as far as they are free,
-    /// and no reason to refuse.
+    /// Units of soft caps that the decision or its implied impressions use at once. A missing unit does not refuse the
+    /// take.
     pub counts: Vec<CapTake>,
-    /// Until when the propositions may be answered.
+    /// The end of the window in which the propositions accept outcomes.
     pub answerable_until: Timestamp,
     /// The caller of the decision.
     pub provenance: Provenance,
-    /// The customer, as online learners see them.
+    /// The customer's feature bins for online learners.
     pub feature_bins: Vec<FeatureBins>,
-    /// With an idempotency key: what a retry is answered.
+    /// The answer to give to retries. Present exactly if the take has an idempotency key.
     pub answer: Option<Arc<FirstAnswer>>,
     /// The changes to behavioral metrics, for propositions that count as shown at once.
     pub metrics: MetricUpdates,
@@ -233,16 +235,18 @@ pub struct Take {
 /// The answer to a keyed decision, kept so that a retry gets all of it again.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct FirstAnswer {
-    /// The complete decision, without its explanation (and without its computed fields, if it is larger than [`KEPT_ANSWER_BYTES`] with them).
+    /// The complete decision, without its explanation (and without its computed fields, if it is larger than
+    /// [`KEPT_ANSWER_BYTES`] with them).
     pub decision: Decision,
-    /// True if offers that take units of global caps were left out, because other decisions kept taking the units first.
+    /// True if offers that take units of global caps were left out, because other decisions kept taking the units
+    /// first.
     pub contended: bool,
     /// Metrics of impressions before the decision: its own impressions must not bar its retry.
     pub metrics: Vec<Series>,
 }
 
 impl FirstAnswer {
-    /// Keeps of `decision` what a retry is to get.
+    /// Returns the part of `decision` that is kept for retries.
     pub fn of(decision: &Decision, contended: bool, metrics: Vec<Series>) -> Self {
         let mut kept = FirstAnswer { decision: Decision { explanation: None, ..decision.clone() }, contended, metrics };
         if kept.bytes() > KEPT_ANSWER_BYTES {
@@ -251,7 +255,7 @@ impl FirstAnswer {
         kept
     }
 
-    /// Bytes that reading it will claim, roughly those it takes in memory. O(its parts).
+    /// Returns the bytes that decoding the answer claims, roughly its size in memory. O(size).
     pub fn bytes(&self) -> usize {
         size_of::<FirstAnswer>() + decoded_size(self)
     }
@@ -260,34 +264,34 @@ impl FirstAnswer {
 /// One proposition of a [`Take`].
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct TakenProposition {
-    /// The offer.
+    /// The key of the offer.
     pub offer: OfferKey,
-    /// Content, or NONE.
+    /// The creative, or [`CreativeKey::NONE`].
     pub creative: CreativeKey,
-    /// Channel, or NONE.
+    /// The channel, or [`ChannelKey::NONE`].
     pub channel: ChannelKey,
-    /// Placement, or NONE.
+    /// The placement, or [`PlacementKey::NONE`].
     pub placement: PlacementKey,
     /// Category at decision time.
     pub category: Option<CategoryKey>,
-    /// Its score before pacing.
+    /// The offer's score before pacing.
     pub score: f64,
-    /// Counts against the mandatory limit.
+    /// True if the offer counts against the daily limit of mandatory offers.
     pub mandatory: bool,
-    /// Fallback offers take nothing and are no evidence.
+    /// True for a fallback offer, which takes no units and is not evidence for learning.
     pub fallback: bool,
     /// True if it is evidence for learning: not fallback, mandatory or for a held-out customer.
     pub evidence: bool,
-    /// The channel counts a decision as shown.
+    /// True if the channel counts the decision itself as an impression.
     pub implied_impression: bool,
-    /// Units.
+    /// The cap units that the proposition reserves or uses.
     pub takes: Vec<CapTake>,
 }
 
 /// One unit (or price) of one cap.
 #[derive(Clone, Copy, Debug, PartialEq, Encode, Decode)]
 pub struct CapTake {
-    /// The cap.
+    /// The key of the cap.
     pub cap: CapKey,
     /// The account that the unit comes from.
     pub account: TakeAccount,
@@ -300,7 +304,7 @@ pub struct CapTake {
 /// The event that turns a reservation into use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum CountEvent {
-    /// The decision itself: used at once.
+    /// The decision itself, so the unit is used at once.
     Decision,
     /// The first impression.
     Impression,
@@ -313,9 +317,9 @@ pub enum CountEvent {
 pub enum TakeAccount {
     /// The profile's own counter: refused when used + reserved ≥ limit in the window.
     Profile {
-        /// Limit in force when it was decided.
+        /// The cap's limit at the time of the decision.
         limit: u64,
-        /// Window that counts.
+        /// The window that the cap counts in.
         window: Window,
     },
     /// The shard's escrow of a global account.
@@ -327,18 +331,20 @@ pub enum TakeAccount {
     },
 }
 
-/// A strict contact policy's units: counted like a profile cap over what the policy counts.
+/// A strict contact policy that a take must check again. It works like a profile cap over the impressions that the
+/// policy counts.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct PolicyTake {
-    /// Rank (from 1) of the proposition it guards.
+    /// The rank (from 1) of the proposition that the policy applies to.
     pub rank: u16,
     /// The impressions that the policy counts.
     pub counted: Counted,
-    /// Limit; `u64::MAX`: the proposition passes the policy by (an override, or mandatory): it counts and is not refused.
+    /// The policy's limit. `u64::MAX` if the proposition is exempt (mandatory, or overridden): it counts, but is never
+    /// refused.
     pub limit: u64,
-    /// Window.
+    /// The window that the policy counts in.
     pub window: Window,
-    /// Looks at earlier answers only (a cooldown), not at the other propositions of this one.
+    /// True for a cooldown, which counts only earlier decisions and not the other propositions of this one.
     pub earlier_only: bool,
     /// Time when the hold expires.
     pub expires_at: Timestamp,
@@ -347,44 +353,44 @@ pub struct PolicyTake {
 /// The impressions of a profile that a policy counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub enum Counted {
-    /// All.
+    /// All impressions.
     All,
-    /// One offer's.
+    /// The impressions of one offer.
     Offer(OfferKey),
-    /// One creative's.
+    /// The impressions of one creative.
     Creative(CreativeKey),
-    /// One category's.
+    /// The impressions of the offers in one category.
     Category(CategoryKey),
-    /// One channel's.
+    /// The impressions on one channel.
     Channel(ChannelKey),
-    /// One placement's.
+    /// The impressions in one placement.
     Placement(PlacementKey),
 }
 
-/// See [`ShardOp::Respond`].
+/// Records an outcome of an offer, such as an impression, a click or a conversion.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct Respond {
-    /// The tenant.
+    /// The id of the tenant.
     pub tenant: TenantId,
-    /// The customer.
+    /// The id of the customer.
     pub customer: CustomerId,
-    /// Required: counts once.
+    /// The idempotency key under which the outcome counts once.
     pub idempotency: Idempotency,
     /// The proposition answered, when a `recommendationId` was given: decision and rank from 1.
     pub proposition: Option<(DecisionId, u16)>,
-    /// Time of that decision.
+    /// The time of the proposition's decision.
     pub decided_at: Option<Timestamp>,
-    /// Until when its propositions may be answered.
+    /// The end of the window in which the decision's propositions accept outcomes.
     pub answerable_until: Option<Timestamp>,
-    /// The offer.
+    /// The key of the offer.
     pub offer: OfferKey,
-    /// Content, or NONE.
+    /// The creative, or [`CreativeKey::NONE`].
     pub creative: CreativeKey,
-    /// Channel, or NONE.
+    /// The channel, or [`ChannelKey::NONE`].
     pub channel: ChannelKey,
-    /// Placement, or NONE.
+    /// The placement, or [`PlacementKey::NONE`].
     pub placement: PlacementKey,
-    /// Category.
+    /// The offer's category.
     pub category: Option<CategoryKey>,
     /// The outcome type.
     pub outcome: OutcomeKey,
@@ -392,7 +398,7 @@ pub struct Respond {
     pub sentiment: Sentiment,
     /// Money or value of a conversion.
     pub value: Option<Amount>,
-    /// The order or refund that it reports.
+    /// The order or refund that the call reports, if any.
     pub order: Option<Box<Order>>,
     /// Time of the outcome by the client's clock. It is only stored: all counting uses log time.
     pub client_time: Option<Timestamp>,
@@ -400,13 +406,13 @@ pub struct Respond {
     pub evidence: bool,
     /// The caller of the proposition's decision, or else of the outcome.
     pub provenance: Provenance,
-    /// The customer, as online learners saw them when it was decided.
+    /// The customer's feature bins for online learners, at the time of the decision.
     pub feature_bins: Vec<FeatureBins>,
-    /// The caps of the offer that this outcome (or the impression it implies) counts on, reservation or not.
+    /// The offer's caps that count this outcome or its implied impression, whether or not a unit is reserved.
     pub counts: Vec<CapTake>,
-    /// For `opt_out`.
+    /// The scope to block, if the outcome is an `opt_out`.
     pub opt_out: Option<OptOut>,
-    /// It was withheld from a held-out customer, who did it all the same: recorded, but nobody was shown anything.
+    /// True if the offer was withheld from a held-out customer. The outcome is recorded, but implies no impression.
     pub withheld: bool,
     /// The changes to behavioral metrics, for the outcome and for the impression that it may imply.
     pub metrics: MetricUpdates,
@@ -415,9 +421,9 @@ pub struct Respond {
 /// A customer event that is not the outcome of a proposition. Only behavioral metrics and orders record it.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Event {
-    /// The tenant.
+    /// The id of the tenant.
     pub tenant: TenantId,
-    /// The customer.
+    /// The id of the customer.
     pub customer: CustomerId,
     /// The key under which the event counts once.
     pub idempotency: Idempotency,
@@ -430,22 +436,22 @@ pub struct Event {
 /// The scope that an opt-out blocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub enum OptOut {
-    /// The offer.
+    /// One offer.
     Offer(OfferKey),
     /// All offers of a category.
     Category(CategoryKey),
-    /// Everything on a channel.
+    /// All offers on one channel.
     Channel(ChannelKey),
-    /// Everything.
+    /// All offers on all channels.
     All,
 }
 
-/// See [`ShardOp::Release`].
+/// Releases the units reserved for propositions that were not shown.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Release {
-    /// The tenant.
+    /// The id of the tenant.
     pub tenant: TenantId,
-    /// The customer.
+    /// The id of the customer.
     pub customer: CustomerId,
     /// The decision whose units are released.
     pub decision: DecisionId,
@@ -456,9 +462,9 @@ pub struct Release {
 /// One step of a merge, at one of the two profiles.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct Merge {
-    /// The tenant.
+    /// The id of the tenant.
     pub tenant: TenantId,
-    /// The profile that the step is taken at.
+    /// The customer whose profile the step changes.
     pub customer: CustomerId,
     /// The id of the merge.
     pub merge: MergeId,
@@ -466,43 +472,44 @@ pub struct Merge {
     pub step: MergeStep,
 }
 
-/// See docs/adr/0023.
+/// The steps that merge a source profile into a target profile (docs/adr/0023).
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub enum MergeStep {
-    /// At the target: this profile will be added.
+    /// At the target: announce that a source will be merged in.
     Expect {
-        /// The source.
+        /// The customer id of the source.
         from: CustomerId,
     },
-    /// At the source: nothing is done to it any more.
+    /// At the source: refuse all further calls until the merge ends.
     Seal {
-        /// The target.
+        /// The customer id of the target.
         into: CustomerId,
     },
-    /// At the target: here is what the source held.
+    /// At the target: add the contents of the source.
     Receive(Box<ProfileTransfer>),
-    /// At the source: the target has everything.
+    /// At the source: drop the contents that the target has received, and become an alias of the target.
     Leave,
-    /// At the target: the source has left.
+    /// At the target: complete the merge, because the source has become an alias.
     Settle,
-    /// At the target: it cannot be.
+    /// At the target: cancel a merge whose contents have not arrived.
     Abandon,
-    /// At the source: the target does not know of it.
+    /// At the source: accept calls again, because the target no longer expects the merge.
     Reopen,
-    /// At either profile: the record of this merge goes, if the merge is complete. The source's id then no longer leads to the target.
+    /// At either profile: drop the record of a completed merge. The source's id then no longer leads to the target.
     Forget,
-    /// At the source: the alias ends. The id is an empty profile again, with the opt-outs that it had. The default id stands for any merge.
+    /// At the source: the alias ends. The id is an empty profile again, with the opt-outs that it had. The default id
+    /// stands for any merge.
     Unlink,
 }
 
 /// The contents of a profile, in a form that another shard can read.
 #[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
 pub struct ProfileTransfer {
-    /// By name.
+    /// The profile's attributes, by name.
     pub attributes: Vec<(String, Value)>,
-    /// By name.
+    /// The names of the profile's segments.
     pub segments: Vec<String>,
-    /// By schema, columns by name.
+    /// The profile's rows by schema, with their columns by name.
     pub rows: Vec<(SchemaKey, Vec<(String, Value)>)>,
     /// Impressions, oldest first.
     pub exposures: Exposures,

@@ -1,4 +1,4 @@
-//! Changes to a profile that leave alone what they do not name.
+//! Partial updates of a profile, which keep everything that they do not name.
 
 use bincode::{Decode, Encode};
 
@@ -12,15 +12,15 @@ pub struct ProfilePatch {
     pub clear_attributes: bool,
     /// A JSON Merge Patch of the attributes: null removes one.
     pub attributes: Vec<(String, Value)>,
-    /// Segments, by names that ignore case.
+    /// The change to the segments. Names ignore case.
     pub segments: SetPatch<String>,
-    /// Opt-outs.
+    /// The change to the opt-outs.
     pub opt_outs: SetPatch<OptOut>,
-    /// With a key, a late retry does not undo what was written since.
+    /// An optional idempotency key, so that a late retry does not undo later writes.
     pub idempotency: Option<Idempotency>,
 }
 
-/// A change to a set, in the order of its fields.
+/// A change to a set: first `clear`, then `remove`, then `add`.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct SetPatch<T> {
     /// Removes all members.

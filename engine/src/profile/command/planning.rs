@@ -24,25 +24,25 @@ use crate::time::Timestamp;
 /// An outcome as the channel reports it, names resolved to keys.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RespondRequest {
-    /// The tenant.
+    /// The id of the tenant.
     pub tenant: TenantId,
-    /// The customer.
+    /// The id of the customer.
     pub customer: CustomerId,
-    /// Key of the call.
+    /// The idempotency key of the call.
     pub idempotency: Idempotency,
     /// The proposition, if a `recommendationId` named one.
     pub proposition: Option<Proposed>,
-    /// See [`Respond::provenance`].
+    /// The caller of the proposition's decision, or else of the outcome.
     pub provenance: Provenance,
-    /// The customer, as online learners saw them when that was made.
+    /// The customer's feature bins for online learners, at the time of the decision.
     pub feature_bins: Vec<FeatureBins>,
-    /// The offer.
+    /// The key of the offer.
     pub offer: OfferKey,
-    /// Content, or NONE.
+    /// The creative, or [`CreativeKey::NONE`].
     pub creative: CreativeKey,
-    /// Channel, or NONE.
+    /// The channel, or [`ChannelKey::NONE`].
     pub channel: ChannelKey,
-    /// Placement, or NONE.
+    /// The placement, or [`PlacementKey::NONE`].
     pub placement: PlacementKey,
     /// The outcome type.
     pub outcome: OutcomeKey,
@@ -50,33 +50,33 @@ pub struct RespondRequest {
     pub sentiment: Sentiment,
     /// Money or value of a conversion.
     pub value: Option<Amount>,
-    /// The order or refund that it reports.
+    /// The order or refund that the call reports, if any.
     pub order: Option<OrderReport>,
-    /// See [`Respond::client_time`].
+    /// Time of the outcome by the client's clock.
     pub client_time: Option<Timestamp>,
-    /// For `opt_out`.
+    /// The scope to block, if the outcome is an `opt_out`.
     pub opt_out: Option<OptOut>,
-    /// See [`Respond::withheld`].
+    /// True if the offer was withheld from a held-out customer.
     pub withheld: bool,
 }
 
 /// The facts about one proposition that a `recommendationId` carries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Proposed {
-    /// The decision.
+    /// The id of the decision.
     pub decision: DecisionId,
-    /// From 1.
+    /// The rank of the proposition, from 1.
     pub rank: u16,
     /// Time of the decision.
     pub decided_at: Timestamp,
-    /// Until when it may be answered.
+    /// The end of the window in which the proposition accepts outcomes.
     pub answerable_until: Timestamp,
     /// True if it is evidence: not fallback, mandatory or held out.
     pub evidence: bool,
 }
 
-/// The command that records `request`: with the offer's caps in force that count on the outcome, or on the impression
-/// that it may imply. An offer that is gone has none. O(caps of the offer).
+/// Plans the command that records an outcome. It lists the offer's caps that count the outcome or its implied
+/// impression; a deleted offer has none. O(caps of the offer).
 pub fn plan_respond(
     catalog: &TenantCatalog,
     profile: Option<&Profile>,
@@ -200,7 +200,7 @@ impl Order {
 }
 
 impl AccountId {
-    /// Stands for the account of a cap of which a shard holds none: nothing can be taken from it.
+    /// Returns a placeholder for a cap that the shard has no account of. Nothing can be taken from it.
     pub fn nowhere(cap: CapKey) -> Self {
         AccountId { tenant: u32::MAX, cap, ordinal: u32::MAX }
     }

@@ -23,7 +23,8 @@ impl Trust {
     }
 }
 
-/// The caller behind a command, and what the leader has derived from the tenant's quotas. The default is a command of the cluster itself.
+/// The caller behind a command, and what the leader has derived from the tenant's quotas. The default is a command of
+/// the cluster itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Caller {
     /// The caller's proof of identity.

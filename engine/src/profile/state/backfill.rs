@@ -1,4 +1,5 @@
-//! Counts for a profile cap that was added or changed while its offer was live: "1 a day" becomes "1 a week", and today's impression counts.
+//! Counts for a profile cap that was added or changed while its offer was live: "1 a day" becomes "1 a week", and
+//! today's impression counts.
 
 use std::collections::BTreeSet;
 
@@ -12,13 +13,13 @@ use crate::time::Timestamp;
 /// A profile cap whose counter is younger than its offer.
 #[derive(Clone, Copy, Debug)]
 pub struct Backfill {
-    /// The cap.
+    /// The key of the cap.
     pub cap: CapKey,
-    /// Its offer.
+    /// The offer that the cap belongs to.
     pub offer: OfferKey,
-    /// The only placement that it counts in.
+    /// The placement that the cap is limited to, if any.
     pub placement: Option<PlacementKey>,
-    /// The event that it counts.
+    /// The event that the cap counts.
     pub count_on: CountEvent,
     /// True if fully refunded orders do not count.
     pub return_on_refund: bool,

@@ -40,7 +40,8 @@ impl Profile {
         }
     }
 
-    /// Takes over the id of `other`, which is called `id`, wherever that was assigned first. Call it before the two are combined.
+    /// Adopts the bucketing id of `other`, whose customer id is `id`, wherever `other` was assigned first. Call it
+    /// before the profiles are combined.
     pub(crate) fn inherit_buckets(&mut self, other: &Profile, id: &CustomerId) {
         let parts = other.experiments().into_iter().flat_map(|experiments| experiments.participations());
         let noted = other.bucketing_ids().iter().map(|known| known.experiment);
@@ -54,7 +55,7 @@ impl Profile {
         }
     }
 
-    /// Forgets the ids of assignments that are forgotten.
+    /// Drops the bucketing ids whose assignments have expired.
     pub(crate) fn prune_buckets(&mut self, now: Timestamp) {
         let Some(interactions) =
             self.interactions.as_mut().filter(|interactions| !interactions.bucketing_ids.is_empty())
@@ -71,8 +72,9 @@ impl Profile {
         self.interactions.get_or_insert_default().bucketing_ids = ids;
     }
 
-    /// Returns the first enrollment in an experiment, or without one the first known proposition. Then follows the time of an arm that came without
-    /// an enrollment, so an enrolled id always comes first. A missing time is `FOREVER`.
+    /// Returns two times that order assignments. The first is the first enrollment in `experiment`, or for `None` the
+    /// first known proposition. The second is when an arm was drawn without an enrollment, so enrolled ids sort first.
+    /// A missing time is `FOREVER`.
     fn assigned_at(&self, experiment: Option<ExperimentId>) -> (Timestamp, Timestamp) {
         let parts = self.experiments().into_iter().flat_map(|experiments| experiments.participations());
         let windows =

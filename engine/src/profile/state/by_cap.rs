@@ -1,5 +1,4 @@
-//! Lists in the order of the caps that they are about: what there is of one cap is found without reading what the profile
-//! has of others.
+//! A list sorted by cap, so that the items of one cap are found by binary search.
 
 use std::ops::{Deref, Range};
 
@@ -11,11 +10,11 @@ use crate::keys::CapKey;
 
 /// An item that belongs to one cap.
 pub trait OfCap {
-    /// Returns the cap.
+    /// Returns the cap that the item belongs to.
     fn cap(&self) -> CapKey;
 }
 
-/// A list sorted by cap. What is of the same cap stands in the order in which it came.
+/// A list sorted by cap. Items of the same cap keep their insertion order.
 #[derive(Clone, Debug, PartialEq, Encode)]
 pub struct ByCap<T>(Vec<T>);
 
@@ -36,13 +35,13 @@ impl<T: OfCap> ByCap<T> {
         first..first + self.0[first..].partition_point(|one| one.cap() == cap)
     }
 
-    /// Adds one, behind those of the same cap. O(n).
+    /// Inserts an item after the other items of its cap. O(n).
     pub fn insert(&mut self, one: T) {
         let place = self.places(one.cap()).end;
         self.0.insert(place, one);
     }
 
-    /// All of them, to be changed in everything but their cap.
+    /// Returns all items for modification. The caller must not change their cap.
     pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut T> {
         self.0.iter_mut()
     }
@@ -51,7 +50,7 @@ impl<T: OfCap> ByCap<T> {
         self.0.retain(stays);
     }
 
-    /// Takes out those that go, and returns them.
+    /// Removes and returns the items that match the predicate.
     pub(crate) fn take(&mut self, mut goes: impl FnMut(&T) -> bool) -> Vec<T> {
         self.0.extract_if(.., |one| goes(one)).collect()
     }

@@ -1,4 +1,4 @@
-//! Counting a profile's own caps.
+//! Counts the uses of profile caps.
 
 use crate::keys::CapKey;
 use crate::limits::ROLLING_TIMES;

@@ -1,7 +1,7 @@
 //! Combines the contents of two profiles, as if everything had happened to one profile: both are the same person.
 //!
-//! What limits are counted by adds up and is never dropped: where there is no room for it nothing is combined. Where the two contradict each
-//! other the profile that takes the other in is right.
+//! Counts that limits depend on are added up and never dropped; if they do not fit, the merge fails. Where the profiles
+//! conflict, the target wins.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,10 +16,11 @@ use crate::profile::state::{CapUse, Exposure, InteractionHistory, Named, Profile
 use crate::time::Timestamp;
 
 impl Profile {
-    /// Adds all that `other` holds, from which everything past has been taken out. Its keys are mixed with `scope`. O(both · log).
+    /// Adds the contents of `other`, whose expired data must already be removed. Its idempotency keys are mixed with
+    /// `scope`. O(size of both · log).
     ///
     /// # Errors
-    /// Together they are more than a profile can hold: `self` is of no use then.
+    /// The combined profile exceeds a limit. The caller must then discard `self`.
     pub(crate) fn take_in(&mut self, other: Profile, scope: u128) -> Result<(), Refusal> {
         self.attributes = fill(&self.attributes, other.attributes);
         let segments: BTreeSet<_> = self.segments.iter().chain(&other.segments).copied().collect();
@@ -41,7 +42,7 @@ impl Profile {
         Ok(())
     }
 
-    /// An offer's last impression says in which category all earlier ones count.
+    /// Moves all impressions of each offer into the category of the offer's last impression.
     fn agree_on_categories(&mut self) {
         let mut last = BTreeMap::<OfferKey, (Timestamp, CategoryKey)>::new();
         for seen in self.exposures.iter() {
@@ -121,7 +122,7 @@ impl InteractionHistory {
             && self.keyed.bytes() <= KEYED_BYTES_PER_PROFILE
     }
 
-    /// Impressions that are only counted: of both, at the time of the last.
+    /// Adds the other profile's totals of old impressions. The sums count at the later of the two times.
     fn add_older(&mut self, other: &InteractionHistory) {
         let counted: BTreeSet<Counted> = self.older.iter().chain(&other.older).map(|(counted, _)| *counted).collect();
         let sum = |counted| (counted, self.older(counted).saturating_add(other.older(counted)));
@@ -132,7 +133,7 @@ impl InteractionHistory {
 }
 
 impl CapUse {
-    /// Counts what another profile used of the same cap.
+    /// Adds another profile's uses of the same cap.
     fn add(&mut self, other: CapUse) {
         match (&mut self.used, other.used) {
             (Used::Lifetime(count), Used::Lifetime(more)) => *count = count.saturating_add(more),
@@ -154,14 +155,14 @@ impl CapUse {
     }
 }
 
-/// Values of both; where both have one, the first's.
+/// Returns the union of two sets of named values. `known` wins where both have a name.
 pub(crate) fn fill(known: &Named, more: Named) -> Named {
     let mut all: BTreeMap<_, _> = more.into_iter().collect();
     all.extend(known.iter().cloned());
     all.into_iter().collect()
 }
 
-/// Oldest first; what came at one instant stays in its order.
+/// Sorts items oldest first. Items with the same time keep their order.
 fn in_order<T>(items: impl Iterator<Item = T>, at: impl Fn(&T) -> Timestamp) -> Vec<T> {
     let mut items: Vec<T> = items.collect();
     items.sort_by_key(at);

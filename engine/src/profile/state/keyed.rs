@@ -1,4 +1,4 @@
-//! Keyed decisions that have been answered: each counts once, and is answered again the same.
+//! The stored answers of decisions with an idempotency key, so that a retry gets the same answer and counts once.
 
 use std::sync::Arc;
 
@@ -10,31 +10,31 @@ use bincode::{Decode, Encode};
 use crate::profile::command::{DecisionId, FirstAnswer};
 use crate::time::Timestamp;
 
-/// A keyed decision that has been answered.
+/// The stored answer of one decision with an idempotency key.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct Keyed {
-    /// Hash of the key.
+    /// Hash of the idempotency key.
     pub key: u128,
-    /// Hash of the body.
+    /// Hash of the request body.
     pub body: u64,
     /// Time when the key expires.
     pub until: Timestamp,
-    /// The decision.
+    /// The id of the decision.
     pub decision: DecisionId,
-    /// Its time.
+    /// The time of the decision.
     pub at: Timestamp,
     /// The first answer. It is shared, because every change of a profile begins with a copy.
     pub answer: Arc<FirstAnswer>,
 }
 
 impl Keyed {
-    /// Bytes it counts for: no fewer than it takes in memory, or than reading it claims.
+    /// Returns the bytes that the answer counts against limits: an upper bound on its size in memory and when decoded.
     pub(crate) fn bytes(&self) -> u64 {
         (size_of::<Keyed>() + self.answer.bytes()) as u64
     }
 }
 
-/// The keyed calls of a profile, in the order they were answered. Their bytes are counted as they come and go.
+/// A profile's stored answers for retries, oldest first, with their total size.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct KeyedCalls {
     calls: Vec<Keyed>,
@@ -42,13 +42,13 @@ pub struct KeyedCalls {
 }
 
 impl KeyedCalls {
-    /// Remembers one more.
+    /// Appends a stored answer.
     pub(crate) fn push(&mut self, keyed: Keyed) {
         self.bytes += keyed.bytes();
         self.calls.push(keyed);
     }
 
-    /// Forgets those whose time is over.
+    /// Drops the answers whose keys have expired.
     pub(crate) fn lapse(&mut self, now: Timestamp) {
         let bytes = &mut self.bytes;
         self.calls.retain(|keyed| {
@@ -60,7 +60,7 @@ impl KeyedCalls {
         });
     }
 
-    /// Bytes they count for. O(1).
+    /// Returns the total bytes of the stored answers. O(1).
     pub fn bytes(&self) -> u64 {
         self.bytes
     }

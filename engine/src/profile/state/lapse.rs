@@ -9,7 +9,7 @@ use crate::profile::store::access::StateReader;
 use crate::time::Timestamp;
 
 impl Profile {
-    /// Takes out what is past at the draft's time. Units of lapsed reservations go back to their accounts.
+    /// Removes the data that has expired by the draft's time. Units of expired reservations return to their accounts.
     pub(crate) fn lapse<L: StateReader>(&mut self, draft: &mut Draft<'_, L>) {
         let now = draft.now();
         if self.visitor.is_some() {
@@ -43,9 +43,8 @@ impl Profile {
         self.prune_buckets(now);
     }
 
-    /// Returns the time when [`Profile::lapse`] has work that others wait for: units to return, keys to drop, and expired experiments and ids. The
-    /// last two count because nothing else may touch a profile that was only enrolled or merged. The value dates from when the profile was last
-    /// [tidied](Profile::tidy). A visitor is also due at their expiry. O(1).
+    /// Returns the next time when a tick must visit the profile: to return units, or to drop keys, experiments, merge
+    /// records or an expired visitor. The value was computed by the last [`Profile::tidy`]. O(1).
     pub(crate) fn due(&self) -> Option<Timestamp> {
         self.interactions.as_ref().and_then(|interactions| interactions.due.0).into_iter().chain(self.expiry()).min()
     }
@@ -62,7 +61,7 @@ impl Profile {
         self.exposures.push(exposure);
     }
 
-    /// Frees what is empty (most profiles have no interactions most of the time) and notes when something falls due.
+    /// Frees unused memory, including an empty interaction history, and computes the profile's next due time.
     pub(crate) fn tidy(&mut self) {
         self.rows.shrink_to_fit();
         if let Some(interactions) = self.interactions.as_mut() {
@@ -90,7 +89,7 @@ impl Profile {
                 && self.exposures.is_empty())
     }
 
-    /// Returns the time of the oldest impression or outcome that it keeps singly.
+    /// Returns the time of the oldest impression or outcome that the profile stores individually.
     pub fn history_start(&self) -> Option<Timestamp> {
         self.exposures
             .first()
@@ -121,7 +120,7 @@ impl Profile {
         self.prune_answered();
     }
 
-    /// Forgets good news about offers that are no longer in the history: there is no fatigue for it to end.
+    /// Drops the last positive outcomes of offers that have no impression left, because they no longer affect fatigue.
     pub(crate) fn prune_answered(&mut self) {
         let Some(interactions) = self.interactions.as_mut() else { return };
         let shown: std::collections::BTreeSet<_> = self.exposures.iter().map(|seen| seen.offer).collect();
@@ -146,7 +145,7 @@ impl InteractionHistory {
             .min())
     }
 
-    /// Takes impressions out of the history: from now on they count at the time of the last that was taken out.
+    /// Adds impressions to the totals of old impressions. All of these count at the time of the latest one.
     pub(crate) fn fold(&mut self, seen: &Exposure, times: u32) {
         self.older_until = self.older_until.max(seen.at());
         let counted = [
@@ -168,7 +167,7 @@ impl InteractionHistory {
         }
     }
 
-    /// Forgets decisions with all that is known of them.
+    /// Drops the matching decisions, together with their outcomes and lapsed reservations.
     pub(crate) fn forget_decisions(&mut self, goes: impl Fn(&DecisionRecord) -> bool) {
         let mut gone: Vec<DecisionId> =
             self.decisions.extract_if(.., |record| goes(record)).map(|record| record.decision).collect();
@@ -180,8 +179,8 @@ impl InteractionHistory {
         self.lapsed.retain(|lapsed| gone.binary_search(&lapsed.decision).is_err());
     }
 
-    /// Takes out reservations and returns their units; an outcome that would have used one comes late from now on.
-    /// Returns how many there were.
+    /// Removes the matching reservations, returns their units to the accounts, and returns their number. An outcome
+    /// that needs one of them is then marked late.
     pub(crate) fn give_back<L: StateReader>(
         &mut self,
         draft: &mut Draft<'_, L>,
@@ -202,8 +201,8 @@ impl InteractionHistory {
         before - self.reservations.len()
     }
 
-    /// Gives back what a decision holds for propositions that were not shown, and lifts their policies' holds. `ranks`
-    /// empty: all.
+    /// Releases the reservations, policy holds and page entries of a decision's unshown propositions. Empty `ranks`
+    /// means all ranks. Returns the number of reservations released.
     pub(crate) fn release<L: StateReader>(
         &mut self,
         draft: &mut Draft<'_, L>,

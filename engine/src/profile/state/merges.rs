@@ -11,7 +11,7 @@ use crate::profile::command::trust::Trust;
 use crate::profile::state::{InteractionHistory, Profile, Reservation};
 use crate::time::Timestamp;
 
-/// Names one merge, for ever.
+/// The permanent id of one merge.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
 pub struct MergeId(pub u64);
 
@@ -19,21 +19,21 @@ pub struct MergeId(pub u64);
 #[derive(Clone, Debug, Default, PartialEq, Encode)]
 pub struct Merges(Option<Box<Known>>);
 
-/// See [`Merges`].
+/// The merge records of a source (`away`) or of a target (`arrivals`). A profile is never both.
 #[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
 pub(crate) struct Known {
     pub(crate) away: Option<Away>,
     pub(crate) arrivals: Vec<Arrival>,
 }
 
-/// A profile that is another one's now, or soon will be.
+/// The record of a source profile, which was merged into another profile or is being merged.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct Away {
     /// The id of the merge.
     pub merge: MergeId,
     /// The customer that the profile is merged into.
     pub into: CustomerId,
-    /// Since when it is sealed.
+    /// The time when the profile was sealed.
     pub at: Timestamp,
     /// The progress of the merge at the source.
     pub leaving: Leaving,
@@ -42,11 +42,12 @@ pub struct Away {
 /// The progress of a merge at its source.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub enum Leaving {
-    /// It is sealed, with what it held of global caps.
+    /// The source is sealed. Lists the reservations of global caps that it had.
     Sealed(Vec<Reservation>),
-    /// The id is an alias of the target until then. It keeps its own opt-outs for [`MergeStep::Unlink`].
+    /// The id is an alias of the target until this time. It keeps its own opt-outs in case the alias ends early.
     Gone(Timestamp, Vec<OptOut>),
-    /// The alias has ended early, and the profile is active. This record lasts until then, so that a backup can match the target's.
+    /// The alias has ended early, and the profile is active. The record lasts until this time, so that a backup can
+    /// match it with the target's record.
     Unlinked(Timestamp),
 }
 
@@ -60,29 +61,30 @@ impl Leaving {
     }
 }
 
-/// A profile that was, or will be, added to this one.
+/// A target's record of one source profile that was merged into it, or is being merged.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct Arrival {
     /// The id of the merge.
     pub merge: MergeId,
-    /// The id it had.
+    /// The customer id of the source.
     pub from: CustomerId,
     /// Time when `arriving` was last set.
     pub at: Timestamp,
     /// The progress of the merge at the target.
     pub arriving: Arriving,
-    /// The trust level of the call that began the merge. It decides the room for the transfer, whoever completes the merge.
+    /// The trust level of the call that began the merge. It decides the room for the transfer, whoever completes the
+    /// merge.
     pub trust: Trust,
 }
 
 /// The progress of a merge at its target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum Arriving {
-    /// Nothing has come.
+    /// The source's contents have not arrived yet.
     Expected,
-    /// Everything has; the source may not know.
+    /// The source's contents have arrived, but the source may still be sealed.
     Received,
-    /// The source has left.
+    /// The merge is complete: the source has become an alias.
     Settled,
 }
 
@@ -103,12 +105,13 @@ impl Merges {
         self.0.as_ref()?.away.as_ref()
     }
 
-    /// Profiles that were merged into this one in the last 30 days, and those that are being.
+    /// Returns the profiles that were merged into this one in the last 30 days, or are being merged.
     pub fn arrivals(&self) -> &[Arrival] {
         self.0.as_ref().map_or(&[], |known| &known.arrivals)
     }
 
-    /// Returns the profiles that are already part of this one. A profile that is only expected is still a separate customer with its own activity.
+    /// Returns the profiles that are already part of this one. A profile that is only expected is still a separate
+    /// customer with its own activity.
     pub fn joined(&self) -> impl Iterator<Item = &Arrival> {
         self.arrivals().iter().filter(|arrival| arrival.arriving != Arriving::Expected)
     }
@@ -123,13 +126,13 @@ impl Merges {
         true
     }
 
-    /// Returns true if something is left to do.
+    /// Returns true if a merge has steps left.
     fn is_open(&self) -> bool {
         self.away().is_some_and(|away| matches!(away.leaving, Leaving::Sealed(_)))
             || self.arrivals().iter().any(|arrival| arrival.arriving != Arriving::Settled)
     }
 
-    /// Forgets ids that lead nowhere any more.
+    /// Drops the records of aliases that have expired.
     pub(crate) fn lapse(&mut self, now: Timestamp) {
         let Some(known) = &mut self.0 else { return };
         known.away.take_if(|away| away.leaving.until().is_some_and(|until| until <= now));
@@ -145,7 +148,7 @@ impl Merges {
         gone.into_iter().chain(settled.map(|arrival| arrival.at.plus_ms(MERGED_MS))).min()
     }
 
-    /// Bytes that reading them claims, no less.
+    /// Returns an upper bound on the bytes that decoding this value claims.
     pub(crate) fn weight(&self) -> usize {
         let away = self.away().map_or(0, |away| {
             away.into.0.len()
@@ -175,7 +178,7 @@ impl Profile {
         self.interactions.as_ref().map(|interactions| &interactions.merges)
     }
 
-    /// Returns true if a merge that it takes part in is not over.
+    /// Returns true if the profile is part of an unfinished merge.
     pub(crate) fn is_merging(&self) -> bool {
         self.merges().is_some_and(Merges::is_open)
     }

@@ -1,8 +1,8 @@
-//! Behavioral metrics of one profile: what was counted, kept so that every window can be read exactly at any time.
+//! The behavioral metrics of one profile, stored so that each metric's window can be read at any time.
 //!
-//! A series is what one metric counted for one group. A lifetime is one tally, a calendar period is the tally of the period that
-//! it is in, and a rolling window is a list of tallies by time. Each tally knows number, sum, least and most, so a series says the
-//! same whatever is made of it. Sums are whole micro-units: no order of events changes them.
+//! A series holds the counts of one metric for one group. A lifetime or calendar window is one tally, and a rolling
+//! window is a list of tallies by time. A tally has a count, sum, minimum and maximum, so it serves every aggregation.
+//! Sums are whole micro-units, so the order of events does not change them.
 
 use std::collections::BTreeMap;
 
@@ -19,19 +19,19 @@ use crate::primitives::counting::Window;
 use crate::time::{Span, Timestamp};
 use crate::value::Value;
 
-/// A full rolling series is divided into so many stretches of its window.
+/// The number of intervals that a full rolling series divides its window into.
 const GRAINS: i64 = 64;
 
-/// One of the things that a metric counts apart; all `None`: it counts everything together.
+/// The group that a metric counts an occurrence in. All fields are `None` for a metric without `groupBy`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
 pub struct Group {
     /// The offer, if grouped by offer.
     pub offer: Option<OfferKey>,
     /// The offer's category, if grouped by category.
     pub category: Option<CategoryKey>,
-    /// On this channel.
+    /// The channel, if grouped by channel.
     pub channel: Option<ChannelKey>,
-    /// With this value of a property.
+    /// The value of an event property, if grouped by one.
     pub property: Option<Box<str>>,
 }
 
@@ -56,9 +56,9 @@ pub struct MetricUpdates {
 pub struct Feed {
     /// The condition under which the feed counts.
     pub trigger: Trigger,
-    /// The metric.
+    /// The key of the metric.
     pub metric: MetricKey,
-    /// The generation of the metric's meaning; a new generation restarts the count.
+    /// The version of the metric's definition. A new version restarts the count.
     pub generation: u32,
     /// The group that the feed counts in.
     pub group: Group,
@@ -66,29 +66,29 @@ pub struct Feed {
     pub number: Micros,
     /// True if the number is the occurrence's `value`, which a refund lowers.
     pub is_value: bool,
-    /// The window it looks back on, around the command's time.
+    /// The metric's window at the time of the command.
     pub window: Window,
 }
 
 /// The part of a command that makes a feed count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum Trigger {
-    /// The proposition of this rank (0 in a respond) counts as shown.
+    /// The feed counts when the proposition of this rank (0 in a respond) is recorded as shown.
     Impression(u16),
-    /// The outcome or event itself is counted.
+    /// The feed counts when the outcome or event itself is counted.
     Itself,
 }
 
-/// Numbers put together.
+/// The count, sum, minimum and maximum of a set of numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Tally {
     /// Number of values.
     pub count: u64,
-    /// Their sum, in micro-units.
+    /// The sum of the values, in micro-units.
     pub sum: i128,
-    /// The smallest.
+    /// The smallest value.
     pub least: Micros,
-    /// The largest.
+    /// The largest value.
     pub most: Micros,
 }
 
@@ -107,8 +107,8 @@ impl Tally {
     }
 }
 
-/// Returns the value of an aggregation over a tally. Means are rounded to the micro-unit, halves away from 0. Without a tally, count and sum are 0
-/// and everything else is null.
+/// Returns the value of an aggregation over a tally. Means are rounded to the micro-unit, halves away from 0. Without a
+/// tally, count and sum are 0 and everything else is null.
 pub fn aggregate(aggregation: Aggregation, tally: Option<Tally>) -> Value {
     let units = |micros: i128| Value::Number(micros as f64 / 1e6);
     match (aggregation, tally) {
@@ -128,26 +128,26 @@ pub fn aggregate(aggregation: Aggregation, tally: Option<Tally>) -> Value {
 /// The counts of one metric for one group.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct Series {
-    /// The metric.
+    /// The key of the metric.
     pub metric: MetricKey,
-    /// The group.
+    /// The group that the series counts.
     pub group: Group,
-    /// The generation of the metric's meaning.
+    /// The version of the metric's definition that was counted.
     pub generation: u32,
     /// Time of the last feed.
     pub fed_at: Timestamp,
-    /// By its window.
+    /// The tallies, in the form that the metric's window needs.
     pub kept: Kept,
 }
 
-/// Tallies as a window needs them.
+/// The tallies of a series, in the form that its window needs.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub enum Kept {
     /// The lifetime tally.
     Ever(Tally),
     /// The tally of one calendar period.
     Period(Span, Tally),
-    /// By time, oldest first; each counts for so many milliseconds.
+    /// The length of a rolling window in milliseconds, and its tallies by time, oldest first.
     Rolling(i64, Vec<(Timestamp, Tally)>),
 }
 
@@ -161,7 +161,7 @@ impl Kept {
         }
     }
 
-    /// Counts one more; `false` if this is of another window.
+    /// Adds one number. Returns false if the stored tallies are for another kind or length of window.
     fn add(&mut self, window: Window, number: Micros, now: Timestamp) -> bool {
         let tally = Tally::of(number);
         match (self, window) {
@@ -188,7 +188,7 @@ impl Kept {
         true
     }
 
-    /// Counts what was counted in the same window elsewhere. One meaning of a metric has one window.
+    /// Adds the tallies of the same series from another profile.
     fn take_in(&mut self, other: Kept) {
         match (self, other) {
             (Kept::Ever(all), Kept::Ever(more)) => *all = all.with(more),
@@ -222,7 +222,7 @@ impl Kept {
         }
     }
 
-    /// Takes out what no window sees again; `false` if nothing is left.
+    /// Drops the tallies that have left the window. Returns false if none remain.
     fn lapse(&mut self, now: Timestamp) -> bool {
         match self {
             Kept::Ever(_) => true,
@@ -247,7 +247,7 @@ impl Kept {
     }
 }
 
-/// Counts what lies in one stretch of a fixed division of time together, at the time of its last.
+/// Merges the tallies in each fixed interval of `grain` milliseconds into one, at the time of the latest.
 fn coarsen(buckets: &mut Vec<(Timestamp, Tally)>, grain: i64) {
     let mut fewer: Vec<(Timestamp, Tally)> = Vec::with_capacity(buckets.len());
     for (at, tally) in buckets.drain(..) {
@@ -277,7 +277,7 @@ impl<C> Decode<C> for Metrics {
 bincode::impl_borrow_decode!(Metrics);
 
 impl Metrics {
-    /// By metric and group.
+    /// Returns all series, sorted by metric and group.
     pub fn series(&self) -> &[Series] {
         &self.0
     }
@@ -290,7 +290,7 @@ impl Metrics {
         (series.generation == generation).then(|| series.kept.at(now)).flatten()
     }
 
-    /// Counts what happened. O(series + buckets).
+    /// Counts one occurrence in its series. O(series + buckets).
     pub(crate) fn feed(&mut self, feed: &Feed, now: Timestamp) {
         if self.0.iter().any(|series| series.metric == feed.metric && series.generation > feed.generation) {
             // Counted by what the metric meant before: that is over.
@@ -323,7 +323,8 @@ impl Metrics {
         }
     }
 
-    /// Returns the tally of a series that holds an occurrence that was counted `at`, unless the window has moved past it. O(series + buckets).
+    /// Returns the tally of a series that holds an occurrence that was counted `at`, unless the window has moved past
+    /// it. O(series + buckets).
     pub(crate) fn tally_at(
         &mut self,
         (metric, generation, group): (MetricKey, u32, u64),
@@ -342,7 +343,7 @@ impl Metrics {
         }
     }
 
-    /// Adds what was counted for another profile of the same person, from which everything past was taken out.
+    /// Adds the series of another profile of the same person. Their expired tallies must already be removed.
     pub(crate) fn take_in(&mut self, other: Metrics) {
         for series in other.0 {
             if self.0.iter().any(|known| known.metric == series.metric && known.generation > series.generation) {
@@ -365,8 +366,8 @@ impl Metrics {
         }
     }
 
-    /// Takes out, of the metric with the most groups, the group that was fed least recently: a metric whose groups have no end costs no
-    /// other its counts. Series of metrics that do not count apart stay: there are fewer of them than there is room.
+    /// Drops the least recently updated group of the metric with the most groups, so that one metric cannot crowd out
+    /// the others. Ungrouped series are kept: they always fit.
     fn drop_stalest(&mut self) {
         let grouped = || self.0.iter().enumerate().filter(|(_, series)| series.group != Group::default());
         let mut groups = BTreeMap::<MetricKey, usize>::new();
@@ -385,21 +386,21 @@ impl Metrics {
         self.0.iter().filter(|series| is_wanted(series)).filter_map(freeze).collect()
     }
 
-    /// Puts `frozen` in the place of all series of `metrics`.
+    /// Replaces all series of `metrics` with those in `frozen`.
     pub(crate) fn rewind(&mut self, metrics: &[MetricKey], frozen: &[Series]) {
         self.forget(metrics);
         self.0.extend(frozen.iter().filter(|series| metrics.contains(&series.metric)).cloned());
         self.0.sort_by(|left, right| key(left).cmp(&key(right)));
     }
 
-    /// Takes out what metrics counted that are gone.
+    /// Drops the series of deleted metrics.
     pub(crate) fn forget(&mut self, gone: &[MetricKey]) {
         if !gone.is_empty() {
             self.0.retain(|series| !gone.contains(&series.metric));
         }
     }
 
-    /// Takes out what no window sees again.
+    /// Drops the tallies that have left their windows.
     pub(crate) fn lapse(&mut self, now: Timestamp) {
         self.0.retain_mut(|series| series.kept.lapse(now));
     }
@@ -408,7 +409,7 @@ impl Metrics {
         self.0.shrink_to_fit();
     }
 
-    /// Bytes that reading them claims, no less.
+    /// Returns an upper bound on the bytes that decoding this value claims.
     pub(crate) fn weight(&self) -> usize {
         let beyond = |series: &Series| {
             let buckets = match &series.kept {
@@ -425,21 +426,21 @@ fn key(series: &Series) -> (MetricKey, &Group) {
     (series.metric, &series.group)
 }
 
-/// A [`Group`] to look for.
+/// A borrowed [`Group`], for lookups.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct GroupRef<'a> {
-    /// See [`Group::offer`].
+    /// The offer, if grouped by offer.
     pub offer: Option<OfferKey>,
-    /// See [`Group::category`].
+    /// The offer's category, if grouped by category.
     pub category: Option<CategoryKey>,
-    /// See [`Group::channel`].
+    /// The channel, if grouped by channel.
     pub channel: Option<ChannelKey>,
-    /// See [`Group::property`].
+    /// The value of an event property, if grouped by one.
     pub property: Option<&'a str>,
 }
 
 impl<'a> GroupRef<'a> {
-    /// The group as a key.
+    /// Borrows a group as a lookup key.
     pub fn of(group: &'a Group) -> Self {
         let Group { offer, category, channel, property } = group;
         GroupRef { offer: *offer, category: *category, channel: *channel, property: property.as_deref() }

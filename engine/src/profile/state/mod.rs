@@ -1,8 +1,8 @@
-//! One profile: attributes, history and interactions, and the questions a decision asks of them. Sparse: everything here is
-//! what *this* customer has seen or done, so a decision costs what the history costs, not what the catalog costs.
+//! One customer's profile: attributes, impressions and interactions. A profile holds only what this customer has seen
+//! or done, so a decision's cost follows the customer's history and not the size of the catalog.
 //!
-//! Fatigue, recency and every contact policy read the one [`Profile::exposures`] history (docs/adr/0007): there is no second
-//! counter that could disagree with it.
+//! Fatigue, recency and every contact policy read the one [`Profile::exposures`] history (docs/adr/0007): there is no
+//! second counter that could disagree with it.
 
 pub mod backfill;
 mod bucketing;
@@ -44,18 +44,18 @@ use crate::value::Value;
 /// Named values, sorted by symbol.
 pub type Named = Box<[(Symbol, Value)]>;
 
-/// One person: what the shard owns of them.
+/// Everything that a shard stores about one customer or visitor.
 #[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
 pub struct Profile {
-    /// `customer.*`, sorted by symbol.
+    /// The customer's attributes (`customer.*` in expressions), sorted by symbol.
     pub attributes: Named,
-    /// Sorted.
+    /// The customer's segments, sorted by symbol.
     pub segments: Box<[Symbol]>,
     /// Rows by schema, sorted by schema.
     pub rows: Vec<(SchemaKey, Named)>,
     /// Impressions, oldest first.
     pub exposures: Exposures,
-    /// The rest; most profiles have none.
+    /// Outcomes, reservations and all other history. Most profiles have none.
     pub interactions: Option<Box<InteractionHistory>>,
     /// The last visit and expiry of a visitor; `None` for a customer.
     pub visitor: Option<Box<Visitor>>,
@@ -75,22 +75,23 @@ pub struct Visitor {
 /// One confirmed impression, 20 bytes: a profile keeps thousands of them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Exposure {
-    /// Offer.
+    /// The offer that was shown.
     pub offer: OfferKey,
-    /// Creative, or NONE.
+    /// The creative, or [`CreativeKey::NONE`].
     pub creative: CreativeKey,
-    /// Channel, or NONE.
+    /// The channel, or [`ChannelKey::NONE`].
     pub channel: ChannelKey,
-    /// 16 bits of category, 22 of placement, 42 of time, lowest first.
+    /// The category (16 bits), placement (22 bits) and time (42 bits), lowest bits first.
     packed: [u16; 5],
 }
 
-/// A profile's impressions, oldest first: no byte more than they take, because most profiles rest most of the time.
+/// A profile's impressions, oldest first. The list has no spare capacity, because most profiles are idle most of the
+/// time.
 #[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
 pub struct Exposures(Box<[Exposure]>);
 
 impl Exposures {
-    /// Adds one at the end. O(number).
+    /// Appends an impression. O(impressions).
     pub fn push(&mut self, exposure: Exposure) {
         let mut list = std::mem::take(&mut self.0).into_vec();
         list.reserve_exact(1);
@@ -98,7 +99,7 @@ impl Exposures {
         self.0 = list.into_boxed_slice();
     }
 
-    /// Takes the first `count` out.
+    /// Removes and returns the oldest `count` impressions.
     pub(crate) fn drain_first(&mut self, count: usize) -> Vec<Exposure> {
         let mut first = std::mem::take(&mut self.0).into_vec();
         self.0 = first.split_off(count).into_boxed_slice();
@@ -132,8 +133,8 @@ const CATEGORY_NONE: u128 = u16::MAX as u128;
 const TIME_MAX: i64 = (1 << 42) - 1;
 
 impl Exposure {
-    /// An impression at `at` (1970 to 2109). Only the first 4,194,303 placements that a tenant ever made are told apart in
-    /// its history; later ones count as NONE.
+    /// Returns an impression at `at` (1970 to 2109). Only a tenant's first 4,194,303 placements fit; later ones are
+    /// stored as [`PlacementKey::NONE`].
     pub fn new(
         at: Timestamp,
         offer: OfferKey,
@@ -147,7 +148,7 @@ impl Exposure {
             .pack(at << (16 + PLACEMENT_BITS) | placement << 16 | CATEGORY_NONE)
     }
 
-    /// The same impression of an offer that was in `category` (one of the first 65,535 its tenant ever made).
+    /// Returns this impression with its category set. Only a tenant's first 65,535 categories fit.
     #[must_use]
     pub fn in_category(self, category: Option<CategoryKey>) -> Self {
         let category = category.map_or(CATEGORY_NONE, |category| u128::from(category.0).min(CATEGORY_NONE));
@@ -159,7 +160,7 @@ impl Exposure {
         Timestamp((self.unpack() >> (16 + PLACEMENT_BITS)) as i64)
     }
 
-    /// Placement, or NONE.
+    /// Returns the placement, or [`PlacementKey::NONE`].
     pub fn placement(&self) -> PlacementKey {
         match self.unpack() >> 16 & PLACEMENT_NONE {
             PLACEMENT_NONE => PlacementKey::NONE,
@@ -167,7 +168,7 @@ impl Exposure {
         }
     }
 
-    /// The offer's category when this profile last saw it: a later impression under another one moves the earlier ones.
+    /// Returns the offer's category at its latest impression. A change of category also moves earlier impressions.
     pub fn category(&self) -> Option<CategoryKey> {
         match self.unpack() & CATEGORY_NONE {
             CATEGORY_NONE => None,
@@ -190,20 +191,20 @@ impl Exposure {
 /// The state of a profile other than attributes and exposures.
 #[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
 pub struct InteractionHistory {
-    /// Impressions counted together with a later one of the same thing: that one, which is in the history, and how many.
-    /// They count at its time, so that no limit is ever exceeded by them.
+    /// Compacted impressions: an entry of `exposures`, and the number of similar earlier impressions merged into it.
+    /// They count at that entry's later time, so no limit is exceeded.
     pub crowds: Vec<(Exposure, u32)>,
-    /// Impressions that left the history, by what they count for, sorted.
+    /// Totals of the impressions that are no longer stored individually, sorted by what they count for.
     pub older: Vec<(Counted, u32)>,
-    /// Time of the last of those impressions; they all count at this time.
+    /// The time of the latest impression in `older`. All of them count at this time.
     pub older_until: Timestamp,
     /// The count used for each item that `older` has no room for.
     pub older_rest: u32,
     /// Outcomes other than impressions, oldest first.
     pub outcomes: Vec<OutcomeRecord>,
-    /// Confirmed use of profile caps, one a cap.
+    /// The confirmed uses of profile caps, one entry for each cap.
     pub cap_uses: ByCap<CapUse>,
-    /// Units held for propositions not yet shown, those of one cap in the order in which they were taken.
+    /// Cap units reserved for propositions whose counted event has not happened yet.
     pub reservations: ByCap<Reservation>,
     /// Holds of strict contact policies.
     pub policy_holds: Vec<PolicyHold>,
@@ -211,17 +212,19 @@ pub struct InteractionHistory {
     pub opt_outs: Vec<OptOut>,
     /// Distinct mandatory offers proposed on a day.
     pub mandatory: Option<(Span, Vec<OfferKey>)>,
-    /// Last positive outcome per offer, sorted: earlier exposures no longer fatigue.
+    /// The time of each offer's last positive outcome, sorted by offer. Earlier impressions cause no fatigue.
     pub answered: Vec<(OfferKey, Timestamp)>,
-    /// First time each ghost was withheld.
+    /// The offers withheld from a held-out customer, each with the time when it was first withheld.
     pub ghosts: Vec<(Ghost, Timestamp)>,
     /// Recent decisions with an open proposition, for outcomes and retries.
     pub decisions: Vec<DecisionRecord>,
-    /// Outcomes of their propositions, oldest first: each key counts once.
+    /// The outcomes of the propositions of `decisions`, oldest first. Each outcome type counts once for each
+    /// proposition.
     pub answers: Vec<Answer>,
-    /// Units given back before they were used, oldest first: an outcome that needs one comes late.
+    /// Reservations that expired or were released, oldest first. An outcome that needs one is marked late.
     pub lapsed: Vec<Lapsed>,
-    /// Answers to decisions up to here have been forgotten: what is no longer known of them counts as answered.
+    /// The time up to which outcomes of decisions were dropped for lack of room. Further outcomes of those decisions
+    /// count as repeats.
     pub forgotten_until: Timestamp,
     /// Answers for retries of decisions.
     pub keyed: KeyedCalls,
@@ -235,9 +238,9 @@ pub struct InteractionHistory {
     pub metrics: Metrics,
     /// The customer's enrollments and outcomes in experiments.
     pub experiments: Experiments,
-    /// Other ids of the same person.
+    /// The merges that this profile is the source or target of.
     pub merges: Merges,
-    /// Time when something falls due, as of the last command.
+    /// The next time when some of this data expires, as of the last command.
     pub(crate) due: Due,
 }
 
@@ -246,21 +249,23 @@ pub struct InteractionHistory {
 pub struct OutcomeRecord {
     /// Time of the outcome.
     pub at: Timestamp,
-    /// The offer.
+    /// The key of the offer.
     pub offer: OfferKey,
-    /// Its category then.
+    /// The offer's category at the time of the outcome.
     pub category: Option<CategoryKey>,
     /// The outcome type.
     pub outcome: OutcomeKey,
-    /// Money or value.
+    /// The monetary or other value of the outcome.
     pub value: Option<Amount>,
-    /// Milliseconds before `at` that the outcome happened by the client's clock; 0 if the client gave the same time or none.
+    /// Milliseconds before `at` that the outcome happened by the client's clock; 0 if the client gave the same time or
+    /// none.
     pub client_lag_ms: i64,
-    /// Past a limit: stored, uncounted.
+    /// True if a cap had no unit left, so that the outcome did not count against it.
     pub over_cap: bool,
-    /// The same outcome key again for the same proposition.
+    /// True if the proposition already had an outcome of this type.
     pub repeat: bool,
-    /// Number of outcomes that this record stands for: itself, and similar earlier ones that were not kept individually.
+    /// Number of outcomes that this record stands for: itself, and similar earlier ones that were not kept
+    /// individually.
     pub times: u32,
     /// Number of those outcomes whose order was refunded in full.
     pub refunded: u32,
@@ -290,31 +295,31 @@ impl OutcomeRecord {
 /// Confirmed use of one profile cap.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct CapUse {
-    /// The cap.
+    /// The key of the cap.
     pub cap: CapKey,
     /// The amount used, in the shape its window needs.
     pub used: Used,
 }
 
-/// Confirmed use in the shape a window needs.
+/// The confirmed uses of a profile cap, in the form that its window needs.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub enum Used {
-    /// Ever.
+    /// The number of uses ever.
     Lifetime(u64),
-    /// In one calendar period; another period starts at 0.
+    /// The number of uses in one calendar period. The next period starts at 0.
     Calendar(Span, u64),
-    /// The last `limit` times, oldest first.
+    /// The times of the recent uses in a rolling window, oldest first.
     Rolling(Vec<Timestamp>),
 }
 
-/// A unit held for a proposition.
+/// A cap unit reserved for a proposition.
 #[derive(Clone, Copy, Debug, PartialEq, Encode, Decode)]
 pub struct Reservation {
-    /// For which decision.
+    /// The decision that the proposition belongs to.
     pub decision: DecisionId,
-    /// And which of its propositions, from 1.
+    /// The rank of the proposition, from 1.
     pub rank: u16,
-    /// The cap.
+    /// The key of the cap.
     pub cap: CapKey,
     /// The cap's offer.
     pub offer: OfferKey,
@@ -340,12 +345,13 @@ impl OfCap for Reservation {
     }
 }
 
-/// A strict contact policy's hold: counts as an impression of what it counts until shown or lapsed.
+/// A reservation under a strict contact policy. It counts as an impression until the offer is shown or the hold
+/// expires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct PolicyHold {
-    /// For which decision.
+    /// The decision that the proposition belongs to.
     pub decision: DecisionId,
-    /// And which of its propositions, from 1.
+    /// The rank of the proposition, from 1.
     pub rank: u16,
     /// The impressions that the hold counts among.
     pub counted: Counted,
@@ -356,7 +362,7 @@ pub struct PolicyHold {
 /// The record of a decision, kept while its propositions may be answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct DecisionRecord {
-    /// The decision.
+    /// The id of the decision.
     pub decision: DecisionId,
     /// Time of the decision.
     pub at: Timestamp,
@@ -367,13 +373,13 @@ pub struct DecisionRecord {
 /// An outcome recorded for one proposition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Answer {
-    /// To which decision.
+    /// The decision that the proposition belongs to.
     pub decision: DecisionId,
     /// The rank of the proposition, from 1.
     pub rank: u16,
     /// The outcome type.
     pub outcome: OutcomeKey,
-    /// True if it is good news: only the first of those is evidence.
+    /// True for a positive outcome. Only a proposition's first positive outcome is evidence.
     pub positive: bool,
     /// The proposition's offer.
     pub offer: OfferKey,
@@ -386,26 +392,27 @@ pub struct Answer {
 /// A unit that was held for a proposition and given back before it was used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Lapsed {
-    /// The decision.
+    /// The id of the decision.
     pub decision: DecisionId,
-    /// And which of its propositions, from 1.
+    /// The rank of the proposition, from 1.
     pub rank: u16,
-    /// The cap.
+    /// The key of the cap.
     pub cap: CapKey,
 }
 
-/// The id that draws use for a customer: an earlier one after a merge, or that of a visitor who got an arm but was not enrolled.
+/// The id that seeds a customer's random assignments: an earlier id after a merge, or the id of a visitor who got an
+/// arm without being enrolled.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct BucketingId {
-    /// The experiment that it holds for. `None`: creatives and challengers.
+    /// The experiment that the id applies to; `None` for the choice of creatives and challengers.
     pub experiment: Option<ExperimentId>,
-    /// The id.
+    /// The id that seeds the assignments.
     pub id: CustomerId,
     /// The time when the id got its arm, if that was without an enrollment. Otherwise the enrollment has the time.
     pub unenrolled_at: Option<Timestamp>,
 }
 
-/// Time when something falls due. It is derived: not stored, and ignored in comparisons.
+/// The cached next expiry time in a history. It is derived, so it is neither stored nor compared.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Due(Option<Timestamp>);
 

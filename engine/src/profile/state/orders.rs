@@ -17,7 +17,7 @@ use crate::time::Timestamp;
 /// The order that an outcome or event names, as the caller sent it.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct OrderReport {
-    /// The `orderId`.
+    /// The `orderId` that the caller sent.
     pub id: String,
     /// Present if the call is a refund.
     pub refund: Option<RefundId>,
@@ -80,14 +80,14 @@ pub struct OrderRecord {
     pub amount: Option<Amount>,
     /// The refunds, oldest first.
     pub refunds: Vec<RefundRecord>,
-    /// The places that counted the order.
+    /// The caps, metrics and experiments that counted the order.
     pub entries: Vec<Entry>,
 }
 
 /// One refund of an order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct RefundRecord {
-    /// See [`Refund::id`].
+    /// XXH3-64 of the [`RefundId`].
     pub id: u64,
     /// Log time of the refund.
     pub at: Timestamp,
@@ -97,23 +97,24 @@ pub struct RefundRecord {
     pub reporter: Option<Reporter>,
 }
 
-/// One place that counted an order.
+/// The record that one cap, metric or experiment counted an order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Entry {
-    /// The place.
+    /// The cap, metric or experiment that counted the order.
     pub counter: Counter,
     /// The outcome that reported the order. Entries of reports and metrics have none.
     pub source: Option<Source>,
     /// Log time at which the order was counted.
     pub at: Timestamp,
-    /// The value that still counts there, in the reporting currency. For a metric of a property, the property's number.
+    /// The order's value that the counter still includes, in the reporting currency. For a metric of a property, the
+    /// property's number.
     pub value: Micros,
 }
 
 /// The outcome that reported an order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Source {
-    /// The offer.
+    /// The key of the offer.
     pub offer: OfferKey,
     /// The outcome type.
     pub outcome: OutcomeKey,
@@ -121,7 +122,7 @@ pub struct Source {
     pub proposition: Option<(DecisionId, u16)>,
 }
 
-/// The kinds of places that count an order.
+/// The counters that an order can count in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum Counter {
     /// One way in which the order was reported.
@@ -138,11 +139,11 @@ pub enum Counter {
     Experiment(ExperimentId),
     /// One group of a metric.
     Metric {
-        /// The metric.
+        /// The key of the metric.
         metric: MetricKey,
-        /// The generation of the metric's meaning.
+        /// The version of the metric's definition that was counted.
         generation: u32,
-        /// See [`Group::digest`](crate::profile::state::metrics::Group::digest).
+        /// The [digest](crate::profile::state::metrics::Group::digest) of the metric's group.
         group: u64,
         /// True if the metric aggregates `value`, and false if it counts or aggregates a property.
         is_value: bool,
@@ -160,7 +161,7 @@ impl Counter {
 }
 
 impl Entry {
-    /// Returns true if both entries are the same place, in which an order counts once.
+    /// Returns true if both entries are for the same counter, which counts an order only once.
     pub(crate) fn is_same_place(&self, other: &Entry) -> bool {
         let scope = |entry: &Entry| {
             entry.source.map(|source| {
@@ -185,7 +186,8 @@ impl OrderRecord {
 
     /// Returns the order's amount less its refunds. The result is negative if the refunds ask for more than the order.
     ///
-    /// A shop that reports an order in several ways reports its refunds in the same ways. Of these copies, the largest sum counts.
+    /// A shop that reports an order in several ways reports its refunds in the same ways. Of these copies, the largest
+    /// sum counts.
     pub(crate) fn balance(&self) -> i64 {
         let mut sums = BTreeMap::<Option<Reporter>, i64>::new();
         for refund in &self.refunds {
@@ -210,7 +212,8 @@ impl OrderRecord {
         }
     }
 
-    /// Adds an entry, and returns its value net of refunds. Returns `None` if the place has counted the order, or if the order was refunded in full.
+    /// Adds an entry, and returns its value net of refunds. Returns `None` if the place has counted the order, or if
+    /// the order was refunded in full.
     pub(crate) fn count_once(&mut self, entry: Entry) -> Option<Micros> {
         if self.is_refunded() || self.entries.iter().any(|known| known.is_same_place(&entry)) {
             return None;
@@ -220,7 +223,8 @@ impl OrderRecord {
         Some(value)
     }
 
-    /// Returns true if this order stands, came after the order that took `unit`, and got no such unit for the same outcome of the same offer.
+    /// Returns true if this order can inherit `unit` from a refunded order: it is not refunded, came later, and has no
+    /// such unit for the same offer and outcome.
     pub(crate) fn lacks(&self, unit: &Entry) -> bool {
         let outcome = |entry: &Entry| entry.source.map(|source| (source.offer, source.outcome));
         let own = || self.entries.iter().filter(|entry| outcome(entry) == outcome(unit));
@@ -229,8 +233,8 @@ impl OrderRecord {
             && own().all(|entry| !entry.counter.is_same_unit(unit.counter))
     }
 
-    /// Returns true if `report` is the first from its offer, and has another value than the order has from other offers.
-    /// Such values are those of single items, and the order would count only one of them.
+    /// Returns true if `report` is the first from its offer, and has another value than the order has from other
+    /// offers. Such values are those of single items, and the order would count only one of them.
     pub(crate) fn contradicts(&self, report: &Order, source: Source) -> bool {
         let offers =
             self.entries.iter().filter(|entry| entry.counter == Counter::Offer).filter_map(|entry| entry.source);
@@ -304,7 +308,7 @@ impl Orders {
         self.0.shrink_to_fit();
     }
 
-    /// Returns their bytes in memory.
+    /// Returns the size of the orders in memory, in bytes.
     pub(crate) fn weight(&self) -> usize {
         let lists = |record: &OrderRecord| size_of_val(&*record.refunds) + size_of_val(&*record.entries);
         size_of_val(&*self.0) + self.0.iter().map(lists).sum::<usize>()

@@ -22,15 +22,15 @@ impl PageKey {
 /// One offer on one page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct PageOffer {
-    /// The page.
+    /// The hash of the page's key.
     pub page: PageKey,
-    /// The offer.
+    /// The key of the offer.
     pub offer: OfferKey,
-    /// The decision that gave it. Releasing that frees the offer.
+    /// The decision that proposed the offer. Releasing the decision frees the offer.
     pub decision: DecisionId,
-    /// Its rank there, from 1.
+    /// The offer's rank in the decision, from 1.
     pub rank: u16,
-    /// The instant at which it is forgotten.
+    /// The time when this entry expires.
     pub until: Timestamp,
 }
 

@@ -9,13 +9,14 @@ use crate::profile::tallies::experiments::Experiments;
 use crate::time::{Day, Timestamp};
 
 impl InteractionHistory {
-    /// Returns true if no answer to the propositions of `offer` on `day` matches. False if answers of that day were forgotten for lack of room.
+    /// Returns true if no answer to the propositions of `offer` on `day` matches. False if answers of that day were
+    /// forgotten for lack of room.
     pub(crate) fn has_none_on(&self, offer: OfferKey, day: Day, matches: impl Fn(&Answer) -> bool) -> bool {
         let is_whole = self.forgotten_until == Timestamp::default() || Day::of(self.forgotten_until) < day;
         is_whole && !self.answers.iter().any(|answer| (answer.offer, answer.day) == (offer, day) && matches(answer))
     }
 
-    /// Impressions of `counted` that have left the history.
+    /// Returns the number of impressions of `counted` that are no longer stored individually.
     pub(crate) fn older(&self, counted: Counted) -> u32 {
         let known = self.older.iter().find(|(what, _)| *what == counted).map(|(_, count)| *count);
         known.unwrap_or(if counted == Counted::All { 0 } else { self.older_rest })
@@ -37,7 +38,8 @@ impl Profile {
         Profile { exposures: Exposures::default(), interactions: interactions.map(Box::new), ..self.clone() }
     }
 
-    /// Impressions that `counted` counts in `window` at `now`, plus live holds of strict policies. O(history).
+    /// Returns the number of matching impressions in `window` at `now`, plus the unexpired holds of strict policies.
+    /// O(history).
     pub fn impressions(&self, counted: Counted, window: Window, now: Timestamp) -> u64 {
         let inside = |at: Timestamp| window.contains(at, now);
         let shown = self.exposures.iter().filter(|seen| self.counts(counted, seen) && inside(seen.at())).count() as u64;
@@ -62,17 +64,18 @@ impl Profile {
         }
     }
 
-    /// The category an exposed offer had when it was last shown.
+    /// Returns the category that an offer had when it was last shown.
     pub fn category_of(&self, offer: OfferKey) -> Option<CategoryKey> {
         self.exposures.iter().rev().find(|seen| seen.offer == offer)?.category()
     }
 
-    /// The last impression of `offer`.
+    /// Returns the time of the last impression of `offer`.
     pub fn last_shown(&self, offer: OfferKey) -> Option<Timestamp> {
         self.exposures.iter().rev().find(|seen| seen.offer == offer).map(Exposure::at)
     }
 
-    /// Unanswered exposures of `offer`, each weighing `2^(-age / half_life)`, summed oldest first.
+    /// Returns the fatigue of `offer`: the sum of `2^(-age / half_life)` over its impressions since its last positive
+    /// outcome.
     pub fn fatigue(&self, offer: OfferKey, half_life_ms: f64, now: Timestamp) -> f64 {
         let answered = self.answered_at(offer);
         let weighs = |seen: &Exposure| seen.offer == offer && answered.is_none_or(|at| seen.at() > at);
@@ -84,7 +87,7 @@ impl Profile {
             .fold(single, |sum, (last, times)| sum + f64::from(*times) * weight(last))
     }
 
-    /// Returns true if [`Profile::exposures`] are all that count as impressions: none is counted otherwise, and no policy holds any.
+    /// Returns true if [`Profile::exposures`] lists every impression: none is compacted, and no policy has a hold.
     pub fn is_history_whole(&self) -> bool {
         self.interactions.as_ref().is_none_or(|interactions| {
             interactions.policy_holds.is_empty() && interactions.older.is_empty() && interactions.crowds.is_empty()
@@ -97,8 +100,8 @@ impl Profile {
         Some(answered[index].1)
     }
 
-    /// Confirmed use of profile cap `cap` in `window` at `now` plus its live reservations. A reservation takes room in every
-    /// period in which it is open. O(log n), and what this cap alone has.
+    /// Returns the confirmed uses of a profile cap in `window` at `now`, plus its unexpired reservations. A reservation
+    /// counts in every period in which it is open. O(log caps + entries of this cap).
     pub fn cap_used(&self, cap: CapKey, window: Window, now: Timestamp) -> u64 {
         let Some(interactions) = &self.interactions else { return 0 };
         let reserved = interactions
@@ -109,7 +112,7 @@ impl Profile {
         self.cap_confirmed(cap, window, now) + reserved.count() as u64
     }
 
-    /// The same without reservations.
+    /// Returns the confirmed uses of a profile cap in `window` at `now`, without reservations.
     #[inline]
     pub(crate) fn cap_confirmed(&self, cap: CapKey, window: Window, now: Timestamp) -> u64 {
         let Some(interactions) = &self.interactions else { return 0 };
@@ -125,7 +128,8 @@ impl Profile {
         })
     }
 
-    /// Caps that this profile has used or holds units of (some twice): the only ones that can bar anything.
+    /// Returns the caps that the profile has used or reserved, possibly with duplicates. No other profile cap can block
+    /// an offer.
     pub fn caps_touched(&self) -> impl Iterator<Item = CapKey> + '_ {
         self.interactions.iter().flat_map(|interactions| {
             let held = interactions.reservations.chunk_by(|one, next| one.cap == next.cap).map(|of_one| of_one[0].cap);
@@ -133,7 +137,7 @@ impl Profile {
         })
     }
 
-    /// Mandatory offers already proposed in the calendar day around `now`.
+    /// Returns the mandatory offers already proposed on the calendar day of `now`.
     pub fn mandatory_today(&self, now: Timestamp) -> &[OfferKey] {
         match self.interactions.as_ref().and_then(|interactions| interactions.mandatory.as_ref()) {
             Some((day, offers)) if day.contains(now) => offers,
@@ -159,12 +163,12 @@ impl Profile {
         }
     }
 
-    /// Outcomes other than impressions, oldest first.
+    /// Returns the outcomes other than impressions, oldest first.
     pub fn outcomes(&self) -> &[OutcomeRecord] {
         self.interactions.as_ref().map_or(&[], |interactions| &interactions.outcomes)
     }
 
-    /// The customer's row of `schema`.
+    /// Returns the customer's row of `schema`.
     pub fn row(&self, schema: SchemaKey) -> Option<&Named> {
         self.rows.iter().find(|(key, _)| *key == schema).map(|(_, row)| row)
     }

@@ -1,10 +1,10 @@
-//! Room for what goes on: a profile is limited, and what a busy customer does must not be refused for it.
+//! Keeps a profile within its size limits, without refusing the calls of a busy customer.
 //!
-//! What limits are counted by is never dropped. Impressions beyond [`EXPOSURES_PER_PROFILE`] are counted together with a
-//! later one of the same thing, and, if there are too many different things, by thing alone: always at a later time than
-//! they were, so a policy may see an impression for longer than its window (by a 64th of its age, unless the history is
-//! that crowded), and never too few. Units of caps do not depend on any of this: they have their own counters, and a cap for
-//! which there is no counter left has no unit. The rest is history, and its oldest goes first.
+//! Counts that limits depend on are never dropped. Impressions beyond [`EXPOSURES_PER_PROFILE`] are merged into a later
+//! impression of the same kind, or into totals if there are too many kinds. Merged impressions count at a later time
+//! than they happened. So a policy may count one slightly longer than its window (by a 64th of its age, unless the
+//! history is very crowded), but never counts too few. Caps have their own counters, and a cap without room for a
+//! counter has no unit. All other history is dropped oldest first.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +17,8 @@ use crate::profile::command::{Counted, DecisionId, OptOut};
 use crate::profile::state::{Exposure, InteractionHistory, OutcomeRecord, Profile, Used};
 use crate::time::Timestamp;
 
-/// Impressions are counted together within a stretch of their age divided by this; by more only if that is not enough.
+/// Impressions are merged within an interval of their age divided by one of these numbers. Each next number is tried
+/// only if there is still no room.
 const GRAINS: [i64; 4] = [64, 16, 4, 1];
 
 /// Returns the length that a full list is trimmed to. It leaves room, so the next trim is not needed at once.
@@ -25,7 +26,7 @@ const fn kept(limit: usize) -> usize {
     limit / 4 * 3
 }
 
-/// Takes the oldest out of a full list that is in order of time.
+/// Drops the oldest items of a list that is sorted by time, if it is over its limit.
 fn drop_oldest<T>(list: &mut Vec<T>, limit: usize) {
     if list.len() > limit {
         list.drain(..list.len() - kept(limit));
@@ -64,7 +65,7 @@ impl Profile {
         }
     }
 
-    /// Counts impressions of the same thing together, until there is room.
+    /// Merges impressions of the same offer, creative, channel and placement until the history fits.
     fn compact_impressions(&mut self, now: Timestamp) {
         let interactions = self.interactions.get_or_insert_default();
         let mut crowds: Vec<(Exposure, u32)> = self.exposures.iter().map(|seen| (*seen, 1)).collect();
@@ -100,8 +101,8 @@ impl Profile {
     }
 }
 
-/// Returns true if two impressions of one thing may count as one and another at the later time: they lie in one stretch of a
-/// fixed division of time, so that what is put together again and again never moves by more than the last stretch.
+/// Returns true if two similar impressions may be merged at the later time. They must lie in one interval of a fixed
+/// time grid, so repeated merging never moves an impression by more than the last interval.
 fn are_together(earlier: Timestamp, later: Timestamp, grain: Option<i64>, now: Timestamp) -> bool {
     let Some(grain) = grain else { return true };
     let longest = now.since_ms(later).max(0) / grain;
@@ -110,7 +111,7 @@ fn are_together(earlier: Timestamp, later: Timestamp, grain: Option<i64>, now: T
 }
 
 impl InteractionHistory {
-    /// Counts the things that were seen least as seen equally often.
+    /// Replaces the smallest totals of old impressions with one shared upper bound.
     fn round_older(&mut self) {
         let mut counts: Vec<u32> = self.older.iter().map(|(_, count)| *count).collect();
         counts.sort_unstable_by(|left, right| right.cmp(left));
@@ -119,7 +120,7 @@ impl InteractionHistory {
         self.older_rest = self.older_rest.max(most);
     }
 
-    /// Keeps the last of outcomes that say the same, with how many there were; then the latest.
+    /// Merges outcomes of the same kind into one record with a count, and then drops the oldest records.
     fn compact_outcomes(&mut self) {
         let mut seen: BTreeMap<_, OutcomeRecord> = BTreeMap::new();
         for outcome in self.outcomes.drain(..) {
@@ -130,7 +131,7 @@ impl InteractionHistory {
         drop_oldest(&mut self.outcomes, kept(INTERACTIONS_PER_PROFILE));
     }
 
-    /// Adds an outcome. A repeated one says no more than that it came again.
+    /// Appends an outcome. A repeat is merged with the earlier repeats of its kind.
     pub(crate) fn note_outcome(&mut self, outcome: OutcomeRecord) {
         let same = |known: &OutcomeRecord| known.kind() == outcome.kind();
         let earlier = self.outcomes.iter().position(same).filter(|_| outcome.repeat);
@@ -138,8 +139,8 @@ impl InteractionHistory {
         self.outcomes.push(outcome);
     }
 
-    /// Unanswered decisions go first, those that hold nothing before the others: an outcome of one that is forgotten is only
-    /// not told to be late. Then answered ones: whatever still comes for those is not counted a second time.
+    /// Drops old decisions. Those without outcomes go first, and among them those without reservations; their outcomes
+    /// merely lose the `late` flag. Further outcomes of a dropped decision that had outcomes count as repeats.
     fn forget_oldest_decisions(&mut self) {
         let answered: BTreeSet<DecisionId> = self.answers.iter().map(|answer| answer.decision).collect();
         let holding = self.reservations.iter().map(|held| held.decision);
@@ -166,7 +167,8 @@ impl InteractionHistory {
         self.forget_decisions(|record| gone.contains(&record.decision));
     }
 
-    /// Returns true if one more use of `cap` could be counted, those held included: each takes the place of its hold.
+    /// Returns true if the profile has room to count another use of `cap`, leaving room for each reservation to become
+    /// a use.
     pub(crate) fn can_count(&self, cap: CapKey, window: Window) -> bool {
         let held = self.reservations.len();
         let known = !self.cap_uses.of(cap).is_empty();
@@ -177,7 +179,7 @@ impl InteractionHistory {
             }
     }
 
-    /// Returns the number of times that all rolling caps keep.
+    /// Returns the number of timestamps that all rolling caps store.
     pub(crate) fn rolling_times(&self) -> usize {
         let times = self.cap_uses.iter().map(|use_of| match &use_of.used {
             Used::Rolling(times) => times.len(),
@@ -186,12 +188,12 @@ impl InteractionHistory {
         times.sum()
     }
 
-    /// Returns true if one more unit can be held.
+    /// Returns true if the profile has room for another reservation.
     pub(crate) fn can_hold(&self) -> bool {
         self.reservations.len() < INTERACTIONS_PER_PROFILE
     }
 
-    /// Returns true if one more hold of a policy can be kept.
+    /// Returns true if the profile has room for another policy hold.
     pub(crate) fn can_hold_for_policy(&self) -> bool {
         self.policy_holds.len() < INTERACTIONS_PER_PROFILE
     }
@@ -204,7 +206,7 @@ impl OutcomeRecord {
         (self.offer, self.category, self.outcome, self.over_cap, self.repeat, self.is_refund, currency)
     }
 
-    /// This outcome, and one like it that came earlier.
+    /// Returns this record merged with an earlier record of the same kind.
     fn after(mut self, earlier: &OutcomeRecord) -> Self {
         self.times = self.times.saturating_add(earlier.times);
         self.refunded = self.refunded.saturating_add(earlier.refunded);

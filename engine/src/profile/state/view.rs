@@ -11,12 +11,12 @@ use crate::time::{CalendarFrame, Timestamp};
 
 /// The shard's escrow as a decision sees it.
 pub trait EscrowView {
-    /// Account of global cap `cap` whose period contains `now`, with what may be taken here; `None` if there is none
-    /// (of a strict cap nothing may be taken then).
+    /// Returns what the shard may spend of a global cap in the period of `now`. `None` if the shard has no such
+    /// account, so that a strict cap allows nothing.
     fn free(&self, cap: CapKey, now: Timestamp) -> Option<Free>;
 
-    /// Returns a hash of all that lets a decision take one unit: the accounts, their periods and worths, and which of them have a unit.
-    /// While it stays the same, a decision may skip lookups. With `None` it makes them all.
+    /// Returns a hash of the accounts, their periods and worths, and which of them have a free unit. A decision may
+    /// reuse earlier lookups while the hash stays the same. `None` disables reuse.
     fn stamp(&self) -> Option<u64> {
         None
     }
@@ -27,11 +27,12 @@ pub trait EscrowView {
 pub struct Free {
     /// The id of the account. A take refers to it.
     pub account: AccountId,
-    /// Units in hand, or micro-units of money: what a strict cap may take.
+    /// The units, or micro-units of money, that the shard holds. A strict cap may take no more.
     pub amount: u64,
     /// The amount of one action, as the shard knows it.
     pub unit: u64,
-    /// The known remainder of a soft cap, which needs no units on the shard; `None` if the account belongs to a strict cap.
+    /// The known remainder of a soft cap, which needs no units on the shard; `None` if the account belongs to a strict
+    /// cap.
     pub left: Option<u64>,
     /// The end of the account's period.
     pub until: Timestamp,
@@ -39,12 +40,12 @@ pub struct Free {
     pub next: Option<(AccountId, u64)>,
     /// The worth of a unit; 0 if the account is not paced.
     pub worth: Worth,
-    /// The same at the start of the day.
+    /// The worth of a unit at the start of the day.
     pub morning: Worth,
 }
 
 impl Free {
-    /// A cap that has as many units as anybody wants, for questions about what would be.
+    /// Returns an account with unlimited units, for what-if analysis.
     pub fn unlimited(cap: CapKey) -> Self {
         let (account, until) = (AccountId::nowhere(cap), Timestamp::FOREVER);
         Free {
@@ -59,16 +60,17 @@ impl Free {
         }
     }
 
-    /// Returns true if `amount` more may be taken, of a cap that is strict or not. A soft cap bars only what it knows to be used up.
+    /// Returns true if `amount` may be taken. A strict cap needs units on this shard; a soft cap blocks only when it is
+    /// known to be used up.
     pub fn allows(&self, amount: u64, strict: bool) -> bool {
         if strict { amount <= self.amount } else { self.left.is_none_or(|left| amount <= left) }
     }
 }
 
-/// The person a decision is for.
+/// The customer that a decision is for.
 #[derive(Clone, Copy, Debug)]
 pub struct Subject<'a> {
-    /// Stored state; `None` for a customer never seen.
+    /// The customer's profile; `None` for an unknown customer.
     pub profile: Option<&'a Profile>,
     /// Names of the profile's symbols.
     pub symbols: &'a Symbols,
@@ -77,8 +79,8 @@ pub struct Subject<'a> {
 /// The instant of a decision.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Instant {
-    /// Log time.
+    /// The shard's log time.
     pub now: Timestamp,
-    /// The tenant's calendar around it.
+    /// The tenant's current day, week and month at `now`.
     pub frame: CalendarFrame,
 }

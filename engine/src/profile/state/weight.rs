@@ -1,8 +1,7 @@
 //! The maximum size of a profile. A profile that reaches all its limits must still be readable in one piece.
 //!
-//! The weight of a thing is no less than what [`codec::decode`](crate::codec::decode) counts for it at any moment: for each
-//! item of a list its size in memory (room is made for it, and it is no less than the item's own numbers claim) and the
-//! weight of what hangs on it.
+//! A value's weight is an upper bound on the bytes that [`codec::decode`](crate::codec::decode) claims for it. Each
+//! list item weighs its size in memory plus the weight of the data that it owns.
 
 use crate::codec::{MAX_ENCODED_BYTES, encode};
 use crate::keys::{OfferKey, Symbol};
@@ -28,7 +27,7 @@ use crate::profile::tallies::phases::Side;
 use crate::time::Timestamp;
 use crate::value::Value;
 
-/// Most that interactions within their limits weigh.
+/// The largest weight of an interaction history that is within its limits.
 const INTERACTION_BYTES_MAX: usize = size_of::<InteractionHistory>()
     + EXPOSURES_PER_PROFILE * size_of::<(Exposure, u32)>()
     + OLDER_PER_PROFILE * size_of::<(Counted, u32)>()
@@ -77,7 +76,7 @@ const _: () = assert!(
 
 const MARGIN_BYTES: usize = 128 * 1_024;
 
-/// More than the id of a customer has.
+/// An upper bound on the length of a customer id, in bytes.
 const ID_BYTES: usize = 1_024;
 
 impl Profile {
@@ -87,7 +86,7 @@ impl Profile {
         of_named(&self.attributes) + size_of_val(&*self.segments) + rows
     }
 
-    /// All of it. O(values and caps).
+    /// Returns the weight of the whole profile, in bytes. O(size of the profile).
     pub(crate) fn weight(&self) -> usize {
         let interactions = self.interactions.as_ref().map_or(0, |interactions| interactions.weight());
         let visitor =

@@ -1,5 +1,5 @@
-//! The interface through which commands read and write a shard. The committed state and the leader's pending view both implement it, and the same
-//! `apply` runs on both.
+//! The interface through which commands read and write a shard. The committed state and the leader's pending view both
+//! implement it, and the same `apply` runs on both.
 
 use std::sync::Arc;
 
@@ -19,45 +19,45 @@ use crate::profile::tallies::experiments::Participation;
 use crate::profile::tallies::strata::Contribution;
 use crate::time::Timestamp;
 
-/// Names one profile.
+/// The id of a profile: its tenant and customer.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ProfileId {
-    /// The tenant.
+    /// The id of the tenant.
     pub tenant: TenantId,
-    /// The customer.
+    /// The id of the customer.
     pub customer: CustomerId,
 }
 
 /// The profiles and accounts that are due.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Due {
-    /// Profiles with something lapsed.
+    /// The profiles that have expired data.
     pub profiles: Vec<ProfileId>,
-    /// Accounts with something cooled, or past their period.
+    /// The escrow accounts whose period has ended, or whose units have finished cooling.
     pub accounts: Vec<AccountId>,
 }
 
-/// Reads of a shard.
+/// Read access to a shard's state.
 pub trait StateReader {
-    /// Log time: the latest `now` of any command applied.
+    /// Returns the log time: the latest `now` of any applied command.
     fn log_time(&self) -> Timestamp;
-    /// Oldest catalog revision that commands may be decided under.
+    /// Returns the fence: the oldest catalog revision that commands may be decided under.
     fn fence(&self) -> Revision;
     /// Returns the number of times the shard was restarted after a permanent loss of its majority.
     fn generation(&self) -> u64;
-    /// The feature level that commands are applied at.
+    /// Returns the feature level that commands are applied at.
     fn level(&self) -> Level;
-    /// A profile; `None` for a customer never seen.
+    /// Returns a profile; `None` for an unknown customer.
     fn profile(&self, id: &ProfileId) -> Option<&Profile>;
-    /// An escrow account.
+    /// Returns an escrow account by id.
     fn account(&self, id: AccountId) -> Option<&EscrowAccount>;
-    /// The account of a cap whose period contains `now`.
+    /// Returns the account of a global cap whose period contains `now`.
     fn current_account(&self, tenant: u32, cap: CapKey, now: Timestamp) -> Option<(AccountId, &EscrowAccount)>;
-    /// See [`EscrowView::stamp`]. O(1).
+    /// Returns a hash of the state of all escrow accounts; see [`EscrowView::stamp`]. O(1).
     fn escrow_stamp(&self) -> Option<u64>;
-    /// Ordinal below which accounts of a cap are closed for good.
+    /// Returns the ordinal below which all accounts of a cap are permanently closed.
     fn closed_below(&self, tenant: u32, cap: CapKey) -> u32;
-    /// The names of a tenant's profiles.
+    /// Returns the names of a tenant's attributes, columns and segments.
     fn symbols(&self, tenant: &TenantId) -> Option<&Arc<Symbols>>;
     /// Returns a tenant's use of each table. O(1).
     fn usage(&self, tenant: &TenantId) -> Usage;
@@ -66,43 +66,43 @@ pub trait StateReader {
     /// Returns the profiles and accounts that are due at `now`. O(due).
     fn due(&self, now: Timestamp) -> Due;
 
-    /// The escrow of one tenant, as a decision sees it.
+    /// Returns a tenant's escrow accounts, as a decision reads them.
     fn escrow(&self, tenant: u32) -> TenantEscrow<'_, Self> {
         TenantEscrow { reader: self, tenant }
     }
 
-    /// The person a decision is for.
+    /// Returns the customer's profile and its names, as a decision reads them.
     fn subject(&self, id: &ProfileId) -> Subject<'_> {
         static NO_NAMES: std::sync::LazyLock<Symbols> = std::sync::LazyLock::new(Symbols::default);
         Subject { profile: self.profile(id), symbols: self.symbols(&id.tenant).map_or(&*NO_NAMES, Arc::as_ref) }
     }
 }
 
-/// Writes of a shard. Only `apply` calls them, each command's all together, once nothing can be refused any more.
+/// Write access to a shard's state. Only `apply` uses it, once the command can no longer be refused.
 pub trait StateWriter: StateReader {
     /// Advances log time.
     fn advance(&mut self, to: Timestamp);
-    /// Raises the fence.
+    /// Raises the oldest catalog revision that commands may be decided under.
     fn raise_fence(&mut self, to: Revision);
     /// Raises the feature level.
     fn raise_level(&mut self, to: Level);
     /// Stores a profile; an empty one is removed.
     fn put_profile(&mut self, id: &ProfileId, profile: Profile);
-    /// Stores a key.
+    /// Stores an entry in one of a tenant's key tables.
     fn put_key(&mut self, tenant: &TenantId, kind: KeyKind, entry: KeyEntry);
-    /// Stores an account.
+    /// Stores an escrow account.
     fn put_account(&mut self, id: AccountId, account: EscrowAccount);
     /// Removes the accounts of a cap up to and including `id`'s, for good.
     fn forget_account(&mut self, id: AccountId);
-    /// Gives names their symbols.
+    /// Assigns symbols to new names.
     fn intern(&mut self, tenant: &TenantId, names: &[Arc<str>]);
-    /// Counts evidence. What is only pending may leave it out: no command reads it.
+    /// Counts evidence for learning. The leader's pending view skips this, because no command reads evidence.
     fn observe(&mut self, tenant: &TenantId, seen: &Observation);
-    /// Counts a customer of an experiment; likewise.
+    /// Counts a customer of an experiment for uplift. The leader's pending view skips this.
     fn try_out(&mut self, tenant: &TenantId, seen: &Contribution);
-    /// Adds a dropped visitor to the sums of an experiment; likewise.
+    /// Adds a dropped visitor to the sums of an experiment. The leader's pending view skips this.
     fn keep_result(&mut self, tenant: &TenantId, part: &Participation);
-    /// Ages, weights or drops evidence; likewise.
+    /// Ages, weights or drops evidence. The leader's pending view skips this.
     fn keep_up_evidence(&mut self, tenant: &TenantId, upkeep: &Upkeep);
 }
 

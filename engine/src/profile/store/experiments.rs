@@ -9,9 +9,10 @@ use crate::profile::tallies::phases::Contest;
 use crate::time::Day;
 
 impl ShardState {
-    /// Returns the results of an experiment, or of a slice of it, for the customers of this shard, by phase and as of log time.
-    /// With a `contest`, only treated customers count: those scored by its challenger form the treatment group, the others the control group.
-    /// It leaves out the customers whose enrollment is dropped evidence. The sums are exact, so order does not matter. O(profiles).
+    /// Returns the results of an experiment, or of a slice of it, for the customers of this shard, by phase and as of
+    /// log time. With a `contest`, only treated customers count: those scored by its challenger form the treatment
+    /// group, the others the control group. It leaves out the customers whose enrollment is dropped evidence. The sums
+    /// are exact, so order does not matter. O(profiles).
     pub fn experiment(
         &self,
         tenant: &TenantId,

@@ -1,7 +1,8 @@
-//! A compact table of hashes that expire: idempotency keys of outcomes and events, and erased customers (docs/adr/0043).
+//! A compact table of hashes that expire: idempotency keys of outcomes and events, and erased customers
+//! (docs/adr/0043).
 //!
-//! An entry is a 64-bit digest with a 16-bit tag. Entries with the same expiry form a bucket, which is dropped whole. The first byte of
-//! the digest picks a page of the bucket and is not stored, so an entry takes 9 bytes.
+//! An entry is a 64-bit digest with a 16-bit tag. Entries with the same expiry form a bucket, which is dropped whole.
+//! The first byte of the digest picks a page of the bucket and is not stored, so an entry takes 9 bytes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -47,13 +48,13 @@ impl KeyKind {
 pub struct KeyEntry {
     /// A hash whose values are spread evenly.
     pub digest: u64,
-    /// The value.
+    /// The 16 bits stored under the digest.
     pub tag: u16,
-    /// The instant at which it is gone. Callers round it: each different one is a bucket.
+    /// The entry's expiry time. Callers round it, because each distinct time becomes a bucket.
     pub until: Timestamp,
 }
 
-/// The last 7 bytes of the digest, then the tag. Both are big-endian.
+/// A stored entry: the last 7 bytes of the digest, then the tag. Both are big-endian.
 type Packed = [u8; 9];
 
 const SUFFIX_BITS: u32 = 56;

@@ -1,7 +1,8 @@
-//! The leader's view of its shard: what is committed, with the effects of commands that are proposed and not yet committed.
+//! The leader's view of its shard: the committed state, plus the effects of proposed commands that have not committed
+//! yet.
 //!
-//! `apply` is deterministic, so a cell that a pending command wrote has the value it will have once the last command that
-//! wrote it has committed: from then on the committed state speaks for it.
+//! `apply` is deterministic, so a pending value equals the value that will be committed. The overlay drops a value once
+//! the last command that wrote it has committed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -25,11 +26,11 @@ use crate::profile::tallies::experiments::Participation;
 use crate::profile::tallies::strata::Contribution;
 use crate::time::Timestamp;
 
-/// Number of a pending command, in the order proposed. Rises; never reused by one [`Overlay`].
+/// The number of a pending command, in the order of proposal. One [`Overlay`] never reuses a number.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Sequence(pub u64);
 
-/// Copies of what pending commands touched.
+/// The values that pending commands have written, on top of a shard's committed state.
 #[derive(Clone, Debug, Default)]
 pub struct Overlay {
     last: Sequence,
@@ -37,14 +38,15 @@ pub struct Overlay {
     log_time: Option<Touched<Timestamp>>,
     fence: Option<Touched<Revision>>,
     level: Option<Touched<Level>>,
-    /// Only the sums over profiles count here.
+    /// Each tenant's use of the profile tables. The use of names and keys is computed on demand.
     usage: BTreeMap<TenantId, Touched<Usage>>,
     keys: BTreeMap<(TenantId, KeyKind), BTreeMap<u64, Touched<KeyEntry>>>,
-    /// `None`: removed.
+    /// The changed profiles; `None` for a removed profile.
     profiles: BTreeMap<ProfileId, Touched<Option<Profile>>>,
-    /// `None`: closed and forgotten.
+    /// The changed escrow accounts; `None` for a closed account.
     accounts: BTreeMap<AccountId, Touched<Option<EscrowAccount>>>,
-    /// The last command that changed an account's standing. While it is pending, the committed state's stamp does not hold.
+    /// The last command that changed an account's standing. While it is pending, the committed state's stamp does not
+    /// hold.
     restocked: Option<Sequence>,
     closed_below: BTreeMap<(u32, CapKey), Touched<u32>>,
     symbols: BTreeMap<TenantId, Touched<Arc<Symbols>>>,
@@ -58,13 +60,13 @@ struct Touched<T> {
 }
 
 impl Overlay {
-    /// Nothing pending.
+    /// Returns an overlay without pending commands.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Runs `command` as it will be applied after everything pending. Unless it is refused its effects are pending now,
-    /// under the number returned. A refused one leaves no trace and is not to be proposed.
+    /// Applies `command` after all pending commands, and returns its sequence number and outcome. A refused command
+    /// changes nothing and must not be proposed.
     pub fn apply(&mut self, base: &ShardState, position: Position, command: &ShardCommand) -> (Sequence, Outcome) {
         let sequence = Sequence(self.last.0 + 1);
         let outcome = apply(&mut OverlayWriter { base, overlay: self, sequence }, position, command);
@@ -74,8 +76,9 @@ impl Overlay {
         (self.last, outcome)
     }
 
-    /// As [`Overlay::apply`], but it also refuses a command that needs more room than `allowance` gives. It completes the command's
-    /// [`Caller`](crate::profile::command::trust::Caller), so that replicas record the same visit and evict the same visitors.
+    /// As [`Overlay::apply`], but it also refuses a command that needs more room than `allowance` gives. It completes
+    /// the command's [`Caller`](crate::profile::command::trust::Caller), so that replicas record the same visit and
+    /// evict the same visitors.
     pub fn apply_within(
         &mut self,
         base: &ShardState,
@@ -111,7 +114,7 @@ impl Overlay {
         View { base, overlay: self }
     }
 
-    /// Commands up to `through` are in the committed state now: what they alone touched is dropped here.
+    /// Drops the values last written by commands up to `through`, which are now in the committed state.
     pub fn commit(&mut self, through: Sequence) {
         self.committed = self.committed.max(through);
         let stays = |by: Sequence| by > through;
@@ -130,7 +133,7 @@ impl Overlay {
         self.symbols.retain(|_, touched| stays(touched.by));
     }
 
-    /// Forgets everything pending: a refusal, another leader, a snapshot. Numbers go on.
+    /// Drops all pending changes, after a refusal, a change of leader or a snapshot. Sequence numbers keep rising.
     pub fn clear(&mut self) {
         *self = Overlay { last: self.last, committed: self.last, ..Overlay::default() };
     }
@@ -140,30 +143,31 @@ impl Overlay {
         self.last
     }
 
-    /// Returns true if something is pending.
+    /// Returns true if no command is pending.
     pub fn is_empty(&self) -> bool {
         self.committed >= self.last
     }
 
-    /// The last pending command that touched this profile: an answer that reads only the profile waits for it.
+    /// Returns the last pending command that wrote this profile. An answer that read the profile must wait for that
+    /// command.
     pub fn touched_profile(&self, id: &ProfileId) -> Option<Sequence> {
         self.profiles.get(id).map(|touched| touched.by)
     }
 
-    /// The last pending command that touched any escrow account.
+    /// Returns the last pending command that wrote any escrow account.
     pub fn touched_escrow(&self) -> Option<Sequence> {
         self.accounts.values().map(|touched| touched.by).max()
     }
 }
 
-/// Committed state with everything pending over it, to read.
+/// A read-only view of the committed state with all pending changes applied.
 #[derive(Clone, Copy, Debug)]
 pub struct View<'a> {
     base: &'a ShardState,
     overlay: &'a Overlay,
 }
 
-/// The same, to run a command on.
+/// Writes one command's changes into the overlay.
 struct OverlayWriter<'a> {
     base: &'a ShardState,
     overlay: &'a mut Overlay,
@@ -433,7 +437,7 @@ impl StateWriter for OverlayWriter<'_> {
         self.overlay.keys.entry((tenant.clone(), kind)).or_default().insert(entry.digest, touched);
     }
 
-    /// Nothing: no command reads evidence, and what is published is committed.
+    /// Does nothing: no command reads evidence, and only committed evidence is published.
     fn observe(&mut self, _: &TenantId, _: &Observation) {}
 
     fn try_out(&mut self, _: &TenantId, _: &Contribution) {}

@@ -24,27 +24,28 @@ use crate::profile::tallies::experiments::Participation;
 use crate::profile::tallies::strata::Contribution;
 use crate::time::{Day, Timestamp};
 
-/// Chunks of a shard: a snapshot shares them, and a write copies the one it touches.
+/// The number of chunks in a shard. Snapshots share chunks, and a write copies only the chunk that it changes.
 pub const CHUNKS: usize = 256;
 
-/// Everything one shard owns. Cloning shares: O(chunks). Two states that applied the same commands encode to the same bytes.
+/// A shard's committed state. A clone is O(chunks). Equal command sequences give equal encoded bytes.
 #[derive(Clone, Debug)]
 pub struct ShardState {
     pub(crate) log_time: Timestamp,
     pub(crate) fence: Revision,
     pub(crate) generation: u64,
     pub(crate) level: Level,
-    /// By number; profiles name their tenant by it. Grows only.
+    /// The tenants, indexed by the number that profiles refer to. The list only grows.
     pub(crate) tenants: Vec<Tenant>,
     pub(crate) numbers: BTreeMap<TenantId, u32>,
     pub(crate) escrow: Arc<Escrow>,
     chunks: Box<[Arc<Chunk>]>,
-    /// The first due time of each chunk, or [`Timestamp::FOREVER`]. Every log entry scans these, so they lie side by side.
+    /// The first due time of each chunk, or [`Timestamp::FOREVER`]. Every log entry scans these, so they lie side by
+    /// side.
     chunks_due: Box<[Timestamp]>,
     /// The first expiry in any key table.
     keys_due: Option<Timestamp>,
     profiles: u64,
-    /// Profiles that take part in a merge which is not over, by tenant's number.
+    /// The profiles that are part of an unfinished merge, as (tenant number, customer id).
     merging: BTreeSet<(u32, Box<str>)>,
 }
 
@@ -54,33 +55,33 @@ pub(crate) struct Tenant {
     pub(crate) id: TenantId,
     pub(crate) symbols: Arc<Symbols>,
     pub(crate) evidence: Arc<Evidence>,
-    /// By [`KeyKind`].
+    /// The tenant's key tables, indexed by [`KeyKind`].
     pub(crate) keys: [Arc<KeyTable>; KeyKind::ALL.len()],
-    /// The sums over its profiles.
+    /// The room that the tenant's profiles take in each table.
     usage: Usage,
-    /// Its visitors by last visit, without those of whom only opt-outs are left.
+    /// The tenant's visitors by last visit, except those who have only opt-outs left.
     pub(crate) visitors: Set<(Timestamp, CustomerId), 64>,
     pub(crate) departed: Departed,
 }
 
-/// The shard's accounts.
+/// The shard's escrow accounts.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Escrow {
     pub(crate) accounts: BTreeMap<AccountId, EscrowAccount>,
-    /// By tenant number and cap: ordinals below are closed for good, so that a late message can not bring one back.
+    /// By tenant and cap: accounts below this ordinal are closed, so that a late message cannot reopen one.
     pub(crate) closed_below: BTreeMap<(u32, CapKey), u32>,
-    /// Accounts by the instant something happens to them.
+    /// The accounts, sorted by the time when they are next due.
     due: BTreeMap<(Timestamp, AccountId), ()>,
     /// The XOR of the hashes of all accounts' standings.
     stamp: u64,
 }
 
-/// Profiles whose hash starts with the chunk's number.
+/// One chunk of a shard: the profiles whose hash starts with the chunk's number.
 #[derive(Clone, Debug, Default)]
 struct Chunk {
-    /// Found by hash of (tenant, customer); never iterated but to sort, or for sums that need no order.
+    /// The profiles, by hash of tenant and customer. No result may depend on the iteration order.
     table: HashTable<Box<Entry>>,
-    /// Number of profiles that have something to lapse, by instant and hash.
+    /// The number of profiles with data that expires, by expiry time and hash.
     due: BTreeMap<(Timestamp, u64), u32>,
 }
 
@@ -121,7 +122,7 @@ impl Default for ShardState {
     }
 }
 
-/// Returns the hash that places a profile within its shard. It must never change: it is not stored, but every replica must agree on tick order.
+/// Returns the hash that places a profile in its shard. It must never change: it decides the order of a tick.
 fn hash_of(tenant: &TenantId, customer: &str) -> u64 {
     let mut hasher = Xxh3::new();
     hasher.update(tenant.0.as_bytes());
@@ -135,12 +136,12 @@ fn chunk_of(hash: u64) -> usize {
 }
 
 impl ShardState {
-    /// A shard that nothing has happened to.
+    /// Returns an empty shard.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Returns a copy to decide on, with one profile only. Unlike a clone, it does not make the next write copy a whole chunk.
+    /// Returns a copy with only one profile. Unlike a clone, it does not make the next write copy a whole chunk.
     #[must_use]
     pub fn excerpt(&self, id: &ProfileId) -> Self {
         let mut copy = self.clone();
@@ -159,7 +160,7 @@ impl ShardState {
         self.profiles
     }
 
-    /// Profiles that take part in a merge which is not over.
+    /// Returns the profiles that are part of an unfinished merge.
     pub(crate) fn merging(&self) -> impl Iterator<Item = ProfileId> + '_ {
         self.merging.iter().map(|(tenant, customer)| ProfileId {
             tenant: self.tenants[*tenant as usize].id.clone(),
@@ -167,7 +168,7 @@ impl ShardState {
         })
     }
 
-    /// Returns true if there are any.
+    /// Returns true if any profile is part of an unfinished merge.
     pub fn is_merging(&self) -> bool {
         !self.merging.is_empty()
     }
@@ -183,8 +184,8 @@ impl ShardState {
         self.chunks_due.iter().zip(&self.chunks).filter(move |(due, _)| **due <= now).map(|(_, chunk)| &**chunk)
     }
 
-    /// The instant by which `most` profiles and accounts have fallen due (or a few more, at that same instant); `None` if no
-    /// more than so many are due at `now`. O(chunks + most · log chunks).
+    /// Returns the time by which the first `most` profiles and accounts became due; `None` if no more than `most` are
+    /// due at `now`. O(chunks + most · log chunks).
     pub fn due_in_part(&self, most: usize, now: Timestamp) -> Option<Timestamp> {
         let profiles = self.chunks_due_at(now).map(|chunk| {
             let due = chunk.due.range(..=(now, u64::MAX)).map(|((at, _), _)| *at);
@@ -203,7 +204,7 @@ impl ShardState {
         heap.pop().and(through)
     }
 
-    /// All escrow accounts, by id.
+    /// Returns all escrow accounts, sorted by id.
     pub fn accounts(&self) -> impl Iterator<Item = (AccountId, &EscrowAccount)> {
         self.escrow.accounts.iter().map(|(id, account)| (*id, account))
     }
@@ -213,34 +214,34 @@ impl ShardState {
         self.accounts().map(|(id, account)| account.report(id, self.log_time))
     }
 
-    /// A tenant's counters for learning.
+    /// Returns a tenant's counters for learning.
     pub fn evidence(&self, tenant: &TenantId) -> Option<&Evidence> {
         Some(&self.tenants[*self.numbers.get(tenant)? as usize].evidence)
     }
 
-    /// Every tenant's counters for learning, shared.
+    /// Returns each tenant's counters for learning.
     pub fn evidence_by_tenant(&self) -> impl Iterator<Item = (&TenantId, &Arc<Evidence>)> {
         self.tenants.iter().map(|tenant| (&tenant.id, &tenant.evidence))
     }
 
-    /// All tenants that this shard has heard of.
+    /// Returns all tenants that this shard has stored data for.
     pub fn tenants(&self) -> impl ExactSizeIterator<Item = &TenantId> {
         self.tenants.iter().map(|tenant| &tenant.id)
     }
 
-    /// All profiles, in an order that may be another one elsewhere: for sums.
+    /// Returns all profiles, in an order that may differ between replicas. Use it only where order does not matter.
     pub(crate) fn unsorted(&self) -> impl Iterator<Item = &Entry> {
         self.chunks.iter().flat_map(|chunk| chunk.table.iter().map(Box::as_ref))
     }
 
-    /// All profiles of one chunk, by tenant number and customer.
+    /// Returns the profiles of one chunk, sorted by tenant number and customer id.
     pub(crate) fn sorted_chunk(&self, chunk: usize) -> Vec<&Entry> {
         let mut entries: Vec<&Entry> = self.chunks[chunk].table.iter().map(Box::as_ref).collect();
         entries.sort_unstable_by(|left, right| (left.tenant, &left.customer).cmp(&(right.tenant, &right.customer)));
         entries
     }
 
-    /// All profiles of a tenant. Order is fixed by the ids, not by time.
+    /// Returns all profiles of a tenant, in an order that depends only on their ids.
     pub fn profiles_of(&self, tenant: &TenantId) -> impl Iterator<Item = (CustomerId, &Profile)> {
         let number = self.numbers.get(tenant).copied();
         (0..CHUNKS)
@@ -249,8 +250,8 @@ impl ShardState {
             .map(|entry| (CustomerId::new(&entry.customer), &entry.profile))
     }
 
-    /// Customers of a tenant, those in a segment if one is named: of the parts of the shard from `part` on (0 up to [`CHUNKS`]), whole
-    /// parts, until there are `enough`; and the part to go on with. O(profiles of those parts · log).
+    /// Lists a tenant's customers, optionally those in one segment. Reads whole chunks from `part` on until it has
+    /// `enough`, and also returns the chunk to continue with. O(profiles in those chunks · log).
     pub fn customers_of(
         &self,
         tenant: &TenantId,
@@ -278,8 +279,8 @@ impl ShardState {
         (customers, None)
     }
 
-    /// Bytes a profile costs beside what the channel sends of it (id, attributes, segments and rows), its place in the
-    /// table included; lists within its interactions are not followed.
+    /// Returns a profile's memory overhead in bytes, including its table slot. Excludes its id, attributes, segments
+    /// and rows, and the lists inside its interaction history.
     pub fn interaction_bytes(&self, id: &ProfileId) -> usize {
         let Some(profile) = self.profile(id) else { return 0 };
         let chunk = &self.chunks[chunk_of(hash_of(&id.tenant, &id.customer.0))];
@@ -309,7 +310,7 @@ impl ShardState {
         number
     }
 
-    /// Stores or removes one profile, and keeps due times and sizes in step.
+    /// Stores or removes one profile, and updates the indexes of due times, visitors and usage.
     pub(crate) fn put_entry(&mut self, tenant: u32, customer: &str, profile: Profile) {
         let Tenant { id, symbols, usage, visitors, .. } = &mut self.tenants[tenant as usize];
         let hash = hash_of(id, customer);
@@ -370,7 +371,7 @@ impl ShardState {
         self.chunks_due[chunk_of(hash)] = chunk.due.first_key_value().map_or(Timestamp::FOREVER, |((at, _), _)| *at);
     }
 
-    /// Changes every profile that has reservations or orders. Nothing of these may fall due at another instant than before. O(profiles).
+    /// Changes every history that has reservations or orders. `change` must not alter a due time. O(profiles).
     pub(crate) fn change_holders(&mut self, change: impl Fn(&mut InteractionHistory)) {
         for chunk in &mut self.chunks {
             let holds = |entry: &Entry| {
@@ -393,7 +394,7 @@ impl ShardState {
         self.keys_due = self.tenants.iter().flat_map(|tenant| &tenant.keys).filter_map(|table| table.due()).min();
     }
 
-    /// Drops the free places of tables after a bulk load.
+    /// Frees the unused capacity of the profile tables after a bulk load.
     pub(crate) fn shrink(&mut self) {
         let tenants = &self.tenants;
         for chunk in &mut self.chunks {
@@ -438,7 +439,7 @@ impl Escrow {
         }
     }
 
-    /// Ordinals of one cap.
+    /// Returns the range of all account ids of one cap.
     pub(crate) fn range_of(tenant: u32, cap: CapKey) -> std::ops::RangeInclusive<AccountId> {
         AccountId { tenant, cap, ordinal: 0 }..=AccountId { tenant, cap, ordinal: u32::MAX }
     }

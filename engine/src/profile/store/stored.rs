@@ -29,12 +29,12 @@ enum Piece {
         generation: u64,
         level: Level,
     },
-    /// With the head of its evidence. What follows names it by its number: tenants are numbered as they come.
+    /// A tenant and the head of its evidence. Later pieces refer to the tenant by its position among these pieces.
     Tenant {
         id: TenantId,
         evidence: Head,
     },
-    /// More of its names, in symbol order.
+    /// A batch of a tenant's names, in symbol order.
     Names {
         tenant: u32,
         names: Vec<Arc<str>>,
@@ -45,7 +45,7 @@ enum Piece {
         period: Period,
         part: Counts,
     },
-    /// More of a key table.
+    /// A batch of entries of one key table.
     Keys {
         tenant: u32,
         kind: KeyKind,
@@ -58,7 +58,7 @@ enum Piece {
     },
     Accounts(Vec<(AccountId, EscrowAccount)>),
     Closed(Vec<((u32, CapKey), u32)>),
-    /// Tenant's number, customer, profile.
+    /// A batch of profiles, as (tenant number, customer id, profile).
     Profiles(Vec<(u32, Box<str>, Profile)>),
     /// The last piece. A stored shard without it was cut short.
     End {
@@ -69,7 +69,7 @@ enum Piece {
 /// The reason why pieces cannot be restored to a shard.
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
-    /// A piece could not be read.
+    /// A piece could not be decoded.
     #[error(transparent)]
     Piece(#[from] DecodeError),
     /// Pieces are missing, doubled or contradict each other.
@@ -78,8 +78,8 @@ pub enum RestoreError {
 }
 
 impl ShardState {
-    /// The state in pieces of about [`PIECE_BYTES`], to be written and read in order. Works on a clone while the state
-    /// moves on; one chunk is in memory at a time.
+    /// Encodes the state as pieces of about [`PIECE_BYTES`], which must be read in the same order. Call it on a clone
+    /// to let the shard keep running. Only one chunk is copied at a time.
     pub fn encode_chunks(&self) -> impl Iterator<Item = Vec<u8>> + '_ {
         let header = Piece::Header {
             log_time: self.log_time,
@@ -100,10 +100,10 @@ impl ShardState {
         head.map(write).chain(profiles).chain(end.map(write))
     }
 
-    /// The state that was encoded into these pieces.
+    /// Restores a shard from its encoded pieces.
     ///
     /// # Errors
-    /// If a piece cannot be read, or one is missing. Never panics on corrupt bytes.
+    /// A piece is damaged, missing or duplicated. Corrupt bytes never cause a panic.
     pub fn decode_chunks<B: AsRef<[u8]>>(pieces: impl IntoIterator<Item = B>) -> Result<Self, RestoreError> {
         let mut state = ShardState::new();
         let mut pieces = pieces.into_iter();
@@ -189,7 +189,7 @@ impl ShardState {
         Ok(state)
     }
 
-    /// Hash of the encoded state: replicas at the same position agree on it.
+    /// Returns a hash of the encoded state. Replicas at the same log position have the same hash.
     pub fn hash(&self) -> u64 {
         let mut hasher = Xxh3::new();
         for piece in self.encode_chunks() {
@@ -231,7 +231,7 @@ fn batches<T>(items: impl IntoIterator<Item = T>, weight: impl Fn(&T) -> usize) 
     batches
 }
 
-/// Accounts, counters and the like.
+/// The largest number of accounts or counters in one piece.
 const ITEMS_PER_PIECE: usize = 4_096;
 
 fn pieces_of(tenant: &Tenant, number: u32) -> impl Iterator<Item = Piece> {

@@ -1,4 +1,5 @@
-//! A bounded search of a shard's profiles for attributes, values and segments. Its result becomes the warnings of a write.
+//! A bounded search of a shard's profiles for attributes, values and segments. Its result becomes the warnings of a
+//! write.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -49,7 +50,8 @@ impl StoredType {
         Some(StoredType { item: AttributeType::of(item)?, is_list: value.as_list().is_some() })
     }
 
-    /// Returns true if `condition` can be true or false for a value of this type. With another type it is unknown, and never passes.
+    /// Returns true if `condition` can be true or false for a value of this type. With another type it is unknown, and
+    /// never passes.
     pub fn suits(self, condition: &Condition) -> bool {
         let item = match self.item {
             AttributeType::Text => Value::text("a"),

@@ -7,26 +7,27 @@ use crate::expr::compare::fold_case;
 use crate::keys::Symbol;
 use crate::profile::state::Profile;
 
-/// Numbers for the names of attributes, columns and segments. A name is forgotten with its last use, and its number is given again.
+/// Numbers for the names of attributes, columns and segments. A name is forgotten with its last use, and its number is
+/// given again.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Symbols {
-    /// Shared, because counts change far more often than names.
+    /// The names and their symbols. Shared, because the use counts change far more often.
     table: Arc<NameTable>,
-    /// Uses in profiles, by symbol.
+    /// The number of uses in profiles, indexed by symbol.
     uses: Vec<u32>,
     reassignments: u64,
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]
 struct NameTable {
-    /// By symbol. A free one has the empty name.
+    /// The names, indexed by symbol. A free symbol has the empty name.
     names: Vec<Arc<str>>,
     numbers: BTreeMap<Arc<str>, Symbol>,
     free: BTreeSet<Symbol>,
 }
 
 impl Symbols {
-    /// The symbol of `name`, given now if it is new.
+    /// Returns the symbol of `name`, and assigns one if the name is new.
     pub fn intern(&mut self, name: &str) -> Symbol {
         if let Some(symbol) = self.find(name) {
             return symbol;
@@ -39,7 +40,7 @@ impl Symbols {
         symbol
     }
 
-    /// Adds a symbol at the end. With the empty name it is a free one.
+    /// Appends a symbol for `name`. The empty name appends a free symbol.
     pub(crate) fn push(&mut self, name: Arc<str>) -> Symbol {
         let symbol = Symbol(u32::try_from(self.len()).expect("a shard's names are limited"));
         let table = Arc::make_mut(&mut self.table);
@@ -72,12 +73,13 @@ impl Symbols {
         }
     }
 
-    /// Counts how often a symbol got another name. A cache by symbol holds while this stays the same.
+    /// Returns how often a symbol was reused for another name. A cache keyed by symbol is valid while this number stays
+    /// the same.
     pub(crate) fn reassignments(&self) -> u64 {
         self.reassignments
     }
 
-    /// The symbol of `name`, if it has one.
+    /// Returns the symbol of `name`, if it has one.
     pub fn find(&self, name: &str) -> Option<Symbol> {
         self.table.numbers.get(name).copied()
     }
@@ -88,7 +90,7 @@ impl Symbols {
         self.table.numbers.iter().filter(|(known, _)| fold_case(known) == wanted).map(|(_, symbol)| *symbol).collect()
     }
 
-    /// The name of `symbol`.
+    /// Returns the name of `symbol`.
     pub fn name(&self, symbol: Symbol) -> &Arc<str> {
         &self.table.names[symbol.0 as usize]
     }
@@ -98,7 +100,7 @@ impl Symbols {
         self.uses.len()
     }
 
-    /// Returns true if there never was a name.
+    /// Returns true if no symbol was ever assigned.
     pub fn is_empty(&self) -> bool {
         self.uses.is_empty()
     }
@@ -107,7 +109,7 @@ impl Symbols {
         self.table.numbers.len() as u64
     }
 
-    /// All names in symbol order. Those of free symbols are empty.
+    /// Returns all names in symbol order. Free symbols have the empty name.
     pub fn names(&self) -> &[Arc<str>] {
         &self.table.names
     }

@@ -9,13 +9,13 @@ use crate::profile::tallies::evidence::Tally;
 use crate::profile::tallies::receptions::Reception;
 use crate::profile::tallies::strata::{Cohorts, StratumKey};
 
-/// A set of sums.
+/// A group of sums that can be added and subtracted together.
 pub trait Counter: Copy + Default + PartialEq {
     /// Combines each sum with the same sum of `other`.
     #[must_use]
     fn combine(self, other: Self, with: impl Fn(u64, u64) -> u64) -> Self;
 
-    /// Adds `other` so many `times`. A negative number subtracts. Saturates.
+    /// Adds `other` multiplied by `times`, which may be negative. Saturates.
     fn add_times(&mut self, other: Self, times: i64) {
         *self = self.combine(other, |own, more| own.saturating_add_signed(more.cast_signed().saturating_mul(times)));
     }
@@ -32,17 +32,17 @@ impl Counter for Tally {
 pub struct Counts {
     /// The sum over all offers, deleted ones included.
     pub all: Tally,
-    /// By offer.
+    /// The tally of each offer.
     pub offers: BTreeMap<OfferKey, Tally>,
-    /// By category.
+    /// The tally of each category.
     pub categories: BTreeMap<CategoryKey, Tally>,
-    /// For uplift.
+    /// The uplift counters, by model, offer and stratum.
     pub strata: BTreeMap<StratumKey, Cohorts>,
-    /// For online learners and calibration.
+    /// The tallies for online learners and calibration, by model, offer and feature groups.
     pub receptions: BTreeMap<Reception, Tally>,
 }
 
-/// Adds `counter` so many `times` to the entry of `key`.
+/// Adds `counter` multiplied by `times` to the entry of `key`, and removes an entry that becomes zero.
 pub(crate) fn add_at<K: Ord + Copy, C: Counter>(map: &mut BTreeMap<K, C>, key: K, counter: C, times: i64) {
     let own = map.entry(key).or_default();
     own.add_times(counter, times);
@@ -52,7 +52,7 @@ pub(crate) fn add_at<K: Ord + Copy, C: Counter>(map: &mut BTreeMap<K, C>, key: K
 }
 
 impl Counts {
-    /// Adds `other` so many `times`. A negative number subtracts. O(entries of `other` · log).
+    /// Adds `other` multiplied by `times`, which may be negative. O(entries of `other` · log).
     pub(crate) fn add_times(&mut self, other: &Counts, times: i64) {
         fn add<K: Ord + Copy, C: Counter>(own: &mut BTreeMap<K, C>, more: &BTreeMap<K, C>, times: i64) {
             more.iter().for_each(|(key, counter)| add_at(own, *key, *counter, times));

@@ -15,7 +15,7 @@ use crate::time::{Day, Timestamp};
 /// Identifies one sum: a query that the visitors count for, and their day, source and phase of enrollment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub(crate) struct Cell {
-    /// The day sorts first, so that expired sums are at the front.
+    /// The day of enrollment. It sorts first, so that expired sums are at the front.
     day: Day,
     source: Source,
     experiment: ExperimentId,
@@ -30,12 +30,14 @@ impl Cell {
     }
 }
 
-/// One tenant's sums. Their number depends on the catalog and the days, and not on the number of visitors. A clone is O(1).
+/// The experiment results of one tenant's dropped visitors. The number of sums depends on the catalog and the days, not
+/// on the number of visitors. A clone is O(1).
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Departed(pub(crate) Map<Cell, PhaseTally, 32>);
 
 impl Departed {
-    /// Adds a visitor to each query that counts them, and drops expired sums. O(sides · first offers · outcomes · reactions).
+    /// Adds a visitor to each query that counts them, and drops expired sums. O(sides · first offers · outcomes ·
+    /// reactions).
     pub(crate) fn add(&mut self, part: &Participation, now: Timestamp) {
         let expired: Vec<Cell> =
             self.0.into_iter().map(|(cell, _)| *cell).take_while(|cell| cell.is_expired(now)).collect();

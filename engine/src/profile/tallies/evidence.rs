@@ -1,4 +1,5 @@
-//! A shard's evidence for learning: propositions shown, and those with a positive outcome, by source and day (docs/adr/0056).
+//! A shard's evidence for learning: propositions shown, and those with a positive outcome, by source and day
+//! (docs/adr/0056).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,7 +18,7 @@ use crate::profile::tallies::receptions::{FeatureBins, Receptions};
 use crate::profile::tallies::strata::{Contribution, StratumKey};
 use crate::time::Day;
 
-/// n and k.
+/// The number of propositions that were shown, and how many of them had a positive outcome.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Tally {
     /// Propositions with a first impression.
@@ -29,19 +30,19 @@ pub struct Tally {
 /// The contribution of one proposition to the counters.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Observation {
-    /// The offer.
+    /// The key of the offer.
     pub offer: OfferKey,
-    /// In which category.
+    /// The offer's category.
     pub category: Option<CategoryKey>,
-    /// The customer, as online learners saw them when it was made.
+    /// The customer's feature bins for online learners, at the time of the decision.
     pub feature_bins: Vec<FeatureBins>,
-    /// The source of its decision.
+    /// The source of the proposition's decision.
     pub source: Source,
-    /// The day of its decision. So an impression and a later click age and are dropped together.
+    /// The day of the decision, so that an impression and its later click age and expire together.
     pub day: Day,
-    /// Its first impression.
+    /// True if this is the proposition's first impression.
     pub shown: bool,
-    /// Its first positive outcome.
+    /// True if this is the proposition's first positive outcome.
     pub positive: bool,
 }
 
@@ -77,7 +78,7 @@ impl Period {
 /// The unweighted tally of one period.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct PeriodTally {
-    /// The source.
+    /// The callers that the evidence came from.
     pub source: Source,
     /// The first day with evidence.
     pub from: Day,
@@ -85,7 +86,7 @@ pub struct PeriodTally {
     pub to: Day,
     /// The weight with which the period counts, in hundredths.
     pub weight: u8,
-    /// The tally.
+    /// The period's impressions and positive outcomes.
     pub tally: Tally,
 }
 
@@ -136,7 +137,7 @@ impl Evidence {
         });
     }
 
-    /// Counts one customer of an experiment. If there is no room for another counter, nobody is counted there, in neither arm.
+    /// Counts one customer of an experiment for uplift. If a new stratum has no room, neither arm is counted in it.
     pub fn try_out(&mut self, seen: &Contribution) {
         let has_room = self.strata.contains(&seen.place) || !seen.converted && self.strata.len() < STRATA_PER_TENANT;
         if let Some(period) = self.period_for(seen.source, seen.day).filter(|_| has_room) {
@@ -165,7 +166,8 @@ impl Evidence {
         self.periods.values_mut().chain([&mut self.weighted]).for_each(|counts| change(Arc::make_mut(counts)));
     }
 
-    /// Returns deleted keys once there are over twice as many counters as `catalog` has offers and categories. O(1) until then.
+    /// Returns deleted keys once there are over twice as many counters as `catalog` has offers and categories. O(1)
+    /// until then.
     pub fn surplus(&self, catalog: &TenantCatalog) -> Option<Upkeep> {
         let (offers, categories, own) = (catalog.offers(), catalog.categories(), &self.weighted);
         if own.offers.len() + own.categories.len() <= 2 * (offers.len() + categories.len()) + EVIDENCE_SLACK {
@@ -178,14 +180,15 @@ impl Evidence {
         ))
     }
 
-    /// Returns the upkeep that is due because `catalog` has other rules, or because a day has passed. O(sites + periods).
+    /// Returns the upkeep that is due because `catalog` has other rules, or because a day has passed. O(sites +
+    /// periods).
     pub fn due(&self, catalog: &TenantCatalog, today: Day) -> Option<Upkeep> {
         let rules = Rules::of(catalog);
         let has_aged = self.head.aged_on < today && self.periods.keys().any(|period| period.first < today);
         (has_aged || rules != self.head.rules).then_some(Upkeep::Follow(rules))
     }
 
-    /// Makes a change. O(periods + counters of the periods that it changes · log).
+    /// Applies an [`Upkeep`] to the evidence. O(periods + counters of the changed periods · log).
     pub(crate) fn keep_up(&mut self, upkeep: &Upkeep, today: Day) {
         self.head.changes += 1;
         match upkeep {
@@ -264,12 +267,12 @@ impl Evidence {
         (self.head.clone(), parts)
     }
 
-    /// Begins to restore stored evidence.
+    /// Returns evidence with a stored head and no counts. [`Evidence::restore`] adds the counts.
     pub(crate) fn of_head(head: Head) -> Self {
         Evidence { head, ..Evidence::default() }
     }
 
-    /// Adds a stored part.
+    /// Adds a stored part of one period's counts.
     pub(crate) fn restore(&mut self, period: Period, part: &Counts) {
         Arc::make_mut(self.periods.entry(period).or_default()).add_times(part, 1);
         Arc::make_mut(&mut self.weighted).add_times(part, period.weight(&self.head.rules).into());

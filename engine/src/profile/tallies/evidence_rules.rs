@@ -29,7 +29,8 @@ pub enum Source {
 pub struct Provenance {
     /// The caller's proof of identity.
     pub trust: Trust,
-    /// True if the caller's address had brought its share of visitors for the day. The decision and its outcomes are then no evidence.
+    /// True if the caller's address had brought its share of visitors for the day. The decision and its outcomes are
+    /// then no evidence.
     pub is_excess: bool,
 }
 
@@ -43,7 +44,8 @@ impl Provenance {
     }
 }
 
-/// The settings of a tenant and its sites that concern evidence. Each shard holds a copy, because `apply` has no catalog.
+/// The settings of a tenant and its sites that concern evidence. Each shard holds a copy, because `apply` has no
+/// catalog.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct Rules {
     /// The number of days that are kept, today included.

@@ -12,7 +12,7 @@ use crate::time::Timestamp;
 /// Sums over the customers of one arm. They add up in any order, over shards too.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct ArmTally {
-    /// Enrolled.
+    /// Number of enrolled customers.
     pub customers: u64,
     /// Number of enrolled customers later found in the other arm.
     pub moved: u64,
@@ -20,11 +20,11 @@ pub struct ArmTally {
     pub converted: u64,
     /// Total revenue of all customers, in micro-units.
     pub revenue: i128,
-    /// Sum of the squares of what each brought.
+    /// Sum of the squares of each customer's revenue.
     pub squares: i128,
 }
 
-/// Both arms.
+/// The sums of the treatment and control arms of an experiment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct ExperimentTally {
     /// The treated customers.
@@ -36,7 +36,7 @@ pub struct ExperimentTally {
 /// Sums over the customers who were enrolled under one share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct PhaseTally {
-    /// Both arms.
+    /// The sums of the treatment and control arms.
     pub arms: ExperimentTally,
     /// Time of the first enrollment.
     pub first: Timestamp,
@@ -49,8 +49,8 @@ pub struct PhaseTally {
 pub struct PhasedTally(pub BTreeMap<Phase, PhaseTally>);
 
 impl PhasedTally {
-    /// Counts a customer in the phase of their enrollment. With a `contest`, the challenger's side is the treatment arm.
-    /// Held-out customers then do not count.
+    /// Counts a customer in the phase of their enrollment. With a `contest`, the challenger's side is the treatment
+    /// arm. Held-out customers then do not count.
     pub(crate) fn count(&mut self, part: &Participation, slice: Slice, contest: Option<Contest>, now: Timestamp) {
         let mut arms = ExperimentTally::default();
         let phase = match contest.map(|contest| part.side(contest)) {
@@ -73,7 +73,7 @@ impl PhasedTally {
         self.0.entry(phase).and_modify(|known| known.add(more)).or_insert(*more);
     }
 
-    /// Adds what another shard has counted.
+    /// Adds the sums of another shard.
     pub fn add(&mut self, more: &PhasedTally) {
         more.0.iter().for_each(|(phase, tally)| self.add_to(*phase, tally));
     }
@@ -102,13 +102,13 @@ impl ArmTally {
 }
 
 impl ExperimentTally {
-    /// Counts a customer of the slice in their arm of the experiment, as of `now`: by any good news and all that was brought, or by one outcome and what that
-    /// brought.
+    /// Counts a customer in their arm, if the slice covers them at `now`. Any positive outcome is a conversion, unless
+    /// the slice names one outcome type.
     pub(crate) fn count(&mut self, part: &Participation, slice: Slice, now: Timestamp) {
         self.count_in(part.control, part.moved, part, slice, now);
     }
 
-    /// The same in the arm that is given.
+    /// Counts a customer in the given arm, if the slice covers them at `now`.
     fn count_in(&mut self, control: bool, moved: bool, part: &Participation, slice: Slice, now: Timestamp) {
         let Slice { offer, outcome, .. } = slice;
         if offer.is_some_and(|offer| !part.began_with(offer, now)) {
@@ -131,7 +131,7 @@ impl ExperimentTally {
         });
     }
 
-    /// Adds what another shard has counted.
+    /// Adds the sums of another shard.
     pub fn add(&mut self, more: &ExperimentTally) {
         self.treatment.add(&more.treatment);
         self.control.add(&more.control);

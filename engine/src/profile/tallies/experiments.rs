@@ -1,8 +1,8 @@
-//! A customer's participation in experiments: the arm, the first proposition or ghost of each offer, and the outcomes within the window that it
-//! opened.
+//! A customer's participation in experiments: the arm, the first proposition or ghost of each offer, and the outcomes
+//! within the window that it opened.
 //!
-//! Everything here is said by commands: an [`Enrollment`] opens windows, an outcome is heard in those that are open. Results are
-//! added up from it when somebody asks (`ShardState::experiment`); there is no second counter that could disagree.
+//! An [`Enrollment`] opens a window for each offer, and an outcome counts in the windows that are open. Results are
+//! summed from the profiles on request, so there is no second counter that could disagree.
 
 use bincode::de::Decoder;
 use bincode::error::DecodeError;
@@ -20,7 +20,7 @@ use crate::profile::tallies::phases::{Contest, Phase, Side};
 use crate::profile::tallies::strata::{Contribution, Stratum, StratumKey};
 use crate::time::{DAY_MS, Day, Timestamp};
 
-/// Names an experiment within its tenant: XXH3-64 of its key, so that a profile holds 8 bytes of it.
+/// Identifies an experiment within its tenant: XXH3-64 of the experiment's key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
 pub struct ExperimentId(pub u64);
 
@@ -36,13 +36,14 @@ impl ExperimentId {
 pub struct Enrollment {
     /// The id of the experiment.
     pub experiment: ExperimentId,
-    /// Held out.
+    /// True if the customer is held out (in the control arm).
     pub control: bool,
-    /// The share that is held out.
+    /// The share of customers that the experiment holds out.
     pub phase: Phase,
-    /// The customer's sides of the `champion_challenger` models that the flow scores by. For an enrolled customer, only those whose share has changed.
+    /// The customer's sides of the `champion_challenger` models that the flow scores by. For an enrolled customer, only
+    /// those whose share has changed.
     pub sides: Vec<Side>,
-    /// Days in which outcomes of these offers count from now on.
+    /// The number of days from now in which outcomes of the offers count.
     pub window_days: u16,
     /// The offers that were proposed or withheld, in ascending order. Excludes mandatory and fallback offers.
     pub offers: Vec<OfferKey>,
@@ -50,39 +51,41 @@ pub struct Enrollment {
     pub stratum: Option<Stratum>,
 }
 
-/// A customer's part in one experiment.
+/// A customer's participation in one experiment.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Participation {
     /// The id of the experiment.
     pub experiment: ExperimentId,
-    /// The arm of the first enrollment, which stays.
+    /// True if the first enrollment held the customer out. The arm never changes afterward.
     pub control: bool,
     /// The share that was held out at the first enrollment.
     pub phase: Phase,
     /// The customer's sides of the `champion_challenger` models that scored them then.
     pub sides: Box<[Side]>,
-    /// Was found in the other arm later: the share held out was changed, or flows that share the experiment differ in it.
+    /// True if a later decision put the customer in the other arm, because the holdout share changed or differs between
+    /// flows.
     pub moved: bool,
     /// The customer's uplift stratum, also set by the first enrollment.
     pub stratum: Option<Stratum>,
     /// The source of the first enrollment.
     pub source: Source,
-    /// First proposition or ghost of each offer, by offer.
+    /// The outcome window of each offer that was proposed or withheld, sorted by offer.
     pub windows: Vec<Opened>,
     /// The outcomes received in the windows, by offer and outcome.
     pub reactions: Vec<Reaction>,
 }
 
-/// The window of one offer.
+/// The window in which the outcomes of one offer count for an experiment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Opened {
     /// The key of the offer.
     pub offer: OfferKey,
-    /// For so many days.
+    /// The length of the window, in days.
     pub days: u16,
-    /// By the decision that enrolled the customer: that does not follow from anything that the experiment did.
+    /// True if the enrolling decision opened the window, so that the experiment cannot have influenced the choice of
+    /// offer.
     pub first: bool,
-    /// Counted for uplift, where the outcome is still to come.
+    /// True if the window counts for uplift, and its outcome has not happened yet.
     pub awaited: bool,
     /// Time when the offer was first proposed or withheld.
     pub at: Timestamp,
@@ -95,7 +98,7 @@ pub struct Reaction {
     pub offer: Option<OfferKey>,
     /// The key of the outcome.
     pub outcome: OutcomeKey,
-    /// It was good news when it came, at least once.
+    /// True if at least one of these outcomes was positive when it was recorded.
     pub positive: bool,
     /// Number of times the outcome occurred.
     pub times: u32,
@@ -106,25 +109,25 @@ pub struct Reaction {
 /// The part of an experiment that a query covers. An empty slice covers the whole experiment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub struct Slice {
-    /// Only who was proposed this offer, or had it withheld, when they were enrolled; and what came of it.
+    /// Limits the query to customers who were enrolled with this offer, and to the outcomes of this offer.
     pub offer: Option<OfferKey>,
-    /// Only this outcome, good or not, in the place of any good one.
+    /// Counts this outcome type as the conversion, instead of any positive outcome.
     pub outcome: Option<OutcomeKey>,
-    /// Only the customers whom this source enrolled.
+    /// Limits the query to customers that this source enrolled.
     pub source: Option<Source>,
 }
 
-/// A profile's experiments, by id.
+/// A profile's participations in experiments, sorted by experiment id.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode)]
 pub struct Experiments(Vec<Participation>);
 
 impl Opened {
-    /// Returns true if an outcome at `now` counts.
+    /// Returns true if the window is still open at `now`.
     fn is_open(&self, now: Timestamp) -> bool {
         now.since_ms(self.at) < i64::from(self.days) * DAY_MS
     }
 
-    /// Returns true if it is still known that the offer was proposed.
+    /// Returns true if the window is still within the retention period.
     fn is_kept(&self, now: Timestamp) -> bool {
         now.since_ms(self.at) < RETENTION_MS
     }
@@ -149,19 +152,20 @@ impl Participation {
         self.windows.iter().map(|window| window.at).min()
     }
 
-    /// Notes where a later decision, or a merged profile, has the customer in the other arm or on the other side.
+    /// Records that a later decision or a merged profile has the customer in the other arm, or on another side of a
+    /// model.
     fn note_moves(&mut self, control: bool, sides: &[Side]) {
         self.moved |= self.control != control;
         self.sides.iter_mut().for_each(|side| side.moved |= side.is_left_in(sides));
     }
 
-    /// The window of an offer, while it is kept.
+    /// Returns the window of an offer, unless it is past the retention period.
     fn window(&self, offer: OfferKey, now: Timestamp) -> Option<&Opened> {
         let place = self.windows.binary_search_by_key(&offer, |window| window.offer).ok()?;
         Some(&self.windows[place]).filter(|window| window.is_kept(now))
     }
 
-    /// Returns true if it is still known that an offer was proposed or withheld when the customer was enrolled.
+    /// Returns true if the enrolling decision proposed or withheld `offer`, and that window is still retained.
     pub(crate) fn began_with(&self, offer: OfferKey, now: Timestamp) -> bool {
         self.window(offer, now).is_some_and(|window| window.first)
     }
@@ -198,7 +202,7 @@ impl Participation {
 }
 
 impl Participation {
-    /// One person's part, of two: they began when the first of them did, in its arm and phase, and with its offers.
+    /// Merges two participations of one person. The earlier one decides the arm, the phase and the first offers.
     fn take_in(&mut self, other: Participation) {
         let mut later = other;
         if later.began() < self.began() {
@@ -237,19 +241,20 @@ impl<C> Decode<C> for Experiments {
 bincode::impl_borrow_decode!(Experiments);
 
 impl Experiments {
-    /// By experiment.
+    /// Returns all participations, sorted by experiment id.
     pub fn participations(&self) -> &[Participation] {
         &self.0
     }
 
-    /// The customer's part in an experiment, while it is kept. O(log experiments + windows).
+    /// Returns the customer's participation in an experiment, unless it has expired. O(log experiments + windows).
     pub fn participation(&self, experiment: ExperimentId, now: Timestamp) -> Option<&Participation> {
         let place = self.0.binary_search_by_key(&experiment, |of| of.experiment).ok()?;
         Some(&self.0[place]).filter(|of| of.windows.iter().any(|window| window.is_kept(now)))
     }
 
-    /// Returns the part of an enrollment that is new at `now`; `None` if nothing is new. Data that has expired by then counts as absent. Copies
-    /// nothing: O(offers · log windows + windows), plus O(windows of all experiments) if an offer is new.
+    /// Returns the part of an enrollment that is new at `now`; `None` if nothing is new. Data that has expired by then
+    /// counts as absent. Copies nothing: O(offers · log windows + windows), plus O(windows of all experiments) if an
+    /// offer is new.
     pub fn news(&self, mut enrollment: Enrollment, now: Timestamp) -> Option<Enrollment> {
         let part = self.participation(enrollment.experiment, now);
         let is_known = |offer: OfferKey| part.is_some_and(|part| part.window(offer, now).is_some());
@@ -264,7 +269,8 @@ impl Experiments {
         (moves || !enrollment.offers.is_empty()).then_some(enrollment)
     }
 
-    /// For how many windows there is room in an experiment that the customer takes part in, or does not yet.
+    /// Returns the number of windows that can still be opened in an experiment. `takes_part` is true if the customer is
+    /// already enrolled in it.
     fn room(&self, takes_part: bool, now: Timestamp) -> usize {
         let kept = self.0.iter().map(|part| part.windows.iter().filter(|window| window.is_kept(now)).count());
         let (experiments, windows) =
@@ -281,8 +287,8 @@ impl Experiments {
         self.0.iter().filter_map(last).min().map(|last| last.plus_ms(RETENTION_MS))
     }
 
-    /// Opens a window for each offer that has none, as long as there is room. Returns the resulting contributions to the uplift counts. O(offers ·
-    /// (log windows + experiments)).
+    /// Opens a window for each offer that has none, as long as there is room. Returns the resulting contributions to
+    /// the uplift counts. O(offers · (log windows + experiments)).
     pub(crate) fn enroll(&mut self, enrollment: &Enrollment, source: Source, now: Timestamp) -> Vec<Contribution> {
         let Enrollment { experiment, control, phase, ref sides, window_days: days, ref offers, stratum } = *enrollment;
         let mut room = INTERACTIONS_PER_PROFILE.saturating_sub(self.0.iter().map(|of| of.windows.len()).sum());
@@ -327,8 +333,8 @@ impl Experiments {
         joined
     }
 
-    /// Counts an outcome of an offer in every experiment that has a window open for it, and says where it is one that uplift waited for.
-    /// O(experiments · log windows).
+    /// Counts an outcome in every experiment with an open window for its offer, and returns the conversions to count
+    /// for uplift. O(experiments · log windows).
     pub(crate) fn hear(
         &mut self,
         offer: OfferKey,
@@ -366,7 +372,8 @@ impl Experiments {
         converted
     }
 
-    /// Changes the value that outcomes of an offer have brought in an experiment, also after the offer's window. Counts stay.
+    /// Changes the value that outcomes of an offer have brought in an experiment, also after the offer's window. Counts
+    /// stay.
     pub(crate) fn correct(&mut self, experiment: ExperimentId, offer: OfferKey, outcome: OutcomeKey, change: Micros) {
         let Some(part) = self.0.iter_mut().find(|part| part.experiment == experiment) else { return };
         let find = |offer| part.reactions.binary_search_by_key(&(offer, outcome), key);
@@ -376,7 +383,7 @@ impl Experiments {
         }
     }
 
-    /// Adds the part that another profile of the same person takes, as far as there is room.
+    /// Adds the participations of another profile of the same person, as far as there is room.
     pub(crate) fn take_in(&mut self, other: Experiments) {
         for mut part in other.0 {
             let windows = self.0.iter().map(|of| of.windows.len()).sum();
@@ -390,7 +397,7 @@ impl Experiments {
         }
     }
 
-    /// Forgets windows that opened too long ago, and experiments with the last of theirs.
+    /// Drops the windows that are past the retention period, and the experiments that have none left.
     pub(crate) fn lapse(&mut self, now: Timestamp) {
         self.0.retain_mut(|part| {
             part.windows.retain(|window| window.is_kept(now));
@@ -406,7 +413,7 @@ impl Experiments {
         self.0.shrink_to_fit();
     }
 
-    /// Bytes that reading them claims, no less.
+    /// Returns an upper bound on the bytes that decoding this value claims.
     pub(crate) fn weight(&self) -> usize {
         let lists = |part: &Participation| {
             size_of_val(&*part.sides) + size_of_val(&*part.windows) + size_of_val(&*part.reactions)

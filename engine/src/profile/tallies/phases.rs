@@ -7,12 +7,14 @@ use crate::keys::ModelKey;
 /// 100 %, in hundredths of a percent.
 const WHOLE: u16 = 10_000;
 
-/// Identifies a phase by its share, in hundredths of a percent (0 to 10,000): the share of the holdout, or of a challenger.
+/// Identifies a phase by its share, in hundredths of a percent (0 to 10,000): the share of the holdout, or of a
+/// challenger.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub struct Phase(pub u16);
 
 impl Phase {
-    /// Returns the phase of a share from 0 to 100, rounded to the nearest 0.01. Only 0 and 100 themselves give the phases with an empty arm.
+    /// Returns the phase of a share from 0 to 100, rounded to the nearest 0.01. Only 0 and 100 themselves give the
+    /// phases with an empty arm.
     pub fn of(percent: f64) -> Self {
         let rounded = (percent * 100.0 + 0.5) as u16;
         Phase(rounded.clamp(u16::from(percent > 0.0), WHOLE - u16::from(percent < 100.0)))
@@ -24,7 +26,8 @@ impl Phase {
     }
 
     /// Returns a customer's overlap weight under this holdout: the chance of the other arm, in hundredths of a percent
-    /// (F. Li, K. L. Morgan and A. M. Zaslavsky, *Balancing covariates via propensity score weighting*, JASA 113, 2018).
+    /// (F. Li, K. L. Morgan and A. M. Zaslavsky, *Balancing covariates via propensity score weighting*, JASA 113,
+    /// 2018).
     pub fn weight(self, control: bool) -> u16 {
         if control { WHOLE.saturating_sub(self.0) } else { self.0 }
     }
@@ -35,9 +38,9 @@ impl Phase {
 pub struct Contest {
     /// The `champion_challenger` model.
     pub model: ModelKey,
-    /// Its champion.
+    /// The champion model.
     pub champion: ModelKey,
-    /// Its challenger.
+    /// The challenger model.
     pub challenger: ModelKey,
 }
 

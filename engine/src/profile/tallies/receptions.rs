@@ -1,5 +1,5 @@
-//! A shard's counters for online learners (docs/adr/0026): the response to an offer among customers that a model groups together.
-//! A calibrated model groups customers by its own value (docs/adr/0054).
+//! A shard's counters for online learners (docs/adr/0026): the response to an offer among customers that a model groups
+//! together. A calibrated model groups customers by its own value (docs/adr/0054).
 
 use std::collections::BTreeMap;
 
@@ -22,19 +22,20 @@ pub struct Level {
     pub step: i8,
 }
 
-/// In which group each feature of a model puts a customer: the place of a bin, or after the last one where the value is in none. A byte for each feature of
-/// at most eight, so that it says how many there are. A calibrated model has a [`Level`] instead, and no features.
+/// A customer's bin in each feature of a model: one byte each, for at most eight features. A value in no bin gets the
+/// index after the last bin. A calibrated model has a [`Level`] instead.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub struct Groups(u64);
 
 impl Groups {
-    /// By feature, in order. [`MODEL_STRATA_MAX`](crate::limits::MODEL_STRATA_MAX) allows no more features than fit, and no more groups of one.
+    /// Packs one group for each feature, in feature order. [`MODEL_STRATA_MAX`](crate::limits::MODEL_STRATA_MAX)
+    /// ensures that they fit.
     pub fn of(groups: impl IntoIterator<Item = u8>) -> Self {
         let bytes = groups.into_iter().zip((0..u64::BITS).step_by(8));
         Groups(bytes.fold(0, |packed, (group, shift)| packed | u64::from(group.saturating_add(1)) << shift))
     }
 
-    /// By feature, in order.
+    /// Returns the group of each feature, in feature order.
     pub fn iter(self) -> impl Iterator<Item = u8> {
         self.0.to_le_bytes().into_iter().take_while(|byte| *byte > 0).map(|byte| byte - 1)
     }
@@ -56,7 +57,7 @@ impl Groups {
 /// The customer of a decision as an online learner or a calibrated model sees them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct FeatureBins {
-    /// The model.
+    /// The key of the model.
     pub model: ModelKey,
     /// The only offer that the groups hold for. `None`: all offers of the decision.
     pub offer: Option<OfferKey>,
@@ -71,12 +72,12 @@ impl FeatureBins {
     }
 }
 
-/// The key of a counter; sorts ascending by model, offer, groups.
+/// The key of an online learner's counter. Sorts by model, offer and groups.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub struct Reception {
-    /// The model.
+    /// The key of the model.
     pub model: ModelKey,
-    /// The offer.
+    /// The key of the offer.
     pub offer: OfferKey,
     /// The customers' group in each feature.
     pub groups: Groups,
@@ -87,8 +88,8 @@ pub struct Reception {
 pub(crate) struct Receptions(BTreeMap<Reception, Day>);
 
 impl Receptions {
-    /// Returns the counters that one proposition adds to, one for each model that it teaches, and those that were evicted to make room.
-    /// O(log places); O(places) for a new one where there is no room.
+    /// Returns the counters that one proposition adds to, one for each model that it teaches, and those that were
+    /// evicted to make room. O(log places); O(places) for a new one where there is no room.
     pub(crate) fn admit(&mut self, seen: &Observation) -> (Vec<Reception>, Vec<Reception>) {
         let (mut places, mut evicted) = (Vec::new(), Vec::new());
         for FeatureBins { model, groups, .. } in seen.feature_bins.iter().filter(|bins| bins.is_about(seen.offer)) {
@@ -107,8 +108,8 @@ impl Receptions {
         (places, evicted)
     }
 
-    /// Returns true if there is room for `new`. A full table first drops the places that nothing was shown in for long, and those of the model's
-    /// other versions that nothing was shown in today.
+    /// Returns true if there is room for the counter `new`. A full table first drops counters that have long been idle,
+    /// and those of the model's other versions that were not used today.
     fn has_room(&mut self, new: Reception, day: Day, evicted: &mut Vec<Reception>) -> bool {
         // If the shared counter was used today, the table has already been searched.
         let was_searched = || self.0.get(&Reception { offer: OTHER_OFFERS, ..new }).is_some_and(|last| *last >= day);

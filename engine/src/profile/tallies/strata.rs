@@ -1,5 +1,5 @@
-//! A shard's counters for uplift (docs/adr/0024): the customers of each stratum to whom an offer was proposed or from whom it was withheld, and their
-//! outcomes.
+//! A shard's counters for uplift (docs/adr/0024): the customers of each stratum to whom an offer was proposed or from
+//! whom it was withheld, and their outcomes.
 
 use bincode::{Decode, Encode};
 
@@ -9,29 +9,30 @@ use crate::profile::tallies::evidence_rules::Source;
 use crate::profile::tallies::phases::Phase;
 use crate::time::Day;
 
-/// Customers who are alike to a model, and what it looks out for.
+/// A group of customers that an uplift model treats as alike, and the outcome that the model measures.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Stratum {
-    /// The model that defines the strata; `None`: flows that name no model, where all customers are in the first stratum.
+    /// The model that defines the strata; `None`: flows that name no model, where all customers are in the first
+    /// stratum.
     pub model: Option<ModelKey>,
-    /// Its number, from 0.
+    /// The number of the stratum, from 0.
     pub number: u8,
-    /// The outcome that counts.
+    /// The outcome type that counts as a conversion.
     pub outcome: OutcomeKey,
 }
 
-/// The key of a counter; sorts ascending by model, offer, stratum.
+/// The key of an uplift counter. Sorts by model, offer and stratum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub struct StratumKey {
     /// The model that defines the strata.
     pub model: Option<ModelKey>,
-    /// The offer.
+    /// The key of the offer.
     pub offer: OfferKey,
-    /// In which stratum.
+    /// The number of the stratum.
     pub stratum: u8,
 }
 
-/// Customers, and how many of them came to the outcome.
+/// The customers of one arm in one stratum, and how many of them converted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Cohort {
     /// Number of customers.
@@ -46,7 +47,7 @@ pub struct Cohort {
     pub squared_weights: u64,
 }
 
-/// Both arms.
+/// The treated and control cohorts of one offer in one stratum.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Cohorts {
     /// The customers to whom the offer was proposed.
@@ -60,15 +61,15 @@ pub struct Cohorts {
 pub struct Contribution {
     /// The key of the counter.
     pub place: StratumKey,
-    /// In which arm.
+    /// True if the customer is in the control arm.
     pub control: bool,
     /// The share that was held out when the customer was enrolled.
     pub phase: Phase,
     /// The source of the decision that enrolled the customer.
     pub source: Source,
-    /// The day of that decision.
+    /// The day of the decision that enrolled the customer.
     pub day: Day,
-    /// They came to the outcome; else: they joined.
+    /// True if the customer converted; false if the customer was just enrolled.
     pub converted: bool,
 }
 
@@ -85,7 +86,8 @@ impl Cohort {
         }
     }
 
-    /// Returns the effective number of customers, (Σw)²/Σw² rounded down (L. Kish, *Survey Sampling*, 1965). With equal weights above 0, it is `customers`.
+    /// Returns the effective number of customers, (Σw)²/Σw² rounded down (L. Kish, *Survey Sampling*, 1965). With equal
+    /// weights above 0, it is `customers`.
     pub fn size(&self) -> u64 {
         let size = u128::from(self.weights).pow(2).checked_div(self.squared_weights.into()).unwrap_or(0);
         size.min(self.customers.into()) as u64
@@ -96,7 +98,7 @@ impl Cohort {
         (self.weights > 0).then(|| self.converted_weights.min(self.weights) as f64 / self.weights as f64)
     }
 
-    /// Adds another one's numbers.
+    /// Adds the counts and weights of another cohort.
     pub fn add(&mut self, more: &Cohort) {
         self.customers = self.customers.saturating_add(more.customers);
         self.converted = self.converted.saturating_add(more.converted);
@@ -107,7 +109,7 @@ impl Cohort {
 }
 
 impl Cohorts {
-    /// Adds both arms of another one.
+    /// Adds the treated and control cohorts of `more`.
     pub fn add(&mut self, more: &Cohorts) {
         self.treated.add(&more.treated);
         self.control.add(&more.control);
