@@ -221,11 +221,26 @@ impl Resolver<'_> {
         self.catalog.placement(channel?, &name.0).map(|placement| placement.key)
     }
 
+    /// Returns true if `reference` is the id, key or name of placements in different channels. A call without a channel
+    /// must not pick one of them: a new placement could move the call to another channel, past its opt-outs.
+    fn is_in_several_channels(&self, reference: &str) -> bool {
+        let mut matches = self.catalog.placements().iter().filter(|placement| {
+            placement.id == reference
+                || placement.body.name == reference
+                || placement.body.key.as_deref() == Some(reference)
+        });
+        matches.next().is_some_and(|first| matches.any(|other| other.body.channel_id != first.body.channel_id))
+    }
+
     /// Resolves a placement by key or id in the request's channel. Without a channel, a key must be unique in the
     /// tenant.
     fn placement(&mut self, name: &Name, channel: Option<ChannelKey>) -> Option<PlacementKey> {
         if let Some(found) = self.known_placement(name, channel) {
             return Some(found);
+        }
+        if channel.is_none() && self.is_in_several_channels(&name.0) {
+            self.faults.add(format!("placement {:?} exists in several channels: name the channel or the id", name.0));
+            return None;
         }
         if let Some(elsewhere) = self.catalog.placements().by_id(&name.0) {
             if channel.is_none() {
@@ -234,17 +249,10 @@ impl Resolver<'_> {
             self.faults.add(format!("placement {:?} belongs to another channel", name.0));
             return None;
         }
-        let keyed = |wanted: Option<&str>| wanted == Some(&name.0);
-        let mut found = self.catalog.placements().iter().filter(|placement| keyed(placement.body.key.as_deref()));
-        match (channel, found.next(), found.next()) {
-            (None, Some(only), None) => Some(only.key),
-            (None, Some(_), Some(_)) => {
-                self.faults
-                    .add(format!("placement {:?} exists in several channels: name the channel or the id", name.0));
-                None
-            }
-            (None, None, _) if let Some(named) = self.catalog.placements().by_name(&name.0) => Some(named.key),
-            (Some(_), _, _) | (None, None, _) => {
+        let keyed = self.catalog.placements().iter().find(|placement| placement.body.key.as_deref() == Some(&name.0));
+        match (channel, keyed.or_else(|| self.catalog.placements().by_name(&name.0))) {
+            (None, Some(only)) => Some(only.key),
+            (Some(_), _) | (None, None) => {
                 self.faults.add(format!("placement {:?} does not exist", name.0));
                 None
             }

@@ -366,3 +366,22 @@ async fn no_late_report_under_any_id_of_an_erased_customer_creates_a_profile() {
     let new = shop.node.ok("POST", "/api/v1/recommend", r#"{"customerId": "ann", "channel": "web"}"#).await;
     assert_eq!(respond("ann", &new["recommendationId"], json!({"outcome": "click"})).await.status, 200);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_new_placement_cannot_move_a_call_without_a_channel_to_another_channel() {
+    let shadows = [("Letter", json!({"name": "x", "key": "Letter"})), ("letter", json!({"id": "letter", "name": "x"}))];
+    for (reference, mut shadow) in shadows {
+        let shop = open().await;
+        let own = json!({
+            "channels": [{"id": "post", "name": "post"}, {"id": "sms", "name": "sms"}],
+            "placements": [{"name": "Letter", "channelId": "post"}],
+        });
+        shop.node.ok("POST", "/api/v1/import?wait=all", &own.to_string()).await;
+        let call = json!({"customerId": "ann", "placement": reference}).to_string();
+        shop.node.ok("POST", "/api/v1/recommend", &call).await;
+        shadow["channelId"] = json!("sms");
+        shop.node.ok("POST", "/api/v1/import?wait=all", &json!({"placements": [shadow]}).to_string()).await;
+        let refused = shop.node.call("POST", "/api/v1/recommend", &call).await.json().to_string();
+        assert!(refused.contains("exists in several channels"), "{refused}");
+    }
+}
