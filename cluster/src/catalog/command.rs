@@ -223,7 +223,7 @@ mod tests {
             ),
             (
                 MetaOp::Settle { generation: 0, shard: ShardId(5), reports: vec![report] },
-                &[3, 5, 1, 1, 2, 3, 10, 1, 2, 3, 8, 0, 5, 6, 1, 7, 16, 0],
+                &[3, 0, 5, 1, 1, 2, 3, 10, 1, 2, 3, 8, 0, 5, 6, 1, 7, 16, 0],
             ),
             (MetaOp::EndPeriods, &[4]),
             (MetaOp::Enroll(info), &[5, 1, 2, 3, b'a', b':', b'1', 3, b'b', b':', b'2', 1, b'z']),
@@ -238,16 +238,16 @@ mod tests {
             (MetaOp::Recover(recover), &[11, 1, 1, 1, 5, 2, 3, 4, 2, b'm', b'e']),
             (
                 MetaOp::Settle { generation: 8, shard: ShardId(5), reports: vec![report] },
-                &[12, 8, 5, 1, 1, 2, 3, 10, 1, 2, 3, 8, 0, 5, 6, 1, 7, 16, 0],
+                &[3, 8, 5, 1, 1, 2, 3, 10, 1, 2, 3, 8, 0, 5, 6, 1, 7, 16, 0],
             ),
-            (MetaOp::Able { disk: 3, level: Level(2) }, &[13, 3, 2]),
-            (MetaOp::Level(Level(2)), &[14, 2]),
-            (MetaOp::Pace, &[15]),
+            (MetaOp::Able { disk: 3, level: Level(2) }, &[12, 3, 2]),
+            (MetaOp::Level(Level(2)), &[13, 2]),
+            (MetaOp::Pace, &[14]),
         ];
         for (op, bytes) in golden {
             let leader = Leader { term: 7, replica: 3 };
             let command = MetaCommand { now: Timestamp(1), leader, op };
-            let expected = [&[0, 2, 7, 3][..], bytes].concat();
+            let expected = [&[2, 7, 3][..], bytes].concat();
             assert_eq!(codec::encode(&command), expected, "{command:?}");
             assert_eq!(codec::decode::<MetaCommand>("command", &expected).unwrap(), command);
         }

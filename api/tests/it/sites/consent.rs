@@ -371,7 +371,7 @@ async fn no_late_report_under_any_id_of_an_erased_customer_creates_a_profile() {
 async fn a_new_placement_cannot_move_a_call_without_a_channel_to_another_channel() {
     let shadows = [("Letter", json!({"name": "x", "key": "Letter"})), ("letter", json!({"id": "letter", "name": "x"}))];
     for (reference, mut shadow) in shadows {
-        let shop = open().await;
+        let shop = Shop::plain().await;
         let own = json!({
             "channels": [{"id": "post", "name": "post"}, {"id": "sms", "name": "sms"}],
             "placements": [{"name": "Letter", "channelId": "post"}],

@@ -313,7 +313,7 @@ fn golden_bytes() {
     roster.removed.insert(8, 9);
     let pieces: Vec<_> = roster.encode_pieces().collect();
     let expected = [
-        &[0, 6][..],
+        &[6][..],
         &[0, 1, 5, 7, 0, 0, 1, b'z', 1],
         &[1, 1, 0, 1],
         &[1, 2, 1, 0, 1],
