@@ -2,7 +2,7 @@
 #   filename:  openapi.json
 
 from __future__ import annotations
-from typing import Any, Literal, NotRequired, TypeAlias, TypedDict
+from typing import Any, Literal, NotRequired, Optional, TypeAlias, TypedDict
 
 
 class Activity(TypedDict):
@@ -49,69 +49,6 @@ class ActivityUpdate(TypedDict):
     status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
 
 
-class AlgorithmModel(TypedDict):
-    config: Any
-    createdAt: str
-    description: str
-    id: str
-    key: str | None
-    modelType: Literal[
-        "scorecard",
-        "logistic_regression",
-        "bayesian",
-        "thompson_bandit",
-        "epsilon_greedy",
-        "online_learner",
-        "champion_challenger",
-        "uplift",
-    ]
-    name: str
-    revision: int
-    status: Literal["draft", "active", "paused", "archived"]
-    updatedAt: str
-    warnings: NotRequired[list[str]]
-
-
-class AlgorithmModelInput(TypedDict):
-    config: NotRequired[Any]
-    description: NotRequired[str | None]
-    key: NotRequired[str | None]
-    modelType: Literal[
-        "scorecard",
-        "logistic_regression",
-        "bayesian",
-        "thompson_bandit",
-        "epsilon_greedy",
-        "online_learner",
-        "champion_challenger",
-        "uplift",
-    ]
-    name: str
-    status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
-
-
-class AlgorithmModelUpdate(TypedDict):
-    config: NotRequired[Any]
-    description: NotRequired[str | None]
-    id: NotRequired[str]
-    key: NotRequired[str | None]
-    modelType: NotRequired[
-        Literal[
-            "scorecard",
-            "logistic_regression",
-            "bayesian",
-            "thompson_bandit",
-            "epsilon_greedy",
-            "online_learner",
-            "champion_challenger",
-            "uplift",
-        ]
-        | None
-    ]
-    name: NotRequired[str | None]
-    status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
-
-
 AllowDuplicates = TypedDict(
     "AllowDuplicates",
     {
@@ -119,6 +56,18 @@ AllowDuplicates = TypedDict(
         "xdm:acrossPlacements": NotRequired[bool | None],
     },
 )
+
+
+class AllowOverride(TypedDict):
+    requiredSegments: list[str]
+
+
+class AllowOverrideInput(TypedDict):
+    requiredSegments: NotRequired[list[str] | None]
+
+
+class AllowOverrideUpdate(TypedDict):
+    requiredSegments: NotRequired[list[str] | None]
 
 
 class ApiKey(TypedDict):
@@ -147,6 +96,93 @@ class At(TypedDict):
 class Attribute(TypedDict):
     name: str
     types: dict[str, int]
+
+
+class AttributeCondition(TypedDict):
+    attribute: str
+    boost: float | None
+    ignoreCase: bool
+    multiplier: float | None
+    onMissing: Literal["fail", "pass"]
+    operator: Literal[
+        "eq",
+        "neq",
+        "gt",
+        "gte",
+        "lt",
+        "lte",
+        "in",
+        "not_in",
+        "contains",
+        "starts_with",
+        "exists",
+        "not_exists",
+        "between",
+        "not_contains",
+        "ends_with",
+        "any_of",
+        "all_of",
+    ]
+    value: Any
+
+
+class AttributeConditionInput(TypedDict):
+    attribute: str
+    boost: NotRequired[float | None]
+    ignoreCase: NotRequired[bool | None]
+    multiplier: NotRequired[float | None]
+    onMissing: NotRequired[Literal["fail", "pass"] | None]
+    operator: Literal[
+        "eq",
+        "neq",
+        "gt",
+        "gte",
+        "lt",
+        "lte",
+        "in",
+        "not_in",
+        "contains",
+        "starts_with",
+        "exists",
+        "not_exists",
+        "between",
+        "not_contains",
+        "ends_with",
+        "any_of",
+        "all_of",
+    ]
+    value: NotRequired[Any]
+
+
+class AttributeConditionUpdate(TypedDict):
+    attribute: NotRequired[str | None]
+    boost: NotRequired[float | None]
+    ignoreCase: NotRequired[bool | None]
+    multiplier: NotRequired[float | None]
+    onMissing: NotRequired[Literal["fail", "pass"] | None]
+    operator: NotRequired[
+        Literal[
+            "eq",
+            "neq",
+            "gt",
+            "gte",
+            "lt",
+            "lte",
+            "in",
+            "not_in",
+            "contains",
+            "starts_with",
+            "exists",
+            "not_exists",
+            "between",
+            "not_contains",
+            "ends_with",
+            "any_of",
+            "all_of",
+        ]
+        | None
+    ]
+    value: NotRequired[Any]
 
 
 class Attributes(TypedDict):
@@ -182,6 +218,21 @@ class BatchDecisions(TypedDict):
     segment: NotRequired[str | None]
 
 
+class BudgetExhausted(TypedDict):
+    checkDailyBudget: bool
+    checkImpressions: bool
+
+
+class BudgetExhaustedInput(TypedDict):
+    checkDailyBudget: NotRequired[bool | None]
+    checkImpressions: NotRequired[bool | None]
+
+
+class BudgetExhaustedUpdate(TypedDict):
+    checkDailyBudget: NotRequired[bool | None]
+    checkImpressions: NotRequired[bool | None]
+
+
 class BudgetShard(TypedDict):
     asOf: str
     free: float
@@ -191,6 +242,18 @@ class BudgetShard(TypedDict):
 
 
 BudgetState: TypeAlias = Literal["endsEarly", "exhausted", "staysUnused", "onPlan"]
+
+
+class CallFlow(TypedDict):
+    flowKey: str
+
+
+class CallFlowFlowNode(TypedDict):
+    config: NotRequired[CallFlow | None]
+    id: str
+    phase: int
+    position: int
+    type: Literal["call_flow"]
 
 
 class Caller(TypedDict):
@@ -230,6 +293,18 @@ class CapMoved(TypedDict):
     unit: str
 
 
+class CategorySuppression(TypedDict):
+    lookbackDays: float
+
+
+class CategorySuppressionInput(TypedDict):
+    lookbackDays: float
+
+
+class CategorySuppressionUpdate(TypedDict):
+    lookbackDays: NotRequired[float | None]
+
+
 class Certificate(TypedDict):
     atLeast: bool
     atMost: float
@@ -239,6 +314,38 @@ class Certificate(TypedDict):
     samples: int
     share: float
     summary: str
+
+
+class ChampionChallenger(TypedDict):
+    challenger: str
+    champion: str
+    percent: float
+
+
+class ChampionChallengerAlgorithmModel(TypedDict):
+    config: ChampionChallenger
+    createdAt: str
+    description: str
+    id: str
+    key: str | None
+    modelType: Literal["champion_challenger"]
+    name: str
+    revision: int
+    status: Literal["draft", "active", "paused", "archived"]
+    updatedAt: str
+    warnings: NotRequired[list[str]]
+
+
+class ChampionChallengerInput(TypedDict):
+    challenger: str
+    champion: str
+    percent: NotRequired[float | None]
+
+
+class ChampionChallengerUpdate(TypedDict):
+    challenger: NotRequired[str | None]
+    champion: NotRequired[str | None]
+    percent: NotRequired[float | None]
 
 
 class Change(TypedDict):
@@ -348,6 +455,18 @@ class ComparedInput(TypedDict):
     value: NotRequired[Any]
 
 
+class Compute(TypedDict):
+    fields: NotRequired[list[str] | None]
+
+
+class ComputeFlowNode(TypedDict):
+    config: NotRequired[Compute | None]
+    id: str
+    phase: int
+    position: int
+    type: Literal["compute"]
+
+
 class Console(TypedDict):
     node: str
     url: str
@@ -358,6 +477,24 @@ class Consoles(TypedDict):
     node: str
 
 
+class ContactWindow(TypedDict):
+    allowedDays: list[int]
+    end: str | None
+    start: str | None
+
+
+class ContactWindowInput(TypedDict):
+    allowedDays: NotRequired[list[int] | None]
+    end: NotRequired[str | None]
+    start: NotRequired[str | None]
+
+
+class ContactWindowUpdate(TypedDict):
+    allowedDays: NotRequired[list[int] | None]
+    end: NotRequired[str | None]
+    start: NotRequired[str | None]
+
+
 ContextData = TypedDict(
     "ContextData",
     {
@@ -365,6 +502,21 @@ ContextData = TypedDict(
         "xdm:data": dict[str, Any],
     },
 )
+
+
+class Cooldown(TypedDict):
+    cooldownHours: float
+    enforcement: Literal["strict", "soft"]
+
+
+class CooldownInput(TypedDict):
+    cooldownHours: float
+    enforcement: NotRequired[Literal["strict", "soft"] | None]
+
+
+class CooldownUpdate(TypedDict):
+    cooldownHours: NotRequired[float | None]
+    enforcement: NotRequired[Literal["strict", "soft"] | None]
 
 
 class Count(TypedDict):
@@ -446,6 +598,24 @@ class CreativeUpdate(TypedDict):
     weight: NotRequired[int | None]
 
 
+class CrossChannelCap(TypedDict):
+    enforcement: Literal["strict", "soft"]
+    maxTotal: int
+    periodDays: float
+
+
+class CrossChannelCapInput(TypedDict):
+    enforcement: NotRequired[Literal["strict", "soft"] | None]
+    maxTotal: int
+    periodDays: float
+
+
+class CrossChannelCapUpdate(TypedDict):
+    enforcement: NotRequired[Literal["strict", "soft"] | None]
+    maxTotal: NotRequired[int | None]
+    periodDays: NotRequired[float | None]
+
+
 class CustomField(TypedDict):
     formula: str | None
     label: str
@@ -476,6 +646,27 @@ class CustomOutcomeInput(TypedDict):
     sentiment: NotRequired[Literal["positive", "neutral", "negative"] | None]
 
 
+class CustomerTotalCap(TypedDict):
+    enforcement: Literal["strict", "soft"]
+    maxTotal: int
+    periodType: Literal["daily", "weekly", "monthly", "alltime"]
+    window: Literal["rolling", "calendar"]
+
+
+class CustomerTotalCapInput(TypedDict):
+    enforcement: NotRequired[Literal["strict", "soft"] | None]
+    maxTotal: int
+    periodType: Literal["daily", "weekly", "monthly", "alltime"]
+    window: NotRequired[Literal["rolling", "calendar"] | None]
+
+
+class CustomerTotalCapUpdate(TypedDict):
+    enforcement: NotRequired[Literal["strict", "soft"] | None]
+    maxTotal: NotRequired[int | None]
+    periodType: NotRequired[Literal["daily", "weekly", "monthly", "alltime"] | None]
+    window: NotRequired[Literal["rolling", "calendar"] | None]
+
+
 DayRange = TypedDict(
     "DayRange",
     {
@@ -501,7 +692,7 @@ class DecisionFlow(TypedDict):
     createdAt: str
     decisionFlowVersion: int | None
     description: str
-    draftConfig: Any
+    draftConfig: dict[str, Any] | None
     id: str
     key: str
     name: str
@@ -510,23 +701,6 @@ class DecisionFlow(TypedDict):
     status: Literal["draft", "active", "paused", "archived"]
     updatedAt: str
     warnings: NotRequired[list[str]]
-
-
-class DecisionFlowInput(TypedDict):
-    description: NotRequired[str | None]
-    draftConfig: NotRequired[Any]
-    key: str
-    name: str
-    status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
-
-
-class DecisionFlowUpdate(TypedDict):
-    description: NotRequired[str | None]
-    draftConfig: NotRequired[Any]
-    id: NotRequired[str]
-    key: NotRequired[str | None]
-    name: NotRequired[str | None]
-    status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
 
 
 DeliveryBucket = TypedDict(
@@ -593,6 +767,39 @@ class EligibilityInput(TypedDict):
 class Ends(TypedDict):
     lower: float
     upper: float
+
+
+class EnrichSource(TypedDict):
+    fields: NotRequired[list[str] | None]
+    lookupKey: str
+    prefix: NotRequired[str | None]
+    schemaId: str
+
+
+class EpsilonGreedy(TypedDict):
+    epsilon: float
+
+
+class EpsilonGreedyAlgorithmModel(TypedDict):
+    config: EpsilonGreedy
+    createdAt: str
+    description: str
+    id: str
+    key: str | None
+    modelType: Literal["epsilon_greedy"]
+    name: str
+    revision: int
+    status: Literal["draft", "active", "paused", "archived"]
+    updatedAt: str
+    warnings: NotRequired[list[str]]
+
+
+class EpsilonGreedyInput(TypedDict):
+    epsilon: NotRequired[float | None]
+
+
+class EpsilonGreedyUpdate(TypedDict):
+    epsilon: NotRequired[float | None]
 
 
 class ErasedCustomer(TypedDict):
@@ -710,6 +917,24 @@ class Exposures(TypedDict):
     lastAt: str | None
 
 
+class ExpressionRule(TypedDict):
+    boost: float | None
+    expression: str
+    multiplier: float | None
+
+
+class ExpressionRuleInput(TypedDict):
+    boost: NotRequired[float | None]
+    expression: str
+    multiplier: NotRequired[float | None]
+
+
+class ExpressionRuleUpdate(TypedDict):
+    boost: NotRequired[float | None]
+    expression: NotRequired[str | None]
+    multiplier: NotRequired[float | None]
+
+
 class FatigueOverride(TypedDict):
     halfLifeHours: float | None
     strength: float | None
@@ -723,6 +948,22 @@ class FatigueOverrideInput(TypedDict):
 class FaultDocument(TypedDict):
     detail: str
     pointer: str
+
+
+class Feature(TypedDict):
+    coefficient: float
+    expression: str
+    mean: float
+    missing: float | None
+    scale: float
+
+
+class FeatureInput(TypedDict):
+    coefficient: float
+    expression: str
+    mean: NotRequired[float | None]
+    missing: NotRequired[float | None]
+    scale: NotRequired[float | None]
 
 
 class FilterCondition(TypedDict):
@@ -801,6 +1042,18 @@ class FlowChange(TypedDict):
     pointer: str
 
 
+class FlowExperiment(TypedDict):
+    controlGroupAction: NotRequired[Literal["no_offers", "priority_only"] | None]
+    enabled: NotRequired[bool | None]
+    holdoutPercent: NotRequired[float | None]
+    key: NotRequired[str | None]
+    windowDays: NotRequired[int | None]
+
+
+class FlowSettings(TypedDict):
+    experiment: NotRequired[FlowExperiment | None]
+
+
 class ForecastAccuracy(TypedDict):
     delivered: int
     forecast: int
@@ -832,6 +1085,15 @@ class ForecastTaken(TypedDict):
     propositions: int
 
 
+class FormulaWeights(TypedDict):
+    emphasisWeight: NotRequired[float | None]
+    impactWeight: NotRequired[float | None]
+    propensityWeight: NotRequired[float | None]
+    relevanceWeight: NotRequired[float | None]
+    upliftScale: NotRequired[float | None]
+    upliftWeight: NotRequired[float | None]
+
+
 class FoundOffer(TypedDict):
     emergencyExcluded: bool
     id: str
@@ -842,6 +1104,33 @@ class FoundOffer(TypedDict):
 class FoundOffers(TypedDict):
     items: list[FoundOffer]
     total: int
+
+
+class FrequencyCap(TypedDict):
+    enforcement: Literal["strict", "soft"]
+    maxPerDay: int | None
+    maxPerMonth: int | None
+    maxPerWeek: int | None
+    maxTotal: int | None
+    window: Literal["rolling", "calendar"]
+
+
+class FrequencyCapInput(TypedDict):
+    enforcement: NotRequired[Literal["strict", "soft"] | None]
+    maxPerDay: NotRequired[int | None]
+    maxPerMonth: NotRequired[int | None]
+    maxPerWeek: NotRequired[int | None]
+    maxTotal: NotRequired[int | None]
+    window: NotRequired[Literal["rolling", "calendar"] | None]
+
+
+class FrequencyCapUpdate(TypedDict):
+    enforcement: NotRequired[Literal["strict", "soft"] | None]
+    maxPerDay: NotRequired[int | None]
+    maxPerMonth: NotRequired[int | None]
+    maxPerWeek: NotRequired[int | None]
+    maxTotal: NotRequired[int | None]
+    window: NotRequired[Literal["rolling", "calendar"] | None]
 
 
 class FunnelEntry(TypedDict):
@@ -859,6 +1148,18 @@ class GlobalHoldout(TypedDict):
 class GlobalHoldoutInput(TypedDict):
     percent: float
     windowDays: NotRequired[int | None]
+
+
+class Group(TypedDict):
+    arbitration: NotRequired[Literal["greedy", "optimal"] | None]
+
+
+class GroupFlowNode(TypedDict):
+    config: NotRequired[Group | None]
+    id: str
+    phase: int
+    position: int
+    type: Literal["group"]
 
 
 class Guardrail(TypedDict):
@@ -923,11 +1224,35 @@ Identity = TypedDict(
 )
 
 
+class ImpactBlend(TypedDict):
+    businessValue: NotRequired[float | None]
+    margin: NotRequired[float | None]
+    revenueValue: NotRequired[float | None]
+
+
 class ImportedChange(TypedDict):
     after: Any
     before: Any
     id: str
     line: int
+
+
+class Inventory(TypedDict):
+    categoryIds: NotRequired[list[str] | None]
+    includeStatuses: NotRequired[
+        list[Literal["draft", "active", "paused", "archived"]] | None
+    ]
+    offerIds: NotRequired[list[str] | None]
+    scope: NotRequired[Literal["all", "category", "manual"] | None]
+    subCategoryIds: NotRequired[list[str] | None]
+
+
+class InventoryFlowNode(TypedDict):
+    config: NotRequired[Inventory | None]
+    id: str
+    phase: int
+    position: int
+    type: Literal["inventory"]
 
 
 class IssuedCustomerToken(TypedDict):
@@ -965,6 +1290,40 @@ class Lift(TypedDict):
     relative: float | None
 
 
+class Likelihood(TypedDict):
+    negative: float
+    positive: float
+
+
+LikelihoodBin = TypedDict(
+    "LikelihoodBin",
+    {
+        "from": float | None,
+        "negative": float,
+        "positive": float,
+        "to": float | None,
+        "values": list[Any],
+    },
+)
+
+
+LikelihoodBinInput = TypedDict(
+    "LikelihoodBinInput",
+    {
+        "from": NotRequired[float | None],
+        "negative": float,
+        "positive": float,
+        "to": NotRequired[float | None],
+        "values": NotRequired[list[Any] | None],
+    },
+)
+
+
+class LikelihoodInput(TypedDict):
+    negative: float
+    positive: float
+
+
 class ListedTrace(TypedDict):
     activities: list[str | None]
     budgetLimited: bool
@@ -988,6 +1347,38 @@ class Location(TypedDict):
     shard: int
 
 
+class LogisticRegression(TypedDict):
+    calibrate: bool
+    features: list[Feature]
+    intercept: float
+
+
+class LogisticRegressionAlgorithmModel(TypedDict):
+    config: LogisticRegression
+    createdAt: str
+    description: str
+    id: str
+    key: str | None
+    modelType: Literal["logistic_regression"]
+    name: str
+    revision: int
+    status: Literal["draft", "active", "paused", "archived"]
+    updatedAt: str
+    warnings: NotRequired[list[str]]
+
+
+class LogisticRegressionInput(TypedDict):
+    calibrate: NotRequired[bool | None]
+    features: list[FeatureInput]
+    intercept: NotRequired[float | None]
+
+
+class LogisticRegressionUpdate(TypedDict):
+    calibrate: NotRequired[bool | None]
+    features: NotRequired[list[FeatureInput] | None]
+    intercept: NotRequired[float | None]
+
+
 Mandatory = TypedDict(
     "Mandatory",
     {
@@ -996,6 +1387,19 @@ Mandatory = TypedDict(
         "until": str,
     },
 )
+
+
+class MatchCreatives(TypedDict):
+    placementMatchMode: NotRequired[Literal["exact", "any", "none"] | None]
+    requireCreative: NotRequired[bool | None]
+
+
+class MatchCreativesFlowNode(TypedDict):
+    config: NotRequired[MatchCreatives | None]
+    id: str
+    phase: int
+    position: int
+    type: Literal["match_creatives"]
 
 
 MergeProfile = TypedDict(
@@ -1021,10 +1425,109 @@ Metadata = TypedDict(
 )
 
 
+class MetricCondition(TypedDict):
+    boost: float | None
+    group: str | None
+    metric: str
+    multiplier: float | None
+    operator: Literal[
+        "eq",
+        "neq",
+        "gt",
+        "gte",
+        "lt",
+        "lte",
+        "in",
+        "not_in",
+        "contains",
+        "starts_with",
+        "exists",
+        "not_exists",
+        "between",
+        "not_contains",
+        "ends_with",
+        "any_of",
+        "all_of",
+    ]
+    value: Any
+
+
+class MetricConditionInput(TypedDict):
+    boost: NotRequired[float | None]
+    group: NotRequired[str | None]
+    metric: str
+    multiplier: NotRequired[float | None]
+    operator: Literal[
+        "eq",
+        "neq",
+        "gt",
+        "gte",
+        "lt",
+        "lte",
+        "in",
+        "not_in",
+        "contains",
+        "starts_with",
+        "exists",
+        "not_exists",
+        "between",
+        "not_contains",
+        "ends_with",
+        "any_of",
+        "all_of",
+    ]
+    value: NotRequired[Any]
+
+
+class MetricConditionUpdate(TypedDict):
+    boost: NotRequired[float | None]
+    group: NotRequired[str | None]
+    metric: NotRequired[str | None]
+    multiplier: NotRequired[float | None]
+    operator: NotRequired[
+        Literal[
+            "eq",
+            "neq",
+            "gt",
+            "gte",
+            "lt",
+            "lte",
+            "in",
+            "not_in",
+            "contains",
+            "starts_with",
+            "exists",
+            "not_exists",
+            "between",
+            "not_contains",
+            "ends_with",
+            "any_of",
+            "all_of",
+        ]
+        | None
+    ]
+    value: NotRequired[Any]
+
+
 class Moved(TypedDict):
     after: int
     before: int
     offerId: str
+
+
+class MutualExclusion(TypedDict):
+    lookbackDays: float
+    offerIds: list[str]
+
+
+class MutualExclusionInput(TypedDict):
+    lookbackDays: float
+    offerIds: list[str]
+
+
+class MutualExclusionUpdate(TypedDict):
+    lookbackDays: NotRequired[float | None]
+    offerIds: NotRequired[list[str] | None]
 
 
 class NewCustomerToken(TypedDict):
@@ -1052,11 +1555,119 @@ class NodeCondition(TypedDict):
     node: str
 
 
+class Normal(TypedDict):
+    deviation: float
+    mean: float
+
+
+class NormalInput(TypedDict):
+    deviation: float
+    mean: float
+
+
+class Objectives(TypedDict):
+    businessValue: NotRequired[float | None]
+    impact: NotRequired[float | None]
+    margin: NotRequired[float | None]
+    priority: NotRequired[float | None]
+    propensity: NotRequired[float | None]
+    relevance: NotRequired[float | None]
+    revenueValue: NotRequired[float | None]
+    score: NotRequired[float | None]
+
+
 class OfGroup(TypedDict):
     bins: list[int | None]
     positive: int
     propensity: float
     shown: int
+
+
+class OfferAttribute(TypedDict):
+    boost: float | None
+    field: str
+    ignoreCase: bool
+    multiplier: float | None
+    onMissing: Literal["fail", "pass"]
+    operator: Literal[
+        "eq",
+        "neq",
+        "gt",
+        "gte",
+        "lt",
+        "lte",
+        "in",
+        "not_in",
+        "contains",
+        "starts_with",
+        "exists",
+        "not_exists",
+        "between",
+        "not_contains",
+        "ends_with",
+        "any_of",
+        "all_of",
+    ]
+    value: Any
+
+
+class OfferAttributeInput(TypedDict):
+    boost: NotRequired[float | None]
+    field: str
+    ignoreCase: NotRequired[bool | None]
+    multiplier: NotRequired[float | None]
+    onMissing: NotRequired[Literal["fail", "pass"] | None]
+    operator: Literal[
+        "eq",
+        "neq",
+        "gt",
+        "gte",
+        "lt",
+        "lte",
+        "in",
+        "not_in",
+        "contains",
+        "starts_with",
+        "exists",
+        "not_exists",
+        "between",
+        "not_contains",
+        "ends_with",
+        "any_of",
+        "all_of",
+    ]
+    value: NotRequired[Any]
+
+
+class OfferAttributeUpdate(TypedDict):
+    boost: NotRequired[float | None]
+    field: NotRequired[str | None]
+    ignoreCase: NotRequired[bool | None]
+    multiplier: NotRequired[float | None]
+    onMissing: NotRequired[Literal["fail", "pass"] | None]
+    operator: NotRequired[
+        Literal[
+            "eq",
+            "neq",
+            "gt",
+            "gte",
+            "lt",
+            "lte",
+            "in",
+            "not_in",
+            "contains",
+            "starts_with",
+            "exists",
+            "not_exists",
+            "between",
+            "not_contains",
+            "ends_with",
+            "any_of",
+            "all_of",
+        ]
+        | None
+    ]
+    value: NotRequired[Any]
 
 
 class OfferBudget(TypedDict):
@@ -1105,6 +1716,18 @@ class OptOutPage(TypedDict):
     nextCursor: str | None
 
 
+class Optimize(TypedDict):
+    objectives: Objectives
+
+
+class OptimizeFlowNode(TypedDict):
+    config: NotRequired[Optimize | None]
+    id: str
+    phase: int
+    position: int
+    type: Literal["optimize"]
+
+
 class OriginalAmount(TypedDict):
     currency: str
     value: float
@@ -1124,6 +1747,28 @@ class Outcome(TypedDict):
     repeat: bool
     times: int
     timestamp: str | None
+
+
+class OutcomeBased(TypedDict):
+    action: Literal["suppress_offer", "suppress_category", "suppress_all"]
+    lookbackDays: float
+    outcomes: list[str]
+
+
+class OutcomeBasedInput(TypedDict):
+    action: NotRequired[
+        Literal["suppress_offer", "suppress_category", "suppress_all"] | None
+    ]
+    lookbackDays: float
+    outcomes: list[str]
+
+
+class OutcomeBasedUpdate(TypedDict):
+    action: NotRequired[
+        Literal["suppress_offer", "suppress_category", "suppress_all"] | None
+    ]
+    lookbackDays: NotRequired[float | None]
+    outcomes: NotRequired[list[str] | None]
 
 
 Pace: TypeAlias = Literal["spent", "early", "late", "fine", "unknown"]
@@ -1200,12 +1845,112 @@ class PlacementUpdate(TypedDict):
     status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
 
 
+PointBin = TypedDict(
+    "PointBin",
+    {
+        "from": float | None,
+        "points": float,
+        "to": float | None,
+        "values": list[Any],
+    },
+)
+
+
+PointBinInput = TypedDict(
+    "PointBinInput",
+    {
+        "from": NotRequired[float | None],
+        "points": float,
+        "to": NotRequired[float | None],
+        "values": NotRequired[list[Any] | None],
+    },
+)
+
+
 class PolicyHeld(TypedDict):
     decision: str
     expiresAt: str
     id: str | None
     rank: int
     scope: str
+
+
+class PolicyMetric(TypedDict):
+    group: str | None
+    metric: str
+    operator: Literal[
+        "eq",
+        "neq",
+        "gt",
+        "gte",
+        "lt",
+        "lte",
+        "in",
+        "not_in",
+        "contains",
+        "starts_with",
+        "exists",
+        "not_exists",
+        "between",
+        "not_contains",
+        "ends_with",
+        "any_of",
+        "all_of",
+    ]
+    value: Any
+
+
+class PolicyMetricInput(TypedDict):
+    group: NotRequired[str | None]
+    metric: str
+    operator: Literal[
+        "eq",
+        "neq",
+        "gt",
+        "gte",
+        "lt",
+        "lte",
+        "in",
+        "not_in",
+        "contains",
+        "starts_with",
+        "exists",
+        "not_exists",
+        "between",
+        "not_contains",
+        "ends_with",
+        "any_of",
+        "all_of",
+    ]
+    value: NotRequired[Any]
+
+
+class PolicyMetricUpdate(TypedDict):
+    group: NotRequired[str | None]
+    metric: NotRequired[str | None]
+    operator: NotRequired[
+        Literal[
+            "eq",
+            "neq",
+            "gt",
+            "gte",
+            "lt",
+            "lte",
+            "in",
+            "not_in",
+            "contains",
+            "starts_with",
+            "exists",
+            "not_exists",
+            "between",
+            "not_contains",
+            "ends_with",
+            "any_of",
+            "all_of",
+        ]
+        | None
+    ]
+    value: NotRequired[Any]
 
 
 class Preference(TypedDict):
@@ -1225,6 +1970,24 @@ class Profile(TypedDict):
     optOuts: list[OptOutEntry]
     rows: dict[str, dict[str, Any]]
     segments: list[str]
+
+
+class PropensityThreshold(TypedDict):
+    boost: float | None
+    minPropensity: float
+    multiplier: float | None
+
+
+class PropensityThresholdInput(TypedDict):
+    boost: NotRequired[float | None]
+    minPropensity: float
+    multiplier: NotRequired[float | None]
+
+
+class PropensityThresholdUpdate(TypedDict):
+    boost: NotRequired[float | None]
+    minPropensity: NotRequired[float | None]
+    multiplier: NotRequired[float | None]
 
 
 PropositionRequest = TypedDict(
@@ -1305,11 +2068,42 @@ class QuotasUpdate(TypedDict):
     visitors: NotRequired[int | None]
 
 
+class Rank(TypedDict):
+    maxCandidates: NotRequired[int | None]
+    method: NotRequired[Literal["topN"] | None]
+
+
+class RankFlowNode(TypedDict):
+    config: NotRequired[Rank | None]
+    id: str
+    phase: int
+    position: int
+    type: Literal["rank"]
+
+
 class Reaction(TypedDict):
     conversionValue: float
     offerId: str | None
     outcome: str | None
     times: int
+
+
+class RecencyCheck(TypedDict):
+    boost: float | None
+    minDays: float
+    multiplier: float | None
+
+
+class RecencyCheckInput(TypedDict):
+    boost: NotRequired[float | None]
+    minDays: float
+    multiplier: NotRequired[float | None]
+
+
+class RecencyCheckUpdate(TypedDict):
+    boost: NotRequired[float | None]
+    minDays: NotRequired[float | None]
+    multiplier: NotRequired[float | None]
 
 
 class Recommend(TypedDict):
@@ -1360,6 +2154,13 @@ class Released(TypedDict):
     released: bool
 
 
+class Relevance(TypedDict):
+    channelMatch: NotRequired[float | None]
+    freshness: NotRequired[float | None]
+    halfLifeDays: NotRequired[float | None]
+    segmentMatch: NotRequired[float | None]
+
+
 class Remove(TypedDict):
     reduceRedundancy: NotRequired[bool | None]
 
@@ -1403,6 +2204,18 @@ class RespondAnswer(TypedDict):
     overCap: bool
     recorded: bool
     repeat: bool
+
+
+class Response(TypedDict):
+    responseFormat: NotRequired[Literal["standard", "compact"] | None]
+
+
+class ResponseFlowNode(TypedDict):
+    config: NotRequired[Response | None]
+    id: str
+    phase: int
+    position: int
+    type: Literal["response"]
 
 
 ResponseFormat = TypedDict(
@@ -1525,12 +2338,153 @@ class ScopeInput(TypedDict):
     scopeId: NotRequired[str | None]
 
 
+class ScoreOverride(TypedDict):
+    category: NotRequired[str | None]
+    channel: NotRequired[str | None]
+    formula: NotRequired[FormulaWeights | None]
+    method: NotRequired[Literal["priority_weighted", "propensity", "formula"] | None]
+    modelKey: NotRequired[str | None]
+    productType: NotRequired[str | None]
+
+
+class SegmentExclusion(TypedDict):
+    excludeSegments: list[str]
+
+
+class SegmentExclusionContactPolicy(TypedDict):
+    bypassable: bool | None
+    config: SegmentExclusion
+    createdAt: str
+    description: str
+    id: str
+    name: str
+    priority: int
+    revision: int
+    ruleType: Literal["segment_exclusion"]
+    scope: (
+        Literal[
+            "global",
+            "segment",
+            "channel",
+            "category",
+            "subcategory",
+            "offer",
+            "creative",
+            "placement",
+        ]
+        | None
+    )
+    scopeId: str | None
+    scopes: list[Scope]
+    status: Literal["draft", "active", "paused", "archived"]
+    updatedAt: str
+    warnings: NotRequired[list[str]]
+
+
+class SegmentExclusionInput(TypedDict):
+    excludeSegments: list[str]
+
+
+class SegmentExclusionUpdate(TypedDict):
+    excludeSegments: NotRequired[list[str] | None]
+
+
+class SegmentRequired(TypedDict):
+    boost: float | None
+    multiplier: float | None
+    requiredSegments: list[str]
+
+
+class SegmentRequiredInput(TypedDict):
+    boost: NotRequired[float | None]
+    multiplier: NotRequired[float | None]
+    requiredSegments: list[str]
+
+
+class SegmentRequiredQualificationRule(TypedDict):
+    config: SegmentRequired
+    createdAt: str
+    description: str
+    id: str
+    name: str
+    priority: int
+    revision: int
+    ruleType: Literal["segment_required"]
+    scope: (
+        Literal[
+            "global",
+            "segment",
+            "channel",
+            "category",
+            "subcategory",
+            "offer",
+            "creative",
+            "placement",
+        ]
+        | None
+    )
+    scopeId: str | None
+    scopes: list[Scope]
+    stage: Literal["eligibility", "fit", "match", "ranking"] | None
+    status: Literal["draft", "active", "paused", "archived"]
+    updatedAt: str
+    warnings: NotRequired[list[str]]
+
+
+class SegmentRequiredQualificationRuleInput(TypedDict):
+    config: SegmentRequiredInput
+    description: NotRequired[str | None]
+    name: str
+    priority: NotRequired[int | None]
+    ruleType: Literal["segment_required"]
+    scope: NotRequired[
+        Literal[
+            "global",
+            "segment",
+            "channel",
+            "category",
+            "subcategory",
+            "offer",
+            "creative",
+            "placement",
+        ]
+        | None
+    ]
+    scopeId: NotRequired[str | None]
+    scopes: NotRequired[list[ScopeInput] | None]
+    stage: NotRequired[Literal["eligibility", "fit", "match", "ranking"] | None]
+    status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
+
+
+class SegmentRequiredUpdate(TypedDict):
+    boost: NotRequired[float | None]
+    multiplier: NotRequired[float | None]
+    requiredSegments: NotRequired[list[str] | None]
+
+
+class Selection(TypedDict):
+    ids: NotRequired[list[str] | None]
+    mode: NotRequired[Literal["all", "selected"] | None]
+
+
 class Sequential(TypedDict):
     liftInterval: Ends
     method: str
     note: str
     p: float
     sequentialSafe: bool
+
+
+class SetProperties(TypedDict):
+    set: dict[str, str]
+
+
+class SetPropertiesFlowNode(TypedDict):
+    config: NotRequired[SetProperties | None]
+    id: str
+    phase: int
+    position: int
+    type: Literal["set_properties"]
 
 
 class Settings(TypedDict):
@@ -1715,6 +2669,36 @@ class Stored(TypedDict):
     rows: int
 
 
+StratumBin = TypedDict(
+    "StratumBin",
+    {
+        "from": float | None,
+        "to": float | None,
+        "values": list[Any],
+    },
+)
+
+
+StratumBinInput = TypedDict(
+    "StratumBinInput",
+    {
+        "from": NotRequired[float | None],
+        "to": NotRequired[float | None],
+        "values": NotRequired[list[Any] | None],
+    },
+)
+
+
+class StratumFeature(TypedDict):
+    bins: list[StratumBin]
+    expression: str
+
+
+class StratumFeatureInput(TypedDict):
+    bins: list[StratumBinInput]
+    expression: str
+
+
 class SubCategory(TypedDict):
     categoryId: str
     createdAt: str
@@ -1820,9 +2804,90 @@ Thing = TypedDict(
 )
 
 
+class ThompsonBandit(TypedDict):
+    priorWeight: float
+
+
+class ThompsonBanditAlgorithmModel(TypedDict):
+    config: ThompsonBandit
+    createdAt: str
+    description: str
+    id: str
+    key: str | None
+    modelType: Literal["thompson_bandit"]
+    name: str
+    revision: int
+    status: Literal["draft", "active", "paused", "archived"]
+    updatedAt: str
+    warnings: NotRequired[list[str]]
+
+
+class ThompsonBanditInput(TypedDict):
+    priorWeight: NotRequired[float | None]
+
+
+class ThompsonBanditUpdate(TypedDict):
+    priorWeight: NotRequired[float | None]
+
+
 class TimeWindow(TypedDict):
     end: str
     start: str
+
+
+class TimeWindowContactPolicy(TypedDict):
+    bypassable: bool | None
+    config: ContactWindow
+    createdAt: str
+    description: str
+    id: str
+    name: str
+    priority: int
+    revision: int
+    ruleType: Literal["time_window"]
+    scope: (
+        Literal[
+            "global",
+            "segment",
+            "channel",
+            "category",
+            "subcategory",
+            "offer",
+            "creative",
+            "placement",
+        ]
+        | None
+    )
+    scopeId: str | None
+    scopes: list[Scope]
+    status: Literal["draft", "active", "paused", "archived"]
+    updatedAt: str
+    warnings: NotRequired[list[str]]
+
+
+class TimeWindowContactPolicyInput(TypedDict):
+    bypassable: NotRequired[bool | None]
+    config: NotRequired[ContactWindowInput | None]
+    description: NotRequired[str | None]
+    name: str
+    priority: NotRequired[int | None]
+    ruleType: Literal["time_window"]
+    scope: NotRequired[
+        Literal[
+            "global",
+            "segment",
+            "channel",
+            "category",
+            "subcategory",
+            "offer",
+            "creative",
+            "placement",
+        ]
+        | None
+    ]
+    scopeId: NotRequired[str | None]
+    scopes: NotRequired[list[ScopeInput] | None]
+    status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
 
 
 class TimeWindowInput(TypedDict):
@@ -1876,6 +2941,24 @@ class UpliftEstimate(TypedDict):
     interval: UpliftEnds | None
     tau: float | None
     treatment: UpliftArm
+
+
+class UpliftModel(TypedDict):
+    features: list[StratumFeature]
+    learner: Literal["t", "x"]
+    outcome: str
+
+
+class UpliftModelInput(TypedDict):
+    features: NotRequired[list[StratumFeatureInput] | None]
+    learner: NotRequired[Literal["t", "x"] | None]
+    outcome: NotRequired[str | None]
+
+
+class UpliftModelUpdate(TypedDict):
+    features: NotRequired[list[StratumFeatureInput] | None]
+    learner: NotRequired[Literal["t", "x"] | None]
+    outcome: NotRequired[str | None]
 
 
 class UsedTable(TypedDict):
@@ -1975,6 +3058,61 @@ AdobeRequest = TypedDict(
 )
 
 
+class AllowOverrideContactPolicy(TypedDict):
+    bypassable: bool | None
+    config: AllowOverride
+    createdAt: str
+    description: str
+    id: str
+    name: str
+    priority: int
+    revision: int
+    ruleType: Literal["allow_override"]
+    scope: (
+        Literal[
+            "global",
+            "segment",
+            "channel",
+            "category",
+            "subcategory",
+            "offer",
+            "creative",
+            "placement",
+        ]
+        | None
+    )
+    scopeId: str | None
+    scopes: list[Scope]
+    status: Literal["draft", "active", "paused", "archived"]
+    updatedAt: str
+    warnings: NotRequired[list[str]]
+
+
+class AllowOverrideContactPolicyInput(TypedDict):
+    bypassable: NotRequired[bool | None]
+    config: NotRequired[AllowOverrideInput | None]
+    description: NotRequired[str | None]
+    name: str
+    priority: NotRequired[int | None]
+    ruleType: Literal["allow_override"]
+    scope: NotRequired[
+        Literal[
+            "global",
+            "segment",
+            "channel",
+            "category",
+            "subcategory",
+            "offer",
+            "creative",
+            "placement",
+        ]
+        | None
+    ]
+    scopeId: NotRequired[str | None]
+    scopes: NotRequired[list[ScopeInput] | None]
+    status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
+
+
 class Arm(TypedDict):
     converted: int
     customers: int
@@ -1996,6 +3134,61 @@ class Arms2(TypedDict):
 
 
 Arms: TypeAlias = Arms1 | Arms2
+
+
+class AttributeConditionQualificationRule(TypedDict):
+    config: AttributeCondition
+    createdAt: str
+    description: str
+    id: str
+    name: str
+    priority: int
+    revision: int
+    ruleType: Literal["attribute_condition"]
+    scope: (
+        Literal[
+            "global",
+            "segment",
+            "channel",
+            "category",
+            "subcategory",
+            "offer",
+            "creative",
+            "placement",
+        ]
+        | None
+    )
+    scopeId: str | None
+    scopes: list[Scope]
+    stage: Literal["eligibility", "fit", "match", "ranking"] | None
+    status: Literal["draft", "active", "paused", "archived"]
+    updatedAt: str
+    warnings: NotRequired[list[str]]
+
+
+class AttributeConditionQualificationRuleInput(TypedDict):
+    config: AttributeConditionInput
+    description: NotRequired[str | None]
+    name: str
+    priority: NotRequired[int | None]
+    ruleType: Literal["attribute_condition"]
+    scope: NotRequired[
+        Literal[
+            "global",
+            "segment",
+            "channel",
+            "category",
+            "subcategory",
+            "offer",
+            "creative",
+            "placement",
+        ]
+        | None
+    ]
+    scopeId: NotRequired[str | None]
+    scopes: NotRequired[list[ScopeInput] | None]
+    stage: NotRequired[Literal["eligibility", "fit", "match", "ranking"] | None]
+    status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
 
 
 class BadLine(TypedDict):
@@ -2072,6 +3265,61 @@ class BudgetEntry(TypedDict):
     used: float
 
 
+class BudgetExhaustedContactPolicy(TypedDict):
+    bypassable: bool | None
+    config: BudgetExhausted
+    createdAt: str
+    description: str
+    id: str
+    name: str
+    priority: int
+    revision: int
+    ruleType: Literal["budget_exhausted"]
+    scope: (
+        Literal[
+            "global",
+            "segment",
+            "channel",
+            "category",
+            "subcategory",
+            "offer",
+            "creative",
+            "placement",
+        ]
+        | None
+    )
+    scopeId: str | None
+    scopes: list[Scope]
+    status: Literal["draft", "active", "paused", "archived"]
+    updatedAt: str
+    warnings: NotRequired[list[str]]
+
+
+class BudgetExhaustedContactPolicyInput(TypedDict):
+    bypassable: NotRequired[bool | None]
+    config: NotRequired[BudgetExhaustedInput | None]
+    description: NotRequired[str | None]
+    name: str
+    priority: NotRequired[int | None]
+    ruleType: Literal["budget_exhausted"]
+    scope: NotRequired[
+        Literal[
+            "global",
+            "segment",
+            "channel",
+            "category",
+            "subcategory",
+            "offer",
+            "creative",
+            "placement",
+        ]
+        | None
+    ]
+    scopeId: NotRequired[str | None]
+    scopes: NotRequired[list[ScopeInput] | None]
+    status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
+
+
 class Budgets(TypedDict):
     items: list[BudgetEntry]
     total: int
@@ -2119,47 +3367,16 @@ class CategoryInput(TypedDict):
     status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
 
 
-class CategoryUpdate(TypedDict):
-    color: NotRequired[str | None]
-    customFields: NotRequired[list[CustomFieldInput] | None]
-    description: NotRequired[str | None]
-    icon: NotRequired[str | None]
-    id: NotRequired[str]
-    name: NotRequired[str | None]
-    ordinal: NotRequired[int | None]
-    status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
-
-
-class Compared(TypedDict):
-    condition: str
-    detail: str
-    inputs: list[ComparedInput]
-    result: bool | None
-
-
-class ContactPolicy(TypedDict):
+class CategorySuppressionContactPolicy(TypedDict):
     bypassable: bool | None
-    config: Any
+    config: CategorySuppression
     createdAt: str
     description: str
     id: str
     name: str
     priority: int
     revision: int
-    ruleType: Literal[
-        "frequency_cap",
-        "cooldown",
-        "budget_exhausted",
-        "outcome_based",
-        "segment_exclusion",
-        "time_window",
-        "mutual_exclusion",
-        "cross_channel_cap",
-        "customer_total_cap",
-        "allow_override",
-        "category_suppression",
-        "metric_condition",
-    ]
+    ruleType: Literal["category_suppression"]
     scope: (
         Literal[
             "global",
@@ -2180,26 +3397,13 @@ class ContactPolicy(TypedDict):
     warnings: NotRequired[list[str]]
 
 
-class ContactPolicyInput(TypedDict):
+class CategorySuppressionContactPolicyInput(TypedDict):
     bypassable: NotRequired[bool | None]
-    config: NotRequired[Any]
+    config: NotRequired[CategorySuppressionInput | None]
     description: NotRequired[str | None]
     name: str
     priority: NotRequired[int | None]
-    ruleType: Literal[
-        "frequency_cap",
-        "cooldown",
-        "budget_exhausted",
-        "outcome_based",
-        "segment_exclusion",
-        "time_window",
-        "mutual_exclusion",
-        "cross_channel_cap",
-        "customer_total_cap",
-        "allow_override",
-        "category_suppression",
-        "metric_condition",
-    ]
+    ruleType: Literal["category_suppression"]
     scope: NotRequired[
         Literal[
             "global",
@@ -2218,9 +3422,72 @@ class ContactPolicyInput(TypedDict):
     status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
 
 
+class CategoryUpdate(TypedDict):
+    color: NotRequired[str | None]
+    customFields: NotRequired[list[CustomFieldInput] | None]
+    description: NotRequired[str | None]
+    icon: NotRequired[str | None]
+    id: NotRequired[str]
+    name: NotRequired[str | None]
+    ordinal: NotRequired[int | None]
+    status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
+
+
+class ChampionChallengerAlgorithmModelInput(TypedDict):
+    config: NotRequired[ChampionChallengerInput | None]
+    description: NotRequired[str | None]
+    key: NotRequired[str | None]
+    modelType: Literal["champion_challenger"]
+    name: str
+    status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
+
+
+class Characteristic(TypedDict):
+    bins: list[PointBin]
+    expression: str
+    missing: float | None
+    otherwise: float
+
+
+class CharacteristicInput(TypedDict):
+    bins: list[PointBinInput]
+    expression: str
+    missing: NotRequired[float | None]
+    otherwise: NotRequired[float | None]
+
+
+class Compared(TypedDict):
+    condition: str
+    detail: str
+    inputs: list[ComparedInput]
+    result: bool | None
+
+
+class ContactPolicyFlowNode(TypedDict):
+    config: NotRequired[Selection | None]
+    id: str
+    phase: int
+    position: int
+    type: Literal["contact_policy"]
+
+
 class ContactPolicyUpdate(TypedDict):
     bypassable: NotRequired[bool | None]
-    config: NotRequired[Any]
+    config: NotRequired[
+        FrequencyCapUpdate
+        | CooldownUpdate
+        | BudgetExhaustedUpdate
+        | OutcomeBasedUpdate
+        | SegmentExclusionUpdate
+        | ContactWindowUpdate
+        | MutualExclusionUpdate
+        | CrossChannelCapUpdate
+        | CustomerTotalCapUpdate
+        | AllowOverrideUpdate
+        | CategorySuppressionUpdate
+        | PolicyMetricUpdate
+        | None
+    ]
     description: NotRequired[str | None]
     id: NotRequired[str]
     name: NotRequired[str | None]
@@ -2242,6 +3509,171 @@ class ContactPolicyUpdate(TypedDict):
         ]
         | None
     ]
+    scope: NotRequired[
+        Literal[
+            "global",
+            "segment",
+            "channel",
+            "category",
+            "subcategory",
+            "offer",
+            "creative",
+            "placement",
+        ]
+        | None
+    ]
+    scopeId: NotRequired[str | None]
+    scopes: NotRequired[list[ScopeInput] | None]
+    status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
+
+
+class CooldownContactPolicy(TypedDict):
+    bypassable: bool | None
+    config: Cooldown
+    createdAt: str
+    description: str
+    id: str
+    name: str
+    priority: int
+    revision: int
+    ruleType: Literal["cooldown"]
+    scope: (
+        Literal[
+            "global",
+            "segment",
+            "channel",
+            "category",
+            "subcategory",
+            "offer",
+            "creative",
+            "placement",
+        ]
+        | None
+    )
+    scopeId: str | None
+    scopes: list[Scope]
+    status: Literal["draft", "active", "paused", "archived"]
+    updatedAt: str
+    warnings: NotRequired[list[str]]
+
+
+class CooldownContactPolicyInput(TypedDict):
+    bypassable: NotRequired[bool | None]
+    config: NotRequired[CooldownInput | None]
+    description: NotRequired[str | None]
+    name: str
+    priority: NotRequired[int | None]
+    ruleType: Literal["cooldown"]
+    scope: NotRequired[
+        Literal[
+            "global",
+            "segment",
+            "channel",
+            "category",
+            "subcategory",
+            "offer",
+            "creative",
+            "placement",
+        ]
+        | None
+    ]
+    scopeId: NotRequired[str | None]
+    scopes: NotRequired[list[ScopeInput] | None]
+    status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
+
+
+class CrossChannelCapContactPolicy(TypedDict):
+    bypassable: bool | None
+    config: CrossChannelCap
+    createdAt: str
+    description: str
+    id: str
+    name: str
+    priority: int
+    revision: int
+    ruleType: Literal["cross_channel_cap"]
+    scope: (
+        Literal[
+            "global",
+            "segment",
+            "channel",
+            "category",
+            "subcategory",
+            "offer",
+            "creative",
+            "placement",
+        ]
+        | None
+    )
+    scopeId: str | None
+    scopes: list[Scope]
+    status: Literal["draft", "active", "paused", "archived"]
+    updatedAt: str
+    warnings: NotRequired[list[str]]
+
+
+class CrossChannelCapContactPolicyInput(TypedDict):
+    bypassable: NotRequired[bool | None]
+    config: NotRequired[CrossChannelCapInput | None]
+    description: NotRequired[str | None]
+    name: str
+    priority: NotRequired[int | None]
+    ruleType: Literal["cross_channel_cap"]
+    scope: NotRequired[
+        Literal[
+            "global",
+            "segment",
+            "channel",
+            "category",
+            "subcategory",
+            "offer",
+            "creative",
+            "placement",
+        ]
+        | None
+    ]
+    scopeId: NotRequired[str | None]
+    scopes: NotRequired[list[ScopeInput] | None]
+    status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
+
+
+class CustomerTotalCapContactPolicy(TypedDict):
+    bypassable: bool | None
+    config: CustomerTotalCap
+    createdAt: str
+    description: str
+    id: str
+    name: str
+    priority: int
+    revision: int
+    ruleType: Literal["customer_total_cap"]
+    scope: (
+        Literal[
+            "global",
+            "segment",
+            "channel",
+            "category",
+            "subcategory",
+            "offer",
+            "creative",
+            "placement",
+        ]
+        | None
+    )
+    scopeId: str | None
+    scopes: list[Scope]
+    status: Literal["draft", "active", "paused", "archived"]
+    updatedAt: str
+    warnings: NotRequired[list[str]]
+
+
+class CustomerTotalCapContactPolicyInput(TypedDict):
+    bypassable: NotRequired[bool | None]
+    config: NotRequired[CustomerTotalCapInput | None]
+    description: NotRequired[str | None]
+    name: str
+    priority: NotRequired[int | None]
+    ruleType: Literal["customer_total_cap"]
     scope: NotRequired[
         Literal[
             "global",
@@ -2290,6 +3722,27 @@ class Difference(TypedDict):
     value: float
 
 
+class Enrich(TypedDict):
+    sources: list[EnrichSource]
+
+
+class EnrichFlowNode(TypedDict):
+    config: NotRequired[Enrich | None]
+    id: str
+    phase: int
+    position: int
+    type: Literal["enrich"]
+
+
+class EpsilonGreedyAlgorithmModelInput(TypedDict):
+    config: NotRequired[EpsilonGreedyInput | None]
+    description: NotRequired[str | None]
+    key: NotRequired[str | None]
+    modelType: Literal["epsilon_greedy"]
+    name: str
+    status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
+
+
 Estimate = TypedDict(
     "Estimate",
     {
@@ -2327,6 +3780,78 @@ class ExportedOrder(TypedDict):
     refunds: list[ExportedRefund]
     until: str
     value: float | None
+
+
+class ExpressionQualificationRule(TypedDict):
+    config: ExpressionRule
+    createdAt: str
+    description: str
+    id: str
+    name: str
+    priority: int
+    revision: int
+    ruleType: Literal["expression"]
+    scope: (
+        Literal[
+            "global",
+            "segment",
+            "channel",
+            "category",
+            "subcategory",
+            "offer",
+            "creative",
+            "placement",
+        ]
+        | None
+    )
+    scopeId: str | None
+    scopes: list[Scope]
+    stage: Literal["eligibility", "fit", "match", "ranking"] | None
+    status: Literal["draft", "active", "paused", "archived"]
+    updatedAt: str
+    warnings: NotRequired[list[str]]
+
+
+class ExpressionQualificationRuleInput(TypedDict):
+    config: ExpressionRuleInput
+    description: NotRequired[str | None]
+    name: str
+    priority: NotRequired[int | None]
+    ruleType: Literal["expression"]
+    scope: NotRequired[
+        Literal[
+            "global",
+            "segment",
+            "channel",
+            "category",
+            "subcategory",
+            "offer",
+            "creative",
+            "placement",
+        ]
+        | None
+    ]
+    scopeId: NotRequired[str | None]
+    scopes: NotRequired[list[ScopeInput] | None]
+    stage: NotRequired[Literal["eligibility", "fit", "match", "ranking"] | None]
+    status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
+
+
+class ExpressionScore(TypedDict):
+    formula: str
+    impact: NotRequired[ImpactBlend | None]
+    method: Literal["expression"]
+    modelKey: NotRequired[str | None]
+    relevance: NotRequired[Relevance | None]
+    upliftModelKey: NotRequired[str | None]
+
+
+class FilterFlowNode(TypedDict):
+    config: NotRequired[FilterGroupInput | None]
+    id: str
+    phase: int
+    position: int
+    type: Literal["filter"]
 
 
 Forecast = TypedDict(
@@ -2368,12 +3893,77 @@ class ForecastRequest(TypedDict):
     until: str
 
 
+class FrequencyCapContactPolicy(TypedDict):
+    bypassable: bool | None
+    config: FrequencyCap
+    createdAt: str
+    description: str
+    id: str
+    name: str
+    priority: int
+    revision: int
+    ruleType: Literal["frequency_cap"]
+    scope: (
+        Literal[
+            "global",
+            "segment",
+            "channel",
+            "category",
+            "subcategory",
+            "offer",
+            "creative",
+            "placement",
+        ]
+        | None
+    )
+    scopeId: str | None
+    scopes: list[Scope]
+    status: Literal["draft", "active", "paused", "archived"]
+    updatedAt: str
+    warnings: NotRequired[list[str]]
+
+
+class FrequencyCapContactPolicyInput(TypedDict):
+    bypassable: NotRequired[bool | None]
+    config: NotRequired[FrequencyCapInput | None]
+    description: NotRequired[str | None]
+    name: str
+    priority: NotRequired[int | None]
+    ruleType: Literal["frequency_cap"]
+    scope: NotRequired[
+        Literal[
+            "global",
+            "segment",
+            "channel",
+            "category",
+            "subcategory",
+            "offer",
+            "creative",
+            "placement",
+        ]
+        | None
+    ]
+    scopeId: NotRequired[str | None]
+    scopes: NotRequired[list[ScopeInput] | None]
+    status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
+
+
 class FrequencyCaps(TypedDict):
     perCustomer: PerCustomer
 
 
 class FrequencyCapsInput(TypedDict):
     perCustomer: NotRequired[PerCustomerInput | None]
+
+
+class Gaussian(TypedDict):
+    negative: Normal
+    positive: Normal
+
+
+class GaussianInput(TypedDict):
+    negative: NormalInput
+    positive: NormalInput
 
 
 class Imported(TypedDict):
@@ -2418,51 +4008,79 @@ class LearnedOffer(TypedDict):
     weights: LearnedWeights
 
 
-class OfStratum(TypedDict):
-    bins: list[int | None]
-    bucket: str
-    control: UpliftArm
-    interval: UpliftEnds | None
-    tau: float | None
-    treatment: UpliftArm
+class LogisticRegressionAlgorithmModelInput(TypedDict):
+    config: NotRequired[LogisticRegressionInput | None]
+    description: NotRequired[str | None]
+    key: NotRequired[str | None]
+    modelType: Literal["logistic_regression"]
+    name: str
+    status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
 
 
-class PatchPreferences(TypedDict):
-    optIn: NotRequired[list[Preference] | None]
-    optOut: NotRequired[list[Preference] | None]
-
-
-class Problem(TypedDict):
-    applied: NotRequired[int | None]
-    column: NotRequired[int | None]
-    detail: str
-    errors: NotRequired[list[FaultDocument]]
-    line: NotRequired[int | None]
-    lines: NotRequired[list[BadLine]]
-    outcome: Literal["applied", "notApplied", "unknown"]
-    retryable: bool
-    status: int
-    title: str
-    type: str
-
-
-class QualificationRule(TypedDict):
-    config: Any
+class MetricConditionContactPolicy(TypedDict):
+    bypassable: bool | None
+    config: PolicyMetric
     createdAt: str
     description: str
     id: str
     name: str
     priority: int
     revision: int
-    ruleType: Literal[
-        "segment_required",
-        "attribute_condition",
-        "expression",
-        "propensity_threshold",
-        "recency_check",
-        "metric_condition",
-        "offer_attribute",
+    ruleType: Literal["metric_condition"]
+    scope: (
+        Literal[
+            "global",
+            "segment",
+            "channel",
+            "category",
+            "subcategory",
+            "offer",
+            "creative",
+            "placement",
+        ]
+        | None
+    )
+    scopeId: str | None
+    scopes: list[Scope]
+    status: Literal["draft", "active", "paused", "archived"]
+    updatedAt: str
+    warnings: NotRequired[list[str]]
+
+
+class MetricConditionContactPolicyInput(TypedDict):
+    bypassable: NotRequired[bool | None]
+    config: NotRequired[PolicyMetricInput | None]
+    description: NotRequired[str | None]
+    name: str
+    priority: NotRequired[int | None]
+    ruleType: Literal["metric_condition"]
+    scope: NotRequired[
+        Literal[
+            "global",
+            "segment",
+            "channel",
+            "category",
+            "subcategory",
+            "offer",
+            "creative",
+            "placement",
+        ]
+        | None
     ]
+    scopeId: NotRequired[str | None]
+    scopes: NotRequired[list[ScopeInput] | None]
+    status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
+
+
+class MetricConditionQualificationRule(TypedDict):
+    config: MetricCondition
+    createdAt: str
+    description: str
+    id: str
+    name: str
+    priority: int
+    revision: int
+    ruleType: Literal["metric_condition"]
     scope: (
         Literal[
             "global",
@@ -2484,20 +4102,300 @@ class QualificationRule(TypedDict):
     warnings: NotRequired[list[str]]
 
 
-class QualificationRuleInput(TypedDict):
-    config: Any
+class MetricConditionQualificationRuleInput(TypedDict):
+    config: MetricConditionInput
     description: NotRequired[str | None]
     name: str
     priority: NotRequired[int | None]
-    ruleType: Literal[
-        "segment_required",
-        "attribute_condition",
-        "expression",
-        "propensity_threshold",
-        "recency_check",
-        "metric_condition",
-        "offer_attribute",
+    ruleType: Literal["metric_condition"]
+    scope: NotRequired[
+        Literal[
+            "global",
+            "segment",
+            "channel",
+            "category",
+            "subcategory",
+            "offer",
+            "creative",
+            "placement",
+        ]
+        | None
     ]
+    scopeId: NotRequired[str | None]
+    scopes: NotRequired[list[ScopeInput] | None]
+    stage: NotRequired[Literal["eligibility", "fit", "match", "ranking"] | None]
+    status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
+
+
+class MutualExclusionContactPolicy(TypedDict):
+    bypassable: bool | None
+    config: MutualExclusion
+    createdAt: str
+    description: str
+    id: str
+    name: str
+    priority: int
+    revision: int
+    ruleType: Literal["mutual_exclusion"]
+    scope: (
+        Literal[
+            "global",
+            "segment",
+            "channel",
+            "category",
+            "subcategory",
+            "offer",
+            "creative",
+            "placement",
+        ]
+        | None
+    )
+    scopeId: str | None
+    scopes: list[Scope]
+    status: Literal["draft", "active", "paused", "archived"]
+    updatedAt: str
+    warnings: NotRequired[list[str]]
+
+
+class MutualExclusionContactPolicyInput(TypedDict):
+    bypassable: NotRequired[bool | None]
+    config: NotRequired[MutualExclusionInput | None]
+    description: NotRequired[str | None]
+    name: str
+    priority: NotRequired[int | None]
+    ruleType: Literal["mutual_exclusion"]
+    scope: NotRequired[
+        Literal[
+            "global",
+            "segment",
+            "channel",
+            "category",
+            "subcategory",
+            "offer",
+            "creative",
+            "placement",
+        ]
+        | None
+    ]
+    scopeId: NotRequired[str | None]
+    scopes: NotRequired[list[ScopeInput] | None]
+    status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
+
+
+class OfStratum(TypedDict):
+    bins: list[int | None]
+    bucket: str
+    control: UpliftArm
+    interval: UpliftEnds | None
+    tau: float | None
+    treatment: UpliftArm
+
+
+class OfferAttributeQualificationRule(TypedDict):
+    config: OfferAttribute
+    createdAt: str
+    description: str
+    id: str
+    name: str
+    priority: int
+    revision: int
+    ruleType: Literal["offer_attribute"]
+    scope: (
+        Literal[
+            "global",
+            "segment",
+            "channel",
+            "category",
+            "subcategory",
+            "offer",
+            "creative",
+            "placement",
+        ]
+        | None
+    )
+    scopeId: str | None
+    scopes: list[Scope]
+    stage: Literal["eligibility", "fit", "match", "ranking"] | None
+    status: Literal["draft", "active", "paused", "archived"]
+    updatedAt: str
+    warnings: NotRequired[list[str]]
+
+
+class OfferAttributeQualificationRuleInput(TypedDict):
+    config: OfferAttributeInput
+    description: NotRequired[str | None]
+    name: str
+    priority: NotRequired[int | None]
+    ruleType: Literal["offer_attribute"]
+    scope: NotRequired[
+        Literal[
+            "global",
+            "segment",
+            "channel",
+            "category",
+            "subcategory",
+            "offer",
+            "creative",
+            "placement",
+        ]
+        | None
+    ]
+    scopeId: NotRequired[str | None]
+    scopes: NotRequired[list[ScopeInput] | None]
+    stage: NotRequired[Literal["eligibility", "fit", "match", "ranking"] | None]
+    status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
+
+
+class OnlineLearner(TypedDict):
+    features: list[StratumFeature]
+
+
+class OnlineLearnerAlgorithmModel(TypedDict):
+    config: OnlineLearner
+    createdAt: str
+    description: str
+    id: str
+    key: str | None
+    modelType: Literal["online_learner"]
+    name: str
+    revision: int
+    status: Literal["draft", "active", "paused", "archived"]
+    updatedAt: str
+    warnings: NotRequired[list[str]]
+
+
+class OnlineLearnerInput(TypedDict):
+    features: list[StratumFeatureInput]
+
+
+class OnlineLearnerUpdate(TypedDict):
+    features: NotRequired[list[StratumFeatureInput] | None]
+
+
+class OutcomeBasedContactPolicy(TypedDict):
+    bypassable: bool | None
+    config: OutcomeBased
+    createdAt: str
+    description: str
+    id: str
+    name: str
+    priority: int
+    revision: int
+    ruleType: Literal["outcome_based"]
+    scope: (
+        Literal[
+            "global",
+            "segment",
+            "channel",
+            "category",
+            "subcategory",
+            "offer",
+            "creative",
+            "placement",
+        ]
+        | None
+    )
+    scopeId: str | None
+    scopes: list[Scope]
+    status: Literal["draft", "active", "paused", "archived"]
+    updatedAt: str
+    warnings: NotRequired[list[str]]
+
+
+class OutcomeBasedContactPolicyInput(TypedDict):
+    bypassable: NotRequired[bool | None]
+    config: NotRequired[OutcomeBasedInput | None]
+    description: NotRequired[str | None]
+    name: str
+    priority: NotRequired[int | None]
+    ruleType: Literal["outcome_based"]
+    scope: NotRequired[
+        Literal[
+            "global",
+            "segment",
+            "channel",
+            "category",
+            "subcategory",
+            "offer",
+            "creative",
+            "placement",
+        ]
+        | None
+    ]
+    scopeId: NotRequired[str | None]
+    scopes: NotRequired[list[ScopeInput] | None]
+    status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
+
+
+class PatchPreferences(TypedDict):
+    optIn: NotRequired[list[Preference] | None]
+    optOut: NotRequired[list[Preference] | None]
+
+
+class Predictor(TypedDict):
+    bins: list[LikelihoodBin]
+    expression: str
+    gaussian: Gaussian | None
+    otherwise: Likelihood | None
+
+
+class PredictorInput(TypedDict):
+    bins: NotRequired[list[LikelihoodBinInput] | None]
+    expression: str
+    gaussian: NotRequired[GaussianInput | None]
+    otherwise: NotRequired[LikelihoodInput | None]
+
+
+class Problem(TypedDict):
+    applied: NotRequired[int | None]
+    column: NotRequired[int | None]
+    detail: str
+    errors: NotRequired[list[FaultDocument]]
+    line: NotRequired[int | None]
+    lines: NotRequired[list[BadLine]]
+    outcome: Literal["applied", "notApplied", "unknown"]
+    retryable: bool
+    status: int
+    title: str
+    type: str
+
+
+class PropensityThresholdQualificationRule(TypedDict):
+    config: PropensityThreshold
+    createdAt: str
+    description: str
+    id: str
+    name: str
+    priority: int
+    revision: int
+    ruleType: Literal["propensity_threshold"]
+    scope: (
+        Literal[
+            "global",
+            "segment",
+            "channel",
+            "category",
+            "subcategory",
+            "offer",
+            "creative",
+            "placement",
+        ]
+        | None
+    )
+    scopeId: str | None
+    scopes: list[Scope]
+    stage: Literal["eligibility", "fit", "match", "ranking"] | None
+    status: Literal["draft", "active", "paused", "archived"]
+    updatedAt: str
+    warnings: NotRequired[list[str]]
+
+
+class PropensityThresholdQualificationRuleInput(TypedDict):
+    config: PropensityThresholdInput
+    description: NotRequired[str | None]
+    name: str
+    priority: NotRequired[int | None]
+    ruleType: Literal["propensity_threshold"]
     scope: NotRequired[
         Literal[
             "global",
@@ -2518,7 +4416,16 @@ class QualificationRuleInput(TypedDict):
 
 
 class QualificationRuleUpdate(TypedDict):
-    config: NotRequired[Any]
+    config: NotRequired[
+        SegmentRequiredUpdate
+        | AttributeConditionUpdate
+        | ExpressionRuleUpdate
+        | PropensityThresholdUpdate
+        | RecencyCheckUpdate
+        | MetricConditionUpdate
+        | OfferAttributeUpdate
+        | None
+    ]
     description: NotRequired[str | None]
     id: NotRequired[str]
     name: NotRequired[str | None]
@@ -2554,6 +4461,14 @@ class QualificationRuleUpdate(TypedDict):
     status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
 
 
+class QualifyFlowNode(TypedDict):
+    config: NotRequired[Selection | None]
+    id: str
+    phase: int
+    position: int
+    type: Literal["qualify"]
+
+
 class RankingScores(TypedDict):
     boost: float
     emphasis: float
@@ -2570,6 +4485,61 @@ class RankingScores(TypedDict):
     tau: float
     uplift: float
     weights: Weights
+
+
+class RecencyCheckQualificationRule(TypedDict):
+    config: RecencyCheck
+    createdAt: str
+    description: str
+    id: str
+    name: str
+    priority: int
+    revision: int
+    ruleType: Literal["recency_check"]
+    scope: (
+        Literal[
+            "global",
+            "segment",
+            "channel",
+            "category",
+            "subcategory",
+            "offer",
+            "creative",
+            "placement",
+        ]
+        | None
+    )
+    scopeId: str | None
+    scopes: list[Scope]
+    stage: Literal["eligibility", "fit", "match", "ranking"] | None
+    status: Literal["draft", "active", "paused", "archived"]
+    updatedAt: str
+    warnings: NotRequired[list[str]]
+
+
+class RecencyCheckQualificationRuleInput(TypedDict):
+    config: RecencyCheckInput
+    description: NotRequired[str | None]
+    name: str
+    priority: NotRequired[int | None]
+    ruleType: Literal["recency_check"]
+    scope: NotRequired[
+        Literal[
+            "global",
+            "segment",
+            "channel",
+            "category",
+            "subcategory",
+            "offer",
+            "creative",
+            "placement",
+        ]
+        | None
+    ]
+    scopeId: NotRequired[str | None]
+    scopes: NotRequired[list[ScopeInput] | None]
+    stage: NotRequired[Literal["eligibility", "fit", "match", "ranking"] | None]
+    status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
 
 
 class RemovedEntry(TypedDict):
@@ -2651,6 +4621,90 @@ class Schema(TypedDict):
     status: Literal["draft", "active", "paused", "archived"]
     updatedAt: str
     warnings: NotRequired[list[str]]
+
+
+class Score(TypedDict):
+    formula: NotRequired[FormulaWeights | None]
+    impact: NotRequired[ImpactBlend | None]
+    method: NotRequired[Literal["priority_weighted", "propensity", "formula"] | None]
+    modelKey: NotRequired[str | None]
+    overrides: NotRequired[list[ScoreOverride] | None]
+    relevance: NotRequired[Relevance | None]
+    upliftModelKey: NotRequired[str | None]
+
+
+class ScoreFlowNode(TypedDict):
+    config: NotRequired[Score | ExpressionScore | None]
+    id: str
+    phase: int
+    position: int
+    type: Literal["score"]
+
+
+class Scorecard(TypedDict):
+    basePoints: float
+    calibrate: bool
+    characteristics: list[Characteristic]
+    pointsToDoubleOdds: float
+    targetOdds: float
+    targetPoints: float
+
+
+class ScorecardAlgorithmModel(TypedDict):
+    config: Scorecard
+    createdAt: str
+    description: str
+    id: str
+    key: str | None
+    modelType: Literal["scorecard"]
+    name: str
+    revision: int
+    status: Literal["draft", "active", "paused", "archived"]
+    updatedAt: str
+    warnings: NotRequired[list[str]]
+
+
+class ScorecardInput(TypedDict):
+    basePoints: NotRequired[float | None]
+    calibrate: NotRequired[bool | None]
+    characteristics: list[CharacteristicInput]
+    pointsToDoubleOdds: NotRequired[float | None]
+    targetOdds: NotRequired[float | None]
+    targetPoints: NotRequired[float | None]
+
+
+class ScorecardUpdate(TypedDict):
+    basePoints: NotRequired[float | None]
+    calibrate: NotRequired[bool | None]
+    characteristics: NotRequired[list[CharacteristicInput] | None]
+    pointsToDoubleOdds: NotRequired[float | None]
+    targetOdds: NotRequired[float | None]
+    targetPoints: NotRequired[float | None]
+
+
+class SegmentExclusionContactPolicyInput(TypedDict):
+    bypassable: NotRequired[bool | None]
+    config: NotRequired[SegmentExclusionInput | None]
+    description: NotRequired[str | None]
+    name: str
+    priority: NotRequired[int | None]
+    ruleType: Literal["segment_exclusion"]
+    scope: NotRequired[
+        Literal[
+            "global",
+            "segment",
+            "channel",
+            "category",
+            "subcategory",
+            "offer",
+            "creative",
+            "placement",
+        ]
+        | None
+    ]
+    scopeId: NotRequired[str | None]
+    scopes: NotRequired[list[ScopeInput] | None]
+    status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
 
 
 class SeriesEntry(TypedDict):
@@ -2746,6 +4800,15 @@ class SiteInput(TypedDict):
     trustClaimedIds: NotRequired[bool | None]
 
 
+class ThompsonBanditAlgorithmModelInput(TypedDict):
+    config: NotRequired[ThompsonBanditInput | None]
+    description: NotRequired[str | None]
+    key: NotRequired[str | None]
+    modelType: Literal["thompson_bandit"]
+    name: str
+    status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
+
+
 class Trouble(TypedDict):
     budget: Forecast | None
     kind: TroubleKind
@@ -2758,6 +4821,29 @@ class Troubles(TypedDict):
     items: list[Trouble]
     total: int
     unreachableNodes: list[str]
+
+
+class UpliftAlgorithmModel(TypedDict):
+    config: UpliftModel
+    createdAt: str
+    description: str
+    id: str
+    key: str | None
+    modelType: Literal["uplift"]
+    name: str
+    revision: int
+    status: Literal["draft", "active", "paused", "archived"]
+    updatedAt: str
+    warnings: NotRequired[list[str]]
+
+
+class UpliftAlgorithmModelInput(TypedDict):
+    config: NotRequired[UpliftModelInput | None]
+    description: NotRequired[str | None]
+    key: NotRequired[str | None]
+    modelType: Literal["uplift"]
+    name: str
+    status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
 
 
 class UpliftOffer(TypedDict):
@@ -2810,6 +4896,38 @@ AdobeAnswer = TypedDict(
 )
 
 
+class Bayesian(TypedDict):
+    calibrate: bool
+    predictors: list[Predictor]
+    prior: float
+
+
+class BayesianAlgorithmModel(TypedDict):
+    config: Bayesian
+    createdAt: str
+    description: str
+    id: str
+    key: str | None
+    modelType: Literal["bayesian"]
+    name: str
+    revision: int
+    status: Literal["draft", "active", "paused", "archived"]
+    updatedAt: str
+    warnings: NotRequired[list[str]]
+
+
+class BayesianInput(TypedDict):
+    calibrate: NotRequired[bool | None]
+    predictors: list[PredictorInput]
+    prior: NotRequired[float | None]
+
+
+class BayesianUpdate(TypedDict):
+    calibrate: NotRequired[bool | None]
+    predictors: NotRequired[list[PredictorInput] | None]
+    prior: NotRequired[float | None]
+
+
 Budget = TypedDict(
     "Budget",
     {
@@ -2832,6 +4950,38 @@ Budget = TypedDict(
         "unit": NotRequired[str],
         "until": NotRequired[str | None],
     },
+)
+
+
+ContactPolicy: TypeAlias = (
+    FrequencyCapContactPolicy
+    | CooldownContactPolicy
+    | BudgetExhaustedContactPolicy
+    | OutcomeBasedContactPolicy
+    | SegmentExclusionContactPolicy
+    | TimeWindowContactPolicy
+    | MutualExclusionContactPolicy
+    | CrossChannelCapContactPolicy
+    | CustomerTotalCapContactPolicy
+    | AllowOverrideContactPolicy
+    | CategorySuppressionContactPolicy
+    | MetricConditionContactPolicy
+)
+
+
+ContactPolicyInput: TypeAlias = (
+    FrequencyCapContactPolicyInput
+    | CooldownContactPolicyInput
+    | BudgetExhaustedContactPolicyInput
+    | OutcomeBasedContactPolicyInput
+    | SegmentExclusionContactPolicyInput
+    | TimeWindowContactPolicyInput
+    | MutualExclusionContactPolicyInput
+    | CrossChannelCapContactPolicyInput
+    | CustomerTotalCapContactPolicyInput
+    | AllowOverrideContactPolicyInput
+    | CategorySuppressionContactPolicyInput
+    | MetricConditionContactPolicyInput
 )
 
 
@@ -3009,6 +5159,46 @@ class OfferUpdate(TypedDict):
     tags: NotRequired[list[str] | None]
 
 
+class OnlineLearnerAlgorithmModelInput(TypedDict):
+    config: NotRequired[OnlineLearnerInput | None]
+    description: NotRequired[str | None]
+    key: NotRequired[str | None]
+    modelType: Literal["online_learner"]
+    name: str
+    status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
+
+
+QualificationRule: TypeAlias = (
+    SegmentRequiredQualificationRule
+    | AttributeConditionQualificationRule
+    | ExpressionQualificationRule
+    | PropensityThresholdQualificationRule
+    | RecencyCheckQualificationRule
+    | MetricConditionQualificationRule
+    | OfferAttributeQualificationRule
+)
+
+
+QualificationRuleInput: TypeAlias = (
+    SegmentRequiredQualificationRuleInput
+    | AttributeConditionQualificationRuleInput
+    | ExpressionQualificationRuleInput
+    | PropensityThresholdQualificationRuleInput
+    | RecencyCheckQualificationRuleInput
+    | MetricConditionQualificationRuleInput
+    | OfferAttributeQualificationRuleInput
+)
+
+
+class ScorecardAlgorithmModelInput(TypedDict):
+    config: NotRequired[ScorecardInput | None]
+    description: NotRequired[str | None]
+    key: NotRequired[str | None]
+    modelType: Literal["scorecard"]
+    name: str
+    status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
+
+
 class StandardEntry(TypedDict):
     activity: NotRequired[str | None]
     creative: NotRequired[CreativeEntry | None]
@@ -3040,6 +5230,59 @@ class Uplift(TypedDict):
     roomLeft: int
 
 
+AlgorithmModel: TypeAlias = (
+    ScorecardAlgorithmModel
+    | LogisticRegressionAlgorithmModel
+    | BayesianAlgorithmModel
+    | ThompsonBanditAlgorithmModel
+    | EpsilonGreedyAlgorithmModel
+    | OnlineLearnerAlgorithmModel
+    | ChampionChallengerAlgorithmModel
+    | UpliftAlgorithmModel
+)
+
+
+class AlgorithmModelUpdate(TypedDict):
+    config: NotRequired[
+        ScorecardUpdate
+        | LogisticRegressionUpdate
+        | BayesianUpdate
+        | ThompsonBanditUpdate
+        | EpsilonGreedyUpdate
+        | OnlineLearnerUpdate
+        | ChampionChallengerUpdate
+        | UpliftModelUpdate
+        | None
+    ]
+    description: NotRequired[str | None]
+    id: NotRequired[str]
+    key: NotRequired[str | None]
+    modelType: NotRequired[
+        Literal[
+            "scorecard",
+            "logistic_regression",
+            "bayesian",
+            "thompson_bandit",
+            "epsilon_greedy",
+            "online_learner",
+            "champion_challenger",
+            "uplift",
+        ]
+        | None
+    ]
+    name: NotRequired[str | None]
+    status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
+
+
+class BayesianAlgorithmModelInput(TypedDict):
+    config: NotRequired[BayesianInput | None]
+    description: NotRequired[str | None]
+    key: NotRequired[str | None]
+    modelType: Literal["bayesian"]
+    name: str
+    status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
+
+
 Entry: TypeAlias = CompactEntry | StandardEntry
 
 
@@ -3069,3 +5312,79 @@ class WhyNot(TypedDict):
     removed: RemovedEntry | None
     summary: list[str]
     warnings: NotRequired[list[str]]
+
+
+AlgorithmModelInput: TypeAlias = (
+    ScorecardAlgorithmModelInput
+    | LogisticRegressionAlgorithmModelInput
+    | BayesianAlgorithmModelInput
+    | ThompsonBanditAlgorithmModelInput
+    | EpsilonGreedyAlgorithmModelInput
+    | OnlineLearnerAlgorithmModelInput
+    | ChampionChallengerAlgorithmModelInput
+    | UpliftAlgorithmModelInput
+)
+
+
+class Branch(TypedDict):
+    nodes: list[FlowNode]
+    when: str
+
+
+Conditional = TypedDict(
+    "Conditional",
+    {
+        "branches": list[Branch],
+        "else": NotRequired[Optional[list["FlowNode"]]],
+    },
+)
+
+
+class ConditionalFlowNode(TypedDict):
+    config: NotRequired[Conditional | None]
+    id: str
+    phase: int
+    position: int
+    type: Literal["conditional"]
+
+
+class DecisionFlowInput(TypedDict):
+    description: NotRequired[str | None]
+    draftConfig: NotRequired[FlowConfig | dict[str, Any] | None]
+    key: str
+    name: str
+    status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
+
+
+class DecisionFlowUpdate(TypedDict):
+    description: NotRequired[str | None]
+    draftConfig: NotRequired[FlowConfig | dict[str, Any] | None]
+    id: NotRequired[str]
+    key: NotRequired[str | None]
+    name: NotRequired[str | None]
+    status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
+
+
+class FlowConfig(TypedDict):
+    flowConfig: NotRequired[FlowSettings | None]
+    nodes: list[FlowNode]
+    version: int
+
+
+FlowNode: TypeAlias = (
+    InventoryFlowNode
+    | MatchCreativesFlowNode
+    | EnrichFlowNode
+    | QualifyFlowNode
+    | ContactPolicyFlowNode
+    | ScoreFlowNode
+    | RankFlowNode
+    | ComputeFlowNode
+    | ResponseFlowNode
+    | FilterFlowNode
+    | GroupFlowNode
+    | ConditionalFlowNode
+    | CallFlowFlowNode
+    | SetPropertiesFlowNode
+    | OptimizeFlowNode
+)

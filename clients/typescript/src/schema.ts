@@ -11,13 +11,13 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** Those there are, oldest first */
+        /** List activities */
         get: operations["getActivities"];
-        /** Changes the members given; null puts back a default */
+        /** Update an activity (id in body) */
         put: operations["putActivities"];
-        /** Makes one */
+        /** Create an activity */
         post: operations["postActivities"];
-        /** Removes one */
+        /** Delete an activity (id in query) */
         delete: operations["deleteActivities"];
         options?: never;
         head?: never;
@@ -31,12 +31,12 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** One of them */
+        /** Get an activity */
         get: operations["getActivitiesId"];
-        /** Changes the members given; null puts back a default */
+        /** Update an activity */
         put: operations["putActivitiesId"];
         post?: never;
-        /** Removes one */
+        /** Delete an activity */
         delete: operations["deleteActivitiesId"];
         options?: never;
         head?: never;
@@ -52,7 +52,7 @@ export interface paths {
         };
         get?: never;
         put?: never;
-        /** The same as /decisions, in the words of Adobe's API */
+        /** Decide in Adobe's format */
         post: operations["postAdobeDecisions"];
         delete?: never;
         options?: never;
@@ -67,13 +67,13 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** Those there are, oldest first */
+        /** List algorithm models */
         get: operations["getAlgorithmModels"];
-        /** Changes the members given; null puts back a default */
+        /** Update an algorithm model (id in body) */
         put: operations["putAlgorithmModels"];
-        /** Makes one */
+        /** Create an algorithm model */
         post: operations["postAlgorithmModels"];
-        /** Removes one */
+        /** Delete an algorithm model (id in query) */
         delete: operations["deleteAlgorithmModels"];
         options?: never;
         head?: never;
@@ -87,12 +87,12 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** One of them */
+        /** Get an algorithm model */
         get: operations["getAlgorithmModelsId"];
-        /** Changes the members given; null puts back a default */
+        /** Update an algorithm model */
         put: operations["putAlgorithmModelsId"];
         post?: never;
-        /** Removes one */
+        /** Delete an algorithm model */
         delete: operations["deleteAlgorithmModelsId"];
         options?: never;
         head?: never;
@@ -106,7 +106,7 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** What a model that learns knows of each offer */
+        /** Get a model's learned values */
         get: operations["getAlgorithmModelsIdLearned"];
         put?: never;
         post?: never;
@@ -123,7 +123,7 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** What offers change in customers, by kinds of customer */
+        /** Get a model's uplift estimates */
         get: operations["getAlgorithmModelsIdUplift"];
         put?: never;
         post?: never;
@@ -140,10 +140,10 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** The tenant's API keys */
+        /** List API keys */
         get: operations["getApiKeys"];
         put?: never;
-        /** Makes an API key and tells it, once */
+        /** Create an API key */
         post: operations["postApiKeys"];
         delete?: never;
         options?: never;
@@ -158,11 +158,11 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** One of them */
+        /** Get an API key */
         get: operations["getApiKeysId"];
         put?: never;
         post?: never;
-        /** Ends an API key, at every node */
+        /** Revoke an API key */
         delete: operations["deleteApiKeysId"];
         options?: never;
         head?: never;
@@ -178,7 +178,7 @@ export interface paths {
         };
         get?: never;
         put?: never;
-        /** Gives an API key another secret and tells it, once */
+        /** Rotate an API key */
         post: operations["postApiKeysIdRotate"];
         delete?: never;
         options?: never;
@@ -193,7 +193,7 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** The attributes that profiles have, with their types */
+        /** List profile attributes */
         get: operations["getAttributes"];
         put?: never;
         post?: never;
@@ -210,7 +210,7 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** Who changed what, when, and what it was before */
+        /** List audit entries */
         get: operations["getAudit"];
         put?: never;
         post?: never;
@@ -227,7 +227,7 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** The last entry of that, signed */
+        /** Get the audit trail's head */
         get: operations["getAuditHead"];
         put?: never;
         post?: never;
@@ -246,7 +246,7 @@ export interface paths {
         };
         get?: never;
         put?: never;
-        /** Decides for a segment or everybody */
+        /** Decide for many customers */
         post: operations["postBatchDecisions"];
         delete?: never;
         options?: never;
@@ -261,13 +261,13 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** Those there are, oldest first */
+        /** List behavioral metrics */
         get: operations["getBehavioralMetrics"];
-        /** Changes the members given; null puts back a default */
+        /** Update a behavioral metric (id in body) */
         put: operations["putBehavioralMetrics"];
-        /** Makes one */
+        /** Create a behavioral metric */
         post: operations["postBehavioralMetrics"];
-        /** Removes one */
+        /** Delete a behavioral metric (id in query) */
         delete: operations["deleteBehavioralMetrics"];
         options?: never;
         head?: never;
@@ -281,12 +281,12 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** One of them */
+        /** Get a behavioral metric */
         get: operations["getBehavioralMetricsId"];
-        /** Changes the members given; null puts back a default */
+        /** Update a behavioral metric */
         put: operations["putBehavioralMetricsId"];
         post?: never;
-        /** Removes one */
+        /** Delete a behavioral metric */
         delete: operations["deleteBehavioralMetricsId"];
         options?: never;
         head?: never;
@@ -300,7 +300,7 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** Paced and exhausted budgets, worst first, and how well yesterday's were spent */
+        /** List budgets */
         get: operations["getBudgets"];
         put?: never;
         post?: never;
@@ -317,13 +317,13 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** Those there are, oldest first */
+        /** List categories */
         get: operations["getCategories"];
-        /** Changes the members given; null puts back a default */
+        /** Update a category (id in body) */
         put: operations["putCategories"];
-        /** Makes one */
+        /** Create a category */
         post: operations["postCategories"];
-        /** Removes one */
+        /** Delete a category (id in query) */
         delete: operations["deleteCategories"];
         options?: never;
         head?: never;
@@ -337,12 +337,12 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** One of them */
+        /** Get a category */
         get: operations["getCategoriesId"];
-        /** Changes the members given; null puts back a default */
+        /** Update a category */
         put: operations["putCategoriesId"];
         post?: never;
-        /** Removes one */
+        /** Delete a category */
         delete: operations["deleteCategoriesId"];
         options?: never;
         head?: never;
@@ -356,13 +356,13 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** Those there are, oldest first */
+        /** List sub-categories */
         get: operations["getCategoriesIdSubCategories"];
-        /** Changes the members given; null puts back a default */
+        /** Update a sub-category (id in body) */
         put: operations["putCategoriesIdSubCategories"];
-        /** Makes one */
+        /** Create a sub-category */
         post: operations["postCategoriesIdSubCategories"];
-        /** Removes one */
+        /** Delete a sub-category (id in query) */
         delete: operations["deleteCategoriesIdSubCategories"];
         options?: never;
         head?: never;
@@ -376,12 +376,12 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** One of them */
+        /** Get a sub-category */
         get: operations["getCategoriesIdSubCategoriesSubId"];
-        /** Changes the members given; null puts back a default */
+        /** Update a sub-category */
         put: operations["putCategoriesIdSubCategoriesSubId"];
         post?: never;
-        /** Removes one */
+        /** Delete a sub-category */
         delete: operations["deleteCategoriesIdSubCategoriesSubId"];
         options?: never;
         head?: never;
@@ -395,13 +395,13 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** Those there are, oldest first */
+        /** List channels */
         get: operations["getChannels"];
-        /** Changes the members given; null puts back a default */
+        /** Update a channel (id in body) */
         put: operations["putChannels"];
-        /** Makes one */
+        /** Create a channel */
         post: operations["postChannels"];
-        /** Removes one */
+        /** Delete a channel (id in query) */
         delete: operations["deleteChannels"];
         options?: never;
         head?: never;
@@ -415,12 +415,12 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** One of them */
+        /** Get a channel */
         get: operations["getChannelsId"];
-        /** Changes the members given; null puts back a default */
+        /** Update a channel */
         put: operations["putChannelsId"];
         post?: never;
-        /** Removes one */
+        /** Delete a channel */
         delete: operations["deleteChannelsId"];
         options?: never;
         head?: never;
@@ -434,13 +434,13 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** Those there are, oldest first */
+        /** List collections */
         get: operations["getCollections"];
-        /** Changes the members given; null puts back a default */
+        /** Update a collection (id in body) */
         put: operations["putCollections"];
-        /** Makes one */
+        /** Create a collection */
         post: operations["postCollections"];
-        /** Removes one */
+        /** Delete a collection (id in query) */
         delete: operations["deleteCollections"];
         options?: never;
         head?: never;
@@ -454,12 +454,12 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** One of them */
+        /** Get a collection */
         get: operations["getCollectionsId"];
-        /** Changes the members given; null puts back a default */
+        /** Update a collection */
         put: operations["putCollectionsId"];
         post?: never;
-        /** Removes one */
+        /** Delete a collection */
         delete: operations["deleteCollectionsId"];
         options?: never;
         head?: never;
@@ -473,7 +473,7 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** The address of each node's console */
+        /** List consoles */
         get: operations["getConsoles"];
         put?: never;
         post?: never;
@@ -490,13 +490,13 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** Those there are, oldest first */
+        /** List contact policies */
         get: operations["getContactPolicies"];
-        /** Changes the members given; null puts back a default */
+        /** Update a contact policy (id in body) */
         put: operations["putContactPolicies"];
-        /** Makes one */
+        /** Create a contact policy */
         post: operations["postContactPolicies"];
-        /** Removes one */
+        /** Delete a contact policy (id in query) */
         delete: operations["deleteContactPolicies"];
         options?: never;
         head?: never;
@@ -510,12 +510,12 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** One of them */
+        /** Get a contact policy */
         get: operations["getContactPoliciesId"];
-        /** Changes the members given; null puts back a default */
+        /** Update a contact policy */
         put: operations["putContactPoliciesId"];
         post?: never;
-        /** Removes one */
+        /** Delete a contact policy */
         delete: operations["deleteContactPoliciesId"];
         options?: never;
         head?: never;
@@ -529,13 +529,13 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** Those there are, oldest first */
+        /** List creatives */
         get: operations["getCreatives"];
-        /** Changes the members given; null puts back a default */
+        /** Update a creative (id in body) */
         put: operations["putCreatives"];
-        /** Makes one */
+        /** Create a creative */
         post: operations["postCreatives"];
-        /** Removes one */
+        /** Delete a creative (id in query) */
         delete: operations["deleteCreatives"];
         options?: never;
         head?: never;
@@ -549,12 +549,12 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** One of them */
+        /** Get a creative */
         get: operations["getCreativesId"];
-        /** Changes the members given; null puts back a default */
+        /** Update a creative */
         put: operations["putCreativesId"];
         post?: never;
-        /** Removes one */
+        /** Delete a creative */
         delete: operations["deleteCreativesId"];
         options?: never;
         head?: never;
@@ -568,13 +568,13 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** Those there are, oldest first */
+        /** List decision flows */
         get: operations["getDecisionFlows"];
-        /** Changes the members given; null puts back a default */
+        /** Update a decision flow (id in body) */
         put: operations["putDecisionFlows"];
-        /** Makes one */
+        /** Create a decision flow */
         post: operations["postDecisionFlows"];
-        /** Removes one */
+        /** Delete a decision flow (id in query) */
         delete: operations["deleteDecisionFlows"];
         options?: never;
         head?: never;
@@ -590,7 +590,7 @@ export interface paths {
         };
         get?: never;
         put?: never;
-        /** Makes a flow's draft its next version */
+        /** Publish a decision flow (id in body) */
         post: operations["postDecisionFlowsPublish"];
         delete?: never;
         options?: never;
@@ -605,12 +605,12 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** One of them */
+        /** Get a decision flow */
         get: operations["getDecisionFlowsId"];
-        /** Changes the members given; null puts back a default */
+        /** Update a decision flow */
         put: operations["putDecisionFlowsId"];
         post?: never;
-        /** Removes one */
+        /** Delete a decision flow */
         delete: operations["deleteDecisionFlowsId"];
         options?: never;
         head?: never;
@@ -624,7 +624,7 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** What differs between two versions of a flow */
+        /** Compare two flow versions */
         get: operations["getDecisionFlowsIdDiff"];
         put?: never;
         post?: never;
@@ -643,7 +643,7 @@ export interface paths {
         };
         get?: never;
         put?: never;
-        /** Makes a flow's draft its next version */
+        /** Publish a decision flow */
         post: operations["postDecisionFlowsIdPublish"];
         delete?: never;
         options?: never;
@@ -660,7 +660,7 @@ export interface paths {
         };
         get?: never;
         put?: never;
-        /** Makes an earlier version of a flow its newest */
+        /** Roll back a decision flow */
         post: operations["postDecisionFlowsIdRollback"];
         delete?: never;
         options?: never;
@@ -675,7 +675,7 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** The versions of a flow, oldest first */
+        /** List a flow's versions */
         get: operations["getDecisionFlowsIdVersions"];
         put?: never;
         post?: never;
@@ -694,7 +694,7 @@ export interface paths {
         };
         get?: never;
         put?: never;
-        /** Decides for slots that activities name, and takes units of caps */
+        /** Decide for activities */
         post: operations["postDecisions"];
         delete?: never;
         options?: never;
@@ -709,7 +709,7 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** This document, for people */
+        /** Get the reference page */
         get: operations["getDocs"];
         put?: never;
         post?: never;
@@ -728,7 +728,7 @@ export interface paths {
         };
         get?: never;
         put?: never;
-        /** Says that something happened to a customer, for metrics to count */
+        /** Report an event */
         post: operations["postEvents"];
         delete?: never;
         options?: never;
@@ -743,7 +743,7 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** List the evidence for learning, by source and day */
+        /** List learning evidence */
         get: operations["getEvidence"];
         put?: never;
         post?: never;
@@ -760,7 +760,7 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** What an experiment has changed, with how sure that is */
+        /** Get an experiment's results */
         get: operations["getExperimentsKeyResults"];
         put?: never;
         post?: never;
@@ -779,7 +779,7 @@ export interface paths {
         };
         get?: never;
         put?: never;
-        /** What each offer will deliver as budgets and caps run down, with or without changes */
+        /** Forecast delivery */
         post: operations["postForecast"];
         delete?: never;
         options?: never;
@@ -794,13 +794,13 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** Those there are, oldest first */
+        /** List guardrails */
         get: operations["getGuardrails"];
-        /** Changes the members given; null puts back a default */
+        /** Update a guardrail (id in body) */
         put: operations["putGuardrails"];
-        /** Makes one */
+        /** Create a guardrail */
         post: operations["postGuardrails"];
-        /** Removes one */
+        /** Delete a guardrail (id in query) */
         delete: operations["deleteGuardrails"];
         options?: never;
         head?: never;
@@ -814,12 +814,12 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** One of them */
+        /** Get a guardrail */
         get: operations["getGuardrailsId"];
-        /** Changes the members given; null puts back a default */
+        /** Update a guardrail */
         put: operations["putGuardrailsId"];
         post?: never;
-        /** Removes one */
+        /** Delete a guardrail */
         delete: operations["deleteGuardrailsId"];
         options?: never;
         head?: never;
@@ -835,7 +835,7 @@ export interface paths {
         };
         get?: never;
         put?: never;
-        /** Writes entities of several kinds, all or none */
+        /** Import a catalog */
         post: operations["postImport"];
         delete?: never;
         options?: never;
@@ -852,7 +852,7 @@ export interface paths {
         };
         get?: never;
         put?: never;
-        /** Writes entities of a kind, profiles or opt-outs, all or none */
+        /** Import one kind of data */
         post: operations["postImportKind"];
         delete?: never;
         options?: never;
@@ -867,7 +867,7 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** Finds offers by a part of their name */
+        /** Search offers */
         get: operations["getOfferSearch"];
         put?: never;
         post?: never;
@@ -884,13 +884,13 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** Those there are, oldest first */
+        /** List offers */
         get: operations["getOffers"];
-        /** Changes the members given; null puts back a default; 202: a limit was lowered below what is used already */
+        /** Update an offer (id in body) */
         put: operations["putOffers"];
-        /** Makes one */
+        /** Create an offer */
         post: operations["postOffers"];
-        /** Removes one */
+        /** Delete an offer (id in query) */
         delete: operations["deleteOffers"];
         options?: never;
         head?: never;
@@ -904,12 +904,12 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** One of them */
+        /** Get an offer */
         get: operations["getOffersId"];
-        /** Changes the members given; null puts back a default; 202: a limit was lowered below what is used already */
+        /** Update an offer */
         put: operations["putOffersId"];
         post?: never;
-        /** Removes one */
+        /** Delete an offer */
         delete: operations["deleteOffersId"];
         options?: never;
         head?: never;
@@ -923,7 +923,7 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** The units of an offer's global caps, and where they are */
+        /** Get an offer's budget */
         get: operations["getOffersIdBudget"];
         put?: never;
         post?: never;
@@ -940,7 +940,7 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** How often an offer is proposed, why it is not, and how long its budgets last */
+        /** Get an offer's delivery */
         get: operations["getOffersIdDelivery"];
         put?: never;
         post?: never;
@@ -957,7 +957,7 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** How likely customers are to take an offer, and what that was learned from */
+        /** Get an offer's propensity */
         get: operations["getOffersIdPropensity"];
         put?: never;
         post?: never;
@@ -974,7 +974,7 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** This document */
+        /** Get the OpenAPI document */
         get: operations["getOpenapiJson"];
         put?: never;
         post?: never;
@@ -1008,13 +1008,13 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** Those there are, oldest first */
+        /** List placements */
         get: operations["getPlacements"];
-        /** Changes the members given; null puts back a default */
+        /** Update a placement (id in body) */
         put: operations["putPlacements"];
-        /** Makes one */
+        /** Create a placement */
         post: operations["postPlacements"];
-        /** Removes one */
+        /** Delete a placement (id in query) */
         delete: operations["deletePlacements"];
         options?: never;
         head?: never;
@@ -1028,12 +1028,12 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** One of them */
+        /** Get a placement */
         get: operations["getPlacementsId"];
-        /** Changes the members given; null puts back a default */
+        /** Update a placement */
         put: operations["putPlacementsId"];
         post?: never;
-        /** Removes one */
+        /** Delete a placement */
         delete: operations["deletePlacementsId"];
         options?: never;
         head?: never;
@@ -1047,16 +1047,16 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** What is known of a customer */
+        /** Get a profile */
         get: operations["getProfilesCustomerId"];
-        /** Replaces the parts given of what is known */
+        /** Create or replace a profile */
         put: operations["putProfilesCustomerId"];
         post?: never;
-        /** Forgets a customer */
+        /** Delete a profile */
         delete: operations["deleteProfilesCustomerId"];
         options?: never;
         head?: never;
-        /** Changes the attributes and segments given, as a JSON Merge Patch */
+        /** Update a profile */
         patch: operations["patchProfilesCustomerId"];
         trace?: never;
     };
@@ -1067,7 +1067,7 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** Everything that is stored of a customer */
+        /** Export a profile */
         get: operations["getProfilesCustomerIdExport"];
         put?: never;
         post?: never;
@@ -1086,7 +1086,7 @@ export interface paths {
         };
         get?: never;
         put?: never;
-        /** Makes two profiles of one person one */
+        /** Merge two profiles */
         post: operations["postProfilesCustomerIdMerge"];
         delete?: never;
         options?: never;
@@ -1104,7 +1104,7 @@ export interface paths {
         get?: never;
         put?: never;
         post?: never;
-        /** Forgets what a customer opted out of */
+        /** Delete a customer's opt-outs */
         delete: operations["deleteProfilesCustomerIdOptOuts"];
         options?: never;
         head?: never;
@@ -1118,15 +1118,15 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** A customer's opt-outs */
+        /** Get a customer's opt-outs */
         get: operations["getProfilesCustomerIdPreferences"];
-        /** Replaces a customer's opt-outs */
+        /** Replace a customer's opt-outs */
         put: operations["putProfilesCustomerIdPreferences"];
         post?: never;
         delete?: never;
         options?: never;
         head?: never;
-        /** Adds some opt-outs and lifts others */
+        /** Update a customer's opt-outs */
         patch: operations["patchProfilesCustomerIdPreferences"];
         trace?: never;
     };
@@ -1140,7 +1140,7 @@ export interface paths {
         get?: never;
         put?: never;
         post?: never;
-        /** Forgets a customer's traces */
+        /** Delete a customer's traces */
         delete: operations["deleteProfilesCustomerIdTraces"];
         options?: never;
         head?: never;
@@ -1154,13 +1154,13 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** Those there are, oldest first */
+        /** List qualification rules */
         get: operations["getQualificationRules"];
-        /** Changes the members given; null puts back a default */
+        /** Update a qualification rule (id in body) */
         put: operations["putQualificationRules"];
-        /** Makes one */
+        /** Create a qualification rule */
         post: operations["postQualificationRules"];
-        /** Removes one */
+        /** Delete a qualification rule (id in query) */
         delete: operations["deleteQualificationRules"];
         options?: never;
         head?: never;
@@ -1174,12 +1174,12 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** One of them */
+        /** Get a qualification rule */
         get: operations["getQualificationRulesId"];
-        /** Changes the members given; null puts back a default */
+        /** Update a qualification rule */
         put: operations["putQualificationRulesId"];
         post?: never;
-        /** Removes one */
+        /** Delete a qualification rule */
         delete: operations["deleteQualificationRulesId"];
         options?: never;
         head?: never;
@@ -1193,7 +1193,7 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** The tenant's quotas */
+        /** Get your quotas */
         get: operations["getQuotas"];
         put?: never;
         post?: never;
@@ -1212,7 +1212,7 @@ export interface paths {
         };
         get?: never;
         put?: never;
-        /** Decides for slots that placements name, or for a list, and takes units of caps */
+        /** Recommend offers */
         post: operations["postRecommend"];
         delete?: never;
         options?: never;
@@ -1229,7 +1229,7 @@ export interface paths {
         };
         get?: never;
         put?: never;
-        /** Gives back units of propositions that were not shown */
+        /** Release reserved units */
         post: operations["postRelease"];
         delete?: never;
         options?: never;
@@ -1246,7 +1246,7 @@ export interface paths {
         };
         get?: never;
         put?: never;
-        /** Decides again what a trace holds, and says whether it comes to the same */
+        /** Replay a decision */
         post: operations["postReplay"];
         delete?: never;
         options?: never;
@@ -1263,7 +1263,7 @@ export interface paths {
         };
         get?: never;
         put?: never;
-        /** Says what a customer did with an offer */
+        /** Report an outcome */
         post: operations["postRespond"];
         delete?: never;
         options?: never;
@@ -1278,13 +1278,13 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** Those there are, oldest first */
+        /** List schemas */
         get: operations["getSchemas"];
-        /** Changes the members given; null puts back a default */
+        /** Update a schema (id in body) */
         put: operations["putSchemas"];
-        /** Makes one */
+        /** Create a schema */
         post: operations["postSchemas"];
-        /** Removes one */
+        /** Delete a schema (id in query) */
         delete: operations["deleteSchemas"];
         options?: never;
         head?: never;
@@ -1298,12 +1298,12 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** One of them */
+        /** Get a schema */
         get: operations["getSchemasId"];
-        /** Changes the members given; null puts back a default */
+        /** Update a schema */
         put: operations["putSchemasId"];
         post?: never;
-        /** Removes one */
+        /** Delete a schema */
         delete: operations["deleteSchemasId"];
         options?: never;
         head?: never;
@@ -1319,9 +1319,9 @@ export interface paths {
         };
         get?: never;
         put?: never;
-        /** Writes rows of a schema, all or none */
+        /** Write rows */
         post: operations["postSchemasIdRows"];
-        /** Removes all rows of a reference schema */
+        /** Delete all reference rows */
         delete: operations["deleteSchemasIdRows"];
         options?: never;
         head?: never;
@@ -1335,11 +1335,11 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** One row of a reference schema */
+        /** Get a reference row */
         get: operations["getSchemasIdRowsName"];
         put?: never;
         post?: never;
-        /** Removes one of them */
+        /** Delete a reference row */
         delete: operations["deleteSchemasIdRowsName"];
         options?: never;
         head?: never;
@@ -1353,9 +1353,9 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** The tenant's settings */
+        /** Get the settings */
         get: operations["getSettings"];
-        /** Replaces the settings given; null puts back a default */
+        /** Update the settings */
         put: operations["putSettings"];
         post?: never;
         delete?: never;
@@ -1373,7 +1373,7 @@ export interface paths {
         };
         get?: never;
         put?: never;
-        /** Decides as the other two would, and takes and records nothing */
+        /** Simulate a decision */
         post: operations["postSimulate"];
         delete?: never;
         options?: never;
@@ -1388,13 +1388,13 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** Those there are, oldest first */
+        /** List sites */
         get: operations["getSites"];
-        /** Changes the members given; null puts back a default */
+        /** Update a site (id in body) */
         put: operations["putSites"];
-        /** Makes one */
+        /** Create a site */
         post: operations["postSites"];
-        /** Removes one */
+        /** Delete a site (id in query) */
         delete: operations["deleteSites"];
         options?: never;
         head?: never;
@@ -1408,12 +1408,12 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** One of them */
+        /** Get a site */
         get: operations["getSitesId"];
-        /** Changes the members given; null puts back a default */
+        /** Update a site */
         put: operations["putSitesId"];
         post?: never;
-        /** Removes one */
+        /** Delete a site */
         delete: operations["deleteSitesId"];
         options?: never;
         head?: never;
@@ -1429,7 +1429,7 @@ export interface paths {
         };
         get?: never;
         put?: never;
-        /** Issues the token by which a site's page proves who its customer is */
+        /** Create a customer token */
         post: operations["postSitesIdCustomerTokens"];
         delete?: never;
         options?: never;
@@ -1444,7 +1444,7 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** The tags that offers carry */
+        /** List offer tags */
         get: operations["getTags"];
         put?: never;
         post?: never;
@@ -1461,7 +1461,7 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** The newest traces of all nodes */
+        /** List traces */
         get: operations["getTraces"];
         put?: never;
         post?: never;
@@ -1478,7 +1478,7 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** One of them, whole */
+        /** Get a trace */
         get: operations["getTracesId"];
         put?: never;
         post?: never;
@@ -1495,7 +1495,7 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** Offers that are stopped or never proposed, and budgets that end early or late */
+        /** List delivery problems */
         get: operations["getTroubles"];
         put?: never;
         post?: never;
@@ -1512,7 +1512,7 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** The tenant's use of each table */
+        /** Get your usage */
         get: operations["getUsage"];
         put?: never;
         post?: never;
@@ -1531,7 +1531,7 @@ export interface paths {
         };
         get?: never;
         put?: never;
-        /** What decisions would be after changes that are not made */
+        /** Preview catalog changes */
         post: operations["postWhatIf"];
         delete?: never;
         options?: never;
@@ -1546,7 +1546,7 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** The caller's name, tenant and roles */
+        /** Get the caller's identity */
         get: operations["getWhoami"];
         put?: never;
         post?: never;
@@ -1563,10 +1563,10 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** Why a customer is not offered something */
+        /** Explain an offer's result */
         get: operations["getWhyNot"];
         put?: never;
-        /** The same for a whole request, with its context and assumed attributes */
+        /** Explain an offer's result for a request */
         post: operations["postWhyNot"];
         delete?: never;
         options?: never;
@@ -1581,7 +1581,7 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** Everything that the cluster holds, as one file */
+        /** Download a backup */
         get: operations["getClusterBackup"];
         put?: never;
         post?: never;
@@ -1598,7 +1598,7 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** Checks the cluster: replicas, clocks, disks, memory and stranded units */
+        /** Diagnose the cluster */
         get: operations["getClusterDoctor"];
         put?: never;
         post?: never;
@@ -1615,7 +1615,7 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** Erased customers, as hashes: a restore leaves them out */
+        /** List erasures */
         get: operations["getClusterErasures"];
         put?: never;
         post?: never;
@@ -1632,7 +1632,7 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** Where a customer lies */
+        /** Locate a customer */
         get: operations["getClusterLocate"];
         put?: never;
         post?: never;
@@ -1651,7 +1651,7 @@ export interface paths {
         };
         get?: never;
         put?: never;
-        /** Moves everything off a node */
+        /** Drain a node */
         post: operations["postClusterNodesNodeDrain"];
         delete?: never;
         options?: never;
@@ -1668,7 +1668,7 @@ export interface paths {
         };
         get?: never;
         put?: never;
-        /** Removes a node for good */
+        /** Remove a node */
         post: operations["postClusterNodesNodeRemove"];
         delete?: never;
         options?: never;
@@ -1685,7 +1685,7 @@ export interface paths {
         };
         get?: never;
         put?: never;
-        /** Lets it have something again */
+        /** Undrain a node */
         post: operations["postClusterNodesNodeUndrain"];
         delete?: never;
         options?: never;
@@ -1702,7 +1702,7 @@ export interface paths {
         };
         get?: never;
         put?: never;
-        /** Levels replicas and leaderships now */
+        /** Rebalance the cluster */
         post: operations["postClusterRebalance"];
         delete?: never;
         options?: never;
@@ -1717,7 +1717,7 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** Where shards lie, and who leads them */
+        /** List shards */
         get: operations["getClusterShards"];
         put?: never;
         post?: never;
@@ -1736,7 +1736,7 @@ export interface paths {
         };
         get?: never;
         put?: never;
-        /** Begins a shard anew whose majority is lost for good */
+        /** Recover a shard */
         post: operations["postClusterShardsShardRecover"];
         delete?: never;
         options?: never;
@@ -1753,7 +1753,7 @@ export interface paths {
         };
         get?: never;
         put?: never;
-        /** Hands a shard's leadership to a node */
+        /** Transfer a shard's leadership */
         post: operations["postClusterShardsShardTransfer"];
         delete?: never;
         options?: never;
@@ -1768,7 +1768,7 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** The nodes, and how many may be lost */
+        /** Get the cluster's status */
         get: operations["getClusterStatus"];
         put?: never;
         post?: never;
@@ -1785,10 +1785,10 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** The tenants */
+        /** List tenants */
         get: operations["getClusterTenants"];
         put?: never;
-        /** Makes a tenant */
+        /** Create a tenant */
         post: operations["postClusterTenants"];
         delete?: never;
         options?: never;
@@ -1806,7 +1806,7 @@ export interface paths {
         get?: never;
         put?: never;
         post?: never;
-        /** Revokes a tenant's admin keys at once, except those with the role operator or monitor */
+        /** Revoke a tenant's admin keys */
         delete: operations["deleteClusterTenantsTenantAdminKeys"];
         options?: never;
         head?: never;
@@ -1822,7 +1822,7 @@ export interface paths {
         };
         get?: never;
         put?: never;
-        /** Makes an operator's key, or the first administrator's of a tenant, and tells it, once */
+        /** Create an API key as an operator */
         post: operations["postClusterTenantsTenantApiKeys"];
         delete?: never;
         options?: never;
@@ -1837,9 +1837,9 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** A tenant's quotas */
+        /** Get a tenant's quotas */
         get: operations["getClusterTenantsTenantQuotas"];
-        /** Replaces the quotas given; null puts back a default */
+        /** Update a tenant's quotas */
         put: operations["putClusterTenantsTenantQuotas"];
         post?: never;
         delete?: never;
@@ -1855,7 +1855,7 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** A tenant's use of each table */
+        /** Get a tenant's usage */
         get: operations["getClusterTenantsTenantUsage"];
         put?: never;
         post?: never;
@@ -1872,7 +1872,7 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** Whether the process answers */
+        /** Check liveness */
         get: operations["getLivez"];
         put?: never;
         post?: never;
@@ -1889,7 +1889,7 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** What this node counts, in Prometheus' format */
+        /** Get metrics */
         get: operations["getMetrics"];
         put?: never;
         post?: never;
@@ -1906,7 +1906,7 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** Whether the node decides */
+        /** Check readiness */
         get: operations["getReadyz"];
         put?: never;
         post?: never;
@@ -2043,36 +2043,10 @@ export interface components {
              */
             "xdm:responseFormat"?: components["schemas"]["ResponseFormat"] | null;
         };
-        AlgorithmModel: {
-            config: unknown;
-            createdAt: string;
-            description: string;
-            id: string;
-            key: string | null;
-            /** @enum {string} */
-            modelType: "scorecard" | "logistic_regression" | "bayesian" | "thompson_bandit" | "epsilon_greedy" | "online_learner" | "champion_challenger" | "uplift";
-            name: string;
-            revision: number;
-            /** @enum {string} */
-            status: "draft" | "active" | "paused" | "archived";
-            updatedAt: string;
-            warnings?: string[];
-        };
-        AlgorithmModelInput: {
-            /** @default {} */
-            config?: unknown;
-            /** @default  */
-            description?: string | null;
-            /** @default null */
-            key?: string | null;
-            /** @enum {string} */
-            modelType: "scorecard" | "logistic_regression" | "bayesian" | "thompson_bandit" | "epsilon_greedy" | "online_learner" | "champion_challenger" | "uplift";
-            name: string;
-            /** @default active */
-            status?: ("draft" | "active" | "paused" | "archived") | null;
-        };
+        AlgorithmModel: components["schemas"]["ScorecardAlgorithmModel"] | components["schemas"]["LogisticRegressionAlgorithmModel"] | components["schemas"]["BayesianAlgorithmModel"] | components["schemas"]["ThompsonBanditAlgorithmModel"] | components["schemas"]["EpsilonGreedyAlgorithmModel"] | components["schemas"]["OnlineLearnerAlgorithmModel"] | components["schemas"]["ChampionChallengerAlgorithmModel"] | components["schemas"]["UpliftAlgorithmModel"];
+        AlgorithmModelInput: components["schemas"]["ScorecardAlgorithmModelInput"] | components["schemas"]["LogisticRegressionAlgorithmModelInput"] | components["schemas"]["BayesianAlgorithmModelInput"] | components["schemas"]["ThompsonBanditAlgorithmModelInput"] | components["schemas"]["EpsilonGreedyAlgorithmModelInput"] | components["schemas"]["OnlineLearnerAlgorithmModelInput"] | components["schemas"]["ChampionChallengerAlgorithmModelInput"] | components["schemas"]["UpliftAlgorithmModelInput"];
         AlgorithmModelUpdate: {
-            config?: unknown;
+            config?: components["schemas"]["ScorecardUpdate"] | components["schemas"]["LogisticRegressionUpdate"] | components["schemas"]["BayesianUpdate"] | components["schemas"]["ThompsonBanditUpdate"] | components["schemas"]["EpsilonGreedyUpdate"] | components["schemas"]["OnlineLearnerUpdate"] | components["schemas"]["ChampionChallengerUpdate"] | components["schemas"]["UpliftModelUpdate"] | null;
             description?: string | null;
             id?: string;
             key?: string | null;
@@ -2085,6 +2059,56 @@ export interface components {
             "xdm:acrossActivities"?: boolean | null;
             /** @default false */
             "xdm:acrossPlacements"?: boolean | null;
+        };
+        AllowOverride: {
+            requiredSegments: string[];
+        };
+        AllowOverrideContactPolicy: {
+            bypassable: boolean | null;
+            config: components["schemas"]["AllowOverride"];
+            createdAt: string;
+            description: string;
+            id: string;
+            name: string;
+            priority: number;
+            revision: number;
+            /** @enum {string} */
+            ruleType: "allow_override";
+            scope: ("global" | "segment" | "channel" | "category" | "subcategory" | "offer" | "creative" | "placement") | null;
+            scopeId: string | null;
+            scopes: components["schemas"]["Scope"][];
+            /** @enum {string} */
+            status: "draft" | "active" | "paused" | "archived";
+            updatedAt: string;
+            warnings?: string[];
+        };
+        AllowOverrideContactPolicyInput: {
+            /** @default null */
+            bypassable?: boolean | null;
+            /** @default {} */
+            config?: components["schemas"]["AllowOverrideInput"] | null;
+            /** @default  */
+            description?: string | null;
+            name: string;
+            /** @default 50 */
+            priority?: number | null;
+            /** @enum {string} */
+            ruleType: "allow_override";
+            /** @default null */
+            scope?: ("global" | "segment" | "channel" | "category" | "subcategory" | "offer" | "creative" | "placement") | null;
+            /** @default null */
+            scopeId?: string | null;
+            /** @default [] */
+            scopes?: components["schemas"]["ScopeInput"][] | null;
+            /** @default active */
+            status?: ("draft" | "active" | "paused" | "archived") | null;
+        };
+        AllowOverrideInput: {
+            /** @default [] */
+            requiredSegments?: string[] | null;
+        };
+        AllowOverrideUpdate: {
+            requiredSegments?: string[] | null;
         };
         ApiKey: {
             createdAt: string;
@@ -2128,6 +2152,80 @@ export interface components {
                 [key: string]: number;
             };
         };
+        AttributeCondition: {
+            attribute: string;
+            boost: number | null;
+            ignoreCase: boolean;
+            multiplier: number | null;
+            /** @enum {string} */
+            onMissing: "fail" | "pass";
+            /** @enum {string} */
+            operator: "eq" | "neq" | "gt" | "gte" | "lt" | "lte" | "in" | "not_in" | "contains" | "starts_with" | "exists" | "not_exists" | "between" | "not_contains" | "ends_with" | "any_of" | "all_of";
+            value: unknown;
+        };
+        AttributeConditionInput: {
+            attribute: string;
+            /** @default null */
+            boost?: number | null;
+            /** @default false */
+            ignoreCase?: boolean | null;
+            /** @default null */
+            multiplier?: number | null;
+            /** @default fail */
+            onMissing?: ("fail" | "pass") | null;
+            /** @enum {string} */
+            operator: "eq" | "neq" | "gt" | "gte" | "lt" | "lte" | "in" | "not_in" | "contains" | "starts_with" | "exists" | "not_exists" | "between" | "not_contains" | "ends_with" | "any_of" | "all_of";
+            /** @default null */
+            value?: unknown;
+        };
+        AttributeConditionQualificationRule: {
+            config: components["schemas"]["AttributeCondition"];
+            createdAt: string;
+            description: string;
+            id: string;
+            name: string;
+            priority: number;
+            revision: number;
+            /** @enum {string} */
+            ruleType: "attribute_condition";
+            scope: ("global" | "segment" | "channel" | "category" | "subcategory" | "offer" | "creative" | "placement") | null;
+            scopeId: string | null;
+            scopes: components["schemas"]["Scope"][];
+            stage: ("eligibility" | "fit" | "match" | "ranking") | null;
+            /** @enum {string} */
+            status: "draft" | "active" | "paused" | "archived";
+            updatedAt: string;
+            warnings?: string[];
+        };
+        AttributeConditionQualificationRuleInput: {
+            config: components["schemas"]["AttributeConditionInput"];
+            /** @default  */
+            description?: string | null;
+            name: string;
+            /** @default 50 */
+            priority?: number | null;
+            /** @enum {string} */
+            ruleType: "attribute_condition";
+            /** @default null */
+            scope?: ("global" | "segment" | "channel" | "category" | "subcategory" | "offer" | "creative" | "placement") | null;
+            /** @default null */
+            scopeId?: string | null;
+            /** @default [] */
+            scopes?: components["schemas"]["ScopeInput"][] | null;
+            /** @default null */
+            stage?: ("eligibility" | "fit" | "match" | "ranking") | null;
+            /** @default active */
+            status?: ("draft" | "active" | "paused" | "archived") | null;
+        };
+        AttributeConditionUpdate: {
+            attribute?: string | null;
+            boost?: number | null;
+            ignoreCase?: boolean | null;
+            multiplier?: number | null;
+            onMissing?: ("fail" | "pass") | null;
+            operator?: ("eq" | "neq" | "gt" | "gte" | "lt" | "lte" | "in" | "not_in" | "contains" | "starts_with" | "exists" | "not_exists" | "between" | "not_contains" | "ends_with" | "any_of" | "all_of") | null;
+            value?: unknown;
+        };
         Attributes: {
             items: components["schemas"]["Attribute"][];
             nextCursor: string | null;
@@ -2165,6 +2263,51 @@ export interface components {
             request: unknown;
             /** @default null */
             segment?: string | null;
+        };
+        Bayesian: {
+            calibrate: boolean;
+            predictors: components["schemas"]["Predictor"][];
+            prior: number;
+        };
+        BayesianAlgorithmModel: {
+            config: components["schemas"]["Bayesian"];
+            createdAt: string;
+            description: string;
+            id: string;
+            key: string | null;
+            /** @enum {string} */
+            modelType: "bayesian";
+            name: string;
+            revision: number;
+            /** @enum {string} */
+            status: "draft" | "active" | "paused" | "archived";
+            updatedAt: string;
+            warnings?: string[];
+        };
+        BayesianAlgorithmModelInput: {
+            /** @default {} */
+            config?: components["schemas"]["BayesianInput"] | null;
+            /** @default  */
+            description?: string | null;
+            /** @default null */
+            key?: string | null;
+            /** @enum {string} */
+            modelType: "bayesian";
+            name: string;
+            /** @default active */
+            status?: ("draft" | "active" | "paused" | "archived") | null;
+        };
+        BayesianInput: {
+            /** @default false */
+            calibrate?: boolean | null;
+            predictors: components["schemas"]["PredictorInput"][];
+            /** @default 0.5 */
+            prior?: number | null;
+        };
+        BayesianUpdate: {
+            calibrate?: boolean | null;
+            predictors?: components["schemas"]["PredictorInput"][] | null;
+            prior?: number | null;
         };
         BehavioralMetric: {
             /** @enum {string} */
@@ -2227,6 +2370,10 @@ export interface components {
             status?: ("draft" | "active" | "paused" | "archived") | null;
             window?: ("rolling" | "calendar") | null;
         };
+        Branch: {
+            nodes: components["schemas"]["FlowNode"][];
+            when: string;
+        };
         Budget: {
             accounts: components["schemas"]["Account"][];
             capId?: number;
@@ -2263,6 +2410,60 @@ export interface components {
             unitWorth?: number;
             used: number;
         };
+        BudgetExhausted: {
+            checkDailyBudget: boolean;
+            checkImpressions: boolean;
+        };
+        BudgetExhaustedContactPolicy: {
+            bypassable: boolean | null;
+            config: components["schemas"]["BudgetExhausted"];
+            createdAt: string;
+            description: string;
+            id: string;
+            name: string;
+            priority: number;
+            revision: number;
+            /** @enum {string} */
+            ruleType: "budget_exhausted";
+            scope: ("global" | "segment" | "channel" | "category" | "subcategory" | "offer" | "creative" | "placement") | null;
+            scopeId: string | null;
+            scopes: components["schemas"]["Scope"][];
+            /** @enum {string} */
+            status: "draft" | "active" | "paused" | "archived";
+            updatedAt: string;
+            warnings?: string[];
+        };
+        BudgetExhaustedContactPolicyInput: {
+            /** @default null */
+            bypassable?: boolean | null;
+            /** @default {} */
+            config?: components["schemas"]["BudgetExhaustedInput"] | null;
+            /** @default  */
+            description?: string | null;
+            name: string;
+            /** @default 50 */
+            priority?: number | null;
+            /** @enum {string} */
+            ruleType: "budget_exhausted";
+            /** @default null */
+            scope?: ("global" | "segment" | "channel" | "category" | "subcategory" | "offer" | "creative" | "placement") | null;
+            /** @default null */
+            scopeId?: string | null;
+            /** @default [] */
+            scopes?: components["schemas"]["ScopeInput"][] | null;
+            /** @default active */
+            status?: ("draft" | "active" | "paused" | "archived") | null;
+        };
+        BudgetExhaustedInput: {
+            /** @default true */
+            checkDailyBudget?: boolean | null;
+            /** @default true */
+            checkImpressions?: boolean | null;
+        };
+        BudgetExhaustedUpdate: {
+            checkDailyBudget?: boolean | null;
+            checkImpressions?: boolean | null;
+        };
         BudgetShard: {
             asOf: string;
             free: number;
@@ -2277,6 +2478,18 @@ export interface components {
             total: number;
             unreachableNodes: string[];
             yesterday: components["schemas"]["Certificate"] | null;
+        };
+        CallFlow: {
+            flowKey: string;
+        };
+        CallFlowFlowNode: {
+            /** @default {} */
+            config?: components["schemas"]["CallFlow"] | null;
+            id: string;
+            phase: number;
+            position: number;
+            /** @enum {string} */
+            type: "call_flow";
         };
         Caller: {
             name: string;
@@ -2366,6 +2579,55 @@ export interface components {
             /** @default active */
             status?: ("draft" | "active" | "paused" | "archived") | null;
         };
+        CategorySuppression: {
+            lookbackDays: number;
+        };
+        CategorySuppressionContactPolicy: {
+            bypassable: boolean | null;
+            config: components["schemas"]["CategorySuppression"];
+            createdAt: string;
+            description: string;
+            id: string;
+            name: string;
+            priority: number;
+            revision: number;
+            /** @enum {string} */
+            ruleType: "category_suppression";
+            scope: ("global" | "segment" | "channel" | "category" | "subcategory" | "offer" | "creative" | "placement") | null;
+            scopeId: string | null;
+            scopes: components["schemas"]["Scope"][];
+            /** @enum {string} */
+            status: "draft" | "active" | "paused" | "archived";
+            updatedAt: string;
+            warnings?: string[];
+        };
+        CategorySuppressionContactPolicyInput: {
+            /** @default null */
+            bypassable?: boolean | null;
+            /** @default {} */
+            config?: components["schemas"]["CategorySuppressionInput"] | null;
+            /** @default  */
+            description?: string | null;
+            name: string;
+            /** @default 50 */
+            priority?: number | null;
+            /** @enum {string} */
+            ruleType: "category_suppression";
+            /** @default null */
+            scope?: ("global" | "segment" | "channel" | "category" | "subcategory" | "offer" | "creative" | "placement") | null;
+            /** @default null */
+            scopeId?: string | null;
+            /** @default [] */
+            scopes?: components["schemas"]["ScopeInput"][] | null;
+            /** @default active */
+            status?: ("draft" | "active" | "paused" | "archived") | null;
+        };
+        CategorySuppressionInput: {
+            lookbackDays: number;
+        };
+        CategorySuppressionUpdate: {
+            lookbackDays?: number | null;
+        };
         CategoryUpdate: {
             color?: string | null;
             customFields?: components["schemas"]["CustomFieldInput"][] | null;
@@ -2385,6 +2647,50 @@ export interface components {
             samples: number;
             share: number;
             summary: string;
+        };
+        ChampionChallenger: {
+            challenger: string;
+            champion: string;
+            percent: number;
+        };
+        ChampionChallengerAlgorithmModel: {
+            config: components["schemas"]["ChampionChallenger"];
+            createdAt: string;
+            description: string;
+            id: string;
+            key: string | null;
+            /** @enum {string} */
+            modelType: "champion_challenger";
+            name: string;
+            revision: number;
+            /** @enum {string} */
+            status: "draft" | "active" | "paused" | "archived";
+            updatedAt: string;
+            warnings?: string[];
+        };
+        ChampionChallengerAlgorithmModelInput: {
+            /** @default {} */
+            config?: components["schemas"]["ChampionChallengerInput"] | null;
+            /** @default  */
+            description?: string | null;
+            /** @default null */
+            key?: string | null;
+            /** @enum {string} */
+            modelType: "champion_challenger";
+            name: string;
+            /** @default active */
+            status?: ("draft" | "active" | "paused" | "archived") | null;
+        };
+        ChampionChallengerInput: {
+            challenger: string;
+            champion: string;
+            /** @default 0 */
+            percent?: number | null;
+        };
+        ChampionChallengerUpdate: {
+            challenger?: string | null;
+            champion?: string | null;
+            percent?: number | null;
         };
         Change: {
             /** @default false */
@@ -2438,6 +2744,20 @@ export interface components {
             name?: string | null;
             reservationSeconds?: number | null;
             status?: ("draft" | "active" | "paused" | "archived") | null;
+        };
+        Characteristic: {
+            bins: components["schemas"]["PointBin"][];
+            expression: string;
+            missing: number | null;
+            otherwise: number;
+        };
+        CharacteristicInput: {
+            bins: components["schemas"]["PointBinInput"][];
+            expression: string;
+            /** @default null */
+            missing?: number | null;
+            /** @default 0 */
+            otherwise?: number | null;
         };
         Chosen: {
             "@type"?: string | null;
@@ -2506,6 +2826,33 @@ export interface components {
             type: string;
             value?: unknown;
         };
+        Compute: {
+            /** @default [] */
+            fields?: string[] | null;
+        };
+        ComputeFlowNode: {
+            /** @default {} */
+            config?: components["schemas"]["Compute"] | null;
+            id: string;
+            phase: number;
+            position: number;
+            /** @enum {string} */
+            type: "compute";
+        };
+        Conditional: {
+            branches: components["schemas"]["Branch"][];
+            /** @default [] */
+            else?: components["schemas"]["FlowNode"][] | null;
+        };
+        ConditionalFlowNode: {
+            /** @default {} */
+            config?: components["schemas"]["Conditional"] | null;
+            id: string;
+            phase: number;
+            position: number;
+            /** @enum {string} */
+            type: "conditional";
+        };
         Console: {
             node: string;
             url: string;
@@ -2514,49 +2861,20 @@ export interface components {
             items: components["schemas"]["Console"][];
             node: string;
         };
-        ContactPolicy: {
-            bypassable: boolean | null;
-            config: unknown;
-            createdAt: string;
-            description: string;
-            id: string;
-            name: string;
-            priority: number;
-            revision: number;
-            /** @enum {string} */
-            ruleType: "frequency_cap" | "cooldown" | "budget_exhausted" | "outcome_based" | "segment_exclusion" | "time_window" | "mutual_exclusion" | "cross_channel_cap" | "customer_total_cap" | "allow_override" | "category_suppression" | "metric_condition";
-            scope: ("global" | "segment" | "channel" | "category" | "subcategory" | "offer" | "creative" | "placement") | null;
-            scopeId: string | null;
-            scopes: components["schemas"]["Scope"][];
-            /** @enum {string} */
-            status: "draft" | "active" | "paused" | "archived";
-            updatedAt: string;
-            warnings?: string[];
-        };
-        ContactPolicyInput: {
-            /** @default null */
-            bypassable?: boolean | null;
+        ContactPolicy: components["schemas"]["FrequencyCapContactPolicy"] | components["schemas"]["CooldownContactPolicy"] | components["schemas"]["BudgetExhaustedContactPolicy"] | components["schemas"]["OutcomeBasedContactPolicy"] | components["schemas"]["SegmentExclusionContactPolicy"] | components["schemas"]["TimeWindowContactPolicy"] | components["schemas"]["MutualExclusionContactPolicy"] | components["schemas"]["CrossChannelCapContactPolicy"] | components["schemas"]["CustomerTotalCapContactPolicy"] | components["schemas"]["AllowOverrideContactPolicy"] | components["schemas"]["CategorySuppressionContactPolicy"] | components["schemas"]["MetricConditionContactPolicy"];
+        ContactPolicyFlowNode: {
             /** @default {} */
-            config?: unknown;
-            /** @default  */
-            description?: string | null;
-            name: string;
-            /** @default 50 */
-            priority?: number | null;
+            config?: components["schemas"]["Selection"] | null;
+            id: string;
+            phase: number;
+            position: number;
             /** @enum {string} */
-            ruleType: "frequency_cap" | "cooldown" | "budget_exhausted" | "outcome_based" | "segment_exclusion" | "time_window" | "mutual_exclusion" | "cross_channel_cap" | "customer_total_cap" | "allow_override" | "category_suppression" | "metric_condition";
-            /** @default null */
-            scope?: ("global" | "segment" | "channel" | "category" | "subcategory" | "offer" | "creative" | "placement") | null;
-            /** @default null */
-            scopeId?: string | null;
-            /** @default [] */
-            scopes?: components["schemas"]["ScopeInput"][] | null;
-            /** @default active */
-            status?: ("draft" | "active" | "paused" | "archived") | null;
+            type: "contact_policy";
         };
+        ContactPolicyInput: components["schemas"]["FrequencyCapContactPolicyInput"] | components["schemas"]["CooldownContactPolicyInput"] | components["schemas"]["BudgetExhaustedContactPolicyInput"] | components["schemas"]["OutcomeBasedContactPolicyInput"] | components["schemas"]["SegmentExclusionContactPolicyInput"] | components["schemas"]["TimeWindowContactPolicyInput"] | components["schemas"]["MutualExclusionContactPolicyInput"] | components["schemas"]["CrossChannelCapContactPolicyInput"] | components["schemas"]["CustomerTotalCapContactPolicyInput"] | components["schemas"]["AllowOverrideContactPolicyInput"] | components["schemas"]["CategorySuppressionContactPolicyInput"] | components["schemas"]["MetricConditionContactPolicyInput"];
         ContactPolicyUpdate: {
             bypassable?: boolean | null;
-            config?: unknown;
+            config?: components["schemas"]["FrequencyCapUpdate"] | components["schemas"]["CooldownUpdate"] | components["schemas"]["BudgetExhaustedUpdate"] | components["schemas"]["OutcomeBasedUpdate"] | components["schemas"]["SegmentExclusionUpdate"] | components["schemas"]["ContactWindowUpdate"] | components["schemas"]["MutualExclusionUpdate"] | components["schemas"]["CrossChannelCapUpdate"] | components["schemas"]["CustomerTotalCapUpdate"] | components["schemas"]["AllowOverrideUpdate"] | components["schemas"]["CategorySuppressionUpdate"] | components["schemas"]["PolicyMetricUpdate"] | null;
             description?: string | null;
             id?: string;
             name?: string | null;
@@ -2567,12 +2885,84 @@ export interface components {
             scopes?: components["schemas"]["ScopeInput"][] | null;
             status?: ("draft" | "active" | "paused" | "archived") | null;
         };
+        ContactWindow: {
+            allowedDays: number[];
+            end: string | null;
+            start: string | null;
+        };
+        ContactWindowInput: {
+            /** @default [] */
+            allowedDays?: number[] | null;
+            /** @default null */
+            end?: string | null;
+            /** @default null */
+            start?: string | null;
+        };
+        ContactWindowUpdate: {
+            allowedDays?: number[] | null;
+            end?: string | null;
+            start?: string | null;
+        };
         ContextData: {
             /** @default null */
             "@type"?: string | null;
             "xdm:data": {
                 [key: string]: unknown;
             };
+        };
+        Cooldown: {
+            cooldownHours: number;
+            /** @enum {string} */
+            enforcement: "strict" | "soft";
+        };
+        CooldownContactPolicy: {
+            bypassable: boolean | null;
+            config: components["schemas"]["Cooldown"];
+            createdAt: string;
+            description: string;
+            id: string;
+            name: string;
+            priority: number;
+            revision: number;
+            /** @enum {string} */
+            ruleType: "cooldown";
+            scope: ("global" | "segment" | "channel" | "category" | "subcategory" | "offer" | "creative" | "placement") | null;
+            scopeId: string | null;
+            scopes: components["schemas"]["Scope"][];
+            /** @enum {string} */
+            status: "draft" | "active" | "paused" | "archived";
+            updatedAt: string;
+            warnings?: string[];
+        };
+        CooldownContactPolicyInput: {
+            /** @default null */
+            bypassable?: boolean | null;
+            /** @default {} */
+            config?: components["schemas"]["CooldownInput"] | null;
+            /** @default  */
+            description?: string | null;
+            name: string;
+            /** @default 50 */
+            priority?: number | null;
+            /** @enum {string} */
+            ruleType: "cooldown";
+            /** @default null */
+            scope?: ("global" | "segment" | "channel" | "category" | "subcategory" | "offer" | "creative" | "placement") | null;
+            /** @default null */
+            scopeId?: string | null;
+            /** @default [] */
+            scopes?: components["schemas"]["ScopeInput"][] | null;
+            /** @default active */
+            status?: ("draft" | "active" | "paused" | "archived") | null;
+        };
+        CooldownInput: {
+            cooldownHours: number;
+            /** @default soft */
+            enforcement?: ("strict" | "soft") | null;
+        };
+        CooldownUpdate: {
+            cooldownHours?: number | null;
+            enforcement?: ("strict" | "soft") | null;
         };
         Count: {
             id: string | null;
@@ -2646,6 +3036,63 @@ export interface components {
             status?: ("draft" | "active" | "paused" | "archived") | null;
             weight?: number | null;
         };
+        CrossChannelCap: {
+            /** @enum {string} */
+            enforcement: "strict" | "soft";
+            maxTotal: number;
+            periodDays: number;
+        };
+        CrossChannelCapContactPolicy: {
+            bypassable: boolean | null;
+            config: components["schemas"]["CrossChannelCap"];
+            createdAt: string;
+            description: string;
+            id: string;
+            name: string;
+            priority: number;
+            revision: number;
+            /** @enum {string} */
+            ruleType: "cross_channel_cap";
+            scope: ("global" | "segment" | "channel" | "category" | "subcategory" | "offer" | "creative" | "placement") | null;
+            scopeId: string | null;
+            scopes: components["schemas"]["Scope"][];
+            /** @enum {string} */
+            status: "draft" | "active" | "paused" | "archived";
+            updatedAt: string;
+            warnings?: string[];
+        };
+        CrossChannelCapContactPolicyInput: {
+            /** @default null */
+            bypassable?: boolean | null;
+            /** @default {} */
+            config?: components["schemas"]["CrossChannelCapInput"] | null;
+            /** @default  */
+            description?: string | null;
+            name: string;
+            /** @default 50 */
+            priority?: number | null;
+            /** @enum {string} */
+            ruleType: "cross_channel_cap";
+            /** @default null */
+            scope?: ("global" | "segment" | "channel" | "category" | "subcategory" | "offer" | "creative" | "placement") | null;
+            /** @default null */
+            scopeId?: string | null;
+            /** @default [] */
+            scopes?: components["schemas"]["ScopeInput"][] | null;
+            /** @default active */
+            status?: ("draft" | "active" | "paused" | "archived") | null;
+        };
+        CrossChannelCapInput: {
+            /** @default soft */
+            enforcement?: ("strict" | "soft") | null;
+            maxTotal: number;
+            periodDays: number;
+        };
+        CrossChannelCapUpdate: {
+            enforcement?: ("strict" | "soft") | null;
+            maxTotal?: number | null;
+            periodDays?: number | null;
+        };
         CustomField: {
             formula: string | null;
             label: string;
@@ -2681,6 +3128,70 @@ export interface components {
             /** @default neutral */
             sentiment?: ("positive" | "neutral" | "negative") | null;
         };
+        CustomerTotalCap: {
+            /** @enum {string} */
+            enforcement: "strict" | "soft";
+            maxTotal: number;
+            /** @enum {string} */
+            periodType: "daily" | "weekly" | "monthly" | "alltime";
+            /** @enum {string} */
+            window: "rolling" | "calendar";
+        };
+        CustomerTotalCapContactPolicy: {
+            bypassable: boolean | null;
+            config: components["schemas"]["CustomerTotalCap"];
+            createdAt: string;
+            description: string;
+            id: string;
+            name: string;
+            priority: number;
+            revision: number;
+            /** @enum {string} */
+            ruleType: "customer_total_cap";
+            scope: ("global" | "segment" | "channel" | "category" | "subcategory" | "offer" | "creative" | "placement") | null;
+            scopeId: string | null;
+            scopes: components["schemas"]["Scope"][];
+            /** @enum {string} */
+            status: "draft" | "active" | "paused" | "archived";
+            updatedAt: string;
+            warnings?: string[];
+        };
+        CustomerTotalCapContactPolicyInput: {
+            /** @default null */
+            bypassable?: boolean | null;
+            /** @default {} */
+            config?: components["schemas"]["CustomerTotalCapInput"] | null;
+            /** @default  */
+            description?: string | null;
+            name: string;
+            /** @default 50 */
+            priority?: number | null;
+            /** @enum {string} */
+            ruleType: "customer_total_cap";
+            /** @default null */
+            scope?: ("global" | "segment" | "channel" | "category" | "subcategory" | "offer" | "creative" | "placement") | null;
+            /** @default null */
+            scopeId?: string | null;
+            /** @default [] */
+            scopes?: components["schemas"]["ScopeInput"][] | null;
+            /** @default active */
+            status?: ("draft" | "active" | "paused" | "archived") | null;
+        };
+        CustomerTotalCapInput: {
+            /** @default soft */
+            enforcement?: ("strict" | "soft") | null;
+            maxTotal: number;
+            /** @enum {string} */
+            periodType: "daily" | "weekly" | "monthly" | "alltime";
+            /** @default calendar */
+            window?: ("rolling" | "calendar") | null;
+        };
+        CustomerTotalCapUpdate: {
+            enforcement?: ("strict" | "soft") | null;
+            maxTotal?: number | null;
+            periodType?: ("daily" | "weekly" | "monthly" | "alltime") | null;
+            window?: ("rolling" | "calendar") | null;
+        };
         DayRange: {
             from: string;
             to: string;
@@ -2700,7 +3211,9 @@ export interface components {
             createdAt: string;
             decisionFlowVersion: number | null;
             description: string;
-            draftConfig: unknown;
+            draftConfig: {
+                [key: string]: unknown;
+            } | null;
             id: string;
             key: string;
             name: string;
@@ -2715,7 +3228,9 @@ export interface components {
             /** @default  */
             description?: string | null;
             /** @default null */
-            draftConfig?: unknown;
+            draftConfig?: components["schemas"]["FlowConfig"] | {
+                [key: string]: unknown;
+            } | null;
             key: string;
             name: string;
             /** @default draft */
@@ -2723,7 +3238,9 @@ export interface components {
         };
         DecisionFlowUpdate: {
             description?: string | null;
-            draftConfig?: unknown;
+            draftConfig?: components["schemas"]["FlowConfig"] | {
+                [key: string]: unknown;
+            } | null;
             id?: string;
             key?: string | null;
             name?: string | null;
@@ -2811,9 +3328,67 @@ export interface components {
             lower: number;
             upper: number;
         };
+        Enrich: {
+            sources: components["schemas"]["EnrichSource"][];
+        };
+        EnrichFlowNode: {
+            /** @default {} */
+            config?: components["schemas"]["Enrich"] | null;
+            id: string;
+            phase: number;
+            position: number;
+            /** @enum {string} */
+            type: "enrich";
+        };
+        EnrichSource: {
+            /** @default [] */
+            fields?: string[] | null;
+            lookupKey: string;
+            /** @default customer */
+            prefix?: string | null;
+            schemaId: string;
+        };
         Entry: components["schemas"]["CompactEntry"] | components["schemas"]["StandardEntry"];
         EntryExplanation: {
             rankingScores: components["schemas"]["RankingScores"];
+        };
+        EpsilonGreedy: {
+            epsilon: number;
+        };
+        EpsilonGreedyAlgorithmModel: {
+            config: components["schemas"]["EpsilonGreedy"];
+            createdAt: string;
+            description: string;
+            id: string;
+            key: string | null;
+            /** @enum {string} */
+            modelType: "epsilon_greedy";
+            name: string;
+            revision: number;
+            /** @enum {string} */
+            status: "draft" | "active" | "paused" | "archived";
+            updatedAt: string;
+            warnings?: string[];
+        };
+        EpsilonGreedyAlgorithmModelInput: {
+            /** @default {} */
+            config?: components["schemas"]["EpsilonGreedyInput"] | null;
+            /** @default  */
+            description?: string | null;
+            /** @default null */
+            key?: string | null;
+            /** @enum {string} */
+            modelType: "epsilon_greedy";
+            name: string;
+            /** @default active */
+            status?: ("draft" | "active" | "paused" | "archived") | null;
+        };
+        EpsilonGreedyInput: {
+            /** @default 0.1 */
+            epsilon?: number | null;
+        };
+        EpsilonGreedyUpdate: {
+            epsilon?: number | null;
         };
         ErasedCustomer: {
             at: string;
@@ -2981,6 +3556,82 @@ export interface components {
             count: number;
             lastAt: string | null;
         };
+        ExpressionQualificationRule: {
+            config: components["schemas"]["ExpressionRule"];
+            createdAt: string;
+            description: string;
+            id: string;
+            name: string;
+            priority: number;
+            revision: number;
+            /** @enum {string} */
+            ruleType: "expression";
+            scope: ("global" | "segment" | "channel" | "category" | "subcategory" | "offer" | "creative" | "placement") | null;
+            scopeId: string | null;
+            scopes: components["schemas"]["Scope"][];
+            stage: ("eligibility" | "fit" | "match" | "ranking") | null;
+            /** @enum {string} */
+            status: "draft" | "active" | "paused" | "archived";
+            updatedAt: string;
+            warnings?: string[];
+        };
+        ExpressionQualificationRuleInput: {
+            config: components["schemas"]["ExpressionRuleInput"];
+            /** @default  */
+            description?: string | null;
+            name: string;
+            /** @default 50 */
+            priority?: number | null;
+            /** @enum {string} */
+            ruleType: "expression";
+            /** @default null */
+            scope?: ("global" | "segment" | "channel" | "category" | "subcategory" | "offer" | "creative" | "placement") | null;
+            /** @default null */
+            scopeId?: string | null;
+            /** @default [] */
+            scopes?: components["schemas"]["ScopeInput"][] | null;
+            /** @default null */
+            stage?: ("eligibility" | "fit" | "match" | "ranking") | null;
+            /** @default active */
+            status?: ("draft" | "active" | "paused" | "archived") | null;
+        };
+        ExpressionRule: {
+            boost: number | null;
+            expression: string;
+            multiplier: number | null;
+        };
+        ExpressionRuleInput: {
+            /** @default null */
+            boost?: number | null;
+            expression: string;
+            /** @default null */
+            multiplier?: number | null;
+        };
+        ExpressionRuleUpdate: {
+            boost?: number | null;
+            expression?: string | null;
+            multiplier?: number | null;
+        };
+        ExpressionScore: {
+            formula: string;
+            /** @default null */
+            impact?: components["schemas"]["ImpactBlend"] | null;
+            /** @enum {string} */
+            method: "expression";
+            /** @default null */
+            modelKey?: string | null;
+            /**
+             * @default {
+             *       "channelMatch": null,
+             *       "freshness": null,
+             *       "halfLifeDays": 7,
+             *       "segmentMatch": null
+             *     }
+             */
+            relevance?: components["schemas"]["Relevance"] | null;
+            /** @default null */
+            upliftModelKey?: string | null;
+        };
         FatigueOverride: {
             halfLifeHours: number | null;
             strength: number | null;
@@ -2994,6 +3645,23 @@ export interface components {
         FaultDocument: {
             detail: string;
             pointer: string;
+        };
+        Feature: {
+            coefficient: number;
+            expression: string;
+            mean: number;
+            missing: number | null;
+            scale: number;
+        };
+        FeatureInput: {
+            coefficient: number;
+            expression: string;
+            /** @default 0 */
+            mean?: number | null;
+            /** @default null */
+            missing?: number | null;
+            /** @default 1 */
+            scale?: number | null;
         };
         FilterCondition: {
             field: string;
@@ -3010,6 +3678,15 @@ export interface components {
             operator: "eq" | "neq" | "gt" | "gte" | "lt" | "lte" | "in" | "not_in" | "contains" | "starts_with" | "regex" | "is_null" | "is_not_null" | "not_contains" | "ends_with" | "any_of" | "all_of";
             /** @default null */
             value?: unknown;
+        };
+        FilterFlowNode: {
+            /** @default {} */
+            config?: components["schemas"]["FilterGroupInput"] | null;
+            id: string;
+            phase: number;
+            position: number;
+            /** @enum {string} */
+            type: "filter";
         };
         FilterGroup: {
             /** @enum {string} */
@@ -3034,6 +3711,33 @@ export interface components {
             after?: unknown;
             before?: unknown;
             pointer: string;
+        };
+        FlowConfig: {
+            /**
+             * @default {
+             *       "experiment": null
+             *     }
+             */
+            flowConfig?: components["schemas"]["FlowSettings"] | null;
+            nodes: components["schemas"]["FlowNode"][];
+            version: number;
+        };
+        FlowExperiment: {
+            /** @default no_offers */
+            controlGroupAction?: ("no_offers" | "priority_only") | null;
+            /** @default false */
+            enabled?: boolean | null;
+            /** @default 0 */
+            holdoutPercent?: number | null;
+            /** @default null */
+            key?: string | null;
+            /** @default 30 */
+            windowDays?: number | null;
+        };
+        FlowNode: components["schemas"]["InventoryFlowNode"] | components["schemas"]["MatchCreativesFlowNode"] | components["schemas"]["EnrichFlowNode"] | components["schemas"]["QualifyFlowNode"] | components["schemas"]["ContactPolicyFlowNode"] | components["schemas"]["ScoreFlowNode"] | components["schemas"]["RankFlowNode"] | components["schemas"]["ComputeFlowNode"] | components["schemas"]["ResponseFlowNode"] | components["schemas"]["FilterFlowNode"] | components["schemas"]["GroupFlowNode"] | components["schemas"]["ConditionalFlowNode"] | components["schemas"]["CallFlowFlowNode"] | components["schemas"]["SetPropertiesFlowNode"] | components["schemas"]["OptimizeFlowNode"];
+        FlowSettings: {
+            /** @default null */
+            experiment?: components["schemas"]["FlowExperiment"] | null;
         };
         Forecast: {
             from: string;
@@ -3094,6 +3798,20 @@ export interface components {
             offerName: string;
             propositions: number;
         };
+        FormulaWeights: {
+            /** @default 0 */
+            emphasisWeight?: number | null;
+            /** @default 0 */
+            impactWeight?: number | null;
+            /** @default 0 */
+            propensityWeight?: number | null;
+            /** @default 0 */
+            relevanceWeight?: number | null;
+            /** @default 0.1 */
+            upliftScale?: number | null;
+            /** @default 0 */
+            upliftWeight?: number | null;
+        };
         FoundOffer: {
             emergencyExcluded: boolean;
             id: string;
@@ -3103,6 +3821,78 @@ export interface components {
         FoundOffers: {
             items: components["schemas"]["FoundOffer"][];
             total: number;
+        };
+        FrequencyCap: {
+            /** @enum {string} */
+            enforcement: "strict" | "soft";
+            maxPerDay: number | null;
+            maxPerMonth: number | null;
+            maxPerWeek: number | null;
+            maxTotal: number | null;
+            /** @enum {string} */
+            window: "rolling" | "calendar";
+        };
+        FrequencyCapContactPolicy: {
+            bypassable: boolean | null;
+            config: components["schemas"]["FrequencyCap"];
+            createdAt: string;
+            description: string;
+            id: string;
+            name: string;
+            priority: number;
+            revision: number;
+            /** @enum {string} */
+            ruleType: "frequency_cap";
+            scope: ("global" | "segment" | "channel" | "category" | "subcategory" | "offer" | "creative" | "placement") | null;
+            scopeId: string | null;
+            scopes: components["schemas"]["Scope"][];
+            /** @enum {string} */
+            status: "draft" | "active" | "paused" | "archived";
+            updatedAt: string;
+            warnings?: string[];
+        };
+        FrequencyCapContactPolicyInput: {
+            /** @default null */
+            bypassable?: boolean | null;
+            /** @default {} */
+            config?: components["schemas"]["FrequencyCapInput"] | null;
+            /** @default  */
+            description?: string | null;
+            name: string;
+            /** @default 50 */
+            priority?: number | null;
+            /** @enum {string} */
+            ruleType: "frequency_cap";
+            /** @default null */
+            scope?: ("global" | "segment" | "channel" | "category" | "subcategory" | "offer" | "creative" | "placement") | null;
+            /** @default null */
+            scopeId?: string | null;
+            /** @default [] */
+            scopes?: components["schemas"]["ScopeInput"][] | null;
+            /** @default active */
+            status?: ("draft" | "active" | "paused" | "archived") | null;
+        };
+        FrequencyCapInput: {
+            /** @default soft */
+            enforcement?: ("strict" | "soft") | null;
+            /** @default null */
+            maxPerDay?: number | null;
+            /** @default null */
+            maxPerMonth?: number | null;
+            /** @default null */
+            maxPerWeek?: number | null;
+            /** @default null */
+            maxTotal?: number | null;
+            /** @default calendar */
+            window?: ("rolling" | "calendar") | null;
+        };
+        FrequencyCapUpdate: {
+            enforcement?: ("strict" | "soft") | null;
+            maxPerDay?: number | null;
+            maxPerMonth?: number | null;
+            maxPerWeek?: number | null;
+            maxTotal?: number | null;
+            window?: ("rolling" | "calendar") | null;
         };
         FrequencyCaps: {
             perCustomer: components["schemas"]["PerCustomer"];
@@ -3123,6 +3913,14 @@ export interface components {
             afterSuppression: number;
             totalCandidates: number;
         };
+        Gaussian: {
+            negative: components["schemas"]["Normal"];
+            positive: components["schemas"]["Normal"];
+        };
+        GaussianInput: {
+            negative: components["schemas"]["NormalInput"];
+            positive: components["schemas"]["NormalInput"];
+        };
         GlobalHoldout: {
             percent: number;
             windowDays: number;
@@ -3131,6 +3929,19 @@ export interface components {
             percent: number;
             /** @default 30 */
             windowDays?: number | null;
+        };
+        Group: {
+            /** @default greedy */
+            arbitration?: ("greedy" | "optimal") | null;
+        };
+        GroupFlowNode: {
+            /** @default {} */
+            config?: components["schemas"]["Group"] | null;
+            id: string;
+            phase: number;
+            position: number;
+            /** @enum {string} */
+            type: "group";
         };
         Guardrail: {
             createdAt: string;
@@ -3192,6 +4003,14 @@ export interface components {
             /** @default false */
             "xdm:primary"?: boolean | null;
         };
+        ImpactBlend: {
+            /** @default 0 */
+            businessValue?: number | null;
+            /** @default 0 */
+            margin?: number | null;
+            /** @default 0 */
+            revenueValue?: number | null;
+        };
         Imported: {
             changes?: components["schemas"]["ImportedChange"][];
             created: number;
@@ -3211,6 +4030,31 @@ export interface components {
             before: unknown;
             id: string;
             line: number;
+        };
+        Inventory: {
+            /** @default [] */
+            categoryIds?: string[] | null;
+            /**
+             * @default [
+             *       "active"
+             *     ]
+             */
+            includeStatuses?: ("draft" | "active" | "paused" | "archived")[] | null;
+            /** @default [] */
+            offerIds?: string[] | null;
+            /** @default all */
+            scope?: ("all" | "category" | "manual") | null;
+            /** @default [] */
+            subCategoryIds?: string[] | null;
+        };
+        InventoryFlowNode: {
+            /** @default {} */
+            config?: components["schemas"]["Inventory"] | null;
+            id: string;
+            phase: number;
+            position: number;
+            /** @enum {string} */
+            type: "inventory";
         };
         IssuedCustomerToken: {
             expiresAt: string;
@@ -3272,6 +4116,31 @@ export interface components {
             absolute: number | null;
             relative: number | null;
         };
+        Likelihood: {
+            negative: number;
+            positive: number;
+        };
+        LikelihoodBin: {
+            from: number | null;
+            negative: number;
+            positive: number;
+            to: number | null;
+            values: unknown[];
+        };
+        LikelihoodBinInput: {
+            /** @default null */
+            from?: number | null;
+            negative: number;
+            positive: number;
+            /** @default null */
+            to?: number | null;
+            /** @default [] */
+            values?: unknown[] | null;
+        };
+        LikelihoodInput: {
+            negative: number;
+            positive: number;
+        };
         ListedTrace: {
             activities: (string | null)[];
             budgetLimited: boolean;
@@ -3293,10 +4162,70 @@ export interface components {
             leader: string | null;
             shard: number;
         };
+        LogisticRegression: {
+            calibrate: boolean;
+            features: components["schemas"]["Feature"][];
+            intercept: number;
+        };
+        LogisticRegressionAlgorithmModel: {
+            config: components["schemas"]["LogisticRegression"];
+            createdAt: string;
+            description: string;
+            id: string;
+            key: string | null;
+            /** @enum {string} */
+            modelType: "logistic_regression";
+            name: string;
+            revision: number;
+            /** @enum {string} */
+            status: "draft" | "active" | "paused" | "archived";
+            updatedAt: string;
+            warnings?: string[];
+        };
+        LogisticRegressionAlgorithmModelInput: {
+            /** @default {} */
+            config?: components["schemas"]["LogisticRegressionInput"] | null;
+            /** @default  */
+            description?: string | null;
+            /** @default null */
+            key?: string | null;
+            /** @enum {string} */
+            modelType: "logistic_regression";
+            name: string;
+            /** @default active */
+            status?: ("draft" | "active" | "paused" | "archived") | null;
+        };
+        LogisticRegressionInput: {
+            /** @default false */
+            calibrate?: boolean | null;
+            features: components["schemas"]["FeatureInput"][];
+            /** @default 0 */
+            intercept?: number | null;
+        };
+        LogisticRegressionUpdate: {
+            calibrate?: boolean | null;
+            features?: components["schemas"]["FeatureInput"][] | null;
+            intercept?: number | null;
+        };
         Mandatory: {
             from: string;
             offerIds: (string | null)[];
             until: string;
+        };
+        MatchCreatives: {
+            /** @default any */
+            placementMatchMode?: ("exact" | "any" | "none") | null;
+            /** @default true */
+            requireCreative?: boolean | null;
+        };
+        MatchCreativesFlowNode: {
+            /** @default {} */
+            config?: components["schemas"]["MatchCreatives"] | null;
+            id: string;
+            phase: number;
+            position: number;
+            /** @enum {string} */
+            type: "match_creatives";
         };
         MergeProfile: {
             from: string;
@@ -3328,10 +4257,171 @@ export interface components {
             /** @default [] */
             "xdm:placement"?: ("name" | "channel")[] | null;
         };
+        MetricCondition: {
+            boost: number | null;
+            group: string | null;
+            metric: string;
+            multiplier: number | null;
+            /** @enum {string} */
+            operator: "eq" | "neq" | "gt" | "gte" | "lt" | "lte" | "in" | "not_in" | "contains" | "starts_with" | "exists" | "not_exists" | "between" | "not_contains" | "ends_with" | "any_of" | "all_of";
+            value: unknown;
+        };
+        MetricConditionContactPolicy: {
+            bypassable: boolean | null;
+            config: components["schemas"]["PolicyMetric"];
+            createdAt: string;
+            description: string;
+            id: string;
+            name: string;
+            priority: number;
+            revision: number;
+            /** @enum {string} */
+            ruleType: "metric_condition";
+            scope: ("global" | "segment" | "channel" | "category" | "subcategory" | "offer" | "creative" | "placement") | null;
+            scopeId: string | null;
+            scopes: components["schemas"]["Scope"][];
+            /** @enum {string} */
+            status: "draft" | "active" | "paused" | "archived";
+            updatedAt: string;
+            warnings?: string[];
+        };
+        MetricConditionContactPolicyInput: {
+            /** @default null */
+            bypassable?: boolean | null;
+            /** @default {} */
+            config?: components["schemas"]["PolicyMetricInput"] | null;
+            /** @default  */
+            description?: string | null;
+            name: string;
+            /** @default 50 */
+            priority?: number | null;
+            /** @enum {string} */
+            ruleType: "metric_condition";
+            /** @default null */
+            scope?: ("global" | "segment" | "channel" | "category" | "subcategory" | "offer" | "creative" | "placement") | null;
+            /** @default null */
+            scopeId?: string | null;
+            /** @default [] */
+            scopes?: components["schemas"]["ScopeInput"][] | null;
+            /** @default active */
+            status?: ("draft" | "active" | "paused" | "archived") | null;
+        };
+        MetricConditionInput: {
+            /** @default null */
+            boost?: number | null;
+            /** @default null */
+            group?: string | null;
+            metric: string;
+            /** @default null */
+            multiplier?: number | null;
+            /** @enum {string} */
+            operator: "eq" | "neq" | "gt" | "gte" | "lt" | "lte" | "in" | "not_in" | "contains" | "starts_with" | "exists" | "not_exists" | "between" | "not_contains" | "ends_with" | "any_of" | "all_of";
+            /** @default null */
+            value?: unknown;
+        };
+        MetricConditionQualificationRule: {
+            config: components["schemas"]["MetricCondition"];
+            createdAt: string;
+            description: string;
+            id: string;
+            name: string;
+            priority: number;
+            revision: number;
+            /** @enum {string} */
+            ruleType: "metric_condition";
+            scope: ("global" | "segment" | "channel" | "category" | "subcategory" | "offer" | "creative" | "placement") | null;
+            scopeId: string | null;
+            scopes: components["schemas"]["Scope"][];
+            stage: ("eligibility" | "fit" | "match" | "ranking") | null;
+            /** @enum {string} */
+            status: "draft" | "active" | "paused" | "archived";
+            updatedAt: string;
+            warnings?: string[];
+        };
+        MetricConditionQualificationRuleInput: {
+            config: components["schemas"]["MetricConditionInput"];
+            /** @default  */
+            description?: string | null;
+            name: string;
+            /** @default 50 */
+            priority?: number | null;
+            /** @enum {string} */
+            ruleType: "metric_condition";
+            /** @default null */
+            scope?: ("global" | "segment" | "channel" | "category" | "subcategory" | "offer" | "creative" | "placement") | null;
+            /** @default null */
+            scopeId?: string | null;
+            /** @default [] */
+            scopes?: components["schemas"]["ScopeInput"][] | null;
+            /** @default null */
+            stage?: ("eligibility" | "fit" | "match" | "ranking") | null;
+            /** @default active */
+            status?: ("draft" | "active" | "paused" | "archived") | null;
+        };
+        MetricConditionUpdate: {
+            boost?: number | null;
+            group?: string | null;
+            metric?: string | null;
+            multiplier?: number | null;
+            operator?: ("eq" | "neq" | "gt" | "gte" | "lt" | "lte" | "in" | "not_in" | "contains" | "starts_with" | "exists" | "not_exists" | "between" | "not_contains" | "ends_with" | "any_of" | "all_of") | null;
+            value?: unknown;
+        };
         Moved: {
             after: number;
             before: number;
             offerId: string;
+        };
+        MutualExclusion: {
+            lookbackDays: number;
+            offerIds: string[];
+        };
+        MutualExclusionContactPolicy: {
+            bypassable: boolean | null;
+            config: components["schemas"]["MutualExclusion"];
+            createdAt: string;
+            description: string;
+            id: string;
+            name: string;
+            priority: number;
+            revision: number;
+            /** @enum {string} */
+            ruleType: "mutual_exclusion";
+            scope: ("global" | "segment" | "channel" | "category" | "subcategory" | "offer" | "creative" | "placement") | null;
+            scopeId: string | null;
+            scopes: components["schemas"]["Scope"][];
+            /** @enum {string} */
+            status: "draft" | "active" | "paused" | "archived";
+            updatedAt: string;
+            warnings?: string[];
+        };
+        MutualExclusionContactPolicyInput: {
+            /** @default null */
+            bypassable?: boolean | null;
+            /** @default {} */
+            config?: components["schemas"]["MutualExclusionInput"] | null;
+            /** @default  */
+            description?: string | null;
+            name: string;
+            /** @default 50 */
+            priority?: number | null;
+            /** @enum {string} */
+            ruleType: "mutual_exclusion";
+            /** @default null */
+            scope?: ("global" | "segment" | "channel" | "category" | "subcategory" | "offer" | "creative" | "placement") | null;
+            /** @default null */
+            scopeId?: string | null;
+            /** @default [] */
+            scopes?: components["schemas"]["ScopeInput"][] | null;
+            /** @default active */
+            status?: ("draft" | "active" | "paused" | "archived") | null;
+        };
+        MutualExclusionInput: {
+            lookbackDays: number;
+            offerIds: string[];
+        };
+        MutualExclusionUpdate: {
+            lookbackDays?: number | null;
+            offerIds?: string[] | null;
         };
         NewCustomerToken: {
             customerId: string;
@@ -3356,6 +4446,32 @@ export interface components {
             clockAheadMs: number | null;
             diskFreeBytes: number | null;
             node: string;
+        };
+        Normal: {
+            deviation: number;
+            mean: number;
+        };
+        NormalInput: {
+            deviation: number;
+            mean: number;
+        };
+        Objectives: {
+            /** @default 0 */
+            businessValue?: number | null;
+            /** @default 0 */
+            impact?: number | null;
+            /** @default 0 */
+            margin?: number | null;
+            /** @default 0 */
+            priority?: number | null;
+            /** @default 0 */
+            propensity?: number | null;
+            /** @default 0 */
+            relevance?: number | null;
+            /** @default 0 */
+            revenueValue?: number | null;
+            /** @default 0 */
+            score?: number | null;
         };
         OfGroup: {
             bins: (number | null)[];
@@ -3414,6 +4530,80 @@ export interface components {
             tags: string[];
             updatedAt: string;
             warnings?: string[];
+        };
+        OfferAttribute: {
+            boost: number | null;
+            field: string;
+            ignoreCase: boolean;
+            multiplier: number | null;
+            /** @enum {string} */
+            onMissing: "fail" | "pass";
+            /** @enum {string} */
+            operator: "eq" | "neq" | "gt" | "gte" | "lt" | "lte" | "in" | "not_in" | "contains" | "starts_with" | "exists" | "not_exists" | "between" | "not_contains" | "ends_with" | "any_of" | "all_of";
+            value: unknown;
+        };
+        OfferAttributeInput: {
+            /** @default null */
+            boost?: number | null;
+            field: string;
+            /** @default false */
+            ignoreCase?: boolean | null;
+            /** @default null */
+            multiplier?: number | null;
+            /** @default fail */
+            onMissing?: ("fail" | "pass") | null;
+            /** @enum {string} */
+            operator: "eq" | "neq" | "gt" | "gte" | "lt" | "lte" | "in" | "not_in" | "contains" | "starts_with" | "exists" | "not_exists" | "between" | "not_contains" | "ends_with" | "any_of" | "all_of";
+            /** @default null */
+            value?: unknown;
+        };
+        OfferAttributeQualificationRule: {
+            config: components["schemas"]["OfferAttribute"];
+            createdAt: string;
+            description: string;
+            id: string;
+            name: string;
+            priority: number;
+            revision: number;
+            /** @enum {string} */
+            ruleType: "offer_attribute";
+            scope: ("global" | "segment" | "channel" | "category" | "subcategory" | "offer" | "creative" | "placement") | null;
+            scopeId: string | null;
+            scopes: components["schemas"]["Scope"][];
+            stage: ("eligibility" | "fit" | "match" | "ranking") | null;
+            /** @enum {string} */
+            status: "draft" | "active" | "paused" | "archived";
+            updatedAt: string;
+            warnings?: string[];
+        };
+        OfferAttributeQualificationRuleInput: {
+            config: components["schemas"]["OfferAttributeInput"];
+            /** @default  */
+            description?: string | null;
+            name: string;
+            /** @default 50 */
+            priority?: number | null;
+            /** @enum {string} */
+            ruleType: "offer_attribute";
+            /** @default null */
+            scope?: ("global" | "segment" | "channel" | "category" | "subcategory" | "offer" | "creative" | "placement") | null;
+            /** @default null */
+            scopeId?: string | null;
+            /** @default [] */
+            scopes?: components["schemas"]["ScopeInput"][] | null;
+            /** @default null */
+            stage?: ("eligibility" | "fit" | "match" | "ranking") | null;
+            /** @default active */
+            status?: ("draft" | "active" | "paused" | "archived") | null;
+        };
+        OfferAttributeUpdate: {
+            boost?: number | null;
+            field?: string | null;
+            ignoreCase?: boolean | null;
+            multiplier?: number | null;
+            onMissing?: ("fail" | "pass") | null;
+            operator?: ("eq" | "neq" | "gt" | "gte" | "lt" | "lte" | "in" | "not_in" | "contains" | "starts_with" | "exists" | "not_exists" | "between" | "not_contains" | "ends_with" | "any_of" | "all_of") | null;
+            value?: unknown;
         };
         OfferBudget: {
             costPerAction: number | null;
@@ -3584,6 +4774,43 @@ export interface components {
             subCategoryId?: string | null;
             tags?: string[] | null;
         };
+        OnlineLearner: {
+            features: components["schemas"]["StratumFeature"][];
+        };
+        OnlineLearnerAlgorithmModel: {
+            config: components["schemas"]["OnlineLearner"];
+            createdAt: string;
+            description: string;
+            id: string;
+            key: string | null;
+            /** @enum {string} */
+            modelType: "online_learner";
+            name: string;
+            revision: number;
+            /** @enum {string} */
+            status: "draft" | "active" | "paused" | "archived";
+            updatedAt: string;
+            warnings?: string[];
+        };
+        OnlineLearnerAlgorithmModelInput: {
+            /** @default {} */
+            config?: components["schemas"]["OnlineLearnerInput"] | null;
+            /** @default  */
+            description?: string | null;
+            /** @default null */
+            key?: string | null;
+            /** @enum {string} */
+            modelType: "online_learner";
+            name: string;
+            /** @default active */
+            status?: ("draft" | "active" | "paused" | "archived") | null;
+        };
+        OnlineLearnerInput: {
+            features: components["schemas"]["StratumFeatureInput"][];
+        };
+        OnlineLearnerUpdate: {
+            features?: components["schemas"]["StratumFeatureInput"][] | null;
+        };
         Opened: {
             at: string;
             offerId: string | null;
@@ -3596,6 +4823,18 @@ export interface components {
         OptOutPage: {
             items: components["schemas"]["ExportedLine"][];
             nextCursor: string | null;
+        };
+        Optimize: {
+            objectives: components["schemas"]["Objectives"];
+        };
+        OptimizeFlowNode: {
+            /** @default {} */
+            config?: components["schemas"]["Optimize"] | null;
+            id: string;
+            phase: number;
+            position: number;
+            /** @enum {string} */
+            type: "optimize";
         };
         OriginalAmount: {
             currency: string;
@@ -3615,6 +4854,63 @@ export interface components {
             repeat: boolean;
             times: number;
             timestamp: string | null;
+        };
+        OutcomeBased: {
+            /** @enum {string} */
+            action: "suppress_offer" | "suppress_category" | "suppress_all";
+            lookbackDays: number;
+            outcomes: string[];
+        };
+        OutcomeBasedContactPolicy: {
+            bypassable: boolean | null;
+            config: components["schemas"]["OutcomeBased"];
+            createdAt: string;
+            description: string;
+            id: string;
+            name: string;
+            priority: number;
+            revision: number;
+            /** @enum {string} */
+            ruleType: "outcome_based";
+            scope: ("global" | "segment" | "channel" | "category" | "subcategory" | "offer" | "creative" | "placement") | null;
+            scopeId: string | null;
+            scopes: components["schemas"]["Scope"][];
+            /** @enum {string} */
+            status: "draft" | "active" | "paused" | "archived";
+            updatedAt: string;
+            warnings?: string[];
+        };
+        OutcomeBasedContactPolicyInput: {
+            /** @default null */
+            bypassable?: boolean | null;
+            /** @default {} */
+            config?: components["schemas"]["OutcomeBasedInput"] | null;
+            /** @default  */
+            description?: string | null;
+            name: string;
+            /** @default 50 */
+            priority?: number | null;
+            /** @enum {string} */
+            ruleType: "outcome_based";
+            /** @default null */
+            scope?: ("global" | "segment" | "channel" | "category" | "subcategory" | "offer" | "creative" | "placement") | null;
+            /** @default null */
+            scopeId?: string | null;
+            /** @default [] */
+            scopes?: components["schemas"]["ScopeInput"][] | null;
+            /** @default active */
+            status?: ("draft" | "active" | "paused" | "archived") | null;
+        };
+        OutcomeBasedInput: {
+            /** @default suppress_offer */
+            action?: ("suppress_offer" | "suppress_category" | "suppress_all") | null;
+            lookbackDays: number;
+            outcomes: string[];
+        };
+        OutcomeBasedUpdate: {
+            action?: ("suppress_offer" | "suppress_category" | "suppress_all") | null;
+            lookbackDays?: number | null;
+            outcomes?: string[] | null;
         };
         /** @enum {string} */
         Pace: "spent" | "early" | "late" | "fine" | "unknown";
@@ -3702,12 +4998,64 @@ export interface components {
             name?: string | null;
             status?: ("draft" | "active" | "paused" | "archived") | null;
         };
+        PointBin: {
+            from: number | null;
+            points: number;
+            to: number | null;
+            values: unknown[];
+        };
+        PointBinInput: {
+            /** @default null */
+            from?: number | null;
+            points: number;
+            /** @default null */
+            to?: number | null;
+            /** @default [] */
+            values?: unknown[] | null;
+        };
         PolicyHeld: {
             decision: string;
             expiresAt: string;
             id: string | null;
             rank: number;
             scope: string;
+        };
+        PolicyMetric: {
+            group: string | null;
+            metric: string;
+            /** @enum {string} */
+            operator: "eq" | "neq" | "gt" | "gte" | "lt" | "lte" | "in" | "not_in" | "contains" | "starts_with" | "exists" | "not_exists" | "between" | "not_contains" | "ends_with" | "any_of" | "all_of";
+            value: unknown;
+        };
+        PolicyMetricInput: {
+            /** @default null */
+            group?: string | null;
+            metric: string;
+            /** @enum {string} */
+            operator: "eq" | "neq" | "gt" | "gte" | "lt" | "lte" | "in" | "not_in" | "contains" | "starts_with" | "exists" | "not_exists" | "between" | "not_contains" | "ends_with" | "any_of" | "all_of";
+            /** @default null */
+            value?: unknown;
+        };
+        PolicyMetricUpdate: {
+            group?: string | null;
+            metric?: string | null;
+            operator?: ("eq" | "neq" | "gt" | "gte" | "lt" | "lte" | "in" | "not_in" | "contains" | "starts_with" | "exists" | "not_exists" | "between" | "not_contains" | "ends_with" | "any_of" | "all_of") | null;
+            value?: unknown;
+        };
+        Predictor: {
+            bins: components["schemas"]["LikelihoodBin"][];
+            expression: string;
+            gaussian: components["schemas"]["Gaussian"] | null;
+            otherwise: components["schemas"]["Likelihood"] | null;
+        };
+        PredictorInput: {
+            /** @default [] */
+            bins?: components["schemas"]["LikelihoodBinInput"][] | null;
+            expression: string;
+            /** @default null */
+            gaussian?: components["schemas"]["GaussianInput"] | null;
+            /** @default null */
+            otherwise?: components["schemas"]["LikelihoodInput"] | null;
         };
         Preference: {
             /** @default null */
@@ -3743,6 +5091,62 @@ export interface components {
             };
             segments: string[];
         };
+        PropensityThreshold: {
+            boost: number | null;
+            minPropensity: number;
+            multiplier: number | null;
+        };
+        PropensityThresholdInput: {
+            /** @default null */
+            boost?: number | null;
+            minPropensity: number;
+            /** @default null */
+            multiplier?: number | null;
+        };
+        PropensityThresholdQualificationRule: {
+            config: components["schemas"]["PropensityThreshold"];
+            createdAt: string;
+            description: string;
+            id: string;
+            name: string;
+            priority: number;
+            revision: number;
+            /** @enum {string} */
+            ruleType: "propensity_threshold";
+            scope: ("global" | "segment" | "channel" | "category" | "subcategory" | "offer" | "creative" | "placement") | null;
+            scopeId: string | null;
+            scopes: components["schemas"]["Scope"][];
+            stage: ("eligibility" | "fit" | "match" | "ranking") | null;
+            /** @enum {string} */
+            status: "draft" | "active" | "paused" | "archived";
+            updatedAt: string;
+            warnings?: string[];
+        };
+        PropensityThresholdQualificationRuleInput: {
+            config: components["schemas"]["PropensityThresholdInput"];
+            /** @default  */
+            description?: string | null;
+            name: string;
+            /** @default 50 */
+            priority?: number | null;
+            /** @enum {string} */
+            ruleType: "propensity_threshold";
+            /** @default null */
+            scope?: ("global" | "segment" | "channel" | "category" | "subcategory" | "offer" | "creative" | "placement") | null;
+            /** @default null */
+            scopeId?: string | null;
+            /** @default [] */
+            scopes?: components["schemas"]["ScopeInput"][] | null;
+            /** @default null */
+            stage?: ("eligibility" | "fit" | "match" | "ranking") | null;
+            /** @default active */
+            status?: ("draft" | "active" | "paused" | "archived") | null;
+        };
+        PropensityThresholdUpdate: {
+            boost?: number | null;
+            minPropensity?: number | null;
+            multiplier?: number | null;
+        };
         PropositionRequest: {
             "xdm:activityId": string;
             /** @default 1 */
@@ -3765,47 +5169,10 @@ export interface components {
             /** @default null */
             segments?: string[] | null;
         };
-        QualificationRule: {
-            config: unknown;
-            createdAt: string;
-            description: string;
-            id: string;
-            name: string;
-            priority: number;
-            revision: number;
-            /** @enum {string} */
-            ruleType: "segment_required" | "attribute_condition" | "expression" | "propensity_threshold" | "recency_check" | "metric_condition" | "offer_attribute";
-            scope: ("global" | "segment" | "channel" | "category" | "subcategory" | "offer" | "creative" | "placement") | null;
-            scopeId: string | null;
-            scopes: components["schemas"]["Scope"][];
-            stage: ("eligibility" | "fit" | "match" | "ranking") | null;
-            /** @enum {string} */
-            status: "draft" | "active" | "paused" | "archived";
-            updatedAt: string;
-            warnings?: string[];
-        };
-        QualificationRuleInput: {
-            config: unknown;
-            /** @default  */
-            description?: string | null;
-            name: string;
-            /** @default 50 */
-            priority?: number | null;
-            /** @enum {string} */
-            ruleType: "segment_required" | "attribute_condition" | "expression" | "propensity_threshold" | "recency_check" | "metric_condition" | "offer_attribute";
-            /** @default null */
-            scope?: ("global" | "segment" | "channel" | "category" | "subcategory" | "offer" | "creative" | "placement") | null;
-            /** @default null */
-            scopeId?: string | null;
-            /** @default [] */
-            scopes?: components["schemas"]["ScopeInput"][] | null;
-            /** @default null */
-            stage?: ("eligibility" | "fit" | "match" | "ranking") | null;
-            /** @default active */
-            status?: ("draft" | "active" | "paused" | "archived") | null;
-        };
+        QualificationRule: components["schemas"]["SegmentRequiredQualificationRule"] | components["schemas"]["AttributeConditionQualificationRule"] | components["schemas"]["ExpressionQualificationRule"] | components["schemas"]["PropensityThresholdQualificationRule"] | components["schemas"]["RecencyCheckQualificationRule"] | components["schemas"]["MetricConditionQualificationRule"] | components["schemas"]["OfferAttributeQualificationRule"];
+        QualificationRuleInput: components["schemas"]["SegmentRequiredQualificationRuleInput"] | components["schemas"]["AttributeConditionQualificationRuleInput"] | components["schemas"]["ExpressionQualificationRuleInput"] | components["schemas"]["PropensityThresholdQualificationRuleInput"] | components["schemas"]["RecencyCheckQualificationRuleInput"] | components["schemas"]["MetricConditionQualificationRuleInput"] | components["schemas"]["OfferAttributeQualificationRuleInput"];
         QualificationRuleUpdate: {
-            config?: unknown;
+            config?: components["schemas"]["SegmentRequiredUpdate"] | components["schemas"]["AttributeConditionUpdate"] | components["schemas"]["ExpressionRuleUpdate"] | components["schemas"]["PropensityThresholdUpdate"] | components["schemas"]["RecencyCheckUpdate"] | components["schemas"]["MetricConditionUpdate"] | components["schemas"]["OfferAttributeUpdate"] | null;
             description?: string | null;
             id?: string;
             name?: string | null;
@@ -3816,6 +5183,15 @@ export interface components {
             scopes?: components["schemas"]["ScopeInput"][] | null;
             stage?: ("eligibility" | "fit" | "match" | "ranking") | null;
             status?: ("draft" | "active" | "paused" | "archived") | null;
+        };
+        QualifyFlowNode: {
+            /** @default {} */
+            config?: components["schemas"]["Selection"] | null;
+            id: string;
+            phase: number;
+            position: number;
+            /** @enum {string} */
+            type: "qualify";
         };
         Quotas: {
             callsPerSecond: number;
@@ -3869,6 +5245,21 @@ export interface components {
             visitorOptOuts?: number | null;
             visitors?: number | null;
         };
+        Rank: {
+            /** @default 50 */
+            maxCandidates?: number | null;
+            /** @default topN */
+            method?: "topN" | null;
+        };
+        RankFlowNode: {
+            /** @default {} */
+            config?: components["schemas"]["Rank"] | null;
+            id: string;
+            phase: number;
+            position: number;
+            /** @enum {string} */
+            type: "rank";
+        };
         RankingScores: {
             boost: number;
             emphasis: number;
@@ -3891,6 +5282,62 @@ export interface components {
             offerId: string | null;
             outcome: string | null;
             times: number;
+        };
+        RecencyCheck: {
+            boost: number | null;
+            minDays: number;
+            multiplier: number | null;
+        };
+        RecencyCheckInput: {
+            /** @default null */
+            boost?: number | null;
+            minDays: number;
+            /** @default null */
+            multiplier?: number | null;
+        };
+        RecencyCheckQualificationRule: {
+            config: components["schemas"]["RecencyCheck"];
+            createdAt: string;
+            description: string;
+            id: string;
+            name: string;
+            priority: number;
+            revision: number;
+            /** @enum {string} */
+            ruleType: "recency_check";
+            scope: ("global" | "segment" | "channel" | "category" | "subcategory" | "offer" | "creative" | "placement") | null;
+            scopeId: string | null;
+            scopes: components["schemas"]["Scope"][];
+            stage: ("eligibility" | "fit" | "match" | "ranking") | null;
+            /** @enum {string} */
+            status: "draft" | "active" | "paused" | "archived";
+            updatedAt: string;
+            warnings?: string[];
+        };
+        RecencyCheckQualificationRuleInput: {
+            config: components["schemas"]["RecencyCheckInput"];
+            /** @default  */
+            description?: string | null;
+            name: string;
+            /** @default 50 */
+            priority?: number | null;
+            /** @enum {string} */
+            ruleType: "recency_check";
+            /** @default null */
+            scope?: ("global" | "segment" | "channel" | "category" | "subcategory" | "offer" | "creative" | "placement") | null;
+            /** @default null */
+            scopeId?: string | null;
+            /** @default [] */
+            scopes?: components["schemas"]["ScopeInput"][] | null;
+            /** @default null */
+            stage?: ("eligibility" | "fit" | "match" | "ranking") | null;
+            /** @default active */
+            status?: ("draft" | "active" | "paused" | "archived") | null;
+        };
+        RecencyCheckUpdate: {
+            boost?: number | null;
+            minDays?: number | null;
+            multiplier?: number | null;
         };
         Recommend: {
             /** @default [] */
@@ -3980,6 +5427,16 @@ export interface components {
         Released: {
             released: boolean;
         };
+        Relevance: {
+            /** @default null */
+            channelMatch?: number | null;
+            /** @default null */
+            freshness?: number | null;
+            /** @default 7 */
+            halfLifeDays?: number | null;
+            /** @default null */
+            segmentMatch?: number | null;
+        };
         Remove: {
             /** @default false */
             reduceRedundancy?: boolean | null;
@@ -4062,6 +5519,19 @@ export interface components {
             overCap: boolean;
             recorded: boolean;
             repeat: boolean;
+        };
+        Response: {
+            /** @default standard */
+            responseFormat?: ("standard" | "compact") | null;
+        };
+        ResponseFlowNode: {
+            /** @default {} */
+            config?: components["schemas"]["Response"] | null;
+            id: string;
+            phase: number;
+            position: number;
+            /** @enum {string} */
+            type: "response";
         };
         ResponseFormat: {
             /** @default true */
@@ -4199,6 +5669,220 @@ export interface components {
             /** @default null */
             scopeId?: string | null;
         };
+        Score: {
+            /** @default null */
+            formula?: components["schemas"]["FormulaWeights"] | null;
+            /** @default null */
+            impact?: components["schemas"]["ImpactBlend"] | null;
+            /** @default priority_weighted */
+            method?: ("priority_weighted" | "propensity" | "formula") | null;
+            /** @default null */
+            modelKey?: string | null;
+            /** @default [] */
+            overrides?: components["schemas"]["ScoreOverride"][] | null;
+            /**
+             * @default {
+             *       "channelMatch": null,
+             *       "freshness": null,
+             *       "halfLifeDays": 7,
+             *       "segmentMatch": null
+             *     }
+             */
+            relevance?: components["schemas"]["Relevance"] | null;
+            /** @default null */
+            upliftModelKey?: string | null;
+        };
+        ScoreFlowNode: {
+            /** @default {} */
+            config?: components["schemas"]["Score"] | components["schemas"]["ExpressionScore"] | null;
+            id: string;
+            phase: number;
+            position: number;
+            /** @enum {string} */
+            type: "score";
+        };
+        ScoreOverride: {
+            /** @default null */
+            category?: string | null;
+            /** @default null */
+            channel?: string | null;
+            /** @default null */
+            formula?: components["schemas"]["FormulaWeights"] | null;
+            /** @default null */
+            method?: ("priority_weighted" | "propensity" | "formula") | null;
+            /** @default null */
+            modelKey?: string | null;
+            /** @default null */
+            productType?: string | null;
+        };
+        Scorecard: {
+            basePoints: number;
+            calibrate: boolean;
+            characteristics: components["schemas"]["Characteristic"][];
+            pointsToDoubleOdds: number;
+            targetOdds: number;
+            targetPoints: number;
+        };
+        ScorecardAlgorithmModel: {
+            config: components["schemas"]["Scorecard"];
+            createdAt: string;
+            description: string;
+            id: string;
+            key: string | null;
+            /** @enum {string} */
+            modelType: "scorecard";
+            name: string;
+            revision: number;
+            /** @enum {string} */
+            status: "draft" | "active" | "paused" | "archived";
+            updatedAt: string;
+            warnings?: string[];
+        };
+        ScorecardAlgorithmModelInput: {
+            /** @default {} */
+            config?: components["schemas"]["ScorecardInput"] | null;
+            /** @default  */
+            description?: string | null;
+            /** @default null */
+            key?: string | null;
+            /** @enum {string} */
+            modelType: "scorecard";
+            name: string;
+            /** @default active */
+            status?: ("draft" | "active" | "paused" | "archived") | null;
+        };
+        ScorecardInput: {
+            /** @default 0 */
+            basePoints?: number | null;
+            /** @default false */
+            calibrate?: boolean | null;
+            characteristics: components["schemas"]["CharacteristicInput"][];
+            /** @default 20 */
+            pointsToDoubleOdds?: number | null;
+            /** @default 1 */
+            targetOdds?: number | null;
+            /** @default 0 */
+            targetPoints?: number | null;
+        };
+        ScorecardUpdate: {
+            basePoints?: number | null;
+            calibrate?: boolean | null;
+            characteristics?: components["schemas"]["CharacteristicInput"][] | null;
+            pointsToDoubleOdds?: number | null;
+            targetOdds?: number | null;
+            targetPoints?: number | null;
+        };
+        SegmentExclusion: {
+            excludeSegments: string[];
+        };
+        SegmentExclusionContactPolicy: {
+            bypassable: boolean | null;
+            config: components["schemas"]["SegmentExclusion"];
+            createdAt: string;
+            description: string;
+            id: string;
+            name: string;
+            priority: number;
+            revision: number;
+            /** @enum {string} */
+            ruleType: "segment_exclusion";
+            scope: ("global" | "segment" | "channel" | "category" | "subcategory" | "offer" | "creative" | "placement") | null;
+            scopeId: string | null;
+            scopes: components["schemas"]["Scope"][];
+            /** @enum {string} */
+            status: "draft" | "active" | "paused" | "archived";
+            updatedAt: string;
+            warnings?: string[];
+        };
+        SegmentExclusionContactPolicyInput: {
+            /** @default null */
+            bypassable?: boolean | null;
+            /** @default {} */
+            config?: components["schemas"]["SegmentExclusionInput"] | null;
+            /** @default  */
+            description?: string | null;
+            name: string;
+            /** @default 50 */
+            priority?: number | null;
+            /** @enum {string} */
+            ruleType: "segment_exclusion";
+            /** @default null */
+            scope?: ("global" | "segment" | "channel" | "category" | "subcategory" | "offer" | "creative" | "placement") | null;
+            /** @default null */
+            scopeId?: string | null;
+            /** @default [] */
+            scopes?: components["schemas"]["ScopeInput"][] | null;
+            /** @default active */
+            status?: ("draft" | "active" | "paused" | "archived") | null;
+        };
+        SegmentExclusionInput: {
+            excludeSegments: string[];
+        };
+        SegmentExclusionUpdate: {
+            excludeSegments?: string[] | null;
+        };
+        SegmentRequired: {
+            boost: number | null;
+            multiplier: number | null;
+            requiredSegments: string[];
+        };
+        SegmentRequiredInput: {
+            /** @default null */
+            boost?: number | null;
+            /** @default null */
+            multiplier?: number | null;
+            requiredSegments: string[];
+        };
+        SegmentRequiredQualificationRule: {
+            config: components["schemas"]["SegmentRequired"];
+            createdAt: string;
+            description: string;
+            id: string;
+            name: string;
+            priority: number;
+            revision: number;
+            /** @enum {string} */
+            ruleType: "segment_required";
+            scope: ("global" | "segment" | "channel" | "category" | "subcategory" | "offer" | "creative" | "placement") | null;
+            scopeId: string | null;
+            scopes: components["schemas"]["Scope"][];
+            stage: ("eligibility" | "fit" | "match" | "ranking") | null;
+            /** @enum {string} */
+            status: "draft" | "active" | "paused" | "archived";
+            updatedAt: string;
+            warnings?: string[];
+        };
+        SegmentRequiredQualificationRuleInput: {
+            config: components["schemas"]["SegmentRequiredInput"];
+            /** @default  */
+            description?: string | null;
+            name: string;
+            /** @default 50 */
+            priority?: number | null;
+            /** @enum {string} */
+            ruleType: "segment_required";
+            /** @default null */
+            scope?: ("global" | "segment" | "channel" | "category" | "subcategory" | "offer" | "creative" | "placement") | null;
+            /** @default null */
+            scopeId?: string | null;
+            /** @default [] */
+            scopes?: components["schemas"]["ScopeInput"][] | null;
+            /** @default null */
+            stage?: ("eligibility" | "fit" | "match" | "ranking") | null;
+            /** @default active */
+            status?: ("draft" | "active" | "paused" | "archived") | null;
+        };
+        SegmentRequiredUpdate: {
+            boost?: number | null;
+            multiplier?: number | null;
+            requiredSegments?: string[] | null;
+        };
+        Selection: {
+            /** @default [] */
+            ids?: string[] | null;
+            /** @default all */
+            mode?: ("all" | "selected") | null;
+        };
         Sequential: {
             liftInterval: components["schemas"]["Ends"];
             method: string;
@@ -4215,6 +5899,20 @@ export interface components {
             placementId?: string | null;
             property?: string | null;
             tallies: components["schemas"]["TallyEntry"][];
+        };
+        SetProperties: {
+            set: {
+                [key: string]: string;
+            };
+        };
+        SetPropertiesFlowNode: {
+            /** @default {} */
+            config?: components["schemas"]["SetProperties"] | null;
+            id: string;
+            phase: number;
+            position: number;
+            /** @enum {string} */
+            type: "set_properties";
         };
         Settings: {
             customerTimeZoneAttribute: string | null;
@@ -4511,6 +6209,27 @@ export interface components {
             dryRun: boolean;
             rows: number;
         };
+        StratumBin: {
+            from: number | null;
+            to: number | null;
+            values: unknown[];
+        };
+        StratumBinInput: {
+            /** @default null */
+            from?: number | null;
+            /** @default null */
+            to?: number | null;
+            /** @default [] */
+            values?: unknown[] | null;
+        };
+        StratumFeature: {
+            bins: components["schemas"]["StratumBin"][];
+            expression: string;
+        };
+        StratumFeatureInput: {
+            bins: components["schemas"]["StratumBinInput"][];
+            expression: string;
+        };
         SubCategory: {
             categoryId: string;
             createdAt: string;
@@ -4599,9 +6318,87 @@ export interface components {
             "xdm:id": string;
             "xdm:name"?: string | null;
         };
+        ThompsonBandit: {
+            priorWeight: number;
+        };
+        ThompsonBanditAlgorithmModel: {
+            config: components["schemas"]["ThompsonBandit"];
+            createdAt: string;
+            description: string;
+            id: string;
+            key: string | null;
+            /** @enum {string} */
+            modelType: "thompson_bandit";
+            name: string;
+            revision: number;
+            /** @enum {string} */
+            status: "draft" | "active" | "paused" | "archived";
+            updatedAt: string;
+            warnings?: string[];
+        };
+        ThompsonBanditAlgorithmModelInput: {
+            /** @default {} */
+            config?: components["schemas"]["ThompsonBanditInput"] | null;
+            /** @default  */
+            description?: string | null;
+            /** @default null */
+            key?: string | null;
+            /** @enum {string} */
+            modelType: "thompson_bandit";
+            name: string;
+            /** @default active */
+            status?: ("draft" | "active" | "paused" | "archived") | null;
+        };
+        ThompsonBanditInput: {
+            /** @default 10 */
+            priorWeight?: number | null;
+        };
+        ThompsonBanditUpdate: {
+            priorWeight?: number | null;
+        };
         TimeWindow: {
             end: string;
             start: string;
+        };
+        TimeWindowContactPolicy: {
+            bypassable: boolean | null;
+            config: components["schemas"]["ContactWindow"];
+            createdAt: string;
+            description: string;
+            id: string;
+            name: string;
+            priority: number;
+            revision: number;
+            /** @enum {string} */
+            ruleType: "time_window";
+            scope: ("global" | "segment" | "channel" | "category" | "subcategory" | "offer" | "creative" | "placement") | null;
+            scopeId: string | null;
+            scopes: components["schemas"]["Scope"][];
+            /** @enum {string} */
+            status: "draft" | "active" | "paused" | "archived";
+            updatedAt: string;
+            warnings?: string[];
+        };
+        TimeWindowContactPolicyInput: {
+            /** @default null */
+            bypassable?: boolean | null;
+            /** @default {} */
+            config?: components["schemas"]["ContactWindowInput"] | null;
+            /** @default  */
+            description?: string | null;
+            name: string;
+            /** @default 50 */
+            priority?: number | null;
+            /** @enum {string} */
+            ruleType: "time_window";
+            /** @default null */
+            scope?: ("global" | "segment" | "channel" | "category" | "subcategory" | "offer" | "creative" | "placement") | null;
+            /** @default null */
+            scopeId?: string | null;
+            /** @default [] */
+            scopes?: components["schemas"]["ScopeInput"][] | null;
+            /** @default active */
+            status?: ("draft" | "active" | "paused" | "archived") | null;
         };
         TimeWindowInput: {
             end: string;
@@ -4647,6 +6444,34 @@ export interface components {
             overall: components["schemas"]["UpliftEstimate"];
             roomLeft: number;
         };
+        UpliftAlgorithmModel: {
+            config: components["schemas"]["UpliftModel"];
+            createdAt: string;
+            description: string;
+            id: string;
+            key: string | null;
+            /** @enum {string} */
+            modelType: "uplift";
+            name: string;
+            revision: number;
+            /** @enum {string} */
+            status: "draft" | "active" | "paused" | "archived";
+            updatedAt: string;
+            warnings?: string[];
+        };
+        UpliftAlgorithmModelInput: {
+            /** @default {} */
+            config?: components["schemas"]["UpliftModelInput"] | null;
+            /** @default  */
+            description?: string | null;
+            /** @default null */
+            key?: string | null;
+            /** @enum {string} */
+            modelType: "uplift";
+            name: string;
+            /** @default active */
+            status?: ("draft" | "active" | "paused" | "archived") | null;
+        };
         UpliftArm: {
             converted: number;
             customers: number;
@@ -4662,6 +6487,25 @@ export interface components {
             interval: components["schemas"]["UpliftEnds"] | null;
             tau: number | null;
             treatment: components["schemas"]["UpliftArm"];
+        };
+        UpliftModel: {
+            features: components["schemas"]["StratumFeature"][];
+            /** @enum {string} */
+            learner: "t" | "x";
+            outcome: string;
+        };
+        UpliftModelInput: {
+            /** @default [] */
+            features?: components["schemas"]["StratumFeatureInput"][] | null;
+            /** @default t */
+            learner?: ("t" | "x") | null;
+            /** @default conversion */
+            outcome?: string | null;
+        };
+        UpliftModelUpdate: {
+            features?: components["schemas"]["StratumFeatureInput"][] | null;
+            learner?: ("t" | "x") | null;
+            outcome?: string | null;
         };
         UpliftOffer: {
             bucket: string;
