@@ -182,7 +182,7 @@ mod tests {
             last_id: 4,
             parts: 3,
         };
-        let mut bytes = vec![2, 1];
+        let mut bytes = vec![1];
         bytes.extend([7; 16]);
         bytes.extend([251, 44, 1, 0, 10, 9, 8, 1, 1, b't', 1, 2, 4, 3]);
         assert_eq!(codec::encode(&head), bytes);
@@ -193,7 +193,7 @@ mod tests {
     fn golden_bytes_of_an_account() {
         let pieces: Vec<Vec<u8>> = spread_out(1, 1).encode_chunks().collect();
         let found: String = pieces[1].iter().map(|byte| format!("{byte:02x}")).collect();
-        let (keys, terms) = ("0001000000", "fc40420f00fdfffffffffffffffffdfeffffffffffffff010000");
+        let (keys, terms) = ("01000000", "fc40420f00fdfffffffffffffffffdfeffffffffffffff010000");
         let (shard, report) = ("0100fc90d003000000", "01000000fc90d0030000fc8fd003000002");
         let (wish_minted_version_soft, as_of_pacing) = ("00000000", "0a00");
         let (is_loose, starving, is_soft, version, pacer) = ("00", "00", "00", "00", "00");
