@@ -8,31 +8,31 @@ use super::offers::stock::Stock;
 use super::slots::{Names, UNREAD};
 use crate::profile::store::symbols::Symbols;
 
-/// A shard's cache for one tenant: where its symbols lie in a snapshot, which schedules are open this minute, and which offers have units.
-/// It follows the snapshot and the growing symbol table by itself.
+/// A shard's cache for one tenant: the slots of its symbols, the schedules open this minute, and the offers in stock.
+/// The cache refreshes itself when the snapshot changes or the symbol table grows.
 #[derive(Clone, Debug, Default)]
 pub struct Binding {
     names: Option<Arc<Names>>,
-    /// Symbols bound so far.
+    /// Number of symbols bound so far.
     symbols: usize,
     /// See [`Symbols::reassignments`].
     reassignments: u64,
     /// Per namespace, the slot of each symbol, or [`UNREAD`].
     slots: Vec<Vec<u32>>,
-    /// The number of each symbol as a segment, or [`UNREAD`].
+    /// The segment number of each symbol, or [`UNREAD`].
     segments: Vec<u32>,
     pub(crate) open: OpenCache,
-    /// For the base and the delta.
+    /// The stock caches of the base block and the delta block.
     pub(crate) stock: RefCell<[Option<Stock>; 2]>,
 }
 
 impl Binding {
-    /// Nothing bound yet.
+    /// Creates an empty binding.
     pub fn new() -> Self {
         Binding::default()
     }
 
-    /// Makes the binding hold for these names and symbols. O(1) unless either changed.
+    /// Updates the binding to match `names` and `symbols`. O(1) unless either changed.
     pub(crate) fn follow(&mut self, names: &Arc<Names>, symbols: &Symbols) {
         let same = self.names.as_ref().is_some_and(|known| Arc::ptr_eq(known, names))
             && self.symbols <= symbols.len()

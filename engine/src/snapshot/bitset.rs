@@ -6,7 +6,7 @@
 
 use multiversion::multiversion;
 
-/// Words that hold `bits` bits.
+/// Returns the number of 64-bit words needed to hold `bits` bits.
 pub const fn words_for(bits: usize) -> usize {
     bits.div_ceil(64)
 }
@@ -59,7 +59,7 @@ fn or_four(into: &mut [u64], [first, second, third, fourth]: [&[u64]; 4]) {
     }
 }
 
-/// `into |= from` for all, four at once: `into` is loaded and stored a quarter as often.
+/// Computes `into |= row` for all `rows`, four at a time to reduce loads and stores of `into`.
 #[inline]
 pub fn or_all<'a>(into: &mut [u64], rows: impl Iterator<Item = &'a [u64]>) {
     let mut rows = rows.fuse();
@@ -155,7 +155,7 @@ pub fn ones_of(word: u64, base: u32) -> Ones {
     Ones { word, base }
 }
 
-/// See [`ones_of`].
+/// An iterator over the set bits of one word. See [`ones_of`].
 #[derive(Clone, Copy, Debug)]
 pub struct Ones {
     word: u64,
@@ -181,12 +181,12 @@ impl Iterator for Ones {
 pub struct Bits(pub Box<[u64]>);
 
 impl Bits {
-    /// No bit of `len` set.
+    /// Creates a bitset of `len` bits, all clear.
     pub fn none(len: usize) -> Self {
         Bits(vec![0; words_for(len)].into_boxed_slice())
     }
 
-    /// All `len` bits set, none above.
+    /// Creates a bitset of `len` bits, all set. Padding bits stay clear.
     pub fn all(len: usize) -> Self {
         let mut bits = Bits(vec![u64::MAX; words_for(len)].into_boxed_slice());
         if !len.is_multiple_of(64)
@@ -197,7 +197,7 @@ impl Bits {
         bits
     }
 
-    /// The given bits of `len`.
+    /// Creates a bitset of `len` bits in which `members` are set.
     pub fn of(len: usize, members: impl IntoIterator<Item = u32>) -> Self {
         let mut bits = Bits::none(len);
         for member in members {
@@ -211,7 +211,7 @@ impl Bits {
         has(&self.0, bit)
     }
 
-    /// Itself, unless no bit is set.
+    /// Returns the bitset, or `None` if no bit is set.
     pub fn if_any(self) -> Option<Self> {
         (!is_empty(&self.0)).then_some(self)
     }
@@ -220,14 +220,14 @@ impl Bits {
 /// Positions as a list while they are few, as a bitset once that is cheaper to OR.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Members {
-    /// Ascending.
+    /// A sparse set, as a sorted list of positions.
     Few(Box<[u32]>),
-    /// Dense.
+    /// A dense set, as a bitset.
     Many(Bits),
 }
 
 impl Members {
-    /// The cheaper shape for `positions` (sorted or not, doubles allowed) of `len`.
+    /// Stores `positions`, each below `len`, in the cheaper form. The input may be unsorted and have duplicates.
     pub fn new(len: usize, mut positions: Vec<u32>) -> Self {
         // Setting a bit costs about what OR-ing eight words does.
         let few = words_for(len).max(8) / 8;
@@ -261,7 +261,7 @@ impl Members {
         }
     }
 
-    /// Returns true if `position` is one of them.
+    /// Returns true if the set contains `position`.
     pub fn has(&self, position: u32) -> bool {
         match self {
             Members::Few(positions) => positions.binary_search(&position).is_ok(),

@@ -1,4 +1,4 @@
-//! Decision flows, compiled: which offers, which rules and policies, which score.
+//! Compiled decision flows: the candidate offers, the rules and policies to apply, and the scoring plan.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -34,21 +34,21 @@ use crate::snapshot::logic::screens::Screen;
 /// A compiled flow.
 #[derive(Clone, Debug)]
 pub struct Flow {
-    /// `None`: the base flow.
+    /// The key of the flow; `None` for the built-in base flow.
     pub key: Option<FlowKey>,
-    /// Published version.
+    /// The flow's published version number.
     pub version: u32,
-    /// Active and published.
+    /// True if the flow is active and published.
     pub active: bool,
-    /// Ids, scores and ranks only.
+    /// True if responses contain only IDs, scores and ranks.
     pub compact: bool,
     /// Index of the inventory.
     pub inventory: usize,
-    /// Drop offers without content.
+    /// True if offers without a matching creative are dropped.
     pub require_creative: bool,
     /// The placement match mode.
     pub mode: PlacementMatchMode,
-    /// Rows that become facts, in order.
+    /// The rows to load as facts, in order.
     pub enrich: Vec<Loading>,
     /// Index of the rule selection; `None` if no rules apply.
     pub rules: Option<usize>,
@@ -64,42 +64,42 @@ pub struct Flow {
     pub most: u32,
     /// The way slots share offers, unless the request specifies it.
     pub arbitration: Arbitration,
-    /// Computed fields that answers carry; empty = all.
+    /// The computed fields to include in responses. An empty list includes all.
     pub computed: Vec<String>,
     /// The properties added to each proposition, by name.
     pub properties: BTreeMap<Arc<str>, Program>,
-    /// The online learners that it teaches, ascending.
+    /// The sorted keys of the online learners that the flow trains.
     pub learners: Vec<ModelKey>,
-    /// Holdout.
+    /// The flow's holdout experiment, if one is enabled.
     pub experiment: Option<CompiledExperiment>,
     /// The branches, if conditionals split the flow. The other fields then hold the settings common to all branches.
     pub fork: Option<Box<Fork>>,
 }
 
 impl Flow {
-    /// The plan for a channel.
+    /// Returns the index of the scoring plan for `channel`.
     pub fn plan_on(&self, channel: ChannelKey) -> usize {
         self.channel_plans.get(&channel).copied().unwrap_or(self.plan)
     }
 }
 
-/// A row that becomes facts.
+/// An enrichment step, which loads the columns of a row as facts.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Loading {
-    /// The customer's own.
+    /// Loads the customer's own row.
     Own {
         /// The key of the schema.
         schema: SchemaKey,
-        /// Number of the namespace.
+        /// Index of the namespace that the columns are loaded into.
         namespace: u16,
-        /// Columns; empty = all.
+        /// The columns to load. An empty list loads all columns.
         fields: Vec<String>,
     },
-    /// One that all customers share.
+    /// Loads a reference row, which all customers share.
     Shared {
-        /// Number of its source.
+        /// Index of the reference source.
         source: usize,
-        /// The fact whose value names it.
+        /// The fact whose value is the name of the row to load.
         name: Slot,
     },
 }
@@ -107,13 +107,13 @@ pub enum Loading {
 /// An enabled experiment.
 #[derive(Clone, Debug, PartialEq)]
 pub struct CompiledExperiment {
-    /// Its name.
+    /// The name of the experiment.
     pub key: String,
-    /// Share held out.
+    /// The percentage of customers held out.
     pub percent: f64,
     /// The action for held-out customers.
     pub action: ControlGroupAction,
-    /// Days in which outcomes count.
+    /// The attribution window for outcomes, in days.
     pub window_days: u32,
 }
 
@@ -124,7 +124,7 @@ pub enum CompiledInventory {
     All,
     /// The offers of these categories and sub-categories.
     Categories(Vec<CategoryKey>, Vec<SubCategoryKey>),
-    /// These.
+    /// The listed offers.
     Named(Vec<OfferKey>),
     /// The intersection of these inventories.
     Common(Vec<CompiledInventory>),
@@ -135,14 +135,14 @@ pub enum CompiledInventory {
 pub struct WeightSet {
     /// The scoring formula.
     pub method: ScoreMethod,
-    /// Its exponents.
+    /// The exponents of the formula's factors.
     pub weights: FormulaWeights,
     /// The model that provides P before outcomes are available.
     pub model: Option<ModelKey>,
 }
 
 impl WeightSet {
-    /// The weights of a score that τ is part of.
+    /// Returns the weights if uplift (τ) is part of the score.
     pub fn uplift(&self) -> Option<&FormulaWeights> {
         Some(&self.weights).filter(|weights| self.method == ScoreMethod::Formula && weights.uplift_weight > 0.0)
     }
@@ -162,19 +162,19 @@ impl WeightSet {
 pub struct Plan {
     /// Weights of offers that no override matches.
     pub base: WeightSet,
-    /// First match wins: category, productType, weights.
+    /// Weight overrides as (category, product type, weights). The first match wins.
     pub overrides: Vec<(Option<Option<CategoryKey>>, Option<String>, WeightSet)>,
-    /// Signals of R.
+    /// The signals that make up the relevance factor (R).
     pub relevance: Relevance,
-    /// Blend of I.
+    /// The blend of values that makes up the impact factor (I).
     pub impact: Option<ImpactBlend>,
-    /// The model that provides τ. Without one, all customers are treated alike.
+    /// The model that provides uplift (τ). Without one, all customers are treated alike.
     pub uplift: Option<ModelKey>,
-    /// Scores instead of any method.
+    /// A custom scoring formula, which replaces the scoring method.
     pub formula: Option<Arc<Program>>,
-    /// True if that one reads P.
+    /// True if the custom formula reads propensity (P).
     pub formula_reads_propensity: bool,
-    /// True if it reads τ.
+    /// True if the custom formula reads uplift (τ).
     pub formula_reads_uplift: bool,
     /// The objectives that replace the method's score.
     pub objectives: Option<Objectives>,
@@ -182,7 +182,7 @@ pub struct Plan {
     pub priority_only: bool,
 }
 
-/// No weights: every term left out.
+/// Weights that leave every factor out of the score.
 const NO_WEIGHTS: FormulaWeights = FormulaWeights {
     propensity_weight: 0.0,
     relevance_weight: 0.0,
@@ -196,7 +196,7 @@ const NO_RELEVANCE: Relevance =
     Relevance { channel_match: None, freshness: None, segment_match: None, half_life_days: 7.0 };
 
 impl Plan {
-    /// Priority and creative weight.
+    /// Returns the plan that scores by offer priority and creative weight.
     pub fn priority_weighted() -> Self {
         Plan {
             base: WeightSet { method: ScoreMethod::PriorityWeighted, weights: NO_WEIGHTS, model: None },
@@ -212,7 +212,7 @@ impl Plan {
         }
     }
 
-    /// Priority alone.
+    /// Returns the plan that scores by offer priority alone.
     pub fn priority_only() -> Self {
         Plan { priority_only: true, ..Plan::priority_weighted() }
     }
@@ -265,15 +265,15 @@ impl Plan {
     }
 }
 
-/// The model of this key. One that flows of earlier releases name without there being any is none.
+/// Returns the model named `key`; `None` if it does not exist, which flows from earlier releases allow.
 fn find_model(catalog: &TenantCatalog, key: Option<&str>) -> Option<ModelKey> {
     Some(catalog.model_by_key(key?)?.key)
 }
 
-/// Parts that flows share, each once.
+/// The compiled parts that flows share, without duplicates.
 #[derive(Clone, Debug, Default)]
 pub struct Parts {
-    /// Inventories.
+    /// The distinct sets of candidate offers.
     pub inventories: Interner<CompiledInventory>,
     /// Selections of rules.
     pub rules: Interner<Selector<RuleKey>>,
@@ -281,16 +281,16 @@ pub struct Parts {
     pub policies: Interner<Selector<PolicyKey>>,
     /// Scoring plans.
     pub plans: Interner<Plan>,
-    /// Tests of filters.
+    /// The predicates of filters and hard guardrails.
     pub tests: Interner<Predicate>,
-    /// Their regular expressions.
+    /// The compiled regular expressions of filters.
     pub patterns: Patterns,
-    /// Reference rows that are loaded.
+    /// The reference sources that flows load rows from.
     pub references: Interner<ReferenceSource>,
 }
 
 impl Flow {
-    /// The flow that decides where nothing else is said.
+    /// Builds the base flow, which decides when no other flow applies.
     pub(crate) fn base(catalog: &TenantCatalog, parts: &mut Parts) -> Self {
         let schemas = catalog
             .schemas()
@@ -322,7 +322,7 @@ impl Flow {
         }
     }
 
-    /// Gives each prefix that a flow in force loads rows under its number.
+    /// Assigns a namespace number to each prefix under which the published version of `flow` loads rows.
     pub(crate) fn name_prefixes(catalog: &TenantCatalog, names: &mut Names, flow: FlowKey) {
         for node in catalog.current_version(flow).iter().flat_map(|version| version.config.all_nodes()) {
             if let Node::Enrich(enrich) = &node.node {
@@ -331,7 +331,7 @@ impl Flow {
         }
     }
 
-    /// An authored flow as it was last published; one that never was is not active.
+    /// Compiles the last published version of a flow. A flow that was never published is inactive.
     pub(crate) fn new(
         catalog: &TenantCatalog,
         names: &mut Names,
@@ -348,7 +348,7 @@ impl Flow {
     }
 }
 
-/// Names of a formula that scores: those of factors have numbers of their own.
+/// Resolves the names in a scoring formula, mapping score factors to their reserved field numbers.
 struct Factored<'n>(&'n mut Names);
 
 impl Resolver for Factored<'_> {
@@ -359,10 +359,10 @@ impl Resolver for Factored<'_> {
     }
 }
 
-/// A flow parts here by the first condition that is true.
+/// A branch point in a flow. The first condition that holds selects the branch.
 #[derive(Clone, Debug)]
 pub struct Fork {
-    /// Conditions, in order.
+    /// The branch conditions, in evaluation order.
     whens: Vec<Check>,
     /// The target of each condition, followed by the target for when no condition holds.
     pub(super) targets: Vec<BranchTarget>,
@@ -371,14 +371,14 @@ pub struct Fork {
 /// The target of a condition.
 #[derive(Clone, Debug)]
 pub(super) enum BranchTarget {
-    /// To the next conditions.
+    /// A nested branch point.
     Fork(Fork),
-    /// To the flow as it is on this way.
+    /// The flow compiled for this path through the branches.
     Way(Box<Flow>),
 }
 
 impl Fork {
-    /// The flow as it is for a request. O(conditions).
+    /// Returns the flow of the branch that a request takes. O(conditions).
     pub(crate) fn choose(&self, holds: impl Fn(&Check) -> bool) -> &Flow {
         let mut fork = self;
         loop {
@@ -458,7 +458,7 @@ impl Compiler<'_> {
         }
     }
 
-    /// A flow as it is on one way through it. It is active if all that it calls is.
+    /// Compiles one path through a flow's branches. The result is active only if all flows that it calls are.
     fn way(&mut self, unrolled: &Unrolled<'_>) -> Flow {
         let catalog = self.catalog;
         let is_active = |flow: FlowKey| {
@@ -534,7 +534,7 @@ impl Compiler<'_> {
     }
 }
 
-/// The online learners among these models, and among those that they leave scoring to; no more than a decision tells of.
+/// Returns the online learners among the models `keys` and their champions and challengers, up to the decision limit.
 fn learners<'k>(catalog: &TenantCatalog, keys: impl Iterator<Item = &'k str>) -> Vec<ModelKey> {
     let mut learners = BTreeSet::new();
     for row in keys.filter_map(|key| catalog.model_by_key(key)) {
@@ -575,7 +575,7 @@ fn compile_inventory(catalog: &TenantCatalog, inventory: &Inventory) -> Compiled
     }
 }
 
-/// Adds a node's selection: several nodes select together.
+/// Merges a node's selection into `into`. Several nodes select the union of their selections.
 fn select<K: Ord>(into: &mut Option<Selector<K>>, selection: &Selection, find: impl Fn(&str) -> Option<K>) {
     let mut keys = match (selection.mode, into.take()) {
         (SelectionMode::All, _) | (_, Some(Selector::All)) => {

@@ -1,6 +1,6 @@
 //! Numbers distinct values, so that flows can share their compiled parts.
 
-/// Different values, numbered.
+/// A list of distinct values, each identified by its index.
 #[derive(Clone, Debug)]
 pub struct Interner<T>(Vec<T>);
 
@@ -11,7 +11,7 @@ impl<T> Default for Interner<T> {
 }
 
 impl<T: PartialEq> Interner<T> {
-    /// The number of `value`.
+    /// Returns the index of `value`, adding the value if it is new.
     pub fn number(&mut self, value: T) -> usize {
         self.0.iter().position(|known| *known == value).unwrap_or_else(|| {
             self.0.push(value);
@@ -19,7 +19,7 @@ impl<T: PartialEq> Interner<T> {
         })
     }
 
-    /// All of them by number.
+    /// Returns all values in index order.
     pub fn values(&self) -> &[T] {
         &self.0
     }

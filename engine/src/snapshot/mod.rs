@@ -1,10 +1,10 @@
-//! The catalog compiled for deciding: immutable, one per tenant, swapped whole.
+//! A tenant's catalog, compiled for making decisions. A snapshot is immutable and is replaced as a whole.
 //!
-//! A [`Snapshot`] is a large block of offers, a small one of what changed since, and overlay bits for status and emergency
-//! exclusion; beside them what belongs to the tenant and not to an offer ([`shared`]). `update` makes the next snapshot
-//! from the last one at the cost of the change.
+//! A [`Snapshot`] has a large base block of `offers`, a small delta block of changed offers, and overlay bits for status
+//! and emergency exclusion. All other tenant data is in [`shared`], including `flows`, `logic` and `models`.
+//! `update` derives the next snapshot from the previous one, in time proportional to the change.
 //!
-//! Invariant: nothing here changes after it is made. Positions never leave a snapshot; what leaves is keys.
+//! Invariant: a snapshot never changes once built. Offer positions are internal to it; callers receive keys.
 
 use std::sync::Arc;
 
@@ -44,19 +44,19 @@ use references::References;
 use shared::Shared;
 use slots::Names;
 
-/// One block of a snapshot with what an overlay may have changed since it was compiled.
+/// One block of offers, with overlay bits for the changes since the block was compiled.
 #[derive(Clone, Debug)]
 pub(crate) struct Part {
     pub(crate) block: Arc<OfferBlock>,
-    /// First word of its positions in bitsets over the whole snapshot.
+    /// Index of the block's first word in bitsets over the whole snapshot.
     pub(crate) offset: usize,
-    /// Words of its bitsets.
+    /// Length of the block's bitsets, in 64-bit words.
     words: usize,
     /// Positions that no later block replaces and that were not deleted.
     pub(crate) present: Bits,
-    /// Present, active, in an active category and sub-category.
+    /// Positions of present, active offers whose category and sub-category are active.
     pub(crate) live: Bits,
-    /// Emergency-excluded.
+    /// Positions of emergency-excluded offers.
     pub(crate) excluded: Bits,
 }
 
@@ -67,17 +67,17 @@ impl Part {
         Part { words: words_for(block.len), block, offset, present, live, excluded }
     }
 
-    /// Its words in a bitset over the whole snapshot.
+    /// Returns the range of this part's words in a bitset over the whole snapshot.
     pub(crate) fn range(&self) -> std::ops::Range<usize> {
         self.offset..self.offset + self.words
     }
 
-    /// First of its positions in the whole snapshot.
+    /// Returns the snapshot-wide index of this part's first offer.
     pub(crate) fn first(&self) -> u32 {
         (self.offset * 64) as u32
     }
 
-    /// The position of the offer at `offer_index`, if it is of this part.
+    /// Converts a snapshot-wide `offer_index` to a position in this part; `None` if it lies in another part.
     pub(crate) fn position(&self, offer_index: u32) -> Option<u32> {
         offer_index.checked_sub(self.first()).filter(|position| (*position as usize) < self.block.len)
     }
@@ -92,7 +92,7 @@ pub struct Snapshot {
     pub(crate) shared: Arc<Shared>,
     pub(crate) policies: Arc<PolicyTable>,
     pub(crate) references: References,
-    /// The base, then the delta if there is one.
+    /// The base block, followed by the delta block if there is one.
     pub(crate) parts: Vec<Part>,
     compiled: Arc<Compiled>,
 }
@@ -100,17 +100,17 @@ pub struct Snapshot {
 /// The state at the last full compilation of a snapshot. Once too much of it has changed, a full recompilation is worthwhile.
 #[derive(Debug)]
 struct Compiled {
-    /// Number of names of all kinds at that time.
+    /// Number of names of all kinds at the last full compilation.
     names: usize,
-    /// Number of those names that were facts.
+    /// Number of fact names at the last full compilation.
     facts: usize,
-    /// Number of those names that were fields of offers.
+    /// Number of offer field names at the last full compilation.
     fields: usize,
     /// The plan by which the base's offers are sorted.
     order: Plan,
 }
 
-/// An offer's place in a snapshot: number of the part and position in it.
+/// An offer's location in a snapshot: the index of its part and its position in that part.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct OfferPosition {
     pub(crate) part: usize,
@@ -140,12 +140,12 @@ impl Snapshot {
         }
     }
 
-    /// The snapshot of an earlier revision since which nothing but reference rows has changed, with no other such rows than these.
+    /// Returns a copy at an earlier `revision` that differed only in reference rows. The copy holds only `rows`.
     pub(crate) fn with_rows(&self, revision: Revision, rows: &[(SchemaKey, ReferenceRow)]) -> Self {
         Snapshot { revision, references: self.references.of(rows), ..self.clone() }
     }
 
-    /// The catalog's revision that this is compiled from.
+    /// Returns the catalog revision that the snapshot was compiled from.
     pub fn revision(&self) -> Revision {
         self.revision
     }
@@ -172,13 +172,13 @@ impl Snapshot {
         Some(Instant { now, frame: calendar.frame(now) })
     }
 
-    /// An offer as authored. O(1).
+    /// Returns an offer as authored. O(1).
     pub fn offer(&self, key: OfferKey) -> Option<&Arc<Entity<OfferKey, Offer>>> {
         let place = self.place(key)?;
         Some(&self.parts[place.part].block.offers[place.position as usize])
     }
 
-    /// The caps of an offer.
+    /// Returns the compiled caps of an offer.
     pub fn caps(&self, key: OfferKey) -> &[CapPlan] {
         self.place(key).map_or(&[], |place| self.parts[place.part].block.caps.of(place.position))
     }
@@ -225,7 +225,7 @@ impl Snapshot {
         self.parts.iter().any(|part| part.block.has_paced_caps)
     }
 
-    /// The category an offer is in now.
+    /// Returns an offer's current category.
     pub fn category_of(&self, key: OfferKey) -> Option<CategoryKey> {
         let place = self.place(key)?;
         self.parts[place.part].block.categories[place.position as usize]
@@ -236,7 +236,7 @@ impl Snapshot {
         self.place(key).is_some_and(|place| self.parts[place.part].excluded.has(place.position))
     }
 
-    /// An active creative as authored. O(log n).
+    /// Returns an active creative as authored. O(log n).
     pub fn creative(&self, key: CreativeKey) -> Option<&Arc<Entity<CreativeKey, Creative>>> {
         let found = self.parts.iter().find_map(|part| {
             let (position, content) = part.block.content(key)?;
@@ -245,12 +245,12 @@ impl Snapshot {
         found.map(|content| &content.entity)
     }
 
-    /// A category as authored.
+    /// Returns a category as authored.
     pub fn category(&self, key: CategoryKey) -> Option<&Arc<Entity<CategoryKey, Category>>> {
         self.shared.categories.get(&key)
     }
 
-    /// The channel of a placement.
+    /// Returns the channel of a placement.
     pub fn channel_of(&self, placement: PlacementKey) -> Option<ChannelKey> {
         self.shared.placements.get(&placement).map(|placement| placement.channel)
     }
@@ -261,7 +261,7 @@ impl Snapshot {
         own.unwrap_or(self.shared.reservation_seconds)
     }
 
-    /// Words of a bitset over all positions.
+    /// Returns the length, in 64-bit words, of a bitset over the whole snapshot.
     pub(crate) fn words(&self) -> usize {
         self.parts.last().map_or(0, |part| part.range().end)
     }
@@ -274,13 +274,13 @@ impl Snapshot {
         })
     }
 
-    /// The position of an offer in bitsets over the whole snapshot.
+    /// Returns the index of an offer in bitsets over the whole snapshot.
     pub(crate) fn offer_index(&self, offer: OfferKey) -> Option<u32> {
         let place = self.place(offer)?;
         Some(self.parts[place.part].first() + place.position)
     }
 
-    /// The part that a position of the whole snapshot lies in, and the position there.
+    /// Returns the part that contains a snapshot-wide `offer_index`, and the offer's position in that part.
     #[inline]
     pub(crate) fn locate(&self, offer_index: u32) -> (&Part, u32) {
         let part = match &self.parts[..] {

@@ -1,4 +1,4 @@
-//! Reference rows as decisions read them: the tables of the catalog, and which of their columns become which facts.
+//! Reference data for decisions: the catalog's reference tables, and the mapping from their columns to facts.
 
 use super::interner::Interner;
 use super::slots::Names;
@@ -10,14 +10,13 @@ use crate::keys::{SchemaKey, Slot};
 pub struct ReferenceSource {
     /// The key of the schema.
     pub schema: SchemaKey,
-    /// Number of the namespace.
+    /// Index of the namespace that the columns are loaded into.
     pub namespace: u16,
-    /// Columns; empty = all.
+    /// The columns to load. An empty list loads all columns.
     pub fields: Vec<String>,
 }
 
-/// The reference tables that a snapshot reads.
-/// By number of the source.
+/// The reference tables that a snapshot reads, indexed by source number.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct References(Box<[Reference]>);
 
@@ -25,7 +24,7 @@ pub(crate) struct References(Box<[Reference]>);
 pub(crate) struct Reference {
     pub(crate) schema: SchemaKey,
     rows: ReferenceTable,
-    /// Columns that anything compiled reads.
+    /// The columns that compiled expressions read, each with its fact slot.
     pub(crate) columns: Box<[(usize, Slot)]>,
 }
 
@@ -51,18 +50,18 @@ impl References {
         References(sources.values().iter().map(bind).collect())
     }
 
-    /// Returns true if no flow loads any.
+    /// Returns true if no flow loads reference rows.
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// The row of a source that has this name.
+    /// Returns the table of `source` and its row named `name`.
     pub(crate) fn row(&self, source: usize, name: &str) -> Option<(&Reference, &ReferenceRow)> {
         let reference = &self.0[source];
         Some((reference, reference.rows.get(name)?))
     }
 
-    /// The same with no other rows than these.
+    /// Returns a copy whose tables contain only `rows`.
     pub(crate) fn of(&self, rows: &[(SchemaKey, ReferenceRow)]) -> Self {
         let mut references = self.clone();
         for reference in &mut references.0 {

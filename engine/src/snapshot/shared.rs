@@ -31,13 +31,13 @@ use crate::value::Value;
 /// A channel as decisions see it.
 #[derive(Clone, Debug)]
 pub struct Channel {
-    /// In force.
+    /// True if the channel is active.
     pub active: bool,
-    /// Its name, default of `attributes.channel`.
+    /// The channel's name, which is the default value of `attributes.channel`.
     pub name: Value,
-    /// A decision counts as shown.
+    /// True if a decision on the channel counts as an impression.
     pub implicit: bool,
-    /// One empty placement empties all.
+    /// True if all placements are returned empty when any one of them is empty.
     pub atomic: bool,
     /// Number of seconds for which propositions reserve their units.
     pub reservation_seconds: Option<u32>,
@@ -46,35 +46,35 @@ pub struct Channel {
 /// A placement as decisions see it.
 #[derive(Clone, Debug)]
 pub struct Placement {
-    /// In force.
+    /// True if the placement is active.
     pub active: bool,
-    /// Its channel.
+    /// The channel that the placement belongs to.
     pub channel: ChannelKey,
-    /// Content that it takes; empty: all.
+    /// The content types that the placement accepts. An empty list accepts all.
     pub content_types: Arc<[Box<str>]>,
 }
 
 /// An activity as decisions see it.
 #[derive(Clone, Copy, Debug)]
 pub struct Activity {
-    /// In force, and all it names too.
+    /// True if the activity and everything that it refers to are active.
     pub active: bool,
-    /// Number of its collection.
+    /// Index of the activity's collection.
     pub collection: Option<usize>,
     /// The placement for the winning offer.
     pub placement: PlacementKey,
     /// The offer shown when no offer qualifies.
     pub fallback: Option<OfferKey>,
-    /// Its own flow: number, or `None` if it names none.
+    /// Index of the activity's own flow; `None` if it names no flow.
     pub flow: Option<usize>,
 }
 
 /// A computed field of a category.
 #[derive(Clone, Debug)]
 pub struct ComputedField {
-    /// Its place in the category's custom fields.
+    /// The field's index among the category's custom fields.
     pub index: u16,
-    /// Its name.
+    /// The name of the field.
     pub name: String,
     /// The program that computes the value.
     pub program: Program,
@@ -84,7 +84,7 @@ pub struct ComputedField {
     pub is_built_on: bool,
 }
 
-/// A route: channel, placement, flow.
+/// A route, which selects the flow for a channel and placement.
 #[derive(Clone, Copy, Debug)]
 pub struct Route {
     pub(crate) channel: ChannelKey,
@@ -124,7 +124,7 @@ pub struct Shared {
     pub(crate) parts: Parts,
     /// Index of the scoring plan for a holdout with action `priority_only`.
     pub(crate) priority_plan: usize,
-    /// Rules bound to more than listed offers and creatives, by priority, then key.
+    /// Rules with a scope wider than individual offers and creatives, sorted by priority, then key.
     pub(crate) wide_rules: Vec<(Rule, Scopes)>,
     /// The source of each wide rule. The same authored rule always compiles to the same result.
     pub(crate) wide_sources: Vec<Arc<Entity<RuleKey, QualificationRule>>>,
@@ -135,7 +135,7 @@ pub struct Shared {
     pub(crate) metrics: Box<[Metric]>,
     /// The metrics that count impressions and nothing else.
     pub(crate) impression_metrics: Vec<MetricKey>,
-    /// By key.
+    /// The compiled models, sorted by key.
     pub(crate) models: Box<[Model]>,
     /// Largest margin and revenue of active general offers.
     pub(crate) largest: LargestValues,
@@ -228,27 +228,27 @@ impl Shared {
         }
     }
 
-    /// The plan of the flow that decides where no other is named.
+    /// Returns the scoring plan of the default flow.
     pub(crate) fn default_plan(&self) -> &Plan {
         let flow = &self.flows[self.default_flow.unwrap_or(self.base_flow)];
         &self.parts.plans.values()[flow.plan]
     }
 
-    /// The number that wide rule `number` of `other` has here, if it is the same rule here.
+    /// Returns the index in `self` of wide rule `number` of `other`, if the rule is unchanged.
     pub(crate) fn same_wide_rule(&self, other: &Shared, number: usize) -> Option<usize> {
         let order = other.wide_rules[number].0.order();
         let found = self.wide_rules.binary_search_by_key(&order, |(rule, _)| rule.order()).ok()?;
         Arc::ptr_eq(&self.wide_sources[found], &other.wide_sources[number]).then_some(found)
     }
 
-    /// The number that collection `number` of `other` has here, if it is the same collection here.
+    /// Returns the index in `self` of collection `number` of `other`, if the collection is unchanged.
     pub(crate) fn same_collection(&self, other: &Shared, number: usize) -> Option<usize> {
         let wanted = &other.collections[number];
         let found = self.collections.binary_search_by_key(&wanted.key, |collection| collection.key).ok()?;
         Arc::ptr_eq(&self.collections[found], wanted).then_some(found)
     }
 
-    /// Names of computed fields whose number in some category is another one in `other`, or that only one of both has.
+    /// Returns the names of the computed fields that were added, removed or renumbered between `other` and `self`.
     pub(crate) fn renumbered_fields<'a>(&'a self, other: &'a Shared) -> BTreeSet<&'a str> {
         let numbered = |shared: &'a Shared| -> BTreeSet<(CategoryKey, &'a str, u32)> {
             let all = shared.computed_of.iter().flat_map(|(category, numbers)| numbers.iter().map(|n| (*category, *n)));

@@ -1,4 +1,4 @@
-//! Names become numbers once: facts become slots, segments numbers, offer fields columns. A decision hashes no stored name.
+//! Maps names to numbers at compile time (facts to slots, offer fields to columns), so decisions hash no stored name.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,15 +12,15 @@ use crate::keys::{MetricKey, Slot};
 use crate::snapshot::logic::metrics::Reading;
 use crate::value::Value;
 
-/// Slots for facts: more than [`NAMES_READ_MAX`](crate::limits::NAMES_READ_MAX), which writes keep to, and past updates of
-/// one snapshot need; names past it read as null.
+/// Maximum number of fact slots. It exceeds [`NAMES_READ_MAX`](crate::limits::NAMES_READ_MAX), the limit on writes, to
+/// leave room for names from earlier updates of a snapshot. Names beyond the maximum read as null.
 pub const FACTS_MAX: usize = u16::MAX as usize;
-/// The same for fields of offers.
+/// Maximum number of offer fields that compiled expressions can read.
 pub const FIELDS_MAX: usize = FACTORS_FROM as usize;
-/// Numbers from here on stand for the factors of a score in its formula.
+/// The first field number reserved for the score factors that a scoring formula reads.
 pub(crate) const FACTORS_FROM: u16 = u16::MAX - 15;
 
-/// No slot, no segment: a name that nothing compiled asks for.
+/// The slot or segment number of a name that no compiled expression reads.
 pub const UNREAD: u32 = u32::MAX;
 
 /// A field of the offer that an expression or rule reads.
@@ -28,14 +28,14 @@ pub const UNREAD: u32 = u32::MAX;
 pub struct Field {
     /// True if built-in fields go before custom ones (`offer.x`), false if only custom ones are meant (a bare `x`).
     pub built_in: bool,
-    /// Wire name.
+    /// The field's name in the API.
     pub name: String,
-    /// A metric that differs from offer to offer, in place of a field.
+    /// The per-offer metric to read instead of a field, if any.
     pub metric: Option<Reading>,
 }
 
 impl Field {
-    /// `offer.name`, or a bare name.
+    /// Creates the field for `offer.name` if `built_in` is true, or else for a bare name.
     pub(crate) fn of_offer(name: &str, built_in: bool) -> Self {
         Field { built_in, name: name.to_owned(), metric: None }
     }
@@ -48,14 +48,14 @@ pub const ATTRIBUTES: u16 = 1;
 /// Number of the namespace `context`.
 pub const CONTEXT: u16 = 2;
 
-/// All names that the compiled rules, flows and formulas of a tenant read. Numbers are never taken back, so that compiled
-/// parts stay valid when an update adds names. A clone copies a pointer until it is given a new name.
+/// All names that a tenant's compiled rules, flows and formulas read. Numbers are never reused, so compiled parts
+/// stay valid when an update adds names. Clones are copy-on-write.
 #[derive(Clone, Debug)]
 pub struct Names(Arc<Known>);
 
 #[derive(Clone, Debug)]
 struct Known {
-    /// By number: the namespace's prefix, and the slots of what is read in it.
+    /// Each namespace's prefix and the slots of its facts, indexed by namespace number.
     namespaces: Vec<(String, HashMap<Box<str>, Slot>)>,
     fact_count: usize,
     segments: HashMap<Box<str>, u32>,
@@ -74,7 +74,7 @@ impl Default for Names {
 }
 
 impl Names {
-    /// Knows only the namespaces of customer and request.
+    /// Creates a table with only the built-in customer and request namespaces.
     pub fn new() -> Self {
         Names(Arc::new(Known {
             namespaces: ["customer", "attributes", "context"].map(|name| (name.to_owned(), HashMap::new())).into(),
@@ -97,7 +97,7 @@ impl Names {
         }
     }
 
-    /// Returns true if names of metrics stand for the same here and there.
+    /// Returns true if `self` and `other` map metric names to the same metrics.
     pub(crate) fn agree_on_metrics(&self, other: &Names) -> bool {
         self.0.metrics == other.0.metrics
     }
@@ -133,7 +133,7 @@ impl Names {
         &self.0.measured
     }
 
-    /// The slot of a fact, given now if it is new; `None` for names that are no facts, or too many.
+    /// Returns the slot of a fact, assigning one if needed; `None` if `name` is not a fact or no slot is left.
     pub fn fact(&mut self, name: &Name) -> Option<Slot> {
         let namespace = match &name.namespace {
             Namespace::Customer => CUSTOMER,
@@ -153,7 +153,7 @@ impl Names {
         Some(slot)
     }
 
-    /// The number of a segment, given now if it is new.
+    /// Returns the number of a segment, assigning one if needed.
     pub fn segment(&mut self, name: &str) -> u32 {
         if let Some(number) = self.find_segment(name) {
             return number;
@@ -172,7 +172,7 @@ impl Names {
         numbers
     }
 
-    /// The number of an offer field, given now if it is new.
+    /// Returns the number of an offer field, assigning one if needed; `None` if no number is left.
     pub fn field(&mut self, field: Field) -> Option<u16> {
         if let Some(number) = self.0.field_numbers.get(&field) {
             return Some(*number);
@@ -184,7 +184,7 @@ impl Names {
         Some(number)
     }
 
-    /// The number of a namespace that rows are loaded into, given now if it is new; `None` for one too many.
+    /// Returns the number of the namespace `prefix`, assigning one if needed; `None` if no number is left.
     pub fn namespace(&mut self, prefix: &str) -> Option<u16> {
         if let Some(number) = self.find_namespace(prefix) {
             return Some(number);
@@ -204,12 +204,12 @@ impl Names {
         u16::try_from(found).ok()
     }
 
-    /// The slot of a name in a namespace, if anything compiled reads it.
+    /// Returns the slot of `path` in a namespace, if a compiled expression reads it.
     pub fn find_fact(&self, namespace: u16, path: &str) -> Option<Slot> {
         self.0.namespaces[usize::from(namespace)].1.get(path).copied()
     }
 
-    /// The number of a segment, if anything compiled asks for it. Names ignore case.
+    /// Returns the number of a segment, if a compiled condition tests it. Names are case-insensitive.
     pub fn find_segment(&self, name: &str) -> Option<u32> {
         self.0.segments.get(&*fold_case(name)).copied()
     }
@@ -219,7 +219,7 @@ impl Names {
         self.0.fact_count
     }
 
-    /// Number of facts, segments, fields and namespaces together: it grows with every new name.
+    /// Returns the total number of facts, segments, fields and namespaces, which grows with every new name.
     pub(crate) fn count(&self) -> usize {
         self.0.fact_count + self.0.segments.len() + self.0.fields.len() + self.0.namespaces.len()
     }

@@ -1,4 +1,4 @@
-//! The next snapshot from the last one, at the cost of the change.
+//! Incremental updates: derives the next snapshot from the previous one, in time proportional to the change.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,17 +13,17 @@ use crate::keys::{OfferKey, Revision};
 use crate::snapshot::logic::policies::PolicyTable;
 use crate::snapshot::offers::compile::{self, is_live};
 
-/// A delta of more than one in so many of all offers asks for a rebuild.
+/// A rebuild is due when the delta holds more than `1 / REBUILD_SHARE` of all offers.
 const REBUILD_SHARE: usize = 50;
-/// A delta of up to so many offers never does.
+/// A delta of up to this many offers never triggers a rebuild.
 const DELTA_FREE: usize = 64;
-/// Up to so many names that nothing may read any more never do.
+/// Up to this many possibly unused names never trigger a rebuild.
 const NAMES_FREE: usize = 1_000;
 
 impl Snapshot {
-    /// The snapshot of `catalog`, which differs from the one this was made of by `touched`. O(touched offers + delta), and
-    /// O(what belongs to no offer + columns that follow from what changed of it) if that was touched; O(catalog) only
-    /// where everything was.
+    /// Returns the snapshot of `catalog`, which differs from this snapshot's catalog by `touched`.
+    /// O(touched offers + delta), plus O(shared data + dependent columns) if shared data was touched.
+    /// O(catalog) only if everything was touched.
     #[must_use]
     pub fn update(&self, catalog: &TenantCatalog, touched: &[Touched], revision: Revision) -> Snapshot {
         let mut offers = BTreeSet::new();
@@ -96,7 +96,7 @@ impl Snapshot {
             || order != self.shared.default_plan()
     }
 
-    /// Makes all parts follow what belongs to no offer.
+    /// Installs `shared` and updates the columns of each block that depend on it.
     fn follow(&mut self, catalog: &TenantCatalog, names: &Names, shared: Shared) {
         for part in &mut self.parts {
             let mut block = part.block.as_ref().clone();
@@ -107,7 +107,7 @@ impl Snapshot {
         self.shared = Arc::new(shared);
     }
 
-    /// Compiles `offers` into the delta, which takes their place from now on.
+    /// Compiles `offers` into the delta block, which supersedes their earlier versions.
     fn replace(&mut self, catalog: &TenantCatalog, names: &mut Names, mut offers: BTreeSet<OfferKey>) {
         if self.parts.len() > 1
             && let Some(delta) = self.parts.pop()
@@ -127,7 +127,7 @@ impl Snapshot {
         self.parts.push(Part::new(Arc::new(delta), offset));
     }
 
-    /// Looks at status and exclusion of one offer again.
+    /// Refreshes the status and exclusion bits of one offer.
     fn overlay(&mut self, catalog: &TenantCatalog, key: OfferKey) {
         let Some(place) = self.place(key) else { return };
         let Some(offer) = catalog.offers().get(key) else { return };
@@ -138,7 +138,7 @@ impl Snapshot {
 }
 
 impl Part {
-    /// Looks again at the offers of categories and sub-categories that were switched on or off.
+    /// Refreshes the offers of categories and sub-categories that were activated or deactivated.
     fn follow_statuses(&mut self, catalog: &TenantCatalog, was: &Shared, shared: &Shared) {
         let Part { block, present, live, .. } = self;
         let categories = block.by_category.iter().filter(|(key, _)| {

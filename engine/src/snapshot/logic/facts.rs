@@ -18,13 +18,13 @@ use crate::snapshot::shared::{ComputedField, Shared};
 use crate::time::Timestamp;
 use crate::value::Value;
 
-/// Stands for every missing value.
+/// The null value returned for every missing fact.
 pub static NULL: Value = Value::Null;
 
 /// The facts of one request under one flow.
 #[derive(Debug)]
 pub struct RequestFacts<'a> {
-    /// By slot.
+    /// The values of the facts, indexed by slot.
     pub(crate) facts: SmallVec<[&'a Value; 32]>,
     /// Numbers of the segments the customer is in, ascending.
     pub(crate) segments: Vec<u32>,
@@ -63,13 +63,13 @@ impl<'a> RequestFacts<'a> {
         }
     }
 
-    /// The same with the budget for compiling one column of `block`. Offers beyond that budget are left to decisions.
+    /// Returns empty facts with the budget to compile one column of `block`. Decisions evaluate offers beyond it.
     pub(crate) fn of_column(shared: &'a Shared, block: &OfferBlock) -> Self {
         let steps = shared.cell_steps.saturating_mul(block.len as u32).saturating_add(CELL_STEPS_MAX);
         RequestFacts { meter: Meter::new(steps), ..RequestFacts::of_nothing(&shared.calendar) }
     }
 
-    /// The fact in `slot`.
+    /// Returns the value of the fact in `slot`.
     #[inline]
     pub fn value(&self, slot: Slot) -> &Value {
         self.facts[usize::from(slot.0)]
@@ -117,8 +117,8 @@ pub struct OfferFacts<'a, 'b> {
     pub(crate) shared: &'b Shared,
     pub(crate) block: &'b OfferBlock,
     pub(crate) position: u32,
-    /// Values of computed fields that others read, by number: without them a chain of fields, each reading the one before
-    /// twice, costs two to the power of its length.
+    /// Cached values of the computed fields that other fields read, by field number. Without the cache, a chain of
+    /// fields that each read the previous one twice would take exponential time.
     known: RefCell<Vec<(u32, Value)>>,
 }
 
@@ -128,8 +128,8 @@ impl<'a, 'b> OfferFacts<'a, 'b> {
         OfferFacts { facts, shared, block, position, known: RefCell::default() }
     }
 
-    /// The value of computed field number `index` of the offer's category; one of another type than declared is null. A
-    /// field that others read is evaluated once.
+    /// Evaluates computed field number `index` for the offer. Returns null if the result is not of the declared type.
+    /// A field that other fields read is evaluated only once.
     pub(crate) fn computed(&self, index: u32) -> Value {
         let field = &self.shared.computed[index as usize];
         if !field.is_built_on {
@@ -146,7 +146,7 @@ impl<'a, 'b> OfferFacts<'a, 'b> {
         value
     }
 
-    /// The offer and its category.
+    /// Returns the keys of the offer and its category.
     pub(crate) fn who(&self) -> (OfferKey, Option<CategoryKey>) {
         let position = self.position as usize;
         (self.block.keys[position], self.block.categories[position])

@@ -1,4 +1,4 @@
-//! Guardrails, compiled: hard ones are tests like those of filters, soft ones are asked of each offer that is scored.
+//! Compiled guardrails. Hard guardrails act like filters; soft guardrails are evaluated for each scored offer.
 
 use super::lower::lower_expression;
 use super::predicate::Predicate;
@@ -11,17 +11,17 @@ use crate::profile::command::decision::RemovalReason;
 use crate::snapshot::flows::Parts;
 use crate::snapshot::slots::Names;
 
-/// All that are in force, each kind by priority (highest first), then key.
+/// A tenant's active guardrails. Each list is sorted by priority (highest first), then key.
 #[derive(Clone, Debug, Default)]
 pub struct Guardrails {
-    /// An offer that fails one is removed.
+    /// The hard guardrails. An offer that fails one is removed.
     pub hard: Vec<Screen>,
     /// The soft guardrails, each with its condition and the factor by which a failure multiplies the score.
     pub soft: Vec<(GuardrailKey, Predicate, f64)>,
 }
 
 impl Guardrails {
-    /// Compiles those of a catalog.
+    /// Compiles the active guardrails of `catalog`.
     pub(crate) fn new(catalog: &TenantCatalog, names: &mut Names, parts: &mut Parts) -> Self {
         let in_force = catalog.guardrails().iter().filter(|row| row.body.status == Status::Active);
         let mut rows: Vec<_> = in_force.collect();

@@ -1,5 +1,5 @@
-//! Behavioral metrics, compiled: what they are worth for the customer of a request, and for one offer. A request pays for those
-//! that something compiled reads; where nothing does, for nothing.
+//! Compiled behavioral metrics, and their values for a customer and an offer. A request computes only the metrics
+//! that compiled expressions read.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use crate::profile::state::metrics::{GroupRef, aggregate};
 use crate::time::Timestamp;
 use crate::value::Value;
 
-/// A metric in force.
+/// An active behavioral metric.
 #[derive(Clone, Debug)]
 pub struct Metric {
     key: MetricKey,
@@ -23,16 +23,16 @@ pub struct Metric {
     by_channel: bool,
 }
 
-/// A metric, and one of its groups, as something compiled reads it.
+/// A reference from a compiled expression to a metric, or to one group of a metric.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Reading {
     /// The key of the metric.
     pub metric: MetricKey,
-    /// The value of its property, of one that counts apart by one.
+    /// The property value that selects the group, if the metric is grouped by a property.
     pub property: Option<Arc<str>>,
 }
 
-/// Active metrics of a catalog, by key.
+/// Compiles the active metrics of a catalog, sorted by key.
 pub(crate) fn compile(catalog: &TenantCatalog) -> Box<[Metric]> {
     let compile = |row: &Arc<Entity<MetricKey, BehavioralMetric>>| {
         let by = |dimension: &Dimension| row.body.group_by.contains(dimension);
@@ -70,8 +70,8 @@ pub struct Measures<'a> {
 }
 
 impl Measures<'_> {
-    /// The value of a metric where `candidate` is at hand. One that is not in force has none. O(log metrics + log series +
-    /// buckets).
+    /// Returns the value of a metric for the offer `candidate`, or null if the metric is inactive.
+    /// O(log metrics + log series + buckets).
     pub(crate) fn value(&self, reading: &Reading, candidate: Option<(OfferKey, Option<CategoryKey>)>) -> Value {
         let Ok(place) = self.metrics.binary_search_by_key(&reading.metric, |metric| metric.key) else {
             return Value::Null;

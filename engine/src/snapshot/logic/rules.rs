@@ -11,16 +11,16 @@ use crate::snapshot::slots::Names;
 /// The effect of a rule on the offers it applies to.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Effect {
-    /// A failure removes.
+    /// An offer that fails the rule is removed.
     Hard,
-    /// A failure multiplies the score.
+    /// The score of an offer that fails the rule is multiplied.
     Match {
-        /// By this.
+        /// The factor applied to the score on failure.
         multiplier: f64,
     },
-    /// A pass multiplies the score.
+    /// The score of an offer that passes the rule is multiplied.
     Ranking {
-        /// By this.
+        /// The factor applied to the score on a pass.
         boost: f64,
     },
 }
@@ -30,7 +30,7 @@ pub enum Effect {
 pub struct Rule {
     /// The key of the rule.
     pub key: RuleKey,
-    /// Highest first, then by key.
+    /// The rule's priority. Rules apply highest priority first, then by key.
     pub priority: u8,
     /// The effect of the rule.
     pub effect: Effect,
@@ -65,7 +65,7 @@ impl Rule {
         self.effect == Effect::Hard && self.predicate.is_recency()
     }
 
-    /// Sorts as rules are applied: priority, then key.
+    /// Returns the sort key for applying rules: highest priority first, then key.
     pub(crate) fn order(&self) -> (std::cmp::Reverse<u8>, RuleKey) {
         (std::cmp::Reverse(self.priority), self.key)
     }
@@ -74,21 +74,21 @@ impl Rule {
 /// The scopes that a rule or policy applies to. Scope kinds are OR-ed. References to deleted entities match nothing.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Scopes {
-    /// Everything.
+    /// True if the rule or policy applies to everything.
     pub global: bool,
-    /// Customers of these segments.
+    /// The segments whose customers are in scope.
     pub segments: Vec<u32>,
-    /// Propositions on these channels.
+    /// The channels whose propositions are in scope.
     pub channels: Vec<ChannelKey>,
-    /// Offers of these categories.
+    /// The categories whose offers are in scope.
     pub categories: Vec<CategoryKey>,
-    /// Offers of these sub-categories.
+    /// The sub-categories whose offers are in scope.
     pub sub_categories: Vec<SubCategoryKey>,
-    /// These offers.
+    /// The individual offers in scope.
     pub offers: Vec<OfferKey>,
-    /// These creatives.
+    /// The individual creatives in scope.
     pub creatives: Vec<CreativeKey>,
-    /// Propositions in these placements.
+    /// The placements whose propositions are in scope.
     pub placements: Vec<PlacementKey>,
 }
 
@@ -113,7 +113,7 @@ impl Scopes {
         found
     }
 
-    /// Returns true if nothing but categories is named.
+    /// Returns true if there is no scope other than categories.
     pub(crate) fn is_only_categories(&self) -> bool {
         let Scopes { global, segments, channels, categories: _, sub_categories, offers, creatives, placements } = self;
         !global
@@ -125,7 +125,7 @@ impl Scopes {
             && placements.is_empty()
     }
 
-    /// Returns true if more than listed offers and creatives is bound.
+    /// Returns true if any scope is wider than individual offers and creatives.
     pub(crate) fn is_wide(&self) -> bool {
         self.global
             || !self.segments.is_empty()
@@ -136,12 +136,12 @@ impl Scopes {
     }
 }
 
-/// All rules (or policies), or named ones.
+/// A selection of rules or policies: all of them, or a list of keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Selector<K> {
-    /// All active ones.
+    /// Selects all active rules or policies.
     All,
-    /// These, sorted.
+    /// Selects the listed keys, which are sorted.
     Named(Vec<K>),
 }
 

@@ -6,7 +6,7 @@ use crate::profile::command::decision::RemovalReason;
 /// One test of one filter, or a hard guardrail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Screen {
-    /// Number of the test.
+    /// Index of the test among the snapshot's shared tests.
     pub test: usize,
     /// The removal reason reported for an offer that fails the test.
     pub reason: RemovalReason,

@@ -1,5 +1,5 @@
-//! Estimators: (constant + what the request adds) + what the offer adds, made a probability. The first is added up once a request, the
-//! second once a snapshot where it follows from what is stored of the offer.
+//! Estimators: models that turn `constant + request terms + offer terms` into a probability. Request terms are summed
+//! once per request. Offer terms are summed once per snapshot if they depend only on stored offer fields.
 
 use std::sync::Arc;
 
@@ -14,23 +14,23 @@ use crate::value::Value;
 /// Lower bound of a model's output; the upper bound is 1 minus this value. A P of 0 would remove an offer.
 pub(super) const LEAST: f64 = 1e-9;
 
-/// `P = 1 / (1 + e^−z)`, `z = (sum + offset) · slope + shift`.
+/// A model that sums terms into a probability: `P = 1 / (1 + e^−z)`, where `z = (sum + offset) · slope + shift`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Estimator {
     constant: f64,
     /// Terms that are the same for all offers.
     of_request: Box<[Term]>,
-    /// The others.
+    /// Terms that depend on the offer.
     of_offer: Box<[Term]>,
     offset: f64,
     slope: f64,
     shift: f64,
 }
 
-/// One feature.
+/// One feature of an estimator: an expression, and the mapping from its value to a contribution.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Term {
-    /// The work of measuring one value.
+    /// The work budget steps that mapping one value costs.
     steps: u64,
     program: Arc<Program>,
     measure: Measure,
@@ -43,9 +43,9 @@ pub(super) struct Term {
 pub(super) enum Measure {
     /// `coefficient · (x − mean) / scale`.
     Scaled { coefficient: f64, mean: f64, scale: f64 },
-    /// By the bin it is in; else so much.
+    /// The contribution of the first matching bin, or the given default if no bin matches.
     Bins(Box<[Bin]>, f64),
-    /// The logarithm of how much likelier it is under the first of two normal distributions.
+    /// The log-likelihood ratio of the value under two normal distributions.
     Normals { positive: Normal, negative: Normal, constant: f64 },
 }
 
@@ -68,7 +68,7 @@ impl Bin {
     }
 }
 
-/// The number that a value counts as.
+/// Converts a value to a number. Booleans become 0 or 1; other non-numeric values return `None`.
 fn number(value: &Value) -> Option<f64> {
     match value {
         Value::Number(number) => Some(*number),
@@ -101,7 +101,7 @@ impl Measure {
 }
 
 impl Term {
-    /// None is stored that does not parse.
+    /// Compiles a term. Returns `None` if `expression` does not parse, which the catalog rules out.
     pub(super) fn new(names: &mut Names, expression: &str, measure: Measure, missing: Option<f64>) -> Option<Self> {
         let steps = if let Measure::Bins(bins, _) = &measure {
             bins.iter().map(|bin| 1 + bin.values.len() as u64).sum()
@@ -126,7 +126,7 @@ fn log_ratio(positive: f64, negative: f64) -> f64 {
     libm::log(positive) - libm::log(negative)
 }
 
-/// Terms as they are authored, each with whether it reads the offer.
+/// Collects an estimator's terms, separated by whether they read the offer.
 struct Terms<'a> {
     catalog: &'a TenantCatalog,
     names: &'a mut Names,
@@ -153,10 +153,10 @@ impl<'a> Terms<'a> {
     }
 }
 
-/// The sum is the log-odds.
+/// The offset, slope and shift for a sum that is already the log-odds.
 const AS_IT_IS: (f64, f64, f64) = (0.0, 1.0, 0.0);
 
-/// Points by bins.
+/// Compiles a scorecard, which awards points by bin.
 pub(super) fn scorecard(catalog: &TenantCatalog, names: &mut Names, config: &Scorecard) -> Estimator {
     let mut terms = Terms::new(catalog, names);
     for one in &config.characteristics {
@@ -168,7 +168,7 @@ pub(super) fn scorecard(catalog: &TenantCatalog, names: &mut Names, config: &Sco
     terms.into_estimator(config.base_points, (-config.target_points, slope, libm::log(config.target_odds)))
 }
 
-/// A weighted sum.
+/// Compiles a logistic regression, a weighted sum of features.
 pub(super) fn regression(catalog: &TenantCatalog, names: &mut Names, config: &LogisticRegression) -> Estimator {
     let mut terms = Terms::new(catalog, names);
     for one in &config.features {
@@ -179,7 +179,7 @@ pub(super) fn regression(catalog: &TenantCatalog, names: &mut Names, config: &Lo
     terms.into_estimator(config.intercept, AS_IT_IS)
 }
 
-/// Naive Bayes, as a sum of logarithms.
+/// Compiles a naive Bayes model into a sum of log-likelihood ratios.
 pub(super) fn bayesian(catalog: &TenantCatalog, names: &mut Names, config: &Bayesian) -> Estimator {
     let mut terms = Terms::new(catalog, names);
     for one in &config.predictors {
@@ -200,45 +200,45 @@ pub(super) fn bayesian(catalog: &TenantCatalog, names: &mut Names, config: &Baye
                 Measure::Bins(bins.collect(), otherwise)
             }
         };
-        // Of what is not known nothing follows.
+        // A missing value is evidence for neither class.
         terms.push(&one.expression, measure, Some(0.0));
     }
     terms.into_estimator(log_ratio(config.prior, 1.0 - config.prior), AS_IT_IS)
 }
 
 impl Estimator {
-    /// The sum of what is the same for all offers; `None` if a value is missing.
+    /// Returns the constant plus the terms that are the same for all offers; `None` if a value is missing.
     pub(super) fn head(&self, facts: &impl Environment) -> Option<f64> {
         self.of_request.iter().try_fold(self.constant, |sum, term| Some(sum + term.contribution(facts)?))
     }
 
-    /// The sum of what the offer adds.
+    /// Returns the sum of the terms that depend on the offer; `None` if a value is missing.
     pub(super) fn tail(&self, at: &impl Environment) -> Option<f64> {
         self.of_offer.iter().try_fold(0.0, |sum, term| Some(sum + term.contribution(at)?))
     }
 
-    /// P of a whole sum; `None` if it is not finite.
+    /// Converts the total sum to a probability; `None` if the log-odds are not finite.
     pub(super) fn probability(&self, sum: f64) -> Option<f64> {
         let z = (sum + self.offset) * self.slope + self.shift;
         z.is_finite().then(|| (1.0 / (1.0 + libm::exp(-z))).clamp(LEAST, 1.0 - LEAST))
     }
 
-    /// Returns true if offers add anything.
+    /// Returns true if any term depends on the offer.
     pub(super) fn looks_at_offers(&self) -> bool {
         !self.of_offer.is_empty()
     }
 
-    /// Returns true if what an offer adds follows from its fields alone.
+    /// Returns true if the offer terms read only offer fields, and neither request facts nor the time.
     pub(super) fn is_timeless(&self) -> bool {
         self.of_offer.iter().all(|term| term.program.facts().is_empty() && !term.program.reads_time())
     }
 
-    /// The fields of offers that it reads, some of them several times.
+    /// Returns the offer fields that the estimator reads, possibly with duplicates.
     pub(super) fn offer_fields(&self) -> impl Iterator<Item = u16> {
         self.of_offer.iter().flat_map(|term| term.program.offer_fields()).copied()
     }
 
-    /// Returns true if a term reads one of these fields of the offer, except by computed ones.
+    /// Returns true if a term reads one of the offer `fields` directly, not through a computed field.
     pub(super) fn reads_any(&self, fields: &[u16]) -> bool {
         self.offer_fields().any(|field| fields.contains(&field))
     }

@@ -28,7 +28,7 @@ impl<'a> RequestFacts<'a> {
         self.known(place).map(|known| &known.effects)
     }
 
-    /// The customer as these learners see them, as far as they are in force.
+    /// Returns the customer's feature bins for each active model in `learners`.
     pub(crate) fn feature_bins(&self, learners: &[ModelKey]) -> Vec<FeatureBins> {
         let seen = learners.iter().filter_map(|model| {
             let known = self.known(self.models.named_place(*model)?)?;

@@ -1,6 +1,6 @@
-//! Models, compiled (docs/adr/0021): what each is here, how estimators add up in `estimator`, what follows of that from the offers
-//! alone in `tails`, what a decision makes of it in `asked`; models that part customers (`parting`) to learn from them: for P in `learner`, for uplift
-//! in `strata`.
+//! Compiled models (docs/adr/0021). `estimator` sums features into a propensity (P), and `tails` precomputes the offers'
+//! share of each sum. `selection` picks a customer's model, `scoring` applies it, and `contests` records test sides.
+//! `parting` groups customers for online learners and uplift `strata`; `learner` reads what was learned per group.
 
 mod contests;
 mod estimator;
@@ -26,52 +26,52 @@ pub use strata::Strata;
 pub use tails::Tails;
 pub(crate) use tails::tails;
 
-/// A model.
+/// A compiled model.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Model {
     /// The key of the model.
     pub key: ModelKey,
     /// The name by which flows and offers refer to the model.
     pub name: String,
-    /// Not in force: it cannot score.
+    /// True if the model is active. An inactive model cannot score.
     pub active: bool,
-    /// The version of its config, if outcomes calibrate its value.
+    /// The version of the model's configuration, if outcomes calibrate the model's output.
     pub calibrated: Option<u16>,
-    /// The method by which the model computes P.
+    /// The method by which the model computes propensity.
     pub kind: ModelKind,
 }
 
-/// The method by which a model computes P.
+/// The method by which a model computes propensity (P).
 #[derive(Clone, Debug, PartialEq)]
 pub enum ModelKind {
-    /// It says what is expected.
+    /// Computes P from features: a scorecard, a logistic regression or naive Bayes.
     Estimator(Estimator),
-    /// It draws from what outcomes leave open, a prior counting as so many propositions.
+    /// Thompson sampling: draws P from the posterior distribution of observed outcomes.
     Thompson {
-        /// 0.1–1,000.
+        /// The weight of the prior, as a number of propositions (0.1–1,000).
         prior_weight: f64,
     },
-    /// It goes by what was learned, or by nothing in so many of one decisions.
+    /// Uses the learned P, except in a share of decisions that explore at random.
     EpsilonGreedy {
-        /// 0–1.
+        /// The share of decisions that explore (0–1).
         epsilon: f64,
     },
-    /// It leaves scoring to one of two, by customer.
+    /// A champion/challenger test: assigns each customer to one of two models.
     Versus {
-        /// Place of the one that scores most.
+        /// Index of the model that scores the customers not assigned to the challenger.
         champion: usize,
-        /// Place of the one that scores so many customers of a hundred.
+        /// Index of the model that scores `percent` of customers.
         challenger: usize,
-        /// 0–100.
+        /// The percentage of customers that the challenger scores (0–100).
         percent: f64,
     },
-    /// It says what came of propositions to customers who are alike.
+    /// An online learner: estimates P from the outcomes of similar customers.
     Learner(Parting),
     /// Estimates which customers offers influence, instead of a P.
     Uplift(Strata),
 }
 
-/// All models of a catalog, by key.
+/// Compiles all models of a catalog, sorted by key.
 pub(crate) fn compile(catalog: &TenantCatalog, names: &mut Names) -> Box<[Model]> {
     let rows = || catalog.models().iter();
     let place = |key: &str| rows().position(|row| row.body.key.as_deref() == Some(key));
@@ -105,7 +105,7 @@ pub(crate) fn compile(catalog: &TenantCatalog, names: &mut Names) -> Box<[Model]
     compiled.collect()
 }
 
-/// The models that may score where this one is named.
+/// Returns the models that may score for `model`: its champion and challenger, or else the model itself.
 fn members(models: &[Model], model: ModelKey) -> SmallVec<[&Model; 2]> {
     let Ok(place) = models.binary_search_by_key(&model, |model| model.key) else { return SmallVec::new() };
     match &models[place].kind {

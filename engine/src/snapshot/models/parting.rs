@@ -5,13 +5,13 @@ use crate::expr::Environment;
 use crate::model::algorithm::StratumFeature;
 use crate::snapshot::slots::Names;
 
-/// The features in order, each with its number of groups: its bins, plus one for customers in no bin. A term's contribution is the number of the
-/// group.
+/// Binned features in order, each with its number of groups: one per bin, plus one for customers in no bin.
+/// A term's contribution is the index of the customer's group.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Parting(Box<[(Term, u8)]>);
 
 impl Parting {
-    /// [`MODEL_STRATA_MAX`](crate::limits::MODEL_STRATA_MAX) fits a byte.
+    /// Compiles `features`. Group counts fit a byte because [`MODEL_STRATA_MAX`](crate::limits::MODEL_STRATA_MAX) does.
     pub(super) fn new(names: &mut Names, features: &[StratumFeature]) -> Self {
         let terms = features.iter().filter_map(|feature| {
             let bins = feature.bins.iter().zip(0_u32..).map(|(bin, place)| Bin {

@@ -1,4 +1,4 @@
-//! Models as one decision asks them: which of them scores this customer, what it says of an offer, what it draws.
+//! Scores an offer with a model during a decision: expected propensities (P) and bandit draws.
 
 use super::estimator::LEAST;
 use super::{Model, ModelKind};
@@ -48,7 +48,7 @@ impl OfferFacts<'_, '_> {
         estimator.probability(head + tail?)
     }
 
-    /// P of the offer by a model as it ranks: bandits draw it.
+    /// Returns the propensity used to rank the offer. Bandits draw it at random.
     pub(crate) fn propensity_by(&self, model: Option<ModelKey>) -> Propensity {
         let models = &self.facts.models;
         let found = model.and_then(|model| models.place(model)).map(|place| &models.all[place]);
@@ -73,7 +73,7 @@ impl OfferFacts<'_, '_> {
         }
     }
 
-    /// P of the offer by a model as it admits: what is expected, whatever a bandit draws.
+    /// Returns the offer's expected propensity, which rules test. Bandit draws do not affect it.
     pub(crate) fn expected_by(&self, model: Option<ModelKey>) -> Propensity {
         let (offer, category) = self.who();
         let learned = self.facts.learned;
@@ -99,8 +99,8 @@ impl OfferFacts<'_, '_> {
         }
     }
 
-    /// Returns true if the model could say nothing of what is expected of the offer. Bandits have nothing to say of that, and what an online learner
-    /// does not know yet is as without it.
+    /// Returns true if `model` failed to estimate the offer's propensity. Bandits make no estimate, and an online
+    /// learner without data falls back to the default, so neither counts as failing.
     fn is_silent(&self, model: &Model) -> bool {
         match model.kind {
             ModelKind::Estimator(_) => self.estimate(model.key).is_none(),
@@ -110,14 +110,14 @@ impl OfferFacts<'_, '_> {
         }
     }
 
-    /// Returns true if `model` is one that could not score the offer.
+    /// Returns true if `model` could not score the offer.
     pub(crate) fn is_unscored(&self, model: Option<ModelKey>) -> bool {
         let models = &self.facts.models;
         let found = model.and_then(|model| models.place(model)).map(|place| &models.all[place]);
         found.is_some_and(|model| !model.active || self.is_silent(model))
     }
 
-    /// Returns true if rules look at a P that a model should have given, and could not.
+    /// Returns true if the model that provides the propensity for rules could not score the offer.
     pub(crate) fn is_expected_blindly(&self) -> bool {
         let models = &self.facts.models;
         let found = self.rules_model().and_then(|model| models.place(model)).map(|place| &models.all[place]);
@@ -134,7 +134,7 @@ impl OfferFacts<'_, '_> {
     }
 }
 
-/// P that a model says or draws.
+/// Wraps a model's estimate or draw as a propensity, clamped to stay strictly between 0 and 1.
 fn modeled(value: f64) -> Propensity {
     Propensity { value: value.clamp(LEAST, 1.0 - LEAST), source: PropensitySource::Model }
 }

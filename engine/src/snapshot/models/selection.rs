@@ -9,14 +9,14 @@ use crate::primitives::challenge::is_challenged;
 use crate::profile::tallies::receptions::Groups;
 use crate::snapshot::shared::Shared;
 
-/// The models of a tenant as one decision asks them. One that asks none pays nothing for them.
+/// A tenant's models, with the cached values of one decision. A decision that uses no model allocates nothing.
 #[derive(Debug, Default)]
 pub struct Models<'a> {
     pub(super) all: &'a [Model],
-    /// Tenant and bucketing id.
+    /// The tenant and the customer's bucketing ID.
     customer: Option<(&'a TenantId, &'a CustomerId)>,
     pub(super) seed: u64,
-    /// By place, made when the first model is asked.
+    /// Cached values by model index, allocated when the first model is used.
     found: OnceCell<Box<[Found<'a>]>>,
     /// The draw that decides, for each model, if this decision explores.
     pub(super) explores: OnceCell<f64>,
@@ -57,7 +57,7 @@ impl<'a> Models<'a> {
         Some(if self.is_challenged(place, percent)? { (challenger, champion) } else { (champion, challenger) })
     }
 
-    /// Returns true if the challenger scores this customer; `None` if the model is not in force. Few models have one, so it stays out of line.
+    /// Returns true if the challenger scores this customer; `None` if the model is inactive. Rare, so not inlined.
     #[inline(never)]
     fn is_challenged(&self, place: usize, percent: f64) -> Option<bool> {
         let model = &self.all[place];
@@ -76,30 +76,30 @@ impl<'a> Models<'a> {
         Some(self.scorer_and_shadow(place).map_or(place, |(scores, _)| scores))
     }
 
-    /// The model that scores this customer where `model` is named.
+    /// Returns the key of the model that scores this customer when `model` is named.
     pub(crate) fn scoring(&self, model: ModelKey) -> ModelKey {
         self.place(model).map_or(model, |place| self.all[place].key)
     }
 
-    /// The one that only tells what it would say.
+    /// Returns the shadow model of a champion/challenger test: the side that does not score this customer.
     pub(crate) fn shadow(&self, model: ModelKey) -> Option<ModelKey> {
         let (_, shadow) = self.scorer_and_shadow(self.named_place(model)?)?;
         Some(self.all[shadow].key)
     }
 
-    /// A model as it is.
+    /// Returns the model with this key, without resolving a champion/challenger test.
     pub(super) fn get(&self, model: ModelKey) -> Option<&'a Model> {
         let place = self.all.binary_search_by_key(&model, |model| model.key).ok()?;
         Some(&self.all[place])
     }
 
-    /// The model that scores this customer where the one of this name is meant.
+    /// Returns the model that scores this customer on behalf of the model called `name`.
     pub(crate) fn named(&self, name: &str) -> Option<&'a Model> {
         let named = self.all.iter().find(|model| model.name == name)?;
         Some(&self.all[self.place(named.key)?])
     }
 
-    /// The learners and calibrated models that said something, ascending.
+    /// Returns the sorted keys of the online learners and calibrated models that this decision used.
     pub(crate) fn learners_used(&self) -> Vec<ModelKey> {
         let found = self.found.get().into_iter().flatten().zip(self.all);
         let found = found.filter(|(found, model)| {

@@ -1,4 +1,4 @@
-//! Uplift models as decisions ask them (docs/adr/0024): in which stratum a customer is, and what offers change there.
+//! Compiled uplift models (docs/adr/0024), which assign each customer to a stratum.
 
 use super::parting::Parting;
 use crate::catalog::TenantCatalog;
@@ -15,14 +15,14 @@ pub struct Strata {
     parting: Parting,
 }
 
-/// An uplift model.
+/// Compiles an uplift model. Returns `None` if its outcome is unknown.
 pub(super) fn strata(catalog: &TenantCatalog, names: &mut Names, config: &UpliftModel) -> Option<Strata> {
     let parting = Parting::new(names, &config.features);
     Some(Strata { learner: config.learner, outcome: catalog.outcomes().ever(&config.outcome)?, parting })
 }
 
 impl Strata {
-    /// A sum: each feature adds the customer's group, times how many strata the features before it make. O(features).
+    /// Returns the customer's stratum: a mixed-radix number with one digit, the group, per feature. O(features).
     pub(super) fn number(&self, facts: &impl Environment) -> u8 {
         let parted = self.parting.groups(facts);
         let (number, _) = parted.fold((0_u32, 1_u32), |(number, before), (group, ways)| {

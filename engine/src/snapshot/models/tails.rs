@@ -13,9 +13,9 @@ use crate::snapshot::shared::Shared;
 /// The contributions of a block's offers to a model's sum.
 #[derive(Clone, Debug)]
 pub struct Tails {
-    /// By position; NaN where a value is missing.
+    /// The sum of the offer terms, by offer position; NaN where a value is missing.
     pub(super) sums: Box<[f64]>,
-    /// Positions it must be evaluated for.
+    /// Positions whose sum is not precomputed, so each decision must evaluate it.
     pub(super) open: Option<Bits>,
 }
 
