@@ -1,4 +1,4 @@
-//! Candidates of a slot: live, open, in stock, collected, with content that fits. And which content that is.
+//! Finds a slot's candidates (in stock, in its collection, with matching content) and the creative that each shows.
 
 use crate::decide::context::{DecisionContext, SlotScope};
 use crate::decide::qualify::FlowEvaluation;
@@ -17,23 +17,23 @@ pub(crate) struct SlotContext<'a, 'b> {
     pub(crate) slot_scope: SlotScope,
     /// The offers that compete.
     pub(crate) candidate_set: CandidateSet,
-    /// The content types that the placement takes, if not all.
+    /// The content types that the placement accepts; `None` accepts all.
     types: Option<&'b [Box<str>]>,
 }
 
 /// The set of offers that a slot is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CandidateSet {
-    /// All.
+    /// Every offer competes.
     All,
     /// The offers of the collection with this number.
     Collection(usize),
-    /// None: its collection is gone.
+    /// No offer competes, because the slot's collection no longer exists.
     None,
 }
 
 impl CandidateSet {
-    /// Extends `into` by those `of` all positions that it admits.
+    /// Fills the empty buffer `into` with the offers in the bitset `of` that belong to this set.
     pub(crate) fn copy_admitted(self, ctx: &DecisionContext<'_>, of: &[u64], into: &mut Vec<u64>) {
         match self {
             CandidateSet::All => into.extend_from_slice(of),
@@ -46,7 +46,7 @@ impl CandidateSet {
         }
     }
 
-    /// Adds to `into` those `of` all positions that it admits.
+    /// Adds to the bitset `into` the offers in `of` that belong to this set.
     pub(crate) fn or_admitted(self, ctx: &DecisionContext<'_>, of: &[u64], into: &mut [u64]) {
         match self {
             CandidateSet::All => bitset::or(into, of),
@@ -64,13 +64,13 @@ impl CandidateSet {
 /// The content that an offer would show in a slot.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Show<'a> {
-    /// This.
+    /// The creative that the offer shows.
     Creative(&'a Content),
-    /// Nothing, and it had nothing to show.
+    /// The offer has no creative for the slot.
     Nothing,
-    /// It had content there, but a rule of each of them fails.
+    /// The offer has creatives for the slot, but each fails a rule.
     LostToRule,
-    /// It had content there, but the request excludes it.
+    /// The offer has no usable creative for the slot, and the request excludes at least one.
     LostToRequest,
 }
 
@@ -86,18 +86,18 @@ impl<'a, 'b> SlotContext<'a, 'b> {
         SlotContext { ctx, evaluation, slot_scope, candidate_set, types }
     }
 
-    /// Returns true if the placement takes this content: what was made for it was checked when it was written.
+    /// Returns true if the placement accepts `content`. Content made for this placement was validated when saved.
     fn takes(&self, content: &Content) -> bool {
         content.placement == self.slot_scope.placement
             || self.types.is_none_or(|types| types.iter().any(|fits| **fits == *content.entity.body.content_type))
     }
 
-    /// Returns true if propositions here must have content.
+    /// Returns true if propositions in this slot must have content.
     pub(crate) fn needs_content(&self) -> bool {
         self.slot_scope.placement != PlacementKey::NONE || self.evaluation.flow.require_creative
     }
 
-    /// `into &=` in stock, with content as compiled.
+    /// Keeps in `into` only the offers in the flow's inventory that have content, if the slot needs content.
     pub(crate) fn narrow(&self, into: &mut [u64]) {
         for part in &self.ctx.snapshot.parts {
             bitset::and(&mut into[part.range()], &part.block.inventories[self.evaluation.flow.inventory].0);
@@ -117,7 +117,7 @@ impl<'a, 'b> SlotContext<'a, 'b> {
         }
     }
 
-    /// `into &=` with content as compiled.
+    /// Keeps in `into` only the offers that have content for this slot, ignoring creative rules.
     pub(crate) fn narrow_to_content(&self, into: &mut [u64]) {
         let SlotScope { channel, placement } = self.slot_scope;
         for part in &self.ctx.snapshot.parts {
@@ -154,13 +154,13 @@ impl<'a, 'b> SlotContext<'a, 'b> {
         }
     }
 
-    /// Returns true if the offer at `offer_index` has content here as compiled.
+    /// Returns true if the offer at `offer_index` has content for this slot or needs none, ignoring creative rules.
     pub(crate) fn has_content(&self, offer_index: u32) -> bool {
         !self.is_emptied_by(offer_index, &[])
     }
 
-    /// Returns true if no content that fits here is left when the creatives that these rules name are gone; never, if the offer has
-    /// none on the channel and needs none.
+    /// Returns true if the offer has no content for this slot once the creatives that `rules` name are removed.
+    /// Returns false if the offer has no content on the channel and needs none.
     pub(crate) fn is_emptied_by(&self, offer_index: u32, rules: &[&Rule]) -> bool {
         let SlotScope { channel, placement } = self.slot_scope;
         let (part, position) = self.ctx.locate(offer_index);
@@ -196,7 +196,7 @@ impl<'a, 'b> SlotContext<'a, 'b> {
         self.show_with(offer_index, false, PlacementMatchMode::Any)
     }
 
-    /// The same, with or without regard to rules of creatives.
+    /// Returns the content that an offer shows in this slot. Creative rules apply only if `rules_bind` is true.
     pub(crate) fn show_by(&self, offer_index: u32, rules_bind: bool) -> Show<'b> {
         self.show_with(offer_index, rules_bind, self.evaluation.flow.mode)
     }
@@ -249,7 +249,7 @@ impl<'a, 'b> SlotContext<'a, 'b> {
         }
     }
 
-    /// The creative that the offer at `offer_index` shows here, or NONE.
+    /// Returns the creative that the offer at `offer_index` shows in this slot, or `CreativeKey::NONE`.
     pub(crate) fn creative(&self, offer_index: u32) -> CreativeKey {
         match self.show(offer_index) {
             Show::Creative(content) => content.key,

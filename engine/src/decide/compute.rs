@@ -14,7 +14,7 @@ use crate::snapshot::flows::Flow;
 use crate::snapshot::logic::facts::{OfferFacts, RequestFacts};
 use crate::value::Value;
 
-/// The computed fields of the offer at `offer_index` that the flow asks for, by their index in the category's schema, the
+/// Evaluates an offer's computed fields that the flow requests (keyed by index in the category's schema), the
 /// properties that the flow sets, and the placeholders of `creative`.
 pub(crate) fn compute(
     ctx: &DecisionContext<'_>,
@@ -51,7 +51,7 @@ pub(crate) fn compute(
     computed
 }
 
-/// Computes the values of `propositions` as for a customer of whom nothing is stored. The reference rows that it reads are noted in `read`.
+/// Computes the values of `propositions` without the customer's profile. Adds the reference rows used to `read`.
 #[cold]
 pub(crate) fn compute_without_profile(
     ctx: &DecisionContext<'_>,

@@ -1,4 +1,4 @@
-//! The case at hand: everything a decision reads, and the buffers it reuses.
+//! The context of a decision: its inputs and the buffers that it reuses.
 
 use std::sync::Arc;
 
@@ -21,10 +21,10 @@ use crate::snapshot::{Part, Snapshot, bitset};
 use crate::time::{CalendarFrame, Timestamp};
 use crate::value::Value;
 
-/// Impressions that a history holds without an allocation.
+/// The number of history entries stored inline, without a heap allocation.
 const HISTORY: usize = 16;
 
-/// Buffers of a deciding thread, reused from one decision to the next; and what the last one read that its trace holds.
+/// A thread's reusable decision buffers, plus the rows and strata that the last decision read, for its trace.
 #[derive(Debug, Default)]
 pub struct Scratch {
     free: Vec<Vec<u64>>,
@@ -39,16 +39,16 @@ pub struct Scratch {
 /// The per-stratum evidence that a decision read, where a stratum is a group of similar customers. A trace holds no other such evidence.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StrataRead {
-    /// For τ.
+    /// The strata read for uplift (τ).
     pub tau: TauRead,
-    /// For P: of these online learners and calibrated models, ascending.
+    /// The online learners and calibrated models whose strata were read for propensity (P), in ascending order.
     pub learners: Vec<ModelKey>,
 }
 
 /// Identifies the strata from which a decision read τ.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum TauRead {
-    /// It did not read τ.
+    /// The decision did not read uplift (τ).
     #[default]
     None,
     /// The strata of this uplift model; without a model, the strata of flows that name none.
@@ -56,12 +56,12 @@ pub enum TauRead {
 }
 
 impl Scratch {
-    /// Empty: grows to what its decisions need.
+    /// Creates empty buffers, which grow as decisions need them.
     pub fn new() -> Self {
         Scratch::default()
     }
 
-    /// The reference rows that the last decision read, each once: a trace of it holds them.
+    /// Removes and returns the distinct reference rows that the last decision read, for its trace.
     pub fn take_rows(&mut self) -> Vec<(SchemaKey, ReferenceRow)> {
         let mut rows = std::mem::take(&mut self.rows);
         let mut seen = Vec::with_capacity(rows.len());
@@ -83,21 +83,21 @@ impl Scratch {
         self.free.len()
     }
 
-    /// A buffer of `words` zeros.
+    /// Returns a buffer of `words` zeros.
     pub(crate) fn take(&mut self, words: usize) -> Vec<u64> {
         let mut buffer = self.blank();
         buffer.resize(words, 0);
         buffer
     }
 
-    /// An empty buffer, to be written.
+    /// Returns an empty buffer.
     pub(crate) fn blank(&mut self) -> Vec<u64> {
         let mut buffer = self.free.pop().unwrap_or_default();
         buffer.clear();
         buffer
     }
 
-    /// Gives a buffer back. One without memory is dropped: it may be what `mem::take` left behind, and the pool would grow for ever.
+    /// Returns a buffer to the pool. Unallocated buffers (from `mem::take`) are dropped, or the pool would keep growing.
     pub(crate) fn give(&mut self, buffer: Vec<u64>) {
         if buffer.capacity() > 0 {
             self.free.push(buffer);
@@ -113,12 +113,12 @@ pub(crate) struct LazyBitset {
 }
 
 impl LazyBitset {
-    /// Nothing set, of so many words.
+    /// Creates an empty bitset of `len` 64-bit words, reusing a buffer from `scratch`.
     pub(crate) fn new(scratch: &mut Scratch, len: usize) -> Self {
         LazyBitset { words: scratch.blank(), len }
     }
 
-    /// The same without a buffer to reuse.
+    /// Creates an empty bitset of `len` 64-bit words, without reusing a buffer.
     pub(crate) fn blank(len: usize) -> Self {
         LazyBitset { words: Vec::new(), len }
     }
@@ -133,7 +133,7 @@ impl LazyBitset {
         !self.is_blank() && bitset::has(&self.words, bit)
     }
 
-    /// For writing.
+    /// Returns the bitset's words for writing, zeroing them on first use.
     pub(crate) fn write(&mut self) -> &mut [u64] {
         if self.words.is_empty() {
             self.words.resize(self.len, 0);
@@ -141,7 +141,7 @@ impl LazyBitset {
         &mut self.words
     }
 
-    /// Forgets what was written.
+    /// Clears all bits.
     pub(crate) fn wipe(&mut self) {
         self.words.clear();
     }
@@ -151,7 +151,7 @@ impl LazyBitset {
         &self.words
     }
 
-    /// The buffer, to give back.
+    /// Returns the underlying buffer for reuse.
     pub(crate) fn into_buffer(self) -> Vec<u64> {
         self.words
     }
@@ -161,13 +161,13 @@ impl LazyBitset {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Seen {
     pub(crate) offer: OfferKey,
-    /// Its position in the whole snapshot, if it is still there.
+    /// The offer's position in the snapshot; `None` if the snapshot no longer has the offer.
     pub(crate) offer_index: Option<u32>,
-    /// The last impression, if there was one (a strict hold alone is none).
+    /// The time of the offer's last impression. A strict policy's hold is not an impression.
     pub(crate) last: Option<Timestamp>,
-    /// The category of that impression.
+    /// The offer's category at its last impression.
     pub(crate) category: Option<CategoryKey>,
-    /// Impressions that are kept.
+    /// The number of the offer's impressions in the history.
     pub(crate) times: u32,
 }
 
@@ -187,30 +187,30 @@ pub(crate) struct DecisionContext<'a> {
     pub(crate) learned: &'a Learned,
     /// The seed of random draws.
     pub(crate) seed: u64,
-    /// The work budget.
+    /// The work budget, in steps.
     pub(crate) steps: u32,
-    /// Metrics that are the same for all offers, as far as anything reads them.
+    /// The values of the offer-independent metrics that the catalog reads.
     pub(crate) measured: &'a [(Slot, Value)],
 }
 
-/// A profile's impressions as a decision looks at them.
+/// A summary of a profile's impressions, built for one decision.
 #[derive(Debug, Default)]
 pub(crate) struct History {
     /// Distinct offers, by key.
     pub(crate) seen: SmallVec<[Seen; HISTORY]>,
     /// Number of impressions kept.
     past: u64,
-    /// True if they are all that counts: no impression has left the history, and no policy holds any.
+    /// True if the counts are exact: no impression has left the history, and no policy has a hold.
     complete: bool,
 }
 
 impl History {
-    /// Returns true if it may hold `least` impressions of anything together with `choices` of the same answer.
+    /// Returns true if the history plus `choices` from the same answer may reach `least` impressions.
     pub(crate) fn may_hold(&self, least: u64, choices: u64) -> bool {
         !self.complete || self.past + choices >= least
     }
 
-    /// Returns true if it may hold `least` impressions of an offer in it.
+    /// Returns true if the history may hold at least `least` impressions of the offer `seen`.
     pub(crate) fn may_hold_of(&self, seen: &Seen, least: u64) -> bool {
         !self.complete || u64::from(seen.times) >= least
     }
@@ -239,7 +239,7 @@ pub(crate) fn measures<'a>(
     Measures { metrics: &snapshot.shared.metrics, profile, readable, channel: request.channel, now: at.now }
 }
 
-/// The same as facts, for those that anything compiled reads. O(metrics that are read).
+/// Returns the customer's values of the metrics that the catalog reads, by fact slot. O(metrics that are read).
 pub(crate) fn measured(
     snapshot: &Snapshot,
     profile: Option<&Profile>,
@@ -283,13 +283,13 @@ impl DecisionContext<'_> {
         self.history.seen.iter().filter(inside).map(|seen| self.impressions(Counted::Offer(seen.offer), window)).sum()
     }
 
-    /// The last impression of an offer.
+    /// Returns the time of an offer's last impression.
     pub(crate) fn last_shown(&self, offer: OfferKey) -> Option<Timestamp> {
         let index = self.history.seen.binary_search_by_key(&offer, |seen| seen.offer).ok()?;
         self.history.seen[index].last
     }
 
-    /// Category of a past impression's offer: the one then, else the one now.
+    /// Returns an offer's category at its last impression, or else its current category.
     pub(crate) fn category_of_seen(&self, seen: &Seen) -> Option<CategoryKey> {
         seen.category.or_else(|| seen.offer_index.and_then(|offer_index| self.category(offer_index)))
     }
@@ -320,9 +320,9 @@ impl DecisionContext<'_> {
 /// The channel and placement to which a proposition would go.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SlotScope {
-    /// Or NONE.
+    /// The channel, or `ChannelKey::NONE` if the request names none.
     pub(crate) channel: ChannelKey,
-    /// Or NONE.
+    /// The placement, or `PlacementKey::NONE` if the request has no slots.
     pub(crate) placement: PlacementKey,
 }
 
@@ -338,7 +338,7 @@ pub(crate) struct Chosen {
     pub(crate) mandatory: bool,
 }
 
-/// The history of a profile.
+/// Summarizes a profile's impressions and policy holds by offer.
 pub(crate) fn recent_history(snapshot: &Snapshot, profile: Option<&Profile>) -> History {
     let Some(profile) = profile else { return History { complete: true, ..History::default() } };
     // The latest impression of each offer comes first, and stays.

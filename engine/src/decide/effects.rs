@@ -34,7 +34,7 @@ pub(crate) fn takes(ctx: &DecisionContext<'_>, offer_index: u32, slot_scope: Slo
     units(ctx, offer_index, slot_scope, |cap| cap.strict)
 }
 
-/// A unit of each cap that is wanted and counts there.
+/// Returns one unit of each of the offer's caps that `wanted` selects and that counts in `slot_scope`.
 fn units(
     ctx: &DecisionContext<'_>,
     offer_index: u32,
@@ -65,26 +65,26 @@ fn units(
     units
 }
 
-/// Identity of a taking decision, drawn and given by the caller.
+/// The caller's identifiers and options for recording a decision.
 #[derive(Clone, Copy, Debug)]
 pub struct Taking {
     /// Identifies the decision within its profile.
     pub decision: DecisionId,
-    /// Key of a retry.
+    /// The idempotency key that identifies retries of the request.
     pub idempotency: Option<Idempotency>,
     /// An earlier decision that this one replaces.
     pub supersedes: Option<DecisionId>,
-    /// Others took its units again and again: see [`FirstAnswer::contended`].
+    /// True if other requests repeatedly took the decision's units: see [`FirstAnswer::contended`].
     pub contended: bool,
-    /// It is written for its customer's place in an experiment ([`enrollments_of`]), if for nothing else; then without its key.
+    /// True if the decision must be recorded to enroll its customer ([`enrollments_of`]), even if it takes nothing.
     pub enrolls: bool,
-    /// The page or visit that its offers are remembered for.
+    /// The page or visit for which the proposed offers are remembered.
     pub page: Option<PageKey>,
-    /// The caller.
+    /// The caller that requested the decision.
     pub provenance: Provenance,
 }
 
-/// The new places that `decision` gives its customer in the global holdout and in the flow's experiment. `decision`
+/// Returns the customer's new enrollments in the global holdout and in the flow's experiment. `decision`
 /// was made from the same snapshot, subject, request and instant. O(propositions and ghosts · log windows + windows).
 pub fn enrollments_of(
     snapshot: &Snapshot,
@@ -126,8 +126,8 @@ pub fn enrollments_of(
     enrollments.filter_map(|enrollment| known.news(enrollment, at.now)).collect()
 }
 
-/// The command that takes what `decision` proposed; `None` when it takes nothing: such a decision writes nothing. `decision`
-/// was made from the same snapshot, subject, escrow, request and instant. One that replaces another always takes.
+/// Builds the command that records `decision`, or `None` if there is nothing to write. `decision` must come from
+/// the same snapshot, subject, escrow, request and instant. A decision that supersedes another is always recorded.
 #[expect(clippy::too_many_arguments, reason = "what a decision reads, and what it decided")]
 pub fn take_of(
     snapshot: &Snapshot,
@@ -223,8 +223,8 @@ pub fn take_of(
     })
 }
 
-/// The units of soft caps that a proposition counts by being decided, or by being shown with that. Global caps of which
-/// the shard has no account count nothing.
+/// Returns the soft-cap units that a proposition uses immediately, on the decision or on its implied impression.
+/// Global caps for which the shard has no account are skipped.
 fn counts_at_once(ctx: &DecisionContext<'_>, proposition: &Proposition, implied: bool) -> Vec<CapTake> {
     if proposition.kind == PropositionKind::Fallback {
         return Vec::new();
@@ -241,7 +241,7 @@ fn counts_at_once(ctx: &DecisionContext<'_>, proposition: &Proposition, implied:
     })
 }
 
-/// The holds of strict policies on each proposition that they bind.
+/// Returns the holds that strict contact policies place on the decision's propositions.
 fn policy_takes(
     ctx: &DecisionContext<'_>,
     subject: Subject<'_>,
@@ -256,7 +256,7 @@ fn policy_takes(
         policies.iter().filter(move |policy| selector.is_some_and(|selector| selector.selects(&policy.key)))
     };
     let Some(flow) = slots::choose_flow(&snapshot.shared, request) else { return found };
-    // Which of them a flow with conditions selects is known once its way is.
+    // A flow with conditions selects its policies only once its branch is known.
     let may_hold = match flow.fork {
         Some(_) => policies.iter().any(|policy| policy.strict),
         None => selected(flow).any(|policy| policy.strict),
@@ -281,7 +281,7 @@ fn policy_takes(
         let is_lifted = overrides.iter().any(|policy| contact::is_bound(ctx, &evaluation, &policy.scopes, &candidate));
         for policy in &strict {
             let PolicyCheck::Impressions(counting) = &policy.check else { continue };
-            // What passes a policy by counts like anything else, but is not refused for it.
+            // A proposition that bypasses a policy still counts toward it, but is not refused by it.
             let passes_by = is_lifted || is_mandatory && policy.bypassable;
             for counted in counted_by(ctx, &evaluation, policy, counting.tally, &candidate) {
                 found.extend(counting.limits.iter().map(|limit| PolicyTake {

@@ -1,8 +1,8 @@
-//! The decision: which offers, for this customer, here, now.
+//! The decision pipeline: chooses the offers for one customer and one request.
 //!
-//! [`decide`] is the fast evaluation, [`take_of`] what it takes. One stage a file, in the order they are applied:
-//! `slots`, `candidates`, `qualify`, `suppress`, `contact`, `mandatory`, `rank`, `ties`, `pacing`, `compute`, `explain`, `effects`. Of what calls
-//! them, `pools` finds what survives, `filling` chooses from it slot by slot, `sharing` for all slots at once, and `kernel` is the whole.
+//! [`decide`] (in `kernel`) makes a decision, and [`take_of`] (in `effects`) builds the command that records it.
+//! The stages are `slots`, `candidates`, `qualify`, `screen`, `suppress`, `contact`, `rank`, `filling`, `compute` and
+//! `explain`. `pools` collects the offers that survive to be ranked. `retry`, `trace` and `analysis` reuse the stages.
 
 pub mod analysis;
 

@@ -1,4 +1,4 @@
-//! The certificate: a day's earnings as a share of the most that anybody could have earned with the paced budgets.
+//! The certificate: a day's earnings as a share of the most that the paced budgets could have earned.
 //!
 //! For any worths of at least 0, `earned + missed + left over × worth` is at least the optimum. docs/reference/pacing.md has the proof.
 
@@ -27,11 +27,11 @@ pub const SAMPLED_SHARE: f64 = 0.01;
 pub struct Missed {
     /// The gap, in score. It is at least 0.
     pub score: f64,
-    /// True if a limit without a worth has widened it: the customer's history, an unpaced cap, or an atomic channel.
+    /// True if an unpriced limit widened the gap: the customer's history, an unpaced cap, or an atomic channel.
     pub is_loose: bool,
 }
 
-/// An escrow with the morning's worths, in which no paced cap is short. With `is_unlimited`, no other is either.
+/// An escrow with the morning's worths and unlimited paced caps. With `is_unlimited`, all caps are unlimited.
 struct Morning<'a> {
     escrow: &'a dyn EscrowView,
     is_unlimited: bool,
@@ -51,7 +51,7 @@ fn regular(decision: &Decision) -> impl Iterator<Item = &Proposition> {
 }
 
 /// Returns the sum of a decision's scores before pacing. `None` for a control group, which the certificate leaves out.
-/// `escrow` is the one that it was decided on. O(propositions).
+/// `escrow` must be the escrow that the decision used. O(propositions).
 pub fn earned(snapshot: &Snapshot, escrow: &dyn EscrowView, decision: &Decision, now: Timestamp) -> Option<f64> {
     let is_control = decision.arm.as_ref().is_some_and(|arm| arm.control);
     (!is_control).then(|| regular(decision).map(|chosen| score_before(snapshot, escrow, chosen, now)).sum())
@@ -91,13 +91,13 @@ impl Situation<'_> {
     }
 }
 
-/// The sums of one day's decisions. Those of several nodes add up.
+/// The totals of one day's decisions. Totals from several nodes can be added.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Encode, Decode)]
 pub struct Earnings {
     decisions: u64,
-    /// The sum of their scores before pacing.
+    /// The sum of the decisions' scores before pacing.
     earned: f64,
-    /// The decisions that were ranked again, and those of them that were loose.
+    /// The number of decisions that were ranked again, and the number of those samples with a loose bound.
     samples: u64,
     loose: u64,
     /// The sum, the sum of squares and the largest of the samples' missed scores.
@@ -109,13 +109,13 @@ pub struct Earnings {
 /// An upper bound of what a day could have earned. Amounts are sums of scores.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Certificate {
-    /// The number of decisions that it covers.
+    /// The number of decisions that the certificate covers.
     pub decisions: u64,
-    /// The number of those that were ranked again.
+    /// The number of decisions that were sampled and ranked again.
     pub samples: u64,
-    /// Their earnings.
+    /// The sum of all covered decisions' scores before pacing.
     pub earned: f64,
-    /// The estimate of the bound.
+    /// The estimated upper bound of the day's earnings.
     pub at_most: f64,
     /// Half the width of a 95 % interval around `at_most`. It is 0 if every decision was a sample.
     pub plus_minus: f64,

@@ -11,7 +11,7 @@ use crate::snapshot::{Binding, Snapshot};
 /// One request of one customer at one instant.
 #[derive(Clone, Copy)]
 pub struct Situation<'a> {
-    /// The catalog.
+    /// The compiled catalog.
     pub snapshot: &'a Snapshot,
     /// The customer.
     pub subject: Subject<'a>,

@@ -17,13 +17,13 @@ pub struct Totals {
     pub filled: u64,
     /// Propositions, fallback ones included.
     pub propositions: u64,
-    /// Number of fallback propositions among these.
+    /// Number of fallback propositions.
     pub fallbacks: u64,
     /// Sum of the scores.
     pub score: f64,
     /// Sum of the proposed offers' `revenueValue`.
     pub revenue: f64,
-    /// Decisions that passed an offer over for want of a unit of a global cap.
+    /// Decisions that skipped an offer because a global cap had no unit left.
     pub budget_limited: u64,
     /// Sums of the funnels: `total_candidates`, `after_qualification`, `after_suppression`, `after_contact_policy`.
     pub funnel: [u64; 4],
@@ -54,7 +54,7 @@ impl Totals {
     }
 }
 
-/// Returns true if a proposition in this placement takes of the cap. What a soft cap counts outcomes for may never come.
+/// Returns true if a proposition in `placement` uses a unit of `cap`. Soft caps on outcomes are not counted.
 pub(crate) fn is_taken(cap: &CapDefinition, placement: PlacementKey) -> bool {
     let comes = match (&cap.count_on, cap.enforcement) {
         (CountOn::Outcome(_), Enforcement::Soft) => false,
@@ -70,9 +70,9 @@ pub struct Comparison {
     pub decisions: u64,
     /// Number of replayed decisions that propose different offers, or the same offers in a different order.
     pub changed: u64,
-    /// As the catalog is.
+    /// Totals under the current catalog.
     pub before: Totals,
-    /// As it would be.
+    /// Totals under the changed catalog.
     pub after: Totals,
 }
 
@@ -81,14 +81,14 @@ pub struct Comparison {
 pub struct Under<'a> {
     /// The catalog as authored.
     pub catalog: &'a TenantCatalog,
-    /// The same, compiled.
+    /// The compiled form of `catalog`.
     pub snapshot: &'a Snapshot,
-    /// By this flow, whichever the request names or leads to; `None`: by that.
+    /// The flow to use for every request. `None` keeps each request's own routing.
     pub flow: Option<FlowKey>,
 }
 
 impl Comparison {
-    /// Makes the decision of `trace` again both ways. A cap that the trace has not looked up counts as having units. O(decision).
+    /// Replays `trace` under both catalogs. Caps that the trace did not read count as unlimited. O(decision).
     pub fn add(&mut self, trace: &Trace, before: Under<'_>, after: Under<'_>) {
         let [is, would_be] = [before, after].map(|under| trace.decide_under(under.snapshot, under.flow));
         let offers = |decision: &Decision| -> Vec<_> {

@@ -18,7 +18,7 @@ pub(crate) fn is_barred_by_choices(
         && !is_lifted(ctx, evaluation, candidate)
 }
 
-/// Returns true if earlier choices bar everything from now on, whatever it is and wherever it would go.
+/// Returns true if the response's earlier choices block every further offer in every slot.
 pub(crate) fn is_exhausted(ctx: &DecisionContext<'_>, evaluation: &FlowEvaluation<'_>, chosen: &[Chosen]) -> bool {
     let contact = &evaluation.contact;
     !contact.overrides
@@ -32,8 +32,8 @@ pub(crate) fn is_exhausted(ctx: &DecisionContext<'_>, evaluation: &FlowEvaluatio
         })
 }
 
-/// Returns true if a policy that bars a candidate by history and choices together does so because of the choices: only then is
-/// there anything to count.
+/// Returns true if `policy` blocks a candidate once the response's earlier choices are counted. Returns false
+/// without counting if the choices cannot affect the policy.
 fn newly_blocks(
     ctx: &DecisionContext<'_>,
     evaluation: &FlowEvaluation<'_>,
@@ -45,7 +45,7 @@ fn newly_blocks(
     let category = ctx.category(candidate.offer_index);
     let concerned = match &policy.check {
         PolicyCheck::Impressions(counting) => match counting.tally {
-            // A policy on categories alone is the common one of those that seldom concern.
+            // Category-only policies are common and rarely affected by earlier choices, so rule them out early.
             Tally::ByScope if policy.scopes.is_only_categories() => {
                 category.is_some() && chosen.iter().any(|other| other.category == category)
             }

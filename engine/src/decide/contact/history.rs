@@ -20,7 +20,7 @@ pub(crate) fn is_idle(evaluation: &FlowEvaluation<'_>, slot_scope: SlotScope) ->
     evaluation.contact.blocked.is_blank() && !evaluation.contact.by_slot.iter().any(concerns)
 }
 
-/// `left &= !(blocked here & !lifted here)`.
+/// Removes from `left` the offers that contact policies block in this slot, unless an override lifts the block.
 pub(crate) fn remove_blocked(
     ctx: &DecisionContext<'_>,
     evaluation: &FlowEvaluation<'_>,
@@ -51,7 +51,7 @@ pub(crate) fn remove_blocked(
     [blocked, lifted, set].into_iter().for_each(|bitset| scratch.give(bitset.into_buffer()));
 }
 
-/// `left &= !(blocked & !lifted)`.
+/// Removes from `left` the offers that are in `blocked` but not in `lifted`.
 fn clear(left: &mut [u64], blocked: &LazyBitset, lifted: &LazyBitset) {
     if lifted.is_blank() {
         // An unwritten bitset has no words to clear by.
@@ -107,7 +107,7 @@ fn bar_in_slot(
     }
 }
 
-/// The candidates whose creative here is one that the scopes name.
+/// Returns the candidates whose creative in this slot is named by `scopes`, each with that creative.
 fn shown_here<'b>(
     ctx: &'b DecisionContext<'_>,
     scopes: &'b Scopes,
@@ -126,13 +126,13 @@ fn shown_here<'b>(
     })
 }
 
-/// The limits of a policy that counts, for each of its scopes, that scope's own kind of thing.
+/// Returns the limits of a policy that counts impressions separately for each of its scopes.
 fn limits_by_scope(check: &PolicyCheck) -> Option<&[Limit]> {
     let PolicyCheck::Impressions(Counting { limits, tally: Tally::ByScope, choices: _ }) = check else { return None };
     Some(limits)
 }
 
-/// Adds what `policy` bars by the scopes that no slot changes.
+/// Adds to `into` the offers that `policy` blocks in every slot.
 pub(super) fn bar(
     ctx: &DecisionContext<'_>,
     evaluation: &FlowEvaluation<'_>,
@@ -148,7 +148,7 @@ pub(super) fn bar(
     }
 }
 
-/// Frequency: each scope counts its own kind of thing.
+/// Adds to `into` the offers in each scope that has reached a frequency limit. Each scope is counted separately.
 fn bar_by_count(ctx: &DecisionContext<'_>, limits: &[Limit], scopes: &Scopes, everywhere: bool, into: &mut LazyBitset) {
     if everywhere && is_any_reached(ctx, limits, Counted::All) {
         return into.write().fill(u64::MAX);
@@ -186,7 +186,7 @@ fn set_offers<'b>(ctx: &DecisionContext<'_>, into: &mut LazyBitset, offers: impl
     }
 }
 
-/// All other policy checks: what they bar, as far as it is bound.
+/// Adds to `into` the offers within `scopes` that a policy blocks, for policies that do not count by scope.
 fn bar_bound(
     ctx: &DecisionContext<'_>,
     evaluation: &FlowEvaluation<'_>,
@@ -226,7 +226,7 @@ impl Gathered {
     }
 }
 
-/// Adds the offers that `policy` bars one by one, unless it bars all.
+/// Adds to `set` the individual offers that `policy` blocks, or returns `Gathered::All` if it blocks all.
 fn gather(
     ctx: &DecisionContext<'_>,
     evaluation: &FlowEvaluation<'_>,
@@ -290,7 +290,7 @@ fn gather(
     Gathered::Set
 }
 
-/// Adds all offers of each category that was shown lately, but the only one that was.
+/// Adds the offers of each recently shown category to `set`. If only one of them was shown, that offer is exempt.
 fn gather_categories(ctx: &DecisionContext<'_>, lookback_ms: i64, set: &mut LazyBitset) {
     let mut done: Vec<CategoryKey> = Vec::new();
     for seen in &ctx.history.seen {
@@ -307,7 +307,7 @@ fn gather_categories(ctx: &DecisionContext<'_>, lookback_ms: i64, set: &mut Lazy
     }
 }
 
-/// Adds the offers that scopes bind whatever the slot.
+/// Adds to `into` the offers that `scopes` cover in every slot.
 pub(super) fn bind(ctx: &DecisionContext<'_>, scopes: &Scopes, everywhere: bool, into: &mut LazyBitset) {
     if everywhere {
         return into.write().fill(u64::MAX);

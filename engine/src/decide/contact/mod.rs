@@ -20,7 +20,7 @@ use crate::time::Timestamp;
 pub(crate) use choices::{is_barred_by_choices, is_exhausted};
 pub(crate) use history::{is_idle, remove_blocked};
 
-/// The policies of a request's flow, and what they bar wherever it would go.
+/// The contact policies of a request's flow, and the offers that they block in every slot.
 #[derive(Default)]
 pub(crate) struct Contact<'a> {
     /// The policies that the flow selects and that can bar anything, ordered by priority, then key.
@@ -31,7 +31,7 @@ pub(crate) struct Contact<'a> {
     by_slot: SmallVec<[&'a Policy; 8]>,
     /// The policies that consider earlier choices of the same response.
     counting: SmallVec<[&'a Policy; 8]>,
-    /// True if anything lifts.
+    /// True if any selected policy is an override, which can lift the blocks of other policies.
     overrides: bool,
 }
 
@@ -96,7 +96,7 @@ pub(crate) fn evaluate_policies<'a>(
     evaluation.contact = contact;
 }
 
-/// The first policy that bars a candidate, after these choices of the same answer; mandatory offers pass some by.
+/// Returns the first policy that blocks a candidate, counting `chosen`. Mandatory offers skip bypassable policies.
 pub(crate) fn blocker(
     ctx: &DecisionContext<'_>,
     evaluation: &FlowEvaluation<'_>,
@@ -118,13 +118,13 @@ fn is_lifted(ctx: &DecisionContext<'_>, evaluation: &FlowEvaluation<'_>, candida
         && evaluation.contact.policies.iter().filter(bound).any(|policy| lifts(evaluation, policy))
 }
 
-/// Returns true if a policy lets through what others block, for this customer.
+/// Returns true if `policy` is an override that applies to this customer.
 pub(crate) fn lifts(evaluation: &FlowEvaluation<'_>, policy: &Policy) -> bool {
     let PolicyCheck::Override(segments) = &policy.check else { return false };
     segments.iter().all(|segment| evaluation.facts.is_in(*segment))
 }
 
-/// Returns true if the scopes bind a candidate, its creative included.
+/// Returns true if `scopes` cover a candidate or its creative.
 pub(crate) fn is_bound(
     ctx: &DecisionContext<'_>,
     evaluation: &FlowEvaluation<'_>,
@@ -183,7 +183,7 @@ fn blocks(
     }
 }
 
-/// Impressions for one candidate: by scope, each that binds it counts its own kind of thing.
+/// Returns true if an impression limit that covers `candidate` is reached, counting the history and `chosen`.
 fn counts(
     ctx: &DecisionContext<'_>,
     evaluation: &FlowEvaluation<'_>,
@@ -258,7 +258,7 @@ fn recent_outcomes<'b>(
     })
 }
 
-/// The first offer shown within the time of those that `holds`, and whether another one was.
+/// Returns the first offer that matches `holds` and was shown within `lookback_ms`, and true if there are more.
 fn shown_of(ctx: &DecisionContext<'_>, lookback_ms: i64, holds: impl Fn(&Seen) -> bool) -> (Option<OfferKey>, bool) {
     let within = |last: Option<Timestamp>| last.is_some_and(|last| ctx.at.now.since_ms(last) < lookback_ms);
     let mut shown = ctx.history.seen.iter().filter(|seen| within(seen.last) && holds(seen));

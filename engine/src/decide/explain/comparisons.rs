@@ -28,11 +28,11 @@ use crate::value::Value;
 pub struct Comparison {
     /// The test, as it was authored.
     pub test: Test,
-    /// The names that it read, each with its value.
+    /// The names that the test read, each with its value.
     pub inputs: Vec<(Name, Value)>,
-    /// Its result. `None` is unknown.
+    /// The result of the test. `None` means unknown.
     pub result: Option<bool>,
-    /// The types of its two sides, if it is unknown because they differ.
+    /// The types of the two operands, if the result is unknown because they differ.
     pub mismatch: Option<(AttributeType, AttributeType)>,
 }
 
@@ -209,7 +209,7 @@ fn members(value: &Value) -> &[Value] {
     value.as_list().unwrap_or(std::slice::from_ref(value))
 }
 
-/// Finds a value on the left of another type than the first on the right.
+/// Returns the actual and expected types if a value in `left` differs in type from the first typed value in `right`.
 fn mismatch(left: &[Value], right: &[Value]) -> Option<(AttributeType, AttributeType)> {
     let expected = right.iter().find_map(AttributeType::of)?;
     left.iter().filter_map(AttributeType::of).find(|actual| *actual != expected).map(|actual| (actual, expected))

@@ -1,4 +1,4 @@
-//! Finds out whether a model that could not score made a difference to the answer: to what is proposed, or to nothing being proposed.
+//! Detects degraded decisions: answers, empty ones included, that depend on a model that could not score.
 
 use crate::decide::candidates::SlotContext;
 use crate::decide::context::{DecisionContext, SlotScope};
@@ -13,8 +13,8 @@ use crate::snapshot::logic::facts::OfferFacts;
 use crate::snapshot::logic::predicate::Predicate;
 use crate::snapshot::logic::rules::Effect;
 
-/// Returns true if any slot's answer rests on a model that could not score. `available` are the positions that status, schedule and emergency exclusion
-/// leave, `mandatory` those that do not compete.
+/// Returns true if any slot's answer depends on a model that could not score. `available` holds the offers that pass
+/// the status, schedule and emergency exclusion checks. `mandatory` lists the offers that do not compete.
 pub(crate) fn is_degraded<'a>(
     ctx: &DecisionContext<'a>,
     evaluation: &FlowEvaluation<'a>,
@@ -36,7 +36,7 @@ fn found_nothing(filled: &Filled) -> bool {
     fell_back || matches!(filled.empty, Some(EmptyReason::NoCandidate | EmptyReason::FallbackUnavailable))
 }
 
-/// Returns true if a P that the offer was scored or admitted by is one that a model should have given, and could not.
+/// Returns true if the offer was scored or qualified with a propensity that its model could not supply.
 fn rests_on_silence(
     ctx: &DecisionContext<'_>,
     evaluation: &FlowEvaluation<'_>,
@@ -54,7 +54,7 @@ fn rests_on_silence(
                 || at.is_expected_blindly() && is_compared(ctx, evaluation, slot_scope, offer_index))
 }
 
-/// Returns true if a rule compares P of the offer with a threshold, creatives aside.
+/// Returns true if a rule compares the offer's propensity with a threshold. Creative rules are ignored.
 fn is_compared(
     ctx: &DecisionContext<'_>,
     evaluation: &FlowEvaluation<'_>,
@@ -72,8 +72,8 @@ fn is_compared(
     })
 }
 
-/// Returns true if a threshold removed an offer from a slot by a P that a model should have given, and could not. Looks only at offers that have one;
-/// O(offers).
+/// Returns true if a threshold removed an offer from a slot using a propensity that its model could not supply.
+/// Checks only offers that may have a threshold. O(offers).
 fn is_emptied_by_silence<'a>(
     ctx: &DecisionContext<'a>,
     evaluation: &FlowEvaluation<'a>,
@@ -128,7 +128,7 @@ fn is_emptied_by_silence<'a>(
     })
 }
 
-/// Returns true if a rule compares P with a threshold.
+/// Returns true if a rule compares the propensity with a threshold.
 fn is_threshold(ctx: &DecisionContext<'_>, rule: RuleKey) -> bool {
     let of_offers = ctx.snapshot.parts.iter().flat_map(|part| part.block.rules.iter());
     let mut all = of_offers.chain(ctx.shared.wide_rules.iter().map(|(rule, _)| rule));

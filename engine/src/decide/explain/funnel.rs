@@ -11,14 +11,14 @@ pub(crate) const STEPS: usize = 4;
 pub(crate) enum Counters {
     /// Nothing is counted.
     Off,
-    /// Numbers: one slot needs no union.
+    /// A count per step, for a request with one slot.
     One([u32; STEPS]),
-    /// The offers.
+    /// A bitset of offers per step, so that an offer in several slots counts once.
     Several([Vec<u64>; STEPS]),
 }
 
 impl Counters {
-    /// Nothing counted yet, for so many slots over `words` of a bitset.
+    /// Creates counters for `slots` slots and bitsets of `words` words. Counting is off unless `wanted`.
     pub(crate) fn new(wanted: bool, slots: usize, words: usize, scratch: &mut Scratch) -> Self {
         match (wanted, slots) {
             (false, _) => Counters::Off,
@@ -27,7 +27,7 @@ impl Counters {
         }
     }
 
-    /// Adds what a step has `left`; how many that is, unless it is `known`, where it must be counted now.
+    /// Records the offers `left` after a step. With one slot, returns their count; pass `known` to skip counting.
     pub(crate) fn reach(&mut self, step: usize, left: &[u64], known: Option<u32>) -> Option<u32> {
         match self {
             Counters::Off => None,
@@ -57,7 +57,7 @@ impl Counters {
         }
     }
 
-    /// The numbers of all slots; zeros if none are wanted.
+    /// Returns the funnel over all slots; zeros if counting is off.
     pub(crate) fn funnel(&self) -> Funnel {
         let [total_candidates, after_qualification, after_suppression, after_contact_policy] = match self {
             Counters::Off => [0; STEPS],
@@ -67,7 +67,7 @@ impl Counters {
         Funnel { total_candidates, after_qualification, after_suppression, after_contact_policy }
     }
 
-    /// Gives the buffers back.
+    /// Returns the buffers to `scratch` for reuse.
     pub(crate) fn recycle(self, scratch: &mut Scratch) {
         match self {
             Counters::Off | Counters::One(_) => {}

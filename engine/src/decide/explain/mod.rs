@@ -1,5 +1,5 @@
-//! Explanations: the factors of what is answered, and why the rest is not. Exhaustive, offer by offer; what is decided stays
-//! the same.
+//! Explanations: the score factors of proposed offers, and the removal reason of every other offer. Explaining never
+//! changes the decision. `comparisons` lists compared values, `funnel` counts survivors, `degraded` flags model gaps.
 
 pub mod comparisons;
 pub(super) mod degraded;
@@ -21,16 +21,16 @@ use crate::snapshot::bitset;
 use crate::snapshot::logic::facts::OfferFacts;
 use crate::snapshot::logic::rules::{Effect, Rule};
 
-/// Steps of finding the reason for one offer, beside one for each wide rule.
+/// The work budget steps charged for finding one offer's reason, in addition to one step per wide rule.
 const REASON_STEPS: u64 = 10;
 
 /// The reason why each offer is not in the response. It comes from the slot in which the offer got furthest, or the first such slot.
 #[derive(Debug)]
 pub(crate) struct Reasons {
     by_position: Vec<Option<RemovalReason>>,
-    /// Said while choosing: they come after what bars an offer from the start.
+    /// Reasons found while filling slots. They are merged in after the reasons from earlier stages.
     notes: Vec<(u32, RemovalReason)>,
-    /// The numbers of the first slot that pacing kept an offer out of.
+    /// For each offer, the pacing figures from the first slot that pacing kept it out of.
     paced: BTreeMap<u32, PacedScore>,
 }
 
@@ -39,7 +39,7 @@ impl Reasons {
         Reasons { by_position: vec![None; positions], notes: Vec::new(), paced: BTreeMap::new() }
     }
 
-    /// Keeps the furthest reason of an offer.
+    /// Records a removal reason, unless the offer already has one from the same or a later stage.
     pub(crate) fn keep(&mut self, offer_index: u32, reason: RemovalReason) {
         let kept = &mut self.by_position[offer_index as usize];
         if kept.is_none_or(|kept| depth(&reason) > depth(&kept)) {
@@ -58,7 +58,7 @@ impl Reasons {
         self.note(offer_index, RemovalReason::Paced(score.cap));
     }
 
-    /// Up to `limit` offers that are not `answered`, by key.
+    /// Returns up to `limit` offers that are not `answered`, with their reasons, ordered by key.
     pub(crate) fn removed(
         mut self,
         ctx: &DecisionContext<'_>,
@@ -79,7 +79,7 @@ impl Reasons {
             })
             .filter(|(offer, _)| !answered(*offer))
             .collect();
-        // Where there is no room for all, those that came furthest are asked for.
+        // If the limit cuts the list, prefer the offers that got furthest.
         furthest(&mut removed, limit, |(offer, reason)| (*offer, reason));
         // The numbers of pacing come last. They would make each of thousands of entries several times as large.
         let numbers = |offer| self.paced.get(&ctx.snapshot.offer_index(offer)?).copied();
@@ -91,7 +91,7 @@ impl Reasons {
     }
 }
 
-/// Keeps the reason of every general offer that does not compete in a slot. `left` are those that do.
+/// Records the removal reason of every general offer that does not compete in a slot. `left` holds the competitors.
 pub(crate) fn explain_slot(
     slot: &SlotContext<'_, '_>,
     available: &[u64],
@@ -110,7 +110,7 @@ pub(crate) fn explain_slot(
     }
 }
 
-/// The first stage that removes an offer which does not compete.
+/// Returns the reason from the first stage that removes an offer, or `ZeroFactor` if no stage does.
 pub(crate) fn reason(slot: &SlotContext<'_, '_>, available: &[u64], offer_index: u32) -> RemovalReason {
     let (ctx, evaluation, slot_scope) = (slot.ctx, slot.evaluation, slot.slot_scope);
     if !evaluation.facts.meter.spend(REASON_STEPS + ctx.shared.wide_rules.len() as u64)
@@ -156,7 +156,7 @@ pub(crate) fn reason(slot: &SlotContext<'_, '_>, available: &[u64], offer_index:
     contact::blocker(ctx, evaluation, &candidate, &[], false).map_or(RemovalReason::ZeroFactor, RemovalReason::Policy)
 }
 
-/// The first hard rule, by priority, then key, that removes the offer: it fails and binds it, or it takes its last creative.
+/// Returns the first hard rule, by priority and then key, that removes the offer or its last creative.
 fn failing_rule(slot: &SlotContext<'_, '_>, offer_index: u32) -> Option<RuleKey> {
     let (ctx, evaluation) = (slot.ctx, slot.evaluation);
     let (part, position) = ctx.locate(offer_index);
@@ -188,7 +188,7 @@ fn failing_rule(slot: &SlotContext<'_, '_>, offer_index: u32) -> Option<RuleKey>
     [own, wide, emptying].into_iter().flatten().min_by_key(|rule| rule.order()).map(|rule| rule.key)
 }
 
-/// The factors of a regular proposition.
+/// Returns the score factors of a regular proposition.
 pub(crate) fn factors(scorer: &Scorer<'_, '_, '_>, offer_index: u32, creative: CreativeKey) -> Factors {
     let (part, position) = scorer.slot.ctx.locate(offer_index);
     let block = &part.block;
@@ -202,7 +202,7 @@ pub(crate) fn factors(scorer: &Scorer<'_, '_, '_>, offer_index: u32, creative: C
     Factors { optimized, pacing: scorer.paced_score(offer_index), ..assemble(scorer, offer_index, modifiers, weights) }
 }
 
-/// The factors of what is not scored: mandatory and fallback offers.
+/// Returns the factors of a mandatory or fallback offer, which is not scored.
 pub(crate) fn unscored(scorer: &Scorer<'_, '_, '_>, offer_index: u32) -> Factors {
     assemble(scorer, offer_index, Modifiers::NONE, [0.0; 5])
 }

@@ -1,4 +1,4 @@
-//! Forecasts: recorded decisions are made again, day after day, and what each takes is missing for the next (docs/reference/forecast.md).
+//! Forecasts: replays recorded decisions day after day, using up caps along the way (docs/reference/forecast.md).
 //!
 //! A forecast reads only traces, catalogs and balances, so it counts nothing. The same inputs give the same result.
 
@@ -24,7 +24,7 @@ use crate::profile::store::access::ProfileId;
 use crate::profile::store::symbols::Symbols;
 use crate::time::{DAY_MS, Span, Timestamp};
 
-/// The worths move after this many visits.
+/// The number of simulated decisions between updates of the pacers.
 const VISITS_PER_STEP: u64 = 4;
 /// The limits on visits are for answers of this many propositions. Larger answers leave fewer visits.
 const USUAL_PROPOSITIONS: u64 = 5;
@@ -47,7 +47,7 @@ impl Visitor {
         Visitor { request, profile: profile.unwrap_or_default(), symbols, trace }
     }
 
-    /// Returns the most propositions that its request allows.
+    /// Returns the maximum number of propositions that the recorded request allows.
     fn most_propositions(&self) -> u64 {
         let in_slots = self.request.slots.iter().map(|slot| u64::from(slot.limit)).reduce(|sum, limit| sum + limit);
         in_slots.into_iter().chain(self.request.limit.map(u64::from)).min().unwrap_or(USUAL_PROPOSITIONS)
@@ -62,11 +62,11 @@ impl Visitor {
 /// The decisions that each day of a forecast has.
 #[derive(Clone, Debug)]
 pub struct Demand {
-    /// The recorded decisions that stand for all. There must be at least one.
+    /// The sample of recorded decisions that represents all traffic. Must not be empty.
     pub visitors: Arc<[Visitor]>,
     /// The number of decisions a day.
     pub per_day: u64,
-    /// Their proportions over the 24 equal parts of a day. All 0 means an even spread.
+    /// The relative traffic in each of 24 equal parts of a day. All 0 means an even spread.
     pub by_hour: [u64; 24],
     /// The share of a day's customers who came on an earlier day, 0–1.
     pub returning: f64,
@@ -91,15 +91,15 @@ impl Demand {
 /// The forecast of one offer. Counts are real propositions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Outcome {
-    /// Its propositions on each day. Days at the end without any are missing.
+    /// The offer's propositions on each day. Trailing days without any are omitted.
     pub by_day: Vec<u64>,
-    /// The first time that one of its global caps has no unit left.
+    /// The first time that one of the offer's global caps has no unit left.
     pub exhausted_at: Option<Timestamp>,
-    /// The explained visits that do not propose it, by reason.
+    /// The number of explained visits that did not propose the offer, by reason.
     pub lost: BTreeMap<RemovalReason, u64>,
 }
 
-/// A forecast under way, of the catalog in force and perhaps of a changed one.
+/// A running forecast of the current catalog and, optionally, a changed catalog.
 pub struct Forecast {
     demand: Demand,
     span: Span,
@@ -108,16 +108,16 @@ pub struct Forecast {
     weight: u64,
     /// One visit in this many is explained.
     explained_one_in: u64,
-    /// The visits so far, and those of them that were explained.
+    /// The number of visits so far, and the number of explained visits.
     visits: u64,
     explained: u64,
     /// The days so far. The last one is under way.
     days: Vec<Span>,
-    /// The number of the next visit within that day.
+    /// The index of the next visit within the current day.
     next: u64,
     is_done: bool,
     runs: Vec<Run>,
-    /// The propositions that the first offer has in the last run, in the place of the second offer in the first run.
+    /// By `(gainer, loser)`: the number of propositions that the catalog changes move between two offers.
     displaced: BTreeMap<(OfferKey, OfferKey), u64>,
 }
 
@@ -240,7 +240,7 @@ impl Forecast {
         &self.days
     }
 
-    /// Returns the number of real decisions that a simulated one stands for. Counts are multiples of it, except at the end of a budget.
+    /// Returns the number of real decisions per simulated one. Counts are multiples of it until a budget runs out.
     pub fn weight(&self) -> u64 {
         self.weight
     }
@@ -255,7 +255,7 @@ impl Forecast {
         &self.runs[self.runs.len() - 1].offers
     }
 
-    /// Returns the offers whose places an offer takes through the changes, with the net number of propositions.
+    /// Returns the offers that `offer` displaces after the changes, each with the net number of propositions.
     pub fn taken_by(&self, offer: OfferKey) -> impl Iterator<Item = (OfferKey, u64)> {
         let own = self.displaced.range((offer, OfferKey(0))..=(offer, OfferKey(u32::MAX)));
         own.filter_map(move |((_, other), count)| {

@@ -13,9 +13,9 @@ use crate::profile::command::decision::Proposition;
 use crate::profile::state::view::{EscrowView, Free};
 use crate::time::{Span, Timestamp};
 
-/// The amount that a rolling cap has used at the start returns in this many equal parts.
+/// A rolling cap's initial usage is released in this many equal parts.
 const COOLING_PARTS: u64 = 24;
-/// A pacer counts the units of one simulated decision as one, as long as its budget keeps this many of those.
+/// A pacer treats a simulated decision's units as one batch, sized so that the budget holds this many batches.
 const PACED_UNITS_MIN: u64 = 1_000;
 
 /// The state of a global cap at the start of a forecast.
@@ -23,7 +23,7 @@ const PACED_UNITS_MIN: u64 = 1_000;
 pub struct Balance {
     /// The reserved and spent amount of the current period.
     pub used: u64,
-    /// Its pacer, if it is paced. One of another period only passes on what it has learned.
+    /// The cap's pacer, if it is paced. A pacer from another period only passes on what it has learned.
     pub pacer: Option<Pacer>,
 }
 
@@ -98,7 +98,7 @@ impl Pools {
         }
     }
 
-    /// Returns cooled amounts and moves the worths. O(caps).
+    /// Releases amounts that have left their rolling window, and updates the pacers. O(caps).
     pub(super) fn step(&mut self, now: Timestamp) {
         for pool in self.by_cap.values_mut() {
             while let Some((_, amount)) = pool.cooling.pop_front_if(|(due, _)| *due <= now) {
@@ -115,7 +115,7 @@ impl Pools {
         all.filter(|cap| cap.scope == CapScope::Global && is_taken(cap, chosen.placement))
     }
 
-    /// Returns the number of times that the units suffice for a proposition. One that `pays` the worth also keeps to the lead.
+    /// Returns how many times the caps can pay for a proposition. With `pays`, the pacers' allowances apply too.
     pub(super) fn room(&self, under: Under<'_>, chosen: &Proposition, pays: bool, now: Timestamp) -> u64 {
         let room = |cap: &CapDefinition| {
             let pool = self.by_cap.get(&cap.cap)?;
@@ -125,7 +125,7 @@ impl Pools {
         Self::caps_of(under, chosen).filter_map(room).min().unwrap_or(u64::MAX)
     }
 
-    /// Takes the units of a proposition `count` times. `score` is the one before pacing. Returns true if they were a cap's last.
+    /// Takes a proposition's units `count` times. `score` is before pacing. Returns true if a cap ran out.
     pub(super) fn take(
         &mut self,
         under: Under<'_>,
@@ -151,7 +151,7 @@ impl Pools {
         were_last
     }
 
-    /// Returns the offers of which a cap has no unit left.
+    /// Returns the offers that have an exhausted global cap.
     pub(super) fn exhausted<'s>(&'s self, under: Under<'s>) -> impl Iterator<Item = OfferKey> + 's {
         let is_short = move |(key, pool): &(&CapKey, &Pool)| {
             let cap = under.catalog.caps(pool.offer).iter().find(|cap| cap.cap == **key);

@@ -22,7 +22,7 @@ use crate::profile::store::shard::ShardState;
 use crate::snapshot::Binding;
 use crate::time::Timestamp;
 
-/// A visit is decided at most this often. The last answer goes to all its customers that are left.
+/// The maximum number of decisions per visit. The last answer goes to all of the visit's remaining customers.
 const PARTS_MAX: usize = 16;
 
 /// One simulated decision.
@@ -33,12 +33,12 @@ pub(super) struct Visit<'a> {
     pub(super) now: Timestamp,
     /// The day of the forecast, from 0.
     pub(super) day: usize,
-    /// Differs from visit to visit.
+    /// The seed of the visit's random draws.
     pub(super) seed: u64,
 }
 
 impl Visit<'_> {
-    /// Returns the recorded request under the simulated customer's id, so that those behind one visitor draw ties and holdouts independently.
+    /// Returns the recorded request with the simulated customer's id, so that ties and holdouts are drawn anew.
     fn request(&self) -> Request {
         Request { customer: self.id.customer.clone(), ..self.visitor.request.clone() }
     }
@@ -60,7 +60,7 @@ impl Run {
         Run { offers: exhausted.collect(), pools, histories: ShardState::new(), scratch: Scratch::new() }
     }
 
-    /// Replaces a simulated customer with a new one, who is as recorded.
+    /// Clears a simulated customer's history, so that the next visit starts from the recorded profile.
     pub(super) fn forget(&mut self, id: &ProfileId) {
         self.histories.put_profile(id, Profile::default());
     }
