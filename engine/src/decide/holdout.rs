@@ -3,8 +3,8 @@
 use crate::keys::{CustomerId, TenantId};
 use crate::primitives::stable_hash::draw;
 
-/// Returns true if `customer` is in the control group of `experiment`: the same for ever, and growing the percentage only adds
-/// customers.
+/// Returns true if `customer` is in the control group of `experiment`. The result is stable, and raising `percent`
+/// only adds customers.
 pub fn is_held_out(tenant: &TenantId, experiment: &str, customer: &CustomerId, percent: f64) -> bool {
     percent >= 100.0 || draw(tenant, "holdout", experiment, customer) * 100.0 < percent
 }

@@ -1,7 +1,7 @@
-//! The fast evaluation: everything that is the same for all offers is computed once, everything that is the same for all
-//! slots once per request, and what is left is bitsets.
+//! Runs a decision through its stages. Work that is the same for all offers or all slots is done once per
+//! request, and the rest uses bitsets.
 //!
-//! Gives exactly what the naive evaluator in `tests/oracle` gives.
+//! The results are identical to those of the naive evaluator in `tests/oracle`.
 
 use smallvec::SmallVec;
 
@@ -265,7 +265,7 @@ fn before_answer(snapshot: &Snapshot, profile: &Profile, earlier: &[EarlierChoic
     before
 }
 
-/// Returns the groups in which outcomes will count: the customer's for each online learner, then each regular pick's for a calibrated model.
+/// Returns the feature bins that outcomes count in: the customer's per online learner, then calibrated picks' bins.
 fn feature_bins(
     ctx: &DecisionContext<'_>,
     evaluation: &FlowEvaluation<'_>,
@@ -297,7 +297,7 @@ fn discard(decision: &mut Decision, evaluation: &FlowEvaluation<'_>) {
     decision.remarks.over_budget = evaluation.over_budget();
 }
 
-/// Returns the strata in which τ was looked up, if τ counts on any channel.
+/// Returns the strata from which the decision read uplift (τ), if any channel's scoring uses uplift.
 fn tau_read(ctx: &DecisionContext<'_>, evaluation: &FlowEvaluation<'_>) -> TauRead {
     let Some(plan) = evaluation.facts.plan.filter(|_| evaluation.facts.uplift.get().is_some()) else {
         return TauRead::None;
@@ -307,7 +307,7 @@ fn tau_read(ctx: &DecisionContext<'_>, evaluation: &FlowEvaluation<'_>) -> TauRe
     if plans.any(Plan::reads_uplift) { TauRead::Of(plan.uplift) } else { TauRead::None }
 }
 
-/// Creatives that the request excludes leave their offers with fewer.
+/// Marks the offers whose creatives the request excludes, so that their content is checked again.
 fn recheck_excluded_creatives(ctx: &DecisionContext<'_>, evaluation: &mut FlowEvaluation<'_>) {
     for creative in &ctx.request.exclude_creatives {
         for part in &ctx.snapshot.parts {
@@ -320,7 +320,7 @@ fn recheck_excluded_creatives(ctx: &DecisionContext<'_>, evaluation: &mut FlowEv
     evaluation.recheck.dedup();
 }
 
-/// On an atomic channel one empty slot empties all. Tells `note` what goes.
+/// Empties all slots of an atomic channel that has an empty slot. Calls `note` for each removed non-fallback offer.
 fn couple(lanes: &[OpenSlot], outcomes: &mut [Filled], mut note: impl FnMut(u32)) {
     let broken: Vec<_> = lanes
         .iter()
@@ -337,7 +337,7 @@ fn couple(lanes: &[OpenSlot], outcomes: &mut [Filled], mut note: impl FnMut(u32)
     }
 }
 
-/// Turns regular picks into ghosts.
+/// Removes the regular picks and returns them as ghosts: the offers that a control group would have received.
 fn withhold(ctx: &DecisionContext<'_>, outcomes: &mut [Filled]) -> Vec<Ghost> {
     let mut ghosts = Vec::new();
     for filled in outcomes {

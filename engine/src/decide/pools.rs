@@ -1,5 +1,5 @@
-//! The offers that survive the stages. They are computed once per slot scope, because slots of one scope differ only in their collection, which is applied
-//! last.
+//! The offers that survive the stages. They are computed once per slot scope (channel and placement), because slots
+//! of one scope differ only in their collection, which is applied last.
 
 use smallvec::SmallVec;
 
@@ -17,7 +17,7 @@ use crate::snapshot::flows::Plan;
 use crate::snapshot::offers::stock::Stock;
 use crate::snapshot::{Binding, bitset};
 
-/// Survivors of one slot scope, for all slots there.
+/// The surviving offers of one slot scope, shared by all slots with that scope.
 struct Pool {
     slot_scope: SlotScope,
     /// Number of slots that the pool serves.
@@ -34,17 +34,17 @@ pub(crate) struct Pools<'a, 'b> {
     pub(crate) counters: Counters,
     /// True if a global cap has run out.
     pub(crate) budget_limited: bool,
-    /// The survivors whose units cost score. A control group that is ranked by priority has none.
+    /// The surviving offers whose scores pacing reduces. Empty for a control group that is ranked by priority.
     pub(crate) paced: ShortLists<'b>,
     suppression: Suppression,
-    /// Offers evaluated by late rules, and those that failed; empty until one is.
+    /// Bitsets of the offers checked against per-offer rules, and of the failures. Empty until the first check.
     evaluated: Vec<u64>,
     failed: Vec<u64>,
     pools: SmallVec<[Pool; 2]>,
 }
 
 impl<'a, 'b> Pools<'a, 'b> {
-    /// No pools yet, for a request of so many slots.
+    /// Creates empty pools for a request with `slots` slots.
     pub(crate) fn new(
         ctx: &'b DecisionContext<'a>,
         evaluation: &'b FlowEvaluation<'a>,
@@ -70,7 +70,7 @@ impl<'a, 'b> Pools<'a, 'b> {
         }
     }
 
-    /// Gives the buffers back.
+    /// Returns the buffers to `scratch` for reuse.
     pub(crate) fn recycle(self, scratch: &mut Scratch) {
         let buffers = [self.available, self.evaluated, self.failed];
         buffers.into_iter().for_each(|buffer| scratch.give(buffer));
@@ -79,7 +79,7 @@ impl<'a, 'b> Pools<'a, 'b> {
         self.suppression.recycle(scratch);
     }
 
-    /// Finds the survivors of each slot scope that an active slot is for. Mandatory offers are no part of them.
+    /// Finds the surviving offers for the scope of each active slot. Mandatory offers are left out.
     pub(crate) fn fill(&mut self, lanes: &[OpenSlot], mandatory: &[u32], scratch: &mut Scratch) {
         let mut pools = SmallVec::<[Pool; 2]>::new();
         for lane in lanes.iter().filter(|lane| lane.active) {
@@ -114,7 +114,7 @@ impl<'a, 'b> Pools<'a, 'b> {
         Some(left)
     }
 
-    /// Leaves the offers of a pool that compete there: the stages in their order, counting what each leaves.
+    /// Runs the stages over a pool in order, removing offers and updating the funnel counters.
     fn survive(&mut self, pool: &mut Pool, scratch: &mut Scratch) {
         let (ctx, evaluation, slot_scope, left) = (self.ctx, self.evaluation, pool.slot_scope, &mut pool.left[..]);
         let slot = &SlotContext::new(ctx, evaluation, slot_scope, CandidateSet::All);
@@ -202,7 +202,7 @@ impl<'a, 'b> Pools<'a, 'b> {
         all_stay
     }
 
-    /// Clears offers that do this customer so much harm that their factor is 0. O(such offers).
+    /// Removes the offers whose negative uplift for this customer makes their score 0. O(such offers).
     fn spare(&self, plan: &Plan, left: &mut [u64]) {
         let Some(harm) = plan.harm() else { return };
         let uplift = self.evaluation.facts.uplift();
@@ -217,7 +217,7 @@ impl<'a, 'b> Pools<'a, 'b> {
         }
     }
 
-    /// Clears what fails rules that are evaluated offer by offer.
+    /// Removes from `left` the offers that fail a rule that is evaluated per offer.
     fn qualify_late(&mut self, slot: &SlotContext<'a, 'b>, left: &mut [u64]) {
         let (ctx, evaluation, slot_scope) = (self.ctx, self.evaluation, slot.slot_scope);
         let Some(rules) = evaluation.flow.rules else { return };
@@ -250,5 +250,5 @@ impl<'a, 'b> Pools<'a, 'b> {
     }
 }
 
-/// Marks a position in a list of lost ones: positions stay below it.
+/// A flag bit on an offer index: the offer lost its creatives to a rule, not to the request's exclusions.
 const LOST_TO_RULE: u32 = 1 << 31;

@@ -25,34 +25,34 @@ use crate::snapshot::slots::{ATTRIBUTES, CONTEXT, CUSTOMER, UNREAD};
 use crate::snapshot::{Binding, Part, Snapshot, bitset};
 use crate::value::Value;
 
-/// A request under its flow: shared by all its slots.
+/// The evaluation of a request under its flow, shared by all of the request's slots.
 pub(crate) struct FlowEvaluation<'a> {
     pub(crate) flow: &'a Flow,
     pub(crate) facts: RequestFacts<'a>,
-    /// Positions that fail a hard rule wherever they would go.
+    /// A bitset of the offers that fail a hard rule in every slot.
     pub(crate) fail: Vec<u64>,
     /// Channels and placements that a failing rule bars.
     pub(crate) barred_channels: Vec<ChannelKey>,
     pub(crate) barred_placements: Vec<PlacementKey>,
-    /// Per part, places of creatives that fail a rule of theirs.
+    /// For each snapshot part, a bitset of the creatives that fail one of their own rules.
     pub(crate) lost: SmallVec<[LazyBitset; 2]>,
-    /// Positions whose creatives are fewer than compiled: by a rule, or by the request.
+    /// The offers whose content must be checked again, because a rule or the request may remove a creative.
     pub(crate) recheck: Vec<u32>,
-    /// Wide rules that must be evaluated per offer for this customer wherever it would go (numbers in `wide_rules`).
+    /// Indexes into `wide_rules` of the rules to evaluate per offer for this customer, in every slot.
     pub(crate) late_everywhere: Vec<usize>,
-    /// The same where their channel or placement is meant.
+    /// Indexes into `wide_rules` of the rules to evaluate per offer only in their channels or placements.
     pub(crate) late_by_slot: Vec<usize>,
-    /// Tests that must be evaluated per offer.
+    /// The filters and guardrails that must be evaluated per offer.
     pub(crate) late_tests: SmallVec<[&'a Screen; 4]>,
-    /// Wide soft rules.
+    /// Indexes into `wide_rules` of the selected soft rules.
     pub(crate) soft: Vec<usize>,
-    /// True if nothing but priority ranks.
+    /// True if offers are ranked by priority alone.
     pub(crate) by_priority: bool,
     pub(crate) contact: Contact<'a>,
 }
 
 impl<'a> FlowEvaluation<'a> {
-    /// An evaluation of which only flow and facts are looked at.
+    /// Creates an evaluation that holds only the flow and its facts, with no rules evaluated yet.
     pub(crate) fn bare(flow: &'a Flow, facts: RequestFacts<'a>) -> Self {
         FlowEvaluation {
             flow,
@@ -71,12 +71,12 @@ impl<'a> FlowEvaluation<'a> {
         }
     }
 
-    /// The scoring plan in `slot_scope`.
+    /// Returns the index of the scoring plan for `slot_scope`.
     pub(crate) fn plan_on(&self, ctx: &DecisionContext<'_>, slot_scope: SlotScope) -> usize {
         if self.by_priority { ctx.shared.priority_plan } else { self.flow.plan_on(slot_scope.channel) }
     }
 
-    /// The selection of rules, if the flow qualifies at all.
+    /// Returns the flow's rule selector, or `None` if the flow applies no rules.
     pub(crate) fn selector<'b>(&self, ctx: &'b DecisionContext<'_>) -> Option<&'b Selector<RuleKey>> {
         self.flow.rules.map(|rules| &ctx.shared.parts.rules.values()[rules])
     }
@@ -86,7 +86,7 @@ impl<'a> FlowEvaluation<'a> {
         self.selector(ctx).is_some_and(|selector| selector.selects(&rule))
     }
 
-    /// Returns true if a scope that no offer decides binds this customer.
+    /// Returns true if `scopes` cover every offer for this customer: globally, or through one of their segments.
     pub(crate) fn binds_everything(&self, scopes: &Scopes) -> bool {
         scopes.global || scopes.segments.iter().any(|segment| self.facts.is_in(*segment))
     }
@@ -187,7 +187,7 @@ impl<'a> FlowEvaluation<'a> {
         self.barred_channels.contains(&slot_scope.channel) || self.barred_placements.contains(&slot_scope.placement)
     }
 
-    /// Gives the buffers back.
+    /// Returns the buffers to `scratch` for reuse.
     pub(crate) fn recycle(self, scratch: &mut Scratch) {
         scratch.give(self.fail);
         self.lost.into_iter().for_each(|lost| scratch.give(lost.into_buffer()));
@@ -195,14 +195,14 @@ impl<'a> FlowEvaluation<'a> {
     }
 }
 
-/// A slot scope that no scope means.
+/// A slot scope without channel or placement, which no channel or placement scope matches.
 pub(crate) const NOWHERE: SlotScope = SlotScope { channel: ChannelKey::NONE, placement: PlacementKey::NONE };
 
 pub(crate) fn covers_slot(scopes: &Scopes, slot_scope: SlotScope) -> bool {
     scopes.channels.contains(&slot_scope.channel) || scopes.placements.contains(&slot_scope.placement)
 }
 
-/// `flow` as it is on the way that its conditions lead this customer, and the facts that it shows there: see [`gather_facts`].
+/// Returns the branch of `flow` that its conditions select for this customer, and its facts: see [`gather_facts`].
 pub(crate) fn lead<'a>(
     ctx: &DecisionContext<'a>,
     flow: &'a Flow,
@@ -222,7 +222,7 @@ pub(crate) fn lead<'a>(
     (way, facts)
 }
 
-/// The facts that `flow` shows: request, profile, rows. The reference rows among them are noted in `read`.
+/// Loads the facts that `flow` can read from the request, profile and rows. Adds the reference rows used to `read`.
 pub(crate) fn gather_facts<'a>(
     ctx: &DecisionContext<'a>,
     flow: &Flow,
@@ -321,7 +321,7 @@ fn overlay<'a>(facts: &mut [&'a Value], slots: &[u32], named: impl IntoIterator<
     }
 }
 
-/// Finds what fails the hard rules of the evaluation's flow.
+/// Finds the offers and creatives that fail the hard rules of the evaluation's flow.
 pub(crate) fn qualify(ctx: &DecisionContext<'_>, evaluation: &mut FlowEvaluation<'_>, scratch: &mut Scratch) {
     evaluation.fail = scratch.take(ctx.snapshot.words());
     let creatives = |part: &Part| part.block.contents.items().len();
@@ -370,7 +370,7 @@ pub(crate) fn qualify(ctx: &DecisionContext<'_>, evaluation: &mut FlowEvaluation
     }
 }
 
-/// The index does not know the rules of its checks. To name the costly one, they are asked again one by one.
+/// Evaluates the indexed rules one by one to find which exceeded the work budget, because the index cannot tell.
 #[cold]
 fn charge_indexed_rules(ctx: &DecisionContext<'_>, evaluation: &FlowEvaluation<'_>) {
     let (meter, rules) = (&evaluation.facts.meter, ctx.snapshot.parts.iter().flat_map(|part| part.block.rules.iter()));

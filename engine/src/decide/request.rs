@@ -12,7 +12,7 @@ use crate::profile::command::DecisionId;
 use crate::time::Timestamp;
 use crate::value::Value;
 
-/// One decision asked for.
+/// A request for one decision.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct Request {
     /// The tenant whose catalog is used.
@@ -23,15 +23,15 @@ pub struct Request {
     pub channel: Option<ChannelKey>,
     /// The slots to fill, in answer order. Empty: one ranked list without slots.
     pub slots: Vec<SlotRequest>,
-    /// The flow named by the request; `None`: activity's, route, tenant default, base flow.
+    /// The requested flow. `None` tries the activity's flow, the route, the tenant's default, then the base flow.
     pub flow: Option<FlowKey>,
-    /// Most propositions in the whole answer. `None`: 5 without slots, unbounded with slots.
+    /// The maximum number of propositions in the answer. `None`: 5 without slots, unbounded with slots.
     pub limit: Option<u32>,
-    /// `attributes.*`, by name.
+    /// The values that expressions read as `attributes.*`, by name.
     pub attributes: Vec<(Arc<str>, Value)>,
-    /// `context.*`, by name.
+    /// The values that expressions read as `context.*`, by name.
     pub context: Vec<(Arc<str>, Value)>,
-    /// Segments united with the profile's.
+    /// Segments that the customer is in for this request, in addition to the profile's segments.
     pub segments: Vec<Arc<str>>,
     /// Offers not to propose.
     pub exclude_offers: Vec<OfferKey>,
@@ -69,19 +69,19 @@ pub struct Readable {
 /// A proposition of an earlier decision for the same answer. Slots with different contexts need one decision each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct EarlierChoice {
-    /// The decision that chose it.
+    /// The decision that chose the offer.
     pub decision: DecisionId,
-    /// Time of that decision.
+    /// The time of the earlier decision.
     pub at: Timestamp,
-    /// The offer.
+    /// The chosen offer.
     pub offer: OfferKey,
-    /// Its creative.
+    /// The creative chosen for the offer.
     pub creative: CreativeKey,
-    /// The channel of its slot.
+    /// The channel of the offer's slot.
     pub channel: ChannelKey,
-    /// The placement of its slot.
+    /// The placement of the offer's slot.
     pub placement: PlacementKey,
-    /// True if it was chosen as a mandatory offer.
+    /// True if the offer was chosen as a mandatory offer.
     pub mandatory: bool,
 }
 
@@ -115,17 +115,17 @@ impl Request {
 /// The scope within which one offer may appear more than once in a response.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub enum Duplicates {
-    /// Nowhere.
+    /// An offer appears at most once in a response.
     #[default]
     Never,
-    /// In slots of one placement: Adobe's `acrossActivities` without `acrossPlacements`.
+    /// An offer may repeat in slots of one placement: Adobe's `acrossActivities` without `acrossPlacements`.
     WithinPlacement,
-    /// In any two slots.
+    /// An offer may repeat in any slots.
     Anywhere,
 }
 
 impl Duplicates {
-    /// Returns true if an offer that stands in one placement may not stand in another (or the same) once more.
+    /// Returns true if an offer already chosen for placement `chosen` may not be repeated in placement `here`.
     pub(crate) fn bar(self, chosen: PlacementKey, here: PlacementKey) -> bool {
         match self {
             Duplicates::Never => true,
@@ -135,12 +135,12 @@ impl Duplicates {
     }
 }
 
-/// One slot.
+/// One slot that a request asks to fill.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct SlotRequest {
     /// The target that identifies the slot.
     pub target: SlotTarget,
-    /// Most propositions in it, ≥ 1.
+    /// The maximum number of propositions in the slot; at least 1.
     pub limit: u32,
 }
 
@@ -149,18 +149,18 @@ pub struct SlotRequest {
 pub enum SlotTarget {
     /// A placement: every general offer competes.
     Placement(PlacementKey),
-    /// An activity: its collection competes, its fallback steps in.
+    /// An activity: the offers of its collection compete, and its fallback offer fills an empty slot.
     Activity(ActivityKey),
 }
 
 /// The level of detail of an explanation. Explaining never changes the decision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum Explain {
-    /// None.
+    /// No explanation.
     Off,
-    /// Factors of each proposition, and why up to so many offers were removed.
+    /// The score factors of each proposition, and the removal reasons of up to `limit` offers.
     Full {
-        /// Most removed offers listed.
+        /// The maximum number of removed offers to list.
         limit: u32,
     },
 }

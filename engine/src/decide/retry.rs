@@ -1,4 +1,4 @@
-//! A retry repeats the first answer, less what may not be shown now (docs/adr/0042).
+//! Retries: a retry repeats the first answer, without the offers that may no longer be shown (docs/adr/0042).
 
 use crate::catalog::outcomes::IMPRESSION;
 use crate::decide::analysis::situation::Situation;
@@ -18,7 +18,7 @@ use crate::profile::state::view::{EscrowView, Free, Subject};
 use crate::snapshot::Binding;
 use crate::time::Timestamp;
 
-/// The first call has taken its units, perhaps the last ones.
+/// An escrow with unlimited units, for retries: the first call has already taken the units that the answer needs.
 struct PrepaidEscrow;
 
 impl EscrowView for PrepaidEscrow {
@@ -96,7 +96,7 @@ impl Situation<'_> {
         before
     }
 
-    /// Returns the creatives of these offers that were not answered. None of them may step in.
+    /// Returns the proposed offers' other creatives. A retry must not substitute them for the original ones.
     fn other_creatives(&self, propositions: &[Proposition]) -> Vec<CreativeKey> {
         let with_content = propositions.iter().filter(|proposition| proposition.creative != CreativeKey::NONE);
         let contents = with_content.flat_map(|proposition| {
@@ -159,7 +159,7 @@ fn objection(slot: &SlotContext<'_, '_>, available: &[u64], proposition: &Propos
     }
 }
 
-/// On an atomic channel one emptied slot empties all.
+/// Withdraws all propositions on an atomic channel if one of its slots has lost all of its propositions.
 fn couple(lanes: &[OpenSlot], propositions: &[Proposition], reasons: &mut [Option<RemovalReason>]) {
     for lane in lanes.iter().filter(|lane| lane.atomic) {
         let mut its =

@@ -1,4 +1,4 @@
-//! Screening: offers that fail a filter of the flow or a hard guardrail of the tenant. Where there are none it costs nothing.
+//! Screening: removes offers that fail a filter of the flow or a hard guardrail of the tenant.
 
 use crate::decide::context::DecisionContext;
 use crate::decide::qualify::FlowEvaluation;
@@ -7,7 +7,7 @@ use crate::snapshot::bitset;
 use crate::snapshot::flows::Flow;
 use crate::snapshot::logic::screens::Screen;
 
-/// Adds to what fails what request and stored fields alone make fail, and finds the tests that must be evaluated per offer.
+/// Marks the offers that fail a filter or guardrail on request or stored data alone, and collects the per-offer tests.
 pub(crate) fn screen<'a>(ctx: &DecisionContext<'a>, evaluation: &mut FlowEvaluation<'a>) {
     for screen in screens(ctx, evaluation.flow) {
         let test = &ctx.shared.parts.tests.values()[screen.test];
@@ -31,7 +31,7 @@ pub(crate) fn screen<'a>(ctx: &DecisionContext<'a>, evaluation: &mut FlowEvaluat
     }
 }
 
-/// Clears from `left` what fails a test that is evaluated offer by offer.
+/// Removes from `left` the offers that fail a filter or guardrail that is evaluated per offer.
 pub(crate) fn screen_late(ctx: &DecisionContext<'_>, evaluation: &FlowEvaluation<'_>, left: &mut [u64]) {
     for screen in &evaluation.late_tests {
         for part in &ctx.snapshot.parts {

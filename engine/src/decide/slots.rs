@@ -9,17 +9,17 @@ use crate::keys::{ActivityKey, ChannelKey, OfferKey, PlacementKey};
 use crate::snapshot::flows::Flow;
 use crate::snapshot::shared::Shared;
 
-/// Most propositions of a request without slots that gives no limit.
+/// The maximum number of propositions for a request that has neither slots nor a limit.
 const DEFAULT_LIMIT: u32 = 5;
 
-/// One place to fill. A request without slots has one without a number.
+/// A slot to fill. A request without slots gets a single unnumbered slot.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct OpenSlot {
     pub(crate) number: Option<u16>,
     pub(crate) activity: Option<ActivityKey>,
     pub(crate) slot_scope: SlotScope,
     pub(crate) limit: usize,
-    /// Flow, activity, placement and channel are in force.
+    /// True if the slot's flow, activity, placement and channel are all active.
     pub(crate) active: bool,
     pub(crate) atomic: bool,
     pub(crate) candidate_set: CandidateSet,
@@ -58,7 +58,7 @@ pub(crate) fn choose_flow<'a>(shared: &'a Shared, request: &Request) -> Option<&
     Some(&shared.flows[number])
 }
 
-/// The lanes of the case's request under `flow`.
+/// Resolves the request's slots under `flow`.
 pub(crate) fn open(ctx: &DecisionContext<'_>, flow: &Flow, flow_active: bool) -> SmallVec<[OpenSlot; 2]> {
     let request = ctx.request;
     if request.slots.is_empty() {

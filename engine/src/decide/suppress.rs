@@ -1,5 +1,5 @@
-//! Suppression: opt-outs, what the request excludes, and caps: the profile's from its own history, global ones from the
-//! shard's escrow.
+//! Suppression: removes offers because of opt-outs, the request's exclusions, and caps. Profile caps are checked
+//! against the customer's history, and global caps against the shard's escrow.
 
 use smallvec::SmallVec;
 
@@ -21,9 +21,9 @@ use crate::time::{SECOND_MS, Span, Timestamp};
 
 /// The offers suppressed in every slot, and those suppressed only in some slots.
 pub(crate) struct Suppression {
-    /// By opt-outs from categories or everything.
+    /// The offers suppressed in every slot, by an opt-out from their category or from all offers.
     everywhere: LazyBitset,
-    /// Single positions, and in which placement if not in all.
+    /// Individually suppressed offers, as `(placement, offer index)`. A placement of `None` means all placements.
     single: SmallVec<[(Option<PlacementKey>, u32); 16]>,
 }
 
@@ -32,7 +32,7 @@ impl Suppression {
         scratch.give(self.everywhere.into_buffer());
     }
 
-    /// `left &= !suppressed here`.
+    /// Removes from `left` the offers that are suppressed in `slot_scope`.
     pub(crate) fn suppress(&self, ctx: &DecisionContext<'_>, slot_scope: SlotScope, left: &mut [u64]) {
         if is_opted_out_of_channel(ctx, slot_scope) {
             left.fill(0);
@@ -46,7 +46,7 @@ impl Suppression {
         }
     }
 
-    /// Returns true if nothing is suppressed here.
+    /// Returns true if suppression is certain to remove nothing from `left` in `slot_scope`.
     pub(crate) fn is_idle(&self, ctx: &DecisionContext<'_>, slot_scope: SlotScope, left: &[u64]) -> bool {
         let bars = |(placement, offer_index): &(Option<PlacementKey>, u32)| {
             placement.is_none_or(|only| only == slot_scope.placement) && bitset::has(left, *offer_index)
@@ -64,7 +64,7 @@ fn is_opted_out_of_channel(ctx: &DecisionContext<'_>, slot_scope: SlotScope) -> 
     })
 }
 
-/// A request that names no channel may be for any.
+/// Returns true if a slot may be shown on `channel`. A request that names no channel may be for any channel.
 fn may_go_to(slot_scope: SlotScope, channel: ChannelKey) -> bool {
     slot_scope.channel == channel || slot_scope.channel == ChannelKey::NONE
 }
@@ -209,7 +209,7 @@ fn is_short(ctx: &DecisionContext<'_>, cap: &CapPlan, free: Option<&Free>, slot_
     }
 }
 
-/// Units that earlier choices of the same answer take of a cap. A soft cap on outcomes is taken by none: they may never come.
+/// Returns the units of `cap` that the answer's earlier choices take. Soft caps on outcomes are not counted.
 fn taken(cap: &CapPlan, offer: OfferKey, chosen: &[Chosen]) -> u64 {
     let counts = cap.strict || matches!(cap.count_on, Some(CountEvent::Decision | CountEvent::Impression));
     let same = |other: &&Chosen| counts && other.offer == offer && cap.counts_in(other.slot_scope.placement);
@@ -243,7 +243,7 @@ pub(crate) fn is_opted_out(ctx: &DecisionContext<'_>, offer_index: u32, slot_sco
     })
 }
 
-/// The first cap that bars the offer at `offer_index` here: the profile's before global ones.
+/// Returns the first cap that blocks an offer in `slot_scope`. Profile caps are checked before global caps.
 pub(crate) fn cap_reached(
     ctx: &DecisionContext<'_>,
     offer_index: u32,

@@ -1,5 +1,5 @@
-//! Traces: everything a decision read but the catalog, and what it came to. With the catalog of its revision it is decided again
-//! to the same bytes, anywhere (docs/adr/0019).
+//! Traces: a decision's result and all of its inputs except the catalog. Replaying a trace with the catalog of its
+//! revision reproduces the decision byte for byte, on any node (docs/adr/0019).
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -24,17 +24,17 @@ use crate::time::{CalendarFrame, Timestamp};
 /// The part of a decision that remains after other requests have repeatedly taken its units.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub enum Contention {
-    /// They did not: all of it.
+    /// There was no contention, so the whole decision remains.
     #[default]
     None,
     /// Only offers that take no unit remain.
     Units,
-    /// Fallback offers: nothing that could be refused.
+    /// Only fallback offers remain, because they cannot be refused.
     Everything,
 }
 
 impl Contention {
-    /// Leaves out what is not left, and says so of its slots.
+    /// Removes the propositions that this level of contention rules out, and updates the slots' outcomes.
     pub fn withhold(self, decision: &mut Decision) {
         let keeps = |proposition: &Proposition| match (self, proposition.kind) {
             (Contention::None, _) | (_, PropositionKind::Fallback) => true,
@@ -59,14 +59,14 @@ impl Contention {
     }
 }
 
-/// Stored form: a trace outlives the release that made it.
+/// The versioned storage format of a trace, which later releases must be able to read.
 #[derive(Debug, Encode, Decode)]
 enum Stored {
-    /// P was 0.5 and τ 0 for every offer: nothing was learned, or it was before anything could be.
+    /// A trace without learned statistics: every offer had propensity 0.5 and uplift 0.
     V1(Recorded),
-    /// With the tallies that P and τ followed from.
+    /// A trace with the tallies from which propensity and uplift were derived.
     V2(Recorded, Tallies),
-    /// With the reference rows that were read, too.
+    /// A trace with tallies and the reference rows that the decision read.
     V3(Recorded, Tallies, Vec<(SchemaKey, ReferenceRow)>),
 }
 
@@ -75,18 +75,18 @@ enum Stored {
 pub struct Trace {
     /// The inputs read from one shard and one request, and the decision.
     pub recorded: Recorded,
-    /// Rows that all customers share, of those the ones that were read.
+    /// The shared reference rows that the decision read.
     rows: Vec<(SchemaKey, ReferenceRow)>,
     /// The learned statistics behind P and τ, shared with all decisions that used them.
     learned: Arc<Learned>,
-    /// The part of the learned statistics that is stored for τ.
+    /// The strata that the decision read. Only these strata are stored.
     strata: StrataRead,
 }
 
-/// See [`Trace`].
+/// The core of a [`Trace`]: the request, the shard's state that was read, and the decision.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct Recorded {
-    /// The catalog it was decided under.
+    /// The catalog revision that the decision used.
     pub revision: Revision,
     /// The request. Its excluded offers include those that `apply` refused.
     pub request: Request,
@@ -94,13 +94,13 @@ pub struct Recorded {
     pub refused: Vec<OfferKey>,
     /// Log time of the decision.
     pub now: Timestamp,
-    /// The tenant's calendar around it.
+    /// The tenant's calendar at the time of the decision.
     pub frame: CalendarFrame,
     /// The seed of random draws.
     pub seed: u64,
     /// Names of the profile's symbols, which are counted from 0 here.
     names: Vec<Arc<str>>,
-    /// The customer, without answered keys, experiments and merges; `None` for one never seen.
+    /// The profile, without idempotency keys, experiments and merges; `None` for an unknown customer.
     profile: Option<Profile>,
     /// The units that the shard could spend, for the caps that were looked up.
     escrow: Vec<(CapKey, Option<Free>)>,
@@ -113,7 +113,7 @@ pub struct Recorded {
 /// The first difference between two decisions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Difference {
-    /// The place, as a path of members.
+    /// The path of the field that differs, such as `Decision/propositions/Proposition/score`.
     pub path: String,
     /// The value in the trace.
     pub recorded: String,
@@ -121,14 +121,14 @@ pub struct Difference {
     pub replayed: String,
 }
 
-/// An escrow that notes what is looked up in it.
+/// An escrow wrapper that records every lookup, for a trace.
 pub struct Noting<'a> {
     escrow: &'a dyn EscrowView,
     seen: RefCell<BTreeMap<CapKey, Option<Free>>>,
 }
 
 impl<'a> Noting<'a> {
-    /// Nothing looked up yet.
+    /// Wraps `escrow`, with no lookups recorded yet.
     pub fn new(escrow: &'a dyn EscrowView) -> Self {
         Noting { escrow, seen: RefCell::default() }
     }
@@ -147,7 +147,7 @@ impl EscrowView for Noting<'_> {
     }
 }
 
-/// An escrow as it was noted.
+/// An escrow that answers from the lookups recorded in a trace.
 struct RecordedEscrow<'a> {
     seen: &'a [(CapKey, Option<Free>)],
     /// Supplies the free units of a cap that was not looked up.
@@ -174,7 +174,7 @@ pub struct Read {
     pub at: Instant,
     /// The seed of random draws.
     pub seed: u64,
-    /// See [`Noting::into_seen`].
+    /// The escrow lookups that the decision made. See [`Noting::into_seen`].
     pub escrow: Vec<(CapKey, Option<Free>)>,
     /// Offers that `apply` refused before.
     pub refused: Vec<OfferKey>,
@@ -182,9 +182,9 @@ pub struct Read {
     pub contention: Contention,
     /// The learned statistics of how customers respond to offers, at the time of the decision.
     pub learned: Arc<Learned>,
-    /// See [`Scratch::take_rows`].
+    /// The reference rows that the decision read. See [`Scratch::take_rows`].
     pub rows: Vec<(SchemaKey, ReferenceRow)>,
-    /// See [`Scratch::strata`].
+    /// The strata that the decision read. See [`Scratch::strata`].
     pub strata: StrataRead,
 }
 
@@ -219,8 +219,8 @@ impl Trace {
         Trace { recorded, rows, learned, strata }
     }
 
-    /// Decides again, under the catalog of its revision compiled as `snapshot`, or one that differs from it in reference rows only: they
-    /// are the trace's.
+    /// Replays the decision. `snapshot` must be the compiled catalog of the trace's revision, except for its reference
+    /// rows, which are replaced with the trace's.
     pub fn replay(&self, snapshot: &Snapshot) -> Decision {
         let then = (!snapshot.references.is_empty() || snapshot.revision != self.recorded.revision)
             .then(|| snapshot.with_rows(self.recorded.revision, &self.rows));
@@ -229,8 +229,8 @@ impl Trace {
         decision
     }
 
-    /// Decides what was asked then under another catalog, with its reference rows; by `flow`, if one is given, as if the request had named
-    /// it. A cap that was not looked up then has units.
+    /// Decides the recorded request under another catalog and its reference rows. `flow`, if given, overrides the
+    /// request's flow. Caps that the trace did not read count as unlimited.
     pub fn decide_under(&self, snapshot: &Snapshot, flow: Option<FlowKey>) -> Decision {
         let request = &self.recorded.request;
         match flow {
@@ -282,7 +282,7 @@ impl Trace {
         Some(Difference { path: path.join("/"), recorded: one.trim().to_owned(), replayed: other.trim().to_owned() })
     }
 
-    /// As bytes. O(profile + offers + strata that were read).
+    /// Serializes the trace. O(profile + offers + strata that were read).
     pub fn encode(&self) -> Vec<u8> {
         let recorded = self.recorded.clone();
         let tallies = self.tallies();
@@ -311,10 +311,10 @@ impl Trace {
         }
     }
 
-    /// From bytes.
+    /// Deserializes a trace.
     ///
     /// # Errors
-    /// If they are no trace, or one of another version. What is read is trusted: bytes from outside must be known to be a trace's.
+    /// The bytes are not a trace of a known version. The content is not validated, so the source must be trusted.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let (recorded, tallies, rows) = match codec::decode("a trace", bytes)? {
             Stored::V1(recorded) => (recorded, Tallies::default(), Vec::new()),
@@ -329,7 +329,7 @@ impl Trace {
     }
 }
 
-/// Gives the profile's symbols new numbers, counted from 0 in the same order, and says what they are called.
+/// Renumbers the profile's symbols from 0, keeping their order, and returns their names.
 fn rename(profile: &mut Profile, symbols: &Symbols) -> Vec<Arc<str>> {
     let columns = profile.rows.iter().flat_map(|(_, row)| row.iter());
     let named = profile.attributes.iter().chain(columns).map(|(symbol, _)| *symbol);

@@ -11,27 +11,27 @@ use crate::expr::Meter;
 use crate::keys::OfferKey;
 use crate::limits::SLOTS_MAX;
 
-/// Steps between a score of nothing and the largest score of a request.
+/// The number of integer steps between a score of 0 and the largest score of a request.
 const SCORE_STEPS: f64 = (1u64 << 46) as f64;
-/// More than the places of all chosen offers in their rankings add up to.
+/// The weight of one score step. It exceeds the sum of the ranks of all chosen offers.
 const PLACES: i128 = 1 << 23;
 /// The value of one more proposition beside its score. It exceeds the values of all places together.
 const FILLED: i128 = 1 << 15;
-/// More than the tie breakers of all chosen offers add up to.
+/// The weight of one rank. It exceeds the sum of the tie breakers of all chosen offers.
 const TIES: i128 = 1 << 48;
-/// More than the hashes of all chosen offers add up to.
+/// The weight of the preference for earlier slots. It exceeds the sum of the hashes of all chosen offers.
 const HASHES: i128 = 1 << 26;
-/// Most candidates of one slot, and most propositions together, so that sums stay apart.
+/// The maximum number of candidates per slot, and of propositions in total. Keeps weighted sums from overlapping.
 pub const CHOSEN_MAX: usize = 150;
-/// Edges that one step of the work budget looks at.
+/// The number of edges examined per step of the work budget.
 const EDGES_PER_STEP: usize = 4;
 
 /// An offer that may go to a slot.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Candidate {
-    /// Equal for the same offer in several slots, unless it may go to all of them.
+    /// The item to assign at most once: the offer, with a copy number that differs by slot if duplicates are allowed.
     pub thing: (OfferKey, u16),
-    /// ≥ 0, finite.
+    /// The offer's score in the slot: finite and at least 0.
     pub score: f64,
 }
 
@@ -40,21 +40,21 @@ pub struct Candidate {
 pub struct RankedSlot {
     /// The slot's number.
     pub slot: u16,
-    /// Most offers in it.
+    /// The maximum number of offers in the slot.
     pub room: usize,
-    /// Best first. Of each slot as many as offers are chosen in all (`most` of [`assign`]) are enough: there is no choice in which
-    /// a slot could not take one of them instead of one that comes after them.
+    /// The slot's candidates, best first. Only the first `most` (see [`assign`]) are needed, because one of them is
+    /// always free to replace a later candidate.
     pub candidates: Vec<Candidate>,
 }
 
-/// Chooses at most `most` candidates, each thing once and for each slot at most its room, so that, in this order, the sum of
-/// scores is largest, the number of them is largest, they stand first in their slots. For each slot the chosen ones by index,
+/// Assigns at most `most` candidates to slots, each item once and within each slot's room. Maximizes the total score,
+/// then the number of candidates, then their ranks. Returns the indexes of each slot's chosen candidates,
 /// ascending. O(most · slots · candidates · path).
 pub fn assign(places: &[RankedSlot], most: usize) -> Vec<Vec<usize>> {
     assign_within(places, most, &Meter::new(u32::MAX))
 }
 
-/// As [`assign`], paid from a work budget. It chooses no more once that is exceeded.
+/// Like [`assign`], but charges the work to `meter` and stops choosing once the budget is exceeded.
 pub(crate) fn assign_within(places: &[RankedSlot], most: usize, meter: &Meter) -> Vec<Vec<usize>> {
     let most = most.min(CHOSEN_MAX);
     let mut solving = Solver::new(places, most);
@@ -108,7 +108,7 @@ impl Solver {
         Solver { edges, room: places.iter().map(|place| place.room).collect(), taken_by: vec![None; things.len()] }
     }
 
-    /// Chooses one more along the way that gains most, unless all of them lose or the budget is exceeded.
+    /// Assigns one more candidate by the best augmenting path. Returns false if all paths lose or the budget runs out.
     fn augment(&mut self, meter: &Meter) -> bool {
         let start = |room: &usize| (*room > 0).then_some(Reached { gain: 0, by: None });
         let mut places: Vec<Option<Reached>> = self.room.iter().map(start).collect();

@@ -1,4 +1,4 @@
-//! Mandatory offers: prepended whatever the scores, past inventory, rules, opt-outs and bypassable policies.
+//! Mandatory offers: placed first regardless of scores, inventory, rules, opt-outs and bypassable policies.
 
 use crate::decide::candidates::{Show, SlotContext};
 use crate::decide::contact::{self, Candidate};
@@ -77,7 +77,7 @@ pub(crate) fn unavailable(ctx: &DecisionContext<'_>, offer_index: u32) -> Remova
     }
 }
 
-/// Returns true if the offer would be one distinct mandatory offer too many today.
+/// Returns true if the offer would exceed the customer's daily limit of distinct mandatory offers.
 fn is_past_limit(ctx: &DecisionContext<'_>, offer: OfferKey, chosen: &[Chosen]) -> bool {
     let mut today = ctx.profile.map_or(&[][..], |profile| profile.mandatory_today(ctx.at.now)).to_vec();
     today.extend(chosen.iter().filter(|other| other.mandatory).map(|other| other.offer));

@@ -1,5 +1,5 @@
-//! Filling slots: the best that nothing bars, each choice counting for the next; mandatory offers before, fallback offers
-//! where nothing is left.
+//! Fills slots one by one with the best allowed offers, or with a fallback offer if none is left. `mandatory` offers
+//! go first. `sharing` fills all slots at once, using the solver in `assignment`.
 
 pub mod assignment;
 pub(super) mod mandatory;
@@ -52,7 +52,7 @@ impl Filled {
     }
 }
 
-/// The state of choosing, from slot to slot.
+/// The state that is carried from slot to slot while a response is filled.
 pub(crate) struct Filling<'a, 'b> {
     pub(super) ctx: &'b DecisionContext<'a>,
     pub(super) evaluation: &'b FlowEvaluation<'a>,
@@ -70,7 +70,7 @@ pub(crate) struct Filling<'a, 'b> {
 }
 
 impl<'a, 'b> Filling<'a, 'b> {
-    /// Nothing chosen yet.
+    /// Creates the state for a response with no offers chosen yet.
     pub(crate) fn new(
         ctx: &'b DecisionContext<'a>,
         evaluation: &'b FlowEvaluation<'a>,
@@ -102,7 +102,7 @@ impl<'a, 'b> Filling<'a, 'b> {
         }
     }
 
-    /// Gives the buffers back.
+    /// Returns the buffers to `scratch` for reuse.
     pub(crate) fn recycle(self, scratch: &mut Scratch) {
         scratch.give(self.seen);
         self.pools.recycle(scratch);
@@ -206,7 +206,7 @@ impl<'a, 'b> Filling<'a, 'b> {
         Scorer { slot, plan_number, plan, seen: &self.seen, paced: &self.pools.paced, arrivals: &self.arrivals }
     }
 
-    /// Fills one slot with the best that nothing bars, else with its fallback offer.
+    /// Fills one slot with the best allowed offers, or else with its fallback offer.
     pub(crate) fn fill(&mut self, lane: &OpenSlot, filled: &mut Filled, scratch: &mut Scratch) {
         let Some(mut left) = self.pools.competing(lane, scratch) else {
             filled.empty = Some(EmptyReason::Inactive);
@@ -242,7 +242,7 @@ impl<'a, 'b> Filling<'a, 'b> {
         }
     }
 
-    /// Chooses from `left`, best first, each choice counting for the next.
+    /// Picks offers from `left`, best first. Each pick counts toward the caps and policies of later picks.
     pub(super) fn pick(
         &mut self,
         lane: &OpenSlot,
@@ -298,7 +298,7 @@ impl<'a, 'b> Filling<'a, 'b> {
         self.ctx.request.duplicates.bar(chosen.slot_scope.placement, lane.slot_scope.placement)
     }
 
-    /// Leaves of the offers for a slot those that may be chosen beside earlier choices, caps and policies aside.
+    /// Removes from `left` the already chosen offers that the request's duplicates setting forbids in this slot.
     pub(super) fn clear_barred(&self, lane: &OpenSlot, left: &mut [u64]) {
         let barred = self.chosen.iter().filter(|chosen| self.bars(chosen, lane));
         barred.for_each(|chosen| bitset::clear(left, chosen.offer_index));
@@ -336,8 +336,8 @@ impl<'a, 'b> Filling<'a, 'b> {
         filled.picks.push(Pick { offer_index, creative, kind, score, ranked: Some(ranked), factors });
     }
 
-    /// Puts the fallback offer of an empty slot in, if it may be shown: it obeys status, opt-outs, exclusion and what the request
-    /// excludes, nothing else.
+    /// Fills an empty slot with its fallback offer, if allowed. Only status, opt-outs, emergency exclusion and the
+    /// request's exclusions apply to a fallback offer.
     pub(super) fn fall_back(
         &mut self,
         lane: &OpenSlot,
@@ -382,6 +382,6 @@ impl<'a, 'b> Filling<'a, 'b> {
     }
 }
 
-/// The first reason after each step of the funnel.
+/// For each funnel step, the earliest removal reason that an offer can have after passing the step.
 const FIRST_AFTER: [RemovalReason; STEPS] =
     [RemovalReason::Eligibility, RemovalReason::OptOut, RemovalReason::Policy(PolicyKey(0)), RemovalReason::ZeroFactor];

@@ -1,5 +1,5 @@
-//! Filling all slots at once: offers go where the scores of all slots together are highest. What earlier choices of the answer
-//! then bar is given up, and what that leaves open is filled slot by slot.
+//! Fills all slots at once, maximizing their total score. Assignments that earlier choices of the same response
+//! block are dropped, and the resulting gaps are filled slot by slot.
 
 use crate::decide::context::Scratch;
 use crate::decide::explain;

@@ -1,7 +1,7 @@
-//! Ranking: the best of a slot's survivors, found from chunks in the order of their bounds.
+//! Ranking: finds a slot's best surviving offers by scanning chunks of offers in order of their upper score bounds.
 //!
-//! Exact: a chunk is skipped only if the best offer that it could hold comes after the last of the wanted. Equal scores rank by priority, then
-//! business value. Offers that can at most tie with the last of the wanted are left to `ties`.
+//! The result is exact: a chunk is skipped only if none of its offers can make the list. Equal scores rank by priority,
+//! then business value. `ties` breaks the remaining ties, and `pacing` ranks the offers with paced caps.
 
 pub(super) mod pacing;
 pub(super) mod ties;
@@ -33,7 +33,7 @@ pub(crate) struct Ranked {
     pub(crate) log_score: f64,
     pub(crate) offer_index: u32,
     pub(super) standing: Standing,
-    /// Its arrival time divided by its split. NaN until the offer ties with another.
+    /// The tie breaker: the offer's arrival time divided by its split. NaN until the offer ties with another.
     pub(super) turn: f64,
 }
 
@@ -73,7 +73,7 @@ pub(super) fn survivors(words: &[u64], chunk: u32) -> impl Iterator<Item = u32> 
 }
 
 impl Scorer<'_, '_, '_> {
-    /// The best `want` of `left` (`usize::MAX`: all), best first.
+    /// Returns the best `want` offers in `left`, best first. `usize::MAX` returns all.
     #[inline]
     pub(crate) fn best(&self, left: &[u64], want: usize, scratch: &mut Scratch) -> SmallVec<[Ranked; 8]> {
         if self.paced.lists.is_empty() || want == 0 {
@@ -83,7 +83,7 @@ impl Scorer<'_, '_, '_> {
         }
     }
 
-    /// The same where `left` has no paced offer.
+    /// Returns the best `want` offers in `left`, which must hold no paced offer.
     // Its helpers are always inlined. Pacing calls them too, and the compiler would then keep them apart: 7 % more instructions where P is learned.
     pub(super) fn best_unpaced(&self, left: &[u64], want: usize) -> SmallVec<[Ranked; 8]> {
         let ctx = self.slot.ctx;
@@ -188,7 +188,7 @@ impl Scorer<'_, '_, '_> {
         best.insert(place, ranked);
     }
 
-    /// By how much boosts, P and τ can raise a log-score above what the columns say.
+    /// Returns the most that boosts, propensity and uplift can add to a precomputed log-score.
     #[inline(always)]
     pub(super) fn lift(&self, block: &OfferBlock, columns: &PlanColumns) -> f64 {
         let boosts = match self.slot.evaluation.flow.rules {
@@ -204,17 +204,17 @@ impl Scorer<'_, '_, '_> {
         }
     }
 
-    /// Returns true if scores are other than with τ = 0.
+    /// Returns true if learned uplift (τ) can change the precomputed scores, which assume τ = 0.
     fn is_uplifted(&self, columns: &PlanColumns) -> bool {
         columns.uplifted && !self.slot.evaluation.facts.uplift().is_empty()
     }
 
-    /// No P is above this.
+    /// Returns an upper bound of every offer's propensity.
     fn ceiling(&self, columns: &PlanColumns) -> f64 {
         if columns.modeled { 1.0 } else { self.slot.ctx.learned.ceiling() }
     }
 
-    /// Returns true if scores are other than with P = 0.5.
+    /// Returns true if propensities can change the precomputed scores, which assume a propensity of 0.5.
     fn is_adapted(&self, columns: &PlanColumns) -> bool {
         columns.adaptive && (columns.modeled || !self.slot.ctx.learned.is_neutral())
     }
@@ -258,7 +258,7 @@ impl Scorer<'_, '_, '_> {
         self.modifiers(block, offer_index, position, None).apply(terms)
     }
 
-    /// Returns true if nothing modifies the score.
+    /// Returns true if no soft rule, soft guardrail or fatigue can modify the offer's score.
     fn is_plain(&self, block: &OfferBlock, offer_index: u32, position: u32) -> bool {
         let soft = match self.slot.evaluation.flow.rules {
             Some(rules) => block.rule_columns[rules].soft.has(position) || !self.slot.evaluation.soft.is_empty(),
@@ -274,7 +274,7 @@ impl Scorer<'_, '_, '_> {
         }
     }
 
-    /// P for this customer, by the model that scores the offer.
+    /// Returns the offer's propensity (P) for this customer, from the model that scores the offer.
     #[inline(always)]
     pub(crate) fn propensity(&self, block: &OfferBlock, position: u32) -> Propensity {
         let (ctx, evaluation) = (self.slot.ctx, self.slot.evaluation);
@@ -282,12 +282,12 @@ impl Scorer<'_, '_, '_> {
         OfferFacts::new(&evaluation.facts, ctx.shared, block, position).propensity_by(set.model)
     }
 
-    /// τ for this customer.
+    /// Returns the offer's uplift (τ) for this customer.
     fn tau(&self, block: &OfferBlock, position: u32) -> f64 {
         self.slot.evaluation.facts.uplift().tau(block.keys[position as usize])
     }
 
-    /// P, R and τ for this customer.
+    /// Returns the offer's propensity, relevance and uplift for this customer.
     pub(crate) fn personal(&self, block: &OfferBlock, offer_index: u32, position: u32) -> Personal {
         Personal {
             propensity: self.propensity(block, position).value,
@@ -296,7 +296,7 @@ impl Scorer<'_, '_, '_> {
         }
     }
 
-    /// R for this customer.
+    /// Returns the offer's relevance (R) for this customer.
     pub(crate) fn relevance(&self, block: &OfferBlock, offer_index: u32, position: u32) -> f64 {
         let ctx = self.slot.ctx;
         let preferred = block.preferred.of(position);
@@ -313,7 +313,7 @@ impl Scorer<'_, '_, '_> {
         score::relevance(&self.plan.relevance, &signals, ctx.at.now)
     }
 
-    /// Match, fatigue, boost. The creative shown is looked up unless given.
+    /// Returns the offer's match, fatigue and boost multipliers. Looks up the creative if `creative` is `None`.
     pub(crate) fn modifiers(
         &self,
         block: &OfferBlock,
@@ -390,7 +390,7 @@ impl Scorer<'_, '_, '_> {
         rules
     }
 
-    /// The log-sum of the plan's formula for the offer at `offer_index`; of nothing without one.
+    /// Returns an offer's log-score under the plan's formula, or negative infinity if the plan has no formula.
     fn formula_terms(&self, block: &OfferBlock, offer_index: u32, position: u32) -> f64 {
         let Some(program) = &self.plan.formula else { return f64::NEG_INFINITY };
         let (ctx, evaluation) = (self.slot.ctx, self.slot.evaluation);
@@ -414,7 +414,7 @@ impl Scorer<'_, '_, '_> {
         self.plan.optimized(offer, self.plan.weights(offer, category), terms, personal, largest)
     }
 
-    /// Exponents that an offer is scored by.
+    /// Returns the exponents of the five factors in an offer's score.
     pub(crate) fn exponents(&self, offer: &Offer, block: &OfferBlock, position: u32) -> [f64; 5] {
         let set = self.plan.weights(offer, block.categories[position as usize]);
         match set.method {

@@ -1,6 +1,6 @@
 //! Paced offers: the worth of a unit is subtracted from their score (docs/reference/pacing.md).
 //!
-//! They leave the chunk order for a short list. Their bounds in the chunks ignore the worth, and would delay the early stop.
+//! Paced offers are ranked from a separate short list: chunk bounds ignore the worth, and would delay the early stop.
 //! They are scored in the order of their bounds after pacing, whether the cache has sorted them or not.
 //! So the cache never changes which rules a decision evaluates, and a replay spends the same work.
 
@@ -31,9 +31,9 @@ pub(crate) struct ShortLists<'b> {
 pub(crate) struct ShortList {
     pub(crate) slot_scope: SlotScope,
     pub(crate) part: usize,
-    /// True if the survivors among the cache's paced offers belong to it.
+    /// True if the list includes the survivors among the cache's paced offers.
     pub(crate) has_cached: bool,
-    /// Its other offers, by position.
+    /// The list's offers that are not in the cache, ordered by position.
     pub(crate) uncached: Vec<(u32, Stocked)>,
 }
 
@@ -44,7 +44,7 @@ impl ShortList {
         Some((stock, stock.paced()?))
     }
 
-    /// Returns the dearest cap and the worth of a survivor, if it is paced.
+    /// Returns a paced offer's most expensive cap and total unit worth, or `None` if the offer is not paced.
     fn find(&self, stocks: &[Option<Stock>; 2], part: &Part, position: u32) -> Option<Stocked> {
         if let Some((stock, _)) = self.cached(stocks).filter(|(_, paced)| bitset::has(paced, position)) {
             return Some(stock.get(&part.block, position));
@@ -73,7 +73,7 @@ impl Scorer<'_, '_, '_> {
         }
     }
 
-    /// Returns the best `want` of `left` after pacing. Offers of whose score nothing is left are not among them.
+    /// Returns the best `want` offers in `left` after pacing. Omits offers whose score pacing cancels entirely.
     #[inline(never)]
     pub(crate) fn best_with_paced(&self, left: &[u64], want: usize, scratch: &mut Scratch) -> SmallVec<[Ranked; 8]> {
         let mut unpaced = scratch.blank();
@@ -98,7 +98,7 @@ impl Scorer<'_, '_, '_> {
         best
     }
 
-    /// Puts the offers of a short list among the `want` best, as far as they belong there. `left` has the words of its part.
+    /// Merges a short list's offers into the `want` best. `left` is the bitset of the survivors in `part`.
     fn add_best(&self, part: &Part, list: &ShortList, left: &[u64], best: &mut SmallVec<[Ranked; 8]>, want: usize) {
         // A score below this cannot enter.
         let floor = |best: &[Ranked]| best.get(want - 1).map_or(0.0, |last| score::score(last.log_score - BOUND_SLACK));
@@ -174,7 +174,7 @@ fn take_highest(sorted: &mut &[Bounded], left: &[u64], heap: &mut BinaryHeap<Bou
     highest.filter(|offer| offer.most() >= least)
 }
 
-/// Returns the sum of one worth over the paced caps that a proposition takes a unit of.
+/// Returns the total worth, as selected by `read`, of the paced caps that a proposition takes a unit of.
 pub(crate) fn worth_of(
     snapshot: &Snapshot,
     escrow: &dyn EscrowView,

@@ -13,7 +13,7 @@ use crate::snapshot::offers::block::Positions;
 use crate::snapshot::offers::columns::{BOUND_SLACK, PlanColumns};
 use crate::snapshot::{Part, bitset};
 
-/// A smaller split counts as this one, so that its turn is finite.
+/// The lower bound applied to splits, so that arrival time divided by split stays finite.
 const SPLIT_MIN: f64 = 1e-300;
 /// This many of the largest splits of a tie are checked directly. The next largest decides how long the search by time takes.
 const HEAVY_MAX: usize = 64;
@@ -21,13 +21,13 @@ const HEAVY_MAX: usize = 64;
 const CELLS_PER_OFFER: usize = 18;
 /// A round with more cells than this is listed in two steps, because the first is often enough.
 const CELLS_AT_ONCE: usize = 64;
-/// This many offers are handled one by one.
+/// The largest number of tied offers that is handled one by one, without a search by arrival time.
 const FEW: usize = 8;
 
-/// The survivors that the ranking passed by because they can at most tie with the last of the wanted offers.
+/// The surviving offers that the ranking skipped because they can at best tie with the last offer on the list.
 #[derive(Default)]
 pub(crate) struct PassedTies {
-    /// All of them, unless there are more than fit.
+    /// The positions of the skipped offers. Incomplete if `count` exceeds the array's length.
     positions: [u32; FEW],
     pub(crate) count: usize,
 }
@@ -39,7 +39,7 @@ impl PassedTies {
         self.count = self.count.wrapping_add(1);
     }
 
-    /// Notes that whole chunks were passed by.
+    /// Records that whole chunks were skipped, so `positions` is incomplete.
     pub(crate) fn note_many(&mut self) {
         self.count = usize::MAX;
     }
@@ -92,7 +92,7 @@ impl Tie<'_> {
 #[derive(Default)]
 pub(crate) struct KnownArrivals {
     customer: OnceCell<Arrivals>,
-    /// Of the base and the delta.
+    /// The earliest arrivals in the snapshot's base part and in its delta part.
     early: RefCell<[EarlyArrivals; 2]>,
 }
 
@@ -186,7 +186,7 @@ impl Scorer<'_, '_, '_> {
         *self.arrivals.customer.get_or_init(|| Arrivals::of(&ctx.request.tenant, ctx.bucketing_id()))
     }
 
-    /// Returns an offer's turn, and keeps it. A turn after `before` may be returned as infinity.
+    /// Returns and caches an offer's turn (arrival time / split). A turn after `before` may be returned as infinity.
     #[inline(always)]
     fn turn(&self, ranked: &mut Ranked, before: f64) -> f64 {
         if ranked.turn.is_nan() {
@@ -212,7 +212,7 @@ impl Scorer<'_, '_, '_> {
         }
     }
 
-    /// Puts an offer among the `want` best, if it belongs there and is not there yet. It ties with those from `first` on, or with some of them.
+    /// Inserts an offer that ties with `best[first]` into the `want` best, unless it ranks too low or is present.
     #[inline(never)]
     pub(crate) fn insert_tied(&self, best: &mut SmallVec<[Ranked; 8]>, want: usize, first: usize, mut ranked: Ranked) {
         // The turns of a tie are known once it has two members.
