@@ -37,12 +37,12 @@ pub struct ManualClock {
 }
 
 impl ManualClock {
-    /// A clock at `wall`, just booted.
+    /// Creates a clock with the wall time `wall` and a boot time of zero.
     pub fn new(wall: Timestamp) -> Self {
         ManualClock { now: Mutex::new((wall, Duration::ZERO)), thread: Mutex::default() }
     }
 
-    /// Moves both readings on.
+    /// Advances both the wall time and the boot time.
     pub fn advance(&self, by: Duration) {
         let mut now = self.now.lock().expect("no holder panics");
         now.0 = now.0.plus_ms(i64::try_from(by.as_millis()).unwrap_or(i64::MAX));

@@ -43,7 +43,7 @@ pub trait Disk: Send + Sync + 'static {
     /// A file's length in bytes.
     fn len(&self, name: &str) -> Result<u64, DiskError>;
 
-    /// Reads from `offset` on into `buffer` and says how many bytes that were: fewer than asked for only at the file's end.
+    /// Reads from `offset` into `buffer`. Returns the number of bytes read, which is short only at the end of the file.
     fn read_at(&self, name: &str, offset: u64, buffer: &mut [u8]) -> Result<usize, DiskError>;
 
     /// Cuts a file to `len`, which is at most its length.
@@ -79,7 +79,7 @@ pub enum DiskError {
         /// The name asked for.
         name: String,
     },
-    /// There is one already.
+    /// A file with this name already exists.
     #[error("file {name} exists already")]
     Exists {
         /// The name asked for.
@@ -91,13 +91,13 @@ pub enum DiskError {
         /// The file that was written.
         name: String,
     },
-    /// No file may be called that (see [`check_name`]).
+    /// The file name is not valid (see [`check_name`]).
     #[error("{name:?} cannot be a file's name")]
     Name {
         /// The name given.
         name: String,
     },
-    /// Anything else.
+    /// Any other I/O error.
     #[error("cannot {operation} {name}: {reason}")]
     Io {
         /// The attempted operation, as a verb.

@@ -1,4 +1,4 @@
-//! Chance: ids, secrets and seeds come from here and from nowhere else.
+//! The only source of randomness for ids, secrets and seeds.
 
 use std::sync::Mutex;
 
@@ -7,10 +7,10 @@ use std::sync::Mutex;
 /// Contract: safe to call from any thread, never blocks for long and never fails (an adapter whose source fails ends the
 /// process: ids that repeat are worse). The real one is the operating system's generator, fit for secrets.
 pub trait Entropy: Send + Sync + 'static {
-    /// Fills `bytes` with random ones.
+    /// Fills `bytes` with random bytes.
     fn fill(&self, bytes: &mut [u8]);
 
-    /// Sixty-four random bits.
+    /// Returns 64 random bits.
     fn u64(&self) -> u64 {
         let mut bytes = [0; 8];
         self.fill(&mut bytes);
@@ -18,14 +18,14 @@ pub trait Entropy: Send + Sync + 'static {
     }
 }
 
-/// The same bytes for the same seed (SplitMix64): for tests and simulation, never for secrets.
+/// A deterministic generator (SplitMix64) for tests and simulation. Never use it for secrets.
 #[derive(Debug)]
 pub struct SeededEntropy {
     state: Mutex<u64>,
 }
 
 impl SeededEntropy {
-    /// A stream chosen by `seed`.
+    /// Creates a generator whose output is determined by `seed`.
     pub fn new(seed: u64) -> Self {
         SeededEntropy { state: Mutex::new(seed) }
     }

@@ -7,11 +7,11 @@ use std::sync::Mutex;
 /// Contract: the real adapter logs the reason and aborts the process: it does not return. A simulated one marks the host as
 /// crashed and returns; callers must therefore stay safe afterward (the log refuses everything from then on).
 pub trait Fatal: Send + Sync + 'static {
-    /// A fault was met that must not be survived, an fsync error for example.
+    /// Stops the node after an unrecoverable fault, such as an fsync error.
     fn stop(&self, reason: &str);
 }
 
-/// Remembers the reasons instead of ending anything: for tests.
+/// A test adapter that records the reasons for stopping instead of ending the process.
 #[derive(Debug, Default)]
 pub struct RecordedFatal {
     reasons: Mutex<Vec<String>>,

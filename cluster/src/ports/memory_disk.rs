@@ -48,9 +48,8 @@ impl MemoryDisk {
         Self::default()
     }
 
-    /// Loses what was not synced. Of each file's unsynced end, `kept` says how many bytes (given the file's name and how
-    /// many there are) had reached the disk all the same: a torn write. Unsynced names go back to the synced ones. Faults
-    /// are lifted, as by new hardware.
+    /// Simulates a power cut: discards unsynced bytes and names, and clears all injected faults. To simulate a torn
+    /// write, `kept` receives each file's name and number of unsynced bytes, and returns how many of them survive.
     pub fn cut_power(&self, mut kept: impl FnMut(&str, usize) -> usize) {
         let mut inner = self.lock();
         inner.names = inner.names_synced.clone();
@@ -75,7 +74,7 @@ impl MemoryDisk {
         inner.faults = Faults::default();
     }
 
-    /// Inverts bits of one byte: rot. Nothing happens beyond the file's end.
+    /// Inverts bits of one byte, to simulate bit rot. An offset beyond the end of the file is ignored.
     pub fn flip(&self, name: &str, offset: usize, bits: u8) {
         let mut inner = self.lock();
         if let Some(byte) = inner.file(name).ok().and_then(|file| file.written.get_mut(offset)) {
@@ -83,7 +82,7 @@ impl MemoryDisk {
         }
     }
 
-    /// From now on the disk holds at most so many bytes; `None` lifts the limit.
+    /// Limits the disk's capacity to `bytes`; `None` lifts the limit.
     pub fn set_capacity(&self, bytes: Option<u64>) {
         self.lock().faults.capacity = bytes;
     }
@@ -108,7 +107,7 @@ impl MemoryDisk {
         self.lock().file(name).map_or(0, |file| file.synced)
     }
 
-    /// A copy of all that is written, without its faults: an older copy of a disk is made so.
+    /// Returns a copy of all written data, without the injected faults. Tests use it to simulate a stale disk.
     pub fn copy(&self) -> MemoryDisk {
         let inner = self.lock();
         let copied = Inner {

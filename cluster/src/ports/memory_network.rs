@@ -14,7 +14,7 @@ use super::BoxFuture;
 use super::network::{Caller, Network, Stream};
 use super::pipe::{Link, Pipe, PipeStream};
 
-/// Connections that wait to be accepted; beyond, dialing is refused.
+/// Maximum number of connections that wait to be accepted. Further dials are refused.
 const BACKLOG_MAX: usize = 128;
 
 /// The state of the one-way link from one host to another.
@@ -25,9 +25,9 @@ struct Way {
     delay: Duration,
 }
 
-/// Hosts and the ways between them. Clones share them.
+/// An in-memory network of hosts and the links between them. Clones share the same network.
 ///
-/// It draws nothing: on a paused clock the same calls give the same run.
+/// The network uses no randomness: on a paused clock, the same calls give the same run.
 #[derive(Clone)]
 pub struct MemoryNetwork {
     fabric: Arc<Fabric>,
@@ -53,13 +53,13 @@ impl Default for MemoryNetwork {
 }
 
 impl MemoryNetwork {
-    /// A network without hosts, all ways open.
+    /// Creates a network without hosts or faults.
     pub fn new() -> Self {
         let fabric = Fabric { state: Mutex::default(), changed: watch::Sender::new(0) };
         MemoryNetwork { fabric: Arc::new(fabric) }
     }
 
-    /// A host that listens at the address `name`, in place of one that had it before.
+    /// Creates a host that listens at the address `name`, replacing any previous host at that address.
     pub fn host(&self, name: &str) -> MemoryHost {
         let (sender, incoming) = mpsc::channel(BACKLOG_MAX);
         lock(&self.fabric.state).hosts.insert(name.to_owned(), sender);
@@ -70,8 +70,8 @@ impl MemoryNetwork {
         }
     }
 
-    /// Nothing from `from` reaches `to` any more, and nothing tells so: connections stay half open. What is written waits, and
-    /// arrives after [`MemoryNetwork::heal`].
+    /// Silently blocks traffic from `from` to `to`, leaving connections half open. Written bytes are held back, and
+    /// arrive after [`MemoryNetwork::heal`].
     pub fn silence(&self, from: &str, to: &str) {
         self.set(from, to, |way| way.silent = true);
     }
@@ -81,7 +81,7 @@ impl MemoryNetwork {
         self.set(from, to, |way| way.refused = true);
     }
 
-    /// Bytes from `from` to `to` take so long.
+    /// Delays bytes from `from` to `to` by `delay`.
     pub fn slow(&self, from: &str, to: &str, delay: Duration) {
         self.set(from, to, |way| way.delay = delay);
     }
@@ -100,7 +100,7 @@ impl MemoryNetwork {
         }
     }
 
-    /// Opens the ways between two hosts, in both directions.
+    /// Clears the faults of the links between two hosts, in both directions.
     pub fn heal(&self, one: &str, other: &str) {
         self.set(one, other, |way| *way = Way::default());
         self.set(other, one, |way| *way = Way::default());
@@ -136,7 +136,7 @@ impl Fabric {
             .collect()
     }
 
-    /// The ways there and back.
+    /// Returns the states of the link from `from` to `to` and of the reverse link.
     fn ways(&self, from: &str, to: &str) -> (Way, Way) {
         let state = lock(&self.state);
         let way = |from: &str, to: &str| state.ways.get(&(from.to_owned(), to.to_owned())).copied().unwrap_or_default();

@@ -31,7 +31,7 @@ use crate::ports::offload::Offload;
 /// The interfaces to the outside world that a node needs.
 #[derive(Clone)]
 pub struct Ports {
-    /// Log and snapshots lie here.
+    /// Stores the log and the snapshots.
     pub disk: Arc<dyn Disk>,
     /// Runs blocking and long work.
     pub offload: Arc<dyn Offload>,

@@ -1,4 +1,4 @@
-//! Ways to other nodes: ordered bytes, nothing more.
+//! Connections to other nodes, as ordered byte streams.
 
 use std::io;
 
@@ -6,7 +6,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::BoxFuture;
 
-/// Bytes both ways. See [`Network`].
+/// A bidirectional byte stream. See [`Network`].
 pub trait Bytes: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Bytes for T {}
@@ -19,11 +19,11 @@ pub type Proof = Box<dyn Fn(&str) -> bool + Send + Sync>;
 
 /// A connection that another node made.
 pub struct Caller {
-    /// To it.
+    /// The connection to the caller.
     pub stream: Stream,
-    /// Its address in words, for logs.
+    /// The caller's address, for logs.
     pub from: String,
-    /// `None`: any caller that gets this far is trusted.
+    /// Checks the address that the caller claims; `None` if every connected caller is trusted.
     pub proof: Option<Proof>,
 }
 
@@ -38,13 +38,13 @@ pub struct Caller {
 /// * `shutdown` ends one direction: the other side reads what was written, then the end. Dropping a stream ends both.
 /// * Both calls may be dropped before they are done: no connection that was accepted is lost by it.
 ///
-/// Who may connect at all is the business of the adapter: with certificates it dials nobody who has none for the address, and says with each caller
-/// which addresses that may name as its own. The rest is said first ([`peers`](crate::transport)).
+/// The adapter decides who may connect. With certificates, it only connects to peers certified for the dialed address,
+/// and reports which addresses each caller may claim. The handshake checks the rest ([`peers`](crate::transport)).
 pub trait Network: Send + Sync + 'static {
-    /// Connects to `address`, which is what the adapter understands: `host:port` for real ones. May take for ever.
+    /// Connects to `address`, whose format depends on the adapter: `host:port` on a real network. Has no timeout.
     ///
     /// # Errors
-    /// Nobody listens there, or there is no way.
+    /// Nothing listens at the address, or the address is unreachable.
     fn dial<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Stream>>;
 
     /// The next connection that another node made. At most one task waits at a time.

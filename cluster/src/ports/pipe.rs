@@ -15,7 +15,7 @@ pub trait Link: Sized {
     /// The most bytes in flight. A writer waits beyond that.
     const CAPACITY: usize;
 
-    /// Returns true while nothing passes. Neither side sees an error.
+    /// Returns true while the link blocks all traffic. Neither side sees an error.
     fn is_cut(&self) -> bool;
     /// Returns the arrival time of something that is sent now.
     fn arrival(&self) -> Self::Time;
@@ -33,7 +33,7 @@ pub trait Link: Sized {
 
 /// One direction of a connection: a bounded queue of bytes with arrival times.
 pub struct Pipe<L: Link> {
-    /// The link that carries it.
+    /// The link that carries this pipe's bytes.
     pub link: L,
     flow: Mutex<Flow<L::Time>>,
 }

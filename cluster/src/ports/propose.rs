@@ -8,13 +8,13 @@ use super::BoxFuture;
 /// The result of a proposal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Proposed<R> {
-    /// It is durable and applied: the results, one per command, in order.
+    /// The entry is durable and applied. Holds one result per command, in order.
     Applied(Committed<R>),
     /// Nothing was written and nothing ever will be: the proposer is not (or no longer) the leader it believes to be.
     Refused(Reason),
-    /// Nothing was written and nothing ever will be; the leader is right (the disk is full, the node is closing).
+    /// Nothing was or will be written, although the expected leader leads: the disk is full, or the node is closing.
     NotApplied(String),
-    /// It may have been applied, may be applied later, or never.
+    /// The entry may have been applied, may be applied later, or may never be applied.
     Unknown,
 }
 
@@ -30,7 +30,7 @@ pub struct Committed<R> {
 /// The reason that a proposal was refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reason {
-    /// This replica does not lead under the expected leader; under which it does, if it does.
+    /// This replica is not the expected leader. Holds its current leadership, if it leads.
     NotLeader(Option<Leader>),
 }
 
@@ -54,7 +54,7 @@ pub trait Propose<C, R>: Send + Sync + 'static {
     /// Proposes `commands` as one entry, provided `expected` leads.
     fn propose(&self, commands: Vec<C>, expected: Leader) -> BoxFuture<'_, Proposed<R>>;
 
-    /// Under which leader this replica leads, if it does.
+    /// Returns a watch of this replica's current leadership, which is `None` while the replica does not lead.
     fn leader(&self) -> watch::Receiver<Option<Leader>>;
 
     /// Returns the reason that the log currently accepts no proposals. Proposals in flight may still complete.
@@ -63,8 +63,8 @@ pub trait Propose<C, R>: Send + Sync + 'static {
     /// Returns true if this replica's state, while it leads, is certain to be the newest.
     fn may_read(&self) -> bool;
 
-    /// Resolves to true if this replica leads, and was still the leader after this was called: a quorum is asked, and no clock. May say `false`
-    /// of one that leads.
+    /// Resolves to true if a quorum confirms that this replica still led after this call began. Relies on no clock. May
+    /// resolve to false even though the replica leads.
     fn confirm(&self) -> BoxFuture<'_, bool>;
 }
 
@@ -86,14 +86,14 @@ pub struct Gone;
 /// A state encoded piece by piece, off the deciding threads.
 pub type Pieces = Box<dyn FnOnce() -> Vec<Vec<u8>> + Send>;
 
-/// A state machine that can hand its state out and take another's in: what a replica among several needs.
+/// A state machine that can export its state and install another replica's state, as replication requires.
 ///
 /// Contract: as [`Machine`]; all calls come one at a time, and between two entries.
 pub trait Replicated<C, R>: Machine<C, R> {
-    /// The state as it stands.
+    /// Captures the current state, to be encoded later.
     fn share(&self) -> BoxFuture<'_, Result<Pieces, Gone>>;
 
-    /// Takes the state of these pieces, which has applied everything up to `position`, in place of its own.
+    /// Replaces the state with the one encoded in `pieces`, which has applied every entry up to `position`.
     fn install(&self, position: Position, pieces: Vec<Vec<u8>>) -> BoxFuture<'_, Result<(), InstallError>>;
 
     /// Signals that the log will never deliver another entry. The machine's owner recovers it.
@@ -106,7 +106,7 @@ pub enum InstallError {
     /// The state machine does not exist any more.
     #[error(transparent)]
     Gone(#[from] Gone),
-    /// The pieces are no state.
+    /// The pieces cannot be decoded as a state.
     #[error("{0}")]
     Unreadable(String),
 }

@@ -1,4 +1,4 @@
-//! Tells whether a tenant has a node to itself.
+//! Tracks whether several tenants are active on a node.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU32, AtomicU64};
@@ -12,9 +12,9 @@ use crate::types::limits::ACTIVE_S;
 pub struct Activity {
     start: Instant,
     last: AtomicU32,
-    /// Seconds since the start, until which the last tenant counts as active.
+    /// Time until which the last tenant counts as active, in seconds since the start.
     last_until: AtomicU64,
-    /// The same for the tenant before it.
+    /// Time until which the previous tenant counts as active, in seconds since the start.
     other_until: AtomicU64,
 }
 

@@ -26,9 +26,10 @@ pub struct Config {
     pub reads: Reads,
     /// The timeouts that determine how fast the cluster detects a failed node. They are the same on all nodes.
     pub timing: Timing,
-    /// True if the well-known key lets everybody in: a node does not enter a cluster where it is otherwise. `None`: it enters either.
+    /// True if the well-known key grants access to everybody. A node refuses a cluster with the other setting; `None`
+    /// accepts both.
     pub is_open: Option<bool>,
-    /// The highest feature level that this node can.
+    /// The highest feature level that this node supports.
     pub level: Level,
     /// Name of the node, in the names of its actors: unique in the process.
     pub node: String,
@@ -45,24 +46,24 @@ pub struct Config {
 /// The mechanism that keeps reads at a shard's leader linearizable.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Reads {
-    /// A quorum has acknowledged the leader so lately that no other leads yet: costs nothing, and counts on clocks that run evenly.
+    /// Relies on a recent acknowledgment by a quorum. Adds no latency, but assumes that clocks run at similar rates.
     #[default]
     Lease,
-    /// A quorum is asked for each batch of reads, after they came: a round trip more, and no clock.
+    /// Confirms leadership with a quorum after each batch of reads arrives. Adds a round trip, but needs no clock.
     Quorum,
 }
 
 /// The way to initialize an empty disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Begin {
-    /// With a new cluster of one node.
+    /// Creates a new cluster of one node.
     Bootstrap {
-        /// Shards of the cluster, 1–256, for ever.
+        /// Number of shards, from 1 to 256. The number can never change.
         shards: u16,
     },
-    /// By asking any node of a cluster at these addresses to be let in.
+    /// Joins an existing cluster through any of these node addresses.
     Join(Vec<String>),
-    /// Not at all.
+    /// Does not initialize an empty disk.
     Neither,
 }
 
@@ -87,12 +88,12 @@ impl Default for Config {
 }
 
 impl Config {
-    /// A node that founds a cluster of so many shards, and is named `node`.
+    /// Returns the configuration of a node named `node` that creates a cluster with `shards` shards.
     pub fn founding(node: &str, shards: u16) -> Self {
         Config { begin: Begin::Bootstrap { shards }, node: node.to_owned(), ..Config::default() }
     }
 
-    /// Accepts what can be started.
+    /// Validates the configuration.
     pub(crate) fn check(&self) -> Result<(), StartError> {
         match &self.begin {
             Begin::Bootstrap { shards } if !(1..=SHARDS_MAX).contains(shards) => {
@@ -120,9 +121,9 @@ pub enum Durability {
 pub struct LogSizes {
     /// A segment is closed before a batch would take it past this.
     pub segment: u64,
-    /// A group is due for a snapshot when so much was appended after its newest one.
+    /// Bytes appended since a group's newest snapshot that make the next snapshot due.
     pub snapshot: u64,
-    /// Groups that pin the oldest segment are due for one above so much of the whole log.
+    /// Total log size above which groups that pin the oldest segment are due for a snapshot.
     pub unpinning: u64,
 }
 

@@ -14,11 +14,11 @@ use crate::types::limits::RETRY_AFTER_START_MS;
 /// The known effect of a failed call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// It took effect wholly.
+    /// The call took full effect.
     Applied,
-    /// It took no effect and never will.
+    /// The call took no effect and never will.
     NotApplied,
-    /// Either; ask again with the same idempotency key.
+    /// The call may or may not have taken effect. Retry with the same idempotency key.
     Unknown,
 }
 
@@ -28,19 +28,19 @@ pub enum Error {
     /// The catalog refused a change.
     #[error(transparent)]
     Refused(#[from] Refusal),
-    /// No tenant of that name.
+    /// The named tenant does not exist.
     #[error("tenant {0} does not exist")]
     UnknownTenant(String),
-    /// No profile, decision or offer of that name.
+    /// The named profile, decision or offer does not exist.
     #[error("{0} does not exist")]
     NotFound(String),
-    /// The call contradicts itself or the catalog; says how.
+    /// The call contradicts itself or the catalog. The text describes the contradiction.
     #[error("{0}")]
     Invalid(String),
     /// The idempotency key was used with another body.
     #[error("the idempotency key was used for another request")]
     KeyReused,
-    /// The profile keeps as many answers for retries as it may. None is forgotten early.
+    /// The profile holds the maximum number of idempotency keys. Keys are never evicted before they expire.
     #[error("too many idempotency keys of decisions are remembered for this customer")]
     KeysFull,
     /// The tenant's share of a table is full.
@@ -51,10 +51,10 @@ pub enum Error {
     OverBudget {
         /// The id of the entity that spent most.
         rule: String,
-        /// The same in a sentence.
+        /// A sentence that describes the exceeded work budget.
         message: String,
     },
-    /// Too much is waiting.
+    /// Too much work is queued to admit the call.
     #[error("too many calls are waiting; try again in {retry_after_ms} ms")]
     Overloaded {
         /// Suggested delay before a retry, in milliseconds.
@@ -68,7 +68,7 @@ pub enum Error {
         /// Suggested delay before a retry, in milliseconds.
         retry_after_ms: u64,
     },
-    /// Another node leads what the call is about, or nobody does for the moment: nothing was done.
+    /// This node does not lead the group that the call needs. The call had no effect.
     #[error("not led here: {reason}")]
     NotLed {
         /// A description of what this node does not lead.
@@ -87,19 +87,19 @@ pub enum Error {
         applied: usize,
         /// Number of items requested.
         asked: usize,
-        /// Items that were refused, by their index in what was asked, each with its reason. The rest was not tried, or it is not
-        /// known what became of it.
+        /// The refused items, each with its index in the request and its error. Other items that are not known to be
+        /// applied were not tried or have an unknown outcome.
         refused: Vec<(usize, Error)>,
         /// The reason why not all items were applied: a retryable error if there is one, otherwise the first refusal.
         cause: Box<Error>,
     },
-    /// The customer's profile was merged into another: nothing was done, ask about that one.
+    /// The customer's profile was merged into another. The call had no effect; repeat it for the other customer.
     #[error("the profile was merged into {:?}", into.0)]
     Moved {
         /// The customer whose profile it was merged into.
         into: CustomerId,
     },
-    /// Two profiles cannot be merged; says why.
+    /// Two profiles cannot be merged. The text gives the reason.
     #[error("{0}")]
     Unmergeable(String),
     /// The command cannot be applied: applying it panics. It did not enter the log.
@@ -122,7 +122,7 @@ impl Error {
         Error::OverBudget { rule, message }
     }
 
-    /// The same failure of a call whose earlier attempt may have been applied.
+    /// Returns the error to report when an earlier attempt of the call may have been applied.
     pub(crate) fn in_doubt(self) -> Error {
         match self {
             Error::Partial { applied, asked, cause, refused } => {

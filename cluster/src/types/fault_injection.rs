@@ -1,5 +1,5 @@
-//! Faults that are put in on purpose, so that the simulator can show that it finds them (docs/testing.md): one line at each site, and
-//! nothing at all without the feature `planted`.
+//! Deliberate faults, which prove that the simulator detects them (docs/testing.md). Each takes one line at its site,
+//! and compiles to nothing without the feature `planted`.
 
 /// A fault that can be planted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -7,27 +7,27 @@
 pub enum InjectedFault {
     /// Nothing in a shard's log is refused for having been decided under an older catalog.
     FenceSkipped = 1,
-    /// A shard answers when it proposes.
+    /// A shard acknowledges a command when it is proposed, before it is committed.
     AcknowledgedBeforeCommit,
-    /// A decision that read what is still under way is answered at once.
+    /// A decision that read uncommitted state is answered without waiting for the commit.
     AnsweredFromOverlay,
-    /// Another leader of a shard does not know the keys of the one before.
+    /// A shard's new leader forgets the previous leader's idempotency keys.
     KeysForgottenOnFailover,
     /// A failed sync is tried again.
     SyncRetried,
-    /// A sync is taken for done that is not.
+    /// A sync is skipped but reported as done.
     SyncSkipped,
     /// A vote is cast before it is durable.
     VoteNotKept,
-    /// A catalog lease counts from when it came.
+    /// A catalog lease is timed from its receipt instead of from its request.
     LeaseFromReceipt,
-    /// An exclusion is acknowledged before all nodes know of it or have no lease any more.
+    /// An exclusion is acknowledged before every node has either received it or lost its lease.
     ExclusionNotAwaited,
     /// A replica votes and campaigns at once after a start.
     VotesAfterRestart,
     /// A shard takes the time from its own node's clock.
     TimeFromLocalClock,
-    /// A leader that has not heard from the others for long goes on reading.
+    /// A leader keeps serving reads after its read lease has expired.
     ReadsWithoutLease,
     /// A replica with a corrupt log starts over under its old id, and its earlier progress is not checked. (Injected in three places, because each
     /// compensates for the others.)
@@ -43,7 +43,7 @@ pub enum InjectedFault {
 }
 
 impl InjectedFault {
-    /// Every one.
+    /// All faults.
     pub const ALL: [InjectedFault; 17] = [
         InjectedFault::FenceSkipped,
         InjectedFault::AcknowledgedBeforeCommit,
@@ -80,7 +80,7 @@ static PLANTED: std::sync::LazyLock<std::sync::atomic::AtomicU8> = std::sync::La
 /// True if this program can be given a fault.
 pub const CAN_INJECT: bool = cfg!(feature = "planted");
 
-/// From now on this process has this fault, if it can have one.
+/// Activates `fault` for this process. Does nothing without the feature `planted`.
 pub fn inject(fault: InjectedFault) {
     #[cfg(feature = "planted")]
     PLANTED.store(fault as u8, std::sync::atomic::Ordering::SeqCst);
@@ -94,7 +94,7 @@ pub(crate) fn is(fault: InjectedFault) -> bool {
     PLANTED.load(std::sync::atomic::Ordering::SeqCst) == fault as u8
 }
 
-/// No process has any fault.
+/// Returns false: faults are disabled in this build.
 #[cfg(not(feature = "planted"))]
 #[inline(always)]
 pub(crate) const fn is(_: InjectedFault) -> bool {

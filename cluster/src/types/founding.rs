@@ -20,7 +20,7 @@ pub struct Founding {
 /// The most recent restore of a cluster from a backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Restored {
-    /// Drawn then.
+    /// A random number drawn during the restore.
     pub number: u64,
     /// The time from taking the backup until restoring it. Changes made in this time are lost.
     pub lost: Span,
@@ -32,7 +32,8 @@ impl Founding {
         Founding { secret, shards, restored: None }
     }
 
-    /// The cluster's id: its nodes are told apart by it from those of others. SipHash-1-3 under the secret, which it does not give away.
+    /// Returns the cluster's id, which distinguishes its nodes from other clusters'. As a SipHash-1-3 keyed with the
+    /// secret, the id does not reveal the secret.
     pub fn cluster_id(&self) -> u128 {
         let half = |number: u8| {
             let mut hasher = SipHasher13::new_with_key(&self.secret);

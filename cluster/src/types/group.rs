@@ -1,4 +1,4 @@
-//! The groups of a cluster by name: the catalog's, and one for each shard.
+//! Identifiers of a cluster's Raft groups: one for the catalog, and one for each shard.
 
 use std::fmt;
 
@@ -15,7 +15,7 @@ pub enum Group {
 }
 
 impl Group {
-    /// As operators call it.
+    /// Returns the group's name in messages for operators.
     pub fn in_words(self) -> String {
         match self {
             Group::Meta => "the catalog".to_owned(),

@@ -53,7 +53,7 @@ impl fmt::Display for Violation {
     }
 }
 
-/// The first violation of each invariant in each group, with the number of all.
+/// The first violation of each invariant in each group, with the total number of such violations.
 type Recorded = BTreeMap<(Invariant, Group), (Violation, u64)>;
 
 /// The violations that a node has found since it started.

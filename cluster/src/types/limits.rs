@@ -1,4 +1,4 @@
-//! Every maximum of this crate, in one place. Bytes and counts unless the name says otherwise.
+//! The limits, intervals and timeouts of this crate. Values are bytes or counts unless the name gives another unit.
 
 use std::time::Duration;
 
@@ -14,11 +14,11 @@ pub const LOG_QUEUE_REQUESTS_MAX: usize = 4_096;
 pub const LOG_QUEUE_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// A segment is closed before a batch would take it past this.
 pub const LOG_SEGMENT_BYTES: u64 = 64 * 1024 * 1024;
-/// No segment of ours is longer: a file that is, is not read.
+/// Maximum size of a log segment. A larger file is not read.
 pub const LOG_SEGMENT_BYTES_MAX: u64 = 2 * LOG_SEGMENT_BYTES;
 /// Most bytes that one read of the log returns (one entry is returned whatever its size). A read fits into one message to a follower.
 pub const LOG_READ_BYTES_MAX: usize = APPEND_BYTES_MAX;
-/// An idle writer marks what it synced after this long: half of the 10 ms promised, so that the promise holds.
+/// Idle time before the log's writer marks what it has synced, in milliseconds: half of the guaranteed 10 ms.
 pub const LOG_IDLE_MARK_MS: u64 = 5;
 /// Interval between checks of a full disk for free space, in milliseconds.
 pub const LOG_FULL_PROBE_MS: u64 = 1_000;
@@ -28,13 +28,13 @@ pub const LOG_PROBE_BYTES: usize = ENTRY_BYTES_MAX;
 pub const LOG_STATE_BYTES_MAX: usize = 16 * 1024;
 /// Groups of one node's log: the shards (≤ 256), the meta group, and as many again that are being destroyed.
 pub const LOG_GROUPS_MAX: usize = 1_024;
-/// A snapshot is due when the log after the last one is so many times as large as that one (Ongaro's thesis, section 5.1.2).
+/// Ratio of new log bytes to the last snapshot's size at which a snapshot is due (Ongaro's thesis, section 5.1.2).
 pub const LOG_BYTES_PER_SNAPSHOT_BYTE: u64 = 2;
-/// That rule applies from this part of [`LOG_BYTES_BEFORE_SNAPSHOT`] on: 2 MiB.
+/// Divides [`LOG_BYTES_BEFORE_SNAPSHOT`] to give the log size from which the size ratio makes a snapshot due: 2 MiB.
 pub const SNAPSHOT_EARLIEST_DIVISOR: u64 = 32;
 /// Purged log bytes that are worth one byte of a snapshot which lets the node delete them.
 pub const PURGED_BYTES_PER_SNAPSHOT_BYTE: u64 = 8;
-/// A group's log bytes since its last snapshot that make the next snapshot due, however large that is.
+/// Log bytes since a group's last snapshot that make the next snapshot due, regardless of the snapshot's size.
 pub const LOG_BYTES_BEFORE_SNAPSHOT: u64 = 64 * 1024 * 1024;
 /// Log bytes of the whole node above which the group that holds the oldest segment is due for a snapshot too.
 pub const LOG_BYTES_BEFORE_UNPINNING: u64 = 2 * 1024 * 1024 * 1024;
@@ -101,7 +101,7 @@ pub const ESCROW_WAIT_MS: u64 = 20;
 pub(crate) const OUTCOME_WAIT_MS: u64 = 500;
 /// Caps of one decision that are remembered as missing units.
 pub const MISSES_MAX: usize = 4_096;
-/// A customer is listed before they are erased. A restore takes erasures from this long before its backup.
+/// Time before a backup from which a restore applies erasures, in milliseconds. An erasure is listed before it runs.
 pub const ERASURE_SLACK_MS: i64 = 5_000;
 /// Steps of a decision within a shard's batch. One that needs more is made on a background thread.
 pub const BATCH_STEPS_MAX: u32 = 20_000;
@@ -115,29 +115,30 @@ pub const EVIDENCE_REVIEW_DELAY: Duration = Duration::from_millis(100);
 pub const EVIDENCE_REVIEW_INTERVAL: Duration = Duration::from_secs(60);
 /// Seconds for which a tenant counts as active after a call.
 pub const ACTIVE_S: u64 = 2;
-/// The pause that costly work earns for each call of another tenant meanwhile.
+/// Pause added after costly work for each call that another tenant made during the work.
 pub const PAUSE_PER_FOREIGN_CALL: Duration = Duration::from_millis(20);
-/// The longest such pause. It fits into the deadline of a call.
+/// Maximum throttling pause before a call. The pause fits into the call's deadline.
 pub const CALL_PAUSE_MAX: Duration = Duration::from_millis(500);
-/// The same between changes of the catalog. An edit can wait for it within its deadline.
+/// Maximum throttling pause between catalog changes. The pause fits into an edit's deadline.
 pub const EDIT_PAUSE_MAX: Duration = Duration::from_millis(2_500);
 /// Catalogs that a node compiles at a time. A tenant waits for other tenants' compiles only if so many of them are slow at once.
 pub const COMPILES_MAX: usize = 16;
 /// Processor time after which the meta leader checks no further change for one entry. Other tenants' changes get into the next one.
 pub const ENTRY_CHECK_TIME: Duration = Duration::from_millis(10);
-/// The same between bulk calls.
+/// Maximum throttling pause between bulk calls.
 pub const BULK_PAUSE_MAX: Duration = Duration::from_secs(5);
 /// Processor time that a tenant's calls about customers may take on average, in handlers and shards, without earning a pause.
 pub const CALL_TIME_FREE: Duration = Duration::from_micros(100);
-/// The pause for processor time beyond that, as a multiple of it. It is divided by the number of processors.
+/// Pause per unit of processor time beyond `CALL_TIME_FREE`, before division by the number of processors.
 pub const CALL_PAUSE_FACTOR: u32 = 120;
-/// The pause for the processor time of reading and checking an import, as a multiple of it.
+/// Pause per unit of processor time spent on reading and checking an import.
 pub const COMPUTATION_PAUSE_FACTOR: u32 = 12;
-/// Calls of other tenants, a second and processor, from which these two pauses have their full length. Below, they shrink in proportion.
+/// Other tenants' calls per second and processor at which pauses for processor time reach their full length. At lower
+/// rates, the pauses shrink in proportion.
 pub const BUSY_CALLS_PER_PROCESSOR: f64 = 2_000.0;
-/// Time over which those calls are counted.
+/// Interval over which the call rate of other tenants is measured.
 pub const LOAD_SAMPLE_TIME: Duration = Duration::from_millis(100);
-/// Pauses that such calls may owe before they wait. One costly call among cheap ones thus delays none.
+/// Pause time that a tenant may owe before its calls wait, so that one costly call among cheap ones delays none.
 pub const CALL_PAUSE_CREDIT: Duration = Duration::from_millis(250);
 /// Longest wait for one part of a bulk write, its pause aside.
 pub const PART_TIMEOUT: Duration = Duration::from_secs(60);
@@ -159,9 +160,9 @@ pub const MEMORY_SCARCE_PERCENT: u64 = 85;
 pub const MEMORY_TIGHT_PERCENT: u64 = 75;
 /// Calls to the catalog that are admitted and not answered yet.
 pub const META_OPEN_MAX: usize = 4_096;
-/// Bytes of those calls.
+/// Maximum total size of the catalog calls that are admitted and not answered yet.
 pub const META_OPEN_BYTES_MAX: usize = 128 * 1024 * 1024;
-/// The ledger's round: opening periods, sending again what was not confirmed, in milliseconds.
+/// Interval at which the ledger opens periods and resends unconfirmed messages, in milliseconds.
 pub const LEDGER_ROUND_MS: u64 = 1_000;
 /// Calendar days of which a node keeps a tenant's counts: today, yesterday and the day before.
 pub const DAYS_KEPT: usize = 3;
@@ -175,7 +176,7 @@ pub const HOLDINGS_WAIT_MS: u64 = 200;
 pub const ESCROW_MESSAGES_MAX: usize = 4_096;
 /// Deaths of one actor within [`ACTOR_DEATHS_WITHIN_MS`] that end the process.
 pub const ACTOR_DEATHS_MAX: usize = 3;
-/// See [`ACTOR_DEATHS_MAX`].
+/// Time window in which an actor's deaths count toward [`ACTOR_DEATHS_MAX`], in milliseconds.
 pub const ACTOR_DEATHS_WITHIN_MS: u64 = 60_000;
 /// Wait before an actor's first restart, doubled for each further one, in milliseconds.
 pub const ACTOR_BACK_OFF_MS: u64 = 50;
@@ -191,11 +192,11 @@ pub const SHARDS_MOVING_MAX: usize = 2;
 pub const LEADERS_MOVED_PER_ROUND: usize = 16;
 /// Interval between checks of the placement, in milliseconds.
 pub const PLANNER_ROUND_MS: u64 = 200;
-/// A node that was not heard for so long is gone, as far as an operator who removes it is concerned, in milliseconds.
+/// Time of silence after which a node counts as gone when an operator removes it, in milliseconds.
 pub const NODE_GONE_MS: u64 = 2_000;
 /// Time of silence after which a node's replicas are replaced, provided there is a quorum, in milliseconds.
 pub const REPLACE_AFTER_MS: u64 = 600_000;
-/// The most that one look adds to how long a node was not heard: a process that was stopped itself does not count that.
+/// Most that one check adds to a node's measured silence, in milliseconds. The observer's own stalls do not count.
 pub const SILENCE_STEP_MS_MAX: u64 = 1_000;
 /// Interval between a group leader's membership checks while nothing changes, in milliseconds.
 pub const RECONCILE_IDLE_MS: u64 = 1_000;
@@ -207,7 +208,7 @@ pub const CATCH_UP_MS_MAX: u64 = 60_000;
 pub const FILLING_MAX: usize = 2;
 /// Number of attempts at a leadership transfer before the leader pauses.
 pub const HAND_OVER_TRIES: usize = 2;
-/// Wait between those tries, in milliseconds.
+/// Delay between attempts at a leadership transfer, in milliseconds.
 pub const HAND_OVER_RETRY_MS: u64 = 20;
 /// Longest name of a zone.
 pub const ZONE_BYTES_MAX: usize = 64;
@@ -215,11 +216,11 @@ pub const ZONE_BYTES_MAX: usize = 64;
 pub const SHARDS_MAX: u16 = 256;
 /// Maximum number of reads of a budget while its ledger side and its shard sides are inconsistent.
 pub const BUDGET_READS_MAX: usize = 16;
-/// A shard that has counted this part of what is left of a soft cap says so at once: four to each shard of a usual cluster.
+/// Share of a soft cap's remainder that a shard reports at once, as a divisor: four per shard of a usual cluster.
 pub const SOFT_SHARES: u64 = 64;
 /// Maximum number of times a change that lowered a limit checks whether the shards have returned enough units.
 pub const OVER_READS_MAX: usize = 10;
-/// Wait between those looks, in milliseconds.
+/// Delay between checks whether the shards have returned enough units for a lowered limit, in milliseconds.
 pub const OVER_READ_MS: u64 = 5;
 /// Maximum time that the response to a catalog change waits for the shards to receive their totals, in milliseconds.
 pub const SHARD_NOTICE_WAIT_MS: u64 = 300;
@@ -229,7 +230,7 @@ pub const TELL_SHARDS_AGAIN_MS: u64 = 50;
 pub const SNAPSHOT_ROUND_MS: u64 = 1_000;
 /// Interval at which a draining node checks whether it is idle, in milliseconds.
 pub const DRAIN_POLL_MS: u64 = 5;
-/// Profiles and accounts that have fallen due and are seen to by one entry.
+/// Maximum number of due profiles and accounts that one log entry processes.
 pub const TICK_DUE_MAX: usize = 2_048;
 /// Maximum number of times a decision is retried because one of its offers was excluded before the response left the node.
 pub const EXCLUDED_TRIES: u8 = 3;
@@ -254,21 +255,21 @@ pub const LISTED_TRACES_MAX: usize = 100;
 pub const SAMPLE_PAYOFF_PER_COST: u32 = 200;
 /// The shortest payoff time of a sampled decision. It covers the copy that the shard makes, which is not timed.
 pub const SAMPLE_PAYOFF_MIN: Duration = Duration::from_millis(100);
-/// So many unpaid samples halve the chance of the next one.
+/// Number of unpaid samples that halves the probability of the next sample.
 pub const SAMPLES_PER_HALVING: u32 = 4;
 /// Counts for each offer in a bucket of samples. A full bucket counts further rules, caps and policies as `other`.
 pub const DELIVERY_COUNTS_PER_OFFER: usize = 3;
 /// Further counts in a bucket, so that a small catalog keeps all its reasons.
 pub const DELIVERY_COUNTS_SPARE: usize = 1_024;
-/// Time that a node has to answer a question to all nodes. The answer then goes without it.
+/// Timeout for each node to answer a query to all nodes. The result omits nodes that are late.
 pub const GATHER_TIMEOUT: Duration = Duration::from_secs(1);
 /// Traces in the export of a profile.
 pub const EXPORTED_TRACES_MAX: usize = 100;
-/// Their bytes together, 4 MiB as text. Older ones are only named.
+/// Maximum total size of the traces in a profile's export (4 MiB as text). Older traces are listed without a record.
 pub const EXPORTED_TRACE_BYTES_MAX: usize = 3 * 1024 * 1024;
 /// Time that other nodes may take to forget the traces of a customer who is deleted.
 pub const FORGET_TIMEOUT: Duration = Duration::from_millis(200);
-/// Commands queued and not yet proposed: beyond, callers wait in the inbox.
+/// Maximum bytes of commands that are queued and not yet proposed. Further calls wait in the inbox.
 pub const QUEUED_BYTES_MAX: usize = 2 * ENTRY_BYTES_MAX;
 /// Delay before a call that needs a newer catalog checks again, in milliseconds.
 pub const BEHIND_MS: u64 = 5;
@@ -294,14 +295,14 @@ pub const SNAPSHOT_WORTH_BYTES: u64 = 512;
 /// Delay before a leader whose lease has expired checks for a new one, in milliseconds.
 pub const LEASE_RETRY_MS: u64 = 10;
 
-/// Largest frame on the control lane of two nodes. What is larger goes on the bulk lane, so that nothing stands long before a
-/// heartbeat.
+/// Largest frame on the control lane between two nodes. Larger frames use the bulk lane, so that heartbeats are not
+/// delayed.
 pub const PEER_CONTROL_FRAME_BYTES_MAX: usize = 256 * 1024;
 /// Largest frame on the bulk lane.
 pub const PEER_BULK_FRAME_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// Room of a frame that is not its body's.
+/// Bytes reserved in a frame for everything but the body.
 pub const PEER_FRAME_OVERHEAD_BYTES: usize = 256;
-/// Largest frame before two nodes know each other.
+/// Largest frame during the handshake of two nodes.
 pub const PEER_HELLO_BYTES_MAX: usize = PEER_ABOUT_BYTES_MAX + 1_024;
 /// Maximum size of the upper layer's self-description in a hello.
 pub const PEER_ABOUT_BYTES_MAX: usize = 16 * 1024;
@@ -309,23 +310,23 @@ pub const PEER_ABOUT_BYTES_MAX: usize = 16 * 1024;
 pub const PEER_ADDRESS_BYTES_MAX: usize = 256;
 /// Longest reason that is sent or logged.
 pub const PEER_REASON_BYTES_MAX: usize = 500;
-/// A frame's buffer grows by so much, and is written in such steps.
+/// Step size for growing a frame's buffer and for writing the frame.
 pub const PEER_STEP_BYTES: usize = 64 * 1024;
-/// Small frames are written together up to this.
+/// Maximum total size of small frames that are combined into one write.
 pub const PEER_TOGETHER_BYTES_MAX: usize = 16 * 1024;
-/// Raft's requests that one lane of a link has open: a few for each of a node's groups.
+/// Maximum number of open Raft requests on one lane of a link: a few for each of a node's groups.
 pub const PEER_RAFT_OPEN_MAX: usize = 4_096;
-/// Bytes of those.
+/// Maximum total size of the open Raft requests on one lane of a link.
 pub const PEER_RAFT_OPEN_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// The cluster's own requests that one lane of a link has open.
+/// Maximum number of open cluster-internal requests on one lane of a link.
 pub const PEER_OWN_OPEN_MAX: usize = 256;
-/// Bytes of those.
+/// Maximum total size of the open cluster-internal requests on one lane of a link.
 pub const PEER_OWN_OPEN_BYTES_MAX: usize = 32 * 1024 * 1024;
-/// Channels' calls that one lane of a link has open.
+/// Maximum number of open client calls on one lane of a link.
 pub const PEER_CALLS_OPEN_MAX: usize = 512;
-/// Bytes of those.
+/// Maximum total size of the open client calls on one lane of a link.
 pub const PEER_CALLS_OPEN_BYTES_MAX: usize = 32 * 1024 * 1024;
-/// Refusals that wait to be written: a peer that asks on and does not read them is disconnected.
+/// Maximum number of refusals that wait to be written. A peer that does not read its refusals is disconnected.
 pub const PEER_REFUSALS_WAITING_MAX: usize = 1_024;
 /// Maximum number of open inbound connections, from other nodes or from anything else that finds the port.
 pub const PEER_CONNECTIONS_MAX: usize = 1_024;
@@ -351,11 +352,11 @@ pub const LEASE_RENEW_MS: u64 = 300;
 pub const LEASE_ASK_AGAIN_MS: u64 = 20;
 /// Maximum time that a call waits when the node's lease has expired, in milliseconds. A renewal is requested at once.
 pub const LEASE_WAIT_MS: u64 = 250;
-/// Fences that are told apart in what was granted to one node.
+/// Maximum number of distinct fences tracked in the leases granted to one node.
 pub const LEASE_FENCES_MAX: usize = 16;
-/// A meta leader whose clock is further from the median of those reported to it hands over, in milliseconds.
+/// Offset from the median of the reported clocks beyond which the meta leader hands over, in milliseconds.
 pub const CLOCK_OFF_MS: i64 = 1_000;
-/// Renewals and reports that may wait for the meta group's leader: what is dropped is said again.
+/// Maximum number of lease renewals and reports queued for the meta leader. Senders repeat dropped requests.
 pub const LEASE_REQUESTS_MAX: usize = 4_096;
 /// Longest wait for the answer to a renewal before another is asked for, in milliseconds.
 pub const LEASE_ANSWER_MS: u64 = 600;
@@ -379,7 +380,7 @@ pub const HOSTING_ROUND_MS: u64 = 60_000;
 pub const HOSTING_RETRY_MS: u64 = 1_000;
 /// Interval at which a group's leader checks that the group has the intended members, in milliseconds.
 pub const RECONCILE_MS: u64 = 50;
-/// A node that has been there for so long without a break, in milliseconds, may be handed a leadership that it does not have to get.
+/// Uninterrupted uptime that a node needs before it receives an optional leadership transfer, in milliseconds.
 pub const SETTLED_MS: u64 = 2_000;
 /// Entries that a replica may lack when it is made a voter.
 pub const CAUGHT_UP_ENTRIES: u64 = 64;
@@ -395,11 +396,11 @@ pub const START_UNLED_MS_MAX: u64 = 10_000;
 pub const GOSSIP_POLL_MS: u64 = 10;
 /// Interval at which a node announces the groups it leads while nothing changes, in milliseconds.
 pub const GOSSIP_INTERVAL_MS: u64 = 250;
-/// After so long without a word of a node, in milliseconds, nothing is known of what it leads.
+/// Time of silence after which a node's announced leaderships are disregarded, in milliseconds.
 pub const GOSSIP_SILENT_MS: u64 = 1_000;
-/// A node to which there is no link leads nothing any more, as far as is known, when its last word is so old, in milliseconds.
+/// Time of silence after which a disconnected node is assumed to lead no group, in milliseconds.
 pub const GOSSIP_UNLINKED_MS: u64 = 300;
-/// The same of one that only others hear: its words have two rounds to come.
+/// As `GOSSIP_UNLINKED_MS`, for a node that is heard only through other nodes. Its announcements take two rounds.
 pub const RUMORS_UNLINKED_MS: u64 = 2 * GOSSIP_INTERVAL_MS + 100;
 /// Interval at which a replica reports its counts for learning to its node, in milliseconds.
 pub const EVIDENCE_PUBLISH_MS: u64 = 200;
@@ -408,16 +409,17 @@ pub const LEARN_MERGE_MS: u64 = 50;
 /// Interval at which a node asks the other nodes for their counts, in milliseconds. Together with the two intervals above, a count reaches every node
 /// within a second.
 pub const LEARN_ASK_MS: u64 = 250;
-/// Bytes of tallies in an answer where heartbeats go too.
+/// Maximum bytes of tallies in an answer on the control lane, which also carries heartbeats.
 pub const LEARN_CONTROL_BYTES_MAX: usize = 64 * 1024;
-/// Bytes of tallies in an answer elsewhere. Of a shard that has more, what is counted of groups of customers is left out, a tenant after the
-/// other: seven tenants that are full of it find room. Of one whose offers alone are more, 350,000 of them, other nodes learn nothing.
+/// Maximum bytes of tallies in an answer on the bulk lane. A larger shard omits the tallies of customer groups, tenant
+/// by tenant; seven full tenants fit. If its offers alone exceed the limit (350,000 offers), other nodes learn nothing
+/// from the shard.
 pub const LEARN_BULK_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// Interval at which a node looks for unfinished profile merges, in milliseconds.
 pub const MERGES_ROUND_MS: u64 = 250;
-/// Merges that it goes on with at a time.
+/// Maximum number of unfinished profile merges that a node resumes concurrently.
 pub const MERGES_AT_ONCE: usize = 64;
-/// Longest time that one request of the cluster's own takes on its way, in milliseconds; it is made again.
+/// Timeout of one cluster-internal request, in milliseconds. The request is then retried.
 pub const DELIVERY_MS: u64 = 2_000;
 /// Interval between the requests of a node that wants to join, in milliseconds.
 pub const JOIN_RETRY_MS: u64 = 500;
@@ -425,26 +427,26 @@ pub const JOIN_RETRY_MS: u64 = 500;
 pub const JOIN_MS_MAX: u64 = 60_000;
 /// Nodes start one after the other. For this long, a peer that cannot be reached is no cause for a warning.
 pub const PEER_START_GRACE_MS: u64 = 10_000;
-/// A node without a catalog lease for so long hands over what it leads, in milliseconds.
+/// Time without a catalog lease after which a node hands over its leaderships, in milliseconds.
 pub const STEP_DOWN_AFTER_MS: u64 = 500;
-/// A node that lacks a fence for so long, though others have it, hands over what it leads, in milliseconds.
+/// Time that a node may lack a fence that other nodes have before it hands over its leaderships, in milliseconds.
 pub const FENCE_LACKING_MS: u64 = 500;
-/// The same of any other revision: compiling one takes its time, and not the same on every node.
+/// As `FENCE_LACKING_MS`, for revisions that are not fences. It is longer because compile times vary between nodes.
 pub const REVISION_LACKING_MS: u64 = 3_000;
 /// Interval at which a node checks whether it must step down, in milliseconds.
 pub const STEP_DOWN_POLL_MS: u64 = 100;
 
-/// Entries of a log that are looked through at a time, from its end, for the group's configuration.
+/// Number of log entries read at a time when searching backward for a group's configuration.
 pub const SURVEY_ENTRIES: u64 = 1_024;
 
 /// Interval at which a node reports the progress of its replicas to the other nodes, in milliseconds.
 pub const REACH_TELL_MS: u64 = 1_000;
-/// Every so many of these rounds what the others told is written down.
+/// Number of progress reporting rounds between two writes of the other nodes' reported progress to disk.
 pub const REACHES_KEPT_EVERY: u64 = 10;
-/// Replicas elsewhere of which that is remembered.
+/// Maximum number of remote replicas whose reported progress is remembered.
 pub const REACHES_MAX: usize = 16_384;
 
-/// Longest that a quorum is asked whether a replica leads, in milliseconds; it is asked again.
+/// Timeout for confirming a replica's leadership with a quorum, in milliseconds. The check is then retried.
 pub const CONFIRM_MS_MAX: u64 = 1_000;
 /// Time for which a replica keeps its state as of a mark. A comparison of replicas asks for that state at once.
 pub const MARK_KEPT_MS: u64 = 30_000;
@@ -454,13 +456,13 @@ pub const COMPARE_MS: u64 = 10_000;
 pub const CONDITION_MS: u64 = 2_000;
 /// Number of groups compared concurrently. Each node encodes its state of each of them.
 pub const COMPARED_AT_ONCE: usize = 4;
-/// Less than this is too little room on a disk: snapshots are written beside the older ones.
+/// Free disk space below which a disk counts as low. New snapshots need room beside the older ones.
 pub const DISK_LOW_BYTES: u64 = 1 << 30;
-/// Units that are on their way between ledger and a shard for so long are stranded.
+/// Time in flight between the ledger and a shard after which units count as stranded, in milliseconds.
 pub const STRANDED_MS: u64 = 2_000;
 /// Maximum number of unacknowledged grants that are examined.
 pub const UNSEEN_GRANTS_MAX: usize = 1_000;
-/// For how long the ledger books nothing that shards give back while a backup is taken, at most: all groups are cut within it.
+/// Longest time that the ledger defers returned units for a backup, in milliseconds. All snapshots are taken within it.
 pub const BACKUP_HOLD_MS: u64 = 2_000;
 /// Time for which a node keeps the snapshot it took for a backup. The backup must fetch everything within this time.
 pub const BACKUP_KEPT_MS: u64 = 600_000;
@@ -468,9 +470,10 @@ pub const BACKUP_KEPT_MS: u64 = 600_000;
 pub const BACKUP_BATCH_BYTES: usize = 4 * 1024 * 1024;
 /// Timeout for fetching one batch of a backup.
 pub const BACKUP_BATCH_MS: u64 = 30_000;
-/// Steps of merges that were taken this much before a backup may be missing in a part of it: clocks of leaders differ.
+/// Time before a backup in which a merge step may be missing from a shard's part, in milliseconds. Allows for clock
+/// skew.
 pub const BACKUP_MERGES_MS: i64 = 10_000;
-/// A catalog that comes out of a backup goes on so many entries later: revisions that were given and are lost are not given again.
+/// Number of log indexes that a restored catalog skips, so that revisions lost since the backup are never reused.
 pub const REVISIONS_LOST_MAX: u64 = 1 << 32;
 
 /// Removed offers of one explanation whose compared values are listed.

@@ -4,5 +4,5 @@ use std::sync::Arc;
 
 use proffer_engine::profile::command::ShardCommand;
 
-/// A shard's command as it travels: shared between the leader, its log and its machine.
+/// A shard's command, shared between the leader, its log and its state machine.
 pub(crate) type Command = Arc<ShardCommand>;

@@ -16,7 +16,7 @@ impl Router {
     /// A router for `shards` shards, at least one.
     ///
     /// # Panics
-    /// If there are none: a cluster is never created so.
+    /// If `shards` is 0.
     pub fn new(secret: [u8; 16], shards: u16) -> Self {
         assert!(shards > 0, "a cluster has at least one shard");
         let half = |at: usize| u64::from_le_bytes(std::array::from_fn(|index| secret[at + index]));
@@ -39,7 +39,8 @@ impl Router {
         ShardId((self.digest(tenant, customer) % u64::from(self.shards)) as u16)
     }
 
-    /// Identifies the secret without telling it. A restored cluster keeps it.
+    /// Returns a fingerprint of the routing secret that does not reveal it. A restored cluster has the same
+    /// fingerprint.
     pub(crate) fn key_id(&self) -> u64 {
         self.digest(&TenantId::new(""), &CustomerId::new(""))
     }

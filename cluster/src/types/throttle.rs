@@ -80,11 +80,11 @@ pub struct Throttle {
 
 #[derive(Debug)]
 struct CallDebt {
-    /// The pauses that the tenant owes end then.
+    /// Time at which the pauses that the tenant owes end.
     paid_at: Instant,
     /// The load of other tenants, from 0 to 1. It is 1 from [`BUSY_CALLS_PER_PROCESSOR`] on.
     load: f64,
-    /// The time of that measurement, and the count of their calls then.
+    /// Time of the last load measurement, and the count of other tenants' calls at that time.
     sampled: (Instant, u64),
 }
 
@@ -216,7 +216,8 @@ impl Throttle {
         debt
     }
 
-    /// A race with an own call makes it too small for a moment. `paid_calls` keeps that from being charged again and again.
+    /// Returns the number of other tenants' calls. A race can briefly undercount; `paid_calls` prevents repeated
+    /// charges.
     fn foreign_calls(&self) -> u64 {
         self.all_calls.load(Relaxed).saturating_sub(self.own_calls.load(Relaxed))
     }

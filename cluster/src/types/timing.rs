@@ -5,15 +5,14 @@ use std::time::Duration;
 
 use bincode::{Decode, Encode};
 
-/// Timing profile of a cluster. All its nodes have the same, and refuse a node that has another: what a leader may
-/// answer without asking rests on how long the others wait before they elect.
+/// The timing profile of a cluster. All nodes must use the same profile, because a leader's read lease depends on the
+/// other nodes' election timeout. A node with another profile is refused.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub enum Timing {
     /// For nodes on one network: a leader that is lost is replaced within a second.
     #[default]
     Fast,
-    /// For nodes with tens of milliseconds between them, or on machines that stall: fewer elections for nothing, a longer pause for a
-    /// reason.
+    /// For nodes tens of milliseconds apart, or on machines that stall: fewer needless elections, but slower failover.
     Slow,
 }
 
@@ -26,7 +25,7 @@ impl Timing {
         }
     }
 
-    /// For how long at least a replica hears nothing of a leader before it stands for election, in milliseconds.
+    /// Returns the minimum time without a leader's messages before a replica starts an election, in milliseconds.
     pub const fn election_min_ms(self) -> u64 {
         match self {
             Timing::Fast => 150,
@@ -34,7 +33,7 @@ impl Timing {
         }
     }
 
-    /// For how long at most, in milliseconds.
+    /// Returns the maximum time without a leader's messages before a replica starts an election, in milliseconds.
     pub const fn election_max_ms(self) -> u64 {
         match self {
             Timing::Fast => 300,
@@ -42,18 +41,19 @@ impl Timing {
         }
     }
 
-    /// See [`Timing::election_max_ms`]: after that another may lead.
+    /// Returns [`Timing::election_max_ms`] as a duration. After this time, another replica may lead.
     pub(crate) const fn longest_election(self) -> Duration {
         Duration::from_millis(self.election_max_ms())
     }
 
-    /// For how long a leader that a quorum has acknowledged answers reads without asking again: nobody else leads before that.
+    /// Returns how long a leader may serve reads after a quorum's acknowledgment. No other leader is elected in this
+    /// time.
     pub(crate) const fn read_lease(self) -> Duration {
         Duration::from_millis(self.election_min_ms() * 9 / 10)
     }
 
-    /// For how long a replica that has just started neither votes nor campaigns: until the leader that it may have acknowledged before does
-    /// not count on that any more, whatever profile it runs with.
+    /// Returns how long a replica neither votes nor campaigns after a start. The time outlasts any read lease that the
+    /// replica acknowledged before, under either timing profile.
     pub(crate) fn silence(self) -> Duration {
         self.longest_election().max(Timing::Fast.read_lease()).max(Timing::Slow.read_lease())
     }

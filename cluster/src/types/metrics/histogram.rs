@@ -1,4 +1,4 @@
-//! Durations, counted by size.
+//! Counters and histograms of durations.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -8,7 +8,7 @@ const BOUNDED: usize = 24;
 /// Number of buckets: the bounded ones, plus one for longer durations.
 const BUCKETS: usize = BOUNDED + 1;
 
-/// Counts up, from 0 at the start of the node.
+/// A monotonic counter that starts at 0 when the node starts.
 #[derive(Debug, Default)]
 pub struct Counter(AtomicU64);
 
@@ -34,7 +34,7 @@ pub struct Histogram {
 }
 
 impl Histogram {
-    /// It took so long once more.
+    /// Records one duration.
     pub fn note(&self, took: Duration) {
         let nanos = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX);
         self.buckets[bucket_of(nanos)].add(1);
@@ -47,7 +47,7 @@ impl Histogram {
     }
 }
 
-/// The first bucket whose bound is not below so many nanoseconds.
+/// Returns the index of the first bucket whose upper bound is at least `nanos`.
 fn bucket_of(nanos: u64) -> usize {
     let micros = nanos.div_ceil(1_000).max(1);
     ((micros - 1).checked_ilog2().map_or(0, |log| log + 1) as usize).min(BOUNDED)
@@ -61,7 +61,7 @@ pub struct Spread {
 }
 
 impl Spread {
-    /// With what another one has counted.
+    /// Returns the sum of these counts and `other`.
     #[must_use]
     pub fn and(mut self, other: Spread) -> Spread {
         for (sum, count) in self.buckets.iter_mut().zip(other.buckets) {
@@ -81,7 +81,7 @@ impl Spread {
         self.sum_ns as f64 / 1e9
     }
 
-    /// Upper bound in seconds, and how often it took so long but longer than the bound before.
+    /// Returns each bucket's upper bound in seconds and its count. The counts are not cumulative.
     pub fn buckets(&self) -> [(f64, u64); BUCKETS] {
         std::array::from_fn(|bucket| {
             let bound = if bucket < BOUNDED { (1_u64 << bucket) as f64 / 1e6 } else { f64::INFINITY };

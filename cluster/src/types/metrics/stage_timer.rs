@@ -8,20 +8,20 @@ use tracing::{Level, Span, debug_span, span_enabled};
 /// A stage of a decision: a processing step or a wait. A retried decision passes through some stages twice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
-    /// It waits in its shard's inbox.
+    /// Waiting in the shard's inbox.
     Queue,
-    /// It is made.
+    /// Computing the decision.
     Decide,
-    /// It waits for units of global caps.
+    /// Waiting for units of global caps.
     Units,
-    /// It waits for the log: what it takes, or what it has read, is not committed yet.
+    /// Waiting for the log to commit what the decision takes or has read.
     Commit,
-    /// It is explained.
+    /// Building the decision's explanation.
     Explain,
 }
 
 impl Stage {
-    /// All of them, in the order of declaration.
+    /// All stages, in the order of declaration.
     pub const ALL: [Stage; 5] = [Stage::Queue, Stage::Decide, Stage::Units, Stage::Commit, Stage::Explain];
 
     /// Returns the name of the stage in metrics and spans.
@@ -35,7 +35,8 @@ impl Stage {
         }
     }
 
-    /// A span of it below that of `call`. Where nobody wants spans of this level, as by default, it costs a relaxed load.
+    /// Creates the stage's span as a child of `call`. With debug spans disabled (the default), this costs a relaxed
+    /// load.
     fn span(self, call: &Span) -> Span {
         call.in_scope(|| debug_span!("stage", otel.name = self.name()))
     }
@@ -44,7 +45,7 @@ impl Stage {
 /// The duration of each stage; `None`: the decision did not pass through it.
 pub(crate) type Times = [Option<Duration>; Stage::ALL.len()];
 
-/// A decision under way.
+/// Measures the time that one decision spends in each stage.
 #[derive(Debug)]
 pub(crate) struct StageTimer {
     stage: Stage,
@@ -52,19 +53,19 @@ pub(crate) struct StageTimer {
     took: Times,
     /// The span of the stage.
     span: Span,
-    /// The span in which the decision was asked for: a shard's batch is in none.
+    /// The span of the call that requested the decision. A shard's batch has no span of its own.
     call: Span,
 }
 
 impl StageTimer {
-    /// It is admitted now.
+    /// Starts timing a decision that was just admitted.
     pub(crate) fn begin() -> Self {
         let call = if span_enabled!(Level::DEBUG) { Span::current() } else { Span::none() };
         let (stage, since) = (Stage::Queue, Instant::now());
         StageTimer { stage, since, took: Times::default(), span: stage.span(&call), call }
     }
 
-    /// The stage that it was in is over, and `next` begins.
+    /// Ends the current stage and begins `next`.
     pub(crate) fn enter(&mut self, next: Stage, now: Instant) {
         self.book(now);
         (self.stage, self.since, self.span) = (next, now, next.span(&self.call));
@@ -74,7 +75,7 @@ impl StageTimer {
         *self.took[self.stage as usize].get_or_insert_default() += now.saturating_duration_since(self.since);
     }
 
-    /// It is answered now.
+    /// Ends the last stage and returns the duration of each stage.
     pub(crate) fn end(mut self) -> Times {
         self.book(Instant::now());
         self.took
