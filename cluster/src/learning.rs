@@ -1,8 +1,8 @@
 //! This node's copy of the evidence that all shards have counted, and the statistics learned from it (docs/adr/0020).
 //!
-//! A board has the newest tallies of each shard: those of the replicas here, and what other nodes told. One task adds them up, a table a
-//! tenant, and swaps that in; decisions read nothing else. Nothing here is agreed on, and nothing needs to be: each shard numbers its changes, so
-//! the tallies with the higher number are the later ones. Tallies are in hundredths until the shards are added up (docs/adr/0056).
+//! A board holds the newest tallies of each shard, from local replicas and from other nodes. One task sums them into a
+//! table per tenant and swaps it in; decisions read only these tables. No consensus is needed: each shard numbers its
+//! changes, so the higher number wins. Tallies are in hundredths until they are summed (docs/adr/0056).
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -44,11 +44,11 @@ impl Mark {
 pub(crate) struct Counted {
     pub(crate) shard: ShardId,
     pub(crate) mark: Mark,
-    /// By tenant.
+    /// The shard's tallies for each tenant.
     pub(crate) tenants: BTreeMap<TenantId, Tallies>,
 }
 
-/// Bytes that a tenant's counters of customers who are alike take at most on their way: for uplift, and for online learners.
+/// Returns an upper bound, in bytes, on a tenant's encoded tallies of customer groups (uplift and online learners).
 fn size_of_groups(tallies: &Tallies) -> usize {
     const STRATUM: usize = 6 + 5 + 1 + 10 * 9;
     const RECEPTION: usize = 5 + 5 + 9 + 2 * 9;
@@ -76,7 +76,7 @@ impl Counted {
         counted
     }
 
-    /// Bytes that it takes at most on its way.
+    /// Returns an upper bound on the encoded size of the tallies, in bytes.
     fn size(&self) -> usize {
         const AROUND: usize = 50;
         const ENTRY: usize = 5 + 2 * 9;
@@ -94,11 +94,11 @@ struct Fresh {
     tenants: Vec<(TenantId, Arc<Counts>)>,
 }
 
-/// The newest of each shard.
+/// The newest known tallies of each shard.
 struct Board {
     shards: Vec<Option<Arc<Counted>>>,
     fresh: BTreeMap<ShardId, Fresh>,
-    /// Tenants of which something has changed since they were added up.
+    /// Tenants whose tallies have changed since they were last summed.
     changed: BTreeSet<TenantId>,
 }
 
@@ -107,7 +107,7 @@ impl Board {
         self.shards.get(usize::from(shard.0))?.as_ref().map(|counted| counted.mark)
     }
 
-    /// Puts up what is later than what was known; `true`: it was.
+    /// Stores a shard's tallies if they are newer than the known ones. Returns true if they were stored.
     fn put(&mut self, counted: Counted) -> bool {
         let Some(place) = self.shards.get_mut(usize::from(counted.shard.0)) else { return false };
         let none = BTreeMap::new();
@@ -152,7 +152,7 @@ impl Learning {
         Arc::clone(self.learned.load().get(tenant).unwrap_or(&self.nothing))
     }
 
-    /// A replica here has counted this. O(tenants).
+    /// Publishes the tallies of a local replica to the board. O(tenants).
     fn publish_tallies(&self, shard: ShardId, mark: Mark, state: &ShardState) {
         let tenants = state.evidence_by_tenant().filter(|(_, evidence)| evidence.changes() > 0);
         let tenants = tenants.map(|(tenant, evidence)| (tenant.clone(), Arc::clone(evidence.weighted())));
@@ -163,7 +163,7 @@ impl Learning {
         }
     }
 
-    /// Another node knows this.
+    /// Stores the tallies received from another node, if they are newer.
     pub(crate) fn hear(&self, counts: Vec<Counted>) {
         let mut board = self.board();
         let mut is_news = false;
@@ -199,7 +199,7 @@ impl Learning {
         (fitting, has_more)
     }
 
-    /// Adds up what has changed, and swaps it in. Only one caller at a time.
+    /// Sums the changed tallies and swaps in the new tables. Must not be called concurrently.
     fn merge(&self) {
         let fresh = std::mem::take(&mut self.board().fresh);
         for (shard, Fresh { mark, tenants }) in fresh {
@@ -223,7 +223,7 @@ impl Learning {
         self.learned.store(Arc::new(learned));
     }
 
-    /// Keeps what decisions read up with the board. Goes on for ever: stop it by dropping its task.
+    /// Keeps the learned tables up to date with the board. Runs until its task is dropped.
     pub(crate) async fn run(self: Arc<Self>, offload: Arc<dyn Offload>) {
         loop {
             self.news.notified().await;
@@ -238,7 +238,7 @@ impl Learning {
     }
 }
 
-/// One replica's way to its node's board: now and then, and only what is new.
+/// Publishes one replica's tallies to the node's board, at a limited rate and only when they have changed.
 #[derive(Default)]
 pub(crate) struct Posting {
     posted: Mark,
@@ -247,7 +247,7 @@ pub(crate) struct Posting {
 }
 
 impl Posting {
-    /// Entries have been applied: what was counted is put up, or soon will be. O(tenants).
+    /// Publishes the shard's changed tallies now, or schedules them for later. Call after applying entries. O(tenants).
     pub(crate) fn publish(&mut self, shard: ShardId, state: &ShardState, learning: &Learning) {
         let mark = Mark::of(state);
         if mark == self.posted {

@@ -46,17 +46,17 @@ pub struct CallKey {
 pub struct Call {
     /// Time when the caller stops waiting.
     pub deadline: Instant,
-    /// Counts once under this key.
+    /// The idempotency key. Calls with the same key take effect only once.
     pub idempotency: Option<CallKey>,
     /// An earlier decision of the same customer whose unshown units are given back in the same batch.
     pub supersedes: Option<DecisionId>,
     /// Decide, but record and take nothing.
     pub dry_run: bool,
-    /// Note what is read, so that it can be decided again.
+    /// Records the decision's inputs, so that the decision can be replayed.
     pub trace: bool,
     /// The page or visit. Calls that share it get different offers.
     pub page: Option<PageKey>,
-    /// The instant of a dry run, if it is not now.
+    /// The time that a dry run simulates; `None` for the current time.
     pub at: Option<Timestamp>,
     /// The only offer that a dry run explains.
     pub focus: Option<OfferKey>,
@@ -71,7 +71,7 @@ pub struct Call {
 }
 
 impl Call {
-    /// A plain call.
+    /// Returns the default options with the given deadline.
     pub fn until(deadline: Instant) -> Self {
         Call {
             deadline,
@@ -141,9 +141,9 @@ bincode::impl_borrow_decode!(Call);
 /// The cluster as a node sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterReport {
-    /// Its id.
+    /// The cluster's id.
     pub cluster: u128,
-    /// The node that says so.
+    /// The id of the reporting node.
     pub node: u64,
     /// The node that leads the catalog.
     pub meta_leader: Option<u64>,
@@ -153,10 +153,10 @@ pub struct ClusterReport {
     pub groups: Vec<GroupReport>,
 }
 
-/// A node.
+/// One node in a cluster report.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeReport {
-    /// Its id.
+    /// The node's id.
     pub node: u64,
     /// The address at which other nodes reach this node.
     pub peer_address: String,
@@ -166,7 +166,7 @@ pub struct NodeReport {
     pub zone: String,
     /// The intended state of the node.
     pub standing: NodeStanding,
-    /// True if the node that says so has a connection to it.
+    /// True if the reporting node has a connection to this node.
     pub is_up: bool,
     /// False while the node announces that its disk is full.
     pub can_write: bool,
@@ -183,7 +183,7 @@ pub struct GroupReport {
     pub shard: Option<ShardId>,
     /// The node that leads, if one is known to.
     pub leader: Option<u64>,
-    /// In which term.
+    /// The leader's Raft term.
     pub term: u64,
     /// Nodes that vote.
     pub voters: Vec<u64>,
@@ -191,7 +191,7 @@ pub struct GroupReport {
     pub learners: Vec<u64>,
     /// The voters whose replica was given up and is being replaced by a new one. They do not vote at the moment.
     pub renewing: Vec<u64>,
-    /// Voters and learners as they are meant to be, while they are not.
+    /// The intended voters and learners, while they differ from the current ones.
     pub target: Option<(Vec<u64>, Vec<u64>)>,
     /// The forced recovery that created the group's current generation, if there was one.
     pub recovery: Option<RecoveryReport>,
@@ -242,7 +242,7 @@ pub struct Examined {
 pub enum LeaderLocation {
     /// On this node.
     Here,
-    /// On this one, as far as is known.
+    /// On the given node, as far as this node knows.
     At(u64),
     /// The customer's shard has no known leader.
     Nowhere,
@@ -251,30 +251,31 @@ pub enum LeaderLocation {
 /// The reason why a decision is degraded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum Degraded {
-    /// Others took the last units three times in a row: what takes units of global caps was left out.
+    /// Other decisions took the last units three times in a row, so offers that need units of global caps were left
+    /// out.
     Contention,
 }
 
-/// A decision with what the cluster knows of it. Between nodes, a revision stands for its view.
+/// A decision with the cluster's metadata. In messages between nodes, a revision replaces the catalog view.
 #[derive(Clone, Debug, Encode, Decode)]
 pub struct Decided<View = Arc<TenantView>> {
     /// The decision.
     pub decision: Decision,
-    /// Its id in the profile, also when nothing was taken.
+    /// The decision's id in the profile. A decision that takes no units has an id too.
     pub id: DecisionId,
     /// Log time of the decision.
     pub at: Timestamp,
-    /// The seed of its random draws: with it, the same inputs give the same bytes.
+    /// The seed of the decision's random draws. The same seed and inputs give an identical decision.
     pub seed: u64,
-    /// An idempotency key was seen before: this is the decision of then, without its explanation.
+    /// True if the idempotency key was seen before. The original decision is returned, without its explanation.
     pub duplicate: bool,
     /// Ranks (from 1) of a repeated answer's propositions that may not be shown now, with the reasons. The others keep their ranks.
     pub excluded: BTreeMap<u16, RemovalReason>,
     /// The values that were compared, for offers that the explanation lists as removed.
     pub comparisons: BTreeMap<OfferKey, Vec<Comparison>>,
-    /// Less than it could have been.
+    /// The reason why the decision is degraded, if it is.
     pub degraded: Option<Degraded>,
-    /// The catalog it was decided under (of a duplicate: the newest one), or another in which all that it shows is the same.
+    /// The catalog used for the decision (for a duplicate, the newest one), or one that agrees on all that it shows.
     pub view: View,
     /// Expiry time of each proposition's reserved units; `None` for propositions that reserve none.
     pub expires: Vec<Option<Timestamp>>,
@@ -318,7 +319,7 @@ pub struct RespondRequest {
     pub decided_at: Option<Timestamp>,
     /// The offer that was shown.
     pub offer: OfferKey,
-    /// Its content, or NONE.
+    /// The creative that was shown, or `NONE`.
     pub creative: CreativeKey,
     /// Channel, or NONE.
     pub channel: ChannelKey,
@@ -332,7 +333,7 @@ pub struct RespondRequest {
     pub order: Option<OrderReport>,
     /// Time of the outcome by the client's clock. It is only stored.
     pub client_time: Option<Timestamp>,
-    /// True if it is evidence for learning (not for fallback, mandatory and held-out propositions).
+    /// True if the outcome is evidence for learning. False for fallback, mandatory and held-out propositions.
     pub evidence: bool,
     /// The customer, as online learners saw them when that decision was made.
     pub feature_bins: Vec<FeatureBins>,
@@ -345,21 +346,21 @@ pub struct RespondRequest {
 /// The result of recording an outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Responded {
-    /// Stored now.
+    /// True if this call stored the outcome.
     pub recorded: bool,
-    /// The idempotency key was seen before: this is the answer of then.
+    /// True if the idempotency key was seen before. The original result is returned.
     pub duplicate: bool,
-    /// After the reservation had lapsed.
+    /// True if the outcome arrived after the reservation had expired.
     pub late: bool,
-    /// This outcome had come for this proposition already: stored, uncounted.
+    /// True if the proposition already had this outcome. The repeat is stored but not counted.
     pub repeat: bool,
-    /// Past a limit: stored, uncounted.
+    /// True if the outcome exceeds a cap. The outcome is stored but not counted.
     pub over_cap: bool,
     /// The refund asked for more than was left of its order, and counted only the rest.
     pub exceeds_order: bool,
 }
 
-/// Units to give back.
+/// A request to release the units that a decision reserved.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReleaseRequest {
     /// The tenant.
@@ -379,9 +380,9 @@ pub struct ProfileWrite {
     pub tenant: TenantId,
     /// The customer.
     pub customer: CustomerId,
-    /// `customer.*`, replaced whole.
+    /// The `customer.*` attributes, which replace all existing attributes.
     pub attributes: Option<Vec<(String, Value)>>,
-    /// Replaced whole.
+    /// The segments, which replace all existing segments.
     pub segments: Option<Vec<String>>,
 }
 
@@ -433,7 +434,7 @@ pub struct Changed {
     pub id: String,
     /// The effect of the change.
     pub change: proffer_engine::catalog::Changed,
-    /// Units by which a lowered global cap is exceeded by what shards still hold; 0 = the new limit is in force whole.
+    /// Units that shards still hold in excess of a lowered global cap; 0 if the new limit is fully in force.
     pub over_by: u64,
 }
 
@@ -442,7 +443,7 @@ pub struct Changed {
 pub struct ExperimentReport {
     /// The tally of each phase, over all reachable shards.
     pub tally: PhasedTally,
-    /// Shards that could not: what their customers did is not in the tally. Ascending.
+    /// The shards that could not be reached, in ascending order. The tally omits their customers.
     pub unreachable: Vec<ShardId>,
 }
 
@@ -464,14 +465,14 @@ pub struct AccountReport {
     pub span: Span,
     /// Limit in force, in units or micro-units of money.
     pub limit: u64,
-    /// Not granted to any shard. Negative after the limit was lowered below what is granted; of a soft cap, what is left of the
-    /// limit, negative by what it was overshot.
+    /// Units not granted to any shard; negative if the limit was lowered below the granted units. For a soft cap, the
+    /// remainder of the limit; negative if the cap was overshot.
     pub pool: i64,
     /// Granted or returned, not yet seen by the receiver.
     pub in_flight: u64,
     /// The holdings of each shard. Shards that hold nothing are omitted.
     pub shards: Vec<ShardReport>,
-    /// Its pacing state, if it is paced.
+    /// The account's pacing state, if the cap is paced.
     pub pacer: Option<Pacer>,
 }
 
@@ -486,9 +487,9 @@ pub struct Spending {
     pub limit: u64,
     /// The confirmed units of all shards.
     pub spent: u64,
-    /// The same with the reserved units.
+    /// The confirmed and reserved units of all shards.
     pub used: u64,
-    /// Its pacing state, if it is paced.
+    /// The pacing state, if the cap is paced.
     pub pacer: Option<Pacer>,
 }
 
@@ -497,7 +498,7 @@ pub struct Spending {
 pub struct Gathered<T> {
     /// The answers, each with its node.
     pub answers: Vec<(u64, T)>,
-    /// The nodes that gave none in time.
+    /// The nodes that did not answer in time.
     pub unreachable: Vec<u64>,
 }
 
@@ -506,11 +507,11 @@ pub struct Gathered<T> {
 pub struct ShardReport {
     /// The shard.
     pub shard: ShardId,
-    /// May be taken.
+    /// Units that decisions may still take.
     pub free: u64,
-    /// Held for propositions not yet shown.
+    /// Units held for propositions that are not shown yet.
     pub reserved: u64,
-    /// Confirmed, net of refunds. Negative if the shard has refunded orders that other shards counted.
+    /// Confirmed units, net of refunds. Negative if the shard has refunded orders that other shards counted.
     pub spent: i128,
     /// Log time of this report.
     pub as_of: Timestamp,
@@ -519,7 +520,7 @@ pub struct ShardReport {
 /// The node's readiness, with the reasons if it cannot decide.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Status {
-    /// True if it can.
+    /// True if the node can make decisions.
     pub ready: bool,
     /// The problems that prevent readiness; empty when ready.
     pub reasons: Vec<String>,
@@ -534,30 +535,30 @@ pub struct Status {
 /// An operator's request to the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum Operation {
-    /// A node gives up its leaderships, then its replicas, if there is an elsewhere.
+    /// Moves a node's leaderships, then its replicas, to other nodes that can take them.
     Drain {
         /// The node to drain.
         node: u64,
     },
-    /// A node that is being drained holds replicas and leads again.
+    /// Stops draining a node, so that it can hold replicas and lead again.
     Undrain {
         /// The node to stop draining.
         node: u64,
     },
-    /// A node goes for good.
+    /// Removes a node permanently.
     Remove {
         /// The node to remove.
         node: u64,
-        /// Shards may have fewer replicas than now.
+        /// Allows the removal even if it leaves shards with fewer replicas.
         reduce_redundancy: bool,
     },
-    /// A node leads a group from now on, as long as it is fit to.
+    /// Makes a node the leader of a group, for as long as the node is fit to lead.
     Transfer {
         /// The group whose leadership moves.
         group: Group,
         /// The node that becomes the leader.
         node: u64,
     },
-    /// Leaderships are leveled again, those too that were transferred.
+    /// Spreads leaderships evenly again, including manually transferred ones.
     Rebalance,
 }

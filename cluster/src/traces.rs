@@ -1,4 +1,4 @@
-//! The traces that a node keeps: those of the last decisions that it made, as many as there is room for (docs/adr/0019).
+//! A node's bounded store of the traces of its most recent decisions (docs/adr/0019).
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -14,7 +14,7 @@ use proffer_engine::time::Timestamp;
 use crate::types::limits::{EXPORTED_TRACE_BYTES_MAX, EXPORTED_TRACES_MAX, TRACE_BYTES_KEPT, TRACES_KEPT};
 use crate::types::per_tenant::PerTenant;
 
-/// A trace that is kept.
+/// A stored trace of one decision.
 #[derive(Clone, Debug, Encode, Decode)]
 pub struct KeptTrace {
     /// The id by which the trace is requested.
@@ -25,7 +25,7 @@ pub struct KeptTrace {
     pub customer: CustomerId,
     /// Time of the decision.
     pub at: Timestamp,
-    /// Under which catalog.
+    /// The revision of the catalog that the decision used.
     pub revision: Revision,
     /// The encoded trace. It is empty in an export that has no room for it.
     pub record: Arc<[u8]>,
@@ -78,7 +78,7 @@ impl KeptTrace {
     }
 }
 
-/// The traces of a node, oldest first. Gone when it stops.
+/// The traces of a node, oldest first. They are held in memory and lost when the node stops.
 #[derive(Debug, Default)]
 pub struct Traces {
     by_tenant: PerTenant<Mutex<Ring>>,
@@ -146,7 +146,7 @@ impl Traces {
         traces
     }
 
-    /// Returns the number that a tenant has.
+    /// Returns the number of traces stored for a tenant, with the limit.
     pub fn usage(&self, tenant: &TenantId) -> TableUse {
         TableUse {
             table: "traces",

@@ -1,4 +1,4 @@
-//! Questions about the whole cluster, for people: samples, traces, budgets and consoles.
+//! Cluster-wide queries for reports: samples, traces, budgets and consoles.
 
 use futures_util::future::join_all;
 use proffer_engine::keys::{OfferKey, TenantId};

@@ -1,7 +1,7 @@
-//! Merges of two profiles, from step to step (docs/adr/0023).
+//! Drives the merge of two profiles through its steps (docs/adr/0023).
 //!
-//! What is to be done next follows from what the two shards say: whoever drives may stop anywhere, and several may drive at once. The node
-//! that was asked does, and each shard's leader goes on with what it finds open in its state.
+//! The next step follows from the state of the two shards, so a driver may stop anywhere and several may run at once.
+//! The node that received the request drives the merge, and each shard's leader resumes the open merges in its state.
 
 use std::collections::BTreeSet;
 use std::pin::pin;
@@ -32,7 +32,7 @@ pub(crate) struct Merging {
     pub(crate) router: Router,
 }
 
-/// One merge, by its two profiles.
+/// Identifies one merge and its two profiles.
 #[derive(Clone, Copy)]
 pub(crate) struct Pair<'a> {
     pub(crate) tenant: &'a TenantId,
@@ -50,7 +50,7 @@ impl<'a> Pair<'a> {
 }
 
 impl Merging {
-    /// Takes one step at a profile, wherever its shard is led.
+    /// Applies one merge step to a profile, at the leader of the profile's shard.
     pub(crate) async fn step(
         &self,
         of: Pair<'_>,
@@ -71,7 +71,7 @@ impl Merging {
         if let ShardAnswer::Applied(_) = answer { Ok(()) } else { Err(Error::Unknown) }
     }
 
-    /// The source is sealed, and the target takes in what it holds. What cannot be is given up.
+    /// Seals the source profile and transfers its contents to the target. Aborts a merge that cannot succeed.
     async fn bring(&self, of: Pair<'_>, deadline: Instant) -> Result<(), Error> {
         let moved = self.try_to_bring(of, deadline).await;
         if moved.as_ref().is_err_and(|error| !error.retryable()) {
@@ -108,7 +108,7 @@ impl Merging {
         if let ShardAnswer::Transfer(transfer) = answer { Ok(transfer) } else { Err(Error::Unknown) }
     }
 
-    /// The source leaves, and the target is told.
+    /// Removes the source profile, then notifies the target.
     async fn part(&self, of: Pair<'_>, deadline: Instant) -> Result<(), Error> {
         self.step(of, of.source, MergeStep::Leave, deadline).await?;
         self.step(of, of.target, MergeStep::Settle, deadline).await
@@ -128,7 +128,7 @@ impl Merging {
         }
     }
 
-    /// Goes on with merges of the shards that are led here. Runs for ever: stop it by dropping its task.
+    /// Resumes the open merges of the shards that this node leads. Runs until its task is dropped.
     pub(crate) async fn run(self) {
         let key = |of: &OpenMerge| (of.merge, of.arriving.is_some());
         let mut seen = BTreeSet::new();
@@ -196,11 +196,12 @@ fn soon() -> Instant {
 }
 
 impl Handle {
-    /// Adds everything that is known of `from` to another profile, which counts for both from now on; `from` leads to it for 30 days. Answered
-    /// when that profile has everything. Harmless when repeated.
+    /// Merges the profile `from` into another profile, which then represents both. `from` remains an alias for 30 days.
+    /// Returns once the target has all the data. Idempotent.
     ///
     /// # Errors
-    /// [`Error::Unmergeable`] says why the two stay two; [`Error::Moved`]: the profile was itself merged into another.
+    /// [`Error::Unmergeable`] if the profiles cannot be merged; [`Error::Moved`] if the profile was merged into
+    /// another.
     pub async fn merge_profiles(
         &self,
         tenant: &TenantId,
@@ -292,7 +293,7 @@ impl Handle {
     /// Lists an id as erased, removes its mention in another profile, and erases the ids that were merged into it. Returns their merges.
     ///
     /// # Errors
-    /// See [`Error`]: some may still lead here.
+    /// See [`Error`]. After a failure, some merged ids may still be aliases of this customer.
     pub(crate) async fn forget_merged(
         &self,
         tenant: &TenantId,

@@ -28,7 +28,7 @@ impl Handle {
         Arc::clone(&self.inner.roster.borrow())
     }
 
-    /// Nodes, groups, and who leads, as far as this node has heard. O(nodes × groups).
+    /// Returns the nodes, groups and leaders, as far as this node knows them. O(nodes × groups).
     pub fn report(&self) -> ClusterReport {
         let inner = &self.inner;
         let (roster, directory) = (self.roster(), &inner.leader_client.directory);
@@ -89,11 +89,11 @@ impl Handle {
         join_all(shards).await.into_iter().chain([meta]).flatten().collect()
     }
 
-    /// Does what an operator wants. What it comes to is told in words, and so is why it is refused. What takes long goes on after the
-    /// answer: [`Handle::report`] shows how far it is.
+    /// Performs an operator's request. Returns a description of the effect, or the reason for a refusal. Long
+    /// operations continue in the background; [`Handle::report`] shows their progress.
     ///
     /// # Errors
-    /// If it was not done, or is not known to be.
+    /// The operation was not performed, or its outcome is unknown.
     pub async fn operate(&self, operation: Operation, deadline: Instant) -> Result<Result<String, String>, Error> {
         self.inner.leader_client.call(Group::Meta, &MetaRequest::Operate(operation), deadline).await?.into_verdict()
     }
@@ -102,7 +102,8 @@ impl Handle {
     /// Without `accept_loss` nothing is done, and the refusal describes the possible loss. `by` is the requester, for the record.
     ///
     /// # Errors
-    /// If it was not done, or is not known to be; [`Error::NotLed`] if the catalog's majority is lost too.
+    /// The recovery was not performed, or its outcome is unknown; [`Error::NotLed`] if the catalog has no majority
+    /// either.
     pub async fn recover(
         &self,
         shard: ShardId,
@@ -113,7 +114,7 @@ impl Handle {
         self.inner.leader_client.recover(ToRecover { shard, accept_loss, by }, deadline).await?.into_verdict()
     }
 
-    /// Hands over everything that this node leads to those that have everything, as far as there are any. Calls go on being answered.
+    /// Transfers this node's leaderships to up-to-date replicas, where there are any. The node keeps answering calls.
     pub async fn step_down(&self) {
         if let Some(step_down) = &self.inner.step_down {
             step_down.everything().await;

@@ -19,13 +19,13 @@ use crate::types::sharding::Router;
 /// One line of an export of opt-outs.
 #[derive(Clone, Debug)]
 pub struct ExportedOptOut {
-    /// The tenant that it was exported from.
+    /// The tenant that the opt-out was exported from.
     pub tenant: TenantId,
     /// The customer, visitor or alias.
     pub customer: CustomerId,
     /// The kind and id of the channel, category or offer; `None` for an opt-out of everything.
     pub target: Option<(EntityKind, String)>,
-    /// Cluster time before its shard was read.
+    /// Cluster time just before the customer's shard was read.
     pub exported_at: Timestamp,
 }
 

@@ -51,7 +51,7 @@ impl Handle {
         Ok(self.tables(view, &answers.into_iter().map(usage).collect::<Result<Vec<_>, _>>()?))
     }
 
-    /// The same for all tenants, by the shards that this node leads.
+    /// Returns every tenant's use of every table, counting only the shards that this node leads.
     pub(crate) async fn local_usage(&self) -> Vec<(TenantId, Vec<TableUse>)> {
         let deadline = Instant::now() + Duration::from_millis(HOLDINGS_WAIT_MS);
         let states =
@@ -64,7 +64,7 @@ impl Handle {
         tenants.collect()
     }
 
-    /// The fullest shard is the first to refuse, so it stands for all.
+    /// Returns a tenant's use of each table. The fullest shard is the first to refuse writes, so its use is reported.
     fn tables(&self, view: &TenantView, shards: &[Usage]) -> Vec<TableUse> {
         let sharded = ShardTable::ALL.iter().map(|&table| {
             let fullest = shards.iter().map(|usage| usage[table]).max().unwrap_or(0);

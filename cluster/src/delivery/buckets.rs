@@ -13,13 +13,13 @@ use crate::types::limits::{DELIVERY_COUNTS_PER_OFFER, DELIVERY_COUNTS_SPARE};
 /// The result of one decision for one offer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub enum Fate {
-    /// It was in the answer.
+    /// The offer was proposed.
     Proposed,
-    /// It would have been, but the customer is held out.
+    /// The offer would have been proposed, but the customer is held out.
     Withheld,
-    /// The first step that removed it.
+    /// The offer was removed. Holds the reason from the first step that removed it.
     Removed(RemovalReason),
-    /// It was removed by a rule, cap or policy that the bucket had no room for.
+    /// The offer was removed by a rule, cap or policy that the bucket had no room to count separately.
     Other,
 }
 
@@ -53,11 +53,11 @@ impl AddAssign for Count {
 /// A stretch of time that ends now. It includes every bucket that it touches, so it can be one bucket longer than its name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub enum Window {
-    /// In buckets of 10 minutes.
+    /// The last hour, in buckets of 10 minutes.
     Hour,
-    /// In buckets of 4 hours.
+    /// The last day, in buckets of 4 hours.
     Day,
-    /// In buckets of a day, from midnight UTC.
+    /// The last week, in buckets of a day that start at midnight UTC.
     Week,
 }
 
@@ -89,11 +89,11 @@ impl Window {
 /// The samples of a stretch of time.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct Bucket {
-    /// The window that it is a part of.
+    /// The window that the bucket belongs to.
     pub window: Window,
-    /// The time of its first sample.
+    /// The time of the bucket's first sample.
     pub since: Timestamp,
-    /// All its samples.
+    /// The count of all samples in the bucket.
     pub total: Count,
     /// Sorted by offer and fate. Each pair appears once.
     pub counts: Vec<((OfferKey, Fate), Count)>,

@@ -15,9 +15,9 @@ use crate::types::limits::DAYS_KEPT;
 /// The decisions of one day of the tenant's calendar.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct Day {
-    /// From midnight to midnight.
+    /// The day's time span, from midnight to midnight.
     pub span: Span,
-    /// The number of decisions in each of its 24 equal parts.
+    /// The number of decisions in each of the day's 24 equal parts.
     pub by_hour: [u64; 24],
     /// The number of propositions of each offer.
     pub proposed: BTreeMap<OfferKey, u64>,
@@ -30,7 +30,7 @@ pub struct Day {
 /// One node's counts of a tenant's last days.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct DaysReport {
-    /// The start of the node. It knows no earlier decision.
+    /// The time when the node started. The counts include no earlier decision.
     pub since: Timestamp,
     /// The days with decisions, oldest first.
     pub days: Vec<Day>,

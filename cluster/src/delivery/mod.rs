@@ -56,7 +56,8 @@ pub(crate) struct Delivery {
     tenants: PerTenant<TenantDelivery>,
 }
 
-/// One tenant's part. Its locks are apart: adding a sample of 100,000 offers takes milliseconds, and no decision may wait for that.
+/// One tenant's delivery statistics. The locks are separate, so that no decision waits while a sample is added: with
+/// 100,000 offers, that takes milliseconds.
 #[derive(Default)]
 struct TenantDelivery {
     history: Mutex<History>,

@@ -16,7 +16,7 @@ use super::lock;
 use crate::types::limits::{SAMPLE_PAYOFF_MIN, SAMPLE_PAYOFF_PER_COST, SAMPLES_PER_HALVING};
 use crate::types::per_tenant::PerTenant;
 
-/// The chance of a sample never falls below 2 to the minus this.
+/// Maximum number of times that the probability of a sample is halved.
 const HALVINGS_MAX: u32 = 31;
 
 /// The debts of all tenants on one node.
@@ -32,7 +32,7 @@ struct Debt {
     samples: f32,
     since: Instant,
     paid_at: Instant,
-    /// Decisions so far. Its hash is the next draw.
+    /// Number of decisions so far. The hash of this number is the next random draw.
     draws: u64,
 }
 
@@ -42,7 +42,8 @@ impl Debt {
         Mutex::new(Debt { samples: 0.0, since: now, paid_at: now, draws: 0 })
     }
 
-    /// Returns the unpaid samples. A sample adds one, whatever it costs: a dear one that added more would stop the sampling for minutes.
+    /// Returns the number of unpaid samples. Each counts as one, so that a costly sample cannot stop sampling for
+    /// minutes.
     fn samples_at(&self, now: Instant) -> f32 {
         if now >= self.paid_at {
             return 0.0;
@@ -51,13 +52,14 @@ impl Debt {
     }
 }
 
-/// A decision that was chosen. Dropping it settles its cost.
+/// A decision chosen as a sample. Dropping the value charges its cost to the tenant.
 pub(crate) struct Sample {
     sampler: Arc<Sampler>,
     pub(super) tenant: TenantId,
-    /// The number of decisions that it stands for.
+    /// The number of decisions that the sample represents.
     pub(super) weight: u32,
-    /// Its processor time, once it is counted. One whose call fails still pays the minimum, for the shard's copy.
+    /// The sample's processor time, once counted. If the call fails, the minimum is still charged, for the shard's
+    /// copy.
     pub(super) cost: Duration,
 }
 

@@ -1,4 +1,4 @@
-//! The health check of a cluster: looks for what no call shows and no node can know alone (docs/adr/0039).
+//! The health check of a cluster: finds problems that no call or single node reveals (docs/adr/0039).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -21,7 +21,7 @@ use crate::types::limits::{CLOCK_OFF_MS, COMPARE_MS, COMPARED_AT_ONCE, CONDITION
 /// The observations of a health check. [`Diagnosis::findings`] lists the problems in them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Diagnosis {
-    /// All nodes; `None`: it does not answer.
+    /// The condition of each node; `None` for a node that did not answer.
     pub nodes: BTreeMap<u64, Option<Condition>>,
     /// All groups, with their replicas.
     pub groups: Vec<Comparison>,
@@ -36,25 +36,25 @@ pub struct Diagnosis {
 pub struct Comparison {
     /// The group that is compared.
     pub group: Group,
-    /// After which entry; `None`: none could be written.
+    /// The log index at which the replicas were compared; `None` if no entry could be written.
     pub index: Option<u64>,
-    /// Hash of what each node holds; `None`: it did not say so in time.
+    /// The hash of each node's replica state; `None` for a node that did not answer in time.
     pub hashes: BTreeMap<u64, Option<u128>>,
 }
 
 /// Actions that a shard was granted and nobody can take.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stranded {
-    /// To which shard.
+    /// The shard that the actions were granted to.
     pub shard: ShardId,
     /// Number of stranded actions.
     pub actions: u64,
-    /// True if they are there, and nobody leads it. Else they do not arrive.
+    /// True if the shard holds the actions but has no leader; false if the actions are stuck in flight.
     pub is_unled: bool,
 }
 
 impl Comparison {
-    /// The nodes that hold something else than most do; all, if there is no majority for anything.
+    /// Returns the nodes whose state differs from the majority's, or all nodes if no state has a majority.
     pub fn deviating(&self) -> BTreeSet<u64> {
         let known: BTreeMap<u64, u128> =
             self.hashes.iter().filter_map(|(node, hash)| Some((*node, (*hash)?))).collect();
@@ -111,8 +111,8 @@ impl Diagnosis {
 }
 
 impl Handle {
-    /// Asks every node how it is, compares the replicas of every group, and looks for units that nobody can take. Costs what a snapshot of each group
-    /// costs, on every node that has it. Never fails: what cannot be looked at is a finding.
+    /// Checks every node's condition, compares the replicas of every group, and looks for stranded units. Costs as much
+    /// as a snapshot of every replica. Never fails: anything that cannot be checked is reported as a finding.
     pub async fn diagnose(&self, deadline: Instant) -> Diagnosis {
         let begun = Instant::now();
         let (report, before) = (self.report(), self.grants(deadline).await);

@@ -24,7 +24,8 @@ use crate::types::limits::GENERATION_GRACE_MS;
 /// a description of the effect. An interrupted attempt is made again.
 ///
 /// # Errors
-/// [`StartError::Config`] with words if it is refused, and nothing was done; [`StartError::Recovery`] if what lies there cannot be read.
+/// [`StartError::Config`] if the recovery is refused, with no changes; [`StartError::Recovery`] if the disk is
+/// unreadable.
 pub async fn begin_alone(ports: Ports, accept_loss: bool, by: String) -> Result<String, StartError> {
     let disk = Arc::clone(&ports.disk);
     let found = offload::call(&*ports.offload, Pool::Bulk, move || identity::read_if_present(&*disk)).await;
@@ -74,7 +75,7 @@ impl Offline {
         Ok(Offline { identity_store, replicas, ports })
     }
 
-    /// Until the last write here everything lies as it lay; that names all the new replicas at once.
+    /// Starts a new generation of every group. The last write switches to all new replicas atomically.
     async fn begin(self, belonging: Belonging, by: String) -> Result<String, StartError> {
         let Belonging { node, assigned, .. } = belonging;
         let groups = RaftGroups::new(node, assigned.clone(), self.replicas.clone());

@@ -1,4 +1,4 @@
-//! A node's disk, opened without a node.
+//! Access to a node's disk while the node is not running.
 
 use std::sync::Arc;
 
@@ -15,10 +15,10 @@ pub(crate) fn unread(reason: impl ToString) -> StartError {
     StartError::Recovery { what: "what lies on the disk".to_owned(), reason: reason.to_string() }
 }
 
-/// Opens log and snapshots, for replicas that are read or written and do not run. `log`: the one that must be there, if one is known to have been.
+/// Opens the log and snapshots for offline access to replicas. `log` identifies the expected log, if one is known.
 ///
 /// # Errors
-/// They cannot be read.
+/// The log or the snapshots cannot be read.
 pub(crate) async fn replicas_of(
     ports: &Ports,
     log: Option<u64>,

@@ -12,7 +12,7 @@ use crate::delivery::Day;
 
 /// Flows are unlike if their mean scores for one offer differ by this factor.
 const UNLIKE_FACTOR: f64 = 10.0;
-/// A mean needs this many scores.
+/// Minimum number of scores that a flow needs for its mean to be compared.
 const SCORES_MIN: u64 = 10;
 
 impl Handle {

@@ -1,4 +1,4 @@
-//! Answers what other nodes ask.
+//! Handles requests from other nodes.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ use crate::transport::{Class, Hello, Lane, Request, Service};
 use crate::types::error::Error;
 use crate::types::group::Group;
 
-/// This node, as others see it.
+/// The service that answers other nodes' requests to this node.
 #[derive(Clone)]
 pub(crate) struct PeerService {
     pub(crate) leader_client: LeaderClient,
@@ -31,7 +31,7 @@ pub(crate) struct PeerService {
 }
 
 impl PeerService {
-    /// A node that was started again may be reached elsewhere than before: who it is has been judged when it came.
+    /// Updates the address of a peer, which may change on a restart. The handshake has already verified the peer.
     fn meet_again(&self, node: u64, address: &str) {
         if let Some(peers) = self.leader_client.peers.load_full()
             && !address.is_empty()

@@ -60,7 +60,7 @@ use crate::types::sharding::Router;
 use crate::types::task;
 use crate::types::timing::Timing;
 
-/// As [`launch`], and returns when everything that there is is led by somebody.
+/// Starts a node like [`launch`], then waits for the groups to have leaders.
 ///
 /// # Errors
 /// See [`StartError`]; nothing is running then.
@@ -70,8 +70,8 @@ pub async fn start(config: Config, ports: Ports) -> Result<Handle, StartError> {
     Ok(handle)
 }
 
-/// Recovers the node from its disk and starts it; an empty disk founds a cluster or joins one, as the configuration says. Returns when
-/// everything that it holds is recovered; who leads it is still to be found out.
+/// Recovers the node from its disk and starts it. With an empty disk, creates or joins a cluster as configured. Returns
+/// once all local replicas are recovered, without waiting for leaders.
 ///
 /// # Errors
 /// See [`StartError`]; nothing is running then.
@@ -234,7 +234,7 @@ struct Built {
     supervisor: Supervisor,
 }
 
-/// Starts a node over its groups, alone.
+/// Starts a node on top of the given groups, without connecting to peers.
 #[cfg(test)]
 pub(crate) async fn assemble(
     config: Config,
@@ -413,7 +413,7 @@ struct Standing {
     timing: Timing,
 }
 
-/// Takes the node's place among the others.
+/// Connects the node to its peers.
 fn meet(node: &mut Built, ports: &Ports, standing: Standing) {
     let Standing { groups, identity_store, belonging, info, heartbeats, stale_disk_check, can, timing } = standing;
     let own = belonging.node;

@@ -31,7 +31,7 @@ const HASH_BYTES: usize = 16;
 pub(super) enum Manifest {
     V1 {
         founding: Founding,
-        /// Cluster time when the first group was cut.
+        /// Cluster time when the first group's snapshot was taken.
         taken_at: Timestamp,
     },
 }
@@ -41,26 +41,26 @@ pub(super) enum Manifest {
 pub(super) enum GroupHead {
     V1 {
         group: Group,
-        /// The last entry that is in it.
+        /// The position of the last log entry that the group's state includes.
         position: Position,
         /// Number of pieces that follow.
         pieces: u64,
     },
 }
 
-/// A file that is no whole backup.
+/// The reason why a file is not a valid backup.
 #[derive(Debug, thiserror::Error)]
 pub enum ArchiveError {
-    /// It cannot be read.
+    /// The file cannot be read.
     #[error("cannot read the backup: {0}")]
     Io(#[from] std::io::Error),
-    /// It is not what was written.
+    /// The file was damaged after it was written.
     #[error("this is no sound backup: {0}")]
     Corrupt(String),
-    /// Its parts were not cut as they stood at one time: leaders changed, or a profile was being merged.
+    /// The groups' snapshots are inconsistent with each other: leaders changed, or a profile was being merged.
     #[error("the parts of this backup do not fit together: {0}")]
     Torn(String),
-    /// A build with another format number wrote it.
+    /// The file was written by a build with another format number.
     #[error("this backup is not of format {FORMAT}, which this build reads: {MIGRATION}")]
     OtherFormat,
     /// A part cannot be decoded.
@@ -78,7 +78,7 @@ pub(super) struct Writer {
 }
 
 impl Writer {
-    /// The first bytes.
+    /// Returns a new writer and the file's first bytes: the magic and the manifest.
     pub(super) fn begin(manifest: &Manifest) -> (Writer, Vec<u8>) {
         let mut writer = Writer { hash: Xxh3::new() };
         writer.hash.update(&MAGIC);
@@ -86,7 +86,7 @@ impl Writer {
         (writer, [&MAGIC[..], &manifest].concat())
     }
 
-    /// The bytes of the next block, which must not be empty.
+    /// Returns `bytes` framed as the next block. `bytes` must not be empty.
     pub(super) fn block(&mut self, bytes: &[u8]) -> Vec<u8> {
         let length = u32::try_from(bytes.len()).expect("pieces are far smaller");
         let block = [&length.to_le_bytes()[..], &crc32c::crc32c(bytes).to_le_bytes(), bytes].concat();
@@ -94,7 +94,7 @@ impl Writer {
         block
     }
 
-    /// The last bytes.
+    /// Returns the file's footer.
     pub(super) fn finish(mut self) -> Vec<u8> {
         let end = [0; 4];
         self.hash.update(&end);
@@ -102,7 +102,7 @@ impl Writer {
     }
 }
 
-/// One group's part.
+/// One group's state in a backup.
 pub(super) struct Part {
     pub(crate) group: Group,
     pub(crate) position: Position,
@@ -117,7 +117,7 @@ pub(super) struct Reader<R> {
 }
 
 impl<R: Read> Reader<R> {
-    /// Reads the beginning.
+    /// Opens a backup by reading its magic and manifest.
     pub(super) fn open(mut from: R) -> Result<Self, ArchiveError> {
         let mut magic = [0; MAGIC.len()];
         let is_whole = read_whole(&mut from, &mut magic)?;
@@ -132,7 +132,7 @@ impl<R: Read> Reader<R> {
         Ok(Reader { from, hash, manifest })
     }
 
-    /// The next group; `None` once everything was read, and is what was written.
+    /// Returns the next group; `None` once the whole file is read and its checksum is verified.
     pub(super) fn next(&mut self) -> Result<Option<Part>, ArchiveError> {
         let Some(head) = next_block(&mut self.from, &mut self.hash)? else {
             let mut stated = [0; HASH_BYTES];
@@ -181,7 +181,7 @@ fn next_block(from: &mut impl Read, hash: &mut Xxh3) -> Result<Option<Vec<u8>>, 
     Ok(Some(block))
 }
 
-/// Fills a buffer; `false` if the end comes before.
+/// Fills `buffer`. Returns false if the input ends first.
 fn read_whole(from: &mut impl Read, buffer: &mut [u8]) -> Result<bool, ArchiveError> {
     match from.read_exact(buffer) {
         Ok(()) => Ok(true),

@@ -21,9 +21,9 @@ use crate::types::limits::BACKUP_MERGES_MS;
 /// The contents of a valid backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Contents {
-    /// Id of the cluster that it was taken of.
+    /// The id of the cluster that was backed up.
     pub cluster: u128,
-    /// Cluster time when it was.
+    /// Cluster time when the backup was taken.
     pub taken_at: Timestamp,
     /// Profiles in all shards.
     pub profiles: u64,
@@ -36,16 +36,16 @@ pub struct Contents {
 pub struct GroupContents {
     /// The shard; `None` for the catalog with the ledger.
     pub shard: Option<ShardId>,
-    /// Index of the last entry that is in it.
+    /// Index of the last log entry that the state includes.
     pub entry: u64,
-    /// XXH3-128 of its pieces: two states that applied the same entries have the same.
+    /// XXH3-128 of the encoded state. States that applied the same entries have the same hash.
     pub hash: u128,
 }
 
-/// Reads a backup and says what it holds. Memory: the catalog, and one shard. O(its bytes).
+/// Verifies a backup and returns its contents. Holds the catalog and one shard in memory. O(bytes).
 ///
 /// # Errors
-/// It is not what was written, or its parts do not fit together: then it is no backup.
+/// The file is damaged, or its parts are inconsistent with each other.
 pub fn check(from: impl Read) -> Result<Contents, ArchiveError> {
     let mut reader = Reader::open(from)?;
     let mut checker = Checker::new(reader.manifest);
@@ -55,7 +55,7 @@ pub fn check(from: impl Read) -> Result<Contents, ArchiveError> {
     checker.finish()
 }
 
-/// A group's state, as it was cut.
+/// A group's decoded state from a backup.
 pub(super) enum State {
     Catalog(Box<MetaState>),
     Shard(Box<ShardState>),
@@ -66,10 +66,10 @@ pub(super) struct Checker {
     manifest: Manifest,
     catalog: Option<Box<MetaState>>,
     contents: Contents,
-    /// Merges whose source has left lately, and those whose target has taken it in lately.
+    /// Merges that recently left their source (`left`) or arrived at their target (`arrived`).
     left: BTreeSet<MergeId>,
     arrived: BTreeSet<MergeId>,
-    /// All that sources and targets know of.
+    /// All merges known to source profiles (`sources`) and to target profiles (`targets`).
     sources: BTreeSet<MergeId>,
     targets: BTreeMap<MergeId, Arriving>,
 }
@@ -117,8 +117,8 @@ impl Checker {
         Ok(State::Shard(state))
     }
 
-    /// Checks that the ledger and a shard can have been like this at one time. What is granted and not received is told again; what was given back
-    /// and is booked must be gone from the shard.
+    /// Checks that a shard's state is consistent with the ledger's. Grants that the shard has not received are fine,
+    /// because they are resent. Returned units that the ledger has booked must be gone from the shard.
     fn compare(&self, shard: ShardId, state: &ShardState) -> Result<(), ArchiveError> {
         let catalog = self.catalog.as_ref().expect("it comes first");
         if state.generation() != catalog.roster().generation(Group::Shard(shard)) {

@@ -1,4 +1,4 @@
-//! Makes a data directory out of a backup: that of the first node of another cluster, whose groups begin with the states that were cut.
+//! Restores a backup into the data directory of a new cluster's first node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
@@ -67,12 +67,12 @@ impl Replayed {
     }
 }
 
-/// Writes a backup into an empty directory, and says what it holds. Until the last write, of who the directory is, no node begins with it.
-/// It leaves out the customers in `erased`, and adds `opt_outs`.
+/// Restores a backup into an empty directory, omitting the customers in `erased` and adding `opt_outs`. Returns the
+/// backup's contents. No node can start from the directory until the last write, which stores its identity.
 ///
 /// # Errors
-/// [`StartError::Config`] with words if there is something in the directory, or the backup is not sound; [`StartError::Recovery`] if the
-/// disk failed.
+/// [`StartError::Config`] if the directory is not empty or the backup is invalid; [`StartError::Recovery`] if the disk
+/// failed.
 pub async fn restore(
     ports: Ports,
     from: impl Read + Send + 'static,

@@ -15,7 +15,7 @@ use crate::types::error::Error;
 use crate::types::group::Group;
 use crate::types::limits::{BACKUP_BATCH_MS, BACKUP_HOLD_MS};
 
-/// A backup that was cut: its file, a part at a time.
+/// A backup whose snapshots are taken. Yields the backup file in chunks.
 pub struct Backup {
     leader_client: LeaderClient,
     number: u64,
@@ -31,7 +31,7 @@ impl std::fmt::Debug for Backup {
     }
 }
 
-/// A group's state, as far as it is not fetched yet.
+/// The portion of a group's snapshot that has not been fetched yet.
 struct Part {
     group: Group,
     /// The node that holds the snapshot.
@@ -41,11 +41,12 @@ struct Part {
 }
 
 impl Handle {
-    /// Cuts every group, while the cluster goes on. What was acknowledged before is in it. [`check`](super::check) says whether its parts fit
-    /// together; if they do not, as happens when leaders change meanwhile, another one is taken.
+    /// Snapshots every group while the cluster keeps serving. The backup includes all writes acknowledged before.
+    /// Verify it with [`check`](super::check), and take another if its parts are inconsistent, as after a leader
+    /// change.
     ///
     /// # Errors
-    /// A group is not led, or could not be cut in time.
+    /// A group has no leader, or its snapshot could not be taken in time.
     pub async fn back_up(&self) -> Result<Backup, Error> {
         let (leader_client, number) = (self.inner.leader_client.clone(), self.inner.entropy.u64());
         let (writer, first) = Writer::begin(&Manifest::V1 { founding: self.inner.founding, taken_at: self.time()? });
