@@ -97,7 +97,7 @@ impl Scratch {
         buffer
     }
 
-    /// Returns a buffer to the pool. Unallocated buffers (from `mem::take`) are dropped, or the pool would keep growing.
+    /// Returns a buffer to the pool. Unallocated buffers (from `mem::take`) are dropped, or the pool would only grow.
     pub(crate) fn give(&mut self, buffer: Vec<u64>) {
         if buffer.capacity() > 0 {
             self.free.push(buffer);
