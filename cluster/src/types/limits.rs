@@ -247,11 +247,11 @@ pub const KEPT_ANSWERS_BYTES_MAX: usize = 64 * 1024 * 1024;
 pub const TRACE_BYTES_ANSWERED: usize = 96 * 1024 - 64;
 /// Traces that a node keeps.
 pub const TRACES_KEPT: usize = 1_000;
-/// Their bytes together, 16 MiB as text.
+/// Maximum total size of the traces that a node keeps (16 MiB as text).
 pub const TRACE_BYTES_KEPT: usize = 12 * 1024 * 1024;
 /// Traces in a list of the newest.
 pub const LISTED_TRACES_MAX: usize = 100;
-/// A sampled decision takes so many times its processor time to pay off. Explaining samples thus uses 0.5 % of one processor.
+/// Payoff time of a sample as a multiple of its processor time. Explaining samples thus uses 0.5 % of one processor.
 pub const SAMPLE_PAYOFF_PER_COST: u32 = 200;
 /// The shortest payoff time of a sampled decision. It covers the copy that the shard makes, which is not timed.
 pub const SAMPLE_PAYOFF_MIN: Duration = Duration::from_millis(100);
