@@ -1,7 +1,7 @@
 //! A tenant's catalog, compiled for making decisions. A snapshot is immutable and is replaced as a whole.
 //!
-//! A [`Snapshot`] has a large base block of `offers`, a small delta block of changed offers, and overlay bits for status
-//! and emergency exclusion. All other tenant data is in [`shared`], including `flows`, `logic` and `models`.
+//! A [`Snapshot`] has a large base block of `offers`, a small delta block of changed offers, and overlay bits for
+//! status and emergency exclusion. All other tenant data is in [`shared`], including `flows`, `logic` and `models`.
 //! `update` derives the next snapshot from the previous one, in time proportional to the change.
 //!
 //! Invariant: a snapshot never changes once built. Offer positions are internal to it; callers receive keys.

@@ -14,14 +14,14 @@ use crate::profile::state::view::Instant;
 use crate::snapshot::slots::Names;
 use crate::time::Period;
 
-/// A stretch of time that becomes a [`Window`] at an instant.
+/// A period of time that resolves to a [`Window`] at a given instant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WindowKind {
-    /// For ever.
+    /// All time, without a start or an end.
     Lifetime,
-    /// The calendar period around now.
+    /// The calendar period that contains the current time.
     Calendar(Period),
-    /// The last so many milliseconds.
+    /// A rolling window of this many milliseconds, ending now.
     Rolling(i64),
 }
 
@@ -33,7 +33,7 @@ impl WindowKind {
         }
     }
 
-    /// The window around `at`.
+    /// Returns the window that contains `at`.
     pub fn at(&self, at: &Instant) -> Window {
         match self {
             WindowKind::Lifetime => Window::Lifetime,
@@ -43,75 +43,75 @@ impl WindowKind {
     }
 }
 
-/// A limit on impressions in a stretch of time.
+/// A limit on the number of impressions in a time window.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limit {
-    /// Blocks once so many are counted.
+    /// The number of impressions at which the limit starts to block.
     pub most: u64,
-    /// In this stretch.
+    /// The window in which impressions are counted.
     pub window: WindowKind,
 }
 
 /// The set of impressions that limits apply to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Tally {
-    /// For each scope that binds, that scope's own kind of thing.
+    /// Counts impressions separately for each policy scope that matches the candidate.
     ByScope,
-    /// All of the profile.
+    /// Counts all of the customer's impressions.
     All,
-    /// The candidate's own.
+    /// Counts the impressions of the candidate itself.
     Own,
 }
 
 /// Limits on impressions: frequency caps, cooldowns, total and cross-channel caps.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Counting {
-    /// Any of these bars.
+    /// The limits. Reaching any one of them blocks the candidate.
     pub limits: Vec<Limit>,
     /// The impressions that the limits count.
     pub tally: Tally,
-    /// True if earlier choices of the same answer count like impressions.
+    /// True if offers chosen earlier in the same response count as impressions.
     pub choices: bool,
 }
 
 /// The condition that a policy checks.
 #[derive(Clone, Debug, PartialEq)]
 pub enum PolicyCheck {
-    /// Impressions.
+    /// Blocks when an impression limit is reached.
     Impressions(Counting),
-    /// Outcomes within the time.
+    /// Applies when the customer had one of the outcomes within the lookback period.
     Outcomes {
-        /// Any of these.
+        /// The outcomes that trigger the policy.
         outcomes: Vec<OutcomeKey>,
-        /// Milliseconds back.
+        /// The lookback period, in milliseconds.
         lookback_ms: i64,
         /// The action, which determines what is blocked.
         action: OutcomeAction,
     },
-    /// Customers in any of these segments.
+    /// Blocks customers who are in any of these segments.
     Segments(Vec<u32>),
-    /// Outside these hours.
+    /// Blocks outside these local hours.
     Hours(LocalHours),
-    /// Another offer of the set was shown within the time.
+    /// Blocks an offer if another offer of the set was shown within the lookback period.
     Mutual {
-        /// The set, sorted.
+        /// The mutually exclusive offers, sorted by key.
         offers: Vec<OfferKey>,
-        /// Milliseconds back.
+        /// The lookback period, in milliseconds.
         lookback_ms: i64,
     },
-    /// Another offer of the category was shown within the time.
+    /// Blocks an offer if another offer of its category was shown within the lookback period.
     Category {
-        /// Milliseconds back.
+        /// The lookback period, in milliseconds.
         lookback_ms: i64,
     },
-    /// Lets through what others block, for customers in all of these segments.
+    /// Allows candidates that other policies block, for customers in all of these segments.
     Override(Vec<u32>),
     /// Blocks the candidates for which a metric comparison is true.
     Predicate(Predicate),
 }
 
 impl PolicyCheck {
-    /// Returns true if later choices of one answer look at earlier ones.
+    /// Returns true if the check depends on the offers chosen earlier in the same response.
     pub(crate) fn counts_choices(&self) -> bool {
         match self {
             PolicyCheck::Impressions(counting) => counting.choices,
@@ -124,7 +124,7 @@ impl PolicyCheck {
         }
     }
 
-    /// Fewest impressions, choices included, with which it can bar anything.
+    /// Returns the minimum number of impressions, including earlier choices, at which the check can block.
     fn least(&self) -> u64 {
         let PolicyCheck::Impressions(counting) = self else { return 0 };
         counting.limits.iter().map(|limit| limit.most).min().unwrap_or(u64::MAX)
@@ -136,17 +136,17 @@ impl PolicyCheck {
 pub struct Policy {
     /// The key of the policy.
     pub key: PolicyKey,
-    /// Highest first, then by key.
+    /// The policy's priority. Policies apply highest priority first, then by key.
     pub priority: u8,
-    /// True if mandatory offers pass it by.
+    /// True if mandatory offers bypass the policy.
     pub bypassable: bool,
-    /// True if it reserves.
+    /// True if enforcement is strict: a decision reserves the impressions that it may cause.
     pub strict: bool,
     /// The condition that the policy checks.
     pub check: PolicyCheck,
     /// The scopes that the policy applies to.
     pub scopes: Scopes,
-    /// Fewest impressions, choices of the same answer included, with which it can bar anything.
+    /// The minimum number of impressions, including choices in the same response, at which the policy can block.
     pub(crate) least: u64,
 }
 
@@ -173,7 +173,7 @@ impl Policy {
 /// All active policies of a tenant.
 #[derive(Clone, Debug, Default)]
 pub struct PolicyTable {
-    /// By priority, then key.
+    /// The policies, sorted by priority (highest first), then key.
     pub(crate) policies: Box<[Policy]>,
 }
 

@@ -1,4 +1,4 @@
-//! Compiled models (docs/adr/0021). `estimator` sums features into a propensity (P), and `tails` precomputes the offers'
+//! Compiled models (docs/adr/0021). `estimator` sums features into a propensity (P); `tails` precomputes the offers'
 //! share of each sum. `selection` picks a customer's model, `scoring` applies it, and `contests` records test sides.
 //! `parting` groups customers for online learners and uplift `strata`; `learner` reads what was learned per group.
 

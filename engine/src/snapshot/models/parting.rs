@@ -27,7 +27,7 @@ impl Parting {
         Parting(terms.collect())
     }
 
-    /// By feature: in which group the customer is, of how many.
+    /// Returns, for each feature, the customer's group and the number of groups.
     pub(super) fn groups(&self, facts: &impl Environment) -> impl Iterator<Item = (u8, u8)> {
         self.0.iter().map(|(term, ways)| (term.contribution(facts).unwrap_or_default() as u8, *ways))
     }

@@ -1,5 +1,5 @@
-//! A set of offers compiled: positions in descending score, columns by position, bitsets over positions. A snapshot has a
-//! large one and a small one of what changed since.
+//! A block: a set of offers compiled into columns and bitsets, indexed by position in descending score order.
+//! A snapshot has a large base block and a small delta block of the offers that changed since.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -33,7 +33,7 @@ pub struct Lists<T> {
 }
 
 impl<T> Lists<T> {
-    /// The list of `position`.
+    /// Returns the list of the offer at `position`.
     #[inline]
     pub fn of(&self, position: u32) -> &[T] {
         &self.items[self.range(position)]
@@ -45,13 +45,13 @@ impl<T> Lists<T> {
         self.starts[position as usize] as usize..self.starts[position as usize + 1] as usize
     }
 
-    /// All items, position by position.
+    /// Returns the items of all lists, in position order.
     pub fn items(&self) -> &[T] {
         &self.items
     }
 }
 
-/// Lists being collected, list by list in ascending order of their row.
+/// A builder of per-row lists, filled in ascending row order.
 #[derive(Debug)]
 pub(crate) struct Collected<T> {
     /// Start offset of each row, up to the last row that has received an item.
@@ -64,13 +64,13 @@ impl<T> Collected<T> {
         Collected { starts: Vec::new(), items: Vec::new() }
     }
 
-    /// Adds to the list of `row`, which no later row was added to.
+    /// Appends `item` to the list of `row`. No later row may have items yet.
     pub(crate) fn push(&mut self, row: usize, item: T) {
         self.starts.resize(self.starts.len().max(row + 1), self.items.len() as u32);
         self.items.push(item);
     }
 
-    /// The lists of rows 0 to `rows`, each put in order.
+    /// Sorts each of the first `rows` lists by `key`.
     pub(crate) fn sort_each<K: Ord>(&mut self, rows: usize, key: impl Fn(&T) -> K) {
         self.starts.resize(rows + 1, self.items.len() as u32);
         for range in self.starts.windows(2) {
@@ -78,7 +78,7 @@ impl<T> Collected<T> {
         }
     }
 
-    /// The list of position i is that of row `order[i]`; each row comes once.
+    /// Reorders the lists so that position `i` gets the list of row `order[i]`. Each row must appear once.
     pub(crate) fn arrange(mut self, order: &[u32]) -> Lists<T> {
         self.starts.resize(order.len() + 1, self.items.len() as u32);
         let mut items: Vec<Option<T>> = self.items.into_iter().map(Some).collect();
@@ -94,17 +94,17 @@ impl<T> Collected<T> {
     }
 }
 
-/// Positions by offer key.
+/// A map from offer key to position in a block.
 #[derive(Clone, Debug)]
 pub enum Positions {
-    /// By key, `u32::MAX` for none: a large block has most keys.
+    /// Positions indexed by key, with `u32::MAX` for absent offers. Suits a block that has most keys.
     Dense(Arc<[u32]>),
-    /// Sorted by key: a small one has few.
+    /// Pairs of key and position, sorted by key. Suits a block that has few keys.
     Sparse(Arc<[(OfferKey, u32)]>),
 }
 
 impl Positions {
-    /// From (key, position), sorted by key.
+    /// Builds the map from (key, position) pairs sorted by key.
     pub(crate) fn new(sorted: Vec<(OfferKey, u32)>) -> Self {
         let most = sorted.last().map_or(0, |(key, _)| key.0 as usize + 1);
         if most > 4 * sorted.len() {
@@ -130,7 +130,7 @@ impl Positions {
         }
     }
 
-    /// All positions by key.
+    /// Returns all positions, in order of offer key.
     pub(crate) fn iter(&self) -> impl Iterator<Item = u32> {
         let (dense, sparse) = match self {
             Positions::Dense(positions) => (&positions[..], &[][..]),
@@ -144,15 +144,15 @@ impl Positions {
 /// A value of one offer's field.
 #[derive(Clone, Debug)]
 pub enum Cell {
-    /// As authored.
+    /// A value stored on the offer, as authored.
     Stored(Value),
-    /// Number of the computed field.
+    /// A value computed at decision time, by the computed field with this number.
     Computed(u32),
-    /// A metric, for this offer.
+    /// A metric whose value is read per offer at decision time.
     Metric(Arc<Reading>),
 }
 
-/// One field of all offers.
+/// The values of one field for all offers of a block.
 #[derive(Clone, Debug)]
 pub struct Column {
     pub(crate) cells: Box<[Cell]>,
@@ -172,13 +172,13 @@ pub struct Content {
     pub key: CreativeKey,
     /// The channel that the content is for.
     pub channel: ChannelKey,
-    /// Or NONE for any placement of the channel.
+    /// The creative's placement, or `NONE` for any placement of the channel.
     pub placement: PlacementKey,
-    /// Score multiplier, percent.
+    /// The creative's score multiplier, in percent.
     pub weight: u8,
-    /// Share among variants.
+    /// The creative's share of traffic among its variants.
     pub split: f64,
-    /// As authored.
+    /// The creative as authored.
     pub entity: Arc<Entity<CreativeKey, Creative>>,
 }
 
@@ -192,54 +192,54 @@ pub struct CapPlan {
     pub cap: CapKey,
     /// The scope within which the cap counts propositions.
     pub scope: CapScope,
-    /// At most.
+    /// The maximum number of units per period.
     pub limit: u64,
-    /// Units one event takes.
+    /// The number of units that one event consumes.
     pub cost: u64,
-    /// Stretch of time.
+    /// The period that the limit applies to.
     pub per: CapPer,
     /// The kind of window, which determines how it advances.
     pub window: CapWindow,
     /// The event that is counted; `None` for an outcome that no longer exists.
     pub count_on: Option<CountEvent>,
-    /// Only propositions in this placement.
+    /// If set, the cap counts only propositions in this placement.
     pub placement: Option<PlacementKey>,
-    /// Reserves at the decision.
+    /// True if units are reserved when the decision is made.
     pub strict: bool,
-    /// True if decisions subtract the worth of its unit.
+    /// True if the cap is paced: decisions subtract the worth of a unit from the offer's score.
     pub paced: bool,
     /// Duration of a reservation, in seconds.
     pub reservation_seconds: Option<u32>,
-    /// Its offer, if the profile's history of that offer counts too.
+    /// The cap's offer, if the customer's earlier history with the offer also counts toward the cap.
     pub backfill: Option<OfferKey>,
-    /// True if fully refunded orders in that history do not count.
+    /// True if fully refunded orders in the backfilled history do not count.
     pub return_on_refund: bool,
 }
 
 impl CapPlan {
-    /// Returns true if it counts propositions in `placement`.
+    /// Returns true if the cap counts propositions in `placement`.
     pub fn counts_in(&self, placement: PlacementKey) -> bool {
         self.placement.is_none_or(|only| only == placement)
     }
 }
 
-/// Creatives on a channel.
+/// The offers that have creatives on one channel.
 #[derive(Clone, Debug)]
 pub struct ChannelContent {
-    /// Offers with any.
+    /// Offers with at least one creative on the channel.
     pub any: Bits,
-    /// Offers with one for any placement.
+    /// Offers with a creative that fits every placement of the channel.
     pub open: Bits,
-    /// The same, by content type.
+    /// The `any` and `open` sets for each content type.
     pub by_type: BTreeMap<Box<str>, TypedContent>,
 }
 
-/// Creatives of one content type on a channel.
+/// The offers that have creatives of one content type on a channel.
 #[derive(Clone, Debug)]
 pub struct TypedContent {
-    /// Offers with any.
+    /// Offers with at least one creative of the content type.
     pub any: Members,
-    /// Offers with one for any placement.
+    /// Offers with a creative of the content type that fits every placement.
     pub open: Members,
 }
 
@@ -248,7 +248,7 @@ pub struct TypedContent {
 pub struct Standing(u32);
 
 impl Standing {
-    /// Comes after the standing of every offer.
+    /// A standing that sorts after the standing of every offer.
     pub(crate) const AFTER_ALL: Standing = Standing(u32::MAX);
 
     pub(crate) fn of(offer: &Offer) -> Self {
@@ -264,7 +264,7 @@ pub struct OfferBlock {
     pub(crate) len: usize,
     pub(crate) offers: Arc<[Arc<Entity<OfferKey, Offer>>]>,
     pub(crate) keys: Arc<[OfferKey]>,
-    /// From the smallest key to the largest.
+    /// The range from the block's smallest offer key to its largest.
     pub(crate) key_range: RangeInclusive<OfferKey>,
     pub(crate) standings: Arc<[Standing]>,
     /// The positions by standing, and then by falling split.
@@ -275,59 +275,59 @@ pub struct OfferBlock {
     pub(crate) by_category: Arc<BTreeMap<CategoryKey, Members>>,
     pub(crate) by_sub_category: Arc<BTreeMap<SubCategoryKey, Members>>,
     pub(crate) general: Arc<Bits>,
-    /// Active, in an active category and sub-category, when compiled.
+    /// Offers that were active, in an active category and sub-category, at compile time.
     pub(crate) live: Arc<Bits>,
-    /// Emergency-excluded when compiled.
+    /// Offers that were emergency-excluded at compile time.
     pub(crate) excluded: Arc<Bits>,
     /// The offers that carry each tag.
     pub(crate) tagged: Arc<HashMap<Box<str>, Members>>,
     pub(crate) schedules: Arc<Schedules>,
-    /// The same by position.
+    /// The schedule of each offer, by position.
     pub(crate) hours: Arc<[OpenHours]>,
-    /// Mandatory offers and until when.
+    /// The position of each mandatory offer, with the time until which it is mandatory.
     pub(crate) mandatory: Arc<[(u32, Timestamp)]>,
-    /// Active creatives by position, by key.
+    /// The active creatives of each offer, by position. Each list is sorted by key.
     pub(crate) contents: Lists<Content>,
     /// The creatives whose HTML can run code, each with its channel.
     pub(crate) active_html: Arc<[(ChannelKey, CreativeKey)]>,
     /// Compiled placeholders of the creatives that have any.
     pub(crate) placeholders: Arc<BTreeMap<CreativeKey, Placeholders>>,
-    /// Position by place in `contents`.
+    /// The offer position of each item in `contents`.
     pub(crate) content_positions: Arc<[u32]>,
-    /// Position and place in `contents` by creative key, sorted.
+    /// Each creative's key, offer position and index in `contents`, sorted by key.
     pub(crate) content_of: Arc<[(CreativeKey, u32, u32)]>,
-    /// True if any creative's weight is not full.
+    /// True if any creative has a weight other than 100 percent.
     pub(crate) has_weights: bool,
     pub(crate) on_channel: Arc<BTreeMap<ChannelKey, ChannelContent>>,
     pub(crate) at_placement: Arc<BTreeMap<PlacementKey, Bits>>,
-    /// By number of the collection.
+    /// The offers in each collection, by collection index.
     pub(crate) collections: Box<[Arc<Bits>]>,
-    /// By number of the inventory.
+    /// The offers in each inventory, by inventory index.
     pub(crate) inventories: Box<[Arc<Bits>]>,
     /// Compiled rules that name offers or creatives.
     pub(crate) rules: Arc<[Rule]>,
-    /// Their numbers by position, in order of application.
+    /// The indexes in `rules` of each offer's rules, by position, in order of application.
     pub(crate) rules_of: Lists<u32>,
-    /// Their numbers by place in `contents`, in order of application.
+    /// The indexes in `rules` of each creative's rules, by index in `contents`, in order of application.
     pub(crate) rules_of_content: Lists<u32>,
-    /// Positions that a recency rule of their own, or their eligibility, may bar, if there are any.
+    /// Positions that a recency condition in their own rules or eligibility may block, if there are any.
     pub(crate) recency: Option<Arc<Bits>>,
-    /// By number of the wide rule: what it removes, where that takes a look at the offer.
+    /// The results of each wide rule that reads the offer, by wide rule index.
     pub(crate) wide: Box<[Option<Arc<PredicateColumn>>]>,
-    /// By number of the selection.
+    /// The rule columns of each rule selection, by selection index.
     pub(crate) rule_columns: Box<[Arc<RuleColumns>]>,
-    /// By number of the test: what it removes, where that takes a look at the offer.
+    /// The results of each filter or guardrail test that reads the offer, by test index.
     pub(crate) tests: Box<[Option<Arc<PredicateColumn>>]>,
-    /// By number of the model.
+    /// The offers' precomputed contributions to each model, by model index.
     pub(crate) tails: Box<[Option<Arc<Tails>>]>,
-    /// Segments that `segmentMatch` looks at.
+    /// The segments that each offer prefers, which the `segmentMatch` relevance signal reads.
     pub(crate) preferred: Lists<u32>,
     /// The predicates of each offer's own `eligibility`, by position.
     pub(crate) eligibility: Lists<Predicate>,
-    /// By number of the field; a field that only later blocks read may be missing.
+    /// The offer field columns, by field number. A field that only later blocks read may be missing.
     pub(crate) fields: Box<[Arc<Column>]>,
     pub(crate) caps: Lists<CapPlan>,
-    /// Position and place in `caps` of profile caps, sorted by cap.
+    /// Each profile cap's key, offer position and index in `caps`, sorted by key.
     pub(crate) cap_of: Arc<[(CapKey, u32, u32)]>,
     /// True if any cap is backfilled.
     pub(crate) has_backfills: bool,
@@ -337,9 +337,9 @@ pub struct OfferBlock {
     pub(crate) global_caps: Option<Arc<Bits>>,
     /// True if any cap is paced.
     pub(crate) has_paced_caps: bool,
-    /// Half-life in milliseconds and strength.
+    /// The fatigue half-life, in milliseconds, and fatigue strength of each offer.
     pub(crate) fatigue: Arc<[(f64, f64)]>,
-    /// By number of the scoring plan.
+    /// The score columns of each scoring plan, by plan index.
     pub(crate) plans: Box<[Arc<PlanColumns>]>,
 }
 
@@ -357,12 +357,12 @@ impl OfferBlock {
         &rest[..rest.partition_point(|position| of(position) == standing)]
     }
 
-    /// Positions with their offers, by key: the order in which offers lie in memory.
+    /// Returns positions with their offers in key order, which is also the offers' order in memory.
     pub(crate) fn by_key(&self) -> impl Iterator<Item = (u32, &Arc<Entity<OfferKey, Offer>>)> {
         self.positions.iter().map(|position| (position, &self.offers[position as usize]))
     }
 
-    /// Position and content of a creative.
+    /// Returns the position of a creative's offer, and the compiled creative.
     pub fn content(&self, creative: CreativeKey) -> Option<(u32, &Content)> {
         let index = self.content_of.binary_search_by_key(&creative, |entry| entry.0).ok()?;
         let (_, position, place) = self.content_of[index];

@@ -1,4 +1,4 @@
-//! Scores as columns: per scoring plan the log-sum that no customer changes, and per chunk of offers an upper bound.
+//! Score columns: for each scoring plan, the customer-independent log-scores and an upper bound per chunk of offers.
 
 use std::sync::Arc;
 
@@ -23,14 +23,14 @@ use crate::value::Value;
 /// Offers per chunk: eight words of a bitset.
 pub const CHUNK: usize = 512;
 
-/// More than logarithms and sums can be off by.
+/// A margin that exceeds the rounding error of logarithms and sums in score bounds.
 pub(crate) const BOUND_SLACK: f64 = 1e-9;
 
-/// Creative weight that leaves a score as it is.
+/// The creative weight, in percent, that leaves a score unchanged.
 pub const FULL_WEIGHT: u8 = 100;
 
 impl Plan {
-    /// The weights of an offer: the first override that matches it, else the plan's.
+    /// Returns the weights of the first override that matches the offer, or else the plan's base weights.
     pub fn weights(&self, offer: &Offer, category: Option<CategoryKey>) -> &WeightSet {
         let matching = self.overrides.iter().find(|(of_category, of_type, _)| {
             of_category.is_none_or(|of| of.is_some() && of == category)
@@ -45,18 +45,18 @@ impl Plan {
             || self.objectives.as_ref().is_some_and(Objectives::is_relative)
     }
 
-    /// Returns true if R differs from customer to customer.
+    /// Returns true if relevance (R) differs from customer to customer.
     pub fn is_relevance_on(&self) -> bool {
         let Relevance { channel_match, freshness, segment_match, half_life_days: _ } = &self.relevance;
         channel_match.is_some() || freshness.is_some() || segment_match.is_some()
     }
 
-    /// The models that it scores by.
+    /// Returns the models that the plan scores by.
     pub fn models(&self) -> impl Iterator<Item = ModelKey> {
         self.sets().filter_map(|set| set.model)
     }
 
-    /// By how much a P of at most `ceiling`, in place of 0.5, can raise a log-score; negative if it lowers all of them.
+    /// Returns the most a propensity up to `ceiling` adds to a log-score, relative to 0.5; negative if it lowers all.
     pub fn lift(&self, ceiling: f64) -> f64 {
         if self.priority_only || self.formula.is_some() {
             return 0.0;
@@ -74,7 +74,7 @@ impl Plan {
         std::iter::once(&self.base).chain(self.overrides.iter().map(|(_, _, set)| set))
     }
 
-    /// By how much a τ of at most `highest` ≥ 0, in place of 0, can raise a log-score.
+    /// Returns the most that an uplift (τ) up to `highest` ≥ 0 adds to a log-score, relative to τ = 0.
     pub fn uplift_lift(&self, highest: f64) -> f64 {
         let lifts = self.sets().map(|set| {
             let Some(weights) = set.uplift() else { return 0.0 };
@@ -83,14 +83,14 @@ impl Plan {
         lifts.fold(0.0, f64::max) + BOUND_SLACK
     }
 
-    /// An offer whose τ is above this is not removed for it, whatever is rounded; `None`: none is.
+    /// Returns the uplift (τ) above which no offer is removed as harmful, despite rounding; `None` if none ever is.
     pub fn harm(&self) -> Option<f64> {
         let weights =
             self.sets().filter(|_| !self.priority_only && self.formula.is_none()).filter_map(WeightSet::uplift);
         weights.map(|weights| BOUND_SLACK - weights.uplift_scale).reduce(f64::max)
     }
 
-    /// Returns true if P is among what an offer is scored by.
+    /// Returns true if propensity (P) affects the score of an offer with the weights `set`.
     pub(crate) fn reads_propensity(&self, set: &WeightSet) -> bool {
         let aims = self.objectives.as_ref();
         let method_counts = aims.is_none_or(|objectives| objectives.score != 0.0);
@@ -100,12 +100,12 @@ impl Plan {
             && (method_counts && method_reads || aims.is_some_and(|objectives| objectives.propensity != 0.0))
     }
 
-    /// Returns true if τ is among what offers are scored by.
+    /// Returns true if uplift (τ) affects the score of any offer.
     pub(crate) fn reads_uplift(&self) -> bool {
         if self.formula.is_some() { self.formula_reads_uplift } else { self.sets().any(|set| set.uplift().is_some()) }
     }
 
-    /// The factors of an offer of which this is personal.
+    /// Returns the score factors of an offer, given the customer-specific values in `personal`.
     pub fn factors(&self, offer: &Offer, set: &WeightSet, personal: Personal, largest: &LargestValues) -> Prieu {
         let Personal { propensity, relevance, tau } = personal;
         Prieu {
@@ -138,8 +138,8 @@ impl Plan {
         Some(weigh(objectives, &aims, largest))
     }
 
-    /// The log-sum, but for modifiers, of an offer of which this is personal, shown with a creative of `weight` percent: the
-    /// method's, or of what the objectives make of it.
+    /// Returns the log-score of an offer before modifiers, given `personal` and a creative `weight` in percent.
+    /// Applies the objectives, if there are any, to the method's score.
     pub fn terms(
         &self,
         offer: &Offer,
@@ -156,13 +156,13 @@ impl Plan {
         self.optimized(offer, set, terms, personal, largest).map_or(terms, |sum| term(1.0, sum))
     }
 
-    /// The log-sum of a formula's value: what is no positive number scores 0.
+    /// Returns the log-score from a custom formula. A result that is not a positive number counts as a score of 0.
     pub fn formula_terms(&self, program: &Program, at: &OfferFacts<'_, '_>, factors: &Prieu) -> f64 {
         let scored = Scored { at, factors: factors.by_name().map(Value::Number) };
         term(1.0, program.eval(&scored).as_number().unwrap_or(0.0).max(0.0))
     }
 
-    /// The method's log-sum of an offer of which this is personal, shown with a creative of `weight` percent.
+    /// Returns the scoring method's log-score of an offer, given `personal` and a creative `weight` in percent.
     pub fn method_terms(
         &self,
         offer: &Offer,
@@ -214,36 +214,36 @@ impl Environment for Scored<'_, '_, '_> {
     }
 }
 
-/// One scoring plan over a block.
+/// The precomputed scores and bounds of one scoring plan for the offers of a block.
 #[derive(Clone, Debug)]
 pub struct PlanColumns {
-    /// Log-sum with R = 1, full creative weight, P = 0.5 and τ = 0: exact where none of them matters or differs, else an upper bound
-    /// (but for P and τ: [`Plan::lift`]); infinite where a formula scores.
+    /// Each offer's log-score with R = 1, full creative weight, P = 0.5 and τ = 0; infinite if a custom formula scores.
+    /// An upper bound on the real log-score, apart from the effect of P and τ (see [`Plan::lift`]).
     pub scores: Box<[f64]>,
-    /// The exp of `scores`, for the bounds of paced offers. Empty if the block has none.
+    /// The exponential of `scores`, for the bounds of paced offers. Empty if the block has no paced caps.
     pub linear: Arc<[f64]>,
-    /// Offers with a factor 0 that removes them, if there are any.
+    /// Offers that are removed because a score factor is 0, if there are any.
     pub zero: Option<Bits>,
-    /// Offers whose score depends on the creative's weight.
+    /// True if any offer's score depends on the creative's weight.
     pub weighted: bool,
-    /// Offers whose score depends on R.
+    /// True if any offer's score depends on relevance (R).
     pub relevant: bool,
-    /// Offers whose score depends on P.
+    /// True if any offer's score depends on propensity (P).
     pub adaptive: bool,
-    /// P may come of a model.
+    /// True if the plan names a model that may provide propensity (P).
     pub modeled: bool,
-    /// Offers whose score depends on τ.
+    /// True if any offer's score depends on uplift (τ).
     pub uplifted: bool,
-    /// Upper bound by chunk, in `order`.
+    /// The highest log-score of each chunk, in the sequence given by `order`.
     pub bounds: Box<[f64]>,
-    /// By chunk, in `order`, the best standing of the offers that may reach the bound.
+    /// The best standing among the offers that reach each chunk's bound, in the sequence given by `order`.
     pub standings: Box<[Standing]>,
-    /// Chunks by descending bound, and then by that standing.
+    /// Chunk indexes, sorted by descending bound and then by standing.
     pub order: Box<[u32]>,
 }
 
 impl PlanColumns {
-    /// The columns of `plan` over a block.
+    /// Computes the columns of `plan` for a block.
     pub(crate) fn new(plan: &Plan, block: &OfferBlock, largest: &LargestValues) -> Self {
         let len = block.len;
         let (mut weighted, mut relevant, mut adaptive, mut uplifted) = (false, false, false, false);

@@ -1,5 +1,5 @@
-//! From the catalog to a block: the columns that follow from the offers alone. Offers are walked by key, which is how
-//! they lie in memory, and what is found is put in its position.
+//! Compiles catalog offers into a block, building the columns that depend only on the offers. Offers are visited in
+//! key order, which is their order in memory, and each result is stored at the offer's position.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,7 +29,7 @@ use crate::snapshot::slots::Names;
 
 type OfferRow = Arc<Entity<OfferKey, Offer>>;
 
-/// Compiles `rows`, which come by key, against `shared`.
+/// Compiles the offers in `rows`, which must be sorted by key, into a block.
 pub(crate) fn compile(catalog: &TenantCatalog, shared: &Shared, names: &mut Names, rows: &[OfferRow]) -> OfferBlock {
     let len = rows.len();
     let homes: Vec<_> =
@@ -108,8 +108,8 @@ pub(crate) fn compile(catalog: &TenantCatalog, shared: &Shared, names: &mut Name
     block
 }
 
-/// Rows by position: best first by the tenant's default flow, so that chunks of positions have falling bounds. What ties
-/// goes by [`Standing`]; who comes first in the end is not decided here.
+/// Returns the row for each position, best score first under the default flow, so that chunk bounds descend.
+/// Ties are broken by [`Standing`]. This order does not determine the final ranking.
 fn in_score_order(
     shared: &Shared,
     rows: &[OfferRow],
@@ -190,7 +190,7 @@ fn sub_category(catalog: &TenantCatalog, offer: &Offer) -> Option<SubCategoryKey
     catalog.sub_categories().key_of(&offer.sub_category_id.as_ref()?.0)
 }
 
-/// Returns true if an offer and what it lies in are active.
+/// Returns true if an offer, its category and its sub-category are active.
 pub(crate) fn is_live(catalog: &TenantCatalog, offer: &Offer) -> bool {
     let category = category(catalog, offer).and_then(|key| catalog.categories().get(key));
     let sub_category = sub_category(catalog, offer).and_then(|key| catalog.sub_categories().get(key));
@@ -253,7 +253,7 @@ struct RuleBook<'a> {
 }
 
 impl RuleBook<'_> {
-    /// The number of a rule, if it is active.
+    /// Returns the index of a rule, compiling it on first use; `None` if the rule is not active.
     fn number(&mut self, names: &mut Names, key: RuleKey) -> Option<u32> {
         let RuleBook { catalog, rules, numbers } = self;
         *numbers.entry(key).or_insert_with(|| {
@@ -264,7 +264,7 @@ impl RuleBook<'_> {
     }
 }
 
-/// Active creatives and rules by row.
+/// Collects the active creatives and rules of each offer row.
 fn users<'a>(
     catalog: &'a TenantCatalog,
     names: &mut Names,
@@ -288,7 +288,7 @@ fn users<'a>(
     (contents, book, rules_of)
 }
 
-/// The rules of the book and those that name creatives, and the latter by place of the creative.
+/// Adds the rules that name creatives to the rule book. Returns all rules, and the rule indexes of each creative.
 fn rules_of_contents(
     catalog: &TenantCatalog,
     names: &mut Names,
@@ -341,7 +341,7 @@ fn plan_cap(catalog: &TenantCatalog, offer: OfferKey, cap: &CapDefinition) -> Ca
     }
 }
 
-/// (key, position, place in the lists), sorted by key.
+/// Returns (key, offer position, item index) for each item of `lists` that has a key, sorted by key.
 fn places<T, K: Ord + Copy>(lists: &Lists<T>, key: impl Fn(&T) -> Option<K>) -> Arc<[(K, u32, u32)]> {
     let mut found = Vec::new();
     let mut position = 0;

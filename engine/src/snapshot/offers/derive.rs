@@ -1,5 +1,5 @@
-//! The columns of a block that depend on more than its offers: made from the shared part, and made again only where that
-//! differs from the one they were made from.
+//! The columns of a block that depend on shared tenant data as well as on its offers. A column is rebuilt only when
+//! the shared data that it depends on changes.
 
 use std::sync::Arc;
 
@@ -84,7 +84,7 @@ impl OfferBlock {
         self.fatigue = fatigue.into();
     }
 
-    /// The general offers of a collection.
+    /// Returns the general offers that belong to a collection.
     fn collect(&self, catalog: &TenantCatalog, collection: &Collection) -> Bits {
         if collection.status != Status::Active {
             return Bits::none(self.len);
@@ -134,8 +134,8 @@ impl OfferBlock {
         Arc::new(bits)
     }
 
-    /// Makes the columns of fields that are read for the first time, or whose cells are computed otherwise than before:
-    /// the numbers of the latter.
+    /// Builds the columns of fields that are read for the first time or whose computation changed.
+    /// Returns the numbers of the changed fields.
     fn follow_fields(&mut self, names: &Names, shared: &Shared, was: Option<&Shared>) -> Vec<u16> {
         let renumbered = was.map(|was| shared.renumbered_fields(was)).unwrap_or_default();
         let renamed = was.is_some_and(|was| !category_names(was).eq(category_names(shared)));
@@ -195,7 +195,7 @@ impl OfferBlock {
     }
 }
 
-/// The field that is the name of an offer's category.
+/// The offer field that holds the name of the offer's category.
 const CATEGORY: &str = "category";
 
 fn category_names(shared: &Shared) -> impl Iterator<Item = (&CategoryKey, &str)> {

@@ -1,8 +1,8 @@
-//! The inverted predicate index: which offers fail, found from the value of a fact instead of from each offer.
+//! The inverted predicate index, which finds failing offers from the value of a fact instead of testing each offer.
 //!
-//! Each distinct test is looked at once per request, whatever number of offers carries it. Numeric comparisons are sorted by
-//! threshold: those that fail are a suffix, read from a cumulative bitset and a few single bits. Equalities and segments
-//! are a bitset of all that ask, less those that the value answers. What is left is evaluated and its members OR-ed in.
+//! Each distinct test runs once per request, however many offers have it. Numeric comparisons are sorted by threshold,
+//! so failures come from a cumulative bitset and a few single bits. For equalities and segments, the failures are all
+//! offers with the test, minus those that the value satisfies. Other tests are evaluated one by one.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,35 +19,35 @@ use crate::snapshot::logic::facts::RequestFacts;
 use crate::snapshot::logic::predicate::Check;
 use crate::value::Value;
 
-/// Bounds that are compared at once.
+/// Number of bounds that are compared at once.
 const GROUP: usize = 16;
-/// Most buckets of a threshold list: bounds memory to about this many bits per offer and list.
+/// Maximum number of buckets in a threshold list. Limits memory to about this many bits per offer and list.
 const BUCKETS_MAX: usize = 128;
 
 /// Numeric bounds on one fact, lower and upper ones together.
 ///
-/// Walking up the axis, each bound changes sides once: `>= t` begins to pass and `< t` begins to fail where the value reaches
-/// t; `> t` and `<= t` do so at the next number after it. That number is the bound's key. A lower bound fails before its
-/// key, an upper one from it on. So what fails at a value are the lower bounds with later keys and the upper ones with keys
-/// up to it: one row has all but those of the value's own bucket, whose bounds are looked at one by one.
+/// As the value grows, each bound flips once, at its key: `t` for `>= t` and `< t`, and the next number after `t` for
+/// `> t` and `<= t`. A lower bound fails below its key, and an upper bound fails from its key on. The failures at a
+/// value are therefore the lower bounds with greater keys and the upper bounds with keys up to the value. One
+/// precomputed row covers all buckets except the value's own, whose bounds are checked one by one.
 #[derive(Clone, Debug)]
 struct Thresholds {
     slot: Slot,
     missing_passes: bool,
     all: Bits,
-    /// The bounds by key.
+    /// The bounds, sorted by key and split into groups.
     groups: Box<[Group]>,
-    /// Groups of a bucket.
+    /// Number of groups per bucket.
     bucket: usize,
     /// Last key of each bucket.
     last_keys: Box<[f64]>,
-    /// Words of a row.
+    /// Length of a row, in 64-bit words.
     words: usize,
-    /// One row a bucket: the lower bounds of later buckets and the upper ones of earlier buckets. One more for values past all.
+    /// One bitset per bucket: lower bounds of later buckets and upper bounds of earlier ones. A last row follows all.
     rows: Box<[u64]>,
 }
 
-/// One bound of one position.
+/// A numeric bound that the offer at one position requires.
 #[derive(Clone, Copy, Debug)]
 struct Bound {
     key: f64,
@@ -55,7 +55,7 @@ struct Bound {
     is_lower: bool,
 }
 
-/// Bounds that follow each other by key.
+/// A run of bounds with consecutive keys, which are compared at once.
 #[derive(Clone, Copy, Debug)]
 struct Group {
     keys: [f64; GROUP],
@@ -156,7 +156,7 @@ fn fail_groups(failing: &[Failing<'_>], into: &mut [u64]) {
     }
 }
 
-/// Facts whose thresholds are looked up before any is applied.
+/// Number of facts whose thresholds are looked up before any result is applied.
 const AT_ONCE: usize = 24;
 
 /// Equalities on one fact; a position is in at most one list of values per layer.
@@ -206,7 +206,7 @@ fn fail_asking<'a>(asking: &Bits, answered: impl Iterator<Item = &'a Members>, i
     bitset::or(into, spare);
 }
 
-/// Equal numbers have equal keys (0 and −0 too).
+/// Returns a lookup key for a number. Equal numbers, including 0 and −0, have equal keys.
 fn number_key(number: f64) -> u64 {
     if number == 0.0 { 0 } else { number.to_bits() }
 }
@@ -239,7 +239,7 @@ impl PredicateIndex {
             && self.failing.is_none()
     }
 
-    /// The same index, by which `positions` fail too. O(positions), whatever the size of the index.
+    /// Returns a copy of the index in which `positions` always fail. O(positions), whatever the size of the index.
     #[must_use]
     pub fn with_failing(&self, positions: &Bits) -> Self {
         let mut failing = positions.clone();
@@ -301,7 +301,7 @@ struct MembershipDraft {
 }
 
 impl Builder {
-    /// An index over positions 0 to `len`.
+    /// Creates a builder for an index over `len` positions.
     pub fn new(len: usize) -> Self {
         Builder {
             len,
@@ -315,7 +315,7 @@ impl Builder {
         }
     }
 
-    /// `position` must pass `test`.
+    /// Records that `position` must pass `test`.
     pub fn require(&mut self, test: &Check, position: u32) {
         match test {
             Check::Condition { slot, condition } => self.require_condition(test, *slot, condition, position),
@@ -387,7 +387,7 @@ impl Builder {
         self.others.entry(format!("{test:?}")).or_insert_with(|| (test.clone(), Vec::new())).1.push(position);
     }
 
-    /// The index.
+    /// Builds the index from the recorded tests.
     pub fn build(self) -> PredicateIndex {
         let len = self.len;
         let members = |positions: Vec<u32>| Members::new(len, positions);
@@ -413,7 +413,7 @@ impl Builder {
     }
 }
 
-/// Values that equal only what is identical: no lists, and no texts that compare as dates.
+/// Returns true if `value` equals only identical values. Lists and texts that compare as dates do not qualify.
 fn is_plain(value: &Value) -> bool {
     match value {
         Value::Number(_) | Value::Bool(_) => true,

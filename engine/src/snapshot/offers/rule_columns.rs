@@ -13,16 +13,16 @@ use crate::snapshot::logic::predicate::{Check, Predicate};
 use crate::snapshot::logic::rules::{Effect, Rule, Scopes, Selector};
 use crate::snapshot::shared::Shared;
 
-/// Rules of one selection over a block.
+/// The precomputed results of one rule selection for the offers of a block.
 #[derive(Clone, Debug)]
 pub struct RuleColumns {
-    /// Hard tests that read no offer, by position, and what is known to fail.
+    /// An index by position of the hard checks that read no offer, plus the offers that always fail.
     pub index: PredicateIndex,
-    /// The same by creative.
+    /// An index of the hard checks that read no offer, by creative.
     pub creative_index: PredicateIndex,
-    /// Positions with a hard rule that must be evaluated for them (slots do not matter), if there are any.
+    /// Positions with a hard rule that each decision must evaluate, regardless of slot, if there are any.
     pub late: Option<Arc<Bits>>,
-    /// Positions with a creative that has such a rule.
+    /// Positions with a creative whose hard rule each decision must evaluate.
     pub late_creatives: Arc<[u32]>,
     /// Positions with a soft rule of their own or of a creative.
     pub soft: Arc<Bits>,
@@ -48,7 +48,7 @@ pub struct PredicateColumn {
     pub(crate) late: Option<Bits>,
 }
 
-/// The wide rules of a selection, as far as they are part of its columns.
+/// The wide rules of a selection that contribute to its columns.
 struct WideRules<'a> {
     columns: Vec<&'a Arc<PredicateColumn>>,
     boost: f64,
@@ -74,8 +74,8 @@ impl PartialEq for WideRules<'_> {
     }
 }
 
-/// The columns of all wide rules of `shared`. Those of `was` are kept whose rule is the same and reads none of the fields
-/// `changed`.
+/// Returns the column of each wide rule of `shared`. Reuses a column of `was` if its rule is unchanged and reads none
+/// of the `changed` fields.
 pub(crate) fn wide_columns(
     block: &OfferBlock,
     shared: &Shared,
@@ -116,8 +116,8 @@ pub(crate) fn test_columns(
     columns.collect()
 }
 
-/// The columns of all selections of `shared`, given the columns of its wide rules. Those of `was` are kept where nothing
-/// they are made of differs.
+/// Returns the columns of each rule selection of `shared`, given the columns of the wide rules. Reuses the columns
+/// of `was` whose inputs are unchanged.
 pub(crate) fn rule_columns(
     block: &OfferBlock,
     shared: &Shared,
@@ -142,7 +142,7 @@ pub(crate) fn rule_columns(
 }
 
 impl RuleColumns {
-    /// Without the wide rules.
+    /// Builds the columns for the selected rules that name offers or creatives, excluding wide rules.
     fn new(block: &OfferBlock, shared: &Shared, selector: &Selector<RuleKey>) -> Self {
         let facts = RequestFacts::of_column(shared, block);
         let mut index = Builder::new(block.len);
@@ -189,7 +189,7 @@ impl RuleColumns {
         }
     }
 
-    /// The same own rules beside these wide ones. O(positions · wide rules), whatever the number of own rules.
+    /// Combines the offers' own rules with `wide`. O(positions · wide rules), whatever the number of own rules.
     fn under(&self, wide: &WideRules<'_>) -> Self {
         let mut failing = Bits::default();
         let mut late = self.own.late.clone();

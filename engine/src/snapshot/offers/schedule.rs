@@ -1,4 +1,4 @@
-//! Schedules, grouped: each distinct one is looked at once a minute, not once per offer and decision.
+//! Offers grouped by schedule, so that each distinct schedule is evaluated once a minute, not per offer and decision.
 
 use std::sync::Arc;
 
@@ -32,7 +32,7 @@ impl Schedules {
         Schedules { some: some.collect(), always }
     }
 
-    /// The positions open at `at`; shortens `valid` to where that holds.
+    /// Returns the positions open at `at`, and narrows `valid` to the span in which the result holds.
     fn open(&self, at: &Instant, valid: &mut Span) -> Bits {
         let mut open = self.always.clone();
         for (hours, members) in &self.some {
@@ -64,7 +64,7 @@ pub(crate) struct OpenCache {
 }
 
 impl OpenCache {
-    /// Makes the cache hold at `at` for these blocks.
+    /// Refreshes the cache for the blocks' `schedules` at the instant `at`, unless it is still valid.
     pub(crate) fn follow<'a>(&mut self, schedules: impl Iterator<Item = &'a Arc<Schedules>> + Clone, at: &Instant) {
         let same = self.of.iter().map(|(known, _)| Arc::as_ptr(known)).eq(schedules.clone().map(Arc::as_ptr));
         let (day, minute) = (at.frame.weekday, at.frame.minute_of_day);

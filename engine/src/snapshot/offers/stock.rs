@@ -12,16 +12,16 @@ use crate::keys::CapKey;
 use crate::snapshot::bitset::{self, Bits};
 use crate::time::Span;
 
-/// The dearest paced cap of an offer, and the worth of one unit of each of its caps together. A worth of 0 names no cap.
+/// An offer's most expensive paced cap, and the total worth of one unit of each cap. At worth 0 the key is unused.
 pub(crate) type Stocked = (CapKey, Worth);
 
-/// A cache keeps so many orders. Decisions that need another sort their own survivors.
+/// Maximum number of sort orders in a cache. Decisions that need another order sort their own candidates.
 const ORDERS_MAX: usize = 4;
 
 /// A paced offer with a bound of its score after pacing. It compares by that bound, then by position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Bounded {
-    /// The bits of a number above 0. They compare as the number does.
+    /// The bound, as the bits of a positive `f64`. The bits compare in the same order as the number.
     most: u64,
     pub(crate) position: u32,
     pub(crate) worth: Worth,
@@ -36,7 +36,7 @@ impl Bounded {
         (most > 0.0).then_some(Bounded { most: most.to_bits(), position, worth })
     }
 
-    /// Returns the bound.
+    /// Returns the upper bound of the offer's score after pacing.
     #[inline]
     pub(crate) fn most(self) -> f64 {
         f64::from_bits(self.most)
@@ -49,14 +49,14 @@ struct Order {
     /// The plan's scores. The pointer identifies the plan.
     linear: Arc<[f64]>,
     lift: f64,
-    /// The number of the cache's arrivals that it has seen.
+    /// The number of the cache's `arrivals` already merged into `offers`.
     seen: usize,
-    /// Ascending.
+    /// The paced offers, sorted by ascending bound.
     offers: Vec<Bounded>,
 }
 
 impl Order {
-    /// Sorts more offers in. Each old one moves at most once.
+    /// Merges `new` into the sorted offers. Each existing offer moves at most once.
     fn add(&mut self, mut new: Vec<Bounded>) {
         new.sort_unstable();
         let mut end = self.offers.len();
@@ -70,7 +70,7 @@ impl Order {
     }
 }
 
-/// The cache of one block.
+/// A cache of the offers of one block whose global caps all have a unit available.
 #[derive(Clone, Debug)]
 pub(crate) struct Stock {
     /// The block's offers with a global cap. The pointer identifies the block.
@@ -83,7 +83,7 @@ pub(crate) struct Stock {
     entries: Vec<Stocked>,
     /// The positions whose entry has a worth above 0.
     paced: Vec<u64>,
-    /// The same positions, in the order in which they came.
+    /// The positions in `paced`, in insertion order.
     arrivals: Vec<u32>,
     orders: Vec<Order>,
 }
