@@ -167,8 +167,9 @@ fn what_was_replaced_is_written_as_it_always_was() {
     assert!(records(&unpublished).iter().any(|record| hex(record) == flow), "the flow as it was");
     let restored = Catalog::from_records(&stored).unwrap();
     assert!(restored.records().eq(stored.iter().cloned()));
-    let misplaced = [stored.clone(), stored[1..2].to_vec()].concat();
-    assert!(Catalog::from_records(misplaced).is_err(), "a table is nothing that was replaced");
+    let table = stored.iter().find(|record| hex(record).starts_with("02")).expect("a record starts a table");
+    let refusal = Catalog::from_records(stored.iter().chain([table])).unwrap_err();
+    assert!(refusal.to_string().contains("a table comes twice"), "{refusal}");
 }
 
 const GOLDEN: [&str; 4] = [
