@@ -391,7 +391,7 @@ pub struct Document {
     pub detail: String,
     /// True if the same request may succeed later.
     pub retryable: bool,
-    /// Whether the request took effect.
+    /// The effect of the request: `applied`, `notApplied` or `unknown`.
     #[schemars(extend("enum" = ["applied", "notApplied", "unknown"]))]
     pub outcome: Cow<'static, str>,
     /// The faults of the request.

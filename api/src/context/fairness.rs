@@ -352,7 +352,7 @@ impl Fairness {
         })
     }
 
-    /// Pauses for one MiB of a discarded body. So refused uploads cost little, however many there are.
+    /// Waits before the next MiB of a refused upload is discarded. Uploads take turns, which bounds their total cost.
     pub async fn pace_discard(&self) {
         let _turn = self.discards.lock().await;
         sleep(DISCARD_TIME_PER_MIB).await;

@@ -31,7 +31,7 @@ pub(crate) struct Pending {
 /// The recipient of a call's result.
 enum Reply {
     Caller(oneshot::Sender<Result<Served, Error>>),
-    /// The call is the command with this index in a write of several.
+    /// One command of a write with several commands: its index, and the state that the commands share.
     Part(usize, Arc<Mutex<SplitWrite>>),
     /// The leader made the call itself.
     Leader,

@@ -42,7 +42,7 @@ pub(crate) struct Newcomer {
     pub(crate) can: Level,
     /// The joining node's timing settings: how long it waits for a leader.
     pub(crate) timing: Timing,
-    /// Whether the joining node expects the cluster to accept the well-known API key; `None` if either is fine.
+    /// True if the joining node expects the cluster to accept the well-known API key; `None` if either is fine.
     pub(crate) is_open: Option<bool>,
 }
 

@@ -33,7 +33,7 @@ pub struct CapDefinition {
     pub origin: CapOrigin,
     /// The name that identifies the cap across edits; unique within the offer.
     pub key: String,
-    /// Whether the cap counts per profile or across all profiles.
+    /// The cap's scope: each profile separately, or all profiles together.
     pub scope: CapScope,
     /// Maximum number of units; micro-units for money.
     pub limit: u64,
@@ -47,7 +47,7 @@ pub struct CapDefinition {
     pub count_on: CountOn,
     /// If set, the cap counts only propositions in this placement.
     pub placement: Option<PlacementKey>,
-    /// Whether a decision reserves units, or only outcomes are counted.
+    /// The cap's enforcement: a strict cap reserves units at the decision, and a soft cap only counts outcomes.
     pub enforcement: Enforcement,
     /// Time for which a proposition reserves its unit; `None`: the channel's or tenant's reservation time.
     pub reservation_seconds: Option<u32>,

@@ -30,7 +30,8 @@ pub struct Budgets<'a> {
     pub items: Vec<BudgetEntry<'a>>,
     /// The number of all paced and exhausted budgets of active offers.
     pub total: usize,
-    /// How well yesterday's paced budgets were spent. Null without a paced budget or a sampled decision.
+    /// Yesterday's earnings as a share of the most that the paced budgets could have earned.
+    /// Null without a paced budget or a sampled decision.
     pub yesterday: Option<Certificate>,
     /// Nodes that did not answer. `yesterday` leaves out their decisions.
     pub unreachable_nodes: Vec<NodeName>,
@@ -51,7 +52,7 @@ pub struct BudgetEntry<'a> {
     pub limit: Number,
     /// The amount that is reserved or spent.
     pub used: Number,
-    /// How spending compares with the plan.
+    /// The state of spending, compared with the plan.
     pub state: BudgetState,
     /// The expected course of the budget. Absent if the budget is not paced.
     #[serde(flatten)]

@@ -15,7 +15,7 @@ const EVIDENT: f64 = 0.02;
 /// A budget ends early if it runs out with more than 1/`EARLY_PARTS` of its time left: 2 hours of a day.
 const EARLY_PARTS: i64 = 12;
 
-/// How a paced account is doing against its plan. The worst verdict comes first.
+/// The state of a paced account's spending, compared with its plan. The worst verdict comes first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Verdict {
     /// The budget has run out, or will run out, hours early.
@@ -39,7 +39,7 @@ pub struct Outlook {
     pub lasts_until: Option<Timestamp>,
     /// The amount that will be left over at the recent pace.
     pub left_over: u64,
-    /// Whether the account is on plan.
+    /// The state of the account's spending, compared with its plan.
     pub verdict: Verdict,
 }
 

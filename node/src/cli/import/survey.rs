@@ -68,7 +68,7 @@ pub(super) struct Survey {
     pub repeated: Option<Sample>,
     /// True if this is the column of ids, and no id occurs twice.
     pub is_distinct: bool,
-    /// The number of runs of equal cells, if this is the first column.
+    /// The number of groups of consecutive rows with the same value. Counted only for a file's first column.
     pub runs: usize,
     pub lists: Signs,
     /// True if an apostrophe guards a cell.
