@@ -221,42 +221,35 @@ impl Resolver<'_> {
         self.catalog.placement(channel?, &name.0).map(|placement| placement.key)
     }
 
-    /// Returns true if `reference` is the id, key or name of placements in different channels. A call without a channel
-    /// must not pick one of them: a new placement could move the call to another channel, past its opt-outs.
-    fn is_in_several_channels(&self, reference: &str) -> bool {
-        let mut matches = self.catalog.placements().iter().filter(|placement| {
-            placement.id == reference
-                || placement.body.name == reference
-                || placement.body.key.as_deref() == Some(reference)
-        });
-        matches.next().is_some_and(|first| matches.any(|other| other.body.channel_id != first.body.channel_id))
+    /// Resolves a placement by key, id or name. With a channel, the placement must belong to that channel.
+    fn placement(&mut self, name: &Name, channel: Option<ChannelKey>) -> Option<PlacementKey> {
+        let found = match channel {
+            Some(_) => self.known_placement(name, channel).ok_or_else(|| {
+                let is_elsewhere = self.catalog.placements().by_id(&name.0).is_some();
+                if is_elsewhere { "belongs to another channel" } else { "does not exist" }
+            }),
+            None => self.placement_in_any_channel(&name.0),
+        };
+        found.map_err(|fault| self.faults.add(format!("placement {:?} {fault}", name.0))).ok()
     }
 
-    /// Resolves a placement by key or id in the request's channel. Without a channel, a key must be unique in the
-    /// tenant.
-    fn placement(&mut self, name: &Name, channel: Option<ChannelKey>) -> Option<PlacementKey> {
-        if let Some(found) = self.known_placement(name, channel) {
-            return Some(found);
-        }
-        if channel.is_none() && self.is_in_several_channels(&name.0) {
-            self.faults.add(format!("placement {:?} exists in several channels: name the channel or the id", name.0));
-            return None;
-        }
-        if let Some(elsewhere) = self.catalog.placements().by_id(&name.0) {
-            if channel.is_none() {
-                return Some(elsewhere.key);
-            }
-            self.faults.add(format!("placement {:?} belongs to another channel", name.0));
-            return None;
-        }
-        let keyed = self.catalog.placements().iter().find(|placement| placement.body.key.as_deref() == Some(&name.0));
-        match (channel, keyed.or_else(|| self.catalog.placements().by_name(&name.0))) {
-            (None, Some(only)) => Some(only.key),
-            (Some(_), _) | (None, None) => {
-                self.faults.add(format!("placement {:?} does not exist", name.0));
-                None
+    /// Resolves the placement of a call without a channel, by id, else key, else name. O(placements).
+    ///
+    /// Matches in several channels are refused: a new placement could move the call past its channel's opt-outs.
+    fn placement_in_any_channel(&self, reference: &str) -> Result<PlacementKey, &'static str> {
+        let placements = self.catalog.placements();
+        let (mut channel, mut keyed) = (None, None);
+        for placement in placements.iter() {
+            let is_key = placement.body.key.as_deref() == Some(reference);
+            if is_key || placement.id == reference || placement.body.name == reference {
+                if *channel.get_or_insert(&placement.body.channel_id) != &placement.body.channel_id {
+                    return Err("exists in several channels: name the channel");
+                }
+                keyed = keyed.or(is_key.then_some(placement));
             }
         }
+        let found = placements.by_id(reference).or(keyed).or_else(|| placements.by_name(reference));
+        found.map(|placement| placement.key).ok_or("does not exist")
     }
 
     fn activity_at(&mut self, index: usize, name: &Name) -> Option<ActivityKey> {
