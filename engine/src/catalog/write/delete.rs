@@ -179,6 +179,7 @@ fn check_target<T: Authored>(
         conflicts.add_at("force", "it has opt-outs; archive it, or have an admin delete it with ?force=true");
     }
     T::check_deletion(row, &Deletion { tenant, actor: stamp.actor, force: wish.force }, &mut findings);
+    Refusal::from_findings(findings.faults, Faults::new())?;
     findings.forbidden.map_or(Ok(findings.conflicts), |reason| Err(Refusal::Forbidden(reason)))
 }
 

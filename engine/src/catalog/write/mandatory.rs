@@ -23,6 +23,18 @@ use crate::model::rule::{Scope, ScopeKind};
 use crate::model::{Entity, Ref, Status};
 use crate::value::Value;
 
+/// Kinds whose remaining writes change no mandatory offer. A kind that is neither here nor in `Reach::add_write` counts
+/// as changing all of them, so a new kind needs an admin until somebody has classified it.
+const HARMLESS_KINDS: [EntityKind; 7] = [
+    EntityKind::Schema,
+    EntityKind::Metric,
+    EntityKind::Offer,
+    EntityKind::Rule,
+    EntityKind::Guardrail,
+    EntityKind::Site,
+    EntityKind::Model,
+];
+
 /// Members that no decision reads.
 const COSMETIC: [&str; 5] = ["description", "icon", "color", "ordinal", "draftConfig"];
 
@@ -146,10 +158,7 @@ impl<'a> Reach<'a> {
 
     fn add_write(&mut self, kind: EntityKind, id: &str, bodies: &[Option<Value>; 2]) {
         let (tenant, exists) = (self.tenant, bodies[0].is_some());
-        #[expect(
-            clippy::wildcard_enum_match_arm,
-            reason = "no mandatory offer depends on the other kinds, or on a new schema or metric"
-        )]
+        #[expect(clippy::wildcard_enum_match_arm, reason = "the last arm protects every offer from an unlisted kind")]
         match kind {
             EntityKind::Creative => {
                 self.offers.extend(read::<Creative>(bodies).into_iter().flatten().map(|creative| creative.offer_id.0));
@@ -186,7 +195,7 @@ impl<'a> Reach<'a> {
                     self.add_policy(&row.body);
                 }
             }
-            _ => {}
+            _ => self.is_total |= !HARMLESS_KINDS.contains(&kind),
         }
     }
 

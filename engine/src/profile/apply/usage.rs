@@ -85,12 +85,16 @@ impl ShardOp {
             ShardOp::PatchProfile { tenant, patch, .. } => {
                 Some((tenant, or_opt_out(Priority::Data, !patch.opt_outs.add.is_empty())))
             }
-            ShardOp::Merge(merge) if matches!(merge.step, MergeStep::Expect { .. } | MergeStep::Seal { .. }) => {
-                Some((&merge.tenant, Priority::Data))
-            }
-            ShardOp::Merge(merge) => {
-                matches!(merge.step, MergeStep::Receive(_)).then_some((&merge.tenant, Priority::Transfer))
-            }
+            ShardOp::Merge(merge) => match merge.step {
+                MergeStep::Expect { .. } | MergeStep::Seal { .. } => Some((&merge.tenant, Priority::Data)),
+                MergeStep::Receive(_) => Some((&merge.tenant, Priority::Transfer)),
+                MergeStep::Leave
+                | MergeStep::Settle
+                | MergeStep::Abandon
+                | MergeStep::Reopen
+                | MergeStep::Forget
+                | MergeStep::Unlink => None,
+            },
             ShardOp::ListErasure { tenant, .. } => Some((tenant, Priority::Traffic)),
             ShardOp::Take(take) => Some((&take.tenant, Priority::Traffic)),
             ShardOp::Respond(respond) => {
