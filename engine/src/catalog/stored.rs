@@ -158,6 +158,10 @@ struct Builder {
 
 impl Builder {
     fn add(&mut self, record: Record) -> Result<(), String> {
+        let is_in_history = self.tenant().is_ok_and(|tenant| tenant.history.steps().next().is_some());
+        if is_in_history && !matches!(record, Record::Tenant(..) | Record::Step(_) | Record::Replaced(_)) {
+            return Err("a record comes after its tenant's history".to_owned());
+        }
         match record {
             Record::Tenant(id, state) => {
                 self.close()?;

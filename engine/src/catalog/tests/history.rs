@@ -167,9 +167,8 @@ fn what_was_replaced_is_written_as_it_always_was() {
     assert!(records(&unpublished).iter().any(|record| hex(record) == flow), "the flow as it was");
     let restored = Catalog::from_records(&stored).unwrap();
     assert!(restored.records().eq(stored.iter().cloned()));
-    let table = stored.iter().find(|record| hex(record).starts_with("02")).expect("a record starts a table");
-    let refusal = Catalog::from_records(stored.iter().chain([table])).unwrap_err();
-    assert!(refusal.to_string().contains("a table comes twice"), "{refusal}");
+    let refusal = Catalog::from_records(stored.iter().chain([&stored[1]])).unwrap_err();
+    assert!(refusal.to_string().contains("after its tenant's history"), "{refusal}");
 }
 
 const GOLDEN: [&str; 4] = [
