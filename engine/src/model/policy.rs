@@ -103,11 +103,12 @@ record! {
 }
 
 record! {
-    /// The settings of a `budget_exhausted` policy. Turn on at least one check.
+    /// The settings of a `budget_exhausted` policy. The policy has no effect, because budgets always apply.
+    /// At least one of its fields must be true.
     pub struct BudgetExhausted {
-        /// Checks the offer's lifetime limit on impressions.
+        /// Has no effect: an offer's lifetime limit on impressions always applies.
         pub check_impressions: bool => "checkImpressions" = true,
-        /// Checks the offer's daily budget.
+        /// Has no effect: an offer's daily budget always applies.
         pub check_daily_budget: bool => "checkDailyBudget" = true,
     }
 }

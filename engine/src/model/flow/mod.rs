@@ -231,7 +231,16 @@ impl Field for FlowNode {
     }
 
     fn shape() -> Shape {
-        Shape::Object(Declaration { path: concat!(module_path!(), "::FlowNode"), ..RawNode::declaration() })
+        // Publishing checks the range of `phase`, because its message depends on the type of the node.
+        let members = || {
+            let mut members = (RawNode::declaration().members)();
+            members
+                .iter_mut()
+                .filter(|member| member.name == "phase")
+                .for_each(|phase| phase.shape = Shape::whole(1.0, 3.0));
+            members
+        };
+        Shape::Object(Declaration { path: concat!(module_path!(), "::FlowNode"), members, ..RawNode::declaration() })
     }
 }
 
