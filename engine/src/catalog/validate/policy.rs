@@ -14,7 +14,7 @@ use crate::fields::record::Field;
 use crate::keys::PolicyKey;
 use crate::limits;
 use crate::model::offer::{Enforcement, Offer};
-use crate::model::policy::{ContactPolicy, PolicyConfig};
+use crate::model::policy::{ContactPolicy, PolicyConfig, PolicyType};
 use crate::model::rule::{Scope, ScopeKind};
 use crate::value::{Members, Value};
 
@@ -80,7 +80,8 @@ impl Authored for ContactPolicy {
     }
 
     fn is_only_about(&self, tenant: &TenantCatalog, deleted: &BTreeSet<EntityRef>) -> bool {
-        if let Some(PolicyConfig::MutualExclusion(config)) = self.config()
+        if self.rule_type == PolicyType::MutualExclusion
+            && let Some(PolicyConfig::MutualExclusion(config)) = self.config()
             && config.offer_ids.iter().filter(|id| survives::<Offer>(tenant, id, deleted)).count() < 2
         {
             return true;

@@ -180,8 +180,9 @@ impl<L: StateReader> Draft<'_, L> {
     /// Enrolls the customer in the take's experiments. If the decision may not count, only the arms are noted.
     fn enroll(&mut self, id: &ProfileId, profile: &mut Profile, take: &Take) {
         let now = self.now();
+        let counts = !take.enrollments.is_empty() && self.may_count(id, take.provenance, Day::of(now));
         for enrollment in &take.enrollments {
-            if self.may_count(id, take.provenance, Day::of(now)) {
+            if counts {
                 let experiments = &mut profile.interactions.get_or_insert_default().experiments;
                 let joined = experiments.enroll(enrollment, take.provenance.source(), now);
                 self.writes().contribution.extend(joined.into_iter().map(|seen| (take.tenant.clone(), seen)));

@@ -79,9 +79,9 @@ fn taking(customer: u8, decision: u64, now: Timestamp, enrollment: Enrollment) -
         answer: None,
         page: None,
         metrics: Default::default(),
-        enrollments: Vec::new(),
+        enrollments: vec![enrollment],
     };
-    ShardOp::Take(Box::new(Take { enrollments: vec![enrollment], ..take }))
+    ShardOp::Take(Box::new(take))
 }
 
 fn responding(customer: u8, key: u128, now: Timestamp, offer: u32, outcome: u16, value: Option<i64>) -> Respond {

@@ -15,7 +15,6 @@ use crate::profile::command::decision::{
 };
 use crate::profile::command::patch::{ProfilePatch, SetPatch};
 use crate::profile::command::*;
-use crate::profile::command::{Merge, MergeStep};
 use crate::profile::state::merges::{MergeId, Merges};
 use crate::profile::state::metrics::{Feed, Group, MetricUpdates, Metrics, Trigger};
 use crate::profile::store::access::{ProfileId, StateReader};

@@ -89,8 +89,7 @@ impl<'a> Models<'a> {
 
     /// Returns the model with this key, without resolving a champion/challenger test.
     pub(super) fn get(&self, model: ModelKey) -> Option<&'a Model> {
-        let place = self.all.binary_search_by_key(&model, |model| model.key).ok()?;
-        Some(&self.all[place])
+        Some(&self.all[self.named_place(model)?])
     }
 
     /// Returns the model that scores this customer on behalf of the model called `name`.

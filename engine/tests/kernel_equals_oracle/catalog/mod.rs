@@ -112,7 +112,7 @@ impl Made {
         let actor = Actor::system("test");
         let command = Command { tenant: self.tenant.clone(), actor, at: START, op };
         self.revision += 1;
-        match self.catalog.apply(Revision(self.revision), &command.clone()) {
+        match self.catalog.apply(Revision(self.revision), &command) {
             Ok(changed) => {
                 self.accepted += 1;
                 changed.effect
