@@ -18,7 +18,7 @@ proffer_fuzz::targets!(command_bytes, damaged_command, stored_pieces);
 /// Bytes of nobody's making.
 fn command_bytes(bytes: &[u8]) {
     // Small numbers are lengths and variants that there are, more often than not.
-    let small: Vec<u8> = bytes.iter().map(|byte| if *byte < 240 { byte % 12 } else { *byte }).collect();
+    let small: Vec<u8> = bytes.iter().map(|byte| if *byte < 240 { byte % 17 } else { *byte }).collect();
     for bytes in [bytes, &small] {
         // A command ends where it ends: its length is found by trying.
         for end in 0..=bytes.len().min(64) {
@@ -85,8 +85,7 @@ fn go_on(mut state: ShardState) {
     }
 }
 
-/// Returns one command of each kind. Those that take something also enroll the customer in an experiment.
-fn actions() -> Vec<ShardOp> {
+pub(super) fn enrollment() -> Enrollment {
     let (experiment, offers) = (ExperimentId::of("spring"), vec![OfferKey(70), OfferKey(72)]);
     let stratum = Some(Stratum { model: Some(ModelKey(5)), number: 9, outcome: OutcomeKey(2) });
     let phase = Phase(1_000);
@@ -96,13 +95,18 @@ fn actions() -> Vec<ShardOp> {
         challenged: true,
         moved: false,
     }];
-    let enrollment = Enrollment { experiment, control: true, phase, sides, window_days: 30, offers, stratum };
+    Enrollment { experiment, control: true, phase, sides, window_days: 30, offers, stratum }
+}
+
+/// Returns the golden commands, with an enrollment in each take, and an event that feeds metrics.
+fn actions() -> Vec<ShardOp> {
     let mut ops: Vec<ShardOp> = commands().into_iter().map(|(_, op)| op).collect();
     for op in &mut ops {
         if let ShardOp::Take(take) = op {
-            take.enrollments.push(enrollment.clone());
+            take.enrollments.push(enrollment());
         }
     }
+    ops.push(super::golden::event());
     ops
 }
 

@@ -301,7 +301,7 @@ fn a_shard_that_was_begun_anew_is_stored_with_its_generation() {
 }
 
 /// A week's clicks of one offer, the sum of an hour's purchases, and what is counted of a metric that is gone.
-fn metrics() -> MetricUpdates {
+pub(super) fn metrics() -> MetricUpdates {
     let week = Span { from: Timestamp(0), until: Timestamp(604_800_000) };
     let group = Group { offer: Some(OfferKey(70)), property: Some("red".into()), ..Group::default() };
     let feed = |trigger, metric, group, number, window| Feed {
@@ -321,7 +321,7 @@ fn metrics() -> MetricUpdates {
     MetricUpdates { feeds, deleted: vec![MetricKey(9)] }
 }
 
-fn event() -> ShardOp {
+pub(super) fn event() -> ShardOp {
     let (tenant, customer) = (TenantId::new("acme"), CustomerId::new("ann"));
     ShardOp::Event(Box::new(Event { tenant, customer, idempotency: idempotency(3), order: None, metrics: metrics() }))
 }

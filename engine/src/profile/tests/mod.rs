@@ -8,3 +8,4 @@ mod golden;
 mod interleavings;
 mod merged;
 mod scenarios;
+mod weights;
