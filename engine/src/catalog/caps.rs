@@ -55,7 +55,7 @@ pub struct CapDefinition {
     pub is_backfilled: bool,
     /// True if a full refund returns the units that its order took.
     pub return_on_refund: bool,
-    /// How the cap's units are spread over the period.
+    /// The method that spreads the cap's units over the period.
     pub pacing: Pacing,
 }
 

@@ -108,7 +108,7 @@ pub fn compile(ast: &Ast, resolver: &mut dyn Resolver) -> Program {
     compile_with(ast, resolver, Folding::On)
 }
 
-/// Whether the compiler folds constants. Tests turn folding off to compare the results.
+/// The switch for constant folding. Tests turn folding off to compare the results.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Folding {
     On,
@@ -142,7 +142,7 @@ pub(super) fn compile_with(ast: &Ast, resolver: &mut dyn Resolver, folding: Fold
     emitter.finish()
 }
 
-/// What the compiler knows about a node's value.
+/// The compiler's knowledge of a node's value.
 enum Part {
     /// The value is a constant.
     Known(Value),

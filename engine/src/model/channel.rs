@@ -14,10 +14,10 @@ record! {
         pub status: Status => "status" = Status::Active,
         /// A label for the medium, such as `web` or `email`. It has no effect on decisions.
         pub channel_type: Option<String> => "channelType" = None,
-        /// Whether an offer counts as shown when the client reports an impression (`explicit`) or as soon as it is
+        /// The moment when an offer counts as shown: when the client reports it (`explicit`) or as soon as it is
         /// proposed (`implicit`).
         pub impression_mode: ImpressionMode => "impressionMode" = ImpressionMode::Explicit,
-        /// Whether the channel's placements are filled independently (`partial`), or all stay empty if one does
+        /// The coupling of the channel's placements: each is filled independently (`partial`), or all stay empty if one does
         /// (`atomic`).
         pub coupling_mode: CouplingMode => "couplingMode" = CouplingMode::Partial,
         /// The number of seconds for which a proposition on this channel reserves units of caps, from 1 to 86,400.

@@ -15,7 +15,7 @@ use crate::value::Value;
 record! {
     /// A group of conditions joined by `and` or `or`.
     pub struct FilterGroup {
-        /// Whether all conditions (`and`) or at least one (`or`) must be true.
+        /// The combination of the conditions: all (`and`) or at least one (`or`) must be true.
         pub combinator: Combinator => "combinator" = Combinator::And,
         /// The conditions to test. An item can itself be a group of conditions.
         pub conditions: Vec<FilterTerm> => "conditions",

@@ -14,7 +14,7 @@ record! {
         pub status: Status => "status" = Status::Active,
         /// The condition that must be true: an expression over the offer, the customer and the request.
         pub expression: String => "expression",
-        /// What happens to an offer that fails: `hard` removes it, `soft` lowers its score.
+        /// The effect on an offer that fails: `hard` removes it, `soft` lowers its score.
         pub mode: GuardrailMode => "mode" = GuardrailMode::Hard,
         /// In `soft` mode, multiplies the score of an offer that fails. From 0.1 to 1.
         pub multiplier: f64 => "multiplier" = 0.5,

@@ -25,7 +25,7 @@ record! {
         pub field: String => "field" = VALUE.to_owned(),
         /// The period to aggregate over: `lifetime`, `day`, `week`, `month` or `{"hours": n}`.
         pub per: CapPer => "per" = CapPer::Lifetime,
-        /// Whether the period follows the calendar or rolls. Default: `calendar` for days, weeks and months, `rolling`
+        /// The kind of period: on the calendar, or rolling. Default: `calendar` for days, weeks and months, `rolling`
         /// for hours.
         pub window: Option<CapWindow> => "window" = None,
         /// Conditions that an outcome or event must meet, in addition to its type.

@@ -31,7 +31,7 @@ record! {
         pub sub_category_id: Option<Ref> => "subCategoryId" = None,
         /// The type of product. Score overrides and `offer_attribute` rules can test it.
         pub product_type: String => "productType" = String::new(),
-        /// How strongly to favor the offer, from 0 to 100. It is the emphasis factor in scoring.
+        /// The offer's priority, from 0 to 100. It is the emphasis factor in scoring.
         pub priority: Percent => "priority" = Percent(50),
         /// The offer's value to the business, from 0 to 100. It is the default impact factor in scoring.
         pub business_value: Percent => "businessValue" = Percent(50),
@@ -113,7 +113,7 @@ record! {
         pub count_on: CountOn => "countOn" = CountOn::Impression,
         /// Returns an order's cost to the daily budget when the order is refunded in full.
         pub return_on_refund: bool => "returnOnRefund" = true,
-        /// How both limits are spread over time: first come, first served (`asap`), to the customers with the highest
+        /// The pacing of both limits: first come, first served (`asap`), to the customers with the highest
         /// scores (`value`), or evenly (`even`).
         pub pacing: Pacing => "pacing" = Pacing::Asap,
     }
@@ -149,13 +149,13 @@ record! {
     pub struct Cap {
         /// Identifies the cap across edits. Default: `scope-per-countOn-placementId`.
         pub key: Option<String> => "key" = None,
-        /// Whether the cap counts for each customer (`profile`) or for all customers together (`global`).
+        /// The scope that the cap counts in: each customer (`profile`) or all customers together (`global`).
         pub scope: CapScope => "scope",
         /// The maximum number of counted events in the period.
         pub limit: u64 => "limit",
         /// The period that the limit applies to: `lifetime`, `day`, `week`, `month` or `{"hours": n}`.
         pub per: CapPer => "per" = CapPer::Lifetime,
-        /// Whether the period follows the calendar or rolls. Default: `calendar` for days, weeks and months, `rolling`
+        /// The kind of period: on the calendar, or rolling. Default: `calendar` for days, weeks and months, `rolling`
         /// for hours.
         pub window: Option<CapWindow> => "window" = None,
         /// The event that the cap counts.
@@ -345,7 +345,7 @@ record! {
     pub struct FatigueOverride {
         /// The number of hours in which the fatigue from an impression halves. More than 0.
         pub half_life_hours: Option<f64> => "halfLifeHours" = None,
-        /// How strongly fatigue lowers the score. 0 turns fatigue off.
+        /// The strength with which fatigue lowers the score. 0 turns fatigue off.
         pub strength: Option<f64> => "strength" = None,
     }
 }

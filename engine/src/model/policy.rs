@@ -132,7 +132,7 @@ record! {
         pub outcomes: Vec<String> => "outcomes",
         /// The number of days that the block lasts after the outcome. More than 0, and at most 365.
         pub lookback_days: f64 => "lookbackDays",
-        /// What to block: the offer that had the outcome, its whole category, or every offer in the policy's scope.
+        /// The offers to block: the offer that had the outcome, its whole category, or every offer in the policy's scope.
         pub action: OutcomeAction => "action" = OutcomeAction::SuppressOffer,
     }
 }
@@ -233,7 +233,7 @@ record! {
         pub metric: String => "metric",
         /// If the metric is grouped by an event property, the property value whose group is tested.
         pub group: Option<String> => "group" = None,
-        /// How to compare the metric with the value. Offers are blocked while the comparison is true.
+        /// The operator that compares the metric with the value. Offers are blocked while the comparison is true.
         pub operator: Operator => "operator",
         /// The value to compare with. Operators such as `in` and `between` take a list. Omit it for `exists` and
         /// `not_exists`.

@@ -123,12 +123,12 @@ record! {
         /// The attribute to test, such as `age` or `context.device`. A name without a prefix is a customer attribute.
         /// Write a name with spaces as `customer["Postal Code"]`.
         pub attribute: String => "attribute",
-        /// How to compare the attribute with the value.
+        /// The operator that compares the attribute with the value.
         pub operator: Operator => "operator",
         /// The value to compare with. Operators such as `in` and `between` take a list. Omit it for `exists` and
         /// `not_exists`.
         pub value: Value => "value" = Value::Null,
-        /// Whether the rule fails or passes if the attribute has no value.
+        /// The rule's result if the attribute has no value.
         pub on_missing: OnMissing => "onMissing" = OnMissing::Fail,
         /// Compares text without regard to upper and lower case.
         pub ignore_case: bool => "ignoreCase" = false,
@@ -182,7 +182,7 @@ record! {
         pub metric: String => "metric",
         /// If the metric is grouped by an event property, the property value whose group is tested.
         pub group: Option<String> => "group" = None,
-        /// How to compare the metric with the value.
+        /// The operator that compares the metric with the value.
         pub operator: Operator => "operator",
         /// The value to compare with. Operators such as `in` and `between` take a list. Omit it for `exists` and
         /// `not_exists`.
@@ -199,12 +199,12 @@ record! {
     pub struct OfferAttribute {
         /// The offer field to test: a built-in field such as `productType`, or a custom field.
         pub field: String => "field",
-        /// How to compare the field with the value.
+        /// The operator that compares the field with the value.
         pub operator: Operator => "operator",
         /// The value to compare with. Operators such as `in` and `between` take a list. Omit it for `exists` and
         /// `not_exists`.
         pub value: Value => "value" = Value::Null,
-        /// Whether the rule fails or passes if the offer has no value for the field.
+        /// The rule's result if the offer has no value for the field.
         pub on_missing: OnMissing => "onMissing" = OnMissing::Fail,
         /// Compares text without regard to upper and lower case.
         pub ignore_case: bool => "ignoreCase" = false,

@@ -89,7 +89,7 @@ record! {
         pub key: Option<String> => "key" = None,
         /// The percentage of customers who are held out, from 0 to 100.
         pub holdout_percent: f64 => "holdoutPercent" = 0.0,
-        /// What held-out customers get: no general offers (`no_offers`), or offers ranked by priority alone
+        /// The treatment of held-out customers: no general offers (`no_offers`), or offers ranked by priority alone
         /// (`priority_only`).
         pub control_group_action: ControlGroupAction => "controlGroupAction" = ControlGroupAction::NoOffers,
         /// The number of days in which outcomes count after an offer was first proposed or withheld.
@@ -252,7 +252,7 @@ fn is_by_expression(config: &Value) -> bool {
 record! {
     /// The settings of an `inventory` node.
     pub struct Inventory {
-        /// Which offers are candidates: `all` offers, those of certain categories (`category`), or a fixed list
+        /// The candidate offers: `all` offers, those of certain categories (`category`), or a fixed list
         /// (`manual`).
         pub scope: InventoryScope => "scope" = InventoryScope::All,
         /// With the scope `category`, the categories whose offers are candidates, by id or name.
@@ -283,7 +283,7 @@ record! {
     pub struct MatchCreatives {
         /// Removes offers that have no matching creative.
         pub require_creative: bool => "requireCreative" = true,
-        /// Which creatives match a placement. `exact` takes only those made for it. `any` falls back to those made for
+        /// The creatives that match a placement. `exact` takes only those made for it. `any` falls back to those made for
         /// no placement. `none` takes all on the channel.
         pub placement_match_mode: PlacementMatchMode => "placementMatchMode" = PlacementMatchMode::Any,
     }
@@ -344,7 +344,7 @@ impl EnrichSource {
 record! {
     /// The settings of a `qualify` or `contact_policy` node.
     pub struct Selection {
-        /// Whether to apply `all` active rules or policies, or only the `selected` ones.
+        /// The rules or policies to apply: `all` active ones, or only the `selected` ones.
         pub mode: SelectionMode => "mode" = SelectionMode::All,
         /// With the mode `selected`, the rules or policies to apply, by id or name.
         pub ids: Vec<Ref> => "ids" = Vec::new(),

@@ -45,7 +45,7 @@ record! {
         pub explain_limit: u32 => "explainLimit" = 100,
         /// The number of hours in which the fatigue from an impression halves. More than 0.
         pub fatigue_half_life_hours: f64 => "fatigueHalfLifeHours" = 72.0,
-        /// How strongly fatigue lowers the score of an offer that the customer has seen. 0 turns fatigue off.
+        /// The strength with which fatigue lowers the score of an offer that the customer has seen. 0 turns fatigue off.
         pub fatigue_strength: f64 => "fatigueStrength" = 0.3,
         /// The key of the flow for requests that name no flow and match no route.
         pub default_flow_key: Option<String> => "defaultFlowKey" = None,

@@ -86,7 +86,7 @@ pub(super) enum Suspicion<'a> {
 pub(super) struct Signs {
     /// The number of cells with each [`Sign`], and the first of them.
     found: [(usize, Option<Sample>); 5],
-    /// Which of [`MARKS`] occur outside brackets and quotes.
+    /// True for each of [`MARKS`] that occurs outside brackets and quotes.
     marks: [bool; 3],
 }
 

@@ -41,7 +41,7 @@ const CELLS_OF_IN: [&str; 10] = [
 const CELLS_OF_OUT: [&str; 9] =
     ["unsubscribed", "unsubscribe", "unsub", "optout", "optedout", "denied", "revoked", "abgemeldet", "désabonné"];
 
-/// What the cells of one column say about consent.
+/// The signs of consent in the cells of one column.
 pub(super) struct Consents<'a> {
     name: &'a str,
     survey: &'a Survey,
