@@ -304,7 +304,8 @@ pub struct RemovedList<'a> {
 pub struct RemovedEntry<'a> {
     /// Id of the offer.
     pub offer_id: &'a str,
-    offer_name: &'a str,
+    /// Name of the offer.
+    pub offer_name: &'a str,
     /// The first stage of the decision that removed the offer.
     pub stage: &'a str,
     /// The id of the rule, policy or guardrail that removed the offer.

@@ -134,7 +134,7 @@ pub async fn run(args: DecideArgs) -> anyhow::Result<()> {
             warnings
         } else {
             let answer: Answer<'_> = typed(&answer)?;
-            write!(out, "{}", table::decision(&client, &answer).await)?;
+            write!(out, "{}", table::decision(&answer))?;
             answer.explanation.map(|explanation| explanation.warnings).unwrap_or_default()
         };
         for warning in warnings {

@@ -106,7 +106,7 @@ async fn show_rewards(client: &Client, members: Option<Vec<Value>>) -> anyhow::R
         let customer = member["customerId"].as_str().context("a member has an id")?;
         let answer = client.post("/recommend?explain=true", &coffee::request(customer, channel)).await?;
         writeln!(out, "{} on {channel}:\n{}", customer, member["attributes"])?;
-        writeln!(out, "{}", table::decision(client, &typed(&answer)?).await)?;
+        writeln!(out, "{}", table::decision(&typed(&answer)?))?;
     }
     let customer = members.first().and_then(|member| member["customerId"].as_str()).context("there are members")?;
     let url = &client.target().url;
@@ -121,7 +121,7 @@ async fn show_open_bandit(client: &Client) -> anyhow::Result<String> {
     open_bandit::load(client).await?;
     let customer = open_bandit::first_customer()?;
     let answer = client.post("/recommend?explain=true", &open_bandit::request(&customer)).await?;
-    writeln!(std::io::stdout(), "{}", table::decision(client, &typed(&answer)?).await)?;
+    writeln!(std::io::stdout(), "{}", table::decision(&typed(&answer)?))?;
     let progress = ProgressBar::new(ROWS as u64)
         .with_style(ProgressStyle::with_template("replaying visits {bar:30} {pos}/{len} {per_sec}")?);
     let replayed = open_bandit::replay(client, ROWS, |rows| progress.set_position(rows as u64)).await?;

@@ -1,13 +1,9 @@
 //! Renders answers as tables for people.
 
-use std::collections::BTreeMap;
 use std::fmt::{Display, Write};
 
 use comfy_table::{ColumnConstraint, ContentArrangement, Table, presets};
 use proffer_api::answers::{Answer, Entry, Number, RemovedEntry};
-use proffer_engine::model::offer::Offer;
-
-use crate::client::{Client, record};
 
 /// Returns an empty table with this header.
 pub fn new_table(header: &[&str]) -> Table {
@@ -48,22 +44,6 @@ fn modifier(factor: Number) -> String {
     if factor == Number(1.0) { String::new() } else { number(factor) }
 }
 
-/// Maximum number of removed offers whose names are looked up for a table.
-const NAMES_MAX: usize = 100;
-
-/// Renders a decision with its explanation: the funnel, one row per proposition, and why other offers are absent.
-/// Asks the node for the names of the absent offers, and shows the id of an offer that it cannot read.
-pub async fn decision(client: &Client, answer: &Answer<'_>) -> String {
-    let mut names = BTreeMap::new();
-    for entry in removed(answer).iter().take(NAMES_MAX) {
-        let offer = client.get(&format!("/offers/{}", entry.offer_id)).await;
-        if let Ok(offer) = offer.and_then(|offer| record::<Offer>(&offer)) {
-            names.insert(entry.offer_id.to_owned(), offer.name);
-        }
-    }
-    render(answer, &names)
-}
-
 fn removed<'a>(answer: &'a Answer<'_>) -> &'a [RemovedEntry<'a>] {
     answer.explanation.as_ref().map_or(&[], |explanation| &explanation.removed)
 }
@@ -100,7 +80,8 @@ fn row(entry: &Entry<'_>) -> Vec<String> {
     cells
 }
 
-fn render(answer: &Answer<'_>, names: &BTreeMap<String, String>) -> String {
+/// Renders a decision with its explanation: the funnel, one row per proposition, and why other offers are absent.
+pub fn decision(answer: &Answer<'_>) -> String {
     let mut out = String::new();
     let mut table = new_table(&[
         "#",
@@ -137,7 +118,7 @@ fn render(answer: &Answer<'_>, names: &BTreeMap<String, String>) -> String {
     if !removed(answer).is_empty() {
         let mut table = new_table(&["not proposed", "removed at", "why"]);
         for entry in removed(answer) {
-            let name = names.get(entry.offer_id).map_or(entry.offer_id, String::as_str);
+            let name = if entry.offer_name.is_empty() { entry.offer_id } else { entry.offer_name };
             let paced = cell(entry.pacing.as_ref().map(|pacing| format!(": {}", pacing.summary)));
             table.add_row([name, entry.stage, &format!("{}{paced}", entry.detail)]);
         }
@@ -174,10 +155,9 @@ mod tests {
     #[test]
     fn removed_offers_are_named_where_a_name_is_known_and_by_id_otherwise() {
         let removed = json!([
-            {"offerId": "offer_1", "offerName": "", "stage": "qualification", "ruleId": "rule_1", "detail": "adults"},
+            {"offerId": "offer_1", "offerName": "Free delivery", "stage": "qualification", "ruleId": "rule_1", "detail": "adults"},
             {"offerId": "offer_2", "offerName": "", "stage": "rank", "detail": "lost a tie"}]);
-        let names = BTreeMap::from([("offer_1".to_owned(), "Free delivery".to_owned())]);
-        let said = render(&typed(&answer(json!([]), removed)).unwrap(), &names);
+        let said = decision(&typed(&answer(json!([]), removed)).unwrap());
         assert!(said.contains("Free delivery") && said.contains("adults") && said.contains("offer_2"), "{said}");
         assert!(!said.contains("offer_1"), "{said}");
     }
