@@ -89,7 +89,7 @@ pub struct Client {
 
 /// An answer with an error status.
 #[derive(Debug, thiserror::Error)]
-#[error("{status}: {}", self.document().map_or("no problem document".to_owned(), |document| document.detail))]
+#[error("{status}: {}", self.message())]
 pub struct Problem {
     /// HTTP status.
     pub status: StatusCode,
@@ -126,6 +126,11 @@ impl Problem {
     /// Returns the problem document, if the body is one.
     pub fn document(&self) -> Option<Document> {
         typed(&self.problem).ok()
+    }
+
+    /// Returns the text of the error. A gateway's body may have only the standard members of RFC 9457.
+    fn message(&self) -> &str {
+        self.problem["detail"].as_str().or(self.problem["title"].as_str()).unwrap_or("no problem document")
     }
 
     /// Returns true if the same call may succeed later.

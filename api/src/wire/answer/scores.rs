@@ -78,7 +78,8 @@ impl<'a> RankingScores<'a> {
             tau: number(factors.tau),
             matching: number(factors.matching),
             fatigue: number(factors.fatigue),
-            boost: number(factors.boost),
+            // A product of boosts can overflow, and JSON has no infinity.
+            boost: number(factors.boost.min(f64::MAX)),
             weights: Weights { propensity, relevance, impact, emphasis, uplift },
             optimized: factors.optimized.map(number),
             pacing: factors.pacing.map(|paced| PacingEntry::new(catalog, offer, paced)),

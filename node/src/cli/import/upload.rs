@@ -247,7 +247,7 @@ impl<'a> Upload<'a> {
     fn record(&mut self, answer: anyhow::Result<Value>, sent: &[Sent]) -> anyhow::Result<usize> {
         let problem: Problem = match answer {
             Ok(answer) => {
-                for Imported { kind, warnings, .. } in imported_kinds(&answer) {
+                for Imported { kind, warnings, .. } in imported_kinds(&answer)? {
                     let parts = sent.iter().map(|(part, _)| &self.parts[*part]);
                     let meant = parts.filter(|part| kind == part.kind.to_string());
                     let files = meant.map(|part| part.source.to_string()).collect::<Vec<_>>().join(", ");
@@ -290,8 +290,11 @@ impl<'a> Upload<'a> {
 }
 
 /// Returns the results by kind in the answer to an import. The answer to a write of rows has none.
-fn imported_kinds(answer: &Value) -> Vec<Imported> {
-    typed(answer).map_or_else(|_| typed(answer).into_iter().collect(), |catalog: ImportedCatalog| catalog.kinds)
+fn imported_kinds(answer: &Value) -> anyhow::Result<Vec<Imported>> {
+    if answer.get("kinds").is_some() {
+        return Ok(typed::<ImportedCatalog>(answer)?.kinds);
+    }
+    answer.get("kind").map(|_| typed(answer)).into_iter().collect()
 }
 
 fn size(line: &Line) -> usize {
