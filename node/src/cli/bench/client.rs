@@ -109,7 +109,7 @@ impl Nodes {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Asking {
     /// Always the client's assigned node, as behind a load balancer.
-    #[cfg(feature = "dev-benches")]
+    #[cfg(any(test, feature = "dev-benches"))]
     AnyNode,
     /// The customer's leader if it is known, otherwise the client's assigned node.
     Leader,

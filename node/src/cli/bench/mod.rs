@@ -8,7 +8,7 @@
 
 mod client;
 mod costs;
-#[cfg(feature = "dev-benches")]
+#[cfg(any(test, feature = "dev-benches"))]
 mod dev;
 
 use std::fmt;
@@ -45,7 +45,7 @@ use crate::listen::{self, Server};
 #[derive(Clone, Debug, clap::Args)]
 #[command(args_conflicts_with_subcommands = true)]
 pub struct BenchArgs {
-    #[cfg(feature = "dev-benches")]
+    #[cfg(any(test, feature = "dev-benches"))]
     #[command(subcommand)]
     dev: Option<dev::Bench>,
     /// Start an in-memory node with this many offers, and benchmark it instead of the node at --url.
@@ -112,7 +112,7 @@ pub async fn run(args: BenchArgs) -> anyhow::Result<()> {
 }
 
 async fn measure(args: BenchArgs) -> anyhow::Result<()> {
-    #[cfg(feature = "dev-benches")]
+    #[cfg(any(test, feature = "dev-benches"))]
     if let Some(bench) = args.dev {
         return bench.run().await;
     }
