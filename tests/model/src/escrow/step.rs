@@ -8,8 +8,9 @@ use proffer_cluster::storage::identity::FOUNDER;
 use proffer_cluster::types::group::Group;
 use proffer_engine::budget::escrow::EscrowReport;
 use proffer_engine::budget::message::EscrowMessage;
-use proffer_engine::codec::encode;
+use proffer_engine::codec::{decode, encode};
 use proffer_engine::keys::{ChannelKey, CreativeKey, CustomerId, OfferKey, PlacementKey, Revision, ShardId, TenantId};
+use proffer_engine::level::Level;
 use proffer_engine::profile::apply::Outcome;
 use proffer_engine::profile::command::{
     CapTake, CountEvent, DecisionId, Leader, Position, Release, ShardOp, Take, TakeAccount, TakenProposition,
@@ -333,13 +334,13 @@ impl Escrow {
 /// is heard of a round later.
 const ROUNDS: usize = 5;
 
-/// A state that says that it is of a generation, and nothing else of what a new one is to know.
+/// Returns the state with another generation number, but without the other changes of a new generation.
 fn as_it_was(state: ShardState, generation: u64) -> ShardState {
     let mut pieces: Vec<Vec<u8>> = state.encode_chunks().collect();
-    if state.generation() > 0 {
-        pieces.remove(1);
-    }
-    pieces.insert(1, encode(&(0_u32, 9_u32, generation)));
+    // The header piece: its tag, log time, fence, generation and level.
+    let mut header: (u32, Timestamp, Revision, u64, Level) = decode("a header", &pieces[0]).expect("it comes first");
+    header.3 = generation;
+    pieces[0] = encode(&header);
     ShardState::decode_chunks(pieces).expect("a shard may be of any generation")
 }
 
