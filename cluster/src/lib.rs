@@ -31,6 +31,7 @@
 //! the engine's `apply`, of entries that came out of a log.
 
 mod actors;
+#[deny(clippy::wildcard_enum_match_arm)]
 pub mod catalog;
 pub mod client;
 pub mod delivery;
@@ -44,12 +45,14 @@ pub mod membership;
 mod meta;
 mod node;
 pub mod ports;
+#[deny(clippy::wildcard_enum_match_arm)]
 pub mod raft;
 pub mod requests;
 pub mod routing;
 #[cfg(test)]
 #[path = "../tests/scenarios/mod.rs"]
 mod scenarios;
+#[deny(clippy::wildcard_enum_match_arm)]
 mod shard;
 pub mod storage;
 pub mod traces;

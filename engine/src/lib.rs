@@ -20,9 +20,11 @@
 //! Invariant: nothing here knows of tokio, clocks, randomness, files or sockets. Time, ids and seeds are arguments; maps
 //! iterate in a fixed order; the same input gives the same bytes.
 
+#[deny(clippy::wildcard_enum_match_arm)]
 pub mod budget;
 pub mod calendar;
 pub mod catalog;
+#[deny(clippy::wildcard_enum_match_arm)]
 pub mod codec;
 pub mod decide;
 pub mod expr;
@@ -33,6 +35,7 @@ pub mod level;
 pub mod limits;
 pub mod model;
 pub mod primitives;
+#[deny(clippy::wildcard_enum_match_arm)]
 pub mod profile;
 pub mod snapshot;
 pub mod time;

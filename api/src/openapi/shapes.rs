@@ -95,7 +95,6 @@ impl Shapes {
             "revision": {"type": "integer", "description": "The revision of the last change, as in the `ETag` header."},
             "warnings": warnings(),
         });
-        #[expect(clippy::wildcard_enum_match_arm, reason = "reads add no members to the other kinds")]
         match kind {
             EntityKind::Category => {
                 added["subCategories"] = json!({"type": "array", "items": self.entity(EntityKind::SubCategory)});

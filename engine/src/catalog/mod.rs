@@ -33,12 +33,14 @@ pub mod refusal;
 mod rewind;
 pub mod rows;
 mod slug;
+#[deny(clippy::wildcard_enum_match_arm)]
 mod stored;
 pub mod tables;
 pub mod tenant;
 pub(crate) mod unroll;
 mod validate;
 mod value_kind;
+#[deny(clippy::wildcard_enum_match_arm)]
 pub mod write;
 
 #[cfg(test)]

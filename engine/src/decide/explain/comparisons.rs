@@ -79,7 +79,6 @@ impl Resolver for Probe<'_, '_, '_> {
 
 impl Probe<'_, '_, '_> {
     fn removal(self, catalog: &TenantCatalog, removed: &Removed) -> Option<Vec<Comparison>> {
-        #[expect(clippy::wildcard_enum_match_arm, reason = "the other stages and policies compare no values")]
         match removed.reason {
             RemovalReason::Rule(rule) => match &**catalog.rule_config(rule)? {
                 RuleConfig::AttributeCondition(config) => Some(vec![self.condition(config.condition())]),
