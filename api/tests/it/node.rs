@@ -26,6 +26,7 @@ use proffer_engine::profile::store::shard::ShardState;
 use proffer_engine::profile::tallies::evidence::Evidence;
 use proffer_engine::time::Timestamp;
 use serde_json::Value;
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -118,6 +119,12 @@ impl Node {
             node.author(op).await;
         }
         node
+    }
+
+    /// Returns a customer id that belongs to `shard`.
+    pub fn customer_in(&self, shard: ShardId) -> String {
+        let is_there = |id: &String| self.handle.shard_number(&TenantId::new("default"), &CustomerId::new(id)) == shard;
+        (0..100).map(|number| format!("nobody{number}")).find(is_there).unwrap()
     }
 
     /// Changes the catalog without a call.
@@ -236,7 +243,9 @@ pub fn token_keys() -> TokenKeys {
 async fn handle(clock: &Arc<ManualClock>, network: &MemoryNetwork, address: &str, begin: Begin) -> Handle {
     // Actor names are unique in the process, and tests share it.
     static NODES: AtomicU64 = AtomicU64::new(0);
-    let number = NODES.fetch_add(1, Ordering::Relaxed);
+    // The seed decides the routing secret. Each test has its own thread, so its seeds do not depend on other tests.
+    thread_local!(static SEEDS: Cell<u64> = const { Cell::new(0) });
+    let (number, seed) = (NODES.fetch_add(1, Ordering::Relaxed), SEEDS.replace(SEEDS.get() + 1));
     let config = proffer_cluster::Config {
         begin,
         peer_address: address.to_owned(),
@@ -247,7 +256,7 @@ async fn handle(clock: &Arc<ManualClock>, network: &MemoryNetwork, address: &str
         disk: Arc::new(MemoryDisk::new()),
         offload: Arc::new(InlineOffload),
         clock: clock.clone(),
-        entropy: Arc::new(SeededEntropy::new(number)),
+        entropy: Arc::new(SeededEntropy::new(seed)),
         network: Arc::new(network.host(address)),
         fatal: Arc::new(RecordedFatal::default()),
     };

@@ -39,8 +39,7 @@ async fn visit(shop: &Shop, id: impl ToString) -> Value {
 async fn pass_days(shop: &Shop, days: u64) {
     shop.node.clock.advance(Duration::from_secs(days * 86_400));
     tokio::time::sleep(Duration::from_millis(100)).await;
-    let profiles: Vec<_> =
-        (0..8).map(|number| json!({"customerId": format!("nobody{number}"), "segments": []})).collect();
+    let profiles = [0, 1].map(|shard| json!({"customerId": shop.node.customer_in(ShardId(shard)), "segments": []}));
     shop.node.ok("POST", "/api/v1/import", &json!({"profiles": profiles}).to_string()).await;
     tokio::time::sleep(Duration::from_millis(100)).await;
 }
