@@ -429,12 +429,8 @@ pub(crate) fn knows_no_keys(handle: &Handle) -> bool {
 #[cfg(test)]
 pub(crate) mod tests {
     use proffer_cluster::catalog::keyring::Identity;
-    use proffer_cluster::ports::clock::ManualClock;
-    use proffer_cluster::ports::entropy::SeededEntropy;
-    use proffer_cluster::ports::fatal::RecordedFatal;
     use proffer_cluster::ports::memory_disk::MemoryDisk;
-    use proffer_cluster::ports::memory_network::MemoryNetwork;
-    use proffer_cluster::ports::offload::InlineOffload;
+    use proffer_cluster::ports::testing::{InlineOffload, ManualClock, MemoryNetwork, RecordedFatal, SeededEntropy};
     use proffer_cluster::types::config::Durability;
     use proffer_cluster::{Ports, start};
     use proffer_engine::catalog::{Actor, Command, NewApiKey, Op, Role};

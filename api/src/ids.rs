@@ -42,7 +42,7 @@ pub const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 
 #[cfg(test)]
 mod tests {
-    use proffer_cluster::ports::entropy::SeededEntropy;
+    use proffer_cluster::ports::testing::SeededEntropy;
 
     use super::*;
 

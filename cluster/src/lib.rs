@@ -7,7 +7,7 @@
 //! | Module | Responsibility |
 //! |---|---|
 //! | [`types`] | configuration, errors, group ids, limits, timing, shard hashing, counters, fault-injection points |
-//! | [`ports`] | clock, disk, entropy, network, offload, propose; in-memory adapters and conformance suites |
+//! | [`ports`] | clock, disk, entropy, network, offload, propose; a disk in memory; test doubles and conformance suites |
 //! | [`storage`] | write-ahead log, snapshots, node identity file |
 //! | [`catalog`] | the replicated catalog state, cluster roster, placement planner, compiled views |
 //! | [`requests`] | the requests and results of the [`Handle`] |

@@ -23,8 +23,7 @@ use proffer_cluster::client::opt_outs::ExportedOptOut;
 use proffer_cluster::maintenance::backup::{Contents, Replayed};
 use proffer_cluster::ports::disk::Disk;
 use proffer_cluster::ports::memory_disk::MemoryDisk;
-use proffer_cluster::ports::memory_network::MemoryNetwork;
-use proffer_cluster::ports::network::Network;
+use proffer_cluster::ports::network::{Network, NoNetwork};
 use proffer_cluster::types::config::{Begin, Durability, Reads};
 use proffer_cluster::types::error::StartError;
 use proffer_cluster::types::limits::ERASE_WITHIN_S;
@@ -198,8 +197,7 @@ fn ports_alone(directory: &Path) -> anyhow::Result<cluster::Ports> {
         clock: Arc::new(SystemClock),
         entropy: Arc::new(SystemEntropy),
         offload: Arc::new(Threads::start(tokio::runtime::Handle::current())?),
-        // Nobody is talked to.
-        network: Arc::new(MemoryNetwork::new().host("alone")),
+        network: Arc::new(NoNetwork),
         fatal: Arc::new(AbortProcess),
     })
 }

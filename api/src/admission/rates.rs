@@ -188,7 +188,7 @@ impl Limit {
 #[cfg(test)]
 mod tests {
     use axum::body::Body;
-    use proffer_cluster::ports::clock::ManualClock;
+    use proffer_cluster::ports::testing::ManualClock;
     use proffer_engine::time::Timestamp;
 
     use super::*;

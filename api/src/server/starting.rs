@@ -102,7 +102,7 @@ fn recovering() -> Problem {
 mod tests {
     use axum::body::Body;
     use http_body_util::BodyExt;
-    use proffer_cluster::ports::entropy::SeededEntropy;
+    use proffer_cluster::ports::testing::SeededEntropy;
 
     use super::*;
 

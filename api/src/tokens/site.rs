@@ -136,7 +136,7 @@ impl SiteCipher<'_> {
 
 #[cfg(test)]
 mod tests {
-    use proffer_cluster::ports::entropy::SeededEntropy;
+    use proffer_cluster::ports::testing::SeededEntropy;
 
     use super::*;
     use crate::tokens::recommendation::TokenKey;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use axum::http::StatusCode;
-use proffer_cluster::ports::memory_network::MemoryNetwork;
+use proffer_cluster::ports::testing::MemoryNetwork;
 use proffer_engine::catalog::Role;
 use serde_json::{Value, json};
 use tokio::time::sleep;

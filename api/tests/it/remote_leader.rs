@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use axum::body::Body;
 use axum::http::{Request, StatusCode};
-use proffer_cluster::ports::memory_network::MemoryNetwork;
+use proffer_cluster::ports::testing::MemoryNetwork;
 use proffer_cluster::requests::LeaderLocation;
 use proffer_cluster::transport::Lane;
 use proffer_engine::keys::{CustomerId, TenantId};

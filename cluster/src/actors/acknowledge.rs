@@ -123,8 +123,7 @@ mod tests {
     use crate::inbox::shard_request::ShardAnswer;
     use crate::lease::LeaseHolder;
     use crate::meta::membership_coordinator::Whereabouts;
-    use crate::ports::clock::ManualClock;
-    use crate::ports::offload::InlineOffload;
+    use crate::ports::testing::{InlineOffload, ManualClock};
     use crate::types::founding::Founding;
 
     /// A meta group's context, with shards that nobody leads.

@@ -118,7 +118,7 @@ mod tests {
     use proffer_engine::keys::Revision;
 
     use super::*;
-    use crate::ports::clock::ManualClock;
+    use crate::ports::testing::ManualClock;
 
     const MS: Duration = Duration::from_millis(1);
 

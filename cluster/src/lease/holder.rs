@@ -74,7 +74,7 @@ mod tests {
     use proffer_engine::time::Timestamp;
 
     use super::*;
-    use crate::ports::clock::ManualClock;
+    use crate::ports::testing::ManualClock;
 
     fn grant(fence: u64) -> Grant {
         Grant { fence: Revision(fence), revision: Revision(9), wall: Timestamp(0), lease_ms: 2_000 }

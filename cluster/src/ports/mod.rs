@@ -1,6 +1,6 @@
 //! The interfaces to the outside world: time, randomness, disks, networks and threads. Each is a small trait whose doc comment is its contract.
 //!
-//! `node` brings the real adapters, the simulator its own; tests use the ones in memory that live beside the traits.
+//! `node` brings the real adapters, the simulator its own; tests use the doubles in `testing`.
 //! Timers are no port: `tokio::time` is used directly, since a simulation controls it.
 
 pub mod clock;
@@ -8,10 +8,8 @@ pub mod disk;
 pub mod entropy;
 pub mod fatal;
 pub mod memory_disk;
-pub mod memory_network;
 pub mod network;
 pub mod offload;
-pub mod pipe;
 pub mod propose;
 pub mod spans;
 #[cfg(any(test, feature = "testing"))]

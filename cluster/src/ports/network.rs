@@ -53,3 +53,17 @@ pub trait Network: Send + Sync + 'static {
     /// One connection failed, or resources ran short: the caller waits a little and goes on.
     fn accept(&self) -> BoxFuture<'_, io::Result<Caller>>;
 }
+
+/// A network without peers, for commands that work on a data directory while no node runs.
+#[derive(Clone, Copy, Debug)]
+pub struct NoNetwork;
+
+impl Network for NoNetwork {
+    fn dial<'a>(&'a self, _address: &'a str) -> BoxFuture<'a, io::Result<Stream>> {
+        Box::pin(async { Err(io::ErrorKind::ConnectionRefused.into()) })
+    }
+
+    fn accept(&self) -> BoxFuture<'_, io::Result<Caller>> {
+        Box::pin(std::future::pending())
+    }
+}

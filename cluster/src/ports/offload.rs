@@ -78,31 +78,3 @@ pub async fn call<T: Send + 'static>(
     offload.run(lane, vec![step]).await;
     slot.lock().expect("no holder panics").take().ok_or(Lost)
 }
-
-/// Runs every job at once on the caller's thread, when its future is first polled. For tests, and for a simulator that
-/// draws no delays.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct InlineOffload;
-
-impl Offload for InlineOffload {
-    fn run(&self, _lane: Pool, steps: Vec<Step>) -> Running {
-        Box::pin(async move {
-            for step in steps {
-                if step().is_break() {
-                    break;
-                }
-            }
-        })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::ports::testing::offload_conformance::offload_conformance;
-
-    #[tokio::test]
-    async fn the_inline_adapter_keeps_the_contract() {
-        offload_conformance(|| Arc::new(InlineOffload)).await;
-    }
-}

@@ -330,9 +330,9 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::ports::fatal::RecordedFatal;
     use crate::ports::memory_disk::MemoryDisk;
-    use crate::ports::offload::{InlineOffload, Running, Step};
+    use crate::ports::offload::{Running, Step};
+    use crate::ports::testing::{InlineOffload, RecordedFatal};
 
     /// Takes a while, and counts how many jobs do at the same time.
     #[derive(Default)]

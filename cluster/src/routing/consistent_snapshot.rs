@@ -75,7 +75,7 @@ impl ConsistentSnapshots {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ports::offload::InlineOffload;
+    use crate::ports::testing::InlineOffload;
 
     #[tokio::test(start_paused = true)]
     async fn a_state_is_kept_until_all_of_it_is_fetched_and_not_for_ever() {

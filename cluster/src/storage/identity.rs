@@ -201,8 +201,8 @@ mod tests {
     use proffer_engine::profile::command::Leader;
 
     use super::*;
-    use crate::ports::entropy::SeededEntropy;
     use crate::ports::memory_disk::MemoryDisk;
+    use crate::ports::testing::SeededEntropy;
 
     #[test]
     fn golden_bytes() {

@@ -18,7 +18,7 @@ use crate::client::handle::Handle;
 use crate::node::start::launch;
 use crate::ports::Ports;
 use crate::ports::memory_disk::MemoryDisk;
-use crate::ports::memory_network::MemoryNetwork;
+use crate::ports::testing::MemoryNetwork;
 use crate::requests::{LeaderLocation, ProfileWrite};
 use crate::storage::identity;
 use crate::types::config::{Begin, Config, Durability, Reads};

@@ -256,9 +256,8 @@ impl Disk for FileDisk {
 
 #[cfg(test)]
 mod tests {
-    use proffer_cluster::ports::fatal::RecordedFatal;
-    use proffer_cluster::ports::offload::InlineOffload;
     use proffer_cluster::ports::testing::disk_conformance::disk_conformance;
+    use proffer_cluster::ports::testing::{InlineOffload, RecordedFatal};
     use proffer_cluster::storage::log::{GroupId, Log, LogOptions, LogPorts, Recovery};
     use tempfile::TempDir;
 

@@ -57,7 +57,7 @@ mod tests {
     use std::sync::Arc;
     use std::time::Duration;
 
-    use proffer_cluster::ports::entropy::SeededEntropy;
+    use proffer_cluster::ports::testing::SeededEntropy;
     use proffer_cluster::ports::testing::network_conformance::network_conformance;
     use proffer_cluster::transport::{Class, Hello, PeerAdmission, Peers, PeersConfig, Request, Service};
     use tokio::io::{AsyncReadExt, AsyncWriteExt};

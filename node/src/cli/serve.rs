@@ -428,7 +428,7 @@ pub fn stop_signal() -> impl Future<Output = anyhow::Result<()>> {
 #[cfg(test)]
 mod tests {
     use clap::Parser;
-    use proffer_cluster::ports::entropy::SeededEntropy;
+    use proffer_cluster::ports::testing::SeededEntropy;
     use proffer_engine::time::Timestamp;
 
     use super::*;

@@ -4,7 +4,8 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
-use proffer_cluster::ports::entropy::{Entropy, SeededEntropy};
+use proffer_cluster::ports::entropy::Entropy;
+use proffer_cluster::ports::testing::SeededEntropy;
 
 use crate::process::Node;
 

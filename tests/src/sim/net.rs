@@ -12,7 +12,7 @@ use std::task::{Context, Poll, Waker};
 
 use proffer_cluster::ports::BoxFuture;
 use proffer_cluster::ports::network::{Caller, Network, Stream};
-use proffer_cluster::ports::pipe::{Link, Pipe, PipeStream};
+use proffer_cluster::ports::testing::pipe::{Link, Pipe, PipeStream};
 
 use super::seed::Draws;
 use super::trace::Trace;

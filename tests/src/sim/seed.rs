@@ -1,6 +1,7 @@
 //! Chance, drawn from the seed: one stream a purpose, so that one more draw in one does not move the others.
 
-use proffer_cluster::ports::entropy::{Entropy, SeededEntropy};
+use proffer_cluster::ports::entropy::Entropy;
+use proffer_cluster::ports::testing::SeededEntropy;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// A stream of draws.

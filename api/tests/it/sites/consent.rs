@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use proffer_cluster::ports::memory_network::MemoryNetwork;
+use proffer_cluster::ports::testing::MemoryNetwork;
 use proffer_cluster::requests::LeaderLocation;
 use proffer_engine::keys::{CustomerId, TenantId};
 use tokio::time::{Instant, sleep};

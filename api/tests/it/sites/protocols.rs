@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use proffer_cluster::ports::memory_network::MemoryNetwork;
+use proffer_cluster::ports::testing::MemoryNetwork;
 use proffer_cluster::requests::LeaderLocation;
 use proffer_engine::keys::{CustomerId, TenantId};
 use tokio::time::sleep;

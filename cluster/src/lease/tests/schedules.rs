@@ -11,8 +11,8 @@ use proffer_engine::time::Timestamp;
 use proptest::prelude::*;
 
 use crate::lease::{Grant, Granter, Lease, Renew, Report};
-use crate::ports::clock::ManualClock;
-use crate::ports::entropy::{Entropy, SeededEntropy};
+use crate::ports::entropy::Entropy;
+use crate::ports::testing::{ManualClock, SeededEntropy};
 use crate::types::limits::LEASE_MS;
 
 const NODES: u64 = 3;

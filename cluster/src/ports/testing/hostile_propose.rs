@@ -8,8 +8,9 @@ use proffer_engine::profile::command::Leader;
 use tokio::sync::watch;
 
 use crate::ports::BoxFuture;
-use crate::ports::entropy::{Entropy, SeededEntropy};
+use crate::ports::entropy::Entropy;
 use crate::ports::propose::{Machine, Propose, Proposed, Reason};
+use crate::ports::testing::SeededEntropy;
 use crate::ports::testing::memory_propose::MemoryPropose;
 
 /// The probability of each fault, in thousandths.

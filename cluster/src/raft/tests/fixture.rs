@@ -15,11 +15,10 @@ use super::super::{
     AnyStateMachine, Carrier, RaftAnswer, RaftMessage, Replica, ReplicaNode, ReplicaPorts, Step, Unreached,
 };
 use crate::ports::BoxFuture;
-use crate::ports::entropy::{Entropy, SeededEntropy};
-use crate::ports::fatal::RecordedFatal;
+use crate::ports::entropy::Entropy;
 use crate::ports::memory_disk::MemoryDisk;
-use crate::ports::offload::InlineOffload;
 use crate::ports::propose::{Gone, InstallError, Machine, Pieces, Propose, Proposed, Replicated};
+use crate::ports::testing::{InlineOffload, RecordedFatal, SeededEntropy};
 use crate::storage::log::{Log, LogOptions, LogPorts};
 use crate::storage::snapshots::Snapshots;
 use crate::types::shard_command::Command;

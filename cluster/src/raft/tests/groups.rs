@@ -13,8 +13,9 @@ use super::super::types::{LogId, SnapshotMeta, Vote, leader_id};
 use super::super::wire::Part;
 use super::super::{RaftAnswer, RaftMessage, ReplicaNode, Step};
 use super::fixture::{Group, Host};
-use crate::ports::entropy::{Entropy, SeededEntropy};
+use crate::ports::entropy::Entropy;
 use crate::ports::propose::{Proposed, Reason};
+use crate::ports::testing::SeededEntropy;
 use crate::types::timing::Timing;
 
 /// Proposes marks one after the other; gives those that were applied.

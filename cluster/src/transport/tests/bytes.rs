@@ -7,9 +7,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::fixture::*;
-use crate::ports::entropy::SeededEntropy;
-use crate::ports::memory_network::{MemoryHost, MemoryNetwork};
 use crate::ports::network::{Network, Stream};
+use crate::ports::testing::{MemoryHost, MemoryNetwork, SeededEntropy};
 use crate::transport::framing::Ended;
 use crate::transport::greet::{Met, introduce, receive};
 use crate::transport::wire::{Failure, Frame, MAGIC, Message, pack, unpack};

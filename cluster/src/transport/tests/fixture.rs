@@ -5,8 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use crate::ports::BoxFuture;
-use crate::ports::entropy::SeededEntropy;
-use crate::ports::memory_network::MemoryNetwork;
+use crate::ports::testing::{MemoryNetwork, SeededEntropy};
 use crate::transport::{Class, Hello, PeerAdmission, Peers, PeersConfig, Request, Service, Unreached};
 
 pub(super) const CLUSTER: u128 = 77;

@@ -4,7 +4,7 @@ use futures_of::all;
 use tokio::time::{Instant, sleep};
 
 use super::fixture::*;
-use crate::ports::memory_network::MemoryNetwork;
+use crate::ports::testing::MemoryNetwork;
 use crate::transport::outbox::{Outbox, Outgoing};
 use crate::transport::wire::{Frame, LENGTH_BYTES, Message, unpack};
 use crate::transport::{Class, Lane, Unreached};

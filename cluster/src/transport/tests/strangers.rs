@@ -7,9 +7,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::sleep;
 
 use super::fixture::*;
-use crate::ports::entropy::SeededEntropy;
-use crate::ports::memory_network::MemoryNetwork;
 use crate::ports::network::Network;
+use crate::ports::testing::{MemoryNetwork, SeededEntropy};
 use crate::transport::wire::{LENGTH_BYTES, MAGIC, refusal};
 use crate::transport::{Class, Common, Hello, Lane, PeerAdmission, Peers, PeersConfig, Unreached, ask_address};
 use crate::types::format::{FORMAT, MIGRATION};

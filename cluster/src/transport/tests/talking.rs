@@ -3,7 +3,7 @@
 use tokio::time::{Instant, sleep, timeout};
 
 use super::fixture::*;
-use crate::ports::memory_network::MemoryNetwork;
+use crate::ports::testing::MemoryNetwork;
 use crate::transport::{Class, Unreached};
 
 #[tokio::test(start_paused = true)]

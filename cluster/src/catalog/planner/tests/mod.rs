@@ -5,7 +5,8 @@ use proptest::prelude::*;
 use super::*;
 use crate::catalog::roster::NodeInfo;
 use crate::catalog::roster::tests::{as_meant, founded, says};
-use crate::ports::entropy::{Entropy, SeededEntropy};
+use crate::ports::entropy::Entropy;
+use crate::ports::testing::SeededEntropy;
 
 /// A cluster whose groups do as they are told, in an order that is drawn.
 struct Fixture {

@@ -8,10 +8,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use super::*;
-use crate::ports::entropy::SeededEntropy;
-use crate::ports::fatal::RecordedFatal;
 use crate::ports::memory_disk::MemoryDisk;
-use crate::ports::offload::InlineOffload;
+use crate::ports::testing::{InlineOffload, RecordedFatal, SeededEntropy};
 
 const A: GroupId = GroupId(1);
 const B: GroupId = GroupId(2);

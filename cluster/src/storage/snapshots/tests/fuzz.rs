@@ -5,8 +5,8 @@ use std::sync::Arc;
 use proffer_fuzz::Choices;
 
 use crate::ports::disk::{Disk, read_all};
-use crate::ports::fatal::RecordedFatal;
 use crate::ports::memory_disk::MemoryDisk;
+use crate::ports::testing::RecordedFatal;
 use crate::storage::log::GroupId;
 use crate::storage::snapshots::{Snapshots, name};
 

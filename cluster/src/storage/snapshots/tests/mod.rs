@@ -5,8 +5,8 @@ mod fuzz;
 use proptest::prelude::*;
 
 use super::*;
-use crate::ports::fatal::RecordedFatal;
 use crate::ports::memory_disk::MemoryDisk;
+use crate::ports::testing::RecordedFatal;
 use crate::types::limits::SNAPSHOT_CHUNK_BYTES_MAX;
 
 const G: GroupId = GroupId(3);

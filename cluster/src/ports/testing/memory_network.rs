@@ -10,9 +10,9 @@ use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, Sleep};
 
-use super::BoxFuture;
-use super::network::{Caller, Network, Stream};
 use super::pipe::{Link, Pipe, PipeStream};
+use crate::ports::BoxFuture;
+use crate::ports::network::{Caller, Network, Stream};
 
 /// Maximum number of connections that wait to be accepted. Further dials are refused.
 const BACKLOG_MAX: usize = 128;
