@@ -28,13 +28,7 @@ use crate::types::group::Group;
 use crate::types::limits::{DELIVERY_MS, JOIN_MS_MAX, JOIN_RETRY_MS, PEER_START_GRACE_MS};
 use crate::types::timing::Timing;
 
-/// The request of a joining node.
-#[derive(Clone, Debug, PartialEq, Encode, Decode)]
-pub(crate) enum Request {
-    V1(Newcomer),
-}
-
-/// The description of a node that asks to join the cluster.
+/// The request of a node that asks to join the cluster.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub(crate) struct Newcomer {
     pub(crate) info: NodeInfo,
@@ -92,8 +86,8 @@ impl Admission {
 
     /// Answers an encoded join request.
     pub(crate) async fn answer(&self, body: &[u8], deadline: Instant) -> Vec<u8> {
-        let reply = match codec::decode::<Request>("a request to join", body) {
-            Ok(Request::V1(newcomer)) => self.admit(newcomer, deadline).await,
+        let reply = match codec::decode("a request to join", body) {
+            Ok(newcomer) => self.admit(newcomer, deadline).await,
             Err(error) => Reply::Barred(error.to_string()),
         };
         codec::encode(&reply)
@@ -161,7 +155,7 @@ pub(crate) async fn join(
     let until = Instant::now() + Duration::from_millis(JOIN_MS_MAX);
     let failed = |reason: String| StartError::Join { reason };
     let (info, timing) = (newcomer.info.clone(), newcomer.timing);
-    let body = codec::encode(&Request::V1(newcomer));
+    let body = codec::encode(&newcomer);
     let mut last = String::new();
     let mut warn_at = Some(Instant::now() + Duration::from_millis(PEER_START_GRACE_MS));
     while Instant::now() < until {
@@ -225,10 +219,10 @@ mod tests {
     fn bytes_of_protocol_1() {
         let text = |text: &str| text.to_owned();
         let info = NodeInfo { disk: 1, boots: 2, peer_address: text("p"), http_address: text("h"), zone: text("z") };
-        let request = Request::V1(Newcomer { info, can: Level(3), timing: Timing::Slow, is_open: Some(true) });
-        let bytes = [0, 1, 2, 1, b'p', 1, b'h', 1, b'z', 3, 1, 1, 1];
+        let request = Newcomer { info, can: Level(3), timing: Timing::Slow, is_open: Some(true) };
+        let bytes = [1, 2, 1, b'p', 1, b'h', 1, b'z', 3, 1, 1, 1];
         assert_eq!(codec::encode(&request), bytes);
-        assert_eq!(codec::decode::<Request>("request", &bytes).unwrap(), request);
+        assert_eq!(codec::decode::<Newcomer>("request", &bytes).unwrap(), request);
         let founding = Founding::new([9; 16], 16);
         let seen = [(5, Reach { term: 6, last: None })].into();
         let admitted = Admitted { founding, node: 3, replica: 11, peers: [(1, text("p"))].into(), seen };

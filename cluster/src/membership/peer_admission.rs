@@ -19,17 +19,15 @@ use crate::types::timing::Timing;
 
 /// The description of a node in its hello message.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
-pub(crate) enum About {
-    V1 {
-        /// The synced progress of the node's replicas.
-        reaches: Vec<(u64, Reach)>,
-        /// The highest feature level that the node supports.
-        can: Level,
-        /// The cluster's feature level, as far as the node knows it.
-        at: Level,
-        /// The node's timing settings: how long it waits for a leader.
-        timing: Timing,
-    },
+pub(crate) struct About {
+    /// The synced progress of the node's replicas.
+    reaches: Vec<(u64, Reach)>,
+    /// The highest feature level that the node supports.
+    can: Level,
+    /// The cluster's feature level, as far as the node knows it.
+    at: Level,
+    /// The node's timing settings: how long it waits for a leader.
+    timing: Timing,
 }
 
 /// Admits peers based on the newest applied roster, and on the replica progress that this node has seen.
@@ -69,7 +67,7 @@ impl RosterAdmission {
 impl PeerAdmission for RosterAdmission {
     fn about(&self) -> Vec<u8> {
         let at = self.roster.borrow().level();
-        codec::encode(&About::V1 { reaches: self.groups.reaches(), can: self.can, at, timing: self.timing })
+        codec::encode(&About { reaches: self.groups.reaches(), can: self.can, at, timing: self.timing })
     }
 
     fn refused(&self, reason: &str) {
@@ -83,7 +81,7 @@ impl PeerAdmission for RosterAdmission {
             return Ok(());
         }
         self.judge_disk(hello)?;
-        let About::V1 { reaches, can, at, timing } = codec::decode("what a node says of itself", &hello.about)
+        let About { reaches, can, at, timing } = codec::decode("what a node says of itself", &hello.about)
             .map_err(|error| format!("node n{} cannot be understood: {error}", hello.node))?;
         let level = self.roster.borrow().level();
         if can < level {
@@ -113,13 +111,9 @@ mod tests {
     #[test]
     fn golden_bytes() {
         let last = Some(Position { leader: Leader { term: 2, replica: 3 }, index: 4 });
-        let about = About::V1 {
-            reaches: vec![(1, Reach { term: 5, last })],
-            can: Level(7),
-            at: Level(6),
-            timing: Timing::Slow,
-        };
-        let bytes = [0, 1, 1, 5, 1, 2, 3, 4, 7, 6, 1];
+        let about =
+            About { reaches: vec![(1, Reach { term: 5, last })], can: Level(7), at: Level(6), timing: Timing::Slow };
+        let bytes = [1, 1, 5, 1, 2, 3, 4, 7, 6, 1];
         assert_eq!(codec::encode(&about), bytes);
         assert_eq!(codec::decode::<About>("about", &bytes).unwrap(), about);
     }

@@ -13,13 +13,7 @@ use super::types::{
     position_of,
 };
 
-/// A stored log entry, by format version.
-#[derive(Debug, PartialEq, Encode, Decode)]
-enum EntryBytes {
-    /// The leader that wrote the entry, and its payload. The log record holds the index.
-    V1(Leader, PayloadBytes),
-}
-
+/// The payload of a stored log entry. The leader that wrote the entry precedes it, and the log record holds the index.
 #[derive(Debug, PartialEq, Encode, Decode)]
 enum PayloadBytes {
     /// A leader's first entry.
@@ -44,14 +38,12 @@ pub(crate) struct VoteBytes {
     committed: bool,
 }
 
-/// The metadata that a replica stores besides its entries, by format version.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
-enum HeadBytes {
-    V1 {
-        vote: Option<VoteBytes>,
-        /// The last entry that was purged.
-        purged: Option<Position>,
-    },
+/// The stored form of a [`Head`].
+#[derive(Encode, Decode)]
+struct HeadBytes {
+    vote: Option<VoteBytes>,
+    /// Position of the last entry that was purged.
+    purged: Option<Position>,
 }
 
 /// The metadata that a replica stores besides its entries: a small record in the log.
@@ -61,22 +53,24 @@ pub(super) struct Head {
     pub(super) purged: Option<LogId>,
 }
 
-/// A snapshot's stored metadata, by format version.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
-enum MetaBytes {
-    V1 { last: Option<Position>, members_at: Option<Position>, members: Members },
+/// The stored form of a snapshot's metadata.
+#[derive(Encode, Decode)]
+struct MetaBytes {
+    last: Option<Position>,
+    members_at: Option<Position>,
+    members: Members,
 }
 
 impl Head {
     pub(super) fn encode(&self) -> Vec<u8> {
-        codec::encode(&HeadBytes::V1 {
+        codec::encode(&HeadBytes {
             vote: self.vote.as_ref().map(VoteBytes::from),
             purged: self.purged.as_ref().map(position_of),
         })
     }
 
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
-        let HeadBytes::V1 { vote, purged } = codec::decode("a replica's vote", bytes)?;
+        let HeadBytes { vote, purged } = codec::decode("a replica's vote", bytes)?;
         Ok(Head { vote: vote.map(Vote::from), purged: purged.map(log_id_of) })
     }
 }
@@ -125,7 +119,7 @@ pub(super) fn encode_entry(entry: &Entry) -> Vec<u8> {
         Payload::Normal(proposal) => PayloadBytes::Commands(proposal.encoded().to_vec()),
         Payload::Membership(membership) => PayloadBytes::Members(membership.into()),
     };
-    codec::encode(&EntryBytes::V1(position_of(&entry.log_id).leader, payload))
+    codec::encode(&(position_of(&entry.log_id).leader, payload))
 }
 
 /// Decodes the stored log entry at `index`.
@@ -133,7 +127,7 @@ pub(super) fn encode_entry(entry: &Entry) -> Vec<u8> {
 /// # Errors
 /// If the bytes are not a valid entry.
 pub(super) fn decode_entry(index: u64, bytes: &[u8]) -> Result<Entry, DecodeError> {
-    let EntryBytes::V1(leader, payload) = codec::decode("log entry", bytes)?;
+    let (leader, payload): (Leader, PayloadBytes) = codec::decode("log entry", bytes)?;
     let payload = match payload {
         PayloadBytes::Blank => Payload::Blank,
         PayloadBytes::Commands(encoded) => Payload::Normal(Proposal::received(encoded)),
@@ -144,7 +138,7 @@ pub(super) fn decode_entry(index: u64, bytes: &[u8]) -> Result<Entry, DecodeErro
 
 /// Encodes a snapshot's metadata.
 pub(super) fn encode_meta(meta: &SnapshotMeta) -> Vec<u8> {
-    codec::encode(&MetaBytes::V1 {
+    codec::encode(&MetaBytes {
         last: meta.last_log_id.as_ref().map(position_of),
         members_at: meta.last_membership.log_id().as_ref().map(position_of),
         members: meta.last_membership.membership().into(),
@@ -156,7 +150,7 @@ pub(super) fn encode_meta(meta: &SnapshotMeta) -> Vec<u8> {
 /// # Errors
 /// If the bytes are not valid metadata.
 pub(super) fn decode_meta(bytes: &[u8]) -> Result<SnapshotMeta, DecodeError> {
-    let MetaBytes::V1 { last, members_at, members } = codec::decode("a snapshot's description", bytes)?;
+    let MetaBytes { last, members_at, members } = codec::decode("a snapshot's description", bytes)?;
     Ok(SnapshotMeta {
         last_log_id: last.map(log_id_of),
         last_membership: StoredMembership::new(members_at.map(log_id_of), members.into_membership()?),
@@ -189,10 +183,10 @@ mod tests {
             (Payload::Membership(members()), &[2, 1, 2, 1, 2, 2, 1, 4, 2, 5]),
         ];
         for (payload, bytes) in golden {
-            let expected = [&[0, 7, 251, 44, 1][..], bytes].concat();
+            let expected = [&[7, 251, 44, 1][..], bytes].concat();
             assert_eq!(encode_entry(&entry(payload.clone())), expected);
             assert_eq!(decode_entry(9, &expected).unwrap(), entry(payload));
-            assert!(decode_entry(9, &expected[1..]).is_err());
+            assert!(decode_entry(9, &expected[..expected.len() - 1]).is_err());
         }
     }
 
@@ -200,13 +194,13 @@ mod tests {
     fn heads_and_descriptions_are_stored_as_ever() {
         let vote = Vote { leader_id: leader_id(LEADER), committed: true };
         let head = Head { vote: Some(vote), purged: Some(LogId::new(leader_id(LEADER), 3)) };
-        assert_eq!(head.encode(), [0, 1, 7, 251, 44, 1, 1, 1, 7, 251, 44, 1, 3]);
+        assert_eq!(head.encode(), [1, 7, 251, 44, 1, 1, 1, 7, 251, 44, 1, 3]);
         assert_eq!(Head::decode(&head.encode()).unwrap(), head);
-        assert_eq!(Head::default().encode(), [0, 0, 0]);
+        assert_eq!(Head::default().encode(), [0, 0]);
         let at = LogId::new(leader_id(LEADER), 3);
         let meta = SnapshotMeta { last_log_id: Some(at), last_membership: StoredMembership::new(Some(at), members()) };
         let bytes = encode_meta(&meta);
-        assert_eq!(bytes, [0, 1, 7, 251, 44, 1, 3, 1, 7, 251, 44, 1, 3, 1, 2, 1, 2, 2, 1, 4, 2, 5]);
+        assert_eq!(bytes, [1, 7, 251, 44, 1, 3, 1, 7, 251, 44, 1, 3, 1, 2, 1, 2, 2, 1, 4, 2, 5]);
         assert_eq!(decode_meta(&bytes).unwrap(), meta);
     }
 }

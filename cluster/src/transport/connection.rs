@@ -7,7 +7,7 @@ use super::Lane;
 use super::framing::{Ended, FrameReader, FrameWriter};
 use super::greet::Met;
 use super::outbox::Outbox;
-use super::wire::{Frame, Message, pack, unpack};
+use super::wire::{Message, pack, unpack};
 use crate::types::limits::PEER_TOGETHER_BYTES_MAX;
 
 /// A side sends a keep-alive after it has been idle for the silence timeout divided by this number.
@@ -45,7 +45,7 @@ async fn listen(
             Err(ended) => return ended,
         };
         let heard = match unpack(frame) {
-            Ok((Frame::V1(message), body)) => hear(message, body),
+            Ok((message, body)) => hear(message, body),
             Err(error) => Err(Ended::Breach(error.to_string())),
         };
         if let Err(ended) = heard {
@@ -59,7 +59,7 @@ async fn speak(writer: &mut FrameWriter, silence: std::time::Duration, outbox: &
         let mut frames = tokio::select! {
             biased;
             frame = outbox.next() => frame,
-            () = sleep(silence / ALIVE_DIVISOR) => pack(&Frame::V1(Message::Alive), &[]),
+            () = sleep(silence / ALIVE_DIVISOR) => pack(&Message::Alive, &[]),
         };
         // Tasks that are ready run first. Their frames then share one write, and wake the peer once.
         yield_now().await;
@@ -106,6 +106,6 @@ mod tests {
             assert!(speaking.as_mut().now_or_never().is_none());
             far.read(&mut [0; 1_000]).now_or_never().map(Result::unwrap)
         });
-        assert_eq!(written, [None, Some(2 * pack(&Frame::V1(Message::Cancel { id: 1 }), &[]).len())]);
+        assert_eq!(written, [None, Some(2 * pack(&Message::Cancel { id: 1 }, &[]).len())]);
     }
 }

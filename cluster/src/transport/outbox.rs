@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use super::Class;
 use super::framing::Ended;
 use super::load::Slot;
-use super::wire::{Failure, Frame, Message, pack};
+use super::wire::{Failure, Message, pack};
 use crate::types::limits::{PEER_FRAME_OVERHEAD_BYTES, PEER_REFUSALS_WAITING_MAX};
 
 /// A message that waits to be sent.
@@ -99,18 +99,18 @@ impl Outbox {
                 Outgoing::Request { deadline, .. } if deadline <= now => continue,
                 Outgoing::Request { class, deadline, body } => {
                     let within_ms = u32::try_from((deadline - now).as_millis()).unwrap_or(u32::MAX);
-                    pack(&Frame::V1(Message::Request { id, class, within_ms }), &body)
+                    pack(&Message::Request { id, class, within_ms }, &body)
                 }
-                Outgoing::Cancel => pack(&Frame::V1(Message::Cancel { id }), &[]),
+                Outgoing::Cancel => pack(&Message::Cancel { id }, &[]),
                 Outgoing::Answer { body, slot } => {
                     drop(slot);
-                    pack(&Frame::V1(Message::Answer { id }), &body)
+                    pack(&Message::Answer { id }, &body)
                 }
                 Outgoing::Failed { why, slot } => {
                     if slot.is_none() {
                         queues.refusals -= 1;
                     }
-                    pack(&Frame::V1(Message::Failed { id, why }), &[])
+                    pack(&Message::Failed { id, why }, &[])
                 }
             });
         }

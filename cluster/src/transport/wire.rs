@@ -46,14 +46,7 @@ pub(super) struct Introduction {
     pub(super) address_bytes: u16,
 }
 
-/// The head of every frame after the handshake.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
-pub(super) enum Frame {
-    /// A message in the first frame format.
-    V1(Message),
-}
-
-/// The type and fixed-size fields of a [`Frame`].
+/// The head of every frame after the handshake: the message's type and fixed-size fields.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub(super) enum Message {
     /// A request to answer within `within_ms` milliseconds. Body: the payload.
@@ -195,28 +188,28 @@ mod tests {
     #[test]
     fn golden_bytes_of_messages() {
         let golden: [(Message, &[u8]); 7] = [
-            (Message::Request { id: 9, class: Class::Raft, within_ms: 200 }, &[0, 0, 9, 0, 200]),
-            (Message::Request { id: 9, class: Class::Own, within_ms: 300 }, &[0, 0, 9, 1, 251, 44, 1]),
-            (Message::Request { id: 9, class: Class::Call, within_ms: 0 }, &[0, 0, 9, 2, 0]),
-            (Message::Answer { id: 9 }, &[0, 1, 9]),
-            (Message::Failed { id: 9, why: Failure::Lost }, &[0, 2, 9, 3]),
-            (Message::Cancel { id: 9 }, &[0, 3, 9]),
-            (Message::Alive, &[0, 4]),
+            (Message::Request { id: 9, class: Class::Raft, within_ms: 200 }, &[0, 9, 0, 200]),
+            (Message::Request { id: 9, class: Class::Own, within_ms: 300 }, &[0, 9, 1, 251, 44, 1]),
+            (Message::Request { id: 9, class: Class::Call, within_ms: 0 }, &[0, 9, 2, 0]),
+            (Message::Answer { id: 9 }, &[1, 9]),
+            (Message::Failed { id: 9, why: Failure::Lost }, &[2, 9, 3]),
+            (Message::Cancel { id: 9 }, &[3, 9]),
+            (Message::Alive, &[4]),
         ];
         for (message, head) in golden {
-            let bytes = pack(&Frame::V1(message.clone()), b"body");
+            let bytes = pack(&message, b"body");
             let length = u8::try_from(1 + head.len() + 4).unwrap();
             let head_bytes = u8::try_from(head.len()).unwrap();
             assert_eq!(bytes, [&[length, 0, 0, 0, head_bytes], head, b"body"].concat(), "{message:?}");
-            let read = unpack::<Frame>(bytes[LENGTH_BYTES..].to_vec()).unwrap();
-            assert_eq!(read, (Frame::V1(message), b"body".to_vec()));
+            let read = unpack::<Message>(bytes[LENGTH_BYTES..].to_vec()).unwrap();
+            assert_eq!(read, (message, b"body".to_vec()));
         }
     }
 
     proptest! {
         #[test]
         fn arbitrary_bytes_are_read_or_refused(bytes in proptest::collection::vec(any::<u8>(), 0..64)) {
-            let _ = unpack::<Frame>(bytes.clone());
+            let _ = unpack::<Message>(bytes.clone());
             if let Ok((Greeting::Hello(introduction), body)) = unpack(bytes.clone()) {
                 let _ = Hello::read(introduction, body);
             }

@@ -28,24 +28,20 @@ const HASH_BYTES: usize = 16;
 
 /// Identifies the cluster and the time of a backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
-pub(super) enum Manifest {
-    V1 {
-        founding: Founding,
-        /// Cluster time when the first group's snapshot was taken.
-        taken_at: Timestamp,
-    },
+pub(super) struct Manifest {
+    pub(super) founding: Founding,
+    /// Cluster time when the first group's snapshot was taken.
+    pub(super) taken_at: Timestamp,
 }
 
 /// The header that precedes a group's state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
-pub(super) enum GroupHead {
-    V1 {
-        group: Group,
-        /// The position of the last log entry that the group's state includes.
-        position: Position,
-        /// Number of pieces that follow.
-        pieces: u64,
-    },
+pub(super) struct GroupHead {
+    pub(super) group: Group,
+    /// The position of the last log entry that the group's state includes.
+    pub(super) position: Position,
+    /// Number of pieces that follow.
+    pub(super) pieces: u64,
 }
 
 /// The reason why a file is not a valid backup.
@@ -144,7 +140,7 @@ impl<R: Read> Reader<R> {
             }
             return Ok(None);
         };
-        let GroupHead::V1 { group, position, pieces: count } = codec::decode("a part of a backup", &head)?;
+        let GroupHead { group, position, pieces: count } = codec::decode("a part of a backup", &head)?;
         let mut pieces = Vec::new();
         for _ in 0..count {
             let piece = next_block(&mut self.from, &mut self.hash)?;
@@ -208,9 +204,9 @@ mod tests {
 
     fn archive() -> Vec<u8> {
         let (mut writer, mut bytes) =
-            Writer::begin(&Manifest::V1 { founding: Founding::new([9; 16], 1), taken_at: Timestamp(5) });
+            Writer::begin(&Manifest { founding: Founding::new([9; 16], 1), taken_at: Timestamp(5) });
         for (group, pieces) in [(Group::Meta, vec![&b"one"[..], b"two"]), (Group::Shard(ShardId(0)), Vec::new())] {
-            let head = GroupHead::V1 { group, position: POSITION, pieces: pieces.len() as u64 };
+            let head = GroupHead { group, position: POSITION, pieces: pieces.len() as u64 };
             bytes.extend(writer.block(&codec::encode(&head)));
             pieces.into_iter().for_each(|piece| bytes.extend(writer.block(piece)));
         }
@@ -235,12 +231,12 @@ mod tests {
     }
 
     const GOLDEN: [&str; 6] = [
-        "50524f46424b5550 15000000 3ca45c29 13 00 09090909090909090909090909090909 01 00 0a",
-        "08000000 1b04fa00 00 00 04 05 fb2c01 02",
+        "50524f46424b5550 14000000 7032b5bf 13 09090909090909090909090909090909 01 00 0a",
+        "07000000 fcdcec37 00 04 05 fb2c01 02",
         "03000000 e9b2942a 6f6e65",
         "03000000 a3b3d852 74776f",
-        "09000000 e2d3309f 00 01 00 04 05 fb2c01 00",
-        "00000000 3529c714d78b6d93803d305cffeaad27",
+        "08000000 cb09fda8 01 00 04 05 fb2c01 00",
+        "00000000 39a2fbd1ac2ee4aeeab4b73bf0f361d2",
     ];
 
     #[test]

@@ -80,7 +80,7 @@ fn torn(what: String) -> ArchiveError {
 
 impl Checker {
     pub(crate) fn new(manifest: Manifest) -> Self {
-        let Manifest::V1 { founding, taken_at } = manifest;
+        let Manifest { founding, taken_at } = manifest;
         let contents = Contents { cluster: founding.cluster_id(), taken_at, profiles: 0, groups: Vec::new() };
         let (left, arrived, sources, targets) = Default::default();
         Checker { manifest, catalog: None, contents, left, arrived, sources, targets }
@@ -102,8 +102,7 @@ impl Checker {
         self.contents.groups.push(GroupContents { shard, entry: position.index, hash: hash.digest128() });
         let Some(shard) = shard else {
             let state = Box::new(MetaState::decode_chunks(pieces.into_iter())?);
-            let Manifest::V1 { founding, .. } = self.manifest;
-            if state.founding() != Some(founding) {
+            if state.founding() != Some(self.manifest.founding) {
                 return Err(torn("the catalog is another cluster's".to_owned()));
             }
             self.catalog = Some(state.clone());
@@ -144,8 +143,7 @@ impl Checker {
     }
 
     fn note_merges(&mut self, state: &ShardState) {
-        let Manifest::V1 { taken_at, .. } = self.manifest;
-        let since = taken_at.plus_ms(-BACKUP_MERGES_MS);
+        let since = self.manifest.taken_at.plus_ms(-BACKUP_MERGES_MS);
         for tenant in state.tenants() {
             for merges in state.profiles_of(tenant).filter_map(|(_, profile)| profile.merges()) {
                 if let Some(away) = merges.away() {
@@ -166,8 +164,7 @@ impl Checker {
 
     /// Returns the contents of the backup, once all its parts were read.
     pub(super) fn finish(self) -> Result<Contents, ArchiveError> {
-        let Manifest::V1 { founding, .. } = self.manifest;
-        let expected = usize::from(founding.shards) + 1;
+        let expected = usize::from(self.manifest.founding.shards) + 1;
         if self.contents.groups.len() != expected {
             return Err(torn(format!("it has {} of {expected} groups", self.contents.groups.len())));
         }

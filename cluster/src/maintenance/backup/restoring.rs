@@ -89,7 +89,7 @@ pub async fn restore(
     let unsound = |error: ArchiveError| StartError::Config(error.to_string());
     let opened = offload::call(&*ports.offload, Pool::Bulk, move || Reader::open(from)).await;
     let mut reader = opened.map_err(unread)?.map_err(unsound)?;
-    let Manifest::V1 { founding, taken_at } = reader.manifest;
+    let Manifest { founding, taken_at } = reader.manifest;
     let (router, mut replayed) = (Router::new(founding.secret, founding.shards), Replayed::default());
     if erased.as_ref().is_some_and(|list| list.key_id != router.key_id()) {
         return Err(StartError::Config("the list of erasures is of another cluster than the backup".to_owned()));

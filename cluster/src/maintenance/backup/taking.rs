@@ -49,7 +49,7 @@ impl Handle {
     /// A group has no leader, or its snapshot could not be taken in time.
     pub async fn back_up(&self) -> Result<Backup, Error> {
         let (leader_client, number) = (self.inner.leader_client.clone(), self.inner.entropy.u64());
-        let (writer, first) = Writer::begin(&Manifest::V1 { founding: self.inner.founding, taken_at: self.time()? });
+        let (writer, first) = Writer::begin(&Manifest { founding: self.inner.founding, taken_at: self.time()? });
         let deadline = Instant::now() + Duration::from_millis(BACKUP_HOLD_MS);
         leader_client.call(Group::Meta, &ToLeader::Hold { backup: number }, deadline).await?;
         let cut = async |group| {
@@ -88,7 +88,7 @@ impl Backup {
         let writer = self.writer.as_mut().expect("it is taken after the last part");
         let mut bytes = Vec::new();
         if fetched == 0 {
-            let head = GroupHead::V1 { group, position, pieces: pieces.len() as u64 + left };
+            let head = GroupHead { group, position, pieces: pieces.len() as u64 + left };
             bytes.extend(writer.block(&codec::encode(&head)));
         }
         pieces.iter().for_each(|piece| bytes.extend(writer.block(piece)));

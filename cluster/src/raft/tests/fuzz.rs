@@ -36,7 +36,7 @@ fn damaged_appends(bytes: &[u8]) {
             let leader = position(&mut choices).leader;
             let payload: &[u8] =
                 choices.pick::<&[u8]>(&[&[0][..], &[1, 2, 8, 9], &[2, 1, 2, 1, 2, 2, 1, 4, 2, 5], &[2, 0, 0]]);
-            [&encode(&(0_u32, leader)), payload].concat()
+            [&encode(&leader), payload].concat()
         })
         .collect();
     let vote = (position(&mut choices).leader, choices.flag());

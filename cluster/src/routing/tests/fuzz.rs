@@ -46,7 +46,7 @@ fn damaged(bytes: &[u8]) {
 
 /// As what a newcomer asks, is answered, and what nodes say of themselves.
 fn hellos(bytes: &[u8]) {
-    read_beginnings::<joining::Request>(bytes, drop);
+    read_beginnings::<joining::Newcomer>(bytes, drop);
     read_beginnings::<joining::Reply>(bytes, drop);
     read_beginnings::<peer_admission::About>(bytes, drop);
 }

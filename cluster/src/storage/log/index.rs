@@ -217,7 +217,7 @@ impl Index {
 
     /// Applies a group's checkpoint from a segment's head. Returns false if it contradicts the earlier records.
     pub(super) fn check_in(&mut self, id: GroupId, first: u64, checkpoint: Checkpoint) -> bool {
-        let Checkpoint::V1 { next, state } = checkpoint;
+        let Checkpoint { next, state } = checkpoint;
         match self.groups.get(&id) {
             Some(known) if known.is_corrupt() => known.bounds.next == next,
             Some(known) => known.bounds == Bounds { first, next } && known.state == state,
@@ -232,13 +232,14 @@ impl Index {
 
 /// The payload of a checkpoint record: a group's bounds and state, so that older segments are not needed for them.
 #[derive(Debug, PartialEq, Eq, Encode, Decode)]
-pub(super) enum Checkpoint {
-    V1 { next: Option<u64>, state: Option<Vec<u8>> },
+pub(super) struct Checkpoint {
+    next: Option<u64>,
+    state: Option<Vec<u8>>,
 }
 
 impl Checkpoint {
     pub(super) fn of(group: &Group) -> Vec<u8> {
-        codec::encode(&Checkpoint::V1 { next: group.bounds.next, state: group.state.clone() })
+        codec::encode(&Checkpoint { next: group.bounds.next, state: group.state.clone() })
     }
 
     pub(super) fn read(bytes: &[u8]) -> Result<Checkpoint, DecodeError> {
@@ -268,8 +269,8 @@ mod tests {
     fn golden_bytes_of_a_checkpoint() {
         let group = Group { bounds: Bounds { first: 1, next: Some(300) }, state: Some(vec![7, 8]), ..Group::default() };
         let bytes = Checkpoint::of(&group);
-        assert_eq!(bytes, [0, 1, 251, 44, 1, 1, 2, 7, 8]);
-        assert_eq!(Checkpoint::read(&bytes).unwrap(), Checkpoint::V1 { next: Some(300), state: Some(vec![7, 8]) });
+        assert_eq!(bytes, [1, 251, 44, 1, 1, 2, 7, 8]);
+        assert_eq!(Checkpoint::read(&bytes).unwrap(), Checkpoint { next: Some(300), state: Some(vec![7, 8]) });
     }
 
     #[test]
@@ -321,7 +322,7 @@ mod tests {
     #[test]
     fn entries_that_a_checkpoint_names_and_no_segment_holds_are_missing() {
         let mut index = Index::default();
-        assert!(index.check_in(G, 4, Checkpoint::V1 { next: Some(9), state: None }));
+        assert!(index.check_in(G, 4, Checkpoint { next: Some(9), state: None }));
         index.append(G, 9, place(3)).unwrap();
         assert_eq!(index.corruptions()[0].what, "entries 4 to 8 are missing");
         index.purge(G, 9);

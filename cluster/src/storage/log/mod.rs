@@ -16,7 +16,7 @@
 //! * **Segments go** oldest first, when no group needs an entry in them. Each begins with a checkpoint of every group, so that
 //!   the ones before are not needed to know where a group stands.
 //!
-//! Invariant: the log knows nothing of what entries mean. Callers version their payloads.
+//! Invariant: the log knows nothing of what entries mean.
 
 mod error;
 mod format;

@@ -20,16 +20,11 @@ const HEADER_BYTES_MAX: usize = SNAPSHOT_META_BYTES_MAX + 64;
 const READ_BYTES: usize = 1024 * 1024;
 
 /// The header that identifies a snapshot file's contents.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub(super) struct Header {
     pub(super) group: u64,
     pub(super) last_index: u64,
     pub(super) meta: Vec<u8>,
-}
-
-#[derive(Debug, PartialEq, Eq, Encode, Decode)]
-enum StoredHeader {
-    V1 { group: u64, last_index: u64, meta: Vec<u8> },
 }
 
 /// A file being written, hashed as it grows.
@@ -44,9 +39,8 @@ pub(super) struct Hashing {
 impl Hashing {
     pub(super) fn begin(disk: Arc<dyn Disk>, name: String, header: &Header) -> Result<Hashing, SnapshotError> {
         let mut file = Hashing { disk, name, hash: Xxh3::new(), chunks: 0, bytes: 0 };
-        let Header { group, last_index, meta } = header.clone();
         file.append(&MAGIC)?;
-        file.append(&prefixed(&codec::encode(&StoredHeader::V1 { group, last_index, meta })))?;
+        file.append(&prefixed(&codec::encode(header)))?;
         Ok(file)
     }
 
@@ -99,9 +93,8 @@ pub(super) fn open(disk: &Arc<dyn Disk>, name: &str) -> Result<(Header, Chunks, 
     let end = bytes.saturating_sub(FOOTER_BYTES as u64);
     let mut chunks = Chunks { disk: Arc::clone(disk), name: name.to_owned(), at: MAGIC.len() as u64, end };
     let header = chunks.next_block(HEADER_BYTES_MAX)?;
-    let StoredHeader::V1 { group, last_index, meta } =
-        codec::decode("a snapshot's header", &header).map_err(|error| corrupt(&error.to_string()))?;
-    Ok((Header { group, last_index, meta }, chunks, bytes))
+    let header = codec::decode("a snapshot's header", &header).map_err(|error| corrupt(&error.to_string()))?;
+    Ok((header, chunks, bytes))
 }
 
 fn hash(disk: &dyn Disk, name: &str, until: u64) -> Result<u128, SnapshotError> {
@@ -178,7 +171,7 @@ mod tests {
     use crate::ports::memory_disk::MemoryDisk;
 
     #[test]
-    fn golden_bytes_of_version_1() {
+    fn golden_bytes_of_a_snapshot() {
         let disk = Arc::new(MemoryDisk::new());
         disk.create("a").unwrap();
         let header = Header { group: 3, last_index: 500, meta: b"m".to_vec() };
@@ -191,8 +184,8 @@ mod tests {
     }
 
     const GOLDEN: [&str; 3] = [
-        "50524f46534e4150 07000000 81a6c71b 00 03 fbf401 01 6d",
+        "50524f46534e4150 06000000 66b0d3f7 03 fbf401 01 6d",
         "05000000 df68db66 7374617465",
-        "00000000 0100000000000000 bc8fa0476c53f3ace117e0d712c597be",
+        "00000000 0100000000000000 73ba9c0aff38465b896ec8a074ea7a4c",
     ];
 }

@@ -11,7 +11,7 @@ use crate::ports::network::{Network, Stream};
 use crate::ports::testing::{MemoryHost, MemoryNetwork, SeededEntropy};
 use crate::transport::framing::Ended;
 use crate::transport::greet::{Met, introduce, receive};
-use crate::transport::wire::{Failure, Frame, MAGIC, Message, pack, unpack};
+use crate::transport::wire::{Failure, MAGIC, Message, pack, unpack};
 use crate::transport::{Class, Common, Lane};
 use crate::types::limits::{PEER_CALLS_OPEN_MAX, PEER_RAFT_OPEN_MAX, PEER_STRANGERS_MAX};
 
@@ -144,7 +144,7 @@ async fn a_frame_that_claims_too_much_ends_the_connection_unread() {
 async fn failures(met: &mut Met) -> Vec<(u64, Failure)> {
     let mut failures = Vec::new();
     while let Ok(Ok(frame)) = timeout(ms(10), met.reader.next(1_000)).await {
-        let (Frame::V1(message), _) = unpack(frame).unwrap();
+        let (message, _) = unpack::<Message>(frame).unwrap();
         if let Message::Failed { id, why } = message {
             failures.push((id, why));
         }
@@ -160,13 +160,13 @@ async fn a_greedy_peer_is_answered_busy_and_its_raft_messages_pass() {
     let calls = u64::try_from(PEER_CALLS_OPEN_MAX).unwrap();
     for id in 0..calls + 5 {
         let message = Message::Request { id, class: Class::Call, within_ms: 60_000 };
-        met.writer.write(&pack(&Frame::V1(message), b"hang")).await.unwrap();
+        met.writer.write(&pack(&message, b"hang")).await.unwrap();
     }
     let busy: Vec<_> = (calls..calls + 5).map(|id| (id, Failure::Busy)).collect();
     assert_eq!(failures(&mut met).await, busy);
     for id in 0..u64::try_from(PEER_RAFT_OPEN_MAX).unwrap() + 100 {
         let message = Message::Request { id: 10_000 + id, class: Class::Raft, within_ms: 60_000 };
-        met.writer.write(&pack(&Frame::V1(message), b"hang")).await.unwrap();
+        met.writer.write(&pack(&message, b"hang")).await.unwrap();
     }
     assert_eq!(failures(&mut met).await, [], "Raft is never busy");
     assert_eq!(node.under_way(), PEER_CALLS_OPEN_MAX + PEER_RAFT_OPEN_MAX, "what is beyond is lost");
@@ -183,7 +183,7 @@ async fn a_peer_that_asks_and_never_reads_is_left() {
     let asking = async {
         for id in 0.. {
             let message = Message::Request { id, class: Class::Call, within_ms: 60_000 };
-            if met.writer.write(&pack(&Frame::V1(message), b"large 200000")).await.is_err() {
+            if met.writer.write(&pack(&message, b"large 200000")).await.is_err() {
                 return id;
             }
         }

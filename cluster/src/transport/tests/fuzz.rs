@@ -6,7 +6,7 @@ use proffer_fuzz::Choices;
 use tokio::io::AsyncWriteExt;
 
 use crate::transport::framing::FrameReader;
-use crate::transport::wire::{Failure, Frame, Greeting, LENGTH_BYTES, Message, pack, reason_of, refusal, unpack};
+use crate::transport::wire::{Failure, Greeting, LENGTH_BYTES, Message, pack, reason_of, refusal, unpack};
 use crate::transport::{Class, Hello, Lane};
 use crate::types::limits::PEER_REASON_BYTES_MAX;
 
@@ -67,9 +67,9 @@ fn stream(bytes: &[u8]) {
 
 /// A frame is refused, or says what it says again when it is written.
 fn understand(frame: &[u8]) {
-    if let Ok((head, body)) = unpack::<Frame>(frame.to_vec()) {
+    if let Ok((head, body)) = unpack::<Message>(frame.to_vec()) {
         let again = pack(&head, &body);
-        assert_eq!(unpack::<Frame>(again[LENGTH_BYTES..].to_vec()).expect("what is written is read"), (head, body));
+        assert_eq!(unpack::<Message>(again[LENGTH_BYTES..].to_vec()).expect("what is written is read"), (head, body));
     }
     let Ok((greeting, body)) = unpack::<Greeting>(frame.to_vec()) else { return };
     match greeting {
@@ -112,5 +112,5 @@ fn frame(choices: &mut Choices<'_>) -> Vec<u8> {
         6 => Message::Cancel { id },
         _ => Message::Alive,
     };
-    pack(&Frame::V1(message), &body)
+    pack(&message, &body)
 }

@@ -6,7 +6,7 @@ use tokio::time::{Instant, sleep};
 use super::fixture::*;
 use crate::ports::testing::MemoryNetwork;
 use crate::transport::outbox::{Outbox, Outgoing};
-use crate::transport::wire::{Frame, LENGTH_BYTES, Message, unpack};
+use crate::transport::wire::{LENGTH_BYTES, Message, unpack};
 use crate::transport::{Class, Lane, Unreached};
 use crate::types::limits::PEER_CALLS_OPEN_MAX;
 
@@ -43,7 +43,7 @@ async fn raft_is_written_first_then_the_clusters_own_then_calls() {
     outbox.push(9, Class::Raft, Outgoing::Request { class: Class::Raft, deadline: Instant::now(), body: Vec::new() });
     let mut order = Vec::new();
     while let Some(frame) = outbox.next_within(1_000) {
-        let (Frame::V1(message), _) = unpack(frame[LENGTH_BYTES..].to_vec()).unwrap();
+        let (message, _) = unpack::<Message>(frame[LENGTH_BYTES..].to_vec()).unwrap();
         let Message::Request { id, .. } = message else { panic!("{message:?}") };
         order.push(id);
     }
