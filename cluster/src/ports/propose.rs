@@ -10,8 +10,9 @@ use super::BoxFuture;
 pub enum Proposed<R> {
     /// The entry is durable and applied. Holds one result per command, in order.
     Applied(Committed<R>),
-    /// Nothing was written and nothing ever will be: the proposer is not (or no longer) the leader it believes to be.
-    Refused(Reason),
+    /// Nothing was or will be written, because this replica is not the expected leader. Holds the replica's current
+    /// leadership, if it leads.
+    Refused(Option<Leader>),
     /// Nothing was or will be written, although the expected leader leads: the disk is full, or the node is closing.
     NotApplied(String),
     /// The entry may have been applied, may be applied later, or may never be applied.
@@ -25,13 +26,6 @@ pub struct Committed<R> {
     pub position: Position,
     /// The result of applying each command.
     pub results: Vec<R>,
-}
-
-/// The reason that a proposal was refused.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Reason {
-    /// This replica is not the expected leader. Holds its current leadership, if it leads.
-    NotLeader(Option<Leader>),
 }
 
 /// A group's log, as its leader sees it.

@@ -34,7 +34,6 @@ mod wire;
 pub(crate) use force_recover::{RecoverySource, ReplicaSurvey, transplant};
 pub(crate) use hand_over::HandOver;
 pub(crate) use machine::AnyStateMachine;
-pub(crate) use members::StepError;
 pub use members::{Members, Step};
 pub(crate) use network::{Carrier, Unreached};
 pub(crate) use replica::{Found, Replica, ReplicaPorts};

@@ -55,9 +55,7 @@ pub(super) async fn accept(common: Arc<Common>, service: Arc<dyn Service>, nodes
             let ended = attend(&common, &service, &nodes, (stream, proof), stranger).await;
             match ended {
                 Ended::Refused(_) | Ended::Breach(_) => refusals.note(from, ended),
-                Ended::Closed | Ended::Broken(_) | Ended::Silent(_) | Ended::Replaced => {
-                    tracing::debug!(from, %ended, "a peer's connection ended");
-                }
+                _ => tracing::debug!(from, %ended, "a peer's connection ended"),
             }
         });
     }

@@ -128,24 +128,7 @@ impl Error {
             Error::Partial { applied, asked, cause, refused } => {
                 Error::Partial { applied, asked, cause: Box::new(cause.in_doubt()), refused }
             }
-            Error::Refused(_)
-            | Error::UnknownTenant(_)
-            | Error::NotFound(_)
-            | Error::Invalid(_)
-            | Error::KeyReused
-            | Error::OverBudget { .. }
-            | Error::KeysFull
-            | Error::QuotaExceeded(_)
-            | Error::Overloaded { .. }
-            | Error::Unavailable { .. }
-            | Error::NotLed { .. }
-            | Error::Expired
-            | Error::Unknown
-            | Error::Moved { .. }
-            | Error::Unmergeable(_)
-            | Error::Order(_)
-            | Error::AnswerTooLarge
-            | Error::Poisonous => Error::Unknown,
+            _ => Error::Unknown,
         }
     }
 
@@ -177,27 +160,7 @@ impl Error {
 
     /// Returns true if the same call may succeed later. One whose outcome is unknown needs its idempotency key for that.
     pub fn retryable(&self) -> bool {
-        match self {
-            Error::KeysFull
-            | Error::Overloaded { .. }
-            | Error::Unavailable { .. }
-            | Error::NotLed { .. }
-            | Error::Expired
-            | Error::Unknown => true,
-            Error::Partial { cause, .. } => cause.retryable(),
-            Error::QuotaExceeded(table) => table.expires(),
-            Error::Refused(_)
-            | Error::UnknownTenant(_)
-            | Error::NotFound(_)
-            | Error::Invalid(_)
-            | Error::KeyReused
-            | Error::OverBudget { .. }
-            | Error::Moved { .. }
-            | Error::Unmergeable(_)
-            | Error::Order(_)
-            | Error::AnswerTooLarge
-            | Error::Poisonous => false,
-        }
+        self.retry_after_ms().is_some()
     }
 
     /// Milliseconds after which a retry is worth it, for `Retry-After`; `None` if it is not retryable.
@@ -209,17 +172,7 @@ impl Error {
             Error::QuotaExceeded(table) => table.expires().then_some(60_000),
             Error::NotLed { .. } => Some(RETRY_AFTER_START_MS),
             Error::Expired | Error::Unknown => Some(100),
-            Error::Refused(_)
-            | Error::UnknownTenant(_)
-            | Error::NotFound(_)
-            | Error::Invalid(_)
-            | Error::KeyReused
-            | Error::OverBudget { .. }
-            | Error::Moved { .. }
-            | Error::Unmergeable(_)
-            | Error::Order(_)
-            | Error::AnswerTooLarge
-            | Error::Poisonous => None,
+            _ => None,
         }
     }
 }

@@ -24,7 +24,7 @@ use crate::inbox::shard::ShardInbox;
 use crate::lease::LeaseHolder;
 use crate::meta::leader::{Context, MetaLeader};
 use crate::meta::membership_coordinator::Whereabouts;
-use crate::ports::propose::{Committed, Proposed, Reason};
+use crate::ports::propose::{Committed, Proposed};
 use crate::ports::testing::InlineOffload;
 use crate::requests::Changed;
 use crate::types::error::Error;
@@ -169,9 +169,7 @@ async fn a_call_of_nothing_but_mistakes_does_not_hold_a_turn() {
 
 #[tokio::test(start_paused = true)]
 async fn what_the_cluster_itself_wants_waits_a_second_when_the_log_takes_nothing() {
-    for refusal in
-        [Proposed::NotApplied("the disk is full".to_owned()), Proposed::Refused(Reason::NotLeader(Some(LED)))]
-    {
+    for refusal in [Proposed::NotApplied("the disk is full".to_owned()), Proposed::Refused(Some(LED))] {
         // A tenant made in the same entry has its accounts opened in the next one.
         let mut bench = Bench::new(vec![]).await;
         let body = object([("name", Value::text("one")), ("caps", Value::list([global_cap(10)]))]);
@@ -214,7 +212,7 @@ async fn what_is_refused_after_the_leadership_was_lost_is_handed_back() {
     assert!(bench.run_batch().is_some());
     // The leadership is lost first, then the log says that it took nothing.
     bench.leader.set_leadership(None);
-    bench.leader.proposed(Proposed::Refused(Reason::NotLeader(None)));
+    bench.leader.proposed(Proposed::Refused(None));
     for ready in bench.leader.acknowledgments() {
         ready.reply.send(Ok(MetaAnswer::Changed(ready.answers)));
     }

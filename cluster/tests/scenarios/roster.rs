@@ -23,7 +23,7 @@ use crate::lease::LeaseHolder;
 use crate::meta::failure_detector::Heartbeats;
 use crate::meta::leader::{Context, MetaLeader};
 use crate::meta::membership_coordinator::Whereabouts;
-use crate::ports::propose::{Committed, Proposed, Reason};
+use crate::ports::propose::{Committed, Proposed};
 use crate::ports::testing::InlineOffload;
 use crate::requests::Operation;
 use crate::types::error::Error;
@@ -179,7 +179,7 @@ async fn who_joins_is_told_its_id_or_why_not() {
     let mut late = bench.ask_to_join(says(104, 1));
     let (commands, _) = bench.next_entry().unwrap();
     assert_eq!(commands.len(), 1);
-    bench.leader.proposed(Proposed::Refused(Reason::NotLeader(None)));
+    bench.leader.proposed(Proposed::Refused(None));
     assert!(matches!(late.try_recv().unwrap(), Err(Error::NotLed { .. })));
 }
 

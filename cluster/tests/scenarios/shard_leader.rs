@@ -13,7 +13,7 @@ use tokio::time::{Instant, advance};
 use super::fixture::*;
 use super::shard_bench::*;
 use crate::inbox::shard_request::{Notice, ShardAnswer, ShardRequest};
-use crate::ports::propose::{Committed, Proposed, Reason};
+use crate::ports::propose::{Committed, Proposed};
 use crate::requests::{Call, CallKey, Degraded};
 use crate::shard::plan::PANICKING_SEED;
 use crate::types::error::Error;
@@ -25,7 +25,7 @@ fn full() -> Proposed<Outcome> {
 }
 
 fn moved(leader: Option<Leader>) -> Proposed<Outcome> {
-    Proposed::Refused(Reason::NotLeader(leader))
+    Proposed::Refused(leader)
 }
 
 #[tokio::test(start_paused = true)]

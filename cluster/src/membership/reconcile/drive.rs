@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::step::{CaughtUp, Doing, next_step};
 use crate::catalog::roster::{Configured, Roster};
-use crate::raft::{HandOver, Replica, Step, StepError};
+use crate::raft::{HandOver, Replica, Step};
 use crate::types::group::Group;
 use crate::types::limits::{
     CATCH_UP_MS_MAX, HAND_OVER_RETRY_MS, HAND_OVER_TRIES, RECONCILE_IDLE_MS, RECONCILE_MS, REPORT_AGAIN_MS,
@@ -117,7 +117,7 @@ impl Drive {
                 tracing::info!(group = %self.group, ?step, "changing the group's membership");
                 match replica.change_members(step, leader, members.at).await {
                     Ok(()) => Ok(0),
-                    Err(error @ (StepError::Overtaken(_) | StepError::Refused(_) | StepError::Unknown)) => {
+                    Err(error) => {
                         tracing::debug!(group = %self.group, %error, "could not change the group's membership");
                         Ok(RECONCILE_MS)
                     }

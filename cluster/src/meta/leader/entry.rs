@@ -16,7 +16,7 @@ use crate::catalog::command::{Command, MetaCommand, MetaOp, MetaOutcome};
 use crate::catalog::period_opening::to_open;
 use crate::meta::job::{Part, Space};
 use crate::meta::membership_coordinator::PendingMembershipChange;
-use crate::ports::propose::{Proposed, Reason};
+use crate::ports::propose::Proposed;
 use crate::types::error::Error;
 use crate::types::fault_injection::{InjectedFault, is};
 use crate::types::limits::{
@@ -116,7 +116,7 @@ impl MetaLeader {
                 }
                 return;
             }
-            Proposed::Refused(Reason::NotLeader(leader)) => {
+            Proposed::Refused(leader) => {
                 self.back_off();
                 for (command, part) in parts.into_iter().rev() {
                     self.retry(&command, part);

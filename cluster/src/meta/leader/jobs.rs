@@ -272,11 +272,8 @@ impl MetaLeader {
                 let (id, change) = (change.changed.id.clone(), change.changed);
                 job.answers[index] = Some(Ok(Changed { revision, id, change, over_by: 0 }));
             }
-            (Part::Change { job, index }, MetaOutcome::Refused(refusal)) => {
-                if let Some(job) = self.jobs.get_mut(&job) {
-                    job.answers[index] = Some(Err(Error::Refused(refusal)));
-                }
-            }
+            (part @ Part::Change { .. }, MetaOutcome::Refused(refusal)) => self.fail(part, &Error::Refused(refusal)),
+            (part @ Part::Change { .. }, _) => self.fail(part, &Error::Unknown),
             (Part::Open { job: Some(job) }, MetaOutcome::Notices(notices)) => match self.jobs.get_mut(&job) {
                 Some(job) => job.duties.notices.extend(notices),
                 None => self.tell(notices, None),
@@ -287,25 +284,7 @@ impl MetaLeader {
             (Part::Open { job: None } | Part::Own | Part::OwnStart, MetaOutcome::Notices(notices)) => {
                 self.tell(notices, None)
             }
-            (
-                Part::Change { job, index },
-                MetaOutcome::Notices(_)
-                | MetaOutcome::WrongLeader
-                | MetaOutcome::Enrolled { .. }
-                | MetaOutcome::Barred(_),
-            ) => {
-                if let Some(job) = self.jobs.get_mut(&job) {
-                    job.answers[index] = Some(Err(Error::Unknown));
-                }
-            }
-            (
-                Part::Open { .. } | Part::Settle(..) | Part::Own | Part::OwnStart,
-                MetaOutcome::Changed(_)
-                | MetaOutcome::Refused(_)
-                | MetaOutcome::WrongLeader
-                | MetaOutcome::Enrolled { .. }
-                | MetaOutcome::Barred(_),
-            ) => {}
+            (Part::Open { .. } | Part::Settle(..) | Part::Own | Part::OwnStart, _) => {}
         }
     }
 
@@ -336,16 +315,19 @@ impl MetaLeader {
     }
 
     pub(super) fn fail_all(&mut self, parts: Vec<(Command, Part)>, error: &Error) {
-        for (_, part) in parts {
-            match part {
-                Part::Change { job, index } => {
-                    if let Some(job) = self.jobs.get_mut(&job) {
-                        job.answers[index] = Some(Err(error.clone()));
-                    }
+        parts.into_iter().for_each(|(_, part)| self.fail(part, error));
+    }
+
+    /// Gives `error` to the caller that waits for a command, if there is such a caller.
+    fn fail(&mut self, part: Part, error: &Error) {
+        match part {
+            Part::Change { job, index } => {
+                if let Some(job) = self.jobs.get_mut(&job) {
+                    job.answers[index] = Some(Err(error.clone()));
                 }
-                Part::Roster(change) => change.fail(error),
-                Part::Open { .. } | Part::Settle(..) | Part::Own | Part::OwnStart => {}
             }
+            Part::Roster(change) => change.fail(error),
+            Part::Open { .. } | Part::Settle(..) | Part::Own | Part::OwnStart => {}
         }
     }
 }

@@ -297,8 +297,7 @@ impl MetaLeader {
 
     /// Records what a committed command makes stale on this node. Applying it began at the thread time `begun`.
     fn note(&mut self, command: &MetaCommand, outcome: &MetaOutcome, begun: Duration) {
-        let op = &command.op;
-        match (op, outcome) {
+        match (&command.op, outcome) {
             (MetaOp::Change(edit), MetaOutcome::Changed(change)) => {
                 let tenant = &edit.tenant;
                 self.charge(edit, begun);
@@ -318,23 +317,7 @@ impl MetaLeader {
                     self.period_openings.follow(&tenant, number, catalog, offer, self.state.ledger());
                 }
             }
-            (
-                MetaOp::Found(_)
-                | MetaOp::Change(_)
-                | MetaOp::Recover(_)
-                | MetaOp::Settle { .. }
-                | MetaOp::EndPeriods
-                | MetaOp::Pace
-                | MetaOp::Enroll(_)
-                | MetaOp::Retarget { .. }
-                | MetaOp::Configured(_)
-                | MetaOp::SetStanding { .. }
-                | MetaOp::Forget { .. }
-                | MetaOp::Replace { .. }
-                | MetaOp::Able { .. }
-                | MetaOp::Level(_),
-                _,
-            ) => {}
+            _ => {}
         }
     }
 }

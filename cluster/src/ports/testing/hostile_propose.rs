@@ -9,7 +9,7 @@ use tokio::sync::watch;
 
 use crate::ports::BoxFuture;
 use crate::ports::entropy::Entropy;
-use crate::ports::propose::{Machine, Propose, Proposed, Reason};
+use crate::ports::propose::{Machine, Propose, Proposed};
 use crate::ports::testing::SeededEntropy;
 use crate::ports::testing::memory_propose::MemoryPropose;
 
@@ -98,7 +98,7 @@ where
             self.delay(faults.delay_ms_max).await;
             let current = *self.inner.leader().borrow();
             if current != Some(expected) || self.strikes(faults.refused) {
-                return Proposed::Refused(Reason::NotLeader(current));
+                return Proposed::Refused(current);
             }
             if self.strikes(faults.not_applied) {
                 return Proposed::NotApplied("the disk is full".to_owned());

@@ -7,7 +7,7 @@ use proffer_engine::profile::command::{Leader, Position};
 use tokio::sync::{Mutex, watch};
 
 use crate::ports::BoxFuture;
-use crate::ports::propose::{Committed, Machine, Propose, Proposed, Reason};
+use crate::ports::propose::{Committed, Machine, Propose, Proposed};
 
 /// Entries of a [`MemoryPropose`] with their positions.
 pub type Entries<C> = Vec<(Position, Vec<C>)>;
@@ -62,7 +62,7 @@ where
             let Some(index) = *next_index else { return Proposed::NotApplied("the state machine is gone".to_owned()) };
             let current = *self.leader.borrow();
             if current != Some(expected) {
-                return Proposed::Refused(Reason::NotLeader(current));
+                return Proposed::Refused(current);
             }
             let position = Position { leader: expected, index };
             self.entries.lock().expect("no holder panics").push((position, commands.clone()));

@@ -32,7 +32,7 @@ use super::types::{
 use crate::ports::BoxFuture;
 use crate::ports::entropy::Entropy;
 use crate::ports::offload::Offload;
-use crate::ports::propose::{Committed, Pieces, Propose, Proposed, Reason};
+use crate::ports::propose::{Committed, Pieces, Propose, Proposed};
 use crate::storage::identity::Reach;
 use crate::storage::log::{GroupId, Log};
 use crate::storage::snapshots::Snapshots;
@@ -444,7 +444,7 @@ impl Replica {
 
     /// Writes commands as one entry if `expected` leads, and waits until it is applied. See the contract of [`Propose`].
     async fn write<R>(&self, commands: Commands, expected: Leader, outcomes: fn(Results) -> Vec<R>) -> Proposed<R> {
-        let Some(raft) = self.raft.get() else { return Proposed::Refused(Reason::NotLeader(None)) };
+        let Some(raft) = self.raft.get() else { return Proposed::Refused(None) };
         if let Some(reason) = self.stuck() {
             return Proposed::NotApplied(reason);
         }
@@ -466,7 +466,7 @@ impl Replica {
                 let mut leader = self.leader.subscribe();
                 let news = leader.wait_for(|leader| *leader != Some(expected));
                 let _ = tokio::time::timeout(Duration::from_millis(self.ports.timing.heartbeat_ms()), news).await;
-                Proposed::Refused(Reason::NotLeader(*self.leader.borrow()))
+                Proposed::Refused(*self.leader.borrow())
             }
             Ok(Err(
                 ClientWriteError::LogEntryDiscarded(_)

@@ -14,7 +14,7 @@ use super::super::wire::Part;
 use super::super::{RaftAnswer, RaftMessage, ReplicaNode, Step};
 use super::fixture::{Group, Host};
 use crate::ports::entropy::Entropy;
-use crate::ports::propose::{Proposed, Reason};
+use crate::ports::propose::Proposed;
 use crate::ports::testing::SeededEntropy;
 use crate::types::timing::Timing;
 
@@ -123,10 +123,10 @@ async fn proposals_under_another_leader_are_refused_and_write_nothing() {
     let leader = group.led_by(|_| true).await;
     let wrong = Leader { term: leader.term + 1, ..leader };
     let refused = group.propose(1, wrong).await;
-    assert!(matches!(refused, Proposed::Refused(Reason::NotLeader(Some(now))) if now == leader), "{refused:?}");
+    assert!(matches!(refused, Proposed::Refused(Some(now)) if now == leader), "{refused:?}");
     let follower = Leader { replica: leader.replica % 3 + 1, ..leader };
     let refused = group.propose(2, follower).await;
-    assert!(matches!(refused, Proposed::Refused(Reason::NotLeader(None))), "{refused:?}");
+    assert!(matches!(refused, Proposed::Refused(None)), "{refused:?}");
     propose_all(&group, [3]).await;
     assert_eq!(group.agreed(1).await, [3]);
 }

@@ -17,7 +17,7 @@ use super::{Effect, ShardLeader};
 use crate::catalog::view::TenantView;
 use crate::inbox::pending::{CallStage, Pending, Served};
 use crate::inbox::shard_request::{ShardAnswer, ShardRequest, TrafficClass};
-use crate::ports::propose::{Proposed, Reason};
+use crate::ports::propose::Proposed;
 use crate::requests::Responded;
 use crate::types::error::Error;
 use crate::types::fault_injection::{InjectedFault, is};
@@ -206,7 +206,7 @@ impl ShardLeader {
                     None => self.start_over(),
                 }
             }
-            Proposed::Refused(Reason::NotLeader(leader)) => {
+            Proposed::Refused(leader) => {
                 self.back_off();
                 self.set_leadership(leader);
                 self.retry_entry(entry);

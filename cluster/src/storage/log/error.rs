@@ -128,22 +128,3 @@ pub enum LogError {
     #[error("cannot read the log: {0}")]
     Lost(#[from] Lost),
 }
-
-impl LogError {
-    /// Returns true if a write that got this error certainly left nothing in the log. Otherwise its outcome is unknown.
-    pub fn nothing_written(&self) -> bool {
-        match self {
-            LogError::Full
-            | LogError::OutOfOrder { .. }
-            | LogError::TooLarge { .. }
-            | LogError::TooManyGroups(_)
-            | LogError::Locked(_)
-            | LogError::Closed
-            | LogError::NoEntry { .. }
-            | LogError::Corrupt(_)
-            | LogError::Read(_)
-            | LogError::Lost(_) => true,
-            LogError::Failed(_) => false,
-        }
-    }
-}

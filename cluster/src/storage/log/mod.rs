@@ -232,8 +232,8 @@ impl Log {
     /// the one before it.
     ///
     /// # Errors
-    /// See [`LogError`]; [`LogError::nothing_written`] tells a refusal from an unknown outcome. Dropping the future leaves the
-    /// outcome unknown too.
+    /// See [`LogError`]. After [`LogError::Failed`], or if the future is dropped, the outcome is unknown. After any
+    /// other error, nothing was written.
     pub async fn append(&self, group: GroupId, index: u64, payload: Vec<u8>) -> Result<(), LogError> {
         self.append_all(group, index, vec![payload]).await
     }

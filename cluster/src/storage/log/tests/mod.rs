@@ -271,7 +271,6 @@ async fn a_failed_sync_ends_the_node_and_is_never_tried_again() {
     host.disk.fail_sync_after(0);
     let error = log.append(A, 2, b"two".to_vec()).await.unwrap_err();
     assert!(matches!(&error, LogError::Failed(reason) if reason.contains("injected fault")), "{error}");
-    assert!(!error.nothing_written());
     assert_eq!(host.fatal().len(), 1);
     assert!(matches!(log.append(A, 2, b"two".to_vec()).await, Err(LogError::Failed(_))));
     idle().await;
@@ -291,7 +290,7 @@ async fn a_full_disk_refuses_writes_serves_reads_and_recovers() {
     host.disk.set_capacity(Some(used + 60));
     let error = log.append(A, 2, vec![2; 100]).await.unwrap_err();
     assert_eq!(error, LogError::Full);
-    assert!(error.nothing_written() && log.status().disk_full);
+    assert!(log.status().disk_full);
     assert_eq!(host.bytes(&host.last()).len() as u64, used, "the torn end is cut");
     assert_eq!(entries(&log, A).await, [(1, b"one".to_vec())]);
     host.disk.set_capacity(None);
