@@ -10,10 +10,9 @@ use proffer_engine::profile::store::shard::ShardState;
 use crate::catalog::roster::SurvivingReplica;
 use crate::maintenance::offline::{replicas_of, unread};
 use crate::ports::Ports;
-use crate::ports::offload::{self, Pool};
-use crate::raft::ReplicaPorts;
+use crate::ports::offload;
 use crate::raft::groups::RaftGroups;
-use crate::storage::identity::{self, Belonging, DiskIdentity};
+use crate::storage::identity::{self, Belonging};
 use crate::storage::identity_store::NodeIdentityStore;
 use crate::types::error::StartError;
 use crate::types::group::Group;
@@ -28,14 +27,12 @@ use crate::types::limits::GENERATION_GRACE_MS;
 /// unreadable.
 pub async fn begin_alone(ports: Ports, accept_loss: bool, by: String) -> Result<String, StartError> {
     let disk = Arc::clone(&ports.disk);
-    let found = offload::call(&*ports.offload, Pool::Bulk, move || identity::read_if_present(&*disk)).await;
-    let found = found.map_err(unread)?.map_err(unread)?;
-    let identity_store =
-        found.and_then(|identity| identity.cluster).ok_or_else(|| refused("this disk is of no cluster"))?;
-    let shards = identity_store.founding.shards;
+    let found = offload::try_call(&*ports.offload, move || identity::read_if_present(&*disk)).await.map_err(unread)?;
+    let belonging = found.and_then(|identity| identity.cluster).ok_or_else(|| refused("this disk is of no cluster"))?;
+    let shards = belonging.founding.shards;
     let groups = std::iter::once(Group::Meta).chain((0..shards).map(ShardId).map(Group::Shard));
     let missing: Vec<String> =
-        groups.filter(|group| !identity_store.assigned.contains_key(group)).map(|group| group.to_string()).collect();
+        groups.filter(|group| !belonging.assigned.contains_key(group)).map(|group| group.to_string()).collect();
     if !missing.is_empty() {
         return Err(refused(&format!(
             "{} of {} groups do not lie on this disk ({}): it cannot be all that is left",
@@ -48,71 +45,57 @@ pub async fn begin_alone(ports: Ports, accept_loss: bool, by: String) -> Result<
         return Err(refused(&format!(
             "node n{} would be the only one, with the catalog and {shards} shards as they lie here; what only other nodes knew is lost, and \
              none of their disks may ever run again. Nothing was done: accept that with --accept-loss",
-            identity_store.node
+            belonging.node
         )));
     }
-    Offline::open(ports).await?.begin(identity_store, by).await
+    begin_generations(&ports, belonging, by).await
 }
 
 fn refused(words: &str) -> StartError {
     StartError::Config(words.to_owned())
 }
 
-/// The surviving disk of a cluster, opened offline.
-struct Offline {
-    identity_store: NodeIdentityStore,
-    replicas: ReplicaPorts,
-    ports: Ports,
-}
-
-impl Offline {
-    async fn open(ports: Ports) -> Result<Self, StartError> {
-        let (disk, entropy) = (Arc::clone(&ports.disk), Arc::clone(&ports.entropy));
-        let identity = offload::call(&*ports.offload, Pool::Bulk, move || identity::start(&*disk, &*entropy)).await;
-        let identity: DiskIdentity = identity.map_err(unread)?.map_err(unread)?;
-        let replicas = replicas_of(&ports, identity.log, identity.notes.unsynced).await?;
-        let identity_store = NodeIdentityStore::new(identity, Arc::clone(&ports.disk), Arc::clone(&ports.offload));
-        Ok(Offline { identity_store, replicas, ports })
+/// Starts a new generation of every group. The last write switches to all new replicas atomically.
+async fn begin_generations(ports: &Ports, belonging: Belonging, by: String) -> Result<String, StartError> {
+    let (disk, entropy) = (Arc::clone(&ports.disk), Arc::clone(&ports.entropy));
+    let identity =
+        offload::try_call(&*ports.offload, move || identity::start(&*disk, &*entropy)).await.map_err(unread)?;
+    let replicas = replicas_of(ports, identity.log, identity.notes.unsynced).await?;
+    let identity_store = NodeIdentityStore::new(identity, Arc::clone(&ports.disk), Arc::clone(&ports.offload));
+    let Belonging { node, assigned, .. } = belonging;
+    let groups = RaftGroups::new(node, assigned.clone(), replicas.clone());
+    let mut found = BTreeMap::new();
+    for (group, replica) in &assigned {
+        let last = groups.last_of(*replica, *group).await.map_err(unread)?;
+        let last = last.ok_or_else(|| refused(&format!("nothing of {group} lies here but its name")))?;
+        found.insert(*group, (*replica, last));
     }
-
-    /// Starts a new generation of every group. The last write switches to all new replicas atomically.
-    async fn begin(self, belonging: Belonging, by: String) -> Result<String, StartError> {
-        let Belonging { node, assigned, .. } = belonging;
-        let groups = RaftGroups::new(node, assigned.clone(), self.replicas.clone());
-        let mut found = BTreeMap::new();
-        for (group, replica) in &assigned {
-            let last = groups.last_of(*replica, *group).await.map_err(unread)?;
-            let last = last.ok_or_else(|| refused(&format!("nothing of {group} lies here but its name")))?;
-            found.insert(*group, (*replica, last));
-        }
-        let now = self.ports.clock.wall();
-        let (survivor, last) = found[&Group::Meta];
-        let (source, mut catalog) = groups.catalog_of(survivor).await.map_err(unread)?;
-        catalog.begin_alone(&SurvivingReplica { node, found, by }, now, last).map_err(|words| refused(&words))?;
-        let roster = Arc::clone(catalog.roster());
-        let spent_by = catalog.log_time().plus_ms(GENERATION_GRACE_MS);
-        for (group, recovery) in roster.recoveries() {
-            let Group::Shard(shard) = group else { continue };
-            let amend_state = |state: &mut ShardState| {
-                let fence = catalog.fence();
-                state.begin_generation(recovery.of.generation, (catalog.ledger(), shard), fence, spent_by);
-            };
-            let (survivor, heir) = (recovery.of.survivor, recovery.founder);
-            groups.force_recover_shard((survivor, heir), recovery.term_floor(), amend_state).await.map_err(unread)?;
-        }
-        let recovery = roster.recovery(Group::Meta).expect("it was begun anew just now");
-        let (heir, term_floor) = (recovery.founder, recovery.term_floor());
-        groups.force_recover_catalog(source, heir, term_floor, catalog).await.map_err(unread)?;
-        let heirs: BTreeMap<Group, u64> =
-            roster.recoveries().map(|(group, recovery)| (group, recovery.founder)).collect();
-        let settled = self.identity_store.change_belonging(|belonging| {
-            belonging.leaving.extend(assigned.values());
-            belonging.left.extend(&assigned);
-            belonging.assigned = heirs;
-            belonging.peers.clear();
-        });
-        settled.await.map_err(unread)?;
-        self.replicas.log.close().await.map_err(unread)?;
-        Ok(format!("node n{node} is all there is of the cluster: start it, and let others join with empty disks"))
+    let now = ports.clock.wall();
+    let (survivor, last) = found[&Group::Meta];
+    let (source, mut catalog) = groups.catalog_of(survivor).await.map_err(unread)?;
+    catalog.begin_alone(&SurvivingReplica { node, found, by }, now, last).map_err(|words| refused(&words))?;
+    let roster = Arc::clone(catalog.roster());
+    let spent_by = catalog.log_time().plus_ms(GENERATION_GRACE_MS);
+    for (group, recovery) in roster.recoveries() {
+        let Group::Shard(shard) = group else { continue };
+        let amend_state = |state: &mut ShardState| {
+            let fence = catalog.fence();
+            state.begin_generation(recovery.of.generation, (catalog.ledger(), shard), fence, spent_by);
+        };
+        let (survivor, heir) = (recovery.of.survivor, recovery.founder);
+        groups.force_recover_shard((survivor, heir), recovery.term_floor(), amend_state).await.map_err(unread)?;
     }
+    let recovery = roster.recovery(Group::Meta).expect("it was begun anew just now");
+    let (heir, term_floor) = (recovery.founder, recovery.term_floor());
+    groups.force_recover_catalog(source, heir, term_floor, catalog).await.map_err(unread)?;
+    let heirs: BTreeMap<Group, u64> = roster.recoveries().map(|(group, recovery)| (group, recovery.founder)).collect();
+    let settled = identity_store.change_belonging(|belonging| {
+        belonging.leaving.extend(assigned.values());
+        belonging.left.extend(&assigned);
+        belonging.assigned = heirs;
+        belonging.peers.clear();
+    });
+    settled.await.map_err(unread)?;
+    replicas.log.close().await.map_err(unread)?;
+    Ok(format!("node n{node} is all there is of the cluster: start it, and let others join with empty disks"))
 }

@@ -15,7 +15,6 @@ use crate::catalog::roster::Roster;
 use crate::inbox::meta_request::{MetaAnswer, MetaRequest};
 use crate::raft::groups::{Groups, RaftGroups};
 use crate::routing::LeaderClient;
-use crate::routing::directory::Directory;
 use crate::storage::identity::{Belonging, DiskIdentity};
 use crate::storage::identity_store::NodeIdentityStore;
 use crate::transport::Peers;
@@ -30,7 +29,6 @@ pub(crate) struct Hosting {
     pub(crate) supervisor: Supervisor,
     pub(crate) peers: Arc<Peers>,
     pub(crate) leader_client: LeaderClient,
-    pub(crate) directory: Arc<Directory>,
     /// The highest feature level that this node supports.
     pub(crate) can: Level,
     /// The groups assigned to this node whose replicas could not be started.
@@ -177,9 +175,8 @@ impl Hosting {
             };
             self.groups.force_recover_shard((survivor, heir), recovery.term_floor(), amend_state).await?;
             self.change_belonging(|belonging| {
+                belonging.retire(group, survivor);
                 belonging.assigned.insert(group, heir);
-                belonging.leaving.insert(survivor);
-                belonging.left.insert(group, survivor);
             })
             .await?;
             self.groups.assign(group, heir);
@@ -194,7 +191,7 @@ impl Hosting {
         let addresses: BTreeMap<u64, String> = others
             .filter(|(_, record)| !record.info.peer_address.is_empty())
             // One that was started elsewhere since has said so itself.
-            .filter(|(node, record)| self.directory.heard_boots(*node) <= record.info.boots)
+            .filter(|(node, record)| self.leader_client.directory.heard_boots(*node) <= record.info.boots)
             .map(|(node, record)| (node, record.info.peer_address.clone()))
             .collect();
         for (node, address) in &addresses {
@@ -214,12 +211,7 @@ impl Hosting {
     /// again.
     async fn leave(&mut self, group: Group, replica: u64) -> Result<(), String> {
         tracing::info!(%group, replica, "removing a replica from this node");
-        self.change_belonging(|belonging| {
-            belonging.assigned.remove(&group);
-            belonging.leaving.insert(replica);
-            belonging.left.insert(group, replica);
-        })
-        .await?;
+        self.change_belonging(|belonging| belonging.retire(group, replica)).await?;
         self.unbegun.remove(&group);
         self.groups.unassign(group).await;
         self.supervisor.unhost(group).await;
@@ -237,8 +229,7 @@ impl Hosting {
     }
 
     async fn begin(&mut self, group: Group) -> Result<(), String> {
-        let groups: Arc<dyn Groups> = Arc::clone(&self.groups) as _;
-        let begun = self.supervisor.host(group, &*groups).await;
+        let begun = self.supervisor.host(group, &*self.groups).await;
         begun.map_err(|error| {
             self.unbegun.insert(group);
             error.to_string()

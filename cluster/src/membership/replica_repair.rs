@@ -2,11 +2,10 @@
 //! acknowledged. Such replicas are given up durably before anything runs. The cluster gives the node new ones (`hosting`), which the other replicas
 //! bring up to date. Data that no other node has is never given up.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::ports::disk::{Disk, DiskError};
-use crate::ports::offload::{self, Pool};
+use crate::ports::offload;
 use crate::raft::groups::GivenUp;
 use crate::raft::{ReplicaPorts, is_indispensable};
 use crate::storage::identity::{Belonging, DiskIdentity};
@@ -22,15 +21,17 @@ impl Belonging {
         if is(InjectedFault::ReplicaIdReused) {
             return;
         }
-        if let Some(replica) = self.assigned.remove(&group) {
-            self.leaving.insert(replica);
-            self.left.insert(group, replica);
+        if let Some(&replica) = self.assigned.get(&group) {
+            self.retire(group, replica);
         }
     }
-}
 
-fn failed(what: &str, reason: impl ToString) -> StartError {
-    StartError::Recovery { what: what.to_owned(), reason: reason.to_string() }
+    /// Records that the group's `replica` is no longer assigned to this disk, and that its data may be deleted.
+    pub(super) fn retire(&mut self, group: Group, replica: u64) {
+        self.assigned.remove(&group);
+        self.leaving.insert(replica);
+        self.left.insert(group, replica);
+    }
 }
 
 /// Opens the log, and gives up the replicas whose entries are corrupt. If the corruption cannot be attributed, all
@@ -49,10 +50,10 @@ pub(crate) async fn open_log(
     let corruptions = match Log::open(options, ports.clone()).await {
         Ok((log, recovery)) => return Ok((log, recovery, GivenUp::new())),
         Err(OpenError::Corrupt(corruptions)) => corruptions,
-        Err(error) => return Err(failed(what, error)),
+        Err(error) => return Err(StartError::recovery(what, error)),
     };
     let Some(hurt) = hurt(&identity, &corruptions) else {
-        return Err(failed(what, OpenError::Corrupt(corruptions)));
+        return Err(StartError::recovery(what, OpenError::Corrupt(corruptions)));
     };
     let words = OpenError::Corrupt(corruptions.clone()).to_string();
     tracing::error!(reason = %words, groups = ?hurt.keys().collect::<Vec<_>>(), "discarding corrupt replicas; they will be rebuilt from other nodes");
@@ -66,16 +67,16 @@ pub(crate) async fn open_log(
             hurt.keys().for_each(|group| cluster.give_up(*group));
         }
     });
-    kept.await.map_err(|error| failed("the disk's identity", error))?;
+    kept.await.map_err(|error| StartError::recovery("the disk's identity", error))?;
     let options = if can_report {
         LogOptions { on_corruption: OnCorruption::Isolate, ..options }
     } else {
         let (disk, boots) = (Arc::clone(&ports.disk), identity.boots);
-        let aside = offload::call(&*ports.offload, Pool::Bulk, move || set_aside(&*disk, boots)).await;
-        aside.map_err(|lost| failed(what, lost))?.map_err(|error| failed(what, error))?;
+        let aside = offload::try_call(&*ports.offload, move || set_aside(&*disk, boots)).await;
+        aside.map_err(|reason| StartError::recovery(what, reason))?;
         LogOptions { expected: None, ..options }
     };
-    let (log, recovery) = Log::open(options, ports).await.map_err(|error| failed(what, error))?;
+    let (log, recovery) = Log::open(options, ports).await.map_err(|error| StartError::recovery(what, error))?;
     Ok((log, recovery, hurt))
 }
 
@@ -117,12 +118,11 @@ pub(crate) async fn give_up_unsynced(
         match is_indispensable(replica, ports).await {
             Ok(true) => tracing::warn!(%group, "the group's only voter continues with the data on its disk"),
             Ok(false) => drop(given_up.insert(group, "its log was not synced".to_owned())),
-            Err(error) if identity.notes.alone.contains(&group) => return Err(failed(&group.to_string(), error)),
+            Err(error) if identity.notes.alone.contains(&group) => return Err(StartError::recovery(group, error)),
             Err(error) => drop(given_up.insert(group, format!("its log was not synced, and cannot be read: {error}"))),
         }
     }
-    let groups: BTreeSet<Group> = given_up.keys().copied().collect();
-    let kept = identity_store.change_belonging(|cluster| groups.iter().for_each(|group| cluster.give_up(*group)));
-    kept.await.map_err(|error| failed("the disk's identity", error))?;
+    let kept = identity_store.change_belonging(|cluster| given_up.keys().for_each(|group| cluster.give_up(*group)));
+    kept.await.map_err(|error| StartError::recovery("the disk's identity", error))?;
     Ok(given_up)
 }

@@ -6,7 +6,6 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use proffer_engine::keys::ShardId;
-use proffer_engine::level::Level;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -24,7 +23,7 @@ use crate::inbox::shard::ShardInbox;
 use crate::learning::Learning;
 use crate::lease::LeaseHolder;
 use crate::membership::hosting::Hosting;
-use crate::membership::joining::{Admission, Newcomer};
+use crate::membership::joining::{self, Admission, Newcomer};
 use crate::membership::peer_admission::RosterAdmission;
 use crate::membership::reconcile::{OwnStart, Reconcile};
 use crate::membership::replica_repair;
@@ -45,8 +44,7 @@ use crate::routing::{self, LeaderClient, Local, NearestGrantor, PeerCarrier, Pee
 use crate::shard::leader::Context as LeaderContext;
 use crate::storage::identity::{self, Belonging, FOUNDER, IdentityError, Reach};
 use crate::storage::identity_store::NodeIdentityStore;
-use crate::storage::log::{LogOptions, LogPorts};
-use crate::storage::snapshots::Snapshots;
+use crate::storage::log::LogOptions;
 use crate::transport::{Peers, PeersConfig};
 use crate::types::config::{Begin, Config, Durability};
 use crate::types::error::StartError;
@@ -58,7 +56,6 @@ use crate::types::limits::{DEGRADED_START_MS, START_UNLED_MS_MAX};
 use crate::types::memory::Memory;
 use crate::types::sharding::Router;
 use crate::types::task;
-use crate::types::timing::Timing;
 
 /// Starts a node like [`launch`], then waits for the groups to have leaders.
 ///
@@ -77,14 +74,12 @@ pub async fn start(config: Config, ports: Ports) -> Result<Handle, StartError> {
 /// See [`StartError`]; nothing is running then.
 pub async fn launch(config: Config, ports: Ports) -> Result<Handle, StartError> {
     config.check()?;
-    let failed = |what: &str, reason: String| StartError::Recovery { what: what.to_owned(), reason };
+    let identity_failed = |error: IdentityError| StartError::recovery("the disk's identity", error);
     let (disk, entropy) = (Arc::clone(&ports.disk), Arc::clone(&ports.entropy));
-    let identity = offload::call(&*ports.offload, Pool::Bulk, move || identity::start(&*disk, &*entropy))
-        .await
-        .map_err(|error| failed("the disk's identity", error.to_string()))?;
-    let identity = match identity {
-        Err(IdentityError::Disk(DiskError::Full { .. })) => return Err(StartError::DiskFull),
-        identity => identity.map_err(|error| failed("the disk's identity", error.to_string()))?,
+    let identity = match offload::call(&*ports.offload, Pool::Bulk, move || identity::start(&*disk, &*entropy)).await {
+        Ok(Err(IdentityError::Disk(DiskError::Full { .. }))) => return Err(StartError::DiskFull),
+        Ok(identity) => identity.map_err(identity_failed)?,
+        Err(lost) => return Err(StartError::recovery("the disk's identity", lost)),
     };
     let info = NodeInfo {
         disk: identity.disk_id,
@@ -97,16 +92,10 @@ pub async fn launch(config: Config, ports: Ports) -> Result<Handle, StartError> 
         Some(belonging) => (belonging, identity.notes.seen.clone()),
         None => begin(&config, &info, &ports).await?,
     };
-    let log_ports = LogPorts {
-        disk: Arc::clone(&ports.disk),
-        offload: Arc::clone(&ports.offload),
-        fatal: Arc::clone(&ports.fatal),
-        entropy: Arc::clone(&ports.entropy),
-    };
     let identity_store =
         Arc::new(NodeIdentityStore::new(identity.clone(), Arc::clone(&ports.disk), Arc::clone(&ports.offload)));
     let options = LogOptions { durability: config.durability, sizes: config.log, ..LogOptions::default() };
-    let (log, recovery, mut given_up) = replica_repair::open_log(&identity_store, options, log_ports).await?;
+    let (log, recovery, mut given_up) = replica_repair::open_log(&identity_store, options, (&ports).into()).await?;
     let noted = seen.clone();
     let settled = identity_store.change(|identity| {
         identity.log = Some(log.id());
@@ -117,33 +106,19 @@ pub async fn launch(config: Config, ports: Ports) -> Result<Handle, StartError> 
             identity.cluster = Some(belonging);
         }
     });
-    settled.await.map_err(|error| failed("the disk's identity", error.to_string()))?;
+    settled.await.map_err(identity_failed)?;
     if let Some(dropped) = recovery.dropped.filter(|dropped| !dropped.is_padding) {
         tracing::warn!(?dropped, "the log ended in the middle of a write that was never acknowledged");
     }
-    let (disk, fatal) = (Arc::clone(&ports.disk), Arc::clone(&ports.fatal));
-    let snapshots = offload::call(&*ports.offload, Pool::Bulk, move || Snapshots::open(disk, fatal))
-        .await
-        .map_err(|error| failed("the snapshots", error.to_string()))?
-        .map_err(|error| failed("the snapshots", error.to_string()))?;
     let peer_links = PeerLinks::default();
-    let replica_ports = ReplicaPorts {
-        log,
-        snapshots,
-        offload: Arc::clone(&ports.offload),
-        entropy: Arc::clone(&ports.entropy),
-        carrier: Arc::new(PeerCarrier(Arc::clone(&peer_links))),
-        timing: config.timing,
-        was_unsynced: identity.notes.unsynced,
-        started: Instant::now(),
-        building: Arc::default(),
-        pace: Arc::default(),
-    };
+    let carrier = Arc::new(PeerCarrier(Arc::clone(&peer_links)));
+    let replica_ports = ReplicaPorts::open(&ports, log, carrier, config.timing, identity.notes.unsynced).await;
+    let replica_ports = replica_ports.map_err(|reason| StartError::recovery("the snapshots", reason))?;
     given_up.extend(replica_repair::give_up_unsynced(&identity_store, &replica_ports).await?);
     // Whoever starts next has to know before anything is acknowledged.
     let is_unsynced = config.durability == Durability::Memory;
     let noted = identity_store.change(|identity| identity.notes.unsynced = is_unsynced);
-    noted.await.map_err(|error| failed("the disk's identity", error.to_string()))?;
+    noted.await.map_err(identity_failed)?;
     let belonging = identity_store.identity().await.cluster.expect("settled above");
     let stale_disk_check = Arc::new(StaleDiskCheck::new(seen));
     let mut reaches = BTreeMap::new();
@@ -163,17 +138,9 @@ pub async fn launch(config: Config, ports: Ports) -> Result<Handle, StartError> 
     );
     meet(
         &mut node,
+        &config,
         &ports,
-        Standing {
-            groups,
-            identity_store,
-            belonging,
-            info,
-            heartbeats,
-            stale_disk_check,
-            can: config.level,
-            timing: config.timing,
-        },
+        Standing { groups, identity_store, belonging, info, heartbeats, stale_disk_check },
     );
     Ok(Handle::new(node.inner))
 }
@@ -193,13 +160,7 @@ async fn begin(
         Begin::Join(addresses) => {
             let newcomer =
                 Newcomer { info: info.clone(), can: config.level, timing: config.timing, is_open: config.is_open };
-            crate::membership::joining::join(
-                addresses,
-                newcomer,
-                Arc::clone(&ports.network),
-                Arc::clone(&ports.entropy),
-            )
-            .await
+            joining::join(addresses, newcomer, Arc::clone(&ports.network), Arc::clone(&ports.entropy)).await
         }
         Begin::Neither => Err(StartError::Config(
             "the data directory is empty, and nothing says what to begin with: found a cluster, or join one".to_owned(),
@@ -213,19 +174,6 @@ pub(crate) struct NodePosition {
     pub(crate) node: u64,
     pub(crate) whereabouts: Whereabouts,
     pub(crate) peer_links: PeerLinks,
-}
-
-impl NodePosition {
-    /// Creates the position of a node that founds a cluster and knows no other nodes.
-    #[cfg(test)]
-    pub(crate) fn alone(founding: Founding, whereabouts: Whereabouts) -> Self {
-        NodePosition {
-            founding,
-            node: crate::storage::identity::FOUNDER,
-            whereabouts,
-            peer_links: PeerLinks::default(),
-        }
-    }
 }
 
 /// A node whose actors run, though nobody may lead yet.
@@ -243,7 +191,8 @@ pub(crate) async fn assemble(
     founding: Founding,
     whereabouts: Whereabouts,
 ) -> Result<Handle, StartError> {
-    let handle = Handle::new(build(&config, &ports, groups, NodePosition::alone(founding, whereabouts)).await?.inner);
+    let place = NodePosition { founding, node: FOUNDER, whereabouts, peer_links: PeerLinks::default() };
+    let handle = Handle::new(build(&config, &ports, groups, place).await?.inner);
     handle.wait_until_started().await;
     Ok(handle)
 }
@@ -359,23 +308,9 @@ async fn build(
     };
     let leader_client = LeaderClient::new(Arc::new(local), Arc::new(Directory::new(node)), peer_links);
     let (kept, grantor) = (Arc::clone(&lease_holder), Arc::new(NearestGrantor::new(leader_client.clone())));
-    let mut over = drained.clone();
-    task::spawn(async move {
-        tokio::select! {
-            biased;
-            // An error means that the supervisor is gone, and so is the node.
-            _ = over.wait_for(|drained| *drained) => {}
-            () = kept.keep(node, boots, grantor) => {}
-        }
-    });
-    let (merging, offload, mut over) = (Arc::clone(&learning), Arc::clone(&ports.offload), drained.clone());
-    task::spawn(async move {
-        tokio::select! {
-            biased;
-            _ = over.wait_for(|drained| *drained) => {}
-            () = merging.run(offload) => {}
-        }
-    });
+    spawn_until_drained(drained.clone(), async move { kept.keep(node, boots, grantor).await });
+    let (merging, offload) = (Arc::clone(&learning), Arc::clone(&ports.offload));
+    spawn_until_drained(drained.clone(), async move { merging.run(offload).await });
     let closing = AtomicBool::new(false);
     let tasks = Mutex::new(JoinSet::new());
     let inner = Inner {
@@ -401,6 +336,18 @@ async fn build(
     Ok(Built { inner, supervisor })
 }
 
+/// Runs `work` as a task until the node has drained.
+fn spawn_until_drained(mut drained: watch::Receiver<bool>, work: impl Future<Output = ()> + Send + 'static) {
+    task::spawn(async move {
+        tokio::select! {
+            biased;
+            // An error means that the supervisor is gone, and so is the node.
+            _ = drained.wait_for(|drained| *drained) => {}
+            () = work => {}
+        }
+    });
+}
+
 /// The state that a node needs to connect to its peers.
 struct Standing {
     groups: Arc<RaftGroups>,
@@ -409,14 +356,12 @@ struct Standing {
     info: NodeInfo,
     heartbeats: Arc<Heartbeats>,
     stale_disk_check: Arc<StaleDiskCheck>,
-    can: Level,
-    timing: Timing,
 }
 
 /// Connects the node to its peers.
-fn meet(node: &mut Built, ports: &Ports, standing: Standing) {
-    let Standing { groups, identity_store, belonging, info, heartbeats, stale_disk_check, can, timing } = standing;
-    let own = belonging.node;
+fn meet(node: &mut Built, config: &Config, ports: &Ports, standing: Standing) {
+    let Standing { groups, identity_store, belonging, info, heartbeats, stale_disk_check } = standing;
+    let (own, can, timing) = (belonging.node, config.level, config.timing);
     let leader_client = &node.inner.leader_client;
     let cluster = belonging.founding.cluster_id();
     let config = PeersConfig::new(Some(cluster), own, info.disk, info.boots, &info.peer_address).with(timing);
@@ -460,7 +405,6 @@ fn meet(node: &mut Built, ports: &Ports, standing: Standing) {
         supervisor: node.supervisor.clone(),
         peers,
         leader_client: leader_client.clone(),
-        directory: Arc::clone(&leader_client.directory),
         unbegun: BTreeSet::new(),
         can,
     };
@@ -494,7 +438,7 @@ fn meet(node: &mut Built, ports: &Ports, standing: Standing) {
         routing::gossip_leadership(leader_client.clone(), groups, Arc::clone(&node.inner.views), info.boots),
     );
     task::spawn_in(&mut tasks, node.inner.merging().run());
-    task::spawn_in(&mut tasks, crate::membership::joining::enroll(leader_client.clone(), info));
+    task::spawn_in(&mut tasks, joining::enroll(leader_client.clone(), info));
 }
 
 impl Handle {

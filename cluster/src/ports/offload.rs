@@ -78,3 +78,15 @@ pub async fn call<T: Send + 'static>(
     offload.run(lane, vec![step]).await;
     slot.lock().expect("no holder panics").take().ok_or(Lost)
 }
+
+/// Runs fallible `work` on [`Pool::Bulk`], and returns its result.
+///
+/// # Errors
+/// The text of the work's error, or of [`Lost`].
+pub(crate) async fn try_call<T: Send + 'static, E: ToString>(
+    offload: &dyn Offload,
+    work: impl FnOnce() -> Result<T, E> + Send + 'static,
+) -> Result<T, String> {
+    let work = move || work().map_err(|error| error.to_string());
+    call(offload, Pool::Bulk, work).await.map_err(|lost| lost.to_string())?
+}

@@ -10,10 +10,10 @@ use proffer_engine::profile::command::Position;
 
 use super::replica::{Found, Replica, ReplicaPorts, snapshot_store};
 use super::stored::{Head, decode_entry};
+use super::survey::{read_head, read_log_id};
 use super::types::{
     Commands, Entry, Kind, LogId, Membership, Payload, ReplicaNode, SnapshotMeta, StoredMembership, Vote, position_of,
 };
-use crate::ports::offload::{self, Pool};
 use crate::ports::propose::Pieces;
 use crate::storage::log::GroupId;
 
@@ -55,8 +55,7 @@ impl RecoverySource {
     pub(crate) async fn of(replica: u64, kind: Kind, ports: &ReplicaPorts) -> Result<RecoverySource, String> {
         let (group, log) = (GroupId(replica), &ports.log);
         let Found { snapshot, pieces, .. } = Replica::find(replica, ports).await.map_err(|error| error.to_string())?;
-        let head = log.state(group).map_or(Ok(Head::default()), |bytes| Head::decode(&bytes));
-        let head = head.map_err(|error| error.to_string())?;
+        let head = read_head(log, group).map_err(|error| error.to_string())?;
         let last = snapshot.as_ref().and_then(|meta| meta.last_log_id);
         if head.purged > last {
             return Err("its newest sound snapshot ends before its log begins".to_owned());
@@ -68,9 +67,7 @@ impl RecoverySource {
             RecoverySource { pieces, ports: ports.clone(), group, kind, term, last, ready: VecDeque::new(), next, end };
         if let Some(last) = last.filter(|last| (first..end).contains(&last.index)) {
             // A snapshot that was sent overrules entries before and after it, if these are of another log.
-            let own = log.read(group, last.index, last.index + 1).await.map_err(|error| error.to_string())?;
-            let own = own.first().map(|own| decode_entry(own.index, &own.payload)).transpose();
-            if own.map_err(|error| error.to_string())?.is_some_and(|own| own.log_id() != last) {
+            if read_log_id(log, group, last.index).await.map_err(|error| error.to_string())? != last {
                 source.end = source.next;
             }
         }
@@ -139,9 +136,7 @@ impl RecoverySource {
     pub(crate) async fn is_handed_on(heir: u64, ports: &ReplicaPorts) -> Result<bool, String> {
         let group = GroupId(heir);
         let Some(next) = ports.log.bounds(group).and_then(|bounds| bounds.next) else { return Ok(false) };
-        let snapshots = ports.snapshots.clone();
-        let kept = offload::call(&*ports.offload, Pool::Bulk, move || snapshots.kept(group)).await;
-        let kept = kept.map_err(|lost| lost.to_string())?.map_err(|error| error.to_string())?;
+        let kept = ports.with_snapshots(move |snapshots| snapshots.kept(group)).await?;
         Ok(kept.iter().any(|index| index + 1 == next))
     }
 }
@@ -162,9 +157,7 @@ async fn begin_with(
     let members = Membership::new(vec![[replica].into()], BTreeMap::from([(replica, host)]));
     let members = members.map_err(|error| error.to_string())?;
     let meta = SnapshotMeta { last_log_id: Some(last), last_membership: StoredMembership::new(Some(last), members) };
-    let snapshots = ports.snapshots.clone();
-    let removed = offload::call(&*ports.offload, Pool::Bulk, move || snapshots.remove_all(group)).await;
-    removed.map_err(|lost| lost.to_string())?.map_err(|error| error.to_string())?;
+    ports.with_snapshots(move |snapshots| snapshots.remove_all(group)).await?;
     snapshot_store(replica, ports).write(&meta, state).await.map_err(|error| error.to_string())?;
     // From here on the log says that all is there: see `RecoverySource::is_handed_on`.
     let vote = Vote { leader_id: LeaderId { term, node_id: replica }, committed: false };

@@ -58,43 +58,25 @@ pub(crate) trait Groups: Send + Sync + 'static {
     /// Returns a survey of the group's local replica; `None` if the replica does not run here, or not yet.
     fn survey_replica(&self, group: Group) -> Option<ReplicaSurvey>;
     /// Returns the state of the group's local replica; `None` if none runs.
-    fn examine(&self, _group: Group) -> BoxFuture<'_, Option<Examined>> {
-        Box::pin(async { None })
-    }
+    fn examine(&self, group: Group) -> BoxFuture<'_, Option<Examined>>;
     /// Returns the group's state, including everything acknowledged before this call; `None` unless this node leads it.
-    fn take_consistent_snapshot(&self, _group: Group) -> BoxFuture<'_, Option<ConsistentSnapshot>> {
-        Box::pin(async { None })
-    }
+    fn take_consistent_snapshot(&self, group: Group) -> BoxFuture<'_, Option<ConsistentSnapshot>>;
     /// Writes a mark to the group's log, at which its replicas can be compared. Returns `None` if this node does not
     /// lead the group, or the write failed.
-    fn mark(&self, _group: Group) -> BoxFuture<'_, Option<Position>> {
-        Box::pin(async { None })
-    }
+    fn mark(&self, group: Group) -> BoxFuture<'_, Option<Position>>;
     /// Waits for the local replica to reach `mark`, and returns the hash of its state there. Returns `None` on timeout,
     /// or if the replica skipped the mark.
-    fn hash_at(&self, _group: Group, _mark: Position, _deadline: Instant) -> BoxFuture<'_, Option<u128>> {
-        Box::pin(async { None })
-    }
+    fn hash_at(&self, group: Group, mark: Position, deadline: Instant) -> BoxFuture<'_, Option<u128>>;
     /// Returns the lag of each member of a group that is led here, as in [`Progress::lags`](crate::requests::Progress::lags).
-    fn lags(&self, _group: Group) -> BoxFuture<'_, Option<BTreeMap<u64, Option<u64>>>> {
-        Box::pin(async { None })
-    }
+    fn lags(&self, group: Group) -> BoxFuture<'_, Option<BTreeMap<u64, Option<u64>>>>;
     /// Returns the current term, if this node leads the group.
-    fn term(&self, _group: Group) -> Option<u64> {
-        None
-    }
+    fn term(&self, group: Group) -> Option<u64>;
     /// Returns the groups, with their terms, for which this node holds a read lease.
-    fn answers_reads(&self) -> Vec<(Group, u64)> {
-        Vec::new()
-    }
+    fn answers_reads(&self) -> Vec<(Group, u64)>;
     /// Returns the gauges of the replicas that run on this node.
-    fn replicas(&self) -> Vec<ReplicaGauges> {
-        Vec::new()
-    }
+    fn replicas(&self) -> Vec<ReplicaGauges>;
     /// Returns the gauges of the log that the replicas share; `None` if there is no log.
-    fn log(&self) -> Option<LogGauges> {
-        None
-    }
+    fn log(&self) -> Option<LogGauges>;
     /// Returns the problem that prevents writes, if any.
     fn trouble(&self) -> Option<String>;
     /// Returns notices for the operator that do not block anything.
@@ -134,6 +116,12 @@ enum Hosted {
     Running(Arc<Replica>),
 }
 
+impl Hosted {
+    fn running(&self) -> Option<&Arc<Replica>> {
+        if let Hosted::Running(replica) = self { Some(replica) } else { None }
+    }
+}
+
 impl RaftGroups {
     /// Creates the groups of a node that holds the given replicas.
     pub(crate) fn new(node: u64, assigned: BTreeMap<Group, u64>, ports: ReplicaPorts) -> Self {
@@ -154,15 +142,9 @@ impl RaftGroups {
     /// Returns the durable progress of the local replicas that are synced to disk. Omits replicas whose progress is unknown.
     pub(crate) fn reaches(&self) -> Vec<(u64, Reach)> {
         let is_synced = |group: Group| group == Group::Meta || self.ports.log.durability() == Durability::Fsync;
-        let begun_at = |replica: u64| self.begun_at.get(&replica).copied();
-        let assigned = self.assigned();
-        let hosted = self.hosted();
-        let reach = |(group, replica): (Group, u64)| match hosted.get(&group) {
-            Some(Hosted::Running(running)) => running.reach(begun_at(replica)),
-            Some(Hosted::Found(_)) | None => None,
-        };
-        let synced = assigned.into_iter().filter(|(group, _)| is_synced(*group));
-        synced.filter_map(|(group, replica)| Some((replica, reach((group, replica))?))).collect()
+        let reach = |group, replica| self.replica(group)?.reach(self.begun_at.get(&replica).copied());
+        let synced = self.assigned().into_iter().filter(|(group, _)| is_synced(*group));
+        synced.filter_map(|(group, replica)| Some((replica, reach(group, replica)?))).collect()
     }
 
     /// Returns the replicas assigned to this node.
@@ -192,9 +174,7 @@ impl RaftGroups {
     pub(crate) async fn destroy(&self, replica: u64) -> Result<(), String> {
         let group = GroupId(replica);
         self.ports.log.destroy(group).await.map_err(|error| error.to_string())?;
-        let snapshots = self.ports.snapshots.clone();
-        let removed = offload::call(&*self.ports.offload, Pool::Bulk, move || snapshots.remove_all(group)).await;
-        removed.map_err(|lost| lost.to_string())?.map_err(|error| error.to_string())
+        self.ports.with_snapshots(move |snapshots| snapshots.remove_all(group)).await
     }
 
     /// Builds the initial state of the shard replica `heir` from the stopped replica `survivor`: applies its whole log,
@@ -220,10 +200,7 @@ impl RaftGroups {
     /// Returns a shard's state from a stopped replica, with its whole log applied.
     async fn shard_of(&self, survivor: u64) -> Result<(RecoverySource, ShardState), String> {
         let mut source = RecoverySource::of(survivor, Kind::Shard, &self.ports).await?;
-        let mut state = match source.pieces() {
-            Some(pieces) => ShardState::decode_chunks(pieces).map_err(|error| error.to_string())?,
-            None => ShardState::new(),
-        };
+        let mut state = shard_state(source.pieces())?;
         while let Some((position, commands)) = source.next_commands().await? {
             let Commands::Shard(commands) = commands else {
                 return Err("an entry of another kind of group".to_owned());
@@ -241,10 +218,7 @@ impl RaftGroups {
     /// If the replica's data cannot be read.
     pub(crate) async fn catalog_of(&self, survivor: u64) -> Result<(RecoverySource, MetaState), String> {
         let mut source = RecoverySource::of(survivor, Kind::Meta, &self.ports).await?;
-        let mut state = match source.pieces() {
-            Some(pieces) => MetaState::decode_chunks(pieces.into_iter()).map_err(|error| error.to_string())?,
-            None => MetaState::new(),
-        };
+        let mut state = meta_state(source.pieces())?;
         while let Some((position, commands)) = source.next_commands().await? {
             let Commands::Meta(commands) = commands else { return Err("an entry of another kind of group".to_owned()) };
             for command in &commands {
@@ -287,11 +261,7 @@ impl RaftGroups {
 
     /// Answers a message to one of the replicas here.
     pub(crate) async fn answer(&self, to: u64, message: RaftMessage) -> RaftAnswer {
-        let running = |hosted: &Hosted| match hosted {
-            Hosted::Running(replica) if replica.id() == to => Some(Arc::clone(replica)),
-            Hosted::Running(_) | Hosted::Found(_) => None,
-        };
-        let replica = self.hosted().values().find_map(running);
+        let replica = self.hosted().values().filter_map(Hosted::running).find(|replica| replica.id() == to).cloned();
         match replica {
             Some(replica) => replica.answer(message).await,
             None => RaftAnswer::Failed(format!("replica {to} does not run here")),
@@ -300,11 +270,7 @@ impl RaftGroups {
 
     /// Returns the groups that this node leads, each with its term.
     pub(crate) fn led(&self) -> BTreeMap<Group, u64> {
-        let term = |hosted: &Hosted| match hosted {
-            Hosted::Running(replica) => replica.leads().borrow().map(|leader| leader.term),
-            Hosted::Found(_) => None,
-        };
-        self.hosted().iter().filter_map(|(group, hosted)| Some((*group, term(hosted)?))).collect()
+        self.of_running(|group, replica| Some((group, replica.leading_term()?)))
     }
 
     /// Returns false while the disk is full.
@@ -326,10 +292,12 @@ impl RaftGroups {
 
     /// Returns the group's replica, if one runs on this node.
     pub(crate) fn replica(&self, group: Group) -> Option<Arc<Replica>> {
-        match self.hosted().get(&group) {
-            Some(Hosted::Running(replica)) => Some(Arc::clone(replica)),
-            Some(Hosted::Found(_)) | None => None,
-        }
+        self.hosted().get(&group)?.running().cloned()
+    }
+
+    /// Collects the values that `read` returns for the running replicas.
+    fn of_running<T, C: FromIterator<T>>(&self, read: impl Fn(Group, &Replica) -> Option<T>) -> C {
+        self.hosted().iter().filter_map(|(group, hosted)| read(*group, hosted.running()?)).collect()
     }
 
     /// Stops the group's running replica, and reads its state from disk.
@@ -347,6 +315,17 @@ impl RaftGroups {
         Ok((pieces, position))
     }
 
+    /// Returns the state that `decode` makes of the group's newest snapshot, with its log position.
+    async fn recover<S>(
+        &self,
+        group: Group,
+        decode: fn(Option<Vec<Vec<u8>>>) -> Result<S, String>,
+    ) -> Result<(S, Position), StartError> {
+        let failed = |reason| StartError::recovery(group, reason);
+        let (pieces, position) = self.find(group).await.map_err(failed)?;
+        Ok((decode(pieces).map_err(failed)?, position))
+    }
+
     fn start(&self, group: Group, machine: AnyStateMachine) -> Arc<Replica> {
         let found = match self.hosted().remove(&group) {
             Some(Hosted::Found(found)) => found,
@@ -360,36 +339,25 @@ impl RaftGroups {
     }
 }
 
-fn unrecovered(group: Group) -> impl Fn(String) -> StartError {
-    move |reason| StartError::Recovery { what: group.to_string(), reason }
+/// Decodes the meta group's state from a snapshot's pieces. Without a snapshot, the state is empty.
+fn meta_state(pieces: Option<Vec<Vec<u8>>>) -> Result<MetaState, String> {
+    let Some(pieces) = pieces else { return Ok(MetaState::new()) };
+    MetaState::decode_chunks(pieces.into_iter()).map_err(|error| error.to_string())
+}
+
+/// Decodes a shard's state from a snapshot's pieces. Without a snapshot, the state is empty.
+fn shard_state(pieces: Option<Vec<Vec<u8>>>) -> Result<ShardState, String> {
+    let Some(pieces) = pieces else { return Ok(ShardState::new()) };
+    ShardState::decode_chunks(pieces).map_err(|error| error.to_string())
 }
 
 impl Groups for RaftGroups {
     fn recover_meta(&self) -> BoxFuture<'_, Result<(MetaState, Position), StartError>> {
-        Box::pin(async move {
-            let failed = unrecovered(Group::Meta);
-            let (pieces, position) = self.find(Group::Meta).await.map_err(&failed)?;
-            let state = match pieces {
-                Some(pieces) => {
-                    MetaState::decode_chunks(pieces.into_iter()).map_err(|error| failed(error.to_string()))?
-                }
-                None => MetaState::new(),
-            };
-            Ok((state, position))
-        })
+        Box::pin(self.recover(Group::Meta, meta_state))
     }
 
     fn recover_shard(&self, shard: ShardId) -> BoxFuture<'_, Result<(ShardState, Position), StartError>> {
-        Box::pin(async move {
-            let group = Group::Shard(shard);
-            let failed = unrecovered(group);
-            let (pieces, position) = self.find(group).await.map_err(&failed)?;
-            let state = match pieces {
-                Some(pieces) => ShardState::decode_chunks(pieces).map_err(|error| failed(error.to_string()))?,
-                None => ShardState::new(),
-            };
-            Ok((state, position))
-        })
+        Box::pin(self.recover(Group::Shard(shard), shard_state))
     }
 
     fn meta(&self, machine: Arc<dyn Replicated<MetaEntry, MetaOutcome>>) -> ProposeMeta {
@@ -434,7 +402,7 @@ impl Groups for RaftGroups {
         Box::pin(async move {
             let replica = self.replica(group)?;
             let (position, pieces, installs) = replica.examine().await?;
-            let term = replica.leads().borrow().map(|leader| leader.term);
+            let term = replica.leading_term();
             let (id, began, log_end) = (replica.id(), replica.began(), replica.log_end()?);
             let pieces = offload::call(&*self.ports.offload, Pool::Bulk, pieces).await.ok()?;
             Some(Examined { replica: id, began, position, log_end, installs, leads_in_term: term, pieces })
@@ -479,27 +447,15 @@ impl Groups for RaftGroups {
     }
 
     fn term(&self, group: Group) -> Option<u64> {
-        self.replica(group)?.leads().borrow().map(|leader| leader.term)
+        self.replica(group)?.leading_term()
     }
 
     fn answers_reads(&self) -> Vec<(Group, u64)> {
-        let hosted = self.hosted();
-        let reads = |(group, hosted): (&Group, &Hosted)| match hosted {
-            Hosted::Running(replica) => {
-                let leader = (*replica.leads().borrow()).filter(|_| replica.holds_lease());
-                leader.map(|leader| (*group, leader.term))
-            }
-            Hosted::Found(_) => None,
-        };
-        hosted.iter().filter_map(reads).collect()
+        self.of_running(|group, replica| Some((group, replica.leading_term().filter(|_| replica.holds_lease())?)))
     }
 
     fn replicas(&self) -> Vec<ReplicaGauges> {
-        let gauges = |(group, hosted): (&Group, &Hosted)| match hosted {
-            Hosted::Running(replica) => replica.gauges(*group),
-            Hosted::Found(_) => None,
-        };
-        self.hosted().iter().filter_map(gauges).collect()
+        self.of_running(|group, replica| replica.gauges(group))
     }
 
     fn log(&self) -> Option<LogGauges> {

@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex};
 use futures_util::{Stream, StreamExt};
 use openraft::OptionalSend;
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
+use openraft::type_config::alias::SnapshotOf;
 use proffer_engine::profile::apply::Outcome;
 use proffer_engine::profile::command::Position;
 
@@ -110,7 +111,7 @@ impl SnapshotStore {
         self.bytes.load(Ordering::Relaxed)
     }
 
-    fn kept(&self, meta: &SnapshotMeta) -> openraft::type_config::alias::SnapshotOf<Types, SnapshotFile> {
+    pub(super) fn kept(&self, meta: &SnapshotMeta) -> SnapshotOf<Types, SnapshotFile> {
         let index = meta.last_log_id.map_or(0, |last| last.index);
         let kept = SnapshotFile { group: self.group, index, snapshots: self.snapshots.clone() };
         openraft::Snapshot { meta: meta.clone(), snapshot: kept }
@@ -207,6 +208,12 @@ impl RaftMachine {
         let current = Arc::new(Mutex::new(snapshot));
         RaftMachine { machine, snapshot_store, applied, progress, members, current, installs: 0, marks }
     }
+
+    /// Returns the last applied position, the state at that position, and the number of snapshots installed so far.
+    pub(super) async fn examine(&mut self) -> Result<(Position, Pieces, u64), Gone> {
+        let position = self.applied.as_ref().map(position_of).unwrap_or_default();
+        Ok((position, self.machine.share().await?, self.installs))
+    }
 }
 
 /// A snapshot to be written.
@@ -221,7 +228,7 @@ pub(super) struct Build {
 impl RaftSnapshotBuilder<Types> for Build {
     type SnapshotData = SnapshotFile;
 
-    async fn build_snapshot(&mut self) -> io::Result<openraft::type_config::alias::SnapshotOf<Types, SnapshotFile>> {
+    async fn build_snapshot(&mut self) -> io::Result<SnapshotOf<Types, SnapshotFile>> {
         let current = self.current.lock().expect("no holder panics").clone();
         if let Some(current) = current.filter(|current| current.last_log_id == self.meta.last_log_id) {
             return Ok(self.snapshot_store.kept(&current));
@@ -236,14 +243,6 @@ impl RaftSnapshotBuilder<Types> for Build {
         }
         *self.current.lock().expect("no holder panics") = Some(self.meta.clone());
         Ok(self.snapshot_store.kept(&self.meta))
-    }
-}
-
-impl RaftMachine {
-    /// Returns the last applied position, the state at that position, and the number of snapshots installed so far.
-    pub(super) async fn examine(&mut self) -> Result<(Position, Pieces, u64), Gone> {
-        let position = self.applied.as_ref().map(position_of).unwrap_or_default();
-        Ok((position, self.machine.share().await?, self.installs))
     }
 }
 
@@ -317,9 +316,7 @@ impl RaftStateMachine<Types> for RaftMachine {
         Ok(())
     }
 
-    async fn get_current_snapshot(
-        &mut self,
-    ) -> io::Result<Option<openraft::type_config::alias::SnapshotOf<Types, SnapshotFile>>> {
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<SnapshotOf<Types, SnapshotFile>>> {
         Ok(self.current.lock().expect("no holder panics").as_ref().map(|meta| self.snapshot_store.kept(meta)))
     }
 }

@@ -55,6 +55,7 @@ pub(crate) enum Unreached {
 }
 
 /// Creates the clients through which one replica calls the others of its group.
+#[derive(Clone)]
 pub(super) struct Network {
     pub(super) own: u64,
     pub(super) carrier: Arc<dyn Carrier>,
@@ -68,30 +69,16 @@ pub(super) struct Network {
 
 /// The client that sends Raft messages to one replica.
 pub(super) struct ReplicaClient {
-    own: u64,
+    network: Network,
     to: u64,
     host: ReplicaNode,
-    carrier: Arc<dyn Carrier>,
-    offload: Arc<dyn Offload>,
-    pace: Arc<Pace>,
-    append_within: Duration,
-    news_within: Duration,
 }
 
 impl RaftNetworkFactory<Types> for Network {
     type Network = ReplicaClient;
 
     async fn new_client(&mut self, target: u64, node: &ReplicaNode) -> ReplicaClient {
-        ReplicaClient {
-            own: self.own,
-            to: target,
-            host: *node,
-            carrier: Arc::clone(&self.carrier),
-            offload: Arc::clone(&self.offload),
-            pace: Arc::clone(&self.pace),
-            append_within: self.append_within,
-            news_within: self.news_within,
-        }
+        ReplicaClient { network: self.clone(), to: target, host: *node }
     }
 }
 
@@ -102,18 +89,14 @@ impl ReplicaClient {
         action: RPCTypes,
         within: Duration,
     ) -> Result<RaftAnswer, RPCError<Types>> {
-        let answer = self.carrier.ask(self.to, self.host, message, within);
-        let answer = match tokio::time::timeout(within, answer).await {
-            Ok(answer) => answer,
-            Err(_) => Err(Unreached::TimedOut),
-        };
-        match answer {
+        let answer = self.network.carrier.ask(self.to, self.host, message, within);
+        match tokio::time::timeout(within, answer).await.unwrap_or(Err(Unreached::TimedOut)) {
             Ok(RaftAnswer::Failed(reason)) => Err(broken(reason)),
             Ok(answer) => Ok(answer),
             Err(error @ Unreached::Unreachable(_)) => Err(RPCError::Unreachable(Unreachable::new(&error))),
             Err(Unreached::Broken(reason)) => Err(broken(reason)),
             Err(Unreached::TimedOut) => {
-                Err(RPCError::Timeout(Timeout { action, id: self.own, target: self.to, timeout: within }))
+                Err(RPCError::Timeout(Timeout { action, id: self.network.own, target: self.to, timeout: within }))
             }
         }
     }
@@ -158,7 +141,7 @@ impl RaftNetworkV2<Types> for ReplicaClient {
     where
         S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static,
     {
-        let requests = worth_sending(requests, self.news_within);
+        let requests = worth_sending(requests, self.network.news_within);
         stream_append_sequential(self, requests, option)
     }
 
@@ -168,7 +151,7 @@ impl RaftNetworkV2<Types> for ReplicaClient {
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
         // With entries the answer comes when they are durable there: a slow disk must not have them sent again and again.
-        let within = if request.entries.is_empty() { option.soft_ttl() } else { self.append_within };
+        let within = if request.entries.is_empty() { option.soft_ttl() } else { self.network.append_within };
         let message = RaftMessage::Append(Append::new(&request));
         let answer = self.ask(message, RPCTypes::AppendEntries, within).await?;
         let RaftAnswer::Append(appended) = answer else { return Err(senseless(&answer)) };
@@ -239,18 +222,18 @@ impl ReplicaClient {
         let SnapshotFile { group, index, snapshots } = snapshot.snapshot;
         let open = move || snapshots.chunks(group, index);
         let unread = |error: &dyn std::fmt::Display| broken(format!("the snapshot cannot be read: {error}"));
-        let opened = offload::call(&*self.offload, Pool::Bulk, open).await.map_err(|lost| unread(&lost))?;
-        let mut packer = Packer::new(opened.map_err(|error| unread(&error))?);
+        let offload = &*self.network.offload;
+        let mut packer = Packer::new(offload::try_call(offload, open).await.map_err(|error| unread(&error))?);
         for number in 0.. {
             let pack = move || (packer.pack(SNAPSHOT_PART_BYTES_MAX), packer);
-            let (packed, rest) = offload::call(&*self.offload, Pool::Bulk, pack).await.map_err(|lost| unread(&lost))?;
+            let (packed, rest) = offload::call(offload, Pool::Bulk, pack).await.map_err(|lost| unread(&lost))?;
             packer = rest;
             let fragments = packed.map_err(|error| unread(&error))?;
             if fragments.list.is_empty() {
                 return Err(broken("the snapshot is empty".to_owned()));
             }
             let is_last = fragments.is_last;
-            self.pace.take(fragments.bytes()).await;
+            self.network.pace.take(fragments.bytes()).await;
             let part = Part { vote: (&vote).into(), meta: meta.clone(), number, fragments };
             let answer = self.ask(RaftMessage::Snapshot(part), RPCTypes::InstallSnapshot, option.soft_ttl()).await?;
             if let RaftAnswer::Installed(vote) = answer {

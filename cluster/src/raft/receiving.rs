@@ -1,16 +1,14 @@
 //! A replica's handling of requests from other replicas.
 
-use openraft::errors::Fatal;
 use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest};
 use tokio::time::Instant;
 
-use super::machine::SnapshotFile;
 use super::replica::{Replica, Running};
 use super::stored::{VoteBytes, decode_meta, log_id_of};
 use super::types::{SnapshotMeta, Types, Vote};
 use super::wire::{Appended, Part, RaftAnswer, RaftMessage};
-use crate::ports::offload::{self, Pool};
-use crate::storage::snapshots::Draft;
+use crate::ports::offload;
+use crate::storage::snapshots::{Draft, SnapshotError};
 
 /// A snapshot that is being received.
 pub(super) struct Receiving {
@@ -79,12 +77,9 @@ impl Replica {
         }
         if part.number == 0 {
             let meta = decode_meta(&part.meta).map_err(|error| error.to_string())?;
-            let (snapshots, group, bytes) =
-                (self.snapshot_store.snapshots.clone(), self.snapshot_store.group, part.meta.clone());
+            let (group, bytes) = (self.snapshot_store.group, part.meta.clone());
             let index = meta.last_log_id.map_or(0, |last| last.index);
-            let begin = move || snapshots.begin(group, index, &bytes);
-            let draft = offload::call(&*self.ports.offload, Pool::Bulk, begin).await;
-            let draft = draft.map_err(|lost| lost.to_string())?.map_err(|error| error.to_string())?;
+            let draft = self.ports.with_snapshots(move |snapshots| snapshots.begin(group, index, &bytes)).await?;
             let from = (part.vote, part.meta.clone());
             *receiving = Some(Receiving { meta, from, next: 0, piece: Vec::new(), draft });
         }
@@ -99,34 +94,24 @@ impl Replica {
         current.next += 1;
         let is_last = part.fragments.is_last;
         let pieces = part.fragments.join(&mut current.piece)?;
-        let write = move || -> Result<Result<Receiving, SnapshotMeta>, String> {
+        let write = move || -> Result<Result<Receiving, SnapshotMeta>, SnapshotError> {
             for piece in pieces {
-                current.draft.push(&piece).map_err(|error| error.to_string())?;
+                current.draft.push(&piece)?;
             }
             if is_last {
-                current.draft.keep().map_err(|error| error.to_string())?;
+                current.draft.keep()?;
                 return Ok(Err(current.meta));
             }
             Ok(Ok(current))
         };
-        let written =
-            offload::call(&*self.ports.offload, Pool::Bulk, write).await.map_err(|lost| lost.to_string())??;
-        match written {
+        match offload::try_call(&*self.ports.offload, write).await? {
             Ok(current) => {
                 *receiving = Some(current);
                 Ok(RaftAnswer::Part)
             }
             Err(meta) => {
-                let index = meta.last_log_id.map_or(0, |last| last.index);
-                let snapshot = SnapshotFile {
-                    group: self.snapshot_store.group,
-                    index,
-                    snapshots: self.snapshot_store.snapshots.clone(),
-                };
-                let installed = raft.install_full_snapshot(vote, openraft::Snapshot { meta, snapshot }).await;
-                installed
-                    .map(|response| RaftAnswer::Installed((&response.vote).into()))
-                    .map_err(|error: Fatal<Types>| error.to_string())
+                let installed = raft.install_full_snapshot(vote, self.snapshot_store.kept(&meta)).await;
+                Ok(RaftAnswer::Installed((&installed.map_err(|error| error.to_string())?.vote).into()))
             }
         }
     }

@@ -12,12 +12,12 @@ use openraft::OptionalSend;
 use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use proffer_engine::profile::command::Position;
-
 use tokio::task::JoinHandle;
 
 use super::appender::{Appender, Op};
 use super::recent::Recent;
 use super::stored::{Head, decode_entry, encode_entry};
+use super::survey::{read_head, read_log_id};
 use super::types::{Entry, LogId, Payload, Types, Vote, position_of};
 use crate::storage::identity::Reach;
 use crate::storage::log::{GroupId, Log};
@@ -80,8 +80,7 @@ impl Store {
         applied: Arc<Applied>,
         is_synced: bool,
     ) -> io::Result<(Self, JoinHandle<()>)> {
-        let head =
-            log.state(group).map_or(Ok(Head::default()), |bytes| Head::decode(&bytes)).map_err(io::Error::other)?;
+        let head = read_head(&log, group)?;
         let bounds = log.bounds(group);
         let first = bounds.map_or(0, |bounds| bounds.first);
         let after_purged = head.purged.map_or(0, |purged| purged.index + 1);
@@ -89,13 +88,8 @@ impl Store {
             return Err(io::Error::other(format!("entries {after_purged} to {} are missing", first - 1)));
         }
         let next = bounds.and_then(|bounds| bounds.next).unwrap_or(0);
-        let last = if next > first.max(after_purged) {
-            let read = log.read(group, next - 1, next).await.map_err(io::Error::other)?;
-            let entry = read.first().ok_or_else(|| io::Error::other("the last entry is not there"))?;
-            Some(decode_entry(entry.index, &entry.payload).map_err(io::Error::other)?.log_id())
-        } else {
-            head.purged
-        };
+        let last =
+            if next > first.max(after_purged) { Some(read_log_id(&log, group, next - 1).await?) } else { head.purged };
         let recent = Arc::new(Mutex::new(Recent::new(RECENT_BYTES_MAX)));
         let (appender, writer) = Appender::start(log.clone(), group, Arc::clone(&recent));
         if let Some(purged) = head.purged.filter(|purged| first <= purged.index) {

@@ -5,10 +5,22 @@ use std::io;
 
 use super::replica::{ReplicaPorts, snapshot_store};
 use super::stored::{Head, decode_entry};
-use super::types::{Membership, Payload, position_of};
+use super::types::{LogId, Membership, Payload, position_of};
 use crate::storage::identity::{FIRST_REPLICAS, Reach};
-use crate::storage::log::GroupId;
+use crate::storage::log::{GroupId, Log};
 use crate::types::limits::SURVEY_ENTRIES;
+
+/// Reads a replica's vote and its last purged entry.
+pub(super) fn read_head(log: &Log, group: GroupId) -> io::Result<Head> {
+    log.state(group).map_or(Ok(Head::default()), |bytes| Head::decode(&bytes)).map_err(io::Error::other)
+}
+
+/// Reads the id of a replica's entry at `index`.
+pub(super) async fn read_log_id(log: &Log, group: GroupId, index: u64) -> io::Result<LogId> {
+    let read = log.read(group, index, index + 1).await.map_err(io::Error::other)?;
+    let entry = read.first().ok_or_else(|| io::Error::other("the last entry is not there"))?;
+    Ok(decode_entry(entry.index, &entry.payload).map_err(io::Error::other)?.log_id)
+}
 
 /// Returns a replica's progress according to its part of the log. Reads one entry.
 ///
@@ -16,14 +28,10 @@ use crate::types::limits::SURVEY_ENTRIES;
 /// If the replica's data cannot be read.
 pub(crate) async fn reach(id: u64, ports: &ReplicaPorts) -> io::Result<Reach> {
     let (log, group) = (&ports.log, GroupId(id));
-    let head = log.state(group).map_or(Ok(Head::default()), |bytes| Head::decode(&bytes)).map_err(io::Error::other)?;
+    let head = read_head(log, group)?;
     let bounds = log.bounds(group).and_then(|bounds| Some((bounds.first, bounds.next?)));
     let last = match bounds.filter(|(first, next)| first < next) {
-        Some((_, next)) => {
-            let read = log.read(group, next - 1, next).await.map_err(io::Error::other)?;
-            let entry = read.first().ok_or_else(|| io::Error::other("the last entry is not there"))?;
-            Some(decode_entry(entry.index, &entry.payload).map_err(io::Error::other)?.log_id)
-        }
+        Some((_, next)) => Some(read_log_id(log, group, next - 1).await?),
         None => head.purged,
     };
     let voted = head.vote.map_or(0, |vote| vote.leader_id.term);

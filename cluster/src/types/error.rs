@@ -259,6 +259,12 @@ pub enum StartError {
     },
 }
 
+impl StartError {
+    pub(crate) fn recovery(what: impl ToString, reason: impl ToString) -> Self {
+        StartError::Recovery { what: what.to_string(), reason: reason.to_string() }
+    }
+}
+
 /// The explanation for a removed node, which follows the node's name. The node recognizes this text in a peer's refusal.
 pub(crate) const REMOVED: &str =
     "was removed from the cluster: stop it, or start it on an empty disk to join as a new node";

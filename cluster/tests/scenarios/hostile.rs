@@ -27,8 +27,10 @@ use crate::ports::propose::Replicated;
 use crate::ports::testing::SeededEntropy;
 use crate::ports::testing::hostile_propose::{Faults, HostilePropose};
 use crate::raft::ReplicaSurvey;
-use crate::raft::groups::{Groups, ProposeMeta, ProposeShard};
-use crate::requests::{Call, CallKey};
+use crate::raft::gauges::ReplicaGauges;
+use crate::raft::groups::{ConsistentSnapshot, Groups, ProposeMeta, ProposeShard};
+use crate::requests::{Call, CallKey, Examined};
+use crate::storage::log::gauges::LogGauges;
 use crate::types::config::Config;
 use crate::types::error::{Error, StartError};
 use crate::types::founding::Founding;
@@ -96,6 +98,42 @@ impl Groups for HostileGroups {
     }
 
     fn survey_replica(&self, _: Group) -> Option<ReplicaSurvey> {
+        None
+    }
+
+    fn examine(&self, _: Group) -> BoxFuture<'_, Option<Examined>> {
+        Box::pin(async { None })
+    }
+
+    fn take_consistent_snapshot(&self, _: Group) -> BoxFuture<'_, Option<ConsistentSnapshot>> {
+        Box::pin(async { None })
+    }
+
+    fn mark(&self, _: Group) -> BoxFuture<'_, Option<Position>> {
+        Box::pin(async { None })
+    }
+
+    fn hash_at(&self, _: Group, _: Position, _: Instant) -> BoxFuture<'_, Option<u128>> {
+        Box::pin(async { None })
+    }
+
+    fn lags(&self, _: Group) -> BoxFuture<'_, Option<BTreeMap<u64, Option<u64>>>> {
+        Box::pin(async { None })
+    }
+
+    fn term(&self, _: Group) -> Option<u64> {
+        None
+    }
+
+    fn answers_reads(&self) -> Vec<(Group, u64)> {
+        Vec::new()
+    }
+
+    fn replicas(&self) -> Vec<ReplicaGauges> {
+        Vec::new()
+    }
+
+    fn log(&self) -> Option<LogGauges> {
         None
     }
 

@@ -80,8 +80,8 @@ pub async fn restore(
     opt_outs: Vec<ExportedOptOut>,
 ) -> Result<(Contents, Replayed), StartError> {
     let disk = Arc::clone(&ports.disk);
-    let there = offload::call(&*ports.offload, Pool::Bulk, move || disk.list()).await.map_err(unread)?;
-    if let Some(name) = there.map_err(unread)?.first() {
+    let there = offload::try_call(&*ports.offload, move || disk.list()).await.map_err(unread)?;
+    if let Some(name) = there.first() {
         return Err(StartError::Config(format!(
             "the directory is not empty (it holds {name:?}): give a new or empty directory"
         )));
@@ -94,7 +94,7 @@ pub async fn restore(
     if erased.as_ref().is_some_and(|list| list.key_id != router.key_id()) {
         return Err(StartError::Config("the list of erasures is of another cluster than the backup".to_owned()));
     }
-    let (mut last, mut catalog) = (LastErasures::new(Router::new(founding.secret, founding.shards)), Catalog::new());
+    let (mut last, mut catalog) = (LastErasures::new(router), Catalog::new());
     last.add(erased.iter().flat_map(|list| &list.erasures).copied());
     let mut lines = BTreeMap::<Group, Vec<_>>::new();
     for line in opt_outs {
@@ -154,7 +154,6 @@ pub async fn restore(
     let notes = Notes { alone: belonging.assigned.keys().copied().collect(), ..Notes::default() };
     let identity = DiskIdentity { disk_id, boots: 0, log: Some(log), cluster: Some(belonging), notes };
     let disk = Arc::clone(&ports.disk);
-    let written = offload::call(&*ports.offload, Pool::Bulk, move || identity::remember(&*disk, &identity)).await;
-    written.map_err(unread)?.map_err(unread)?;
+    offload::try_call(&*ports.offload, move || identity::remember(&*disk, &identity)).await.map_err(unread)?;
     Ok((contents, replayed))
 }

@@ -6,7 +6,6 @@ use std::time::Duration;
 use openraft::async_runtime::WatchReceiver;
 
 use super::{Replica, Running};
-use crate::ports::offload::{self, Pool};
 use crate::raft::store::Store;
 use crate::raft::types::LogId;
 use crate::types::limits::SNAPSHOT_WORTH_BYTES;
@@ -44,7 +43,6 @@ impl Replica {
     async fn compact(&self, scrubs: bool) -> Result<(), String> {
         let Some(raft) = self.raft.get() else { return Ok(()) };
         let (log, group) = (&self.ports.log, self.snapshot_store.group);
-        let snapshots = self.snapshot_store.snapshots.clone();
         let mut metrics = raft.metrics();
         let (applied, newest) = {
             let metrics = metrics.borrow_watched();
@@ -62,13 +60,11 @@ impl Replica {
             if scrubs || self.pins_log() {
                 // Nothing happens in this group, and yet it keeps the log's oldest segment. Its newest snapshot holds all there
                 // is: once that is known to be sound, the older one need not be reached any more.
-                let verify = move || {
-                    snapshots
-                        .verify(group, newest.index)
-                        .and_then(|()| snapshots.remove_before(group, newest.index))
-                        .map_err(|error| error.to_string())
-                };
-                offload::call(&*self.ports.offload, Pool::Bulk, verify).await.map_err(|lost| lost.to_string())??;
+                let keep_only_newest = self.ports.with_snapshots(move |snapshots| {
+                    snapshots.verify(group, newest.index)?;
+                    snapshots.remove_before(group, newest.index)
+                });
+                keep_only_newest.await?;
                 return self.purge(raft, newest.index).await;
             }
             return Ok(());
@@ -98,8 +94,7 @@ impl Replica {
                 return Err("the replica has ended".to_owned());
             }
         }
-        let kept = offload::call(&*self.ports.offload, Pool::Bulk, move || snapshots.kept(group)).await;
-        let kept = kept.map_err(|lost| lost.to_string())?.map_err(|error| error.to_string())?;
+        let kept = self.ports.with_snapshots(move |snapshots| snapshots.kept(group)).await?;
         match kept[..] {
             [_, older, ..] => self.purge(raft, older).await,
             [] | [_] => Ok(()),

@@ -29,17 +29,16 @@ use super::types::{
     Commands, GroupCommand, Kind, Proposal, ReplicaNode, Results, SnapshotMeta, StoredMembership, Types, leader_id,
     leader_of, position_of,
 };
-use crate::ports::BoxFuture;
 use crate::ports::entropy::Entropy;
-use crate::ports::offload::Offload;
+use crate::ports::offload::{self, Offload};
 use crate::ports::propose::{Committed, Pieces, Propose, Proposed};
+use crate::ports::{BoxFuture, Ports};
 use crate::storage::identity::Reach;
 use crate::storage::log::{GroupId, Log};
-use crate::storage::snapshots::Snapshots;
+use crate::storage::snapshots::{SnapshotError, Snapshots};
 use crate::types::config::Durability;
 use crate::types::fault_injection::{InjectedFault, is};
 use crate::types::limits::{COMMIT_NEWS_MS, SNAPSHOT_INSTALL_MS};
-
 use crate::types::task;
 use crate::types::timing::Timing;
 
@@ -65,6 +64,34 @@ pub(crate) struct ReplicaPorts {
     pub(crate) building: Arc<AsyncMutex<()>>,
     /// Rate limit for the snapshots that the node sends.
     pub(crate) pace: Arc<Pace>,
+}
+
+impl ReplicaPorts {
+    /// Opens the node's snapshots, and combines them with its open `log`.
+    ///
+    /// # Errors
+    /// If the disk failed.
+    pub(crate) async fn open(
+        ports: &Ports,
+        log: Log,
+        carrier: Arc<dyn Carrier>,
+        timing: Timing,
+        was_unsynced: bool,
+    ) -> Result<Self, String> {
+        let Ports { disk, fatal, offload, entropy, .. } = ports.clone();
+        let snapshots = offload::try_call(&*offload, move || Snapshots::open(disk, fatal)).await?;
+        let (started, building, pace) = (Instant::now(), Arc::default(), Arc::default());
+        Ok(ReplicaPorts { log, snapshots, offload, entropy, carrier, timing, started, was_unsynced, building, pace })
+    }
+
+    /// Runs blocking `work` on the node's snapshots, on another thread.
+    pub(super) async fn with_snapshots<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Snapshots) -> Result<T, SnapshotError> + Send + 'static,
+    ) -> Result<T, String> {
+        let snapshots = self.snapshots.clone();
+        offload::try_call(&*self.offload, move || work(&snapshots)).await
+    }
 }
 
 /// The state that a replica finds on disk.
@@ -430,6 +457,11 @@ impl Replica {
     /// Returns a watch that holds the leader while this replica leads.
     pub(crate) fn leads(&self) -> watch::Receiver<Option<Leader>> {
         self.leader.subscribe()
+    }
+
+    /// Returns the current term, if this replica leads.
+    pub(crate) fn leading_term(&self) -> Option<u64> {
+        self.leader.borrow().map(|leader| leader.term)
     }
 
     /// Returns the reason why nothing can be written at the moment, if any.

@@ -42,6 +42,7 @@ pub use index::Bounds;
 use index::Index;
 use writer::{Op, Request, Writer};
 
+use crate::ports::Ports;
 use crate::ports::disk::{Disk, DiskError};
 use crate::ports::entropy::Entropy;
 use crate::ports::fatal::Fatal;
@@ -106,6 +107,13 @@ pub struct LogPorts {
     pub fatal: Arc<dyn Fatal>,
     /// The source of a new log's random id.
     pub entropy: Arc<dyn Entropy>,
+}
+
+impl From<&Ports> for LogPorts {
+    fn from(ports: &Ports) -> Self {
+        let Ports { disk, offload, fatal, entropy, .. } = ports.clone();
+        LogPorts { disk, offload, fatal, entropy }
+    }
 }
 
 /// The incomplete end of a segment, which recovery cut off because it was not known to be synced.
