@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use proffer_engine::time::Timestamp;
 
-use super::{Clocks, Grant};
+use super::{Clocks, Grant, millis};
 use crate::ports::clock::Clock;
 use crate::types::limits::CLOCK_OFF_MS;
 
@@ -107,10 +107,6 @@ impl Clock for ClusterClock {
     fn process_time(&self) -> Duration {
         self.own.process_time()
     }
-}
-
-fn millis(time: Duration) -> i64 {
-    i64::try_from(time.as_millis()).unwrap_or(i64::MAX)
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use std::time::Duration;
 use proffer_engine::keys::Revision;
 use proffer_engine::time::Timestamp;
 
-use super::{Grant, Renew, Report};
+use super::{Grant, Renew, Report, millis};
 use crate::catalog::view::TenantSet;
 use crate::types::limits::{CLOCK_OFF_MS, LEASE_FENCES_MAX};
 
@@ -216,10 +216,6 @@ impl Node {
     fn showed_lately(&self, window: Duration, now: Duration) -> Option<(Timestamp, Duration)> {
         self.wall.filter(|(_, at)| *at + window > now)
     }
-}
-
-fn millis(time: Duration) -> i64 {
-    i64::try_from(time.as_millis()).unwrap_or(i64::MAX)
 }
 
 /// Returns the median of the clock differences in `ahead`, if it exceeds the tolerance.

@@ -11,6 +11,8 @@ mod renewal;
 #[cfg(test)]
 mod tests;
 
+use std::time::Duration;
+
 use bincode::{Decode, Encode};
 use proffer_engine::keys::Revision;
 use proffer_engine::time::Timestamp;
@@ -70,4 +72,8 @@ pub(crate) trait Grantor: Send + Sync + 'static {
 
     /// Reports the revision now in force on this node. A lost report is repeated with the next renewal.
     fn report(&self, report: Report);
+}
+
+fn millis(time: Duration) -> i64 {
+    i64::try_from(time.as_millis()).unwrap_or(i64::MAX)
 }

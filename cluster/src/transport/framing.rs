@@ -47,10 +47,7 @@ impl FrameReader {
     /// Reads the next frame and returns the bytes after its length, which is at most `max`. The buffer grows as data arrives.
     pub(super) async fn next(&mut self, max: usize) -> Result<Vec<u8>, Ended> {
         let mut length = [0; LENGTH_BYTES];
-        let mut filled = 0;
-        while filled < LENGTH_BYTES {
-            filled += self.read(&mut length[filled..]).await?;
-        }
+        self.exactly(&mut length).await?;
         let length = usize::try_from(u32::from_le_bytes(length)).unwrap_or(usize::MAX);
         if length > max {
             return Err(Ended::Breach(format!("a frame of {length} bytes where {max} are allowed")));
@@ -61,8 +58,7 @@ impl FrameReader {
             frame.reserve(step);
             let limit = u64::try_from(step).unwrap_or(u64::MAX);
             let mut part = (&mut self.stream).take(limit);
-            let reading = timeout(self.silence, part.read_buf(&mut frame)).await;
-            if reading.map_err(|_| Ended::Silent(self.silence))?? == 0 {
+            if in_time(self.silence, part.read_buf(&mut frame)).await? == 0 {
                 return Err(Ended::Closed);
             }
         }
@@ -90,11 +86,9 @@ impl FrameReader {
     }
 
     async fn read(&mut self, buffer: &mut [u8]) -> Result<usize, Ended> {
-        match timeout(self.silence, self.stream.read(buffer)).await {
-            Err(_) => Err(Ended::Silent(self.silence)),
-            Ok(Ok(0)) => Err(Ended::Closed),
-            Ok(Ok(read)) => Ok(read),
-            Ok(Err(error)) => Err(error.into()),
+        match in_time(self.silence, self.stream.read(buffer)).await? {
+            0 => Err(Ended::Closed),
+            read => Ok(read),
         }
     }
 }

@@ -140,9 +140,8 @@ impl Dialer {
         let mut logged = String::new();
         let created = Instant::now();
         loop {
-            match self.lane {
-                Lane::Control => {}
-                Lane::Bulk => self.wanted.notified().await,
+            if self.lane == Lane::Bulk {
+                self.wanted.notified().await;
             }
             let Some(address) = self.address().await else { return };
             let mut moved = self.route.clone();
@@ -187,10 +186,9 @@ impl Dialer {
                     back_off = (back_off * 2).min(config.back_off_max);
                 }
             }
-            match self.lane {
-                Lane::Control => {}
+            if self.lane == Lane::Bulk {
                 // It is dialed when somebody asks, who then waits for it.
-                Lane::Bulk => drop(self.state.send_replace(State::Starting)),
+                self.state.send_replace(State::Starting);
             }
         }
     }

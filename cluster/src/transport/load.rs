@@ -37,7 +37,7 @@ impl Load {
             Class::Call => (PEER_CALLS_OPEN_MAX, PEER_CALLS_OPEN_BYTES_MAX),
         };
         let mut used = self.used.lock().expect("no holder panics");
-        let used = &mut used[class.rank()];
+        let used = &mut used[class as usize];
         if used.requests >= requests_max || (used.requests > 0 && used.bytes + bytes > bytes_max) {
             return None;
         }
@@ -50,7 +50,7 @@ impl Load {
 impl Drop for Slot {
     fn drop(&mut self) {
         let mut used = self.load.used.lock().expect("no holder panics");
-        let used = &mut used[self.class.rank()];
+        let used = &mut used[self.class as usize];
         used.requests -= 1;
         used.bytes -= self.bytes;
     }

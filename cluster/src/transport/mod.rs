@@ -31,7 +31,6 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bincode::{Decode, Encode};
-use tokio::sync::watch;
 use tokio::task::AbortHandle;
 
 use crate::ports::BoxFuture;
@@ -62,14 +61,6 @@ pub enum Class {
 
 impl Class {
     const COUNT: usize = 3;
-
-    const fn rank(self) -> usize {
-        match self {
-            Class::Raft => 0,
-            Class::Own => 1,
-            Class::Call => 2,
-        }
-    }
 }
 
 /// One of the two connections in each direction between two nodes.
@@ -362,11 +353,6 @@ impl Peers {
     /// Returns true if the control link to a node is up.
     pub fn is_up(&self, node: u64) -> bool {
         self.known(node).is_some_and(|known| known.standing.borrow().is_up)
-    }
-
-    /// Returns a watch of the control link to a node. The watch ends when the node is forgotten.
-    pub fn watch(&self, node: u64) -> watch::Receiver<Standing> {
-        self.node(node).standing.subscribe()
     }
 
     fn known(&self, node: u64) -> Option<Arc<Node>> {

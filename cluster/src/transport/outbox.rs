@@ -45,7 +45,7 @@ impl Outbox {
 
     /// Appends a message to the queue of its class.
     pub(super) fn push(&self, id: u64, class: Class, message: Outgoing) {
-        self.lock().by_class[class.rank()].push_back((id, message));
+        self.lock().by_class[class as usize].push_back((id, message));
         self.filled.notify_one();
     }
 
@@ -59,7 +59,7 @@ impl Outbox {
             return Err(Ended::Breach(format!("{} refusals are not read", queues.refusals)));
         }
         queues.refusals += 1;
-        queues.by_class[class.rank()].push_back((id, Outgoing::Failed { why, slot: None }));
+        queues.by_class[class as usize].push_back((id, Outgoing::Failed { why, slot: None }));
         drop(queues);
         self.filled.notify_one();
         Ok(())

@@ -21,14 +21,7 @@ const NOBODY: u64 = 0;
 const PLACES: usize = 4;
 
 fn place(side: Side, lane: Lane) -> usize {
-    let side = match side {
-        Side::Theirs => 0,
-        Side::Ours => 2,
-    };
-    side + match lane {
-        Lane::Control => 0,
-        Lane::Bulk => 1,
-    }
+    2 * side as usize + lane as usize
 }
 
 /// The processes seen, by node.

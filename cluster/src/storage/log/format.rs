@@ -33,39 +33,28 @@ pub(super) const HEADER_BYTES: usize = 48;
 pub(super) const MARK_BYTES: usize = 40;
 pub(super) const RECORD_HEADER_BYTES: usize = 29;
 
-/// The type of a record.
+/// The type of a record, with the byte that stores it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     /// The group's entry at the index.
-    Entry,
+    Entry = 1,
     /// Replaces the group's saved state.
-    State,
+    State = 2,
     /// Removes the group's entries from the index on.
-    Truncate,
+    Truncate = 3,
     /// The group's entries below the index are not needed any more.
-    Purge,
+    Purge = 4,
     /// Removes the group and all its data.
-    Destroy,
+    Destroy = 5,
     /// Records a group's bounds and state at the start of a segment. Its entries below the index are purged.
-    Checkpoint,
+    Checkpoint = 6,
 }
 
 impl Kind {
-    fn byte(self) -> u8 {
-        match self {
-            Kind::Entry => 1,
-            Kind::State => 2,
-            Kind::Truncate => 3,
-            Kind::Purge => 4,
-            Kind::Destroy => 5,
-            Kind::Checkpoint => 6,
-        }
-    }
-
     fn from_byte(byte: u8) -> Option<Kind> {
         [Kind::Entry, Kind::State, Kind::Truncate, Kind::Purge, Kind::Destroy, Kind::Checkpoint]
             .into_iter()
-            .find(|kind| kind.byte() == byte)
+            .find(|kind| *kind as u8 == byte)
     }
 }
 
@@ -185,7 +174,7 @@ pub(super) fn write_record(
     body[..4].copy_from_slice(&crc32c::crc32c(payload).to_le_bytes());
     body[4..12].copy_from_slice(&group.0.to_le_bytes());
     body[12..20].copy_from_slice(&index.to_le_bytes());
-    body[20] = kind.byte();
+    body[20] = kind as u8;
     out.extend_from_slice(&length.to_le_bytes());
     let crc = crc32c::crc32c_append(segment_id.seed(offset), &length.to_le_bytes());
     out.extend_from_slice(&crc32c::crc32c_append(crc, &body).to_le_bytes());

@@ -280,12 +280,9 @@ impl Writer {
             batch.changes.push(Change { group, index, kind, place, state });
         };
         for Request { op, done, room } in requests {
-            match plan.admit(&op) {
-                Ok(()) => {}
-                Err(error) => {
-                    answer(done, Err(error));
-                    continue;
-                }
+            if let Err(error) = plan.admit(&op) {
+                answer(done, Err(error));
+                continue;
             }
             match op {
                 Op::Append { group, first, payloads, .. } => {
@@ -376,13 +373,10 @@ impl Writer {
     }
 
     async fn sync_all(&mut self, name: &str) -> Result<(), Stopped> {
-        match self.attempt(vec![sync(name)]).await {
-            Ok(()) => {
-                self.active.synced = self.active.len;
-                Ok(())
-            }
-            Err(Failure { error, .. }) => Err(self.fail("cannot sync the log", &error, Vec::new())),
-        }
+        let synced = self.attempt(vec![sync(name)]).await;
+        synced.map_err(|failure| self.fail("cannot sync the log", &failure.error, Vec::new()))?;
+        self.active.synced = self.active.len;
+        Ok(())
     }
 
     /// Cuts the active segment's padding off, syncs it for the last time and begins the next.

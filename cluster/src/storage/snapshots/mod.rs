@@ -165,13 +165,17 @@ impl Snapshots {
     /// # Errors
     /// [`SnapshotError::Corrupt`] if the file is corrupt, or a disk error.
     pub fn chunks(&self, group: GroupId, last_index: u64) -> Result<Chunks, SnapshotError> {
+        self.read(group, last_index).map(|snapshot| snapshot.chunks)
+    }
+
+    fn read(&self, group: GroupId, last_index: u64) -> Result<Snapshot, SnapshotError> {
         let name = name(group, last_index);
-        let (header, chunks, _) = format::open(&self.disk, &name)?;
-        if (header.group, header.last_index) == (group.0, last_index) {
-            return Ok(chunks);
+        let (header, chunks, bytes) = format::open(&self.disk, &name)?;
+        if (header.group, header.last_index) != (group.0, last_index) {
+            let what = format!("it is of group {} up to entry {}", header.group, header.last_index);
+            return Err(SnapshotError::Corrupt { name, what });
         }
-        let what = format!("it is of group {} up to entry {}", header.group, header.last_index);
-        Err(SnapshotError::Corrupt { name, what })
+        Ok(Snapshot { info: SnapshotInfo { group, last_index, meta: header.meta, bytes }, chunks })
     }
 
     /// Loads a group's newest valid snapshot. The file is read once to verify it, and its chunks again on demand.
@@ -181,16 +185,8 @@ impl Snapshots {
     pub fn load(&self, group: GroupId) -> Result<Loaded, SnapshotError> {
         let mut rejected = Vec::new();
         for last_index in self.kept(group)? {
-            let name = name(group, last_index);
-            match format::open(&self.disk, &name) {
-                Ok((header, chunks, bytes)) if (header.group, header.last_index) == (group.0, last_index) => {
-                    let info = SnapshotInfo { group, last_index, meta: header.meta, bytes };
-                    return Ok(Loaded { snapshot: Some(Snapshot { info, chunks }), rejected });
-                }
-                Ok((header, ..)) => {
-                    let what = format!("it is of group {} up to entry {}", header.group, header.last_index);
-                    rejected.push(self.set_aside(name, what)?);
-                }
+            match self.read(group, last_index) {
+                Ok(snapshot) => return Ok(Loaded { snapshot: Some(snapshot), rejected }),
                 Err(SnapshotError::Corrupt { name, what }) => rejected.push(self.set_aside(name, what)?),
                 Err(error) => return Err(error),
             }

@@ -4,11 +4,20 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use tokio::sync::watch;
+
 use crate::ports::BoxFuture;
 use crate::ports::testing::{MemoryNetwork, SeededEntropy};
-use crate::transport::{Class, Hello, PeerAdmission, Peers, PeersConfig, Request, Service, Unreached};
+use crate::transport::{Class, Hello, PeerAdmission, Peers, PeersConfig, Request, Service, Standing, Unreached};
 
 pub(super) const CLUSTER: u128 = 77;
+
+impl Peers {
+    /// Returns a watch of the control link to a node. The watch ends when the node is forgotten.
+    pub(super) fn watch(&self, node: u64) -> watch::Receiver<Standing> {
+        self.node(node).standing.subscribe()
+    }
+}
 
 /// Answers by the text of the body: `sleep N`, `hang`, `panic`, `large N`; anything else is echoed behind the node's name.
 #[derive(Default)]
