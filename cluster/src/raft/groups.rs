@@ -142,8 +142,9 @@ impl RaftGroups {
     /// Returns the durable progress of the local replicas that are synced to disk. Omits replicas whose progress is unknown.
     pub(crate) fn reaches(&self) -> Vec<(u64, Reach)> {
         let is_synced = |group: Group| group == Group::Meta || self.ports.log.durability() == Durability::Fsync;
-        let reach = |group, replica| self.replica(group)?.reach(self.begun_at.get(&replica).copied());
-        let synced = self.assigned().into_iter().filter(|(group, _)| is_synced(*group));
+        let (assigned, hosted) = (self.assigned(), self.hosted());
+        let reach = |group, replica| hosted.get(&group)?.running()?.reach(self.begun_at.get(&replica).copied());
+        let synced = assigned.into_iter().filter(|(group, _)| is_synced(*group));
         synced.filter_map(|(group, replica)| Some((replica, reach(group, replica)?))).collect()
     }
 
