@@ -22,7 +22,7 @@ pub(crate) struct ClusterClock {
     ahead: AtomicI64,
     /// Time when the grant that set the clock was requested. An older grant that arrives late is ignored.
     asked_at: Mutex<Option<Duration>>,
-    /// The error that [`ClusterClock::off_by`] reports, in milliseconds; 0 if there is none.
+    /// The offset of this node's clock from the majority's, in milliseconds; 0 while it is within tolerance.
     off_ms: AtomicI64,
     /// True if the last log message about this node's clock reported it as wrong.
     has_warned: AtomicBool,

@@ -44,7 +44,7 @@ struct Node {
     compiled: Revision,
     /// The tenants for which the node has not compiled `in_force` yet.
     lagging: TenantSet,
-    /// The fences sent to the node, in ascending order, each with the time of the last grant that carried it.
+    /// The fences (minimum revisions) granted to the node, in ascending order, each with the time of its last grant.
     named: VecDeque<(Revision, Duration)>,
     /// The node's reported wall clock time, and when the report arrived.
     wall: Option<(Timestamp, Duration)>,
@@ -154,7 +154,7 @@ impl Granter {
         others.chain(known).max().map(|last| last + window).filter(|until| *until > now)
     }
 
-    /// The nodes that may hold a lease and have not compiled `revision` for `tenants`. O(nodes).
+    /// Returns the nodes that may hold a lease and have not compiled `revision` for `tenants`. O(nodes).
     pub(crate) fn lacking(&self, revision: Revision, tenants: TenantSet, nodes: &[u64], now: Duration) -> Vec<u64> {
         let window = self.window();
         let is_new = self.led_since.is_none_or(|since| since + window > now);
@@ -202,7 +202,7 @@ impl Granter {
         ahead
     }
 
-    /// Returns the time after a grant for which its holder may continue, measured on a clock that is 5 % fast.
+    /// Returns how long the granter assumes that a lease lasts: its duration plus 5 %, to allow for clock drift.
     fn window(&self) -> Duration {
         Duration::from_millis(u64::from(self.lease_ms)) * 105 / 100
     }

@@ -10,10 +10,10 @@ use super::Grant;
 use crate::ports::clock::Clock;
 use crate::types::fault_injection::{InjectedFault, is};
 
-/// The state of a node's catalog lease: its expiry time and its fence.
+/// A node's catalog lease: its expiry time, and its fence, the oldest catalog revision that the node may use.
 pub(crate) struct Lease {
     clock: Arc<dyn Clock>,
-    /// Time when the lease expires, in nanoseconds of the node's `boottime`. It keeps its initial value if there never was a lease.
+    /// Expiry time of the lease, in nanoseconds of `boottime`. Before the first grant, the time when this was created.
     until: AtomicU64,
     /// The highest fence received in any grant.
     fence: AtomicU64,

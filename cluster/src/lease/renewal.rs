@@ -57,7 +57,7 @@ impl LeaseHolder {
         self.lease.lost_for()
     }
 
-    /// Returns the newest fence seen in a grant, the newest revision seen in a grant, and the revision in force here.
+    /// Returns three catalog revisions: the minimum allowed (the fence), the newest known, and the one in force here.
     pub(crate) fn named(&self) -> (Revision, Revision, Revision) {
         (self.lease.fence(), Revision(self.named.load(Ordering::Relaxed)), self.views.load_revision())
     }
@@ -84,7 +84,7 @@ impl LeaseHolder {
         Ok(())
     }
 
-    /// As [`LeaseHolder::held`], and also waits a little while the tenant's view lacks an exclusion.
+    /// Waits briefly until the lease is held and the tenant's compiled catalog includes all emergency exclusions.
     ///
     /// # Errors
     /// [`Error::Unavailable`] if the lease or the exclusion does not arrive in time.

@@ -25,13 +25,13 @@ pub struct Diagnosis {
     pub nodes: BTreeMap<u64, Option<Condition>>,
     /// All groups, with their replicas.
     pub groups: Vec<Comparison>,
-    /// Actions of global caps that no decision can use, by the shard that they were granted to. `None`: the catalog's leader did not answer.
+    /// The units of global caps that no decision can use, by shard; `None` if the catalog's leader did not answer.
     pub stranded: Option<Vec<Stranded>>,
-    /// One sentence for each paced offer that flows of very different scores draw on.
+    /// A warning for each paced offer whose scores differ so much between flows that one flow rarely gets the offer.
     pub unlike_flows: Vec<String>,
 }
 
-/// The replicas of a group after one entry of its log.
+/// A comparison of a group's replicas: the hashes of their states at the same log entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Comparison {
     /// The group that is compared.
@@ -42,7 +42,7 @@ pub struct Comparison {
     pub hashes: BTreeMap<u64, Option<u128>>,
 }
 
-/// Actions that a shard was granted and nobody can take.
+/// Units of global caps, counted in actions, that were granted to a shard but that no decision can use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stranded {
     /// The shard that the actions were granted to.

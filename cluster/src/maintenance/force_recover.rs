@@ -18,9 +18,9 @@ use crate::types::error::StartError;
 use crate::types::group::Group;
 use crate::types::limits::GENERATION_GRACE_MS;
 
-/// Makes a disk's node the only node of its cluster, with the only replica of every group. The other nodes' disks are barred. Those nodes do not know
-/// this, so their operator must make sure that they never run again. Data that only they had is lost; without `accept_loss` nothing is done. Returns
-/// a description of the effect. An interrupted attempt is made again.
+/// Makes this disk's node the only node of its cluster, and returns a description of the effect. Data that only other
+/// nodes had is lost, so this requires `accept_loss`. The operator must ensure that the other nodes never run again. An
+/// interrupted attempt can be repeated.
 ///
 /// # Errors
 /// [`StartError::Config`] if the recovery is refused, with no changes; [`StartError::Recovery`] if the disk is

@@ -10,13 +10,13 @@ use crate::catalog::view::TenantView;
 use crate::client::handle::Handle;
 use crate::delivery::Day;
 
-/// Flows are unlike if their mean scores for one offer differ by this factor.
+/// The ratio between two flows' mean scores for one offer from which a health check warns.
 const UNLIKE_FACTOR: f64 = 10.0;
 /// Minimum number of scores that a flow needs for its mean to be compared.
 const SCORES_MIN: u64 = 10;
 
 impl Handle {
-    /// Returns one sentence for each paced offer with unlike flows on its tenant's last day with decisions.
+    /// Returns a warning for each paced offer whose scores differed widely between flows on the last active day.
     pub(super) async fn unlike_flows(&self, deadline: Instant) -> Vec<String> {
         let paced = |view: &&std::sync::Arc<TenantView>| view.snapshot.has_paced_caps();
         let views: Vec<_> = self.inner.views.load().tenants.values().filter(paced).cloned().collect();

@@ -132,7 +132,7 @@ impl Hosting {
         }
     }
 
-    /// Records the groups whose only voter is on this node, for a later start that finds the replica damaged.
+    /// Records on disk which groups have their only voter here, so that a later start never discards those replicas.
     async fn note_alone(&self, roster: &Roster) -> Result<(), String> {
         let is_alone = |(group, replica): &(Group, u64)| {
             roster.group(*group).is_some_and(|record| record.now.voters.iter().eq([replica]))
@@ -143,8 +143,8 @@ impl Hosting {
         noted.map_err(|error| error.to_string())
     }
 
-    /// Starts the new generation of groups that are recovered on this node, from their surviving local replicas (docs/adr/0012). Until the disk names
-    /// the new replica, the old one is intact and is the only one that counts. From then on the new one is complete.
+    /// Completes the forced recovery of shards whose surviving replica is on this node (docs/adr/0012). The old replica
+    /// stays intact until the identity file names the new one, which is complete by then.
     async fn begin_generations(&mut self, roster: &Roster) -> Result<(), String> {
         for (group, recovery) in roster.recoveries() {
             let (Group::Shard(shard), survivor, heir) = (group, recovery.of.survivor, recovery.founder) else {
@@ -185,7 +185,7 @@ impl Hosting {
         Ok(())
     }
 
-    /// Updates the addresses of the other nodes. It also stores them on disk, for a start when no node can be asked.
+    /// Updates the addresses of the other nodes, and stores them on disk for the next start.
     async fn keep_links(&self, roster: &Roster) -> Result<(), String> {
         let others = roster.nodes().filter(|(node, _)| *node != self.node);
         let addresses: BTreeMap<u64, String> = others

@@ -58,7 +58,7 @@ pub(crate) struct Admitted {
     replica: u64,
     /// The addresses of the other nodes, by node id.
     peers: BTreeMap<u64, String>,
-    /// The progress of replicas, as far as the answering node knows it. Without this, a newcomer would admit an older copy of a disk.
+    /// The replica progress that the answering node knows. The new node needs it to detect a peer with a stale disk.
     seen: BTreeMap<u64, Reach>,
 }
 
@@ -123,9 +123,9 @@ impl Admission {
     }
 }
 
-/// The reason that a node does not join an open cluster.
+/// The refusal for a node without `--dev` that asks to join a cluster that accepts the well-known key.
 const OPEN: &str = "this cluster lets everyone in who knows the well-known key of --dev: start the node with --dev, or with --admin-key-file FILE to close the cluster";
-/// The reason that a node does not join a closed cluster that it would open.
+/// The refusal for a node with `--dev` that asks to join a cluster with its own API keys.
 const CLOSED: &str =
     "this cluster has keys of its own, and --dev would open it to everybody: start the node without it";
 

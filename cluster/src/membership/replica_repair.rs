@@ -16,7 +16,7 @@ use crate::types::fault_injection::{InjectedFault, is};
 use crate::types::group::Group;
 
 impl Belonging {
-    /// Marks the group's local replica as given up, so that it never runs again.
+    /// Marks the group's local replica as abandoned, so that it never runs again.
     pub(crate) fn give_up(&mut self, group: Group) {
         if is(InjectedFault::ReplicaIdReused) {
             return;
@@ -101,8 +101,8 @@ fn set_aside(disk: &dyn Disk, boots: u64) -> Result<(), DiskError> {
     disk.sync_dir()
 }
 
-/// After a run without syncs, gives up the shard replicas that may have lost acknowledged writes. The meta replica is
-/// always synced. A replica that its group cannot do without continues with what the disk holds.
+/// After a run with durability `memory`, abandons the shard replicas that may have lost acknowledged writes. A replica
+/// that is its group's only voter continues with the data on disk. The meta replica is always synced.
 ///
 /// # Errors
 /// If the disk fails, or data that no other node has is unreadable.

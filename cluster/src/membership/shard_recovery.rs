@@ -62,7 +62,7 @@ impl LeaderClient {
         self.call(Group::Meta, &ask, deadline).await.map_err(without_meta)
     }
 
-    /// As [`LeaderClient::recover`], on the node that leads the meta group.
+    /// Performs the forced recovery of a shard. Must run on the node that leads the meta group.
     async fn recover_here(&self, ask: ToRecover, deadline: Instant) -> Result<MetaAnswer, Error> {
         if !self.local.meta.is_up() {
             return Err(crate::routing::not_led("the catalog"));
@@ -173,7 +173,7 @@ fn in_words<'a>(nodes: impl Iterator<Item = &'a u64>) -> String {
     if names.is_empty() { "no node".to_owned() } else { names.join(", ") }
 }
 
-/// Explains in the error that no recovery is possible without the catalog, which records the placement of replicas and the grants.
+/// Adds to a "not led" error that a shard cannot be recovered while the catalog has no leader.
 fn without_meta(error: Error) -> Error {
     if !matches!(error, Error::NotLed { .. }) {
         return error;

@@ -27,7 +27,7 @@ impl Reach {
     }
 }
 
-/// Remembers how far other nodes' replicas had come, to recognize an older copy of a disk.
+/// Records the progress of other nodes' replicas, to detect a node that runs on an older copy of its disk.
 #[derive(Default)]
 pub(crate) struct StaleDiskCheck {
     seen: Mutex<BTreeMap<u64, Reach>>,

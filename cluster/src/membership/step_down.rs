@@ -19,8 +19,8 @@ use crate::types::limits::{
 };
 use crate::types::task;
 
-/// A revision that was announced to this node and is not yet in force here, and since when. The node may be cut off from the catalog's leader and
-/// get its lease through another node.
+/// A catalog revision that this node knows of but has not applied, and the time since when. This happens when the node
+/// is cut off from the catalog's leader and gets its lease through another node.
 #[derive(Default)]
 struct Lacking(Option<(Revision, Instant)>);
 
@@ -33,7 +33,7 @@ impl Lacking {
     }
 }
 
-/// Hands this node's leaderships to others when it cannot serve them.
+/// Transfers this node's leaderships to other nodes when this node cannot serve as leader.
 #[derive(Clone)]
 pub(crate) struct StepDown {
     pub(crate) lease_holder: Arc<LeaseHolder>,

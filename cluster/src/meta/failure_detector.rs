@@ -34,7 +34,7 @@ impl Heartbeats {
         self.heard.lock().expect("no holder panics").insert(node);
     }
 
-    /// Records whether a node can write, as it has announced.
+    /// Records a node's announcement that it can write, or that its disk is full.
     pub(crate) fn set_can_write(&self, node: u64, can_write: bool) {
         let mut full = self.full.lock().expect("no holder panics");
         if can_write {

@@ -63,7 +63,7 @@ impl Space {
     }
 }
 
-/// The origin of a command in the entry in flight, which waits for its result.
+/// The source of a command in the log entry in flight. The source receives the command's result.
 pub(super) enum Part {
     Change {
         job: u64,
@@ -75,7 +75,7 @@ pub(super) enum Part {
     /// A shard's escrow reports.
     Settle(ShardId, Vec<EscrowReport>),
     Roster(PendingMembershipChange),
-    /// This node's own enrollment.
+    /// The registration of this node's current start in the roster.
     OwnStart,
     Own,
 }
@@ -97,7 +97,7 @@ pub(crate) struct Duties {
     pub(crate) revision: Revision,
     /// The tenants whose catalogs are changed.
     pub(super) tenants: BTreeSet<TenantId>,
-    /// The totals that shards must receive first.
+    /// The escrow totals that shards must receive before the call is acknowledged.
     pub(crate) notices: Vec<(ShardId, EscrowMessage)>,
     /// True if every shard must first refuse decisions made under an older revision.
     pub(crate) fence: bool,
@@ -112,13 +112,13 @@ pub(crate) struct Acknowledgment {
     pub(crate) duties: Duties,
     /// The generation of each shard that must be notified.
     pub(crate) generations: BTreeMap<ShardId, u64>,
-    /// For an exclusion: the fence that every shard must receive.
+    /// For an emergency exclusion: the minimum catalog revision that every shard must enforce.
     pub(crate) fence: Option<Revision>,
-    /// For an exclusion: resolves when no node can decide without it any more.
+    /// For an emergency exclusion: resolves when no node can decide without the exclusion any more.
     pub(crate) fenced: Option<oneshot::Receiver<()>>,
 }
 
-/// Returns the totals that an applied command's outcome sends to shards.
+/// Returns the escrow totals that an applied command sends to shards.
 pub(super) fn notices_of(outcome: &MetaOutcome) -> &[(ShardId, EscrowMessage)] {
     match outcome {
         MetaOutcome::Changed(change) => &change.notices,

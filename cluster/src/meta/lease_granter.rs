@@ -46,7 +46,7 @@ impl Applied {
         roster.nodes().map(|(node, _)| node).chain(roster.removed().map(|(node, _)| node)).collect()
     }
 
-    /// The nodes that vote in the meta group, as far as that is known.
+    /// Returns the nodes that vote in the meta group, according to the roster.
     fn voters(&self) -> Vec<u64> {
         let roster = &self.roster;
         let voters = roster.group(Group::Meta).into_iter().flat_map(|group| &group.now.voters);
@@ -66,7 +66,7 @@ impl LeaseGranter {
         LeaseGranter { leases: Mutex::new(Leases::new(Applied::of(state), clock)), changed: Notify::new() }
     }
 
-    /// Changes the record of leases, and wakes the task.
+    /// Applies `change` to the lease records, and wakes the granter's task.
     pub(super) fn update<T>(&self, change: impl FnOnce(&mut Leases) -> T) -> T {
         let result = change(&mut self.lock());
         self.wake();
@@ -112,12 +112,12 @@ impl LeaseGranter {
     }
 }
 
-/// The leases that were asked for and granted, and the callers that wait for them to end.
+/// The requested and granted leases, and the callers that wait for a revision to reach every lease holder.
 pub(super) struct Leases {
     granter: Granter,
     applied: Applied,
     clock: Arc<dyn Clock>,
-    /// The renewals that wait for the next round.
+    /// The renewals that wait for the next round of leadership confirmation.
     asked: WaitingRenewals,
     /// The renewals in the current round of leadership confirmation.
     round: Option<WaitingRenewals>,
@@ -140,7 +140,7 @@ impl Leases {
         }
     }
 
-    /// Takes a newly applied state. Call it before anything in that state is acknowledged: every later grant names its fence.
+    /// Records a newly applied state. Call this before acknowledging its changes, so that later grants carry its fence.
     pub(super) fn set_applied(&mut self, state: &MetaState) {
         self.applied = Applied::of(state);
     }
@@ -187,9 +187,9 @@ impl Leases {
         true
     }
 
-    /// Finishes a round. `is_leader` says whether this node was the leader after the round began. `known` is cluster time as this node knew it, if it
-    /// did. Each grant is recorded before its answer is sent. Returns the comparison of this node's clock with the requesters' clocks; `None` if this
-    /// node was not the leader. No lease is granted while cluster time is unknown.
+    /// Grants the renewals of a finished round of leadership confirmation, unless cluster time is unknown. `known` is
+    /// this node's cluster time, if any. Returns how this node's clock compares with the requesters' clocks, or `None`
+    /// if `is_leader` is false. Each grant is recorded before it is sent.
     fn confirmed(&mut self, is_leader: bool, known: Option<Timestamp>) -> Option<Clocks> {
         let round = self.round.take().unwrap_or_default();
         if !is_leader {
@@ -229,7 +229,7 @@ impl Leases {
         answer
     }
 
-    /// Answers when every node that holds a lease has compiled a revision for these tenants.
+    /// Answers `reply` once every node that holds a lease has compiled `revision` for `tenants`.
     pub(super) fn everywhere(&mut self, revision: Revision, tenants: TenantSet, reply: MetaReply) {
         self.everywhere.push((revision, tenants, reply));
     }
@@ -252,7 +252,7 @@ impl Leases {
         }
     }
 
-    /// Returns the next time when a wait may end through the passage of time alone.
+    /// Returns the time at which waiting callers must be checked again, even if no message arrives.
     fn next_timer(&self) -> Option<Instant> {
         if self.fences.is_empty() && self.everywhere.is_empty() {
             return None;
@@ -266,8 +266,8 @@ impl Leases {
     }
 }
 
-/// Returns cluster time, if it is known. This is the time that most clocks show. Otherwise it is the time known earlier by this node or the
-/// requesters, which advances by itself. If no node knew it and the reported clocks disagree, this node's clock is used.
+/// Returns cluster time: the majority's clock, or else the earlier `known` cluster time. If the clocks disagree and
+/// none is known, returns `own`. Returns `None` if too few nodes have reported and none is known.
 fn cluster_time(clocks: Clocks, own: Timestamp, known: Option<Timestamp>) -> Option<Timestamp> {
     match clocks {
         Clocks::Right => Some(own),

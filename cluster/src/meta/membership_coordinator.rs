@@ -19,7 +19,7 @@ use crate::types::error::Error;
 use crate::types::group::Group;
 use crate::types::limits::PLANNER_ROUND_MS;
 
-/// The parts of the node that the coordinator uses.
+/// The node state that the membership coordinator shares: the node's identity, heartbeats and roster.
 #[derive(Clone)]
 pub(crate) struct Whereabouts {
     /// This node's description of itself.
@@ -46,7 +46,7 @@ impl Whereabouts {
 
 /// The requester that waits for a roster command.
 pub(super) enum PendingMembershipChange {
-    /// A caller. If the command has no result of its own, the caller gets this answer.
+    /// A waiting caller, and the answer to send if the command has no result of its own.
     Caller(MetaReply, MetaAnswer),
     /// The meta leader itself.
     Own,
@@ -116,8 +116,8 @@ impl MembershipCoordinator {
         !self.asked.is_empty()
     }
 
-    /// Returns the time when the planner runs again without any event, because a node may have fallen silent. A node that is alone has no peers to
-    /// check.
+    /// Returns the time of the planner's next periodic run, which detects silent nodes. Returns `None` for a single
+    /// node whose feature level is current.
     pub(super) fn next_round(&self, roster: &Roster) -> Option<Instant> {
         (roster.nodes().count() > 1 || roster.level() < roster.able_all()).then_some(self.next_round)
     }

@@ -176,7 +176,7 @@ pub(crate) struct NodePosition {
     pub(crate) peer_links: PeerLinks,
 }
 
-/// A node whose actors run, though nobody may lead yet.
+/// A node whose actors are running. Its groups may not have leaders yet.
 struct Built {
     inner: Inner,
     supervisor: Supervisor,
@@ -442,8 +442,8 @@ fn meet(node: &mut Built, config: &Config, ports: &Ports, standing: Standing) {
 }
 
 impl Handle {
-    /// Waits until this node's catalog is recent enough, and every group in the cluster has a leader or has been without one for a while. From then
-    /// on the node accepts leaderships. A full disk does not make it wait forever either: callers are informed of what is missing.
+    /// Waits until this node's catalog is current and every group has a leader, then lets the node accept leaderships.
+    /// Stops waiting for leaders after a timeout, or if the disk stays full.
     pub async fn wait_until_started(&self) {
         let inner = &self.inner;
         let all_led = async {

@@ -12,15 +12,15 @@ pub trait Clock: Send + Sync + 'static {
     /// Returns the wall clock time. A proposer puts it into a command; it must never be read in `apply`.
     fn wall(&self) -> Timestamp;
 
-    /// Time since the machine was started, with the time it slept. Only differences mean anything.
+    /// Returns the time since the machine booted, including sleep. Only differences between readings are meaningful.
     fn boottime(&self) -> Duration;
 
-    /// Processor time that the calling thread has used. Only differences mean anything. On a simulated clock, work takes no time.
+    /// Returns the processor time that the calling thread has used. A simulated clock returns zero.
     fn thread_time(&self) -> Duration {
         Duration::ZERO
     }
 
-    /// Processor time that all threads of the process have used, in user and kernel mode.
+    /// Returns the processor time that all threads of the process have used, in user and kernel mode.
     fn process_time(&self) -> Duration {
         Duration::ZERO
     }

@@ -26,7 +26,7 @@ use crate::types::limits::FILE_NAME_BYTES_MAX;
 /// without the port being asynchronous. A process crash drops the host's runtime and keeps the written version; a power cut
 /// goes back to the synced one, with a drawn part of the rest.
 pub trait Disk: Send + Sync + 'static {
-    /// Makes an empty file. [`DiskError::Exists`] if there is one of that name.
+    /// Creates an empty file. Fails with [`DiskError::Exists`] if the name is taken.
     fn create(&self, name: &str) -> Result<(), DiskError>;
 
     /// Writes at the end of a file.
@@ -40,31 +40,31 @@ pub trait Disk: Send + Sync + 'static {
         self.append(name, bytes)
     }
 
-    /// A file's length in bytes.
+    /// Returns a file's length in bytes.
     fn len(&self, name: &str) -> Result<u64, DiskError>;
 
     /// Reads from `offset` into `buffer`. Returns the number of bytes read, which is short only at the end of the file.
     fn read_at(&self, name: &str, offset: u64, buffer: &mut [u8]) -> Result<usize, DiskError>;
 
-    /// Cuts a file to `len`, which is at most its length.
+    /// Truncates a file to `len` bytes, which must not exceed its length.
     fn truncate(&self, name: &str, len: u64) -> Result<(), DiskError>;
 
-    /// Makes a file's bytes and length durable. Returns after they are.
+    /// Syncs a file's contents and length, and returns when they are durable.
     fn sync_data(&self, name: &str) -> Result<(), DiskError>;
 
-    /// Renames a file atomically, replacing one that has the name already.
+    /// Renames a file atomically, replacing any file named `to`.
     fn rename(&self, from: &str, to: &str) -> Result<(), DiskError>;
 
     /// Removes a file.
     fn remove(&self, name: &str) -> Result<(), DiskError>;
 
-    /// Makes creations, renames and removals durable. Returns after they are.
+    /// Syncs the directory, and returns when all file creations, renames and removals are durable.
     fn sync_dir(&self) -> Result<(), DiskError>;
 
-    /// The names of all files, in ascending order.
+    /// Returns the names of all files, in ascending order.
     fn list(&self) -> Result<Vec<String>, DiskError>;
 
-    /// Bytes that are left for files to grow; `None` if that is not known.
+    /// Returns the free disk space in bytes; `None` if it is unknown.
     fn free_bytes(&self) -> Option<u64> {
         None
     }
@@ -76,13 +76,13 @@ pub enum DiskError {
     /// There is no such file.
     #[error("there is no file {name}")]
     NotFound {
-        /// The name asked for.
+        /// The file's name.
         name: String,
     },
     /// A file with this name already exists.
     #[error("file {name} exists already")]
     Exists {
-        /// The name asked for.
+        /// The file's name.
         name: String,
     },
     /// The disk (or a quota) is full.
@@ -94,7 +94,7 @@ pub enum DiskError {
     /// The file name is not valid (see [`check_name`]).
     #[error("{name:?} cannot be a file's name")]
     Name {
-        /// The name given.
+        /// The invalid name.
         name: String,
     },
     /// Any other I/O error.
@@ -102,15 +102,15 @@ pub enum DiskError {
     Io {
         /// The attempted operation, as a verb.
         operation: &'static str,
-        /// The file.
+        /// The file's name.
         name: String,
         /// The system's error message.
         reason: String,
     },
 }
 
-/// Accepts names of 1 to 100 characters out of `a-z 0-9 . -` that do not begin with a dot: legal on every file system, and
-/// never a path.
+/// Validates a file name: 1 to 100 characters of `a-z 0-9 . -`, not starting with a dot. Such a name is legal on every
+/// file system, and is never a path.
 ///
 /// # Errors
 /// [`DiskError::Name`].
@@ -123,16 +123,16 @@ pub fn check_name(name: &str) -> Result<(), DiskError> {
     }
 }
 
-/// Reads a whole file of at most `bytes_max`.
+/// Reads a whole file of at most `bytes_max` bytes.
 ///
 /// # Errors
-/// Those of the disk; [`DiskError::Io`] if the file is longer, before anything is allocated for it.
+/// If the disk fails. [`DiskError::Io`] if the file is too long; no memory is allocated then.
 pub fn read_all(disk: &dyn Disk, name: &str, bytes_max: u64) -> Result<Vec<u8>, DiskError> {
     let mut bytes = Vec::new();
     read_all_into(disk, name, bytes_max, &mut bytes).map(|()| bytes)
 }
 
-/// As [`read_all`], into a buffer that may have held another file. Fresh memory costs more than the read.
+/// Reads a whole file like [`read_all`], but reuses the buffer `bytes`. Allocating costs more than the read.
 ///
 /// # Errors
 /// As [`read_all`].

@@ -1,6 +1,6 @@
 //! Terminates a node when continuing could lose acknowledged data.
 
-/// Ends the node.
+/// Terminates the node after an unrecoverable fault.
 ///
 /// Contract: the real adapter logs the reason and aborts the process: it does not return. A simulated one marks the host as
 /// crashed and returns; callers must therefore stay safe afterward (the log refuses everything from then on).

@@ -5,7 +5,7 @@ use std::sync::{Mutex, MutexGuard};
 
 use super::disk::{Disk, DiskError, check_name};
 
-/// A file's bytes as written, and what a power cut would leave of them.
+/// A file in memory: its written bytes, and the bytes that would survive a power failure.
 #[derive(Clone, Debug, Default)]
 struct File {
     written: Vec<u8>,
@@ -43,7 +43,7 @@ pub struct MemoryDisk {
 }
 
 impl MemoryDisk {
-    /// An empty disk without faults.
+    /// Creates an empty disk without injected faults.
     pub fn new() -> Self {
         Self::default()
     }
@@ -87,12 +87,12 @@ impl MemoryDisk {
         self.lock().faults.capacity = bytes;
     }
 
-    /// After `calls` more successful calls that change or sync something, every such call fails.
+    /// Makes all writes and syncs fail after `calls` more of them have succeeded.
     pub fn fail_after(&self, calls: u64) {
         self.lock().faults.changes_left = Some(calls);
     }
 
-    /// After `syncs` more successful syncs (of files or of the directory), one sync fails. The next succeeds again, as on Linux.
+    /// Makes one sync fail after `syncs` more have succeeded. Later syncs succeed again, as on Linux.
     pub fn fail_sync_after(&self, syncs: u64) {
         self.lock().faults.syncs_left = Some(syncs);
     }
@@ -134,7 +134,7 @@ impl Inner {
         Ok(self.files.get_mut(id).expect("every name has its file"))
     }
 
-    /// Counts a call that changes or syncs something against the fault that was set.
+    /// Counts a write or sync, and fails it if an injected fault is due.
     fn change(&mut self, operation: &'static str, name: &str) -> Result<(), DiskError> {
         spend(&mut self.faults.changes_left, operation, name)
     }
@@ -144,7 +144,7 @@ impl Inner {
         spend(&mut self.faults.syncs_left, "sync", name).inspect_err(|_| self.faults.syncs_left = None)
     }
 
-    /// Forgets a file that no name leads to, neither now nor after a power cut.
+    /// Frees the files that have no name, and would have none after a power failure.
     fn release(&mut self) {
         let (now, synced) = (&self.names, &self.names_synced);
         self.files.retain(|id, _| now.values().chain(synced.values()).any(|used| used == id));

@@ -33,13 +33,13 @@ pub struct Ports {
     pub disk: Arc<dyn Disk>,
     /// Runs blocking and long work.
     pub offload: Arc<dyn Offload>,
-    /// Tells the time.
+    /// Provides wall time, boot time and processor time.
     pub clock: Arc<dyn Clock>,
-    /// Draws ids, secrets and seeds.
+    /// Provides randomness for ids, secrets and seeds.
     pub entropy: Arc<dyn Entropy>,
-    /// Reaches other nodes.
+    /// Connects to other nodes.
     pub network: Arc<dyn Network>,
-    /// Ends the node.
+    /// Terminates the node after an unrecoverable fault.
     pub fatal: Arc<dyn Fatal>,
 }
 

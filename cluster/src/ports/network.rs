@@ -11,13 +11,13 @@ pub trait Bytes: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Bytes for T {}
 
-/// One connection.
+/// A connection to another node.
 pub type Stream = Box<dyn Bytes>;
 
-/// Returns true if the other side of a connection has proven that it may be the listener at an address.
+/// A check that returns true if the peer's certificate is valid for the given address.
 pub type Proof = Box<dyn Fn(&str) -> bool + Send + Sync>;
 
-/// A connection that another node made.
+/// An incoming connection from another node.
 pub struct Caller {
     /// The connection to the caller.
     pub stream: Stream,
@@ -47,10 +47,10 @@ pub trait Network: Send + Sync + 'static {
     /// Nothing listens at the address, or the address is unreachable.
     fn dial<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Stream>>;
 
-    /// The next connection that another node made. At most one task waits at a time.
+    /// Waits for the next incoming connection. Only one task may wait at a time.
     ///
     /// # Errors
-    /// One connection failed, or resources ran short: the caller waits a little and goes on.
+    /// If one connection failed, or resources ran out. The caller should pause briefly and accept again.
     fn accept(&self) -> BoxFuture<'_, io::Result<Caller>>;
 }
 

@@ -12,18 +12,18 @@ pub enum Pool {
     /// The log's writes and syncs: one dedicated thread, jobs strictly in the order in which they were submitted. Nothing
     /// else runs there, so that no snapshot and no compile ever delays an acknowledgment.
     Log,
-    /// Everything else (snapshots, log reads, compiles): several at a time, in no order.
+    /// General blocking work (snapshots, log reads, compiles). Jobs run concurrently, in any order.
     Bulk,
-    /// Checking and applying changes of the catalog. As [`Pool::Bulk`]. The meta actor waits for each job.
+    /// Validating and applying catalog changes. Jobs run concurrently, and the meta actor waits for each.
     Catalog,
-    /// Long computations that a tenant asks for. As [`Pool::Bulk`], at a low priority.
+    /// Long computations that a tenant requests. Jobs run concurrently, at a low priority.
     Background,
 }
 
-/// One part of a job; breaking skips the parts after it.
+/// One blocking step of a job. Returning `Break` skips the remaining steps.
 pub type Step = Box<dyn FnOnce() -> ControlFlow<()> + Send>;
 
-/// A job under way.
+/// A future that resolves when a submitted job has ended.
 pub type Running = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// Runs jobs made of blocking steps.
@@ -54,15 +54,15 @@ pub trait Offload: Send + Sync + 'static {
     fn pause(&self, _time: Duration) {}
 }
 
-/// The job did not run to its end: it panicked, or its thread is gone.
+/// The error of an offloaded job that panicked, or whose thread has stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("off-thread work ended without a result")]
 pub struct Lost;
 
-/// Runs one closure on a lane and hands back what it returned.
+/// Runs a closure in a thread pool, and returns its result.
 ///
 /// # Errors
-/// [`Lost`] if it panicked or its thread is gone.
+/// [`Lost`] if the closure panicked or its thread has stopped.
 pub async fn call<T: Send + 'static>(
     offload: &dyn Offload,
     lane: Pool,

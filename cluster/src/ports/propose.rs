@@ -72,12 +72,12 @@ pub trait Machine<C, R>: Send + Sync + 'static {
     fn apply(&self, position: Position, commands: Vec<C>) -> BoxFuture<'_, Result<Vec<R>, Gone>>;
 }
 
-/// The state machine does not exist any more.
+/// The state machine has stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the state machine is gone")]
 pub struct Gone;
 
-/// A state encoded piece by piece, off the deciding threads.
+/// A function that encodes a captured state as byte chunks. It runs off the threads that make decisions.
 pub type Pieces = Box<dyn FnOnce() -> Vec<Vec<u8>> + Send>;
 
 /// A state machine that can export its state and install another replica's state, as replication requires.
@@ -90,14 +90,14 @@ pub trait Replicated<C, R>: Machine<C, R> {
     /// Replaces the state with the one encoded in `pieces`, which has applied every entry up to `position`.
     fn install(&self, position: Position, pieces: Vec<Vec<u8>>) -> BoxFuture<'_, Result<(), InstallError>>;
 
-    /// Signals that the log will never deliver another entry. The machine's owner recovers it.
+    /// Signals that the log has stopped for good. The state machine's owner must then recover the machine.
     fn abandon(&self, reason: &str);
 }
 
 /// The reason that a state was not installed.
 #[derive(Debug, thiserror::Error)]
 pub enum InstallError {
-    /// The state machine does not exist any more.
+    /// The state machine has stopped.
     #[error(transparent)]
     Gone(#[from] Gone),
     /// The pieces cannot be decoded as a state.

@@ -2,11 +2,11 @@
 
 use tracing::Span;
 
-/// Carries the context of a span from the node that a client asked to the shard's leader. The context is opaque to the cluster.
+/// Propagates a tracing span from the node that received a call to the shard's leader. The context is opaque here.
 pub trait SpanPropagator: Send + Sync {
-    /// Returns the context of the current span, or nothing if the call is not followed.
+    /// Returns the context of the current span, which is empty if the call is not traced.
     fn context(&self) -> Vec<(String, String)>;
 
-    /// Returns a span on `node` below the span that `context` came from. An unreadable context gives no span.
+    /// Returns a span on `node` whose parent is given by `context`; a disabled span if the context is invalid.
     fn resume(&self, node: u64, context: Vec<(String, String)>) -> Span;
 }

@@ -25,7 +25,7 @@ pub(super) enum Op {
     Append { first: u64, payloads: Vec<Vec<u8>>, is_synced: bool, flushed: IOFlushed<Types> },
     /// Drop the entries from an index on.
     Truncate { from: u64, done: oneshot::Sender<io::Result<()>> },
-    /// Save the replica's metadata (its head).
+    /// Save the replica's vote and last purged entry, encoded in `head`.
     Head { head: Vec<u8>, done: oneshot::Sender<io::Result<()>> },
     /// Save the replica's metadata, then drop the entries up to and including an index.
     Purge { head: Vec<u8>, through: u64, done: oneshot::Sender<io::Result<()>> },

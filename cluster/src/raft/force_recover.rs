@@ -111,8 +111,8 @@ impl RecoverySource {
         self.last.as_ref().map(position_of)
     }
 
-    /// Durably stores `state`, with all entries applied, as the initial state of `heir`, the group's only voter. The
-    /// heir's log continues where this one ends, in terms above `term_floor`.
+    /// Durably stores `state`, which includes all entries, as the initial state of the new replica `heir`. That replica
+    /// is the group's only voter. Its log continues after the old one, in terms above `term_floor`.
     ///
     /// # Errors
     /// If there is no data to pass on, or the disk failed. The call can be retried.
@@ -166,7 +166,7 @@ async fn begin_with(
     ports.log.purge(group, last.index).await.map_err(|error| error.to_string())
 }
 
-/// Stores a state from another cluster as the initial state of a first replica, whose log continues after `index`.
+/// Stores a state from a backup as the initial state of a group's first replica, whose log continues after `index`.
 ///
 /// # Errors
 /// The disk failed.

@@ -36,8 +36,8 @@ pub(crate) type ProposeShard = Arc<dyn Propose<ShardEntry, Outcome>>;
 /// The meta group's propose port.
 pub(crate) type ProposeMeta = Arc<dyn Propose<MetaEntry, MetaOutcome>>;
 
-/// The groups hosted on a node. Contract: `recover_…` first detaches any earlier port of the group, and returns a past
-/// state of the group. The next port applies all later entries to the machine before it leads.
+/// The Raft groups hosted on a node. Each `recover_…` method stops the group's replica, and returns its stored state.
+/// The replica that is started next applies all later entries before it leads.
 pub(crate) trait Groups: Send + Sync + 'static {
     /// Recovers the meta group's state, with its log position.
     fn recover_meta(&self) -> BoxFuture<'_, Result<(MetaState, Position), StartError>>;
@@ -55,14 +55,14 @@ pub(crate) trait Groups: Send + Sync + 'static {
     fn give_up(&self, group: Group, reason: String) -> BoxFuture<'_, bool>;
     /// Returns true if a replica of the group is assigned to this node.
     fn holds(&self, group: Group) -> bool;
-    /// Returns a survey of the group's local replica; `None` if the replica does not run here, or not yet.
+    /// Returns the log position and voters of the group's local replica; `None` if it is not running.
     fn survey_replica(&self, group: Group) -> Option<ReplicaSurvey>;
     /// Returns the state of the group's local replica; `None` if none runs.
     fn examine(&self, group: Group) -> BoxFuture<'_, Option<Examined>>;
     /// Returns the group's state, including everything acknowledged before this call; `None` unless this node leads it.
     fn take_consistent_snapshot(&self, group: Group) -> BoxFuture<'_, Option<ConsistentSnapshot>>;
-    /// Writes a mark to the group's log, at which its replicas can be compared. Returns `None` if this node does not
-    /// lead the group, or the write failed.
+    /// Writes an empty entry (a mark) to the group's log, at which its replicas can be compared. Returns `None` if this
+    /// node does not lead the group, or the write failed.
     fn mark(&self, group: Group) -> BoxFuture<'_, Option<Position>>;
     /// Waits for the local replica to reach `mark`, and returns the hash of its state there. Returns `None` on timeout,
     /// or if the replica skipped the mark.
@@ -79,13 +79,13 @@ pub(crate) trait Groups: Send + Sync + 'static {
     fn log(&self) -> Option<LogGauges>;
     /// Returns the problem that prevents writes, if any.
     fn trouble(&self) -> Option<String>;
-    /// Returns notices for the operator that do not block anything.
+    /// Returns informational notices for the operator, such as the durability mode.
     fn remarks(&self) -> Vec<String>;
     /// Ends all groups and closes the log.
     fn close(&self) -> BoxFuture<'_, ()>;
 }
 
-/// A group's state at an entry boundary.
+/// A group's state, captured between two log entries.
 pub(crate) struct ConsistentSnapshot {
     /// The position of the last entry included in the state.
     pub(crate) position: Position,
@@ -102,7 +102,7 @@ pub(crate) struct RaftGroups {
     /// The id of the replica assigned to this node, by group.
     assigned: Mutex<BTreeMap<Group, u64>>,
     hosted: Mutex<BTreeMap<Group, Hosted>>,
-    /// The store that records that a replica was given up.
+    /// The identity file, which records abandoned replicas; `None` if replicas cannot be abandoned.
     identity_store: Option<Arc<NodeIdentityStore>>,
     given_up: Mutex<GivenUp>,
     /// The progress of each replica when this node started.
@@ -129,7 +129,7 @@ impl RaftGroups {
         RaftGroups { node, ports, assigned, hosted, identity_store: None, given_up, begun_at: BTreeMap::new() }
     }
 
-    /// Enables giving up unrecoverable replicas. `given_up` lists the replicas that were given up at startup.
+    /// Allows abandoning unrecoverable replicas. `given_up` lists the replicas that were abandoned at startup.
     pub(crate) fn renewed_by(self, identity_store: Arc<NodeIdentityStore>, given_up: GivenUp) -> Self {
         RaftGroups { identity_store: Some(identity_store), given_up: Mutex::new(given_up), ..self }
     }
@@ -505,5 +505,5 @@ impl Groups for RaftGroups {
     }
 }
 
-/// The groups whose local replica was given up, each with the reason.
+/// The groups whose local replica was abandoned as unrecoverable, each with the reason.
 pub(crate) type GivenUp = BTreeMap<Group, String>;

@@ -38,7 +38,7 @@ impl AnyStateMachine {
         }
     }
 
-    /// Returns true for the meta group, whose assigned ids must never be lost in any durability mode.
+    /// Returns true for the meta group, whose log is synced in every durability mode so that no assigned id is lost.
     pub(super) fn is_meta(&self) -> bool {
         self.kind() == Kind::Meta
     }
@@ -216,7 +216,7 @@ impl RaftMachine {
     }
 }
 
-/// A snapshot to be written.
+/// A snapshot builder for openraft, holding a captured state that is not written yet.
 pub(super) struct Build {
     snapshot_store: SnapshotStore,
     meta: SnapshotMeta,

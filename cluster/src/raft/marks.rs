@@ -12,7 +12,7 @@ use crate::ports::propose::Pieces;
 use crate::types::limits::MARK_KEPT_MS;
 use crate::types::task;
 
-/// The states that a replica keeps for comparison after a mark.
+/// The state that a replica captured at its last mark, an empty log entry at which replicas are compared.
 #[derive(Default)]
 pub(super) struct Marks {
     kept: Mutex<Option<(Position, Pieces)>>,

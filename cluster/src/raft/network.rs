@@ -110,8 +110,8 @@ fn senseless(answer: &RaftAnswer) -> RPCError<Types> {
     broken(format!("an answer to something else: {answer:?}"))
 }
 
-/// Filters `requests` down to those worth sending. A request without entries only carries the commit index, which the next request carries too, so it
-/// waits up to `news_within` for the next one. The answer to a later request also answers a skipped one.
+/// Skips redundant append requests. A request without entries only carries the commit index, so it waits up to
+/// `news_within`, and is dropped if another request follows.
 fn worth_sending<S>(requests: S, news_within: Duration) -> BoxStream<'static, AppendEntriesRequest<Types>>
 where
     S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static,

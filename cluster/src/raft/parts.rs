@@ -26,7 +26,7 @@ impl Fragments {
         self.list.iter().map(|fragment| LENGTH_BYTES + fragment.len()).sum()
     }
 
-    /// Returns the pieces that end in this message. `begun` holds a cut piece from one message to the next.
+    /// Returns the snapshot pieces that end in this message. `begun` carries an incomplete piece to the next message.
     ///
     /// # Errors
     /// A piece is larger than a snapshot file can hold, or the snapshot ends within a piece.
@@ -61,10 +61,10 @@ impl<E, I: Iterator<Item = Result<Vec<u8>, E>>> Packer<I> {
         Packer { pieces: pieces.peekable(), cut: None }
     }
 
-    /// Reads the next message, of at most `bytes_max` bytes.
+    /// Returns the snapshot data for the next message, at most `bytes_max` bytes.
     ///
     /// # Errors
-    /// The first error of the pieces.
+    /// If a piece of the snapshot cannot be read.
     pub(super) fn pack(&mut self, bytes_max: usize) -> Result<Fragments, E> {
         let (mut list, mut room) = (Vec::new(), bytes_max);
         while room > LENGTH_BYTES {

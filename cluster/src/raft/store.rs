@@ -24,8 +24,8 @@ use crate::storage::log::{GroupId, Log};
 use crate::types::fault_injection::{InjectedFault, is};
 use crate::types::limits::{APPEND_BYTES_MAX, RECENT_BYTES_MAX};
 
-/// Guards applied entries, which are never rolled back. A leader that asks for a rollback has forgotten what it committed, and this replica no longer
-/// shares its history.
+/// Tracks the applied index, and detects a leader that asks to roll back applied entries. Such a leader has lost
+/// committed data, so this replica must stop.
 #[derive(Debug, Default)]
 pub(super) struct Applied {
     /// The index after the last applied entry.
@@ -47,7 +47,7 @@ impl Applied {
     }
 }
 
-/// One replica's store. Clones are the same store.
+/// One replica's Raft log and vote, as openraft sees them. Clones share the same store.
 #[derive(Clone)]
 pub(super) struct Store {
     log: Log,
@@ -141,8 +141,8 @@ impl Store {
         self.known().last.as_ref().map(position_of)
     }
 
-    /// Returns this replica's durable progress. Its last entry must be one in memory, the last one purged, or the last one in `before`. Returns
-    /// `None` if it is none of these.
+    /// Returns this replica's durable progress without reading the disk. Returns `None` unless its last durable entry
+    /// is cached, is the last purged entry, or is the last entry of `before`.
     pub(super) fn reach(&self, before: Option<Reach>) -> Option<Reach> {
         let head = self.known().head.clone();
         let purged = head.purged.as_ref().map(position_of);

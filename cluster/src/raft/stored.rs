@@ -16,11 +16,11 @@ use super::types::{
 /// The payload of a stored log entry. The leader that wrote the entry precedes it, and the log record holds the index.
 #[derive(Debug, PartialEq, Encode, Decode)]
 enum PayloadBytes {
-    /// A leader's first entry.
+    /// The empty entry with which a leader starts its term.
     Blank,
     /// An encoded list of commands.
     Commands(Vec<u8>),
-    /// A configuration of the group.
+    /// A membership configuration of the group.
     Members(Members),
 }
 
@@ -46,7 +46,7 @@ struct HeadBytes {
     purged: Option<Position>,
 }
 
-/// The metadata that a replica stores besides its entries: a small record in the log.
+/// A replica's vote and its last purged entry, stored as a small record in the log.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Head {
     pub(super) vote: Option<Vote>,

@@ -39,7 +39,7 @@ pub(super) type Payload = openraft::EntryPayload<Proposal, u64, ReplicaNode>;
 /// Openraft's snapshot metadata type.
 pub(super) type SnapshotMeta = openraft::type_config::alias::SnapshotMetaOf<Types>;
 
-/// The node that hosts a replica. It holds no address: addresses change, and openraft keeps what a configuration says about a member.
+/// The node that hosts a replica. It has no address, because addresses change and stored configurations do not.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct ReplicaNode {
     /// The node's id.

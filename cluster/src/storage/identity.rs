@@ -31,7 +31,7 @@ pub struct DiskIdentity {
     pub log: Option<u64>,
     /// The disk's cluster membership, once it has founded or joined a cluster.
     pub cluster: Option<Belonging>,
-    /// The notes for the next start.
+    /// Facts that the next start needs to decide which replicas are safe to run.
     pub notes: Notes,
 }
 
@@ -42,7 +42,7 @@ pub struct Notes {
     pub unsynced: bool,
     /// The groups that had no other voter at the last check. This disk holds their only copy.
     pub alone: BTreeSet<Group>,
-    /// The progress that replicas on other nodes had reported when this was last written.
+    /// The last reported progress of the replicas on other nodes, by replica id.
     pub seen: BTreeMap<u64, Reach>,
 }
 
@@ -64,8 +64,8 @@ pub struct Belonging {
     pub node: u64,
     /// The ids of the replicas assigned to this disk, by group.
     pub assigned: BTreeMap<Group, u64>,
-    /// The newest replica of each group that was removed from this disk. A stale roster cannot restart it or an older
-    /// one.
+    /// For each group, the newest replica removed from this disk. A stale roster cannot restart that replica or an
+    /// older one.
     pub left: BTreeMap<Group, u64>,
     /// Removed replicas whose data may still be on this disk.
     pub leaving: BTreeSet<u64>,
@@ -116,10 +116,10 @@ pub enum IdentityError {
     /// The identity file is from another release or another program.
     #[error("the file {NAME} cannot be read: {0}")]
     Unreadable(#[from] DecodeError),
-    /// An older build wrote the directory, in this format. Nothing was changed.
+    /// An older build wrote the data directory. Holds its format number. Nothing was changed.
     #[error("the data has format {0}, and this build reads format {FORMAT}: {MIGRATION}")]
     Older(u8),
-    /// A newer build wrote the directory, in this format. Nothing was changed.
+    /// A newer build wrote the data directory. Holds its format number. Nothing was changed.
     #[error("the data has format {0}, and this build reads format {FORMAT}: start the newer build that wrote it")]
     Newer(u8),
     /// The directory holds data but no identity file.
@@ -127,7 +127,7 @@ pub enum IdentityError {
     Missing(String),
 }
 
-/// Counts a start of the disk, giving it an id if it is new. Blocking: call it before anything else uses the disk.
+/// Increments the disk's boot count, and assigns an id to a new disk. Blocks. Call this before any other disk access.
 ///
 /// # Errors
 /// See [`IdentityError`]; the disk must then not be used.

@@ -46,7 +46,7 @@ impl NodeIdentityStore {
         Ok(())
     }
 
-    /// As [`NodeIdentityStore::change`], for the disk's cluster membership.
+    /// Applies `change` to the disk's cluster membership, and durably writes the result if it differs.
     ///
     /// # Errors
     /// As [`NodeIdentityStore::change`].

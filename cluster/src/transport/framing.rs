@@ -19,7 +19,7 @@ pub(super) enum Ended {
     /// A read or write failed.
     #[error("the connection broke: {0}")]
     Broken(#[from] io::Error),
-    /// Nothing could be read or written for this long.
+    /// No data could be read or written for the given duration.
     #[error("nothing was heard for {0:?}")]
     Silent(Duration),
     /// The peer sent a frame that violates the protocol.

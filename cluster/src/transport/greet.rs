@@ -68,7 +68,7 @@ pub(super) async fn introduce(
     }
 }
 
-/// Performs the accepting side of the handshake. If `proof` is given, it must confirm the peer's advertised address.
+/// Performs the accepting side of the handshake. A given `proof` must confirm the peer's advertised address.
 pub(super) async fn receive(common: &Common, stream: Stream, proof: Option<Proof>) -> Result<Met, Ended> {
     let (mut reader, mut writer) = split(common, stream);
     match timeout(common.config.dial_within, meet(common, &mut reader, &mut writer, proof)).await {

@@ -65,7 +65,7 @@ impl Node {
         Node { route, standing, control, bulk, there }
     }
 
-    /// Signals that the node was heard from, which ends any wait before redialing it.
+    /// Signals that the peer is alive, which ends any delay before it is redialed.
     pub(super) fn is_there(&self) {
         self.there.notify_waiters();
     }

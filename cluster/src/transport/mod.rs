@@ -108,11 +108,11 @@ pub struct Hello {
     pub boots: u64,
     /// A random number drawn at startup. It tells processes apart even if they run on copies of one disk.
     pub nonce: u64,
-    /// The purpose of the connection.
+    /// The lane that this connection serves.
     pub lane: Lane,
     /// The address on which the process listens for other nodes.
     pub address: String,
-    /// Data about the process from the layer above, ≤ 16 KiB.
+    /// The sender's description of itself, from [`PeerAdmission::about`]. At most 16 KiB.
     pub about: Vec<u8>,
 }
 
@@ -230,7 +230,7 @@ pub enum Unreached {
 pub struct Standing {
     /// True if the link is connected.
     pub is_up: bool,
-    /// Number of times that the link came up.
+    /// Number of times that the link has connected.
     pub times: u64,
 }
 

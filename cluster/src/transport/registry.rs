@@ -8,7 +8,7 @@ use tokio::sync::Notify;
 use super::{Hello, Lane};
 use crate::types::limits::PEER_NODES_SEEN_MAX;
 
-/// Tells which side of a connection dialed.
+/// The side that opened a connection: the peer, or this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Side {
     Theirs,
@@ -24,7 +24,7 @@ fn place(side: Side, lane: Lane) -> usize {
     2 * side as usize + lane as usize
 }
 
-/// The processes seen, by node.
+/// The peer processes that have connected, by node id.
 #[derive(Default)]
 pub(super) struct Registry {
     seen: Mutex<Seen>,

@@ -11,7 +11,7 @@ use super::{Class, Hello, Lane};
 use crate::types::format::FORMAT;
 use crate::types::limits::PEER_REASON_BYTES_MAX;
 
-/// The first bytes of each connection, both ways.
+/// The first bytes that each side sends on a connection.
 pub(super) const MAGIC: [u8; 8] = *b"proffer\n";
 /// The size of a frame's length prefix, in bytes.
 pub(super) const LENGTH_BYTES: usize = 4;
@@ -21,14 +21,13 @@ pub(super) const PROTOCOLS: (u16, u16) = (FORMAT as u16, FORMAT as u16);
 /// The heads of handshake frames. They are the same in all protocol versions.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub(super) enum Greeting {
-    /// The sender's identity. Body: the address, then the data of the layer above.
+    /// The sender's identity. Body: its address, then its description of itself.
     Hello(Introduction),
     /// The sender accepts the peer's hello.
     Accepted,
     /// The sender refuses the peer's hello and closes the connection. Body: the reason, as text.
     Refused,
-    /// Asks for a fresh hello. The first may have waited in the listen backlog, and be older than what the sender
-    /// knows.
+    /// Asks the peer to send its hello again. The first may have waited in the listen backlog, and so be outdated.
     Again,
 }
 
@@ -70,7 +69,7 @@ pub(super) enum Failure {
     Late,
     /// The answer does not fit into a frame of the lane.
     TooLarge,
-    /// The work ended without an answer.
+    /// The request's handler stopped without an answer.
     Lost,
 }
 

@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use crate::types::limits::ACTIVE_S;
 
-/// The last two tenants that called about a customer, by their numbers. A race makes an answer wrong until the next call.
+/// Tracks the last two tenants that made a customer call. After a race, results can be wrong until the next call.
 #[derive(Debug)]
 pub struct Activity {
     start: Instant,
@@ -23,7 +23,7 @@ impl Activity {
         Activity { start: Instant::now(), last: u32::MAX.into(), last_until: 0.into(), other_until: 0.into() }
     }
 
-    /// Records a call of a tenant. Returns true if another is active too.
+    /// Records a tenant's call. Returns true if another tenant is active too.
     pub fn note(&self, tenant: u32) -> bool {
         let now = self.start.elapsed().as_secs();
         let before = self.last_until.swap(now + ACTIVE_S, Relaxed);
@@ -44,7 +44,7 @@ impl Activity {
         self.start.elapsed().as_secs() < self.last_until.load(Relaxed)
     }
 
-    /// Returns true if another tenant than this one is active.
+    /// Returns true if a tenant other than `tenant` is active.
     pub fn is_contended(&self, tenant: u32) -> bool {
         let until = if self.last.load(Relaxed) == tenant { &self.other_until } else { &self.last_until };
         self.start.elapsed().as_secs() < until.load(Relaxed)

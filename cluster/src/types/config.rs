@@ -13,25 +13,25 @@ use crate::types::timing::Timing;
 /// A node's configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
-    /// The way to initialize an empty disk. A disk that already belongs to a cluster stays in it.
+    /// The way to initialize an empty disk. Ignored if the disk already belongs to a cluster.
     pub begin: Begin,
     /// The durability that an acknowledgment guarantees.
     pub durability: Durability,
-    /// The amount of log that the node keeps. There is no need to change it. The simulator does, so that snapshots replace logs in runs of one
-    /// minute.
+    /// The size limits of the write-ahead log. Only the simulator lowers them, so that snapshots replace logs within a
+    /// one-minute run.
     pub log: LogSizes,
-    /// The time after which erased data has left this node's log and snapshots.
+    /// Maximum time that erased data stays in this node's log and snapshots.
     pub erase_within: Duration,
     /// The mechanism that keeps reads at a leader linearizable.
     pub reads: Reads,
     /// The timeouts that determine how fast the cluster detects a failed node. They are the same on all nodes.
     pub timing: Timing,
-    /// True if the well-known key grants access to everybody. A node refuses a cluster with the other setting; `None`
-    /// accepts both.
+    /// True if the cluster must accept the well-known API key of `--dev`, false if it must not. The node refuses to
+    /// join a cluster with the other setting. `None` accepts both.
     pub is_open: Option<bool>,
     /// The highest feature level that this node supports.
     pub level: Level,
-    /// Name of the node, in the names of its actors: unique in the process.
+    /// The node's name, which is part of its actors' names. It must be unique in the process.
     pub node: String,
     /// The address at which other nodes reach this node.
     pub peer_address: String,
@@ -39,7 +39,7 @@ pub struct Config {
     pub http_address: String,
     /// The URL of this node's console, if it serves one.
     pub console_url: Option<String>,
-    /// Nodes of one zone fail together; replicas of a shard are spread over zones.
+    /// The node's failure zone. The replicas of a shard are spread across zones.
     pub zone: String,
 }
 
@@ -110,20 +110,20 @@ impl Config {
 /// The durability that an acknowledgment guarantees.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Durability {
-    /// The entry is synced: it outlives a power cut.
+    /// Acknowledged entries are synced to disk, and survive a power failure.
     Fsync,
-    /// The entry is written: it outlives the process, and not a power cut. States (`Log::save_state`) are synced all the same.
+    /// Acknowledged entries survive a process crash, but not a power failure. Raft votes are still synced.
     Memory,
 }
 
-/// The amount of log to keep and the size of its pieces, in bytes.
+/// The size limits of the write-ahead log, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogSizes {
-    /// A segment is closed before a batch would take it past this.
+    /// Target size of a log segment. A batch that would exceed this size starts a new segment.
     pub segment: u64,
     /// Bytes appended since a group's newest snapshot that make the next snapshot due.
     pub snapshot: u64,
-    /// Total log size above which groups that pin the oldest segment are due for a snapshot.
+    /// Total log size above which groups with entries in the oldest segment are due for a snapshot.
     pub unpinning: u64,
 }
 

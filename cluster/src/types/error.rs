@@ -49,7 +49,7 @@ pub enum Error {
     /// The call needs more steps than its work budget has.
     #[error("{message}")]
     OverBudget {
-        /// The id of the entity that spent most.
+        /// The id of the entity that used the most steps of the work budget.
         rule: String,
         /// A sentence that describes the exceeded work budget.
         message: String,
@@ -63,7 +63,7 @@ pub enum Error {
     /// The node (or the part of it that is needed) is not ready.
     #[error("not ready: {reason}")]
     Unavailable {
-        /// The reason why it is not ready.
+        /// The reason why the node is not ready.
         reason: String,
         /// Suggested delay before a retry, in milliseconds.
         retry_after_ms: u64,
@@ -74,13 +74,13 @@ pub enum Error {
         /// A description of what this node does not lead.
         reason: String,
     },
-    /// The deadline passed before the call was begun.
+    /// The deadline passed before the call started.
     #[error("the deadline passed before the call was begun")]
     Expired,
     /// The deadline passed, or the leader was lost, while the call was under way.
     #[error("it is not known whether the call took effect")]
     Unknown,
-    /// A bulk write was not applied wholly.
+    /// A bulk write was not applied completely.
     #[error("applied {applied} of {asked}: {cause}")]
     Partial {
         /// Number of items known to be applied. They are not necessarily the first ones.
@@ -96,13 +96,13 @@ pub enum Error {
     /// The customer's profile was merged into another. The call had no effect; repeat it for the other customer.
     #[error("the profile was merged into {:?}", into.0)]
     Moved {
-        /// The customer whose profile it was merged into.
+        /// The customer whose profile now holds the merged data.
         into: CustomerId,
     },
     /// Two profiles cannot be merged. The text gives the reason.
     #[error("{0}")]
     Unmergeable(String),
-    /// The command cannot be applied: applying it panics. It did not enter the log.
+    /// Applying the command panics, so the command was not written to the log.
     #[error("the command cannot be applied (a fault of this program, reported in its log)")]
     Poisonous,
     /// The call was served, but its result is larger than a node can send to another.
@@ -158,12 +158,12 @@ impl Error {
         }
     }
 
-    /// Returns true if the same call may succeed later. One whose outcome is unknown needs its idempotency key for that.
+    /// Returns true if the call may succeed on a retry. After an unknown outcome, retry with the same idempotency key.
     pub fn retryable(&self) -> bool {
         self.retry_after_ms().is_some()
     }
 
-    /// Milliseconds after which a retry is worth it, for `Retry-After`; `None` if it is not retryable.
+    /// Returns the suggested delay before a retry, in milliseconds; `None` if the error is not retryable.
     pub fn retry_after_ms(&self) -> Option<u64> {
         match self {
             Error::Overloaded { retry_after_ms } | Error::Unavailable { retry_after_ms, .. } => Some(*retry_after_ms),
@@ -194,7 +194,7 @@ impl<C> Decode<C> for Error {
 
 bincode::impl_borrow_decode!(Error);
 
-/// Reads what the derived `Encode` writes: the position of the variant, then its fields.
+/// Decodes an [`Error`] as the derived `Encode` writes it: the index of the variant, then its fields.
 fn decode_error<D: Decoder>(from: &mut D, may_be_partial: bool) -> Result<Error, DecodeError> {
     Ok(match u32::decode(from)? {
         0 => Error::Refused(Decode::decode(from)?),
@@ -235,7 +235,7 @@ pub enum StartError {
     Recovery {
         /// The part that cannot be read.
         what: String,
-        /// The reason why it cannot be read.
+        /// The reason why the part cannot be read.
         reason: String,
     },
     /// The start cannot be recorded, because the disk is full.
@@ -243,7 +243,7 @@ pub enum StartError {
         "the disk is full: free some space outside the data directory or enlarge the volume, then start the node again"
     )]
     DiskFull,
-    /// The cluster did not let the node in.
+    /// The cluster did not admit the node.
     #[error("cannot join: {reason}")]
     Join {
         /// The reason why the node was not admitted.
@@ -252,9 +252,9 @@ pub enum StartError {
     /// An actor did not start.
     #[error("cannot start {what}: {reason}")]
     Spawn {
-        /// The actor.
+        /// The name of the actor.
         what: String,
-        /// The reason why it did not start.
+        /// The reason why the actor did not start.
         reason: String,
     },
 }

@@ -1,11 +1,11 @@
 //! Deliberate faults, which prove that the simulator detects them (docs/testing.md). Each takes one line at its site,
 //! and compiles to nothing without the feature `planted`.
 
-/// A fault that can be planted.
+/// A deliberate bug that a test can switch on, to prove that the simulator detects it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum InjectedFault {
-    /// Nothing in a shard's log is refused for having been decided under an older catalog.
+    /// A shard accepts commands that were decided under an outdated catalog revision.
     FenceSkipped = 1,
     /// A shard acknowledges a command when it is proposed, before it is committed.
     AcknowledgedBeforeCommit,
@@ -21,7 +21,7 @@ pub enum InjectedFault {
     VoteNotKept,
     /// A catalog lease is timed from its receipt instead of from its request.
     LeaseFromReceipt,
-    /// An exclusion is acknowledged before every node has either received it or lost its lease.
+    /// An emergency exclusion is acknowledged before every node has received it or lost its lease.
     ExclusionNotAwaited,
     /// A replica votes and campaigns at once after a start.
     VotesAfterRestart,
@@ -32,13 +32,13 @@ pub enum InjectedFault {
     /// A replica with a corrupt log starts over under its old id, and its earlier progress is not checked. (Injected in three places, because each
     /// compensates for the others.)
     ReplicaIdReused,
-    /// Only the node that leads a shard keeps what the ledger gave it.
+    /// A shard's escrow is kept only on its leader's node, instead of being replicated.
     EscrowPerNode,
-    /// Shards are told of units before the ledger has given them away.
+    /// Shards receive budget units before the ledger has committed the grant.
     AddBeforeSubtract,
     /// Messages between shards and ledger are sent once and never repeated.
     SaidOnce,
-    /// A shard adds the worth of a unit to the score.
+    /// A shard adds a budget unit's pacing price to an offer's score, instead of subtracting it.
     WorthAdded,
 }
 
@@ -65,7 +65,7 @@ impl InjectedFault {
     ];
 }
 
-/// The fault of this process, or 0. `PROFFER_PLANTED=SyncSkipped` sets it for any test (`ops/planted-faults`).
+/// The active injected fault, or 0 for none. Set it with `PROFFER_PLANTED=SyncSkipped` (see `ops/planted-faults`).
 #[cfg(feature = "planted")]
 static PLANTED: std::sync::LazyLock<std::sync::atomic::AtomicU8> = std::sync::LazyLock::new(|| {
     let named = |name| {
@@ -77,7 +77,7 @@ static PLANTED: std::sync::LazyLock<std::sync::atomic::AtomicU8> = std::sync::La
     std::env::var("PROFFER_PLANTED").map_or(0, |name: String| named(name) as u8).into()
 });
 
-/// True if this program can be given a fault.
+/// True if this build supports fault injection.
 pub const CAN_INJECT: bool = cfg!(feature = "planted");
 
 /// Activates `fault` for this process. Does nothing without the feature `planted`.
@@ -88,7 +88,7 @@ pub fn inject(fault: InjectedFault) {
     let _ = fault;
 }
 
-/// Returns true if this process has this fault.
+/// Returns true if `fault` is active in this process.
 #[cfg(feature = "planted")]
 pub(crate) fn is(fault: InjectedFault) -> bool {
     PLANTED.load(std::sync::atomic::Ordering::SeqCst) == fault as u8

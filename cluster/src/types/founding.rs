@@ -9,7 +9,7 @@ use siphasher::sip::SipHasher13;
 /// The parameters that a cluster is created with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Founding {
-    /// Key of the routing hash.
+    /// The secret key of the hash that maps customers to shards.
     pub secret: [u8; 16],
     /// Number of shards.
     pub shards: u16,

@@ -8,9 +8,9 @@ use proffer_engine::keys::ShardId;
 /// Identifies a Raft group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
 pub enum Group {
-    /// Catalog, ledger and roster.
+    /// The meta group, which replicates the catalog, the budget ledger and the cluster roster.
     Meta,
-    /// A shard.
+    /// The group that replicates one shard of customer profiles.
     Shard(ShardId),
 }
 

@@ -11,7 +11,7 @@ use crate::types::group::Group;
 /// An invariant that is checked at run time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Invariant {
-    /// A shard holds only units and terms that the ledger has given it.
+    /// A shard holds only the budget units and terms that the ledger has granted to it.
     Ledger,
     /// A shard's escrow totals add up.
     Escrow,
@@ -41,7 +41,7 @@ impl Invariant {
 pub struct Violation {
     /// The invariant that does not hold.
     pub invariant: Invariant,
-    /// The group whose state breaks it.
+    /// The group whose state violates the invariant.
     pub group: Group,
     /// A description with the numbers involved. It never names a customer.
     pub details: String,

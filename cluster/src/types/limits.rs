@@ -4,35 +4,35 @@ use std::time::Duration;
 
 /// Largest payload of one log record. Entries are at most 256 KiB; the rest is headroom.
 pub const LOG_RECORD_BYTES_MAX: usize = 1024 * 1024;
-/// Most bytes written and synced together.
+/// Maximum number of bytes in one batch of log writes, which shares a sync.
 pub const LOG_BATCH_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// Most requests written and synced together.
+/// Maximum number of requests in one batch of log writes, which shares a sync.
 pub const LOG_BATCH_REQUESTS_MAX: usize = 4_096;
 /// Requests that may wait for the log's writer; further callers wait for room.
 pub const LOG_QUEUE_REQUESTS_MAX: usize = 4_096;
 /// Payload bytes that may wait for the log's writer; further callers wait for room.
 pub const LOG_QUEUE_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// A segment is closed before a batch would take it past this.
+/// Target size of a log segment. A batch that would exceed this size starts a new segment.
 pub const LOG_SEGMENT_BYTES: u64 = 64 * 1024 * 1024;
 /// Maximum size of a log segment. A larger file is not read.
 pub const LOG_SEGMENT_BYTES_MAX: u64 = 2 * LOG_SEGMENT_BYTES;
-/// Most bytes that one read of the log returns (one entry is returned whatever its size). A read fits into one message to a follower.
+/// Maximum bytes that one log read returns, so that they fit in a message. A read returns at least one entry.
 pub const LOG_READ_BYTES_MAX: usize = APPEND_BYTES_MAX;
-/// Idle time before the log's writer marks what it has synced, in milliseconds: half of the guaranteed 10 ms.
+/// Idle time before the log's writer records its synced length on disk, in milliseconds. The guarantee is 10 ms.
 pub const LOG_IDLE_MARK_MS: u64 = 5;
 /// Interval between checks of a full disk for free space, in milliseconds.
 pub const LOG_FULL_PROBE_MS: u64 = 1_000;
 /// Free space that the check of a full disk requires, in bytes.
 pub const LOG_PROBE_BYTES: usize = ENTRY_BYTES_MAX;
-/// Largest payload of a group's state record (a Raft vote and the like). Every segment begins with all of them.
+/// Maximum size of a group's state record, such as its Raft vote. Each segment starts with every group's record.
 pub const LOG_STATE_BYTES_MAX: usize = 16 * 1024;
-/// Groups of one node's log: the shards (≤ 256), the meta group, and as many again that are being destroyed.
+/// Maximum number of groups in a node's log: 256 shards and the meta group, plus groups that are being destroyed.
 pub const LOG_GROUPS_MAX: usize = 1_024;
 /// Ratio of new log bytes to the last snapshot's size at which a snapshot is due (Ongaro's thesis, section 5.1.2).
 pub const LOG_BYTES_PER_SNAPSHOT_BYTE: u64 = 2;
-/// Divides [`LOG_BYTES_BEFORE_SNAPSHOT`] to give the log size from which the size ratio makes a snapshot due: 2 MiB.
+/// A group's log must reach [`LOG_BYTES_BEFORE_SNAPSHOT`] divided by this (2 MiB) before a snapshot is due.
 pub const SNAPSHOT_EARLIEST_DIVISOR: u64 = 32;
-/// Purged log bytes that are worth one byte of a snapshot which lets the node delete them.
+/// Bytes of purged log that a node tolerates on disk for each byte of the snapshot that would free them.
 pub const PURGED_BYTES_PER_SNAPSHOT_BYTE: u64 = 8;
 /// Log bytes since a group's last snapshot that make the next snapshot due, regardless of the snapshot's size.
 pub const LOG_BYTES_BEFORE_SNAPSHOT: u64 = 64 * 1024 * 1024;
@@ -41,9 +41,9 @@ pub const LOG_BYTES_BEFORE_UNPINNING: u64 = 2 * 1024 * 1024 * 1024;
 
 /// Largest chunk of a snapshot file.
 pub const SNAPSHOT_CHUNK_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// Largest description that a caller may keep in a snapshot's header.
+/// Maximum size of the caller's metadata in a snapshot's header.
 pub const SNAPSHOT_META_BYTES_MAX: usize = 64 * 1024;
-/// Snapshots kept for each group: the newest and the one to fall back to.
+/// Number of snapshots kept for each group: the newest, and one older as a fallback.
 pub const SNAPSHOTS_KEPT: usize = 2;
 
 /// Longest name of a file on a [`Disk`](crate::ports::disk::Disk).
@@ -51,20 +51,20 @@ pub const FILE_NAME_BYTES_MAX: usize = 100;
 
 /// Most calls that may wait for one shard.
 pub const SHARD_WAITING_MAX: usize = 256;
-/// Most calls of one shard that are admitted and not answered yet, whatever they wait for.
+/// Maximum number of admitted and unanswered calls on one shard.
 pub const SHARD_OPEN_MAX: usize = 4_096;
 /// Interval between sweeps that drop abandoned calls, in milliseconds.
 pub const WAITERS_SWEEP_MS: u64 = 1_000;
-/// Least time before a shard's tick gets a log entry of its own. Under load a reservation expires every millisecond.
-/// After half of this time, a tick may share the entry of a decision.
+/// Minimum interval between log entries that hold only a shard's tick, which expires reservations. After half of this
+/// interval, a tick may share a decision's entry.
 pub const TICK_INTERVAL: Duration = Duration::from_millis(50);
-/// Delay of a group's internal commands after the log rejected one, in milliseconds.
+/// Delay before a leader proposes its internal commands again after the log rejected one, in milliseconds.
 pub const OWN_RETRY_MS: u64 = 1_000;
 /// Most estimated work that may wait for one shard, in nanoseconds: 5 ms.
 pub const SHARD_WORK_NS_MAX: u64 = 5_000_000;
 /// Initial estimate of the work for one command, in nanoseconds.
 pub const WORK_NS_START: u64 = 20_000;
-/// Share of a shard's room that bulk writes may use, as a divisor.
+/// Bulk writes may use a shard's queue capacity divided by this number.
 pub const BULK_SHARE_DIVISOR: usize = 4;
 /// Time that a call waits before it looks up its shard's leader again, if it gets no update, in milliseconds.
 pub const LEADER_POLL_MS: u64 = 20;
@@ -74,129 +74,129 @@ pub const RETRY_AFTER_BUSY_MS: u64 = 50;
 pub const RETRY_AFTER_START_MS: u64 = 1_000;
 /// Time that a bulk write waits before it retries a busy shard, in milliseconds.
 pub const BULK_WAIT_MS: u64 = 2;
-/// Calls decided in one batch before the mailbox is looked at again.
+/// Maximum number of calls that a shard handles in one batch, before it checks its mailbox again.
 pub const BATCH_REQUESTS_MAX: usize = 16;
-/// Largest entry that a proposer makes of what is waiting.
+/// Maximum size of a log entry that a leader builds from waiting commands.
 pub const ENTRY_BYTES_MAX: usize = 256 * 1024;
-/// Commands in one entry.
+/// Maximum number of commands in one log entry.
 pub const ENTRY_COMMANDS_MAX: usize = 4_096;
-/// Bytes added to each of the commands' own when an entry is made.
+/// Estimated overhead of each command in a log entry, in bytes.
 pub const ENTRY_OVERHEAD_BYTES: usize = 64;
 /// Maximum number of times a decision is retried because `apply` refused the units that it takes.
 pub const CONTENTION_TRIES: u8 = 3;
 /// Maximum number of times a call is proposed again because the leader changed or the log refused it.
 pub const PROPOSE_TRIES: u8 = 8;
-/// Number of terms reserved for each generation of a group. It exceeds the number of elections that can be held.
+/// Raft terms reserved for each generation of a group (forced recovery starts a generation). No group uses them up.
 pub const TERMS_PER_GENERATION: u64 = 1 << 32;
-/// Time after the entry that starts a group's new generation in which a node may still have decided for the lost generation, in milliseconds. It
-/// covers the rest of a lease, with clock skew.
+/// Time after a forced recovery in which a node may still decide for the lost replicas, in milliseconds. It covers the
+/// rest of a catalog lease, plus clock skew.
 pub const GENERATION_GRACE_MS: i64 = 5_000;
-/// Timeout for asking a node what remains of a group, in milliseconds.
+/// Timeout for asking a node about its surviving replica of a group, in milliseconds.
 pub const SURVEY_MS: u64 = 1_000;
 /// Maximum length of the name of the caller that requests a new generation of a group.
 pub const RECOVERED_BY_BYTES_MAX: usize = 1_024;
-/// Longest wait of a decision for escrow, in milliseconds.
+/// Maximum time that a decision waits for budget units from the ledger, in milliseconds.
 pub const ESCROW_WAIT_MS: u64 = 20;
-/// Longest wait of an outcome for a unit of a strict cap. No page waits for an outcome, so it waits longer than a decision.
+/// Maximum time that a reported outcome waits for a unit of a strict cap, in milliseconds. No page load waits for it.
 pub(crate) const OUTCOME_WAIT_MS: u64 = 500;
-/// Caps of one decision that are remembered as missing units.
+/// Maximum number of caps that one decision records as being out of units.
 pub const MISSES_MAX: usize = 4_096;
-/// Time before a backup from which a restore applies erasures, in milliseconds. An erasure is listed before it runs.
+/// A restore also applies erasures listed this many milliseconds before the backup, which may not have run yet.
 pub const ERASURE_SLACK_MS: i64 = 5_000;
-/// Steps of a decision within a shard's batch. One that needs more is made on a background thread.
+/// Maximum work steps of a decision in a shard's batch. A longer decision runs on a background thread.
 pub const BATCH_STEPS_MAX: u32 = 20_000;
-/// Rules of one tenant that the metric of exceeded budgets names. Further ones count as `other`.
+/// Maximum number of a tenant's rules that the over-budget metric names. Further rules count as `other`.
 pub const OVER_BUDGET_RULES_MAX: usize = 20;
-/// Shortest time between two commands of a shard that drop evidence. The first commits meanwhile.
+/// Minimum interval between a shard's commands that drop learning evidence, so that the previous one can commit.
 pub const EVIDENCE_TRIM_PAUSE: Duration = Duration::from_secs(1);
-/// Time from a change of the catalog until a shard's leader compares the rules for evidence. One comparison covers a burst of changes.
+/// Delay before a shard's leader reviews its learning evidence after a catalog change. One review covers a burst.
 pub const EVIDENCE_REVIEW_DELAY: Duration = Duration::from_millis(100);
-/// Interval at which a shard's leader checks whether evidence has aged by a day.
+/// Interval at which a shard's leader checks whether its learning evidence has aged by a day.
 pub const EVIDENCE_REVIEW_INTERVAL: Duration = Duration::from_secs(60);
 /// Seconds for which a tenant counts as active after a call.
 pub const ACTIVE_S: u64 = 2;
-/// Pause added after costly work for each call that another tenant made during the work.
+/// Maximum throttling pause after costly work, for each call that another tenant made during the work.
 pub const PAUSE_PER_FOREIGN_CALL: Duration = Duration::from_millis(20);
 /// Maximum throttling pause before a call. The pause fits into the call's deadline.
 pub const CALL_PAUSE_MAX: Duration = Duration::from_millis(500);
 /// Maximum throttling pause between catalog changes. The pause fits into an edit's deadline.
 pub const EDIT_PAUSE_MAX: Duration = Duration::from_millis(2_500);
-/// Catalogs that a node compiles at a time. A tenant waits for other tenants' compiles only if so many of them are slow at once.
+/// Maximum number of tenant catalogs that a node compiles concurrently.
 pub const COMPILES_MAX: usize = 16;
-/// Processor time after which the meta leader checks no further change for one entry. Other tenants' changes get into the next one.
+/// Processor time that the meta leader spends validating changes for one log entry. The rest wait for the next.
 pub const ENTRY_CHECK_TIME: Duration = Duration::from_millis(10);
 /// Maximum throttling pause between bulk calls.
 pub const BULK_PAUSE_MAX: Duration = Duration::from_secs(5);
-/// Processor time that a tenant's calls about customers may take on average, in handlers and shards, without earning a pause.
+/// Average processor time that a tenant's customer call may use before the tenant is throttled.
 pub const CALL_TIME_FREE: Duration = Duration::from_micros(100);
-/// Pause per unit of processor time beyond `CALL_TIME_FREE`, before division by the number of processors.
+/// Throttling pause as a multiple of processor time beyond `CALL_TIME_FREE`. It is divided by the processor count.
 pub const CALL_PAUSE_FACTOR: u32 = 120;
-/// Pause per unit of processor time spent on reading and checking an import.
+/// Throttling pause as a multiple of the processor time of a long computation, such as checking an import.
 pub const COMPUTATION_PAUSE_FACTOR: u32 = 12;
 /// Other tenants' calls per second and processor at which pauses for processor time reach their full length. At lower
 /// rates, the pauses shrink in proportion.
 pub const BUSY_CALLS_PER_PROCESSOR: f64 = 2_000.0;
 /// Interval over which the call rate of other tenants is measured.
 pub const LOAD_SAMPLE_TIME: Duration = Duration::from_millis(100);
-/// Pause time that a tenant may owe before its calls wait, so that one costly call among cheap ones delays none.
+/// Throttling pause that a tenant may accumulate before its calls wait, so that one costly call delays no others.
 pub const CALL_PAUSE_CREDIT: Duration = Duration::from_millis(250);
-/// Longest wait for one part of a bulk write, its pause aside.
+/// Timeout for one part of a bulk write, not counting its throttling pause.
 pub const PART_TIMEOUT: Duration = Duration::from_secs(60);
 /// Bytes of a bulk write that are sent at a time while its tenant is throttled.
 pub const THROTTLED_PART_BYTES: usize = 16 * 1024;
-/// Opt-outs after which a page of an export ends.
+/// Number of opt-outs after which a page of an export ends.
 pub const OPT_OUTS_PAGE: usize = 2_048;
-/// Erasures in one message between nodes.
+/// Maximum number of erasure records in one message between nodes.
 pub const ERASURES_PAGE: usize = 4_096;
-/// Default time after which erased data has left logs and snapshots, in seconds.
+/// Default for the maximum time that erased data stays in logs and snapshots, in seconds.
 pub const ERASE_WITHIN_S: u64 = 86_400;
-/// Longest time from a start to the first round that scrubs the disk, in seconds.
+/// Maximum time from startup until the node first removes erased data from its disk, in seconds.
 pub const FIRST_SCRUB_S: u64 = 600;
-/// Share of its memory limit from which a node takes no more data.
+/// Memory use at which a node stops accepting new data, in percent of its limit.
 pub const MEMORY_LOW_PERCENT: u64 = 90;
-/// Share of its memory limit from which a node stores nothing new for calls without a key.
+/// Memory use at which a node stores nothing new for calls without an API key, in percent of its limit.
 pub const MEMORY_SCARCE_PERCENT: u64 = 85;
-/// Share of its memory limit from which each new visitor evicts another.
+/// Memory use at which each new anonymous visitor evicts another, in percent of the node's limit.
 pub const MEMORY_TIGHT_PERCENT: u64 = 75;
-/// Calls to the catalog that are admitted and not answered yet.
+/// Maximum number of admitted and unanswered calls to the catalog.
 pub const META_OPEN_MAX: usize = 4_096;
 /// Maximum total size of the catalog calls that are admitted and not answered yet.
 pub const META_OPEN_BYTES_MAX: usize = 128 * 1024 * 1024;
 /// Interval at which the ledger opens periods and resends unconfirmed messages, in milliseconds.
 pub const LEDGER_ROUND_MS: u64 = 1_000;
-/// Calendar days of which a node keeps a tenant's counts: today, yesterday and the day before.
+/// Number of calendar days for which a node keeps a tenant's delivery counts, including today.
 pub const DAYS_KEPT: usize = 3;
-/// Decisions that wait to be ranked again for the certificate, on one node. Further samples are dropped.
+/// Maximum number of sampled decisions on a node that wait to be ranked again for the pacing certificate.
 pub const CERTIFICATE_SAMPLES_WAITING: usize = 64;
-/// Minimum interval between two summations of the global accounts for monitoring, in milliseconds.
+/// Time for which the ledger's totals over all global accounts are cached for monitoring, in milliseconds.
 pub const HOLDINGS_KEPT_MS: u64 = 5_000;
-/// Maximum time that monitoring waits for these sums, in milliseconds.
+/// Maximum time that monitoring waits for the ledger's totals, in milliseconds.
 pub const HOLDINGS_WAIT_MS: u64 = 200;
-/// Escrow totals in one entry or message.
+/// Maximum number of escrow totals in one log entry or message.
 pub const ESCROW_MESSAGES_MAX: usize = 4_096;
-/// Deaths of one actor within [`ACTOR_DEATHS_WITHIN_MS`] that end the process.
+/// Number of crashes of one actor within [`ACTOR_DEATHS_WITHIN_MS`] that ends the process.
 pub const ACTOR_DEATHS_MAX: usize = 3;
-/// Time window in which an actor's deaths count toward [`ACTOR_DEATHS_MAX`], in milliseconds.
+/// Time window in which an actor's crashes count toward [`ACTOR_DEATHS_MAX`], in milliseconds.
 pub const ACTOR_DEATHS_WITHIN_MS: u64 = 60_000;
-/// Wait before an actor's first restart, doubled for each further one, in milliseconds.
+/// Delay before an actor's first restart, in milliseconds. It doubles with each further restart.
 pub const ACTOR_BACK_OFF_MS: u64 = 50;
-/// Longest wait for what is under way at shutdown, in milliseconds.
+/// Maximum time that a shutdown waits for calls in progress, in milliseconds.
 pub const DRAIN_MS_MAX: u64 = 10_000;
-/// Most nodes of a cluster.
+/// Maximum number of nodes in a cluster.
 pub const NODES_MAX: usize = 256;
-/// Removed nodes whose disks are remembered, so that they are not let in again.
+/// Maximum number of removed nodes whose disk ids are remembered, so that they cannot rejoin.
 pub const REMOVED_NODES_MAX: usize = 1_024;
-/// Shards whose members are changed at the same time.
+/// Maximum number of shards whose replicas are moved at the same time.
 pub const SHARDS_MOVING_MAX: usize = 2;
-/// Shards whose leader alone is changed in one round of the planner.
+/// Maximum number of shard leaderships that the planner moves in one round.
 pub const LEADERS_MOVED_PER_ROUND: usize = 16;
-/// Interval between checks of the placement, in milliseconds.
+/// Interval at which the planner checks the placement of replicas, in milliseconds.
 pub const PLANNER_ROUND_MS: u64 = 200;
-/// Time of silence after which a node counts as gone when an operator removes it, in milliseconds.
+/// Time without a heartbeat after which a node counts as unreachable, in milliseconds.
 pub const NODE_GONE_MS: u64 = 2_000;
 /// Time of silence after which a node's replicas are replaced, provided there is a quorum, in milliseconds.
 pub const REPLACE_AFTER_MS: u64 = 600_000;
-/// Most that one check adds to a node's measured silence, in milliseconds. The observer's own stalls do not count.
+/// Maximum time that one check adds to a peer's silence, in milliseconds, so that local stalls do not count.
 pub const SILENCE_STEP_MS_MAX: u64 = 1_000;
 /// Interval between a group leader's membership checks while nothing changes, in milliseconds.
 pub const RECONCILE_IDLE_MS: u64 = 1_000;
@@ -204,7 +204,7 @@ pub const RECONCILE_IDLE_MS: u64 = 1_000;
 pub const REPORT_AGAIN_MS: u64 = 500;
 /// Maximum time that new replicas of one group may keep new replicas of other groups waiting, in milliseconds.
 pub const CATCH_UP_MS_MAX: u64 = 60_000;
-/// Groups of a node that bring new replicas up to date at a time.
+/// Maximum number of groups on a node that bring new replicas up to date at the same time.
 pub const FILLING_MAX: usize = 2;
 /// Number of attempts at a leadership transfer before the leader pauses.
 pub const HAND_OVER_TRIES: usize = 2;
@@ -212,11 +212,11 @@ pub const HAND_OVER_TRIES: usize = 2;
 pub const HAND_OVER_RETRY_MS: u64 = 20;
 /// Longest name of a zone.
 pub const ZONE_BYTES_MAX: usize = 64;
-/// Most shards of a cluster.
+/// Maximum number of shards in a cluster.
 pub const SHARDS_MAX: u16 = 256;
-/// Maximum number of reads of a budget while its ledger side and its shard sides are inconsistent.
+/// Maximum number of attempts to read a budget while the ledger's and the shards' totals disagree.
 pub const BUDGET_READS_MAX: usize = 16;
-/// Share of a soft cap's remainder that a shard reports at once, as a divisor: four per shard of a usual cluster.
+/// A shard reports at once when it has used a soft cap's remainder divided by this number.
 pub const SOFT_SHARES: u64 = 64;
 /// Maximum number of times a change that lowered a limit checks whether the shards have returned enough units.
 pub const OVER_READS_MAX: usize = 10;
@@ -234,63 +234,63 @@ pub const DRAIN_POLL_MS: u64 = 5;
 pub const TICK_DUE_MAX: usize = 2_048;
 /// Maximum number of times a decision is retried because one of its offers was excluded before the response left the node.
 pub const EXCLUDED_TRIES: u8 = 3;
-/// Merges that one call follows, from the profile that it names to the one that has its data.
+/// Maximum number of profile merges that one call follows to reach the customer's data.
 pub const MOVES_MAX: u8 = 3;
-/// Longest wait of a call for its tenant's turn. Then it is refused.
+/// Maximum time that a call waits for its tenant's turn before the call is refused.
 pub const TURN_WAIT: Duration = Duration::from_secs(1);
 /// Time that a shard's leader waits for the catalog revision of a call. Then the asking node looks for the leader again.
 pub const REVISION_WAIT: Duration = Duration::from_millis(100);
-/// Bytes of answers that wait to be fetched, because they are too large for the control lane.
+/// Maximum total size of answers that are too large for the control lane and wait to be fetched.
 pub const KEPT_ANSWERS_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// Bytes of a trace that an answer carries, 128 KiB as signed text. A larger one is kept on the node that decided.
+/// Maximum size of a trace in a response (128 KiB as signed text). A larger trace stays on the node that decided.
 pub const TRACE_BYTES_ANSWERED: usize = 96 * 1024 - 64;
-/// Traces that a node keeps.
+/// Maximum number of decision traces that a node keeps.
 pub const TRACES_KEPT: usize = 1_000;
 /// Maximum total size of the traces that a node keeps (16 MiB as text).
 pub const TRACE_BYTES_KEPT: usize = 12 * 1024 * 1024;
-/// Traces in a list of the newest.
+/// Maximum number of traces in a list of recent decisions.
 pub const LISTED_TRACES_MAX: usize = 100;
-/// Payoff time of a sample as a multiple of its processor time. Explaining samples thus uses 0.5 % of one processor.
+/// Wait owed for each sampled decision, as a multiple of its processor time. Sampling thus uses 0.5 % of a processor.
 pub const SAMPLE_PAYOFF_PER_COST: u32 = 200;
-/// The shortest payoff time of a sampled decision. It covers the copy that the shard makes, which is not timed.
+/// Minimum wait owed for each sampled decision. It covers the shard's copy of the decision, which is not timed.
 pub const SAMPLE_PAYOFF_MIN: Duration = Duration::from_millis(100);
-/// Number of unpaid samples that halves the probability of the next sample.
+/// The sampling probability halves for each this many sampled decisions whose wait has not passed yet.
 pub const SAMPLES_PER_HALVING: u32 = 4;
-/// Counts for each offer in a bucket of samples. A full bucket counts further rules, caps and policies as `other`.
+/// Counters per offer in a time bucket of delivery samples. A full bucket counts further reasons as `other`.
 pub const DELIVERY_COUNTS_PER_OFFER: usize = 3;
-/// Further counts in a bucket, so that a small catalog keeps all its reasons.
+/// Additional counters in a time bucket of delivery samples, so that a small catalog keeps all its reasons.
 pub const DELIVERY_COUNTS_SPARE: usize = 1_024;
 /// Timeout for each node to answer a query to all nodes. The result omits nodes that are late.
 pub const GATHER_TIMEOUT: Duration = Duration::from_secs(1);
-/// Traces in the export of a profile.
+/// Maximum number of traces in a profile's export.
 pub const EXPORTED_TRACES_MAX: usize = 100;
 /// Maximum total size of the traces in a profile's export (4 MiB as text). Older traces are listed without a record.
 pub const EXPORTED_TRACE_BYTES_MAX: usize = 3 * 1024 * 1024;
-/// Time that other nodes may take to forget the traces of a customer who is deleted.
+/// Timeout for other nodes to delete the traces of a deleted customer.
 pub const FORGET_TIMEOUT: Duration = Duration::from_millis(200);
 /// Maximum bytes of commands that are queued and not yet proposed. Further calls wait in the inbox.
 pub const QUEUED_BYTES_MAX: usize = 2 * ENTRY_BYTES_MAX;
 /// Delay before a call that needs a newer catalog checks again, in milliseconds.
 pub const BEHIND_MS: u64 = 5;
-/// Bytes of a replica's newest entries that stay decoded in memory beside those that are not durable yet.
+/// Size of a replica's cache of decoded log entries. Entries that are not durable yet stay cached beyond this size.
 pub const RECENT_BYTES_MAX: usize = 1024 * 1024;
-/// Bytes of entries in one message to a follower (one entry goes whatever its size).
+/// Maximum bytes of log entries in one message to a follower. A single larger entry is still sent.
 pub const APPEND_BYTES_MAX: usize = 1024 * 1024;
 /// Time that a shard's commit notification waits to be sent with the next entries, in milliseconds. Followers serve no reads, and heartbeats carry
 /// the notification too.
 pub const COMMIT_NEWS_MS: u64 = 20;
-/// Writes of one replica that may wait for its writer.
+/// Maximum number of writes that wait in one replica's queue.
 pub const APPENDS_WAITING_MAX: usize = 256;
-/// Bytes of a snapshot in one message.
+/// Maximum bytes of snapshot data in one message.
 pub const SNAPSHOT_PART_BYTES_MAX: usize = 256 * 1024;
-/// Page size for listing the customers of a shard. A page also includes the rest of the part of the shard in which this number is reached.
+/// Page size for listing a shard's customers. A page may be larger, because it ends at a partition boundary.
 pub const CUSTOMERS_PAGE: usize = 1_000;
 /// Maximum combined rate at which a node sends snapshots: half the bandwidth of a gigabit link.
 pub const SNAPSHOT_SEND_BYTES_PER_S: usize = 64 * 1024 * 1024;
-/// Longest wait for the answer to a part of a snapshot, the last of which installs it, in milliseconds.
+/// Timeout for acknowledging one part of a snapshot, in milliseconds. The last part includes the installation.
 pub const SNAPSHOT_INSTALL_MS: u64 = 10_000;
-/// Log bytes of a group since its newest snapshot below which another is not worth writing: a start replays them in no time.
+/// Minimum log bytes since a group's last snapshot for which a new one is written. Less is quick to replay.
 pub const SNAPSHOT_WORTH_BYTES: u64 = 512;
 /// Delay before a leader whose lease has expired checks for a new one, in milliseconds.
 pub const LEASE_RETRY_MS: u64 = 10;
@@ -304,11 +304,11 @@ pub const PEER_BULK_FRAME_BYTES_MAX: usize = 16 * 1024 * 1024;
 pub const PEER_FRAME_OVERHEAD_BYTES: usize = 256;
 /// Largest frame during the handshake of two nodes.
 pub const PEER_HELLO_BYTES_MAX: usize = PEER_ABOUT_BYTES_MAX + 1_024;
-/// Maximum size of the upper layer's self-description in a hello.
+/// Maximum size of the description that a node sends of itself in the handshake.
 pub const PEER_ABOUT_BYTES_MAX: usize = 16 * 1024;
 /// Longest address of a node.
 pub const PEER_ADDRESS_BYTES_MAX: usize = 256;
-/// Longest reason that is sent or logged.
+/// Maximum length of the reason for a refused connection, when it is sent or logged.
 pub const PEER_REASON_BYTES_MAX: usize = 500;
 /// Step size for growing a frame's buffer and for writing the frame.
 pub const PEER_STEP_BYTES: usize = 64 * 1024;
@@ -332,7 +332,7 @@ pub const PEER_REFUSALS_WAITING_MAX: usize = 1_024;
 pub const PEER_CONNECTIONS_MAX: usize = 1_024;
 /// Maximum number of inbound connections that have not identified themselves yet.
 pub const PEER_STRANGERS_MAX: usize = 128;
-/// Nodes remembered with their disk and boots.
+/// Maximum number of peers whose disk id and boot count the transport remembers.
 pub const PEER_NODES_SEEN_MAX: usize = 1_024;
 /// Maximum number of bytes read from a rejected peer before the connection is closed. Reading them lets the peer receive the reason.
 pub const PEER_STRANGER_BYTES_MAX: usize = 64 * 1024;
@@ -340,7 +340,7 @@ pub const PEER_STRANGER_BYTES_MAX: usize = 64 * 1024;
 pub const PEER_STRANGER_MS: u64 = 500;
 /// Time between two warnings about refused connections, in milliseconds.
 pub const PEER_WARNING_MS: u64 = 60_000;
-/// Wait after a connection could not be accepted, in milliseconds.
+/// Pause after a failure to accept a connection, in milliseconds.
 pub const PEER_ACCEPT_PAUSE_MS: u64 = 20;
 /// Maximum time that startup waits for group leaders while nothing can be written, in milliseconds. The node then reports what is missing.
 pub const DEGRADED_START_MS: u64 = 10_000;
@@ -352,13 +352,13 @@ pub const LEASE_RENEW_MS: u64 = 300;
 pub const LEASE_ASK_AGAIN_MS: u64 = 20;
 /// Maximum time that a call waits when the node's lease has expired, in milliseconds. A renewal is requested at once.
 pub const LEASE_WAIT_MS: u64 = 250;
-/// Maximum number of distinct fences tracked in the leases granted to one node.
+/// Maximum number of distinct fences (minimum catalog revisions) tracked for the leases granted to one node.
 pub const LEASE_FENCES_MAX: usize = 16;
-/// Offset from the median of the reported clocks beyond which the meta leader hands over, in milliseconds.
+/// Offset from the other nodes' clocks beyond which the meta leader gives up its leadership, in milliseconds.
 pub const CLOCK_OFF_MS: i64 = 1_000;
 /// Maximum number of lease renewals and reports queued for the meta leader. Senders repeat dropped requests.
 pub const LEASE_REQUESTS_MAX: usize = 4_096;
-/// Longest wait for the answer to a renewal before another is asked for, in milliseconds.
+/// Timeout for a lease renewal, in milliseconds. The node then sends a new request.
 pub const LEASE_ANSWER_MS: u64 = 600;
 /// Interval between checks whether a revision is in force on all nodes, in milliseconds. The check also runs when a node reports.
 pub const LEASE_POLL_MS: u64 = 100;
@@ -370,9 +370,9 @@ pub const CLOCK_WARNING_MS: u64 = 60_000;
 pub const CHANGED_HERE_MS: u64 = 500;
 /// Maximum time that a stopping node spends transferring its leaderships, in milliseconds.
 pub const STEP_DOWN_MS_MAX: u64 = 2_000;
-/// Entries that a replica may lack to be handed the leadership: they reach it while nothing new is proposed.
+/// Maximum number of entries that a replica may lag when a leadership transfer to it starts.
 pub const HAND_OVER_ENTRIES_MAX: u64 = 256;
-/// Bytes of a bulk change of the catalog that go to its leader at a time. A tenant that was alone is throttled only from the next part on.
+/// Maximum bytes of a bulk catalog change that are sent to the leader at a time. Throttling applies between parts.
 pub const CHANGE_BYTES_MAX: usize = 128 * 1024;
 /// Interval at which a node checks that it hosts the replicas it should, unless it is notified of a change, in milliseconds.
 pub const HOSTING_ROUND_MS: u64 = 60_000;
@@ -382,11 +382,11 @@ pub const HOSTING_RETRY_MS: u64 = 1_000;
 pub const RECONCILE_MS: u64 = 50;
 /// Uninterrupted uptime that a node needs before it receives an optional leadership transfer, in milliseconds.
 pub const SETTLED_MS: u64 = 2_000;
-/// Entries that a replica may lack when it is made a voter.
+/// Maximum number of entries that a replica may lag when it is promoted to voter.
 pub const CAUGHT_UP_ENTRIES: u64 = 64;
 /// Time that entries in flight get to reach a replica before they count as its lag, in milliseconds.
 pub const LAG_WAIT_MS: u64 = 200;
-/// Interval between checks of the replicas' lag during that time, in milliseconds.
+/// Interval between checks of the replicas' lag within [`LAG_WAIT_MS`], in milliseconds.
 pub const LAG_POLL_MS: u64 = 10;
 /// Timeout for asking a group's leader for the lag of its replicas, in milliseconds.
 pub const PROGRESS_MS: u64 = 600;
@@ -400,13 +400,13 @@ pub const GOSSIP_INTERVAL_MS: u64 = 250;
 pub const GOSSIP_SILENT_MS: u64 = 1_000;
 /// Time of silence after which a disconnected node is assumed to lead no group, in milliseconds.
 pub const GOSSIP_UNLINKED_MS: u64 = 300;
-/// As `GOSSIP_UNLINKED_MS`, for a node that is heard only through other nodes. Its announcements take two rounds.
+/// Replaces `GOSSIP_UNLINKED_MS` for a node whose announcements are relayed by others, which takes two rounds.
 pub const RUMORS_UNLINKED_MS: u64 = 2 * GOSSIP_INTERVAL_MS + 100;
-/// Interval at which a replica reports its counts for learning to its node, in milliseconds.
+/// Interval at which a replica publishes its learning tallies to its node, in milliseconds.
 pub const EVIDENCE_PUBLISH_MS: u64 = 200;
-/// Minimum interval at which a node sums up the shards' counts, in milliseconds.
+/// Minimum interval at which a node merges the shards' learning tallies, in milliseconds.
 pub const LEARN_MERGE_MS: u64 = 50;
-/// Interval at which a node asks the other nodes for their counts, in milliseconds. Together with the two intervals above, a count reaches every node
+/// Interval at which a node fetches the other nodes' learning tallies, in milliseconds. A new count reaches every node
 /// within a second.
 pub const LEARN_ASK_MS: u64 = 250;
 /// Maximum bytes of tallies in an answer on the control lane, which also carries heartbeats.
@@ -425,13 +425,13 @@ pub const DELIVERY_MS: u64 = 2_000;
 pub const JOIN_RETRY_MS: u64 = 500;
 /// Time after which a node gives up trying to join, in milliseconds.
 pub const JOIN_MS_MAX: u64 = 60_000;
-/// Nodes start one after the other. For this long, a peer that cannot be reached is no cause for a warning.
+/// Time after startup in which an unreachable peer causes no warning, in milliseconds. The peer may still be starting.
 pub const PEER_START_GRACE_MS: u64 = 10_000;
 /// Time without a catalog lease after which a node hands over its leaderships, in milliseconds.
 pub const STEP_DOWN_AFTER_MS: u64 = 500;
-/// Time that a node may lack a fence that other nodes have before it hands over its leaderships, in milliseconds.
+/// Time that a node may lag behind a mandatory catalog revision before it transfers its leaderships, in milliseconds.
 pub const FENCE_LACKING_MS: u64 = 500;
-/// As `FENCE_LACKING_MS`, for revisions that are not fences. It is longer because compile times vary between nodes.
+/// Replaces `FENCE_LACKING_MS` for ordinary catalog revisions. It is longer, because compile times vary by node.
 pub const REVISION_LACKING_MS: u64 = 3_000;
 /// Interval at which a node checks whether it must step down, in milliseconds.
 pub const STEP_DOWN_POLL_MS: u64 = 100;
@@ -448,19 +448,19 @@ pub const REACHES_MAX: usize = 16_384;
 
 /// Timeout for confirming a replica's leadership with a quorum, in milliseconds. The check is then retried.
 pub const CONFIRM_MS_MAX: u64 = 1_000;
-/// Time for which a replica keeps its state as of a mark. A comparison of replicas asks for that state at once.
+/// Time for which a replica keeps a copy of its state for a comparison between replicas, in milliseconds.
 pub const MARK_KEPT_MS: u64 = 30_000;
-/// Timeout for all replicas of a group to reach a mark and report their state at it.
+/// Timeout for all replicas of a group to report their state's hash at the same log entry, in milliseconds.
 pub const COMPARE_MS: u64 = 10_000;
 /// Timeout for each node to answer a query about its own condition.
 pub const CONDITION_MS: u64 = 2_000;
-/// Number of groups compared concurrently. Each node encodes its state of each of them.
+/// Number of groups whose replicas a health check compares concurrently. Each comparison encodes a whole state.
 pub const COMPARED_AT_ONCE: usize = 4;
 /// Free disk space below which a disk counts as low. New snapshots need room beside the older ones.
 pub const DISK_LOW_BYTES: u64 = 1 << 30;
 /// Time in flight between the ledger and a shard after which units count as stranded, in milliseconds.
 pub const STRANDED_MS: u64 = 2_000;
-/// Maximum number of unacknowledged grants that are examined.
+/// Maximum number of unacknowledged budget grants that a health check examines.
 pub const UNSEEN_GRANTS_MAX: usize = 1_000;
 /// Longest time that the ledger defers returned units for a backup, in milliseconds. All snapshots are taken within it.
 pub const BACKUP_HOLD_MS: u64 = 2_000;
@@ -470,18 +470,18 @@ pub const BACKUP_KEPT_MS: u64 = 600_000;
 pub const BACKUP_BATCH_BYTES: usize = 4 * 1024 * 1024;
 /// Timeout for fetching one batch of a backup.
 pub const BACKUP_BATCH_MS: u64 = 30_000;
-/// Time before a backup in which a merge step may be missing from a shard's part, in milliseconds. Allows for clock
-/// skew.
+/// Period before a backup in which profile merges are checked for consistency across shards, in milliseconds. It allows
+/// for clock skew.
 pub const BACKUP_MERGES_MS: i64 = 10_000;
 /// Number of log indexes that a restored catalog skips, so that revisions lost since the backup are never reused.
 pub const REVISIONS_LOST_MAX: u64 = 1 << 32;
 
-/// Removed offers of one explanation whose compared values are listed.
+/// Maximum number of removed offers for which an explanation lists the compared values.
 pub const COMPARED_OFFERS_MAX: usize = 100;
-/// Attribute names in one message between nodes.
+/// Maximum number of attribute names in one message between nodes.
 pub const ATTRIBUTES_PAGE: usize = 500;
 
-/// Steps of one search of the profiles for a write's warnings, over all shards. A step is about one value of one profile.
+/// Work budget of the profile scan behind a catalog write's warnings, over all shards. A step reads about one value.
 pub const SURVEY_STEPS: u32 = 1_000_000;
-/// Time for which a node shows a notice of its HTTP interface to the operator.
+/// Time for which operators see a notice that a node's HTTP interface has raised.
 pub(crate) const NOTICE_LIFE: Duration = Duration::from_secs(600);

@@ -6,7 +6,7 @@ use proffer_engine::profile::apply::usage::Pressure;
 
 use crate::types::limits::{MEMORY_LOW_PERCENT, MEMORY_SCARCE_PERCENT, MEMORY_TIGHT_PERCENT};
 
-/// The memory of the process, as its composition root measures it. Both numbers are 0 until then.
+/// The memory use and memory limit of the process, in bytes. Both are 0 until the first measurement.
 #[derive(Debug, Default)]
 pub struct Memory {
     used: AtomicU64,

@@ -13,7 +13,7 @@ pub struct Router {
 }
 
 impl Router {
-    /// A router for `shards` shards, at least one.
+    /// Creates a router for `shards` shards.
     ///
     /// # Panics
     /// If `shards` is 0.
@@ -23,7 +23,7 @@ impl Router {
         Router { key: (half(0), half(8)), shards }
     }
 
-    /// The cluster's secret, from which other secrets of the whole cluster can be derived.
+    /// Returns the cluster's secret, from which other cluster-wide secrets can be derived.
     pub fn secret(&self) -> [u8; 16] {
         let (low, high) = (self.key.0.to_le_bytes(), self.key.1.to_le_bytes());
         std::array::from_fn(|index| if index < 8 { low[index] } else { high[index - 8] })
@@ -34,7 +34,7 @@ impl Router {
         self.shards
     }
 
-    /// The shard of a profile: SipHash-1-3 of tenant, NUL, customer, modulo the number of shards.
+    /// Returns a customer's shard: the SipHash-1-3 of tenant, NUL and customer, modulo the number of shards.
     pub fn shard(&self, tenant: &TenantId, customer: &CustomerId) -> ShardId {
         ShardId((self.digest(tenant, customer) % u64::from(self.shards)) as u16)
     }
@@ -45,7 +45,7 @@ impl Router {
         self.digest(&TenantId::new(""), &CustomerId::new(""))
     }
 
-    /// Returns the keyed hash of a customer. It also stands for them in the list of erasures.
+    /// Returns the keyed hash of a customer, which also identifies the customer in the list of erasures.
     pub(crate) fn digest(&self, tenant: &TenantId, customer: &CustomerId) -> u64 {
         let mut hasher = SipHasher13::new_with_keys(self.key.0, self.key.1);
         hasher.write(tenant.0.as_bytes());
@@ -54,7 +54,7 @@ impl Router {
         hasher.finish()
     }
 
-    /// All shards.
+    /// Returns the ids of all shards.
     pub fn all(&self) -> impl Iterator<Item = ShardId> + use<> {
         (0..self.shards).map(ShardId)
     }

@@ -26,13 +26,13 @@ pub enum Work {
     Bulk,
     /// One part of a bulk write to a shard.
     Part,
-    /// A change of the catalog, or one part of a large one.
+    /// A catalog change, or one part of a bulk change.
     Edit,
     /// One decision of a batch.
     Batch,
     /// A long decision, a dry run or an explanation.
     Background,
-    /// A call with a large body, or one that is about no customer.
+    /// A call with a large body, or a call that concerns no customer.
     Large,
 }
 
@@ -65,16 +65,16 @@ pub enum Caller {
 /// The throttle of one tenant on one node.
 #[derive(Debug)]
 pub struct Throttle {
-    /// Calls about customers, of all tenants.
+    /// Number of customer calls of all tenants on this node.
     all_calls: Arc<AtomicU64>,
     own_calls: AtomicU64,
-    /// The quota `throttled`, as of the tenant's last call.
+    /// True if throttling applies: the tenant's `throttled` quota as of its last call.
     is_on: AtomicBool,
     debts: [Mutex<Debt>; Work::COUNT],
     queues: [Arc<Queue<()>>; Work::COUNT],
     processors: u32,
     call_debt: Mutex<CallDebt>,
-    /// One for each [`Caller`]. With one queue, two nodes could wait for each other.
+    /// The queues of throttled calls, by [`Caller`]. With a single queue, two nodes could wait for each other.
     call_queues: [Arc<Queue<()>>; 2],
 }
 
@@ -91,11 +91,11 @@ struct CallDebt {
 #[derive(Debug, Default)]
 struct Debt {
     paused_until: Option<Instant>,
-    /// Calls of others up to this count have been paid for.
+    /// The count of other tenants' calls up to which pauses have already been charged.
     paid_calls: u64,
 }
 
-/// A piece of work under way. Dropping it starts the pause.
+/// A permit for costly work in progress. Dropping the permit starts the tenant's pause.
 #[derive(Debug)]
 pub struct Permit {
     throttle: Arc<Throttle>,
@@ -126,7 +126,7 @@ impl Throttle {
         self.all_calls.fetch_add(1, Relaxed);
     }
 
-    /// Lets a call about a customer begin. While the tenant owes more than its credit, calls wait, and run one at a time.
+    /// Waits until a customer call may start. While the tenant's pause exceeds its credit, calls run one at a time.
     ///
     /// Hold the result until the call ends, and pass its processor time to [`Throttle::charge`].
     pub async fn admit_call(&self, caller: Caller) -> Option<OwnedMutexGuard<()>> {
@@ -142,7 +142,7 @@ impl Throttle {
         queued
     }
 
-    /// Adds the pause for `time` of processor time.
+    /// Adds the pause for `time` of processor time to the pause that the tenant owes.
     pub fn charge(&self, time: Duration) {
         let (mut debt, now) = (self.call_debt(), Instant::now());
         let paid_at = debt.paid_at.max(now) + self.call_pause(time, &debt);
@@ -171,7 +171,7 @@ impl Throttle {
         self.if_pending(self.call_debt().paid_at.checked_sub(CALL_PAUSE_CREDIT)?)
     }
 
-    /// Waits out a pause, if there is one. Work that had to wait then runs one piece at a time. Parts and edits always do.
+    /// Waits until the tenant's pause ends. Work that waited runs serially, as bulk parts and edits always do.
     pub async fn acquire(self: Arc<Self>, work: Work) -> Permit {
         let mut queued = None;
         if matches!(work, Work::Part | Work::Edit) || self.paused_until(work).is_some() {
@@ -203,7 +203,7 @@ impl Throttle {
         (self.is_on.load(Relaxed) && end > Instant::now()).then_some(end)
     }
 
-    /// Locks the debt of calls, with a recent measurement of the others' load.
+    /// Locks the record of the pause owed for calls, and refreshes its measurement of other tenants' load.
     fn call_debt(&self) -> MutexGuard<'_, CallDebt> {
         let mut debt = self.call_debt.lock().expect("no holder panics");
         let ((then, calls_then), now) = (debt.sampled, Instant::now());

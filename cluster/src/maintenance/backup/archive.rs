@@ -68,7 +68,7 @@ fn corrupt(what: &str) -> ArchiveError {
     ArchiveError::Corrupt(what.to_owned())
 }
 
-/// Makes the file's bytes, block by block.
+/// Encodes a backup file, block by block.
 pub(super) struct Writer {
     hash: Xxh3,
 }
@@ -105,7 +105,7 @@ pub(super) struct Part {
     pub(crate) pieces: Vec<Vec<u8>>,
 }
 
-/// Reads a backup in one pass. Memory: one group.
+/// Reads a backup in one pass, holding one group's state in memory at a time.
 pub(super) struct Reader<R> {
     from: R,
     hash: Xxh3,
@@ -150,7 +150,7 @@ impl<R: Read> Reader<R> {
     }
 }
 
-/// The next block's bytes; `None` where the footer begins.
+/// Reads the next block and returns its bytes; `None` at the footer.
 fn next_block(from: &mut impl Read, hash: &mut Xxh3) -> Result<Option<Vec<u8>>, ArchiveError> {
     let mut prefix = [0; PREFIX_BYTES];
     let (length, crc) = prefix.split_at_mut(PREFIX_BYTES / 2);

@@ -25,13 +25,13 @@ pub struct Contents {
     pub cluster: u128,
     /// Cluster time when the backup was taken.
     pub taken_at: Timestamp,
-    /// Profiles in all shards.
+    /// Number of profiles in all shards.
     pub profiles: u64,
-    /// The groups, the catalog's first.
+    /// A summary of each group in the backup. The catalog comes first.
     pub groups: Vec<GroupContents>,
 }
 
-/// One group's state.
+/// A summary of one group's state in a backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GroupContents {
     /// The shard; `None` for the catalog with the ledger.
@@ -61,7 +61,7 @@ pub(super) enum State {
     Shard(Box<ShardState>),
 }
 
-/// The state collected from the parts read so far.
+/// Checks that the parts of a backup are consistent, as they are read one by one.
 pub(super) struct Checker {
     manifest: Manifest,
     catalog: Option<Box<MetaState>>,
@@ -86,7 +86,7 @@ impl Checker {
         Checker { manifest, catalog: None, contents, left, arrived, sources, targets }
     }
 
-    /// Decodes the next part, and compares it with those before.
+    /// Decodes the next part, and checks its consistency with the earlier parts.
     pub(super) fn take(&mut self, part: Part) -> Result<State, ArchiveError> {
         let Part { group, position, pieces } = part;
         let expected = match self.contents.groups.len() {

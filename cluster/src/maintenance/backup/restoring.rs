@@ -28,13 +28,13 @@ use crate::types::sharding::Router;
 /// Counts of the changes that a restore made to its backup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Replayed {
-    /// Erased profiles that were left out.
+    /// Number of profiles that were omitted because their customers were erased.
     pub left_out: usize,
-    /// Exported opt-outs that the restored cluster has.
+    /// Number of exported opt-outs that were applied to the restored cluster.
     pub opt_outs: usize,
-    /// Exported opt-outs that were skipped, because their customer was erased after the export.
+    /// Number of exported opt-outs that were skipped because their customer was erased after the export.
     pub opt_outs_of_erased: usize,
-    /// Exported opt-outs that were skipped, because the backup lacks their tenant, channel, category or offer.
+    /// Number of exported opt-outs skipped because the backup lacks their tenant, channel, category or offer.
     pub opt_outs_of_unknown: usize,
 }
 

@@ -66,10 +66,10 @@ impl Handle {
 }
 
 impl Backup {
-    /// The next bytes of the file; `None` after the last.
+    /// Returns the next chunk of the backup file; `None` after the last.
     ///
     /// # Errors
-    /// A part could not be fetched: the backup is lost.
+    /// If a part could not be fetched. The backup must then be taken again.
     pub async fn next(&mut self) -> Result<Option<Vec<u8>>, Error> {
         if let Some(first) = self.first.take() {
             return Ok(Some(first));

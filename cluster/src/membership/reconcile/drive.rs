@@ -31,7 +31,7 @@ pub(crate) struct Context {
     pub(crate) roster: watch::Receiver<Arc<Roster>>,
     /// Sends the group's configuration to the meta leader. A lost report is sent again.
     pub(crate) report: Arc<dyn Fn(Configured) + Send + Sync>,
-    /// Returns true if a node may lead, as far as is known here.
+    /// Returns true if a node is healthy enough to lead, as far as this node knows.
     pub(crate) is_fit: Arc<dyn Fn(u64) -> bool + Send + Sync>,
     /// Called when the replica is stuck in a leadership transfer and must be restarted.
     pub(crate) is_stuck: Arc<dyn Fn(Group) + Send + Sync>,

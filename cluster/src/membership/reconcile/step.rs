@@ -22,7 +22,7 @@ pub enum Doing {
     Report(Configured),
 }
 
-/// Tracks the replicas that have caught up, or nearly. A replica must pass two consecutive checks, because one may be chance.
+/// Tracks the replicas that have nearly caught up with the leader in two consecutive checks.
 #[derive(Debug, Default)]
 pub struct CaughtUp {
     last: BTreeSet<u64>,
@@ -130,8 +130,8 @@ impl Seen<'_> {
         if both == self.members.voters { Doing::Wait } else { Doing::Step(Step::SetVoters(both)) }
     }
 
-    /// Picks the best successor to this leader among these replicas. It must be a voter that has nearly caught up. One whose node is fit to lead is
-    /// preferred, then the intended leader.
+    /// Returns the best successor among the voters in `among` that have nearly caught up. A replica on a healthy node
+    /// is preferred, then the intended leader.
     fn heir(&self, among: &BTreeSet<u64>) -> Option<u64> {
         let is_voter = |replica: &u64| *replica != self.own && self.members.voters.contains(replica);
         let able = among.iter().copied().filter(is_voter).filter(|replica| self.has_caught_up(*replica));

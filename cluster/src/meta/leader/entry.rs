@@ -25,7 +25,7 @@ use crate::types::limits::{
 };
 
 impl MetaLeader {
-    /// Takes the calls from the inbox, unless an entry is under way. Answers those that only read.
+    /// Admits the calls in the inbox, unless a log entry is in flight. Read-only calls are answered at once.
     pub(crate) fn admit_calls(&mut self) {
         while self.may_propose()
             && let Some(admitted) = self.context.inbox.next_call()
@@ -43,7 +43,7 @@ impl MetaLeader {
         self.leader.is_some() && self.in_flight.is_empty()
     }
 
-    /// Returns the next entry, if none is under way and the admitted calls, the shards' reports or the leader's own duties need one.
+    /// Returns the next log entry to propose; `None` if an entry is in flight or no command is waiting.
     pub(crate) fn next_entry(&mut self) -> Option<(Vec<Command>, Leader)> {
         let leader = self.leader.filter(|_| self.may_propose())?;
         self.build_entry(leader);

@@ -44,7 +44,7 @@ impl MetaLeader {
         self.open.clear();
     }
 
-    /// Takes the calls whose changes are now in force.
+    /// Removes and returns the calls whose changes are now in force on this node.
     pub(crate) fn acknowledgments(&mut self) -> Vec<Acknowledgment> {
         let in_force = self.context.views.load();
         let done = |job: &Job| {

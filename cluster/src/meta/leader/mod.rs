@@ -69,14 +69,14 @@ pub(crate) struct MetaLeader {
     applied: Position,
     /// The tentative catalog that validates changes: the committed one, plus the entry in flight.
     tried: Catalog,
-    /// The index that the entry in flight is expected to get; 0 if the tentative catalog is stale.
+    /// The log index expected for the entry in flight; 0 if the tentative catalog is stale.
     tried_for: u64,
     leader: Option<Leader>,
     in_flight: Vec<(Command, Part)>,
     jobs: BTreeMap<u64, Job>,
     /// The jobs with unproposed commands that consist only of emergency exclusions. They go first.
     urgent: VecDeque<u64>,
-    /// The other jobs with commands still to be proposed. One that fills an entry goes to the end.
+    /// The non-urgent jobs with unproposed commands. A job that fills an entry moves to the back.
     open: VecDeque<u64>,
     /// Jobs that conflict with another job in the entry being built. They go into the next entry. Empty between entries.
     behind: Vec<u64>,
@@ -101,7 +101,7 @@ pub(crate) struct MetaLeader {
 }
 
 impl MetaLeader {
-    /// Takes over recovered state whose last entry is `applied`.
+    /// Creates the leader from recovered state whose last applied entry is at `applied`.
     pub(crate) fn new(context: Context, state: MetaState, applied: Position) -> Self {
         let mut compiler = Compiler::default();
         compiler.note_all(&state);
@@ -259,7 +259,7 @@ impl MetaLeader {
         time
     }
 
-    /// Returns the fence to send to shards: the newest one, once it is in force here, regardless of who put it in force.
+    /// Returns the minimum catalog revision that shards must enforce, if this node leads and has it in force.
     pub(crate) fn fence_to_tell(&self) -> Option<Revision> {
         let fence = self.state.fence();
         (self.leader.is_some() && fence <= self.context.views.revision()).then_some(fence)
@@ -295,7 +295,7 @@ impl MetaLeader {
         wall.max(self.state.log_time())
     }
 
-    /// Records what a committed command makes stale on this node. Applying it began at the thread time `begun`.
+    /// Updates the caches, pending compiles and budget periods after a command. `begun` is its start in thread time.
     fn note(&mut self, command: &MetaCommand, outcome: &MetaOutcome, begun: Duration) {
         match (&command.op, outcome) {
             (MetaOp::Change(edit), MetaOutcome::Changed(change)) => {
@@ -322,7 +322,7 @@ impl MetaLeader {
     }
 }
 
-/// Closes the inboxes of recovered shards to earlier generations. O(recovered shards).
+/// Makes force-recovered shards refuse calls on replicas from before the recovery. O(recovered shards).
 fn bar_lost_generations(roster: &Roster, inboxes: &[Arc<ShardInbox>]) {
     for (group, recovery) in roster.recoveries() {
         let Group::Shard(shard) = group else { continue };

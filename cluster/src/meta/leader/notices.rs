@@ -16,8 +16,8 @@ use crate::types::group::Group;
 use crate::types::limits::ESCROW_MESSAGES_MAX;
 
 impl MetaLeader {
-    /// Sends totals to shards. `booked` acknowledges one shard's reports. Shards ask again for lost messages each
-    /// round.
+    /// Sends escrow totals to shards. `booked` acknowledges one shard's reports. Shards request lost messages again in
+    /// each round.
     pub(super) fn tell(&self, notices: Vec<(ShardId, EscrowMessage)>, booked: Option<(ShardId, Vec<EscrowReport>)>) {
         let mut by_shard: BTreeMap<ShardId, Vec<EscrowMessage>> = BTreeMap::new();
         for (shard, message) in notices {

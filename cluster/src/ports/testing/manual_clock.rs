@@ -12,7 +12,7 @@ use crate::ports::clock::Clock;
 pub struct ManualClock {
     // One lock for both readings, so that a reader never sees one moved without the other.
     now: Mutex<(Timestamp, Duration)>,
-    /// The thread time, and its step at each reading.
+    /// The simulated thread time, and the amount by which each reading advances it.
     thread: Mutex<(Duration, Duration)>,
 }
 
@@ -34,7 +34,7 @@ impl ManualClock {
         self.thread.lock().expect("no holder panics").1 = step;
     }
 
-    /// Makes the wall clock jump; the time since boot is not touched.
+    /// Sets the wall time, and leaves the boot time unchanged.
     pub fn set_wall(&self, wall: Timestamp) {
         self.now.lock().expect("no holder panics").0 = wall;
     }

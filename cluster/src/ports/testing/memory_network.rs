@@ -76,7 +76,7 @@ impl MemoryNetwork {
         self.set(from, to, |way| way.silent = true);
     }
 
-    /// Dials from `from` to `to` are refused; connections that stand are left alone.
+    /// Refuses new connections from `from` to `to`. Existing connections stay open.
     pub fn refuse(&self, from: &str, to: &str) {
         self.set(from, to, |way| way.refused = true);
     }
@@ -193,7 +193,7 @@ impl Network for MemoryHost {
     }
 }
 
-/// Carries one pipe with a fixed delay.
+/// A link of the in-memory network, which delivers one pipe's bytes after a fixed delay.
 struct MemoryLink {
     from: String,
     to: String,

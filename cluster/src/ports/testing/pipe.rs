@@ -12,22 +12,22 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 pub trait Link: Sized {
     /// An instant on the network's clock.
     type Time: Copy + Ord;
-    /// The most bytes in flight. A writer waits beyond that.
+    /// Maximum number of bytes in flight. Further writes wait.
     const CAPACITY: usize;
 
     /// Returns true while the link blocks all traffic. Neither side sees an error.
     fn is_cut(&self) -> bool;
-    /// Returns the arrival time of something that is sent now.
+    /// Returns the arrival time of bytes that are sent now.
     fn arrival(&self) -> Self::Time;
-    /// Arranges that the pipe's reader gets what arrives at `due`.
+    /// Schedules a wake-up of the pipe's reader for the bytes that arrive at `due`.
     fn schedule(pipe: &Pipe<Self>, due: Self::Time);
-    /// Is ready once `due` has come.
+    /// Returns `Ready` once the time `due` is reached.
     fn poll_due(&self, due: Self::Time, context: &mut Context<'_>) -> Poll<()>;
     /// Returns true if the write that begins now resets the connection.
     fn resets(&self) -> bool {
         false
     }
-    /// Observes the bytes that the reader got.
+    /// Called with the bytes that were delivered to the reader.
     fn delivered(&self, _bytes: &[u8]) {}
 }
 
@@ -43,18 +43,18 @@ struct Flow<T> {
     held: usize,
     /// The arrival time of the stream's end, and whether that end is a reset.
     end: Option<(T, bool)>,
-    /// The reader is gone.
+    /// True if the reading side was dropped.
     is_unread: bool,
-    /// Both sides get an error.
+    /// True if the connection was reset, so that both sides get an error.
     is_broken: bool,
-    /// The end never arrives.
+    /// True if the reader never learns that the stream has ended.
     is_dead: bool,
     reader: Option<Waker>,
     writer: Option<Waker>,
 }
 
 impl<T: Copy + Ord> Flow<T> {
-    /// Postpones `due` so that it overtakes nothing.
+    /// Returns `due`, or the last queued arrival time if that is later, so that bytes stay in order.
     fn in_order(&self, due: T) -> T {
         self.chunks.back().map_or(due, |(last, _)| due.max(*last))
     }
@@ -98,7 +98,7 @@ impl<L: Link> Pipe<L> {
         self.change(|flow| flow.is_dead = true);
     }
 
-    /// Lets nothing in flight arrive before `due`.
+    /// Delays all bytes in flight until at least `due`.
     pub fn hold_until(&self, due: L::Time) {
         let mut flow = self.lock();
         flow.chunks.iter_mut().for_each(|chunk| chunk.0 = chunk.0.max(due));

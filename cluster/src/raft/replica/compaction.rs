@@ -11,20 +11,20 @@ use crate::raft::types::LogId;
 use crate::types::limits::SNAPSHOT_WORTH_BYTES;
 
 impl Replica {
-    /// Returns true if the group's log has grown enough for the next snapshot, or keeps too much of the node's log.
+    /// Returns true if the group's log has outgrown its snapshot, or prevents the removal of old log segments.
     pub(crate) fn is_snapshot_due(&self) -> bool {
         let store = &self.snapshot_store;
         self.ports.log.has_outgrown(store.group, self.snapshot_index(), store.newest_bytes()) || self.pins_log()
     }
 
-    /// Returns true if the group pins the node's log, and a snapshot would help. It would not while a purge waits for a slow follower.
+    /// Returns true if a snapshot of this group would free old log segments. False while a purge waits for a follower.
     fn pins_log(&self) -> bool {
         let store = &self.snapshot_store;
         let purged = self.store.get().and_then(Store::purged).map_or(0, |purged| purged.index);
         purged >= self.purge_asked.load(Ordering::Relaxed) && self.ports.log.pins(store.group, store.newest_bytes())
     }
 
-    /// Writes a snapshot, unless nearly everything is in the newest one, and purges the log through the older of the two kept.
+    /// Writes a snapshot unless the newest is nearly current, and purges the log through the older of the two kept.
     ///
     /// # Errors
     /// If the snapshot could not be written.
@@ -32,7 +32,7 @@ impl Replica {
         self.compact(false).await
     }
 
-    /// Writes a snapshot if any entry was applied since the newest one. Otherwise removes all data older than that one.
+    /// Removes erased data: writes a snapshot if the newest is outdated, or else deletes everything older than it.
     ///
     /// # Errors
     /// As [`Replica::keep_snapshot`].

@@ -12,7 +12,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval_at};
 use super::{Replica, Running, is_only_member};
 
 impl Replica {
-    /// Notes that a message of the replica's leader arrived at `at`. openraft counts its election timeout from no earlier.
+    /// Records that a message from the leader arrived at `at`. The election timeout starts no earlier than that.
     pub(in crate::raft) fn note_leader(&self, at: Instant) {
         *self.heard.lock().expect("no holder panics") = Some(at);
     }

@@ -120,8 +120,8 @@ pub(crate) struct Replica {
     pub(super) leader: watch::Sender<Option<Leader>>,
     /// Time when the replica was started from its on-disk state.
     pub(super) began: Instant,
-    /// The replica neither votes nor campaigns before this time, unless it is alone. On a restart, openraft forgets which leader it made a promise
-    /// to. The replica still accepts a leadership transfer, because that leader has given up its lease.
+    /// The time before which the replica neither votes nor campaigns, unless it is the only member. This protects a
+    /// leader's read lease, which openraft forgets on a restart. A leadership transfer is still accepted.
     pub(super) silent_until: Instant,
     /// Arrival time of the last message from the replica's leader.
     heard: Mutex<Option<Instant>>,
@@ -327,8 +327,8 @@ impl Replica {
         }
     }
 
-    /// Returns the remaining time of the lease, within which a quorum must have answered. `None` if the quorum answered longer ago, `Some(None)` if
-    /// no other replica's answer is needed.
+    /// Returns the time left of a `lease` that began at the last quorum acknowledgment. Returns `None` if the lease has
+    /// expired, and `Some(None)` if this replica is the only voter and needs no lease.
     fn lease_left(
         &self,
         members: &StoredMembership,
@@ -402,7 +402,7 @@ impl Replica {
         examined.ok()?.ok()
     }
 
-    /// Writes a mark to the group's log and returns its position, if this replica leads.
+    /// Writes an empty entry at which replicas can be compared, and returns its position, if this replica leads.
     pub(crate) async fn mark(&self, kind: Kind) -> Option<Position> {
         let leader = (*self.leader.borrow())?;
         match self.write(Commands::none(kind), leader, |_| Vec::<()>::new()).await {
@@ -436,7 +436,7 @@ impl Replica {
         self.raft.get().is_some_and(|raft| raft.metrics().borrow_watched().running_state.is_err())
     }
 
-    /// Returns the replica's last log position, vote and known voters. This is what remains of the group here if it is lost elsewhere.
+    /// Returns the replica's last log position, term and known voters, for planning a forced recovery.
     pub(crate) fn survey_replica(&self) -> Option<ReplicaSurvey> {
         let (raft, store) = (self.raft.get()?, self.store.get()?);
         let metrics = raft.metrics();
@@ -509,7 +509,7 @@ impl Replica {
         }
     }
 
-    /// Index of the last entry in the newest snapshot.
+    /// Returns the index of the last entry in the newest snapshot.
     pub(crate) fn snapshot_index(&self) -> Option<u64> {
         let metrics = self.raft.get()?.metrics();
         let snapshot = metrics.borrow_watched().snapshot;
@@ -544,7 +544,7 @@ fn silence(timing: Timing) -> Duration {
     if is(InjectedFault::VotesAfterRestart) { Duration::ZERO } else { timing.silence() }
 }
 
-/// Returns whether `replica` votes, and neither configuration has another member.
+/// Returns true if `replica` is a voter, and the only member of both the effective and the committed configuration.
 fn is_only_member(replica: u64, effective: &StoredMembership, committed: &StoredMembership) -> bool {
     effective.nodes().chain(committed.nodes()).all(|(member, _)| *member == replica)
         && effective.voter_ids().next().is_some()

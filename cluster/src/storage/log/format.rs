@@ -58,7 +58,7 @@ impl Kind {
     }
 }
 
-/// Identifies a log and one of its segments. Part of every frame's checksum.
+/// Identifies a log and one of its segments. This id seeds the checksum of every frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct SegmentId {
     pub(super) log_id: u64,
@@ -80,7 +80,7 @@ pub(super) struct Header {
     pub(super) segment_id: SegmentId,
     /// Length of the previous segment, which never changes afterward.
     pub(super) previous_len: u64,
-    /// Length of the head, in bytes.
+    /// Length of the segment's header and checkpoint records, in bytes.
     pub(super) head_bytes: u64,
 }
 
@@ -182,7 +182,7 @@ pub(super) fn write_record(
     out.extend_from_slice(payload);
 }
 
-/// The content found at an offset.
+/// The result of parsing the bytes at an offset of a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Frame {
     /// A valid mark, which starts a batch.
@@ -224,7 +224,7 @@ pub(super) fn parse_frame(bytes: &[u8], segment_id: SegmentId, offset: u64) -> F
     }
 }
 
-/// Returns the payload of the record at `offset`, or as much of it as is present.
+/// Returns the payload of the record at `offset`; `None` if the payload is incomplete.
 pub(super) fn payload<'a>(bytes: &'a [u8], offset: usize, record: &RecordHeader) -> Option<&'a [u8]> {
     bytes.get(offset + RECORD_HEADER_BYTES..)?.get(..record.payload_bytes)
 }

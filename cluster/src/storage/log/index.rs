@@ -7,12 +7,12 @@ use proffer_engine::codec::{self, DecodeError};
 
 use super::{Corruption, GroupId, LogError};
 
-/// The indices that a group holds: `first..next`.
+/// The range of log indexes that a group holds: `first..next`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Bounds {
     /// The lowest index not purged.
     pub first: u64,
-    /// The index that the next entry must have; `None` while the group has had none: it may begin anywhere.
+    /// The index that the next entry must have; `None` if the group has had no entry, and so may start at any index.
     pub next: Option<u64>,
 }
 
@@ -108,7 +108,7 @@ impl Group {
         self.entries.get(position).map_or(0, |entry| self.through - entry.through)
     }
 
-    /// The oldest segment that holds an entry of the group.
+    /// Returns the oldest segment that holds an entry of the group.
     pub(super) fn oldest_segment(&self) -> Option<u64> {
         self.entries.front().map(|entry| entry.place.segment)
     }
@@ -206,7 +206,7 @@ impl Index {
         all
     }
 
-    /// The oldest segment that holds an entry of any group.
+    /// Returns the oldest segment that holds an entry of any group.
     pub(super) fn oldest_segment(&self) -> Option<u64> {
         self.groups.values().filter_map(Group::oldest_segment).min()
     }

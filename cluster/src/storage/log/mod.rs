@@ -83,7 +83,7 @@ pub struct LogOptions {
     pub durability: Durability,
     /// The policy for corruption.
     pub on_corruption: OnCorruption,
-    /// The amount of log to keep and the size of its pieces.
+    /// The size limits of the log and its segments.
     pub sizes: LogSizes,
     /// The id of the log that the disk must hold; `None` accepts any log.
     pub expected: Option<u64>,
@@ -129,7 +129,7 @@ pub struct DroppedEnd {
     pub is_padding: bool,
 }
 
-/// The findings of recovery at startup.
+/// The result of reading the log at startup.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Recovery {
     /// The index range of each group.
@@ -236,8 +236,8 @@ impl Log {
         Ok((Log { queue, room, shared, disk_full, ports, options, log_id }, recovery))
     }
 
-    /// Appends one entry and waits until it is durable. A group's first entry may have any index; every other one follows
-    /// the one before it.
+    /// Appends one entry and waits until it is durable. A group's first entry may have any index. Later indexes must be
+    /// consecutive.
     ///
     /// # Errors
     /// See [`LogError`]. After [`LogError::Failed`], or if the future is dropped, the outcome is unknown. After any
@@ -262,8 +262,8 @@ impl Log {
         self.hand_over(group, first, payloads, true).await?.await
     }
 
-    /// Hands entries to the writer; the future given back resolves when they are durable. Entries submitted one after the
-    /// other are written in that order, so a caller can submit the next ones without waiting.
+    /// Queues entries for writing, and returns a future that resolves when they are durable. Entries are written in the
+    /// order of submission, so a caller can submit more without waiting.
     ///
     /// # Errors
     /// As [`Log::append`], for the errors that can be detected before the write.
@@ -305,9 +305,9 @@ impl Log {
         self.enqueue(Op::Truncate { group, from }).await?.await
     }
 
-    /// Declares that the group's entries up to and including `through` are not needed any more; segments that nobody needs
-    /// are removed. Beyond the last entry, the group goes on at `through + 1` (after a snapshot came from elsewhere). Purge
-    /// through the **older** of the two kept snapshots, so that it can be fallen back to.
+    /// Discards the group's entries up to and including `through`, and removes segments that are no longer needed. If
+    /// `through` is beyond the last entry, the group continues at `through + 1`. Purge only through the **older** of
+    /// the two kept snapshots, so that it remains usable as a fallback.
     ///
     /// # Errors
     /// As [`Log::append`].
@@ -349,7 +349,7 @@ impl Log {
         self.options.durability
     }
 
-    /// Finishes what is queued, leaves a synced mark and ends the writer. Later writes are [`LogError::Closed`].
+    /// Writes and syncs all queued requests, and stops the writer. Later writes fail with [`LogError::Closed`].
     ///
     /// # Errors
     /// [`LogError::Failed`] if the final sync fails.
@@ -361,7 +361,7 @@ impl Log {
         }
     }
 
-    /// Reads entries `from..until` back, as many from the front as fit into [`LOG_READ_BYTES_MAX`], at least one.
+    /// Reads entries from the start of `from..until`: as many as fit into [`LOG_READ_BYTES_MAX`], and at least one.
     ///
     /// # Errors
     /// [`LogError::NoEntry`], [`LogError::Corrupt`], or a disk error.
@@ -415,17 +415,17 @@ impl Log {
 
     /// Returns true if the group's log has outgrown its newest snapshot, which ends at index `newest` and has `snapshot_bytes`. O(1).
     ///
-    /// A start replays that log. So a small state gets its next snapshot early, and any state after [`LogSizes::snapshot`].
+    /// The threshold is twice the snapshot's size, up to [`LogSizes::snapshot`]. This bounds the replay at startup.
     pub fn has_outgrown(&self, group: GroupId, newest: Option<u64>, snapshot_bytes: u64) -> bool {
         let most = self.options.sizes.snapshot;
         let enough = (snapshot_bytes * LOG_BYTES_PER_SNAPSHOT_BYTE).clamp(most / SNAPSHOT_EARLIEST_DIVISOR, most);
         self.bytes_after(group, newest) >= enough
     }
 
-    /// Returns true if the group's old entries keep the oldest segment of a log that is too long. O(groups).
+    /// Returns true if the log is too long, and this group's entries prevent removing its oldest segment. O(groups).
     ///
-    /// A log is too long beyond [`LogSizes::unpinning`]. A start also reads purged entries, so it is too long as well
-    /// when these outweigh both the live entries and the cost of the group's snapshot.
+    /// The log is too long if it exceeds [`LogSizes::unpinning`], or if purged entries, which startup still reads,
+    /// outweigh both the live entries and the cost of the group's snapshot.
     pub fn pins(&self, group: GroupId, snapshot_bytes: u64) -> bool {
         let (shared, sizes) = (self.lock(), self.options.sizes);
         let oldest = shared.index.groups.get(&group).and_then(|known| known.oldest_segment());

@@ -7,7 +7,7 @@ use super::writer::Op;
 use super::{GroupId, LogError};
 use crate::types::limits::LOG_GROUPS_MAX;
 
-/// The state that the groups will have once the batch so far is durable.
+/// The groups' bounds as they will be once the requests admitted to the batch are durable.
 pub(super) struct Plan<'a> {
     index: &'a Index,
     locked: BTreeSet<GroupId>,

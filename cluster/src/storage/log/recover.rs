@@ -16,7 +16,7 @@ pub(super) struct Recovered {
     pub(super) segments: BTreeMap<u64, u64>,
     /// The log's id; `None` on an empty disk.
     pub(super) log_id: Option<u64>,
-    /// Length of the last segment's head, in bytes.
+    /// Length of the last segment's header and checkpoint records, in bytes.
     pub(super) head_bytes: u64,
     pub(super) corruptions: Vec<Corruption>,
     pub(super) dropped: Option<DroppedEnd>,

@@ -31,7 +31,7 @@ pub(super) struct Record {
     pub(super) sound: bool,
 }
 
-/// The segment is from a later version of the format.
+/// The part of a segment that only a newer build can read: its format version, or a record kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Unknown {
     Version(u32),

@@ -63,7 +63,7 @@ impl Op {
         }
     }
 
-    /// Returns whether the operation is synced even when nothing else is. Votes and membership must never be forgotten.
+    /// Returns true if the operation is synced in every durability mode. Votes and membership must never be lost.
     fn is_synced(&self) -> bool {
         match self {
             Op::Append { is_synced, .. } => *is_synced,
@@ -89,7 +89,7 @@ struct Active {
     len: u64,
     /// Number of bytes of the segment that are synced.
     synced: u64,
-    /// True if a mark on disk already declares all synced bytes.
+    /// True if the synced length is already recorded on disk, in a mark frame.
     marked: bool,
 }
 
@@ -102,7 +102,7 @@ pub(super) struct Writer {
     active: Active,
 }
 
-/// The log has failed and all waiting callers know. Nothing more may be written.
+/// Signals that the log has failed and all waiting callers were notified. Nothing more may be written.
 struct Stopped;
 
 /// A failed disk call. The later calls of its job were skipped.

@@ -27,7 +27,7 @@ pub(super) struct Header {
     pub(super) meta: Vec<u8>,
 }
 
-/// A file being written, hashed as it grows.
+/// A snapshot file that is being written, with the running hash of its bytes.
 pub(super) struct Hashing {
     disk: Arc<dyn Disk>,
     name: String,

@@ -124,7 +124,7 @@ impl Snapshots {
         Ok(Snapshots { disk, fatal })
     }
 
-    /// Writes a snapshot durably, and removes all older ones but the newest. Holds one chunk in memory.
+    /// Writes a snapshot durably, and keeps only the group's two newest snapshots. Holds one chunk in memory.
     ///
     /// # Errors
     /// See [`SnapshotError`]. The partial file is removed. A failed sync also terminates the node.
@@ -209,7 +209,7 @@ impl Snapshots {
         Ok(Rejected { name, what })
     }
 
-    /// The last indices of a group's snapshots, newest first. With two of them, the log may be purged through the second.
+    /// Returns the last log index of each of a group's snapshots, newest first. Purge the log through the second.
     ///
     /// # Errors
     /// If the disk reports an error.
@@ -268,7 +268,7 @@ impl fmt::Debug for Draft {
 }
 
 impl Draft {
-    /// Appends a chunk; empty ones are left out.
+    /// Appends a chunk to the snapshot, unless the chunk is empty.
     ///
     /// # Errors
     /// See [`SnapshotError`].
@@ -276,7 +276,7 @@ impl Draft {
         self.file.as_mut().expect("it is not kept yet").push(chunk)
     }
 
-    /// Completes the snapshot durably, and removes all older ones but the newest.
+    /// Completes the snapshot durably, and keeps only the group's two newest snapshots.
     ///
     /// # Errors
     /// See [`SnapshotError`]. A sync that fails also ends the node.

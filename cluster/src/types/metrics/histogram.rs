@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// Buckets with an upper bound: 1 µs, and each twice the one before, up to 8.4 s.
+/// Number of buckets with an upper bound. The bounds double from 1 µs to 8.4 s.
 const BOUNDED: usize = 24;
 /// Number of buckets: the bounded ones, plus one for longer durations.
 const BUCKETS: usize = BOUNDED + 1;

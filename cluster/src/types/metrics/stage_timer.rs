@@ -51,7 +51,7 @@ pub(crate) struct StageTimer {
     stage: Stage,
     since: Instant,
     took: Times,
-    /// The span of the stage.
+    /// The tracing span of the current stage.
     span: Span,
     /// The span of the call that requested the decision. A shard's batch has no span of its own.
     call: Span,
