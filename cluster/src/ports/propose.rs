@@ -43,7 +43,7 @@ pub struct Committed<R> {
 /// * [`Propose::may_read`] is looked at before the state is read for an answer that takes nothing;
 /// * [`Propose::confirm`] says `true` only if no other replica was elected before it was called.
 ///
-/// Adapters: `raft` (replicas on several nodes, or on one), `propose::memory`, `propose::hostile` (seeded faults).
+/// Adapters: `raft` (replicas on several nodes, or on one), and the doubles in `testing`.
 pub trait Propose<C, R>: Send + Sync + 'static {
     /// Proposes `commands` as one entry, provided `expected` leads.
     fn propose(&self, commands: Vec<C>, expected: Leader) -> BoxFuture<'_, Proposed<R>>;
