@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use proffer_engine::time::Timestamp;
 
-use super::{Clocks, Grant};
+use super::{Clocks, Grant, millis};
 use crate::ports::clock::Clock;
 use crate::types::limits::CLOCK_OFF_MS;
 
@@ -22,7 +22,7 @@ pub(crate) struct ClusterClock {
     ahead: AtomicI64,
     /// Time when the grant that set the clock was requested. An older grant that arrives late is ignored.
     asked_at: Mutex<Option<Duration>>,
-    /// The error that [`ClusterClock::off_by`] reports, in milliseconds; 0 if there is none.
+    /// The offset of this node's clock from the majority's, in milliseconds; 0 while it is within tolerance.
     off_ms: AtomicI64,
     /// True if the last log message about this node's clock reported it as wrong.
     has_warned: AtomicBool,
@@ -109,16 +109,12 @@ impl Clock for ClusterClock {
     }
 }
 
-fn millis(time: Duration) -> i64 {
-    i64::try_from(time.as_millis()).unwrap_or(i64::MAX)
-}
-
 #[cfg(test)]
 mod tests {
     use proffer_engine::keys::Revision;
 
     use super::*;
-    use crate::ports::clock::ManualClock;
+    use crate::ports::testing::ManualClock;
 
     const MS: Duration = Duration::from_millis(1);
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use proffer_engine::keys::Revision;
 use proffer_engine::time::Timestamp;
 
-use super::{Grant, Renew, Report};
+use super::{Grant, Renew, Report, millis};
 use crate::catalog::view::TenantSet;
 use crate::types::limits::{CLOCK_OFF_MS, LEASE_FENCES_MAX};
 
@@ -44,7 +44,7 @@ struct Node {
     compiled: Revision,
     /// The tenants for which the node has not compiled `in_force` yet.
     lagging: TenantSet,
-    /// The fences sent to the node, in ascending order, each with the time of the last grant that carried it.
+    /// The fences (minimum revisions) granted to the node, in ascending order, each with the time of its last grant.
     named: VecDeque<(Revision, Duration)>,
     /// The node's reported wall clock time, and when the report arrived.
     wall: Option<(Timestamp, Duration)>,
@@ -154,7 +154,7 @@ impl Granter {
         others.chain(known).max().map(|last| last + window).filter(|until| *until > now)
     }
 
-    /// The nodes that may hold a lease and have not compiled `revision` for `tenants`. O(nodes).
+    /// Returns the nodes that may hold a lease and have not compiled `revision` for `tenants`. O(nodes).
     pub(crate) fn lacking(&self, revision: Revision, tenants: TenantSet, nodes: &[u64], now: Duration) -> Vec<u64> {
         let window = self.window();
         let is_new = self.led_since.is_none_or(|since| since + window > now);
@@ -202,7 +202,7 @@ impl Granter {
         ahead
     }
 
-    /// Returns the time after a grant for which its holder may continue, measured on a clock that is 5 % fast.
+    /// Returns how long the granter assumes that a lease lasts: its duration plus 5 %, to allow for clock drift.
     fn window(&self) -> Duration {
         Duration::from_millis(u64::from(self.lease_ms)) * 105 / 100
     }
@@ -216,10 +216,6 @@ impl Node {
     fn showed_lately(&self, window: Duration, now: Duration) -> Option<(Timestamp, Duration)> {
         self.wall.filter(|(_, at)| *at + window > now)
     }
-}
-
-fn millis(time: Duration) -> i64 {
-    i64::try_from(time.as_millis()).unwrap_or(i64::MAX)
 }
 
 /// Returns the median of the clock differences in `ahead`, if it exceeds the tolerance.

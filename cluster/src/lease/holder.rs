@@ -10,10 +10,10 @@ use super::Grant;
 use crate::ports::clock::Clock;
 use crate::types::fault_injection::{InjectedFault, is};
 
-/// The state of a node's catalog lease: its expiry time and its fence.
+/// A node's catalog lease: its expiry time, and its fence, the oldest catalog revision that the node may use.
 pub(crate) struct Lease {
     clock: Arc<dyn Clock>,
-    /// Time when the lease expires, in nanoseconds of the node's `boottime`. It keeps its initial value if there never was a lease.
+    /// Expiry time of the lease, in nanoseconds of `boottime`. Before the first grant, the time when this was created.
     until: AtomicU64,
     /// The highest fence received in any grant.
     fence: AtomicU64,
@@ -59,12 +59,6 @@ impl Lease {
     }
 }
 
-impl std::fmt::Debug for Lease {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Lease").field("until", &self.until).field("fence", &self.fence).finish_non_exhaustive()
-    }
-}
-
 fn nanos(time: Duration) -> u64 {
     u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
 }
@@ -74,7 +68,7 @@ mod tests {
     use proffer_engine::time::Timestamp;
 
     use super::*;
-    use crate::ports::clock::ManualClock;
+    use crate::ports::testing::ManualClock;
 
     fn grant(fence: u64) -> Grant {
         Grant { fence: Revision(fence), revision: Revision(9), wall: Timestamp(0), lease_ms: 2_000 }

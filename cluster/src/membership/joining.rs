@@ -28,13 +28,7 @@ use crate::types::group::Group;
 use crate::types::limits::{DELIVERY_MS, JOIN_MS_MAX, JOIN_RETRY_MS, PEER_START_GRACE_MS};
 use crate::types::timing::Timing;
 
-/// The request of a joining node.
-#[derive(Clone, Debug, PartialEq, Encode, Decode)]
-pub(crate) enum Request {
-    V1(Newcomer),
-}
-
-/// The description of a node that asks to join the cluster.
+/// The request of a node that asks to join the cluster.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub(crate) struct Newcomer {
     pub(crate) info: NodeInfo,
@@ -64,7 +58,7 @@ pub(crate) struct Admitted {
     replica: u64,
     /// The addresses of the other nodes, by node id.
     peers: BTreeMap<u64, String>,
-    /// The progress of replicas, as far as the answering node knows it. Without this, a newcomer would admit an older copy of a disk.
+    /// The replica progress that the answering node knows. The new node needs it to detect a peer with a stale disk.
     seen: BTreeMap<u64, Reach>,
 }
 
@@ -92,8 +86,8 @@ impl Admission {
 
     /// Answers an encoded join request.
     pub(crate) async fn answer(&self, body: &[u8], deadline: Instant) -> Vec<u8> {
-        let reply = match codec::decode::<Request>("a request to join", body) {
-            Ok(Request::V1(newcomer)) => self.admit(newcomer, deadline).await,
+        let reply = match codec::decode("a request to join", body) {
+            Ok(newcomer) => self.admit(newcomer, deadline).await,
             Err(error) => Reply::Barred(error.to_string()),
         };
         codec::encode(&reply)
@@ -129,9 +123,9 @@ impl Admission {
     }
 }
 
-/// The reason that a node does not join an open cluster.
+/// The refusal for a node without `--dev` that asks to join a cluster that accepts the well-known key.
 const OPEN: &str = "this cluster lets everyone in who knows the well-known key of --dev: start the node with --dev, or with --admin-key-file FILE to close the cluster";
-/// The reason that a node does not join a closed cluster that it would open.
+/// The refusal for a node with `--dev` that asks to join a cluster with its own API keys.
 const CLOSED: &str =
     "this cluster has keys of its own, and --dev would open it to everybody: start the node without it";
 
@@ -161,7 +155,7 @@ pub(crate) async fn join(
     let until = Instant::now() + Duration::from_millis(JOIN_MS_MAX);
     let failed = |reason: String| StartError::Join { reason };
     let (info, timing) = (newcomer.info.clone(), newcomer.timing);
-    let body = codec::encode(&Request::V1(newcomer));
+    let body = codec::encode(&newcomer);
     let mut last = String::new();
     let mut warn_at = Some(Instant::now() + Duration::from_millis(PEER_START_GRACE_MS));
     while Instant::now() < until {
@@ -225,10 +219,10 @@ mod tests {
     fn bytes_of_protocol_1() {
         let text = |text: &str| text.to_owned();
         let info = NodeInfo { disk: 1, boots: 2, peer_address: text("p"), http_address: text("h"), zone: text("z") };
-        let request = Request::V1(Newcomer { info, can: Level(3), timing: Timing::Slow, is_open: Some(true) });
-        let bytes = [0, 1, 2, 1, b'p', 1, b'h', 1, b'z', 3, 1, 1, 1];
+        let request = Newcomer { info, can: Level(3), timing: Timing::Slow, is_open: Some(true) };
+        let bytes = [1, 2, 1, b'p', 1, b'h', 1, b'z', 3, 1, 1, 1];
         assert_eq!(codec::encode(&request), bytes);
-        assert_eq!(codec::decode::<Request>("request", &bytes).unwrap(), request);
+        assert_eq!(codec::decode::<Newcomer>("request", &bytes).unwrap(), request);
         let founding = Founding::new([9; 16], 16);
         let seen = [(5, Reach { term: 6, last: None })].into();
         let admitted = Admitted { founding, node: 3, replica: 11, peers: [(1, text("p"))].into(), seen };

@@ -1,6 +1,6 @@
 //! The interfaces to the outside world: time, randomness, disks, networks and threads. Each is a small trait whose doc comment is its contract.
 //!
-//! `node` brings the real adapters, the simulator its own; tests use the ones in memory that live beside the traits.
+//! `node` brings the real adapters, the simulator its own; tests use the doubles in `testing`.
 //! Timers are no port: `tokio::time` is used directly, since a simulation controls it.
 
 pub mod clock;
@@ -8,10 +8,8 @@ pub mod disk;
 pub mod entropy;
 pub mod fatal;
 pub mod memory_disk;
-pub mod memory_network;
 pub mod network;
 pub mod offload;
-pub mod pipe;
 pub mod propose;
 pub mod spans;
 #[cfg(any(test, feature = "testing"))]
@@ -35,13 +33,13 @@ pub struct Ports {
     pub disk: Arc<dyn Disk>,
     /// Runs blocking and long work.
     pub offload: Arc<dyn Offload>,
-    /// Tells the time.
+    /// Provides wall time, boot time and processor time.
     pub clock: Arc<dyn Clock>,
-    /// Draws ids, secrets and seeds.
+    /// Provides randomness for ids, secrets and seeds.
     pub entropy: Arc<dyn Entropy>,
-    /// Reaches other nodes.
+    /// Connects to other nodes.
     pub network: Arc<dyn Network>,
-    /// Ends the node.
+    /// Terminates the node after an unrecoverable fault.
     pub fatal: Arc<dyn Fatal>,
 }
 

@@ -10,8 +10,9 @@ use super::BoxFuture;
 pub enum Proposed<R> {
     /// The entry is durable and applied. Holds one result per command, in order.
     Applied(Committed<R>),
-    /// Nothing was written and nothing ever will be: the proposer is not (or no longer) the leader it believes to be.
-    Refused(Reason),
+    /// Nothing was or will be written, because this replica is not the expected leader. Holds the replica's current
+    /// leadership, if it leads.
+    Refused(Option<Leader>),
     /// Nothing was or will be written, although the expected leader leads: the disk is full, or the node is closing.
     NotApplied(String),
     /// The entry may have been applied, may be applied later, or may never be applied.
@@ -25,13 +26,6 @@ pub struct Committed<R> {
     pub position: Position,
     /// The result of applying each command.
     pub results: Vec<R>,
-}
-
-/// The reason that a proposal was refused.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Reason {
-    /// This replica is not the expected leader. Holds its current leadership, if it leads.
-    NotLeader(Option<Leader>),
 }
 
 /// A group's log, as its leader sees it.
@@ -49,7 +43,7 @@ pub enum Reason {
 /// * [`Propose::may_read`] is looked at before the state is read for an answer that takes nothing;
 /// * [`Propose::confirm`] says `true` only if no other replica was elected before it was called.
 ///
-/// Adapters: `raft` (replicas on several nodes, or on one), `propose::memory`, `propose::hostile` (seeded faults).
+/// Adapters: `raft` (replicas on several nodes, or on one), and the doubles in `testing`.
 pub trait Propose<C, R>: Send + Sync + 'static {
     /// Proposes `commands` as one entry, provided `expected` leads.
     fn propose(&self, commands: Vec<C>, expected: Leader) -> BoxFuture<'_, Proposed<R>>;
@@ -78,12 +72,12 @@ pub trait Machine<C, R>: Send + Sync + 'static {
     fn apply(&self, position: Position, commands: Vec<C>) -> BoxFuture<'_, Result<Vec<R>, Gone>>;
 }
 
-/// The state machine does not exist any more.
+/// The state machine has stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the state machine is gone")]
 pub struct Gone;
 
-/// A state encoded piece by piece, off the deciding threads.
+/// A function that encodes a captured state as byte chunks. It runs off the threads that make decisions.
 pub type Pieces = Box<dyn FnOnce() -> Vec<Vec<u8>> + Send>;
 
 /// A state machine that can export its state and install another replica's state, as replication requires.
@@ -96,14 +90,14 @@ pub trait Replicated<C, R>: Machine<C, R> {
     /// Replaces the state with the one encoded in `pieces`, which has applied every entry up to `position`.
     fn install(&self, position: Position, pieces: Vec<Vec<u8>>) -> BoxFuture<'_, Result<(), InstallError>>;
 
-    /// Signals that the log will never deliver another entry. The machine's owner recovers it.
+    /// Signals that the log has stopped for good. The state machine's owner must then recover the machine.
     fn abandon(&self, reason: &str);
 }
 
 /// The reason that a state was not installed.
 #[derive(Debug, thiserror::Error)]
 pub enum InstallError {
-    /// The state machine does not exist any more.
+    /// The state machine has stopped.
     #[error(transparent)]
     Gone(#[from] Gone),
     /// The pieces cannot be decoded as a state.

@@ -12,20 +12,20 @@ use openraft::OptionalSend;
 use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use proffer_engine::profile::command::Position;
-
 use tokio::task::JoinHandle;
 
 use super::appender::{Appender, Op};
 use super::recent::Recent;
 use super::stored::{Head, decode_entry, encode_entry};
+use super::survey::{read_head, read_log_id};
 use super::types::{Entry, LogId, Payload, Types, Vote, position_of};
 use crate::storage::identity::Reach;
 use crate::storage::log::{GroupId, Log};
 use crate::types::fault_injection::{InjectedFault, is};
 use crate::types::limits::{APPEND_BYTES_MAX, RECENT_BYTES_MAX};
 
-/// Guards applied entries, which are never rolled back. A leader that asks for a rollback has forgotten what it committed, and this replica no longer
-/// shares its history.
+/// Tracks the applied index, and detects a leader that asks to roll back applied entries. Such a leader has lost
+/// committed data, so this replica must stop.
 #[derive(Debug, Default)]
 pub(super) struct Applied {
     /// The index after the last applied entry.
@@ -47,7 +47,7 @@ impl Applied {
     }
 }
 
-/// One replica's store. Clones are the same store.
+/// One replica's Raft log and vote, as openraft sees them. Clones share the same store.
 #[derive(Clone)]
 pub(super) struct Store {
     log: Log,
@@ -80,8 +80,7 @@ impl Store {
         applied: Arc<Applied>,
         is_synced: bool,
     ) -> io::Result<(Self, JoinHandle<()>)> {
-        let head =
-            log.state(group).map_or(Ok(Head::default()), |bytes| Head::decode(&bytes)).map_err(io::Error::other)?;
+        let head = read_head(&log, group)?;
         let bounds = log.bounds(group);
         let first = bounds.map_or(0, |bounds| bounds.first);
         let after_purged = head.purged.map_or(0, |purged| purged.index + 1);
@@ -89,13 +88,8 @@ impl Store {
             return Err(io::Error::other(format!("entries {after_purged} to {} are missing", first - 1)));
         }
         let next = bounds.and_then(|bounds| bounds.next).unwrap_or(0);
-        let last = if next > first.max(after_purged) {
-            let read = log.read(group, next - 1, next).await.map_err(io::Error::other)?;
-            let entry = read.first().ok_or_else(|| io::Error::other("the last entry is not there"))?;
-            Some(decode_entry(entry.index, &entry.payload).map_err(io::Error::other)?.log_id())
-        } else {
-            head.purged
-        };
+        let last =
+            if next > first.max(after_purged) { Some(read_log_id(&log, group, next - 1).await?) } else { head.purged };
         let recent = Arc::new(Mutex::new(Recent::new(RECENT_BYTES_MAX)));
         let (appender, writer) = Appender::start(log.clone(), group, Arc::clone(&recent));
         if let Some(purged) = head.purged.filter(|purged| first <= purged.index) {
@@ -147,8 +141,8 @@ impl Store {
         self.known().last.as_ref().map(position_of)
     }
 
-    /// Returns this replica's durable progress. Its last entry must be one in memory, the last one purged, or the last one in `before`. Returns
-    /// `None` if it is none of these.
+    /// Returns this replica's durable progress without reading the disk. Returns `None` unless its last durable entry
+    /// is cached, is the last purged entry, or is the last entry of `before`.
     pub(super) fn reach(&self, before: Option<Reach>) -> Option<Reach> {
         let head = self.known().head.clone();
         let purged = head.purged.as_ref().map(position_of);

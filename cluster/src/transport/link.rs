@@ -65,7 +65,7 @@ impl Node {
         Node { route, standing, control, bulk, there }
     }
 
-    /// Signals that the node was heard from, which ends any wait before redialing it.
+    /// Signals that the peer is alive, which ends any delay before it is redialed.
     pub(super) fn is_there(&self) {
         self.there.notify_waiters();
     }
@@ -140,9 +140,8 @@ impl Dialer {
         let mut logged = String::new();
         let created = Instant::now();
         loop {
-            match self.lane {
-                Lane::Control => {}
-                Lane::Bulk => self.wanted.notified().await,
+            if self.lane == Lane::Bulk {
+                self.wanted.notified().await;
             }
             let Some(address) = self.address().await else { return };
             let mut moved = self.route.clone();
@@ -187,10 +186,9 @@ impl Dialer {
                     back_off = (back_off * 2).min(config.back_off_max);
                 }
             }
-            match self.lane {
-                Lane::Control => {}
+            if self.lane == Lane::Bulk {
                 // It is dialed when somebody asks, who then waits for it.
-                Lane::Bulk => drop(self.state.send_replace(State::Starting)),
+                self.state.send_replace(State::Starting);
             }
         }
     }

@@ -8,7 +8,7 @@ use tokio::sync::Notify;
 use super::{Hello, Lane};
 use crate::types::limits::PEER_NODES_SEEN_MAX;
 
-/// Tells which side of a connection dialed.
+/// The side that opened a connection: the peer, or this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Side {
     Theirs,
@@ -21,17 +21,10 @@ const NOBODY: u64 = 0;
 const PLACES: usize = 4;
 
 fn place(side: Side, lane: Lane) -> usize {
-    let side = match side {
-        Side::Theirs => 0,
-        Side::Ours => 2,
-    };
-    side + match lane {
-        Lane::Control => 0,
-        Lane::Bulk => 1,
-    }
+    2 * side as usize + lane as usize
 }
 
-/// The processes seen, by node.
+/// The peer processes that have connected, by node id.
 #[derive(Default)]
 pub(super) struct Registry {
     seen: Mutex<Seen>,

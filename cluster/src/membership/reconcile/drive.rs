@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::step::{CaughtUp, Doing, next_step};
 use crate::catalog::roster::{Configured, Roster};
-use crate::raft::{HandOver, Replica, Step, StepError};
+use crate::raft::{HandOver, Replica, Step};
 use crate::types::group::Group;
 use crate::types::limits::{
     CATCH_UP_MS_MAX, HAND_OVER_RETRY_MS, HAND_OVER_TRIES, RECONCILE_IDLE_MS, RECONCILE_MS, REPORT_AGAIN_MS,
@@ -31,7 +31,7 @@ pub(crate) struct Context {
     pub(crate) roster: watch::Receiver<Arc<Roster>>,
     /// Sends the group's configuration to the meta leader. A lost report is sent again.
     pub(crate) report: Arc<dyn Fn(Configured) + Send + Sync>,
-    /// Returns true if a node may lead, as far as is known here.
+    /// Returns true if a node is healthy enough to lead, as far as this node knows.
     pub(crate) is_fit: Arc<dyn Fn(u64) -> bool + Send + Sync>,
     /// Called when the replica is stuck in a leadership transfer and must be restarted.
     pub(crate) is_stuck: Arc<dyn Fn(Group) + Send + Sync>,
@@ -117,7 +117,7 @@ impl Drive {
                 tracing::info!(group = %self.group, ?step, "changing the group's membership");
                 match replica.change_members(step, leader, members.at).await {
                     Ok(()) => Ok(0),
-                    Err(error @ (StepError::Overtaken(_) | StepError::Refused(_) | StepError::Unknown)) => {
+                    Err(error) => {
                         tracing::debug!(group = %self.group, %error, "could not change the group's membership");
                         Ok(RECONCILE_MS)
                     }

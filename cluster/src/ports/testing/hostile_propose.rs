@@ -8,8 +8,9 @@ use proffer_engine::profile::command::Leader;
 use tokio::sync::watch;
 
 use crate::ports::BoxFuture;
-use crate::ports::entropy::{Entropy, SeededEntropy};
-use crate::ports::propose::{Machine, Propose, Proposed, Reason};
+use crate::ports::entropy::Entropy;
+use crate::ports::propose::{Machine, Propose, Proposed};
+use crate::ports::testing::SeededEntropy;
 use crate::ports::testing::memory_propose::MemoryPropose;
 
 /// The probability of each fault, in thousandths.
@@ -97,7 +98,7 @@ where
             self.delay(faults.delay_ms_max).await;
             let current = *self.inner.leader().borrow();
             if current != Some(expected) || self.strikes(faults.refused) {
-                return Proposed::Refused(Reason::NotLeader(current));
+                return Proposed::Refused(current);
             }
             if self.strikes(faults.not_applied) {
                 return Proposed::NotApplied("the disk is full".to_owned());

@@ -6,26 +6,25 @@ use std::time::Duration;
 use openraft::async_runtime::WatchReceiver;
 
 use super::{Replica, Running};
-use crate::ports::offload::{self, Pool};
 use crate::raft::store::Store;
 use crate::raft::types::LogId;
 use crate::types::limits::SNAPSHOT_WORTH_BYTES;
 
 impl Replica {
-    /// Returns true if the group's log has grown enough for the next snapshot, or keeps too much of the node's log.
+    /// Returns true if the group's log has outgrown its snapshot, or prevents the removal of old log segments.
     pub(crate) fn is_snapshot_due(&self) -> bool {
         let store = &self.snapshot_store;
         self.ports.log.has_outgrown(store.group, self.snapshot_index(), store.newest_bytes()) || self.pins_log()
     }
 
-    /// Returns true if the group pins the node's log, and a snapshot would help. It would not while a purge waits for a slow follower.
+    /// Returns true if a snapshot of this group would free old log segments. False while a purge waits for a follower.
     fn pins_log(&self) -> bool {
         let store = &self.snapshot_store;
         let purged = self.store.get().and_then(Store::purged).map_or(0, |purged| purged.index);
         purged >= self.purge_asked.load(Ordering::Relaxed) && self.ports.log.pins(store.group, store.newest_bytes())
     }
 
-    /// Writes a snapshot, unless nearly everything is in the newest one, and purges the log through the older of the two kept.
+    /// Writes a snapshot unless the newest is nearly current, and purges the log through the older of the two kept.
     ///
     /// # Errors
     /// If the snapshot could not be written.
@@ -33,7 +32,7 @@ impl Replica {
         self.compact(false).await
     }
 
-    /// Writes a snapshot if any entry was applied since the newest one. Otherwise removes all data older than that one.
+    /// Removes erased data: writes a snapshot if the newest is outdated, or else deletes everything older than it.
     ///
     /// # Errors
     /// As [`Replica::keep_snapshot`].
@@ -44,7 +43,6 @@ impl Replica {
     async fn compact(&self, scrubs: bool) -> Result<(), String> {
         let Some(raft) = self.raft.get() else { return Ok(()) };
         let (log, group) = (&self.ports.log, self.snapshot_store.group);
-        let snapshots = self.snapshot_store.snapshots.clone();
         let mut metrics = raft.metrics();
         let (applied, newest) = {
             let metrics = metrics.borrow_watched();
@@ -62,13 +60,11 @@ impl Replica {
             if scrubs || self.pins_log() {
                 // Nothing happens in this group, and yet it keeps the log's oldest segment. Its newest snapshot holds all there
                 // is: once that is known to be sound, the older one need not be reached any more.
-                let verify = move || {
-                    snapshots
-                        .verify(group, newest.index)
-                        .and_then(|()| snapshots.remove_before(group, newest.index))
-                        .map_err(|error| error.to_string())
-                };
-                offload::call(&*self.ports.offload, Pool::Bulk, verify).await.map_err(|lost| lost.to_string())??;
+                let keep_only_newest = self.ports.with_snapshots(move |snapshots| {
+                    snapshots.verify(group, newest.index)?;
+                    snapshots.remove_before(group, newest.index)
+                });
+                keep_only_newest.await?;
                 return self.purge(raft, newest.index).await;
             }
             return Ok(());
@@ -98,8 +94,7 @@ impl Replica {
                 return Err("the replica has ended".to_owned());
             }
         }
-        let kept = offload::call(&*self.ports.offload, Pool::Bulk, move || snapshots.kept(group)).await;
-        let kept = kept.map_err(|lost| lost.to_string())?.map_err(|error| error.to_string())?;
+        let kept = self.ports.with_snapshots(move |snapshots| snapshots.kept(group)).await?;
         match kept[..] {
             [_, older, ..] => self.purge(raft, older).await,
             [] | [_] => Ok(()),

@@ -29,17 +29,16 @@ use super::types::{
     Commands, GroupCommand, Kind, Proposal, ReplicaNode, Results, SnapshotMeta, StoredMembership, Types, leader_id,
     leader_of, position_of,
 };
-use crate::ports::BoxFuture;
 use crate::ports::entropy::Entropy;
-use crate::ports::offload::Offload;
-use crate::ports::propose::{Committed, Pieces, Propose, Proposed, Reason};
+use crate::ports::offload::{self, Offload};
+use crate::ports::propose::{Committed, Pieces, Propose, Proposed};
+use crate::ports::{BoxFuture, Ports};
 use crate::storage::identity::Reach;
 use crate::storage::log::{GroupId, Log};
-use crate::storage::snapshots::Snapshots;
+use crate::storage::snapshots::{SnapshotError, Snapshots};
 use crate::types::config::Durability;
 use crate::types::fault_injection::{InjectedFault, is};
 use crate::types::limits::{COMMIT_NEWS_MS, SNAPSHOT_INSTALL_MS};
-
 use crate::types::task;
 use crate::types::timing::Timing;
 
@@ -65,6 +64,34 @@ pub(crate) struct ReplicaPorts {
     pub(crate) building: Arc<AsyncMutex<()>>,
     /// Rate limit for the snapshots that the node sends.
     pub(crate) pace: Arc<Pace>,
+}
+
+impl ReplicaPorts {
+    /// Opens the node's snapshots, and combines them with its open `log`.
+    ///
+    /// # Errors
+    /// If the disk failed.
+    pub(crate) async fn open(
+        ports: &Ports,
+        log: Log,
+        carrier: Arc<dyn Carrier>,
+        timing: Timing,
+        was_unsynced: bool,
+    ) -> Result<Self, String> {
+        let Ports { disk, fatal, offload, entropy, .. } = ports.clone();
+        let snapshots = offload::try_call(&*offload, move || Snapshots::open(disk, fatal)).await?;
+        let (started, building, pace) = (Instant::now(), Arc::default(), Arc::default());
+        Ok(ReplicaPorts { log, snapshots, offload, entropy, carrier, timing, started, was_unsynced, building, pace })
+    }
+
+    /// Runs blocking `work` on the node's snapshots, on another thread.
+    pub(super) async fn with_snapshots<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Snapshots) -> Result<T, SnapshotError> + Send + 'static,
+    ) -> Result<T, String> {
+        let snapshots = self.snapshots.clone();
+        offload::try_call(&*self.offload, move || work(&snapshots)).await
+    }
 }
 
 /// The state that a replica finds on disk.
@@ -93,8 +120,8 @@ pub(crate) struct Replica {
     pub(super) leader: watch::Sender<Option<Leader>>,
     /// Time when the replica was started from its on-disk state.
     pub(super) began: Instant,
-    /// The replica neither votes nor campaigns before this time, unless it is alone. On a restart, openraft forgets which leader it made a promise
-    /// to. The replica still accepts a leadership transfer, because that leader has given up its lease.
+    /// The time before which the replica neither votes nor campaigns, unless it is the only member. This protects a
+    /// leader's read lease, which openraft forgets on a restart. A leadership transfer is still accepted.
     pub(super) silent_until: Instant,
     /// Arrival time of the last message from the replica's leader.
     heard: Mutex<Option<Instant>>,
@@ -300,8 +327,8 @@ impl Replica {
         }
     }
 
-    /// Returns the remaining time of the lease, within which a quorum must have answered. `None` if the quorum answered longer ago, `Some(None)` if
-    /// no other replica's answer is needed.
+    /// Returns the time left of a `lease` that began at the last quorum acknowledgment. Returns `None` if the lease has
+    /// expired, and `Some(None)` if this replica is the only voter and needs no lease.
     fn lease_left(
         &self,
         members: &StoredMembership,
@@ -375,7 +402,7 @@ impl Replica {
         examined.ok()?.ok()
     }
 
-    /// Writes a mark to the group's log and returns its position, if this replica leads.
+    /// Writes an empty entry at which replicas can be compared, and returns its position, if this replica leads.
     pub(crate) async fn mark(&self, kind: Kind) -> Option<Position> {
         let leader = (*self.leader.borrow())?;
         match self.write(Commands::none(kind), leader, |_| Vec::<()>::new()).await {
@@ -409,7 +436,7 @@ impl Replica {
         self.raft.get().is_some_and(|raft| raft.metrics().borrow_watched().running_state.is_err())
     }
 
-    /// Returns the replica's last log position, vote and known voters. This is what remains of the group here if it is lost elsewhere.
+    /// Returns the replica's last log position, term and known voters, for planning a forced recovery.
     pub(crate) fn survey_replica(&self) -> Option<ReplicaSurvey> {
         let (raft, store) = (self.raft.get()?, self.store.get()?);
         let metrics = raft.metrics();
@@ -432,6 +459,11 @@ impl Replica {
         self.leader.subscribe()
     }
 
+    /// Returns the current term, if this replica leads.
+    pub(crate) fn leading_term(&self) -> Option<u64> {
+        self.leader.borrow().map(|leader| leader.term)
+    }
+
     /// Returns the reason why nothing can be written at the moment, if any.
     pub(crate) fn stuck(&self) -> Option<String> {
         self.ports.log.is_full().then(|| "the disk is full: nothing can be written".to_owned())
@@ -444,7 +476,7 @@ impl Replica {
 
     /// Writes commands as one entry if `expected` leads, and waits until it is applied. See the contract of [`Propose`].
     async fn write<R>(&self, commands: Commands, expected: Leader, outcomes: fn(Results) -> Vec<R>) -> Proposed<R> {
-        let Some(raft) = self.raft.get() else { return Proposed::Refused(Reason::NotLeader(None)) };
+        let Some(raft) = self.raft.get() else { return Proposed::Refused(None) };
         if let Some(reason) = self.stuck() {
             return Proposed::NotApplied(reason);
         }
@@ -466,7 +498,7 @@ impl Replica {
                 let mut leader = self.leader.subscribe();
                 let news = leader.wait_for(|leader| *leader != Some(expected));
                 let _ = tokio::time::timeout(Duration::from_millis(self.ports.timing.heartbeat_ms()), news).await;
-                Proposed::Refused(Reason::NotLeader(*self.leader.borrow()))
+                Proposed::Refused(*self.leader.borrow())
             }
             Ok(Err(
                 ClientWriteError::LogEntryDiscarded(_)
@@ -477,7 +509,7 @@ impl Replica {
         }
     }
 
-    /// Index of the last entry in the newest snapshot.
+    /// Returns the index of the last entry in the newest snapshot.
     pub(crate) fn snapshot_index(&self) -> Option<u64> {
         let metrics = self.raft.get()?.metrics();
         let snapshot = metrics.borrow_watched().snapshot;
@@ -512,7 +544,7 @@ fn silence(timing: Timing) -> Duration {
     if is(InjectedFault::VotesAfterRestart) { Duration::ZERO } else { timing.silence() }
 }
 
-/// Returns whether `replica` votes, and neither configuration has another member.
+/// Returns true if `replica` is a voter, and the only member of both the effective and the committed configuration.
 fn is_only_member(replica: u64, effective: &StoredMembership, committed: &StoredMembership) -> bool {
     effective.nodes().chain(committed.nodes()).all(|(member, _)| *member == replica)
         && effective.voter_ids().next().is_some()
