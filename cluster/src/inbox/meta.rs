@@ -169,17 +169,7 @@ impl MetaInbox {
                 return grant.await.map(MetaAnswer::Granted).map_err(|_dropped| not_led());
             }
             MetaRequest::Able { .. } | MetaRequest::Configured(_) => drop(self.send(request, deadline)?),
-            MetaRequest::Change(_)
-            | MetaRequest::Budget { .. }
-            | MetaRequest::Enroll(_)
-            | MetaRequest::Replace { .. }
-            | MetaRequest::Operate(_)
-            | MetaRequest::Everywhere(..)
-            | MetaRequest::Grants
-            | MetaRequest::Spending(_)
-            | MetaRequest::Holdings
-            | MetaRequest::Over(_)
-            | MetaRequest::Recover(_) => return answered(deadline, self.send(request, deadline)?).await,
+            _ => return answered(deadline, self.send(request, deadline)?).await,
         }
         Ok(MetaAnswer::Noted)
     }

@@ -28,10 +28,7 @@ impl Carrier for PeerCarrier {
             let answer = answer.map_err(|unreached| match unreached {
                 transport::Unreached::Unreachable(why) => Unreached::Unreachable(why),
                 transport::Unreached::TimedOut => Unreached::TimedOut,
-                transport::Unreached::Busy
-                | transport::Unreached::TooLarge { .. }
-                | transport::Unreached::AnswerTooLarge
-                | transport::Unreached::Broken(_) => Unreached::Broken(unreached.to_string()),
+                _ => Unreached::Broken(unreached.to_string()),
             })?;
             codec::decode("a replica's answer", &answer).map_err(|error| Unreached::Broken(error.to_string()))
         })

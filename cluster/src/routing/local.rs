@@ -97,11 +97,7 @@ impl Local {
             ShardRequest::Decide(_) | ShardRequest::State => {
                 Err(Error::Invalid("this is no request of the cluster to a shard".to_owned()))
             }
-            ShardRequest::Record(_)
-            | ShardRequest::Profile { .. }
-            | ShardRequest::Write { .. }
-            | ShardRequest::Notice(_)
-            | ShardRequest::Lookup(..) => inbox.call(request, deadline).await?.into_answer(),
+            _ => inbox.call(request, deadline).await?.into_answer(),
         }
     }
 
@@ -182,10 +178,6 @@ impl Request for MetaRequest {
             | MetaRequest::Configured(_)
             | MetaRequest::Renew(_)
             | MetaRequest::InForce(_) => Retry::Never,
-            MetaRequest::Change(_)
-            | MetaRequest::Replace { .. }
-            | MetaRequest::Operate(_)
-            | MetaRequest::Recover(_) => Retry::IfNotApplied,
             MetaRequest::Enroll(_) | MetaRequest::Able { .. } => Retry::Idempotent,
             MetaRequest::Budget { .. }
             | MetaRequest::Everywhere(..)
@@ -193,6 +185,7 @@ impl Request for MetaRequest {
             | MetaRequest::Spending(_)
             | MetaRequest::Holdings
             | MetaRequest::Over(_) => Retry::Read,
+            _ => Retry::IfNotApplied,
         }
     }
 

@@ -171,15 +171,7 @@ fn way_of(message: &Message) -> (Lane, Class) {
             MetaRequest::Change(_) | MetaRequest::Budget { .. } | MetaRequest::Grants | MetaRequest::Spending(_),
         )
         | Message::Node(ToNode::Fetch { .. }) => (Lane::Bulk, Class::Own),
-        Message::Shard(_, _)
-        | Message::Meta(_)
-        | Message::Leading(_)
-        | Message::Relay { .. }
-        | Message::Recover(_)
-        | Message::Reached(_)
-        | Message::Leader(..)
-        | Message::Node(_)
-        | Message::Learn(_) => (Lane::Control, Class::Own),
+        _ => (Lane::Control, Class::Own),
     }
 }
 
