@@ -63,7 +63,7 @@ impl Handle {
         // Once the shard has decided, its units are taken, whatever fails afterward.
         let doubt = |error: Error| if call.dry_run { error } else { error.in_doubt() };
         let (mut decide, mut tries) = (Arc::new(DecideRequest { request, call, assumed }), 0);
-        let inbox = self.inner.leader_client.local.inbox(self.shard_number(&view.tenant, &decide.request.customer))?;
+        let inbox = self.local().inbox(self.shard_number(&view.tenant, &decide.request.customer))?;
         let founder = inbox.founder();
         loop {
             let request = |customer: &CustomerId| ShardRequest::Decide(decide_for(&decide, customer));
@@ -108,7 +108,7 @@ impl Handle {
         }
         let past = self.catalog_at(tenant, revision).ok_or(Error::Unknown)?;
         let (catalog, snapshot) =
-            self.inner.background.run(tenant, move || past.open()).await?.ok_or(Error::Unknown)?;
+            self.local().background.run(tenant, move || past.open()).await?.ok_or(Error::Unknown)?;
         Ok(Arc::new(TenantView { tenant: tenant.clone(), number: view.number, revision, catalog, snapshot }))
     }
 
@@ -155,7 +155,7 @@ impl Handle {
             && let Some(metric) = metric_over_budget(&view.catalog, &request)
         {
             let error = Error::over_budget(&view.catalog, metric, EVENT_STEPS_MAX);
-            self.inner.background.count(&request.tenant, &error);
+            self.local().background.count(&request.tenant, &error);
             return Err(error);
         }
         self.record(CustomerEvent::Event(request), call).await
@@ -310,7 +310,7 @@ impl Handle {
 
     /// Returns the traces that this node keeps.
     pub fn traces(&self) -> &Traces {
-        &self.inner.leader_client.local.traces
+        &self.local().traces
     }
 
     /// Returns the newest traces that the leader of a profile's shard keeps of it.

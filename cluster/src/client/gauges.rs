@@ -55,33 +55,33 @@ pub struct Gauges {
 impl Handle {
     /// Returns this node's call counters for each shard, regardless of which node leads it now.
     pub fn meters(&self) -> impl Iterator<Item = &ShardMeter> {
-        self.inner.shards.iter().map(|inbox| &inbox.meter)
+        self.local().shards.iter().map(|inbox| &inbox.meter)
     }
 
     /// Returns the violations of invariants that this node has found since it started.
     pub fn violations(&self) -> &Violations {
-        &self.inner.leader_client.local.violations
+        &self.local().violations
     }
 
     /// Returns the node's gauges. O(shards); on the catalog's leader, occasionally O(accounts × shards).
     pub async fn gauges(&self) -> Gauges {
-        let (inner, holdings) = (&self.inner, self.holdings().await);
+        let (inner, local, holdings) = (&self.inner, self.local(), self.holdings().await);
         let usage = self.local_usage().await;
-        let shards = inner.router.all().zip(&inner.shards).filter(|(_, inbox)| inbox.is_up());
+        let shards = inner.router.all().zip(&local.shards).filter(|(_, inbox)| inbox.is_up());
         Gauges {
             status: self.status(),
-            is_leased: inner.lease_holder.is_held(),
-            clock_ahead_ms: inner.lease_holder.clock().own_ahead(),
+            is_leased: local.lease_holder.is_held(),
+            clock_ahead_ms: local.lease_holder.clock().own_ahead(),
             unled: inner.unled().len(),
-            broken: inner.views.load().broken.len(),
+            broken: local.views.load().broken.len(),
             shards: shards.map(|(shard, inbox)| inbox.gauges(shard)).collect(),
-            catalog_open: inner.meta.open_calls(),
-            catalog_shed: inner.meta.shed.get(),
-            replicas: inner.groups.replicas(),
-            log: inner.groups.log(),
-            disk_free_bytes: inner.leader_client.local.disk.free_bytes(),
+            catalog_open: local.meta.open_calls(),
+            catalog_shed: local.meta.shed.get(),
+            replicas: local.groups.replicas(),
+            log: local.groups.log(),
+            disk_free_bytes: local.disk.free_bytes(),
             frames_received: inner.leader_client.peers.load().as_ref().map_or(0, |peers| peers.frames_received()),
-            over_budget: inner.background.over_budget(),
+            over_budget: local.background.over_budget(),
             usage,
             holdings,
         }
@@ -90,7 +90,7 @@ impl Handle {
     /// Returns the totals of all global accounts, if this node leads the meta group and its leader answers promptly.
     async fn holdings(&self) -> Option<Holdings> {
         let deadline = Instant::now() + Duration::from_millis(HOLDINGS_WAIT_MS);
-        let answer = self.inner.meta.call(MetaRequest::Holdings, deadline).await;
+        let answer = self.local().meta.call(MetaRequest::Holdings, deadline).await;
         if let Ok(MetaAnswer::Holdings(holdings)) = answer { Some(holdings) } else { None }
     }
 }

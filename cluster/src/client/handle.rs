@@ -18,30 +18,23 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::catalog::command::{exclusion_patch, is_exclusion};
 use crate::catalog::keyring::Identity;
-use crate::catalog::roster::{NodeStanding, Roster};
-use crate::catalog::view::{CatalogAt, SiteName, TenantSet, TenantView, Views};
+use crate::catalog::roster::NodeStanding;
+use crate::catalog::view::{CatalogAt, SiteName, TenantSet, TenantView};
 use crate::client::accounts::Sides;
 use crate::client::bulk::next_part;
-use crate::inbox::background::Background;
-use crate::inbox::meta::MetaInbox;
 use crate::inbox::meta_request::{MetaAnswer, MetaRequest};
-use crate::inbox::shard::ShardInbox;
 use crate::inbox::shard_request::{Lookup, Scan, ShardAnswer, ShardRequest};
 use crate::learning::Learning;
-use crate::lease::LeaseHolder;
 use crate::membership::step_down::StepDown;
-use crate::ports::entropy::Entropy;
 use crate::ports::spans::SpanPropagator;
-use crate::raft::groups::Groups;
 use crate::requests::{BudgetReport, Changed, Examined, LeaderLocation, Status};
-use crate::routing::LeaderClient;
+use crate::routing::{LeaderClient, Local};
 use crate::types::error::{Error, REMOVED};
 use crate::types::founding::Founding;
 use crate::types::group::Group;
 use crate::types::limits::{
     BUDGET_READS_MAX, CHANGE_BYTES_MAX, CHANGED_HERE_MS, PART_TIMEOUT, RETRY_AFTER_START_MS, THROTTLED_PART_BYTES,
 };
-use crate::types::memory::Memory;
 use crate::types::sharding::Router;
 use crate::types::throttle::{Throttle, Work};
 
@@ -53,21 +46,10 @@ pub struct Handle {
 
 pub(crate) struct Inner {
     pub(crate) router: Router,
-    pub(crate) views: Arc<Views>,
     pub(crate) learning: Arc<Learning>,
-    pub(crate) memory: Arc<Memory>,
-    pub(crate) background: Arc<Background>,
-    pub(crate) lease_holder: Arc<LeaseHolder>,
-    pub(crate) shards: Vec<Arc<ShardInbox>>,
-    pub(crate) meta: Arc<MetaInbox>,
-    pub(crate) groups: Arc<dyn Groups>,
     pub(crate) leader_client: LeaderClient,
-    /// The source of randomness for ids.
-    pub(crate) entropy: Arc<dyn Entropy>,
     /// The parameters that the cluster was created with.
     pub(crate) founding: Founding,
-    /// The newest roster that this node has applied.
-    pub(crate) roster: watch::Receiver<Arc<Roster>>,
     /// Hands over this node's leaderships, if there can be other nodes to take them.
     pub(crate) step_down: Option<StepDown>,
     /// The tasks that run beside the actors for the lifetime of the node.
@@ -88,12 +70,8 @@ impl std::fmt::Debug for Handle {
 impl Inner {
     /// Returns the groups that have no known leader.
     pub(crate) fn unled(&self) -> Vec<Group> {
-        let is_led = |group: Group| match group {
-            Group::Meta => self.meta.is_up(),
-            Group::Shard(shard) => self.shards[usize::from(shard.0)].is_up(),
-        };
         let all = std::iter::once(Group::Meta).chain(self.router.all().map(Group::Shard));
-        all.filter(|group| !is_led(*group) && self.leader_client.leader_elsewhere(*group).is_none()).collect()
+        all.filter(|group| self.leader_client.locate(*group) == Ok(LeaderLocation::Nowhere)).collect()
     }
 }
 
@@ -102,14 +80,19 @@ impl Handle {
         Handle { inner: Arc::new(inner) }
     }
 
+    /// Returns this node's inboxes and other local state.
+    pub(crate) fn local(&self) -> &Local {
+        &self.inner.leader_client.local
+    }
+
     /// The tenant's catalog and snapshot in force; `None` if there is no such tenant. Load it once per request. O(log tenants).
     pub fn tenant(&self, tenant: &TenantId) -> Option<Arc<TenantView>> {
-        self.inner.views.tenant(tenant)
+        self.local().views.tenant(tenant)
     }
 
     /// Returns a tenant's latest authored catalog, even if this release cannot decide with it. O(tenants).
     pub fn authored(&self, tenant: &TenantId) -> Option<Arc<TenantCatalog>> {
-        self.inner.views.newest(tenant)
+        self.local().views.newest(tenant)
     }
 
     /// Returns this node's statistics on the responses to a tenant's offers, over all shards. They are at most about a second old. O(log tenants).
@@ -119,7 +102,7 @@ impl Handle {
 
     /// Returns the ids of all tenants.
     pub fn tenants(&self) -> Vec<TenantId> {
-        self.inner.views.tenants()
+        self.local().views.tenants()
     }
 
     /// The cluster's secret: drawn when it was founded, the same on every node and at every start.
@@ -138,7 +121,7 @@ impl Handle {
     /// # Errors
     /// [`Error::Unavailable`] if no lease is granted in time.
     pub async fn leased(&self, deadline: Instant) -> Result<(), Error> {
-        self.inner.lease_holder.held(deadline).await
+        self.local().lease_holder.held(deadline).await
     }
 
     /// As [`Handle::leased`], and also waits briefly until the tenant's view includes all emergency exclusions.
@@ -146,7 +129,7 @@ impl Handle {
     /// # Errors
     /// [`Error::Unavailable`] if the wait is too long.
     pub async fn leased_for(&self, tenant: &TenantId, deadline: Instant) -> Result<(), Error> {
-        self.inner.lease_holder.held_for(tenant, deadline).await
+        self.local().lease_holder.held_for(tenant, deadline).await
     }
 
     /// Returns cluster time, which this node knows from its first catalog lease on.
@@ -154,7 +137,7 @@ impl Handle {
     /// # Errors
     /// [`Error::Unavailable`] before the first lease.
     pub fn time(&self) -> Result<Timestamp, Error> {
-        self.inner.lease_holder.clock().known().ok_or_else(|| self.inner.lease_holder.refusal())
+        self.local().lease_holder.clock().known().ok_or_else(|| self.local().lease_holder.refusal())
     }
 
     /// Returns cluster time, if this node holds a catalog lease.
@@ -162,7 +145,7 @@ impl Handle {
     /// # Errors
     /// [`Error::Unavailable`] without a catalog lease.
     pub fn leased_time(&self) -> Result<Timestamp, Error> {
-        if self.inner.lease_holder.is_held() { self.time() } else { Err(self.inner.lease_holder.refusal()) }
+        if self.local().lease_holder.is_held() { self.time() } else { Err(self.local().lease_holder.refusal()) }
     }
 
     /// Returns the holder of the API key whose secret has this MAC, unless the key has expired.
@@ -171,57 +154,50 @@ impl Handle {
     /// [`Error::Unavailable`] without a catalog lease: a key that is found here may have been revoked.
     pub fn verify_api_key(&self, mac: &[u8; 32]) -> Result<Option<Arc<Identity>>, Error> {
         // In this order: what was revoked before it is looked up is not in what is looked up.
-        let (now, identity) = (self.leased_time()?, self.inner.views.identity(mac));
+        let (now, identity) = (self.leased_time()?, self.local().views.identity(mac));
         Ok(identity.filter(|identity| now < identity.until))
     }
 
     /// As [`Handle::verify_api_key`], but works without a lease, so the key may have been revoked. Use it only for
     /// routes that show no tenant data and are needed when the node is cut off.
     pub fn last_known_api_key(&self, mac: &[u8; 32]) -> Option<Arc<Identity>> {
-        let identity = self.inner.views.identity(mac);
+        let identity = self.local().views.identity(mac);
         identity.filter(|identity| !self.time().is_ok_and(|now| now >= identity.until))
     }
 
     /// Returns the view of the tenant that has a site with this name. Needs no catalog lease.
     pub fn tenant_of_site(&self, kind: SiteName, name: &str) -> Option<Arc<TenantView>> {
-        self.inner.views.of_site(kind, name)
+        self.local().views.of_site(kind, name)
     }
 
     /// Shows `text` in this node's status and in the cluster's health check for ten minutes, in place of any earlier notice.
     pub fn post_notice(&self, text: String) {
-        self.inner.leader_client.local.notice.store(Some(Arc::new((text, Instant::now()))));
+        self.local().notice.store(Some(Arc::new((text, Instant::now()))));
     }
 
     /// Returns the notice that was posted on this node, unless it has expired.
     pub fn notice(&self) -> Option<String> {
-        self.inner.leader_client.local.current_notice()
+        self.local().current_notice()
     }
 
     /// Returns a tenant's catalog at `revision`, if that is in force or can be reconstructed.
     pub fn catalog_at(&self, tenant: &TenantId, revision: Revision) -> Option<CatalogAt> {
-        self.inner.views.at(tenant, revision)
+        self.local().views.at(tenant, revision)
     }
 
     /// Returns the newest catalog revision that this node has applied. Keys are checked at it. A tenant's view may be older.
     pub fn revision(&self) -> Revision {
-        self.inner.views.load_revision()
+        self.local().views.load_revision()
     }
 
     /// Returns the revision up to which a tenant's view on this node has all its changes.
     pub fn revision_of(&self, tenant: &TenantId) -> Revision {
-        self.inner.views.read(|views| views.revision_of(tenant))
+        self.local().views.read(|views| views.revision_of(tenant))
     }
 
     /// Returns the location that answers calls about a customer. This is only a hint, because leaders change. O(nodes).
     pub fn place(&self, tenant: &TenantId, customer: &CustomerId) -> LeaderLocation {
-        let shard = self.inner.router.shard(tenant, customer);
-        if self.inner.shards[usize::from(shard.0)].is_up() {
-            return LeaderLocation::Here;
-        }
-        self.inner
-            .leader_client
-            .leader_elsewhere(Group::Shard(shard))
-            .map_or(LeaderLocation::Nowhere, LeaderLocation::At)
+        self.inner.leader_client.locate(self.shard_number(tenant, customer).into()).unwrap_or(LeaderLocation::Nowhere)
     }
 
     /// Returns the ids of all other nodes that this node knows.
@@ -231,7 +207,7 @@ impl Handle {
 
     /// Continues the spans of calls across nodes from now on. Only the first propagator is taken.
     pub fn propagate_spans(&self, spans: Arc<dyn SpanPropagator>) {
-        let _ = self.inner.leader_client.local.spans.set(spans);
+        let _ = self.local().spans.set(spans);
     }
 
     /// Changes the catalog, and returns once this node decides under the change. For an emergency exclusion, it also
@@ -312,7 +288,7 @@ impl Handle {
         revision: Revision,
         deadline: Instant,
     ) -> Result<(), Error> {
-        let reached = self.inner.views.wait_until(|views| views.revision_of(tenant) >= revision);
+        let reached = self.local().views.wait_until(|views| views.revision_of(tenant) >= revision);
         timeout_at(deadline, reached).await.map_err(|_late| Error::Unavailable {
             reason: format!("catalog revision {revision} is not in force here yet"),
             retry_after_ms: RETRY_AFTER_START_MS,
@@ -321,7 +297,7 @@ impl Handle {
 
     /// Waits until [`Handle::revision`] is newer than `revision`.
     pub async fn revision_passes(&self, revision: Revision) {
-        self.inner.views.wait_until(|views| views.revision > revision).await;
+        self.local().views.wait_until(|views| views.revision > revision).await;
     }
 
     /// Waits until revision `revision` is in force on every node that may decide: for one tenant, or else for all.
@@ -421,13 +397,13 @@ impl Handle {
     /// Returns the state of this node's replica of a group, leader or not; `None` if none runs here. O(state), on a
     /// copy.
     pub async fn examine(&self, group: Group) -> Option<Examined> {
-        self.inner.groups.examine(group).await
+        self.local().groups.examine(group).await
     }
 
     /// Returns the groups, with their terms, for which this node holds a read lease. No two nodes hold one group's
     /// lease at the same time. O(groups).
     pub fn answers_reads(&self) -> Vec<(Group, u64)> {
-        self.inner.groups.answers_reads()
+        self.local().groups.answers_reads()
     }
 
     /// The node's readiness, with the reasons if it cannot decide.
@@ -437,11 +413,11 @@ impl Handle {
             reasons.push("shutting down".to_owned());
         }
         reasons.extend(self.inner.unled().into_iter().map(|group| format!("no leader for {}", group.in_words())));
-        if !self.inner.lease_holder.is_held() {
-            reasons.push(self.inner.lease_holder.refusal().to_string());
+        if !self.local().lease_holder.is_held() {
+            reasons.push(self.local().lease_holder.refusal().to_string());
         }
-        reasons.extend(self.inner.groups.trouble());
-        for (tenant, catalog) in &self.inner.views.load().broken {
+        reasons.extend(self.local().groups.trouble());
+        for (tenant, catalog) in &self.local().views.load().broken {
             let revision = catalog.revision();
             reasons.push(format!("the catalog of tenant {tenant} at revision {revision} cannot be compiled"));
         }
@@ -451,19 +427,19 @@ impl Handle {
             |node: u64| roster.groups().any(|(_, group)| roster.nodes_of(&group.now.voters).contains(&node));
         let replaced = roster.successions().filter(|(old, new)| *new == own && has_votes(*old));
         reasons.extend(replaced.map(|(old, _)| format!("this node is still taking over the replicas of n{old}")));
-        if self.inner.lease_holder.is_removed() {
+        if self.local().lease_holder.is_removed() {
             // The other reasons follow from the removal, and would suggest a lost majority.
             reasons = vec![format!("this node {REMOVED}")];
         } else if roster.node(own).is_some_and(|record| record.standing == NodeStanding::Removing) {
             reasons.insert(0, "this node is being removed from the cluster".to_owned());
         }
-        let mut remarks = self.inner.groups.remarks();
-        remarks.extend(self.inner.memory.trouble());
+        let mut remarks = self.local().groups.remarks();
+        remarks.extend(self.local().memory.trouble());
         Status {
             ready: reasons.is_empty(),
             reasons,
             remarks,
-            revision: self.inner.views.revision(),
+            revision: self.local().views.revision(),
             shards: self.inner.router.shards(),
         }
     }

@@ -267,7 +267,7 @@ impl Handle {
         call @ Call { deadline, .. }: Call,
     ) -> Result<(), Error> {
         let (merge, arriving) = loop {
-            let merge = MergeId(self.inner.entropy.u64());
+            let merge = MergeId(self.local().entropy.u64());
             let step = MergeStep::Expect { from: from.clone() };
             let merge = Merge { tenant: tenant.clone(), customer: customer.clone(), merge, step };
             self.write_one(tenant, customer, ShardOp::Merge(Box::new(merge)), call).await?;

@@ -25,7 +25,7 @@ impl Handle {
 
     /// Returns the roster as far as this node has applied it.
     pub fn roster(&self) -> Arc<Roster> {
-        Arc::clone(&self.inner.roster.borrow())
+        Arc::clone(&self.local().roster.borrow())
     }
 
     /// Returns the nodes, groups and leaders, as far as this node knows them. O(nodes × groups).

@@ -22,12 +22,12 @@ use crate::types::throttle::Throttle;
 impl Handle {
     /// Returns the record of which tenants are active on this node.
     pub fn activity(&self) -> &Activity {
-        &self.inner.background.activity
+        &self.local().background.activity
     }
 
     /// Returns the throttle of a tenant on this node.
     pub fn throttle(&self, tenant: &TenantId) -> Arc<Throttle> {
-        self.inner.background.throttle(tenant)
+        self.local().background.throttle(tenant)
     }
 
     /// Returns the throttle of a tenant, if it has to give way to others now.
@@ -38,7 +38,7 @@ impl Handle {
 
     /// Returns the node's memory gauge.
     pub fn memory(&self) -> &Memory {
-        &self.inner.memory
+        &self.local().memory
     }
 
     /// Returns a tenant's use of every table.
@@ -54,9 +54,8 @@ impl Handle {
     /// Returns every tenant's use of every table, counting only the shards that this node leads.
     pub(crate) async fn local_usage(&self) -> Vec<(TenantId, Vec<TableUse>)> {
         let deadline = Instant::now() + Duration::from_millis(HOLDINGS_WAIT_MS);
-        let states =
-            join_all(self.inner.router.all().map(|shard| self.inner.leader_client.local.state(shard, deadline))).await;
-        let in_force = self.inner.views.load();
+        let states = join_all(self.inner.router.all().map(|shard| self.local().state(shard, deadline))).await;
+        let in_force = self.local().views.load();
         let tenants = in_force.tenants.iter().map(|(tenant, view)| {
             let shards: Vec<_> = states.iter().flatten().map(|state| state.usage(tenant)).collect();
             (tenant.clone(), self.tables(view, &shards))

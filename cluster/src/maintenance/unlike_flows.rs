@@ -19,7 +19,7 @@ impl Handle {
     /// Returns one sentence for each paced offer with unlike flows on its tenant's last day with decisions.
     pub(super) async fn unlike_flows(&self, deadline: Instant) -> Vec<String> {
         let paced = |view: &&std::sync::Arc<TenantView>| view.snapshot.has_paced_caps();
-        let views: Vec<_> = self.inner.views.load().tenants.values().filter(paced).cloned().collect();
+        let views: Vec<_> = self.local().views.load().tenants.values().filter(paced).cloned().collect();
         let mut findings = Vec::new();
         for view in views {
             let gathered = self.days(&view.tenant, deadline).await;

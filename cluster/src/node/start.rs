@@ -338,18 +338,18 @@ async fn build(
     });
     let local = Local {
         notice: Default::default(),
-        shards: inboxes.clone(),
-        meta: Arc::clone(&meta),
+        shards: inboxes,
+        meta,
         offload: Arc::clone(&ports.offload),
-        groups: Arc::clone(&groups),
-        roster: roster.clone(),
+        groups,
+        roster,
         snapshots: ConsistentSnapshots::default(),
         disk: Arc::clone(&ports.disk),
         lease_holder: Arc::clone(&lease_holder),
-        memory: Arc::clone(&memory),
+        memory,
         violations,
-        views: Arc::clone(&views),
-        background: Arc::clone(&background),
+        views,
+        background,
         entropy: Arc::clone(&ports.entropy),
         traces: Default::default(),
         delivery: Arc::new(Delivery::new(Arc::clone(&ports.clock))),
@@ -357,15 +357,16 @@ async fn build(
         large_answers: Default::default(),
         spans: Default::default(),
     };
-    let leader_client = LeaderClient::new(Arc::new(local), Arc::new(Directory::new(node)), peer_links);
-    let (kept, grantor) = (Arc::clone(&lease_holder), Arc::new(NearestGrantor::new(leader_client.clone())));
+    let directory = Arc::new(Directory::new(node));
+    let leader_client = LeaderClient { local: Arc::new(local), directory, peers: peer_links };
+    let grantor = Arc::new(NearestGrantor::new(leader_client.clone()));
     let mut over = drained.clone();
     task::spawn(async move {
         tokio::select! {
             biased;
             // An error means that the supervisor is gone, and so is the node.
             _ = over.wait_for(|drained| *drained) => {}
-            () = kept.keep(node, boots, grantor) => {}
+            () = lease_holder.keep(node, boots, grantor) => {}
         }
     });
     let (merging, offload, mut over) = (Arc::clone(&learning), Arc::clone(&ports.offload), drained.clone());
@@ -378,26 +379,7 @@ async fn build(
     });
     let closing = AtomicBool::new(false);
     let tasks = Mutex::new(JoinSet::new());
-    let inner = Inner {
-        background,
-        memory,
-        router,
-        views,
-        learning,
-        shards: inboxes,
-        meta,
-        groups: Arc::clone(&groups),
-        lease_holder,
-        leader_client,
-        entropy: Arc::clone(&ports.entropy),
-        founding,
-        roster,
-        step_down: None,
-        tasks,
-        closing,
-        drain,
-        drained,
-    };
+    let inner = Inner { router, learning, leader_client, founding, step_down: None, tasks, closing, drain, drained };
     Ok(Built { inner, supervisor })
 }
 
@@ -420,10 +402,10 @@ fn meet(node: &mut Built, ports: &Ports, standing: Standing) {
     let leader_client = &node.inner.leader_client;
     let cluster = belonging.founding.cluster_id();
     let config = PeersConfig::new(Some(cluster), own, info.disk, info.boots, &info.peer_address).with(timing);
-    let roster = node.inner.roster.clone();
+    let roster = leader_client.local.roster.clone();
     let peer_admission = Arc::new(RosterAdmission {
         node: own,
-        lease_holder: Arc::clone(&node.inner.lease_holder),
+        lease_holder: Arc::clone(&leader_client.local.lease_holder),
         roster: roster.clone(),
         groups: Arc::clone(&groups),
         stale_disk_check: Arc::clone(&stale_disk_check),
@@ -432,7 +414,7 @@ fn meet(node: &mut Built, ports: &Ports, standing: Standing) {
     });
     let admission = Arc::new(Admission {
         leader_client: leader_client.clone(),
-        views: Arc::clone(&node.inner.views),
+        views: Arc::clone(&leader_client.local.views),
         founding: belonging.founding,
         roster: roster.clone(),
         timing,
@@ -465,7 +447,7 @@ fn meet(node: &mut Built, ports: &Ports, standing: Standing) {
         can,
     };
     let step_down = StepDown {
-        lease_holder: Arc::clone(&node.inner.lease_holder),
+        lease_holder: Arc::clone(&leader_client.local.lease_holder),
         directory: Arc::clone(&leader_client.directory),
         groups: Arc::clone(&groups),
         supervisor: node.supervisor.clone(),
@@ -491,7 +473,7 @@ fn meet(node: &mut Built, ports: &Ports, standing: Standing) {
     task::spawn_in(&mut tasks, routing::learn_from_others(leader_client.clone(), Arc::clone(&node.inner.learning)));
     task::spawn_in(
         &mut tasks,
-        routing::gossip_leadership(leader_client.clone(), groups, Arc::clone(&node.inner.views), info.boots),
+        routing::gossip_leadership(leader_client.clone(), groups, Arc::clone(&leader_client.local.views), info.boots),
     );
     task::spawn_in(&mut tasks, node.inner.merging().run());
     task::spawn_in(&mut tasks, crate::membership::joining::enroll(leader_client.clone(), info));
@@ -503,7 +485,7 @@ impl Handle {
     pub async fn wait_until_started(&self) {
         let inner = &self.inner;
         let all_led = async {
-            inner.views.wait_until_in_force().await;
+            self.local().views.wait_until_in_force().await;
             // What cannot be led while others are away must not keep this node from answering for what can.
             let until = Instant::now() + Duration::from_millis(START_UNLED_MS_MAX);
             while !inner.unled().is_empty() && Instant::now() < until {
@@ -514,8 +496,11 @@ impl Handle {
             let mut patience = DEGRADED_START_MS;
             while patience > 0 {
                 tokio::time::sleep(Duration::from_millis(10)).await;
-                patience =
-                    if inner.groups.trouble().is_some() { patience.saturating_sub(10) } else { DEGRADED_START_MS };
+                patience = if self.local().groups.trouble().is_some() {
+                    patience.saturating_sub(10)
+                } else {
+                    DEGRADED_START_MS
+                };
             }
         };
         tokio::select! {

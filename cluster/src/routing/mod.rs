@@ -64,11 +64,6 @@ pub(crate) struct LeaderClient {
 }
 
 impl LeaderClient {
-    /// Creates a client that routes requests to this node's inboxes or to other nodes.
-    pub(crate) fn new(local: Arc<Local>, directory: Arc<Directory>, peers: PeerLinks) -> Self {
-        LeaderClient { local, directory, peers }
-    }
-
     /// Picks a relay for a node to which this node has no link.
     fn go_between(&self, peers: &Peers, node: u64) -> Option<u64> {
         if peers.is_up(node) {

@@ -94,7 +94,7 @@ async fn offer_excluded_while_its_decision_travels_is_not_shown() {
         assert_eq!((shown(&decided), decided.duplicate), (Vec::new(), replays));
         change(cluster.node(between), exclude(false)).await;
     }
-    let meter = &cluster.node(far).inner.shards
+    let meter = &cluster.node(far).local().shards
         [usize::from(cluster.node(far).shard_number(&tenant(), &customer(number)).0)]
     .meter;
     assert_eq!(meter.regular.get(), 2, "the leader proposed it both times");

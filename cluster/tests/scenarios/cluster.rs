@@ -174,7 +174,7 @@ impl Cluster {
     pub(super) async fn catalog_leader(&self) -> usize {
         for _ in 0..1_000 {
             let mut nodes = self.nodes.iter().zip(1..);
-            if let Some((_, number)) = nodes.find(|(node, _)| node.inner.meta.is_up()) {
+            if let Some((_, number)) = nodes.find(|(node, _)| node.local().meta.is_up()) {
                 return number;
             }
             sleep(Duration::from_millis(10)).await;

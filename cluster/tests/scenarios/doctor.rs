@@ -68,7 +68,7 @@ async fn units_that_were_never_granted_are_found_and_leave_the_pool() {
     let (id, pool) = before.ledger().accounts().map(|(id, account)| (id, account.pool())).next().unwrap();
     let sound = EscrowAccount::open(&before.message(id, ShardId(1)).unwrap(), Timestamp(0)).report(id, Timestamp(0));
     let surplus = EscrowReport { granted_seen: sound.granted_seen + 7, free: sound.free + 7, ..sound };
-    leader.inner.meta.report(ShardId(1), 0, vec![surplus]);
+    leader.local().meta.report(ShardId(1), 0, vec![surplus]);
 
     sleep(Duration::from_millis(100)).await;
     let audited = meta().await.ledger().account(id).unwrap().clone();

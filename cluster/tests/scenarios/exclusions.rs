@@ -140,7 +140,7 @@ async fn a_relay_that_cannot_reach_the_leader_either_is_not_asked_for_ever() {
         for _ in 0..50 {
             sleep(Duration::from_millis(100)).await;
             // Unless the third has no vote: then another leads.
-            is_led &= cluster.node(leader).inner.meta.is_up();
+            is_led &= cluster.node(leader).local().meta.is_up();
             assert!(!is_led || cluster.nodes.iter().all(has_lease), "only {third} reaches {leader}");
         }
         rounds += usize::from(is_led);
@@ -258,7 +258,7 @@ async fn a_leader_whose_clock_is_not_what_the_others_show_does_not_set_the_clust
     }
     let right = cluster.catalog_leader().await;
     assert_ne!(right, wrong);
-    let walls: Vec<i64> = cluster.nodes.iter().map(|node| node.inner.lease_holder.clock().wall().0).collect();
+    let walls: Vec<i64> = cluster.nodes.iter().map(|node| node.local().lease_holder.clock().wall().0).collect();
     let own = cluster.clocks[right - 1].wall();
     assert!(walls.iter().all(|wall| (wall - own.0).abs() < 100), "{walls:?} {own:?}");
     assert!(cluster.latest_log_time().await <= own, "nothing was written at another time");

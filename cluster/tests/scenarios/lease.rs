@@ -57,7 +57,7 @@ impl Other {
             http_address: "other:7070".to_owned(),
             zone: String::new(),
         };
-        let answer = handle.inner.meta.call(MetaRequest::Enroll(info), soon()).await;
+        let answer = handle.local().meta.call(MetaRequest::Enroll(info), soon()).await;
         let Ok(MetaAnswer::Enrolled { node, .. }) = answer else { panic!("{answer:?}") };
         Other { handle: handle.clone(), node }
     }
@@ -69,12 +69,12 @@ impl Other {
     async fn renew(&self, in_force: Revision) -> Option<Grant> {
         let (reply, answer) = oneshot::channel();
         let renew = Renew { report: self.saw(in_force), wall: Timestamp(NOON), known: None };
-        self.handle.inner.meta.ask_lease(LeaseRequest::Renew { renew, reply });
+        self.handle.local().meta.ask_lease(LeaseRequest::Renew { renew, reply });
         answer.await.ok()
     }
 
     fn report(&self, in_force: Revision) {
-        self.handle.inner.meta.ask_lease(LeaseRequest::Report(self.saw(in_force)));
+        self.handle.local().meta.ask_lease(LeaseRequest::Report(self.saw(in_force)));
     }
 }
 
@@ -94,7 +94,7 @@ async fn without_a_lease_nothing_is_decided_and_nobody_let_in() {
     change(&handle, command(api_key(3, Timestamp::FOREVER))).await;
     assert!(handle.verify_api_key(&[3; 32]).unwrap().is_some());
     // Whoever grants leases is gone.
-    handle.inner.meta.close();
+    handle.local().meta.close();
     tokio::time::sleep(Duration::from_millis(1_500)).await;
     assert_eq!(decide(&handle, 1).await.unwrap().decision.propositions.len(), 1, "the last one holds still");
     tokio::time::sleep(Duration::from_millis(500)).await;
@@ -106,7 +106,7 @@ async fn without_a_lease_nothing_is_decided_and_nobody_let_in() {
     assert!(is_unleased(&handle.verify_api_key(&[3; 32])));
     let status = handle.status();
     assert!(!status.ready && status.reasons.iter().any(|reason| reason.contains("no catalog lease")), "{status:?}");
-    assert!(handle.inner.lease_holder.lost_for().is_some_and(|lost| lost < Duration::from_secs(2)));
+    assert!(handle.local().lease_holder.lost_for().is_some_and(|lost| lost < Duration::from_secs(2)));
 }
 
 #[tokio::test(start_paused = true)]
@@ -125,7 +125,7 @@ async fn an_answer_that_was_made_under_a_lease_does_not_go_without_one() {
     let deciding = handle.decide(request(customer(1)), Call::until(soon()));
     let mut deciding = Box::pin(deciding);
     assert!(futures_util::poll!(&mut deciding).is_pending(), "it is on its way to the shard");
-    handle.inner.meta.close();
+    handle.local().meta.close();
     clock.stopped_ms.store(u64::from(LEASE_MS), Ordering::SeqCst);
     let error = deciding.await.unwrap_err();
     assert_eq!((error.outcome(), error.retryable()), (Outcome::Unknown, true), "what it took is taken");

@@ -27,7 +27,7 @@ pub(super) struct Parts {
 impl Cluster {
     /// As [`Cluster::parts`], once each node leads one shard and all nodes know it.
     pub(super) async fn parts_at_rest(&self) -> Parts {
-        let leads_one = |node: &Handle| node.inner.shards.iter().filter(|inbox| inbox.is_up()).count() == 1;
+        let leads_one = |node: &Handle| node.local().shards.iter().filter(|inbox| inbox.is_up()).count() == 1;
         let spread = timeout(Duration::from_secs(60), async {
             while !self.nodes.iter().all(leads_one) {
                 sleep(Duration::from_millis(50)).await;

@@ -192,7 +192,7 @@ async fn a_shard_goes_on_from_what_is_left_of_it_and_its_lost_majority_serves_no
 
     // The two are back, and hear each other alone: they are the majority of the shard as they know it.
     cluster.network.heal(&address(leader), &address(other));
-    let opens = |node: &Handle| node.inner.shards[usize::from(loss.shard.0)].is_open();
+    let opens = |node: &Handle| node.local().shards[usize::from(loss.shard.0)].is_open();
     until("one of them leads", || loss.lost.iter().any(|lost| opens(cluster.node(*lost)))).await;
     for lost in loss.lost {
         for number in &missed {

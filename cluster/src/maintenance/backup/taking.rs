@@ -48,7 +48,7 @@ impl Handle {
     /// # Errors
     /// A group has no leader, or its snapshot could not be taken in time.
     pub async fn back_up(&self) -> Result<Backup, Error> {
-        let (leader_client, number) = (self.inner.leader_client.clone(), self.inner.entropy.u64());
+        let (leader_client, number) = (self.inner.leader_client.clone(), self.local().entropy.u64());
         let (writer, first) = Writer::begin(&Manifest::V1 { founding: self.inner.founding, taken_at: self.time()? });
         let deadline = Instant::now() + Duration::from_millis(BACKUP_HOLD_MS);
         leader_client.call(Group::Meta, &ToLeader::Hold { backup: number }, deadline).await?;
