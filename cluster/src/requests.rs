@@ -360,32 +360,6 @@ pub struct Responded {
     pub exceeds_order: bool,
 }
 
-/// A request to release the units that a decision reserved.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ReleaseRequest {
-    /// The tenant.
-    pub tenant: TenantId,
-    /// The customer.
-    pub customer: CustomerId,
-    /// The decision to release.
-    pub decision: DecisionId,
-    /// The ranks to release (starting at 1); empty means all.
-    pub ranks: Vec<u16>,
-}
-
-/// A write of a customer's attributes and segments. `None` leaves that part unchanged.
-#[derive(Clone, Debug, PartialEq)]
-pub struct ProfileWrite {
-    /// The tenant.
-    pub tenant: TenantId,
-    /// The customer.
-    pub customer: CustomerId,
-    /// The `customer.*` attributes, which replace all existing attributes.
-    pub attributes: Option<Vec<(String, Value)>>,
-    /// The segments, which replace all existing segments.
-    pub segments: Option<Vec<String>>,
-}
-
 /// A profile as it is read.
 #[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
 pub struct ProfileView {
@@ -412,17 +386,6 @@ pub struct Found {
     pub profile: Option<ProfileView>,
     /// A view that names the keys in the profile. On a node that lags, it may lack new ones, but never those of opt-outs.
     pub view: Arc<TenantView>,
-}
-
-/// One customer's row of a schema.
-#[derive(Clone, Debug, PartialEq)]
-pub struct CustomerRow {
-    /// The customer.
-    pub customer: CustomerId,
-    /// Column name → value.
-    pub columns: Vec<(String, Value)>,
-    /// Keeps the columns that are not given.
-    pub merge: bool,
 }
 
 /// An accepted change to the catalog; the snapshot of its revision is in force.

@@ -7,7 +7,7 @@ use std::iter::Peekable;
 use bincode::Encode;
 use proffer_engine::catalog::{Command, Op, ReferenceRow};
 use proffer_engine::codec;
-use proffer_engine::keys::{CustomerId, Revision, SchemaKey, ShardId, TenantId};
+use proffer_engine::keys::{CustomerId, Revision, ShardId, TenantId};
 use proffer_engine::profile::command::patch::ProfilePatch;
 use proffer_engine::profile::command::{PutRow, ShardOp};
 use tokio::task::JoinSet;
@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use crate::client::handle::Handle;
 use crate::inbox::shard_request::{Scan, ShardAnswer, ShardRequest, TrafficClass};
-use crate::requests::{CustomerRow, Listing};
+use crate::requests::Listing;
 use crate::types::error::Error;
 use crate::types::limits::{ENTRY_BYTES_MAX, PART_TIMEOUT, THROTTLED_PART_BYTES};
 use crate::types::task;
@@ -45,24 +45,8 @@ impl Handle {
     ///
     /// # Errors
     /// [`Error::Partial`] says how many were applied and which were refused; repeating is harmless.
-    pub async fn put_rows(
-        &self,
-        tenant: &TenantId,
-        schema: SchemaKey,
-        rows: Vec<CustomerRow>,
-        deadline: Instant,
-    ) -> Result<usize, Error> {
-        let ops = rows.into_iter().map(|row| {
-            let customer = row.customer.clone();
-            let op = ShardOp::PutRow(PutRow {
-                tenant: tenant.clone(),
-                customer: row.customer,
-                schema,
-                columns: row.columns,
-                merge: row.merge,
-            });
-            (customer, op)
-        });
+    pub async fn put_rows(&self, tenant: &TenantId, rows: Vec<PutRow>, deadline: Instant) -> Result<usize, Error> {
+        let ops = rows.into_iter().map(|row| (row.customer.clone(), ShardOp::PutRow(row)));
         self.write_bulk(tenant, ops.collect(), deadline).await
     }
 

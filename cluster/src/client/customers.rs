@@ -23,9 +23,7 @@ use crate::inbox::reply::check_generation;
 use crate::inbox::shard_request::{
     CustomerEvent, DecideRequest, RecordRequest, ShardAnswer, ShardRequest, TrafficClass,
 };
-use crate::requests::{
-    Call, CallKey, Decided, Found, ProfileView, ProfileWrite, ReleaseRequest, RespondRequest, Responded,
-};
+use crate::requests::{Call, CallKey, Decided, Found, ProfileView, RespondRequest, Responded};
 use crate::routing::{Answer, CallResult, CustomerCall, ExportTraces, Retry, ToNode, is_unchanged, repeat};
 use crate::traces::{KeptTrace, Traces};
 use crate::types::error::Error;
@@ -181,23 +179,17 @@ impl Handle {
     ///
     /// # Errors
     /// See [`Error`].
-    pub async fn release(&self, request: ReleaseRequest, call: Call) -> Result<(), Error> {
-        let ReleaseRequest { tenant, customer, decision, ranks } = &request;
-        let op = |tenant, customer| {
-            ShardOp::Release(Release { tenant, customer, decision: *decision, ranks: ranks.clone() })
-        };
-        self.write_following_merges(tenant, customer, &op, call).await.map(drop)
+    pub async fn release(&self, release: Release, call: Call) -> Result<(), Error> {
+        let op = |tenant, customer| ShardOp::Release(Release { tenant, customer, ..release.clone() });
+        self.write_following_merges(&release.tenant, &release.customer, &op, call).await.map(drop)
     }
 
     /// Replaces attributes and segments of a profile, for the next decision. Returns the profile's id, which a merge may have changed.
     ///
     /// # Errors
     /// See [`Error`].
-    pub async fn put_profile(&self, write: &ProfileWrite, deadline: Instant) -> Result<CustomerId, Error> {
-        let op = |tenant, customer| {
-            let (attributes, segments) = (write.attributes.clone(), write.segments.clone());
-            ShardOp::PutProfile(PutProfile { tenant, customer, attributes, segments })
-        };
+    pub async fn put_profile(&self, write: &PutProfile, deadline: Instant) -> Result<CustomerId, Error> {
+        let op = |tenant, customer| ShardOp::PutProfile(PutProfile { tenant, customer, ..write.clone() });
         self.write_following_merges(&write.tenant, &write.customer, &op, Call::until(deadline)).await
     }
 

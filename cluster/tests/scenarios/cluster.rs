@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use proffer_engine::catalog::Op;
 use proffer_engine::keys::ShardId;
+use proffer_engine::profile::command::PutProfile;
 use proffer_engine::profile::store::access::StateReader;
 use proffer_engine::profile::store::shard::ShardState;
 use proffer_engine::time::Timestamp;
@@ -19,7 +20,7 @@ use crate::node::start::launch;
 use crate::ports::Ports;
 use crate::ports::memory_disk::MemoryDisk;
 use crate::ports::memory_network::MemoryNetwork;
-use crate::requests::{LeaderLocation, ProfileWrite};
+use crate::requests::LeaderLocation;
 use crate::storage::identity;
 use crate::types::config::{Begin, Config, Durability, Reads};
 use crate::types::error::{Error, StartError};
@@ -226,7 +227,7 @@ impl Cluster {
 pub(super) async fn put(handle: &Handle, number: usize, age: f64) -> Result<(), Error> {
     let attributes = Some(vec![("age".to_owned(), Value::Number(age))]);
     handle
-        .put_profile(&ProfileWrite { tenant: tenant(), customer: customer(number), attributes, segments: None }, soon())
+        .put_profile(&PutProfile { tenant: tenant(), customer: customer(number), attributes, segments: None }, soon())
         .await
         .map(drop)
 }

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use proffer_engine::catalog::Op;
+use proffer_engine::profile::command::PutProfile;
 use proffer_engine::value::Value;
 use tokio::time::Instant;
 
@@ -15,7 +16,7 @@ use crate::ports::entropy::{Entropy, SeededEntropy};
 use crate::ports::fatal::RecordedFatal;
 use crate::ports::memory_disk::MemoryDisk;
 use crate::ports::offload::{InlineOffload, Offload, Pool, Running, Step};
-use crate::requests::{Call, ProfileWrite};
+use crate::requests::Call;
 use crate::types::config::Config;
 use crate::types::error::Error;
 use crate::types::limits::ACTOR_DEATHS_WITHIN_MS;
@@ -87,9 +88,9 @@ impl Mortal {
     }
 }
 
-fn profile(number: usize) -> ProfileWrite {
+fn profile(number: usize) -> PutProfile {
     let attributes = Some(vec![("number".to_owned(), Value::Number(number as f64))]);
-    ProfileWrite { tenant: tenant(), customer: customer(number), attributes, segments: None }
+    PutProfile { tenant: tenant(), customer: customer(number), attributes, segments: None }
 }
 
 #[tokio::test(start_paused = true)]

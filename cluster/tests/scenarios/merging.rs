@@ -4,7 +4,7 @@ use futures_util::future::join_all;
 use proffer_engine::catalog::Op;
 use proffer_engine::keys::CustomerId;
 use proffer_engine::limits::ATTRIBUTE_BYTES;
-use proffer_engine::profile::command::MergeStep;
+use proffer_engine::profile::command::{MergeStep, PutProfile, Release};
 use proffer_engine::profile::state::merges::MergeId;
 use proffer_engine::value::Value;
 use tokio::time::{Duration, Instant, sleep, timeout};
@@ -12,7 +12,7 @@ use tokio::time::{Duration, Instant, sleep, timeout};
 use super::cluster::{Cluster, address};
 use super::fixture::*;
 use crate::client::merging::Pair;
-use crate::requests::{Call, LeaderLocation, ProfileWrite};
+use crate::requests::{Call, LeaderLocation};
 use crate::types::error::Error;
 
 async fn open(name: &'static str) -> Cluster {
@@ -126,7 +126,7 @@ async fn a_merge_that_cannot_be_is_refused_to_everybody_who_asks_for_it_and_the_
     let cluster = open("merge-refused").await;
     let (source, target) = pair(&cluster, 1);
     for (number, name) in [(source, "of the source"), (target, "of the target")] {
-        let write = ProfileWrite {
+        let write = PutProfile {
             tenant: tenant(),
             customer: customer(number),
             attributes: Some(vec![(name.to_owned(), Value::text("x".repeat(ATTRIBUTE_BYTES * 2 / 3)))]),
@@ -169,7 +169,7 @@ async fn a_profile_that_cannot_be_deleted_now_keeps_the_ids_that_lead_to_it() {
 
 async fn release(node: &crate::Handle, number: usize, decided: &crate::requests::Decided) -> Result<(), Error> {
     let (tenant, customer) = (tenant(), customer(number));
-    let request = crate::requests::ReleaseRequest { tenant, customer, decision: decided.id, ranks: Vec::new() };
+    let request = Release { tenant, customer, decision: decided.id, ranks: Vec::new() };
     node.release(request, Call::until(soon())).await
 }
 

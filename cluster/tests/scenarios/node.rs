@@ -9,6 +9,7 @@ use futures_util::future::join_all;
 use proffer_engine::catalog::{EntityKind, Op};
 use proffer_engine::decide::request::Explain;
 use proffer_engine::keys::ShardId;
+use proffer_engine::profile::command::PutProfile;
 use proffer_engine::profile::command::decision::RemovalReason;
 use proffer_engine::profile::command::patch::ProfilePatch;
 use proffer_engine::profile::store::shard::ShardState;
@@ -20,7 +21,7 @@ use crate::catalog::state::MetaState;
 use crate::client::handle::Handle;
 use crate::node::start::start;
 use crate::ports::memory_disk::MemoryDisk;
-use crate::requests::{Call, CallKey, Operation, ProfileWrite};
+use crate::requests::{Call, CallKey, Operation};
 use crate::types::config::Config;
 use crate::types::error::Error;
 use crate::types::group::Group;
@@ -202,7 +203,7 @@ async fn a_start_finds_everything_acknowledged() {
     change(&handle, offer("one", 50, vec![profile_cap(1), global_cap(100)])).await;
     for number in 0..20 {
         assert_eq!(decide(&handle, number).await.unwrap().decision.propositions.len(), 1);
-        let write = ProfileWrite {
+        let write = PutProfile {
             tenant: tenant(),
             customer: customer(number),
             attributes: Some(vec![("number".to_owned(), Value::Number(number as f64))]),

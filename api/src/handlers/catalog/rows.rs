@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use axum::http::StatusCode;
-use proffer_cluster::requests::CustomerRow;
-use proffer_engine::catalog::{EntityKind, Op, ReferenceRow, Role, TenantCatalog};
+use proffer_engine::catalog::{EntityKind, Op, ReferenceRow, Role, Row, TenantCatalog};
 use proffer_engine::fields::fault::Faults;
 use proffer_engine::keys::{CustomerId, SchemaKey};
 use proffer_engine::model::Entity;
 use proffer_engine::model::schema::{Schema, SchemaEntity};
 use proffer_engine::profile::apply::are_values_storable;
+use proffer_engine::profile::command::PutRow;
 use proffer_engine::value::{Members, Value};
 
 use crate::auth::access::{Access, allows, check_imports_customers};
@@ -41,7 +41,7 @@ pub(super) struct Stored {
 /// Validated rows that are ready to be written.
 pub enum Rows {
     /// Rows of a customer schema, one per customer.
-    OfCustomers(SchemaKey, Vec<CustomerRow>),
+    OfCustomers { schema: SchemaKey, rows: Vec<Row>, merge: bool },
     /// Rows of a reference schema, which all customers share.
     Shared(SharedRows),
 }
@@ -158,16 +158,9 @@ pub fn check(
         }
     }
     Ok(match schema.body.entity_type {
-        SchemaEntity::Customer => {
-            let own = rows.into_iter().map(|row| CustomerRow {
-                customer: CustomerId::new(row.key),
-                columns: row.columns,
-                merge: !replace,
-            });
-            Rows::OfCustomers(schema.key, own.collect())
-        }
+        SchemaEntity::Customer => Rows::OfCustomers { schema: schema.key, rows, merge: !replace },
         SchemaEntity::Reference => {
-            let values = |row: proffer_engine::catalog::Row| row.columns.into_iter().map(|(_, value)| value).collect();
+            let values = |row: Row| row.columns.into_iter().map(|(_, value)| value).collect();
             let rows: Vec<ReferenceRow> = rows.into_iter().map(values).collect();
             catalog.check_reference_rows(schema.key, &rows)?;
             let columns = schema.body.fields.iter().map(|field| field.name.clone()).collect();
@@ -200,8 +193,15 @@ fn completed<'l>(
 /// Writes validated rows, and waits until decisions on every node read them. Returns the number of rows.
 pub async fn write(ctx: &RequestContext, rows: Rows, kind: Option<&str>, lines: &[Line]) -> Result<usize, Problem> {
     match rows {
-        Rows::OfCustomers(schema, rows) => {
-            let written = ctx.handle().put_rows(ctx.tenant(), schema, rows, ctx.deadline).await;
+        Rows::OfCustomers { schema, rows, merge } => {
+            let rows = rows.into_iter().map(|Row { key, columns }| PutRow {
+                tenant: ctx.tenant().clone(),
+                customer: CustomerId::new(key),
+                schema,
+                columns,
+                merge,
+            });
+            let written = ctx.handle().put_rows(ctx.tenant(), rows.collect(), ctx.deadline).await;
             written.map_err(|error| part_written(error, kind, lines))
         }
         Rows::Shared(SharedRows { schema, columns, rows }) => {

@@ -3,7 +3,7 @@
 use axum::http::StatusCode;
 use axum::response::Response;
 use proffer_cluster::Outcome;
-use proffer_cluster::requests::{Call, CallKey, Found, ProfileView, ProfileWrite};
+use proffer_cluster::requests::{Call, CallKey, Found, ProfileView};
 use proffer_engine::calendar::iso;
 use proffer_engine::catalog::TenantCatalog;
 use proffer_engine::fields::fault::Faults;
@@ -13,7 +13,7 @@ use proffer_engine::limits::ATTRIBUTE_BYTES;
 use proffer_engine::profile::apply::{are_segments_storable, are_values_storable};
 use proffer_engine::profile::command::measuring::values;
 use proffer_engine::profile::command::patch::{ProfilePatch, SetPatch};
-use proffer_engine::profile::command::{Idempotency, OptOut};
+use proffer_engine::profile::command::{Idempotency, OptOut, PutProfile as ProfileWrite};
 use proffer_engine::profile::state::metrics;
 use proffer_engine::time::Timestamp;
 use proffer_engine::value::Value;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use axum::http::StatusCode;
-use proffer_cluster::requests::{Call, ReleaseRequest, RespondRequest};
+use proffer_cluster::requests::{Call, RespondRequest};
 use proffer_cluster::types::limits::REVISION_WAIT;
 use proffer_engine::catalog::TenantCatalog;
 use proffer_engine::catalog::outcomes::{IMPRESSION, OPT_OUT};
@@ -13,7 +13,7 @@ use proffer_engine::keys::{ChannelKey, CreativeKey, CustomerId, OfferKey, Placem
 use proffer_engine::model::Ref;
 use proffer_engine::model::settings::Sentiment;
 use proffer_engine::profile::command::decision::PropositionKind;
-use proffer_engine::profile::command::{DecisionId, OptOut};
+use proffer_engine::profile::command::{DecisionId, OptOut, Release as ReleaseRequest};
 use proffer_engine::time::Timestamp;
 use proffer_engine::value::Value;
 use tokio::time::Instant;
