@@ -304,6 +304,11 @@ impl Listing {
     pub fn share(self) -> f64 {
         f64::from(self.part) / CHUNKS as f64
     }
+
+    /// Returns the position as the cursor of a page.
+    pub fn cursor(self) -> String {
+        format!("{}.{}", self.shard.0, self.part)
+    }
 }
 
 /// An outcome, with names resolved by the caller.

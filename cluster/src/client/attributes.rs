@@ -26,10 +26,8 @@ impl Handle {
         deadline: Instant,
     ) -> Result<(AttributeCounts, bool), Error> {
         let mut all = AttributeCounts::new();
-        for answer in self
-            .ask_all(ShardRequest::Scan(Scan::Attributes { tenant: tenant.clone(), after: after.to_owned() }), deadline)
-            .await?
-        {
+        let scan = Scan::Attributes { tenant: tenant.clone(), after: after.to_owned() };
+        for answer in self.ask_all(ShardRequest::Scan(scan), deadline).await? {
             let ShardAnswer::Attributes(counts) = answer else { return Err(Error::Unknown) };
             for (name, types) in counts {
                 let total = all.entry(name).or_default();
@@ -51,9 +49,8 @@ impl Handle {
         deadline: Instant,
     ) -> Result<Vec<String>, Error> {
         let mut names: Vec<String> = names.into_iter().take(ATTRIBUTES_PAGE).collect();
-        for answer in
-            self.ask_all(ShardRequest::Lookup(tenant.clone(), Lookup::KnownNames(names.clone())), deadline).await?
-        {
+        let request = ShardRequest::Lookup(tenant.clone(), Lookup::KnownNames(names.clone()));
+        for answer in self.ask_all(request, deadline).await? {
             let ShardAnswer::Names(known) = answer else { return Err(Error::Unknown) };
             names.retain(|name| known.binary_search(name).is_err());
         }

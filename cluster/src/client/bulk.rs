@@ -71,23 +71,18 @@ impl Handle {
             counts.push(rows.len());
             commands.push(command(Op::PutRows { schema: schema.to_owned(), columns: columns.to_vec(), rows }));
         }
-        let (mut applied, mut next, mut revision) = (0, 0, Revision(0));
-        let (mut refused, mut stopped) = (Vec::new(), None);
+        let (mut written, mut next, mut revision) = (Written::default(), 0, Revision(0));
         for (count, changed) in counts.into_iter().zip(self.change_many(commands, deadline).await?) {
             match changed {
                 Ok(changed) => {
-                    applied += count;
+                    written.applied += count;
                     revision = revision.max(changed.revision);
                 }
-                Err(error) if error.retryable() => _ = stopped.get_or_insert(error),
-                Err(error) => refused.extend((next..next + count).map(|index| (index, error.clone()))),
+                Err(error) => (next..next + count).for_each(|index| written.refuse(index, error.clone())),
             }
             next += count;
         }
-        match stopped.or_else(|| refused.first().map(|(_, error)| error.clone())) {
-            None => Ok(revision),
-            Some(cause) => Err(Error::Partial { applied, asked, refused, cause: Box::new(cause) }),
-        }
+        written.into_result(asked).map(|_| revision)
     }
 
     /// Returns the start positions for listing customers, one per shard.
@@ -147,16 +142,11 @@ impl Handle {
             whole.stopped =
                 part.stopped.clone().filter(|error| *error == Error::Unknown).or(whole.stopped).or(part.stopped);
         }
-        let Written { applied, mut refused, stopped } = whole;
-        refused.sort_by_key(|(index, _)| *index);
-        match stopped.or_else(|| refused.first().map(|(_, error)| error.clone())) {
-            None => Ok(applied),
-            Some(cause) => Err(Error::Partial { applied, asked, refused, cause: Box::new(cause) }),
-        }
+        whole.into_result(asked)
     }
 }
 
-/// The result of one shard's share of a bulk write.
+/// The result of a bulk write, or of one shard's share of it.
 #[derive(Default)]
 struct Written {
     applied: usize,
@@ -190,6 +180,16 @@ impl Written {
             self.stopped.get_or_insert(error);
         } else {
             self.refused.push((index, error));
+        }
+    }
+
+    /// Returns the number of applied operations, or [`Error::Partial`] unless all `asked` were applied.
+    fn into_result(self, asked: usize) -> Result<usize, Error> {
+        let Written { applied, mut refused, stopped } = self;
+        refused.sort_by_key(|(index, _)| *index);
+        match stopped.or_else(|| refused.first().map(|(_, error)| error.clone())) {
+            None => Ok(applied),
+            Some(cause) => Err(Error::Partial { applied, asked, refused, cause: Box::new(cause) }),
         }
     }
 }

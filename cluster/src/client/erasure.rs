@@ -50,14 +50,9 @@ impl Handle {
         for shard in self.inner.router.all() {
             let mut next = Some(0);
             while let Some(part) = next {
-                let ShardAnswer::Erasures(some, rest) = self
-                    .inner
-                    .leader_client
-                    .call(shard, &ShardRequest::Scan(Scan::Erasures { part, since }), deadline)
-                    .await?
-                else {
-                    return Err(Error::Unknown);
-                };
+                let request = ShardRequest::Scan(Scan::Erasures { part, since });
+                let answer = self.inner.leader_client.call(shard, &request, deadline).await?;
+                let ShardAnswer::Erasures(some, rest) = answer else { return Err(Error::Unknown) };
                 all.extend(some);
                 next = rest;
             }

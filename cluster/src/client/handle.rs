@@ -32,9 +32,7 @@ use crate::routing::{LeaderClient, Local};
 use crate::types::error::{Error, REMOVED};
 use crate::types::founding::Founding;
 use crate::types::group::Group;
-use crate::types::limits::{
-    BUDGET_READS_MAX, CHANGE_BYTES_MAX, CHANGED_HERE_MS, PART_TIMEOUT, RETRY_AFTER_START_MS, THROTTLED_PART_BYTES,
-};
+use crate::types::limits::{BUDGET_READS_MAX, CHANGE_BYTES_MAX, CHANGED_HERE_MS, PART_TIMEOUT, THROTTLED_PART_BYTES};
 use crate::types::sharding::Router;
 use crate::types::throttle::{Throttle, Work};
 
@@ -289,10 +287,9 @@ impl Handle {
         deadline: Instant,
     ) -> Result<(), Error> {
         let reached = self.local().views.wait_until(|views| views.revision_of(tenant) >= revision);
-        timeout_at(deadline, reached).await.map_err(|_late| Error::Unavailable {
-            reason: format!("catalog revision {revision} is not in force here yet"),
-            retry_after_ms: RETRY_AFTER_START_MS,
-        })
+        timeout_at(deadline, reached)
+            .await
+            .map_err(|_late| Error::unavailable(format!("catalog revision {revision} is not in force here yet")))
     }
 
     /// Waits until [`Handle::revision`] is newer than `revision`.
@@ -315,10 +312,9 @@ impl Handle {
         self.open()?;
         match self.inner.leader_client.call(Group::Meta, &MetaRequest::Everywhere(revision, tenants), deadline).await {
             Ok(_) => Ok(()),
-            Err(Error::Unknown | Error::Expired) => Err(Error::Unavailable {
-                reason: format!("catalog revision {revision} is not in force on every node yet"),
-                retry_after_ms: RETRY_AFTER_START_MS,
-            }),
+            Err(Error::Unknown | Error::Expired) => {
+                Err(Error::unavailable(format!("catalog revision {revision} is not in force on every node yet")))
+            }
             Err(error) => Err(error),
         }
     }
@@ -388,10 +384,7 @@ impl Handle {
                 return Ok(sides.report());
             }
         }
-        Err(Error::Unavailable {
-            reason: "units move between ledger and shards faster than they can be read".to_owned(),
-            retry_after_ms: RETRY_AFTER_START_MS,
-        })
+        Err(Error::unavailable("units move between ledger and shards faster than they can be read"))
     }
 
     /// Returns the state of this node's replica of a group, leader or not; `None` if none runs here. O(state), on a
@@ -462,10 +455,7 @@ impl Handle {
 
     pub(crate) fn open(&self) -> Result<(), Error> {
         if self.inner.closing.load(Ordering::Acquire) {
-            return Err(Error::Unavailable {
-                reason: "the node is shutting down".to_owned(),
-                retry_after_ms: RETRY_AFTER_START_MS,
-            });
+            return Err(Error::unavailable("the node is shutting down"));
         }
         Ok(())
     }

@@ -7,9 +7,9 @@ use std::collections::BTreeSet;
 use std::pin::pin;
 use std::time::Duration;
 
-use futures_util::StreamExt;
 use futures_util::future::try_join_all;
 use futures_util::stream::FuturesUnordered;
+use futures_util::{StreamExt, TryFutureExt};
 use proffer_engine::keys::{CustomerId, ShardId, TenantId};
 use proffer_engine::profile::apply::Refusal;
 use proffer_engine::profile::apply::merging::{OpenMerge, Unmergeable};
@@ -21,9 +21,9 @@ use tokio::time::{Instant, sleep};
 use crate::client::handle::{Handle, Inner};
 use crate::inbox::shard_request::{Lookup, ShardAnswer, ShardRequest, TrafficClass};
 use crate::requests::Call;
-use crate::routing::{LeaderClient, repeat};
+use crate::routing::{LeaderClient, repeat, soon};
 use crate::types::error::Error;
-use crate::types::limits::{DELIVERY_MS, MERGES_AT_ONCE, MERGES_ROUND_MS};
+use crate::types::limits::{MERGES_AT_ONCE, MERGES_ROUND_MS};
 use crate::types::sharding::Router;
 
 /// Drives merges of profiles from step to step.
@@ -73,7 +73,8 @@ impl Merging {
 
     /// Seals the source profile and transfers its contents to the target. Aborts a merge that cannot succeed.
     async fn bring(&self, of: Pair<'_>, deadline: Instant) -> Result<(), Error> {
-        let moved = self.try_to_bring(of, deadline).await;
+        let receive = |transfer| self.step(of, of.target, MergeStep::Receive(transfer), deadline);
+        let moved = self.seal(of, deadline).and_then(receive).await;
         if moved.as_ref().is_err_and(|error| !error.retryable()) {
             self.step(of, of.target, MergeStep::Abandon, deadline).await?;
             if !matches!(moved, Err(Error::Moved { .. })) {
@@ -92,11 +93,6 @@ impl Merging {
             }
             moved => moved,
         }
-    }
-
-    async fn try_to_bring(&self, of: Pair<'_>, deadline: Instant) -> Result<(), Error> {
-        let transfer = self.seal(of, deadline).await?;
-        self.step(of, of.target, MergeStep::Receive(transfer), deadline).await
     }
 
     /// Seals the source, and returns its contents.
@@ -147,8 +143,10 @@ impl Merging {
             }
             let mut open = Vec::new();
             for (inbox, shard) in self.leader_client.local.shards.iter().zip((0..).map(ShardId)) {
-                if inbox.is_merging() {
-                    open.extend(self.leader_client.local.open_merges(shard, soon()).await.unwrap_or_default());
+                if inbox.is_merging()
+                    && let Ok(state) = self.leader_client.local.state(shard, soon()).await
+                {
+                    open.extend(state.open_merges());
                 }
             }
             let found: BTreeSet<_> = open.iter().map(key).collect();
@@ -175,10 +173,7 @@ impl Merging {
         let (tenant, merge, trust) = (&id.tenant, *merge, *trust);
         let arrives = Pair { tenant, source: other, target: &id.customer, merge, trust };
         let went_on = match arriving {
-            Some(Arriving::Expected) => match self.bring(arrives, soon()).await {
-                Ok(()) => self.part(arrives, soon()).await,
-                Err(error) => Err(error),
-            },
+            Some(Arriving::Expected) => self.bring(arrives, soon()).and_then(|()| self.part(arrives, soon())).await,
             Some(Arriving::Received | Arriving::Settled) => self.part(arrives, soon()).await,
             None => {
                 let leaves = Pair { tenant, source: &id.customer, target: other, merge, trust };
@@ -189,10 +184,6 @@ impl Merging {
             tracing::debug!(%error, "a merge of two profiles is incomplete");
         }
     }
-}
-
-fn soon() -> Instant {
-    Instant::now() + Duration::from_millis(DELIVERY_MS)
 }
 
 impl Handle {

@@ -67,13 +67,6 @@ impl LastErasures {
     }
 }
 
-impl Listing {
-    /// Returns the position as the cursor of a page.
-    pub fn cursor(self) -> String {
-        format!("{}.{}", self.shard.0, self.part)
-    }
-}
-
 impl Handle {
     /// Returns the position of a [cursor](Listing::cursor); `None` if `cursor` is none of this cluster.
     pub fn listing_at(&self, cursor: &str) -> Option<Listing> {
@@ -105,7 +98,7 @@ impl Handle {
     /// # Errors
     /// A shard does not answer in time.
     pub async fn erasures_after(&self, exported_at: Timestamp, deadline: Instant) -> Result<LastErasures, Error> {
-        let mut last = LastErasures::new(Router::new(self.secret(), self.inner.router.shards()));
+        let mut last = LastErasures::new(self.inner.router);
         last.add(self.erasures(exported_at.plus_ms(-ERASURE_SLACK_MS), deadline).await?.erasures);
         Ok(last)
     }

@@ -4,7 +4,6 @@ use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwapOption;
 use proffer_engine::keys::ShardId;
-use proffer_engine::profile::apply::merging::OpenMerge;
 use proffer_engine::profile::store::shard::ShardState;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
@@ -116,11 +115,6 @@ impl Local {
         };
         let answer = timeout_at(deadline, offload::call(&*self.offload, offload::Pool::Background, run)).await;
         answer.map_err(|_late| Error::Expired)?.map_err(|_lost| Error::Poisonous)
-    }
-
-    /// Returns the unfinished profile merges of a shard that this node leads.
-    pub(crate) async fn open_merges(&self, shard: ShardId, deadline: Instant) -> Result<Vec<OpenMerge>, Error> {
-        Ok(self.state(shard, deadline).await?.open_merges())
     }
 
     /// Returns the committed state of a shard that is led here, shared.

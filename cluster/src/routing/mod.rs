@@ -39,6 +39,7 @@ use crate::routing::directory::Directory;
 use crate::transport::{Class, Lane, Peers, Unreached};
 use crate::types::error::Error;
 use crate::types::group::Group;
+use crate::types::limits::DELIVERY_MS;
 use crate::types::task;
 
 pub(crate) use call::{Request, Retry, repeat};
@@ -168,6 +169,11 @@ fn way_of(message: &Message) -> (Lane, Class) {
         | Message::Node(ToNode::Fetch { .. }) => (Lane::Bulk, Class::Own),
         _ => (Lane::Control, Class::Own),
     }
+}
+
+/// Returns the deadline for an internal request that starts now.
+pub(crate) fn soon() -> Instant {
+    Instant::now() + Duration::from_millis(DELIVERY_MS)
 }
 
 fn left(deadline: Instant) -> Result<Duration, Error> {

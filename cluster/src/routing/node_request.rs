@@ -16,7 +16,7 @@ use crate::requests::Progress;
 use crate::traces::KeptTrace;
 use crate::types::error::Error;
 use crate::types::group::Group;
-use crate::types::limits::{LISTED_TRACES_MAX, RETRY_AFTER_START_MS};
+use crate::types::limits::LISTED_TRACES_MAX;
 
 /// A request to the leader of any group. A random number identifies a backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
@@ -104,8 +104,7 @@ impl Request for ToLeader {
                 let cut = local.groups.take_consistent_snapshot(group).await.ok_or_else(not_led)?;
                 // Reports are booked again only after the ledger was cut.
                 if group == Group::Meta && !local.meta.let_reports_go(backup, cut.term) {
-                    let reason = "the backup took too long, or the catalog's leader changed".to_owned();
-                    return Err(Error::Unavailable { reason, retry_after_ms: RETRY_AFTER_START_MS });
+                    return Err(Error::unavailable("the backup took too long, or the catalog's leader changed"));
                 }
                 local.snapshots.keep(backup, group, cut.pieces);
                 Ok(Answer::Cut { node: client.directory.own(), position: cut.position })

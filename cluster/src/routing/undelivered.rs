@@ -1,18 +1,15 @@
 //! Forwards internal requests that wait in a local inbox to the node that leads the group.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use proffer_engine::keys::ShardId;
 use tokio::sync::Notify;
-use tokio::time::Instant;
 
-use super::{LeaderClient, not_led};
+use super::{LeaderClient, not_led, soon};
 use crate::inbox::meta_request::MetaRequest;
 use crate::inbox::pending::{Pending, Served};
 use crate::inbox::shard_request::ShardRequest;
 use crate::types::group::Group;
-use crate::types::limits::DELIVERY_MS;
 use crate::types::task;
 
 /// Forwards waiting internal requests to remote leaders, until the task is dropped.
@@ -52,8 +49,4 @@ async fn forward(leader_client: LeaderClient, shard: ShardId, pending: Box<Pendi
         Err(not_led("the shard"))
     };
     pending.answer(result.map(Served::Answer));
-}
-
-fn soon() -> Instant {
-    Instant::now() + Duration::from_millis(DELIVERY_MS)
 }

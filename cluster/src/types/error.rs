@@ -114,6 +114,11 @@ pub enum Error {
 }
 
 impl Error {
+    /// Returns an [`Error::Unavailable`] that asks the caller to retry after the usual pause.
+    pub(crate) fn unavailable(reason: impl Into<String>) -> Error {
+        Error::Unavailable { reason: reason.into(), retry_after_ms: RETRY_AFTER_START_MS }
+    }
+
     pub(crate) fn over_budget(catalog: &TenantCatalog, spender: Spender, steps: u32) -> Error {
         let (rule, words) = catalog.describe_spender(spender);
         let message = format!(

@@ -24,7 +24,6 @@ use crate::types::fault_injection::{InjectedFault, is};
 use crate::types::invariants::Violation;
 use crate::types::limits::{
     ENTRY_BYTES_MAX, ENTRY_COMMANDS_MAX, ENTRY_OVERHEAD_BYTES, EVIDENCE_TRIM_PAUSE, PROPOSE_TRIES, RETRY_AFTER_BUSY_MS,
-    RETRY_AFTER_START_MS,
 };
 use crate::types::metrics::Stage;
 use crate::types::shard_command::Command;
@@ -241,7 +240,7 @@ impl ShardLeader {
     /// Fails the calls of commands that the log has not written and never will.
     fn fail_all(&mut self, proposals: impl IntoIterator<Item = Proposal>, reason: &str) {
         for pending in proposals.into_iter().filter_map(|proposal| proposal.pending) {
-            self.answer(pending, Err(unavailable(reason)));
+            self.answer(pending, Err(Error::unavailable(reason)));
         }
         self.start_over();
     }
@@ -307,7 +306,7 @@ impl ShardLeader {
     fn retry(&mut self, mut pending: Box<Pending>) {
         pending.attempts.proposed += 1;
         if pending.attempts.proposed > PROPOSE_TRIES {
-            self.answer(pending, Err(unavailable("the shard's leader keeps changing")));
+            self.answer(pending, Err(Error::unavailable("the shard's leader keeps changing")));
         } else {
             self.ready.push_front(pending);
         }
@@ -347,10 +346,6 @@ impl ShardLeader {
     }
 }
 
-fn unavailable(reason: &str) -> Error {
-    Error::Unavailable { reason: reason.to_owned(), retry_after_ms: RETRY_AFTER_START_MS }
-}
-
 /// Returns the caller's error for a refusal that deciding again cannot fix.
 pub(in crate::shard) fn refused(refusal: &Refusal) -> Error {
     match refusal {
@@ -360,7 +355,7 @@ pub(in crate::shard) fn refused(refusal: &Refusal) -> Error {
             Error::Unavailable { reason: refusal.to_string(), retry_after_ms: RETRY_AFTER_BUSY_MS }
         }
         Refusal::QuotaExceeded(table) => Error::QuotaExceeded(*table),
-        Refusal::MemoryLow => unavailable(&refusal.to_string()),
+        Refusal::MemoryLow => Error::unavailable(refusal.to_string()),
         Refusal::ProfileTooLarge | Refusal::Malformed(_) => Error::Invalid(refusal.to_string()),
         // A move is over in a moment. A caller that waits for a leader also waits for this.
         Refusal::Moving => Error::NotLed { reason: refusal.to_string() },
