@@ -26,7 +26,7 @@ pub(crate) struct LeadershipGossip {
     /// The node's boot count and the announcement's sequence number. The higher pair wins, regardless of the order of arrival.
     pub(crate) word: (u64, u64),
     /// All groups that the node leads, each with its term.
-    pub(crate) leads: Vec<(Group, u64)>,
+    pub(crate) leads: LedGroups,
     /// True if the node accepts more leaderships.
     pub(crate) takes_leads: bool,
     /// False while the node's disk is full.
@@ -37,12 +37,9 @@ pub(crate) struct LeadershipGossip {
     pub(crate) age_ms: u64,
 }
 
+/// The newest announcement of one node.
 struct Heard {
-    word: (u64, u64),
-    claims: LedGroups,
-    takes_leads: bool,
-    can_write: bool,
-    in_force: Revision,
+    claim: LeadershipGossip,
     /// Time when the node made the announcement.
     at: Instant,
     /// The node that relayed the announcement, if it did not arrive directly.
@@ -52,6 +49,7 @@ struct Heard {
 }
 
 /// The leader of each group, as far as this node has heard.
+#[derive(Default)]
 pub(crate) struct Directory {
     own: u64,
     claims: Mutex<BTreeMap<u64, Heard>>,
@@ -68,14 +66,7 @@ pub(crate) struct Directory {
 impl Directory {
     /// Creates the directory of the node `own`.
     pub(crate) fn new(own: u64) -> Self {
-        Directory {
-            own,
-            claims: Mutex::default(),
-            boots: Mutex::default(),
-            leaving: AtomicBool::new(true),
-            unfit: AtomicBool::new(false),
-            changed: watch::Sender::new(0),
-        }
+        Directory { own, leaving: AtomicBool::new(true), ..Directory::default() }
     }
 
     /// Returns this node's id.
@@ -86,7 +77,7 @@ impl Directory {
     /// Records an announcement received from the node `from`. Returns true if it is newer than the known one.
     /// O(groups).
     pub(crate) fn hear(&self, from: u64, claim: LeadershipGossip) -> bool {
-        let LeadershipGossip { node, word, leads, takes_leads, can_write, in_force, age_ms } = claim;
+        let LeadershipGossip { node, word, age_ms, .. } = claim;
         let now = Instant::now();
         let is_itself = from == node;
         if (node == self.own && !is_itself) || age_ms >= GOSSIP_SILENT_MS {
@@ -94,19 +85,18 @@ impl Directory {
         }
         let mut known = self.lock_gossip();
         let before = known.get_mut(&node);
-        if let Some(heard) = before.filter(|heard| heard.word >= word) {
-            if is_itself && heard.word == word {
+        if let Some(heard) = before.filter(|heard| heard.claim.word >= word) {
+            if is_itself && heard.claim.word == word {
                 (heard.via, heard.itself_at) = (None, Some(now));
             }
             return false;
         }
-        let claims: LedGroups = leads.into_iter().collect();
         let before = known.get(&node);
-        let is_news = before.is_none_or(|heard| heard.claims != claims);
+        let is_news = before.is_none_or(|heard| heard.claim.leads != claim.leads);
         let itself_at = if is_itself { Some(now) } else { before.and_then(|heard| heard.itself_at) };
         let at = now.checked_sub(Duration::from_millis(age_ms)).unwrap_or(now);
         let via = (!is_itself).then_some(from);
-        known.insert(node, Heard { word, claims, takes_leads, can_write, in_force, at, via, itself_at });
+        known.insert(node, Heard { claim, at, via, itself_at });
         drop(known);
         if is_news {
             self.changed.send_modify(|count| *count += 1);
@@ -118,17 +108,8 @@ impl Directory {
     pub(crate) fn rumors(&self) -> Vec<LeadershipGossip> {
         let claims = self.lock_gossip();
         let heard = claims.iter().filter(|(node, heard)| **node != self.own && heard.via.is_none());
-        heard
-            .map(|(node, heard)| LeadershipGossip {
-                node: *node,
-                word: heard.word,
-                leads: heard.claims.iter().map(|(group, term)| (*group, *term)).collect(),
-                takes_leads: heard.takes_leads,
-                can_write: heard.can_write,
-                in_force: heard.in_force,
-                age_ms: u64::try_from(heard.at.elapsed().as_millis()).unwrap_or(u64::MAX),
-            })
-            .collect()
+        let age_ms = |heard: &Heard| u64::try_from(heard.at.elapsed().as_millis()).unwrap_or(u64::MAX);
+        heard.map(|(_, heard)| LeadershipGossip { age_ms: age_ms(heard), ..heard.claim.clone() }).collect()
     }
 
     /// Records a node's boot count. Returns true if the node has restarted, and so may have a new address.
@@ -173,12 +154,14 @@ impl Directory {
     pub(crate) fn can_lead(&self, node: u64) -> bool {
         let lately = Duration::from_millis(GOSSIP_SILENT_MS);
         let is_heard = |heard: &Heard| heard.itself_at.is_some_and(|at| at.elapsed() < lately);
-        self.lock_gossip().get(&node).is_some_and(|heard| heard.takes_leads && heard.can_write && is_heard(heard))
+        self.lock_gossip()
+            .get(&node)
+            .is_some_and(|heard| heard.claim.takes_leads && heard.claim.can_write && is_heard(heard))
     }
 
     /// Returns false if a node has announced that its disk is full.
     pub(crate) fn can_write(&self, node: u64) -> bool {
-        self.lock_gossip().get(&node).is_none_or(|heard| heard.can_write)
+        self.lock_gossip().get(&node).is_none_or(|heard| heard.claim.can_write)
     }
 
     /// Returns the node that relays the announcements of a node that is not heard directly. The relay may have a route to that node.
@@ -195,7 +178,7 @@ impl Directory {
 
     /// Returns true if another node has a revision in force.
     pub(crate) fn is_in_force_elsewhere(&self, revision: Revision) -> bool {
-        self.lock_gossip().iter().any(|(node, heard)| *node != self.own && heard.in_force >= revision)
+        self.lock_gossip().iter().any(|(node, heard)| *node != self.own && heard.claim.in_force >= revision)
     }
 
     /// Returns the nodes with a recent announcement.
@@ -206,19 +189,13 @@ impl Directory {
     /// Returns the node that leads a group, and its term. Of several claims, the highest term wins. O(nodes).
     pub(crate) fn leader(&self, group: Group) -> Option<(u64, u64)> {
         let claims = self.lock_gossip();
-        let of_group = claims.iter().filter_map(|(node, heard)| Some((*heard.claims.get(&group)?, *node)));
+        let of_group = claims.iter().filter_map(|(node, heard)| Some((*heard.claim.leads.get(&group)?, *node)));
         of_group.max().map(|(term, node)| (node, term))
-    }
-
-    /// Returns the node that leads a group, unless it is this node.
-    #[cfg(test)]
-    pub(crate) fn leader_elsewhere(&self, group: Group) -> Option<u64> {
-        self.leader(group).map(|(node, _)| node).filter(|node| *node != self.own)
     }
 
     /// Returns the number of groups that each node leads.
     pub(crate) fn counts(&self) -> BTreeMap<u64, usize> {
-        self.lock_gossip().iter().map(|(node, heard)| (*node, heard.claims.len())).collect()
+        self.lock_gossip().iter().map(|(node, heard)| (*node, heard.claim.leads.len())).collect()
     }
 
     /// Returns a receiver that wakes at each change of the directory.
@@ -237,10 +214,17 @@ mod tests {
 
     use super::*;
 
+    impl Directory {
+        /// Returns the node that leads a group, unless it is this node.
+        fn leader_elsewhere(&self, group: Group) -> Option<u64> {
+            self.leader(group).map(|(node, _)| node).filter(|node| *node != self.own)
+        }
+    }
+
     const SHARD: Group = Group::Shard(ShardId(3));
 
     fn says(node: u64, count: u64, leads: &[(Group, u64)]) -> LeadershipGossip {
-        let leads = leads.to_vec();
+        let leads = leads.iter().copied().collect();
         LeadershipGossip {
             node,
             word: (1, count),

@@ -29,7 +29,7 @@ pub(crate) async fn gossip_leadership(
             let claim = LeadershipGossip {
                 node: own,
                 word: (boots, words),
-                leads: claims.iter().map(|(group, term)| (*group, *term)).collect(),
+                leads: claims.clone(),
                 takes_leads: leader_client.directory.takes_leads(),
                 can_write,
                 in_force: views.revision(),

@@ -194,7 +194,7 @@ pub(crate) fn messages() -> Vec<Message> {
     let claim = LeadershipGossip {
         node: 1,
         word: (2, 3),
-        leads: vec![(Group::Meta, 4), (GROUP, 5)],
+        leads: [(Group::Meta, 4), (GROUP, 5)].into(),
         takes_leads: true,
         can_write: false,
         in_force: Revision(6),
