@@ -36,21 +36,11 @@ impl Fences {
         fences
     }
 
-    /// Sends shards a new fence, which must be committed and in force on the meta leader.
-    pub(super) fn raise(&self, fence: Revision) {
+    /// Sends shards a fence and a feature level, if either is new. The fence must be committed and in force here.
+    pub(super) fn raise(&self, fence: Revision, level: Level) {
         self.newest.send_if_modified(|newest| {
-            let is_news = newest.fence < fence;
-            newest.fence = fence.max(newest.fence);
-            is_news
-        });
-    }
-
-    /// Sends shards the cluster's feature level.
-    pub(super) fn raise_level(&self, level: Level) {
-        self.newest.send_if_modified(|newest| {
-            let is_news = newest.level < level;
-            newest.level = level.max(newest.level);
-            is_news
+            let raised = News { fence: fence.max(newest.fence), level: level.max(newest.level) };
+            std::mem::replace(newest, raised) != raised
         });
     }
 }

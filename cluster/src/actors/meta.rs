@@ -4,6 +4,7 @@ use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
 use futures_util::FutureExt;
+use proffer_engine::level::Level;
 use proffer_engine::profile::command::{Leader, Position};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::sync::oneshot;
@@ -245,12 +246,11 @@ impl MetaBody {
     fn acknowledge(&mut self) {
         if let Some(fence) = self.leader().fence_to_tell() {
             let level = self.leader().level();
-            self.fences.raise(fence);
-            self.fences.raise_level(level);
+            self.fences.raise(fence, level);
         }
         for ready in self.leader().acknowledgments() {
             // Its exclusion is committed, also if another leads by now.
-            ready.fence.into_iter().for_each(|fence| self.fences.raise(fence));
+            ready.fence.into_iter().for_each(|fence| self.fences.raise(fence, Level::FIRST));
             task::spawn_in(&mut self.tasks, acknowledge(self.context.clone(), ready));
         }
     }

@@ -311,12 +311,7 @@ impl RootBody {
 
     /// Stops a group's actor, if there is one, without treating that as a failure.
     async fn dismiss(&mut self, group: Group) {
-        let cell = match group {
-            Group::Meta => self.meta.as_ref().map(ActorRef::get_cell),
-            Group::Shard(_) => self.shards.get(&group).map(ActorRef::get_cell),
-        };
-        self.forget(group);
-        if let Some(cell) = cell {
+        if let Some(cell) = self.forget(group) {
             self.groups.remove(&cell.get_id());
             // One that does not stop in time is left to itself: its log feeds it no more.
             let _ = cell.stop_and_wait(None, Some(Duration::from_millis(DRAIN_MS_MAX))).await;
@@ -331,18 +326,16 @@ impl RootBody {
         }
     }
 
-    fn forget(&mut self, group: Group) {
+    /// Removes a group's actor from the hosted actors, and returns it.
+    fn forget(&mut self, group: Group) -> Option<ActorCell> {
         match group {
-            Group::Meta => drop(self.meta.take()),
-            Group::Shard(_) => drop(self.shards.remove(&group)),
+            Group::Meta => self.meta.take().map(|actor| actor.get_cell()),
+            Group::Shard(_) => self.shards.remove(&group).map(|actor| actor.get_cell()),
         }
     }
 
     fn hosts(&self, group: Group) -> bool {
-        match group {
-            Group::Meta => self.meta.is_some(),
-            Group::Shard(_) => self.shards.contains_key(&group),
-        }
+        self.all().any(|hosted| hosted == group)
     }
 
     /// Waits for `back_off`, recovers a group's state from snapshot and log, and has its actor started.

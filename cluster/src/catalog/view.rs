@@ -124,7 +124,7 @@ impl InForce {
 }
 
 /// The views of a node: loaded by every request, swapped by the meta group's compiler.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Views {
     in_force: ArcSwap<InForce>,
     /// The revision that was committed when this node was first granted a lease.
@@ -134,14 +134,6 @@ pub(crate) struct Views {
 }
 
 impl Views {
-    pub(crate) fn new() -> Self {
-        Views {
-            in_force: ArcSwap::from_pointee(InForce::default()),
-            expected: watch::Sender::new(None),
-            revision: watch::Sender::new(Revision(0)),
-        }
-    }
-
     /// The tenant's view, if there is such a tenant.
     pub(crate) fn tenant(&self, tenant: &TenantId) -> Option<Arc<TenantView>> {
         self.in_force.load().tenants.get(tenant).cloned()
@@ -255,7 +247,7 @@ mod tests {
 
     #[test]
     fn older_revision_is_a_violation_and_does_not_come_into_force() {
-        let views = Views::new();
+        let views = Views::default();
         let swap = |revision| views.swap(InForce { revision: Revision(revision), ..InForce::default() });
         assert_eq!((swap(7), swap(7)), (Ok(()), Ok(())));
         assert_eq!(swap(6).unwrap_err().invariant, Invariant::Revision);

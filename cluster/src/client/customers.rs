@@ -19,7 +19,6 @@ use tokio::time::Instant;
 
 use crate::catalog::view::TenantView;
 use crate::client::handle::Handle;
-use crate::inbox::reply::check_generation;
 use crate::inbox::shard_request::{
     CustomerEvent, DecideRequest, RecordRequest, ShardAnswer, ShardRequest, TrafficClass,
 };
@@ -80,7 +79,7 @@ impl Handle {
             };
             // A node that was stopped meanwhile may not know what has been excluded or recovered since.
             self.leased_for(&view.tenant, call.deadline).await.map_err(doubt)?;
-            check_generation(inbox, founder)?;
+            inbox.check_generation(founder)?;
             if tries == EXCLUDED_TRIES || !self.excludes(&decided) {
                 return Ok(decided);
             }

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use crate::inbox::meter::ShardMeter;
 use crate::inbox::pending::{Pending, Served};
-use crate::inbox::reply::{answered, check_generation};
+use crate::inbox::reply::answered;
 use crate::inbox::shard_request::ShardRequest;
 use crate::inbox::wake_signal::{WakeSignal, Waker};
 use crate::types::error::Error;
@@ -137,6 +137,14 @@ impl ShardInbox {
         self.founder.load(Ordering::SeqCst)
     }
 
+    /// Checks that the shard has the same generation as when `founder` was read.
+    ///
+    /// # Errors
+    /// [`Error::Unknown`] if the generation changed, because the lost generation's writes may or may not have survived.
+    pub(crate) fn check_generation(&self, founder: u64) -> Result<(), Error> {
+        if self.founder() == founder { Ok(()) } else { Err(Error::Unknown) }
+    }
+
     /// Returns true if the last replica behind the inbox belongs to a lost generation. Its answers are void.
     fn is_lost(&self) -> bool {
         self.serving_replica.load(Ordering::SeqCst) < self.founder()
@@ -184,7 +192,7 @@ impl ShardInbox {
         let (pending, result) = Pending::new(request, expires);
         self.send(pending)?;
         let served = answered(deadline, result).await?;
-        check_generation(self, founder).map(|()| served)
+        self.check_generation(founder).map(|()| served)
     }
 
     /// Queues an internal request, which reaches the leader wherever that is. Returns the receiver of the result.

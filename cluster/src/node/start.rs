@@ -265,7 +265,7 @@ async fn build(
         );
     }
     let router = Router::new(founding.secret, founding.shards);
-    let (views, meta) = (Arc::new(Views::new()), Arc::new(MetaInbox::default()));
+    let (views, meta) = (Arc::new(Views::default()), Arc::new(MetaInbox::default()));
     let lease_holder = Arc::new(LeaseHolder::new(Arc::clone(&ports.clock), Arc::clone(&views)));
     let learning = Arc::new(Learning::new(founding.shards));
     let (memory, violations) = (Arc::<Memory>::default(), Arc::<Violations>::default());

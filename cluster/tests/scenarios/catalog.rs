@@ -55,7 +55,7 @@ impl Bench {
         state.apply(founded, &MetaCommand { now: Timestamp(NOON), leader: LED, op });
         let inbox = Arc::new(MetaInbox::default());
         inbox.open(Arc::new(|| {}), Arc::new(|| {}));
-        let (views, clock) = (Arc::new(Views::new()), Arc::new(TokioClock::new()));
+        let (views, clock) = (Arc::new(Views::default()), Arc::new(TokioClock::new()));
         views.expect(Revision(0));
         let shard = Arc::new(ShardInbox::new());
         let context = Context {

@@ -60,7 +60,7 @@ impl Bench {
         inbox.open(Arc::new(|| {}), Arc::new(|| {}));
         let whereabouts = Whereabouts::of(info);
         let (heartbeats, roster) = (Arc::clone(&whereabouts.heartbeats), whereabouts.roster.subscribe());
-        let (views, clock) = (Arc::new(Views::new()), Arc::new(TokioClock::new()));
+        let (views, clock) = (Arc::new(Views::default()), Arc::new(TokioClock::new()));
         let context = Context {
             inbox: Arc::clone(&inbox),
             shards: (0..SHARDS).map(|_| Arc::new(ShardInbox::new())).collect(),

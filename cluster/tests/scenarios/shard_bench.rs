@@ -81,7 +81,7 @@ impl Bench {
             let outcome = meta.apply(Position { leader: LED, index }, &command);
             assert!(!matches!(outcome, MetaOutcome::Refused(_)), "{outcome:?}");
         }
-        let views = Arc::new(Views::new());
+        let views = Arc::new(Views::default());
         let mut compiler = Compiler::default();
         compiler.note_all(&meta);
         let compiled = compiler.next(&meta, &views.load()).unwrap().run();
