@@ -44,9 +44,10 @@ impl MetaState {
             last_id: self.roster().last_id(),
             parts: self.roster().len(),
         };
+        let accounts = self.ledger().accounts().map(|(id, account)| (id, account.clone()));
         std::iter::once(codec::encode_stored("meta state", &head))
             .chain(self.roster().encode_pieces())
-            .chain(pieces_of(self.ledger()))
+            .chain(encode_rows("ledger", accounts, |(_, account)| codec::decoded_size(account)))
             .chain(self.catalog().records())
     }
 
@@ -61,11 +62,7 @@ impl MetaState {
         let roster = Roster::decode_pieces(parts, last_id, &mut pieces)?;
         let mut ledger = Ledger::default();
         while (ledger.accounts().len() as u64) < accounts {
-            let piece: Vec<(AccountId, Account)> = codec::decode("ledger", &pieces.next().unwrap_or_default())?;
-            if piece.is_empty() {
-                return Err(DecodeError::new("ledger", "a piece of it is empty".to_owned()));
-            }
-            for (id, account) in piece {
+            for (id, account) in decode_rows::<(AccountId, Account)>("ledger", pieces.next())? {
                 let restored = ledger.restore(id, account);
                 restored.map_err(|error| DecodeError::new("ledger", error.to_string()))?;
             }
@@ -75,18 +72,28 @@ impl MetaState {
     }
 }
 
-fn pieces_of(ledger: &Ledger) -> impl Iterator<Item = Vec<u8>> + '_ {
-    let mut accounts = ledger.accounts().peekable();
+/// Encodes rows in pieces. A piece ends once the `size` of its rows reaches [`PIECE_BYTES`].
+pub(super) fn encode_rows<T: Encode + Decode<()>>(
+    what: &'static str,
+    mut rows: impl Iterator<Item = T>,
+    size: fn(&T) -> usize,
+) -> impl Iterator<Item = Vec<u8>> {
     std::iter::from_fn(move || {
         let (mut piece, mut bytes) = (Vec::new(), 0);
         while bytes < PIECE_BYTES
-            && let Some((id, account)) = accounts.next()
+            && let Some(row) = rows.next()
         {
-            bytes += codec::decoded_size(account);
-            piece.push((id, account.clone()));
+            bytes += size(&row);
+            piece.push(row);
         }
-        (!piece.is_empty()).then(|| codec::encode_stored("ledger", &piece))
+        (!piece.is_empty()).then(|| codec::encode_stored(what, &piece))
     })
+}
+
+/// Decodes the rows of one piece from [`encode_rows`]. A missing or empty piece is an error.
+pub(super) fn decode_rows<T: Decode<()>>(what: &'static str, piece: Option<Vec<u8>>) -> Result<Vec<T>, DecodeError> {
+    let rows: Vec<T> = codec::decode(what, &piece.unwrap_or_default())?;
+    if rows.is_empty() { Err(DecodeError::new(what, "a piece of it is empty".to_owned())) } else { Ok(rows) }
 }
 
 #[cfg(test)]

@@ -3,9 +3,9 @@
 use bincode::{Decode, Encode};
 use proffer_engine::codec::{self, DecodeError};
 use proffer_engine::level::Level;
-use proffer_engine::limits::PIECE_BYTES;
 
 use super::{GroupRecord, NodeRecord, Recovery, ReplicaRecord, Roster};
+use crate::catalog::stored::{decode_rows, encode_rows};
 use crate::types::group::Group;
 
 /// One stored row of the roster.
@@ -45,17 +45,7 @@ impl Roster {
 
     /// Encodes the roster as pieces, which must be decoded in order.
     pub(in crate::catalog) fn encode_pieces(&self) -> impl Iterator<Item = Vec<u8>> + '_ {
-        let mut parts = self.parts();
-        std::iter::from_fn(move || {
-            let (mut piece, mut bytes) = (Vec::new(), 0);
-            while bytes < PIECE_BYTES
-                && let Some(part) = parts.next()
-            {
-                bytes += codec::decoded_size(&part);
-                piece.push(part);
-            }
-            (!piece.is_empty()).then(|| codec::encode_stored("roster", &piece))
-        })
+        encode_rows("roster", self.parts(), codec::decoded_size)
     }
 
     /// Decodes a roster of `parts` rows from the next pieces.
@@ -66,11 +56,7 @@ impl Roster {
     ) -> Result<Self, DecodeError> {
         let mut roster = Roster { last_id, ..Roster::default() };
         while roster.len() < parts {
-            let piece: Vec<Part> = codec::decode("roster", &pieces.next().unwrap_or_default())?;
-            if piece.is_empty() {
-                return Err(DecodeError::new("roster", "a piece of it is empty".to_owned()));
-            }
-            for part in piece {
+            for part in decode_rows("roster", pieces.next())? {
                 if !roster.restore(part) {
                     return Err(DecodeError::new("roster", "a part of it comes twice".to_owned()));
                 }
