@@ -284,6 +284,23 @@ pub struct Decided<View = Arc<TenantView>> {
 }
 
 impl<View> Decided<View> {
+    /// Returns a first answer that is not degraded, and has no expiry times, comparisons or trace.
+    pub(crate) fn new(decision: Decision, id: DecisionId, at: Timestamp, seed: u64, view: View) -> Self {
+        Decided {
+            decision,
+            id,
+            at,
+            seed,
+            duplicate: false,
+            excluded: BTreeMap::new(),
+            comparisons: BTreeMap::new(),
+            degraded: None,
+            view,
+            expires: Vec::new(),
+            trace: None,
+        }
+    }
+
     /// Returns the same decision with another form of its view.
     pub(crate) fn with_view<Other>(self, view: Other) -> Decided<Other> {
         let Decided { decision, id, at, seed, duplicate, excluded, comparisons, degraded, expires, trace, view: _ } =

@@ -7,7 +7,7 @@ use proffer_engine::decide::analysis::certificate::Missed;
 use proffer_engine::decide::explain::comparisons::Comparison;
 use proffer_engine::decide::request::{Explain, Request};
 use proffer_engine::decide::trace::{Contention, Noting, Read, Trace};
-use proffer_engine::decide::{Scratch, Situation, decide as decide_on};
+use proffer_engine::decide::{Scratch, Situation, decide};
 use proffer_engine::keys::OfferKey;
 use proffer_engine::learn::Learned;
 use proffer_engine::limits::EXPLANATION_BUDGETS;
@@ -15,7 +15,7 @@ use proffer_engine::profile::apply::Outcome;
 use proffer_engine::profile::command::decision::{Decision, Explanation, Proposition};
 use proffer_engine::profile::command::patch::ProfilePatch;
 use proffer_engine::profile::command::{DecisionId, Leader, Position, ShardCommand, ShardOp};
-use proffer_engine::profile::state::view::Instant as Moment;
+use proffer_engine::profile::state::view::{EscrowView, Instant as Moment};
 use proffer_engine::profile::store::access::{ProfileId, StateReader};
 use proffer_engine::profile::store::overlay::Overlay;
 use proffer_engine::profile::store::shard::ShardState;
@@ -64,39 +64,28 @@ pub(crate) struct Draft {
 }
 
 impl Inputs {
+    /// Runs the engine on this copy of the profile.
+    fn run(&self, request: &Request, escrow: &dyn EscrowView, scratch: &mut Scratch) -> Decision {
+        let Inputs { view, learned, at, seed, .. } = self;
+        let (reader, id) = (self.overlay.view(&self.state), self.profile_id());
+        decide(&view.snapshot, reader.subject(&id), &mut Binding::new(), escrow, learned, request, at, *seed, scratch)
+    }
+
     /// Decides as the batch did, with the larger budget of an explanation.
     fn decide_explained(&self) -> Decision {
         let reader = self.overlay.view(&self.state);
-        let id = self.profile_id();
         let escrow = Searched::new(&reader, self.view.number, self.hides_escrow).seen_from(self.present);
-        let (mut binding, mut scratch) = (Binding::new(), Scratch::default());
+        let mut scratch = Scratch::default();
         scratch.steps = Some(self.view.catalog.quotas().decision_steps.saturating_mul(EXPLANATION_BUDGETS));
-        let subject = reader.subject(&id);
-        let (snapshot, learned, request) = (&self.view.snapshot, &self.learned, &self.request);
-        decide_on(snapshot, subject, &mut binding, &escrow, learned, request, &self.at, self.seed, &mut scratch)
+        self.run(&self.request, &escrow, &mut scratch)
     }
 
     /// Decides within the budget of a real call, and without an explanation.
     fn decide(&self, is_traced: bool) -> Result<(Decision, Option<Box<Trace>>), Error> {
         let reader = self.overlay.view(&self.state);
-        let id = self.profile_id();
         let escrow = Searched::new(&reader, self.view.number, self.hides_escrow).seen_from(self.present);
-        let noting = Noting::new(&escrow);
-        let subject = reader.subject(&id);
-        let (mut binding, mut scratch) = (Binding::new(), Scratch::default());
-        let (snapshot, learned, request) = (&self.view.snapshot, &self.learned, &self.request);
-        let unexplained = Request { explain: Explain::Off, ..request.clone() };
-        let decision = decide_on(
-            snapshot,
-            subject,
-            &mut binding,
-            &noting,
-            learned,
-            &unexplained,
-            &self.at,
-            self.seed,
-            &mut scratch,
-        );
+        let (noting, mut scratch) = (Noting::new(&escrow), Scratch::default());
+        let decision = self.run(&Request { explain: Explain::Off, ..self.request.clone() }, &noting, &mut scratch);
         if let Some(spender) = decision.remarks.over_budget {
             return Err(self.view.over_budget(spender));
         }
@@ -106,11 +95,12 @@ impl Inputs {
             escrow: noting.into_seen(),
             refused: self.masked.clone(),
             contention: Contention::None,
-            learned: Arc::clone(learned),
+            learned: Arc::clone(&self.learned),
             rows: scratch.take_rows(),
             strata: scratch.strata(),
         };
-        let trace = is_traced.then(|| Box::new(Trace::new(subject, request, read, &decision)));
+        let trace =
+            is_traced.then(|| Box::new(Trace::new(reader.subject(&self.profile_id()), &self.request, read, &decision)));
         Ok((decision, trace))
     }
 
@@ -218,19 +208,10 @@ impl Inputs {
         if let Some((explanation, offer)) = decision.explanation.as_mut().zip(call.focus) {
             explanation.removed.retain(|removed| removed.offer == offer);
         }
-        let expires = vec![None; decision.propositions.len()];
         let decided = Decided {
             comparisons: self.comparisons(&decision),
-            decision,
-            id: DecisionId(self.seed),
-            at: self.at.now,
-            seed: self.seed,
-            duplicate: false,
-            excluded: BTreeMap::new(),
-            degraded: None,
-            view: self.view,
-            expires,
-            trace: None,
+            expires: vec![None; decision.propositions.len()],
+            ..Decided::new(decision, DecisionId(self.seed), self.at.now, self.seed, self.view)
         };
         Ok(Box::new(Draft { decided, inputs: None, trace, took: Times::default(), earned: None }))
     }

@@ -208,16 +208,8 @@ impl Planner<'_> {
             earned: if is_paced { certificate::earned(&view.snapshot, &held, &decision, now) } else { None },
             decided: Decided {
                 expires: expiries(view, &decision),
-                id: decision_id,
-                at: now,
-                seed,
-                duplicate: false,
-                excluded: BTreeMap::new(),
-                comparisons: BTreeMap::new(),
                 degraded: is_contended.then_some(Degraded::Contention),
-                view: Arc::clone(view),
-                decision,
-                trace: None,
+                ..Decided::new(decision, decision_id, now, seed, Arc::clone(view))
             },
             trace,
             inputs,

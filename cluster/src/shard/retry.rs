@@ -1,6 +1,5 @@
 //! Idempotency keys, and the answer to a decision whose key was answered before.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use proffer_engine::decide::Situation;
@@ -75,16 +74,10 @@ impl Planner<'_> {
         recount(&mut decision, &withdrawn);
         let decided = Decided {
             expires: expiries(view, &decision),
-            decision,
-            id,
-            at,
-            seed: params.seed,
             duplicate: true,
             excluded: withdrawn.into_iter().collect(),
-            comparisons: BTreeMap::new(),
             degraded: first.contended.then_some(Degraded::Contention),
-            view: Arc::clone(view),
-            trace: None,
+            ..Decided::new(decision, id, at, params.seed, Arc::clone(view))
         };
         Ok(Box::new(Draft { decided, inputs: None, trace: None, took: Times::default(), earned: None }))
     }
