@@ -1,6 +1,6 @@
 //! A node's bounded store of the traces of its most recent decisions (docs/adr/0019).
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bincode::{Decode, Encode};
@@ -81,54 +81,51 @@ impl KeptTrace {
 /// The traces of a node, oldest first. They are held in memory and lost when the node stops.
 #[derive(Debug, Default)]
 pub struct Traces {
-    by_tenant: PerTenant<Mutex<Ring>>,
+    by_tenant: PerTenant<Mutex<VecDeque<KeptTrace>>>,
+    /// The size of each tenant's traces. A writer locks this map first, and holds it while it changes any traces.
+    sizes: Mutex<BTreeMap<TenantId, Size>>,
 }
 
 #[derive(Debug, Default)]
-struct Ring {
-    kept: VecDeque<KeptTrace>,
+struct Size {
+    traces: usize,
     bytes: usize,
 }
 
-impl Ring {
-    fn push(&mut self, trace: KeptTrace) {
-        self.bytes += trace.record.len();
-        self.kept.push_back(trace);
-    }
-}
-
 impl Traces {
-    /// Stores a trace. If the node has no room, the tenant that uses most loses its oldest. O(tenants · log).
+    /// Stores a trace. If the node has no room, the tenant that uses the most loses its oldest trace. O(tenants).
     pub(crate) fn keep(&self, trace: KeptTrace) {
+        let mut sizes = lock(&self.sizes);
+        let size = sizes.entry(trace.tenant.clone()).or_default();
+        *size = Size { traces: size.traces + 1, bytes: size.bytes + trace.record.len() };
         let own = self.by_tenant.get_or_insert_with(&trace.tenant, Mutex::default);
-        lock(&own).push(trace);
-        // The limits span all tenants, so all rings are locked together. The sorted order prevents deadlocks.
-        let all = self.by_tenant.sorted();
-        let mut rings: Vec<_> = all.iter().map(|(_, ring)| lock(ring)).collect();
-        let limits: [(fn(&Ring) -> usize, usize); 2] =
-            [(|ring| ring.bytes, TRACE_BYTES_KEPT), (|ring| ring.kept.len(), TRACES_KEPT)];
-        for (size, most) in limits {
-            while rings.iter().map(|ring| size(ring)).sum::<usize>() > most
-                && let Some(largest) = rings.iter_mut().max_by_key(|ring| size(ring))
+        lock(&own).push_back(trace);
+        let limits: [(fn(&Size) -> usize, usize); 2] =
+            [(|size| size.bytes, TRACE_BYTES_KEPT), (|size| size.traces, TRACES_KEPT)];
+        for (measure, most) in limits {
+            while sizes.values().map(measure).sum::<usize>() > most
+                && let Some((largest, size)) = sizes.iter_mut().max_by_key(|(_, size)| measure(size))
+                && let Some(oldest) = self.by_tenant.get(largest).and_then(|kept| lock(&kept).pop_front())
             {
-                let freed = largest.kept.pop_front().map_or(0, |oldest| oldest.record.len());
-                largest.bytes -= freed;
+                *size = Size { traces: size.traces - 1, bytes: size.bytes - oldest.record.len() };
             }
         }
     }
 
-    /// Forgets the traces of these customers.
+    /// Deletes the traces of the given customers.
     pub(crate) fn forget(&self, tenant: &TenantId, customers: &[CustomerId]) {
-        if let Some(ring) = self.by_tenant.get(tenant) {
-            let mut ring = lock(&ring);
-            ring.kept.retain(|trace| !customers.contains(&trace.customer));
-            ring.bytes = ring.kept.iter().map(|trace| trace.record.len()).sum();
+        if let Some(size) = lock(&self.sizes).get_mut(tenant)
+            && let Some(kept) = self.by_tenant.get(tenant)
+        {
+            let mut kept = lock(&kept);
+            kept.retain(|trace| !customers.contains(&trace.customer));
+            *size = Size { traces: kept.len(), bytes: kept.iter().map(|trace| trace.record.len()).sum() };
         }
     }
 
     /// Returns a tenant's traces, newest first.
     pub fn of(&self, tenant: &TenantId) -> Vec<KeptTrace> {
-        self.by_tenant.get(tenant).map_or_else(Vec::new, |ring| lock(&ring).kept.iter().rev().cloned().collect())
+        self.by_tenant.get(tenant).map_or_else(Vec::new, |kept| lock(&kept).iter().rev().cloned().collect())
     }
 
     /// Returns the newest traces of some customers, each up to a time. Beyond [`EXPORTED_TRACE_BYTES_MAX`], the records are left out.
@@ -150,14 +147,14 @@ impl Traces {
     pub fn usage(&self, tenant: &TenantId) -> TableUse {
         TableUse {
             table: "traces",
-            used: self.by_tenant.get(tenant).map_or(0, |ring| lock(&ring).kept.len() as u64),
+            used: self.by_tenant.get(tenant).map_or(0, |kept| lock(&kept).len() as u64),
             limit: TRACES_KEPT as u64,
         }
     }
 }
 
-fn lock(ring: &Mutex<Ring>) -> MutexGuard<'_, Ring> {
-    ring.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]
@@ -191,5 +188,14 @@ mod tests {
         );
         traces.keep(kept(1, TRACE_BYTES_KEPT + 1));
         assert!(traces.of(&TenantId::new("odd")).is_empty(), "one that is larger than all there is room for");
+    }
+
+    #[test]
+    fn forgotten_traces_free_their_room() {
+        let traces = Traces::default();
+        traces.keep(kept(0, TRACE_BYTES_KEPT / 2));
+        traces.forget(&TenantId::new("even"), &[CustomerId::new("c")]);
+        traces.keep(kept(1, TRACE_BYTES_KEPT));
+        assert_eq!(["even", "odd"].map(|tenant| traces.of(&TenantId::new(tenant)).len()), [0, 1]);
     }
 }

@@ -3,6 +3,7 @@
 //! A sample puts its tenant in debt, and time pays the debt off. Every [`SAMPLES_PER_HALVING`] samples of debt halve the chance of the next one.
 //! A sample's weight is the inverse of its chance, so sums of weights are unbiased (Horvitz and Thompson, 1952).
 
+use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
@@ -23,6 +24,8 @@ const HALVINGS_MAX: u32 = 31;
 #[derive(Default)]
 pub(super) struct Sampler {
     debts: PerTenant<Mutex<Debt>>,
+    /// The tenants in debt, each with the time when its debt is paid off. Only a finished sample takes this lock.
+    debtors: Mutex<BTreeMap<TenantId, Instant>>,
     /// Samples that are not counted yet. They are every tenant's debt, which bounds their number when the background threads fall behind.
     open: AtomicU32,
 }
@@ -81,15 +84,16 @@ impl Sampler {
 impl Drop for Sample {
     fn drop(&mut self) {
         self.sampler.open.fetch_sub(1, Relaxed);
-        let (debts, now) = (self.sampler.debts.sorted(), Instant::now());
+        let (mut debtors, now) = (lock(&self.sampler.debtors), Instant::now());
         // Tenants in debt share the node's rate.
-        let others = debts.iter().filter(|(tenant, debt)| *tenant != self.tenant && lock(debt).paid_at > now).count();
-        let payoff = (self.cost * SAMPLE_PAYOFF_PER_COST).max(SAMPLE_PAYOFF_MIN) * (others as u32 + 1);
+        debtors.retain(|tenant, paid_at| *tenant != self.tenant && *paid_at > now);
+        let payoff = (self.cost * SAMPLE_PAYOFF_PER_COST).max(SAMPLE_PAYOFF_MIN) * (debtors.len() as u32 + 1);
         if let Some(debt) = self.sampler.debts.get(&self.tenant) {
             // The time is read under the lock, so that `since` never goes back.
             let (mut debt, now) = (lock(&debt), Instant::now());
             (debt.samples, debt.since) = (debt.samples_at(now) + 1.0, now);
             debt.paid_at = debt.paid_at.max(now) + payoff;
+            debtors.insert(self.tenant.clone(), debt.paid_at);
         }
     }
 }
