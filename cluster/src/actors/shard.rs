@@ -92,7 +92,8 @@ impl ShardContext {
             }
             Effect::Report { generation, reports } => self.meta.report(self.leader.shard, generation, reports),
             Effect::Offload(pending, job) => self.offload(pending, job),
-            Effect::Contended { is_for_cap } => self.inbox.meter.note_outrun(is_for_cap),
+            Effect::Contended { is_for_cap: true } => self.inbox.meter.outrun_for_cap.add(1),
+            Effect::Contended { is_for_cap: false } => self.inbox.meter.outrun_for_policy.add(1),
             Effect::Evicted(count) => self.inbox.meter.evicted.add(count as u64),
         }
     }
@@ -328,7 +329,8 @@ impl ShardBody {
             self.leader.refuse_queued(&reason);
         }
         if let Some((commands, leader)) = self.leader.next_entry() {
-            self.context.inbox.meter.note_entry(commands.len());
+            self.context.inbox.meter.entries.add(1);
+            self.context.inbox.meter.commands.add(commands.len() as u64);
             while self.proposals.try_join_next().is_some() {}
             let (propose, myself) = (Arc::clone(&self.propose), myself.clone());
             task::spawn_in(&mut self.proposals, async move {

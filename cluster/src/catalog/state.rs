@@ -61,10 +61,12 @@ pub(crate) fn touched_offers(catalog: &TenantCatalog, effect: &[Touched]) -> Vec
 
 /// Converts the result of a roster change to a command's outcome.
 fn applied_or_barred(done: Result<(), String>) -> MetaOutcome {
-    match done {
-        Ok(()) => MetaOutcome::Notices(Vec::new()),
-        Err(reason) => MetaOutcome::Barred(reason),
-    }
+    done.map_or_else(MetaOutcome::Barred, |()| MetaOutcome::Notices(Vec::new()))
+}
+
+/// Converts the node id and replica id of an enrollment, or its refusal, to a command's outcome.
+fn enrolled_or_barred(done: Result<(u64, u64), String>) -> MetaOutcome {
+    done.map_or_else(MetaOutcome::Barred, |(node, replica)| MetaOutcome::Enrolled { node, replica })
 }
 
 impl MetaState {
@@ -186,16 +188,10 @@ impl MetaState {
             }
             MetaOp::Enroll(info) => {
                 let (shards, index) = (self.shards(), position.index);
-                match self.arrange(|roster| roster.enroll(info, shards, index)) {
-                    Ok((node, replica)) => MetaOutcome::Enrolled { node, replica },
-                    Err(reason) => MetaOutcome::Barred(reason),
-                }
+                enrolled_or_barred(self.arrange(|roster| roster.enroll(info, shards, index)))
             }
             MetaOp::Replace { disk, given_up } => {
-                match self.arrange(|roster| roster.replace(*disk, given_up, position.index)) {
-                    Ok((node, replica)) => MetaOutcome::Enrolled { node, replica },
-                    Err(reason) => MetaOutcome::Barred(reason),
-                }
+                enrolled_or_barred(self.arrange(|roster| roster.replace(*disk, given_up, position.index)))
             }
             MetaOp::Able { disk, level } => applied_or_barred(self.arrange(|roster| roster.enable(*disk, *level))),
             MetaOp::Level(level) => applied_or_barred(self.arrange(|roster| roster.raise(*level))),

@@ -163,11 +163,6 @@ impl Views {
 
     /// Returns [`InForce::revision`].
     pub(crate) fn revision(&self) -> Revision {
-        *self.revision.borrow()
-    }
-
-    /// As [`Views::revision`], but cheaper for frequent callers.
-    pub(crate) fn load_revision(&self) -> Revision {
         self.in_force.load().revision
     }
 
@@ -220,7 +215,7 @@ impl Views {
     /// # Errors
     /// If `next` is older than the views in force. Those stay, because an older catalog could undo an exclusion or the revocation of a key.
     pub(crate) fn swap(&self, next: InForce) -> Result<(), Violation> {
-        let (revision, before) = (next.revision, self.load_revision());
+        let (revision, before) = (next.revision, self.revision());
         if revision < before {
             let details = format!("revision {revision} was compiled after revision {before}");
             return Err(Violation { invariant: Invariant::Revision, group: Group::Meta, details });
@@ -251,6 +246,6 @@ mod tests {
         let swap = |revision| views.swap(InForce { revision: Revision(revision), ..InForce::default() });
         assert_eq!((swap(7), swap(7)), (Ok(()), Ok(())));
         assert_eq!(swap(6).unwrap_err().invariant, Invariant::Revision);
-        assert_eq!((views.revision(), views.load_revision()), (Revision(7), Revision(7)));
+        assert_eq!((views.revision(), *views.watch().borrow()), (Revision(7), Revision(7)));
     }
 }

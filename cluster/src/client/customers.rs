@@ -288,15 +288,13 @@ impl Handle {
     pub async fn forget_traces(&self, tenant: &TenantId, ids: &[CustomerId], deadline: Instant) {
         self.traces().forget(tenant, ids);
         let patience = deadline.min(Instant::now() + FORGET_TIMEOUT);
-        join_all(self.other_nodes().into_iter().map(|node| {
+        let notify = |node: u64| async move {
             let forget = ToNode::ForgetTraces { tenant: tenant.clone(), customers: ids.to_vec() };
-            async move {
-                if let Err(error) = self.inner.leader_client.call_node(node, forget, patience).await {
-                    tracing::info!(node, %error, "could not notify another node to forget traces");
-                }
+            if let Err(error) = self.inner.leader_client.call_node(node, forget, patience).await {
+                tracing::info!(node, %error, "could not notify another node to forget traces");
             }
-        }))
-        .await;
+        };
+        join_all(self.other_nodes().into_iter().map(notify)).await;
     }
 
     /// Returns the traces that this node keeps.

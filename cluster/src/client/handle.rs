@@ -185,7 +185,7 @@ impl Handle {
 
     /// Returns the newest catalog revision that this node has applied. Keys are checked at it. A tenant's view may be older.
     pub fn revision(&self) -> Revision {
-        self.local().views.load_revision()
+        self.local().views.revision()
     }
 
     /// Returns the revision up to which a tenant's view on this node has all its changes.

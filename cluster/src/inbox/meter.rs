@@ -110,18 +110,6 @@ impl ShardMeter {
         }
     }
 
-    /// Counts a proposed log entry with `commands` commands.
-    pub(crate) fn note_entry(&self, commands: usize) {
-        self.entries.add(1);
-        self.commands.add(commands as u64);
-    }
-
-    /// Counts a decision that `apply` refused: for lack of a cap's unit if `is_for_cap`, otherwise under a policy.
-    pub(crate) fn note_outrun(&self, is_for_cap: bool) {
-        let counter = if is_for_cap { &self.outrun_for_cap } else { &self.outrun_for_policy };
-        counter.add(1);
-    }
-
     /// Counts an answered outcome, in the first category that applies to it.
     pub(crate) fn note_responded(&self, responded: &Responded) {
         let counter = match *responded {

@@ -49,7 +49,7 @@ impl LeaseHolder {
 
     /// Returns true if the node may decide and authenticate under its current catalog revision.
     pub(crate) fn is_held(&self) -> bool {
-        self.lease.is_held(self.views.load_revision())
+        self.lease.is_held(self.views.revision())
     }
 
     /// Returns how long the node has been without a lease; `None` while it holds one.
@@ -59,7 +59,7 @@ impl LeaseHolder {
 
     /// Returns the newest fence seen in a grant, the newest revision seen in a grant, and the revision in force here.
     pub(crate) fn named(&self) -> (Revision, Revision, Revision) {
-        (self.lease.fence(), Revision(self.named.load(Ordering::Relaxed)), self.views.load_revision())
+        (self.lease.fence(), Revision(self.named.load(Ordering::Relaxed)), self.views.revision())
     }
 
     /// Returns at once if the lease is held. Otherwise requests a lease and waits briefly for it.

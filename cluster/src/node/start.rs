@@ -471,10 +471,7 @@ fn meet(node: &mut Built, ports: &Ports, standing: Standing) {
     task::spawn_in(&mut tasks, hosting.run(roster));
     task::spawn_in(&mut tasks, routing::forward_undelivered(leader_client.clone()));
     task::spawn_in(&mut tasks, routing::learn_from_others(leader_client.clone(), Arc::clone(&node.inner.learning)));
-    task::spawn_in(
-        &mut tasks,
-        routing::gossip_leadership(leader_client.clone(), groups, Arc::clone(&leader_client.local.views), info.boots),
-    );
+    task::spawn_in(&mut tasks, routing::gossip_leadership(leader_client.clone(), groups, info.boots));
     task::spawn_in(&mut tasks, node.inner.merging().run());
     task::spawn_in(&mut tasks, crate::membership::joining::enroll(leader_client.clone(), info));
 }
@@ -483,9 +480,9 @@ impl Handle {
     /// Waits until this node's catalog is recent enough, and every group in the cluster has a leader or has been without one for a while. From then
     /// on the node accepts leaderships. A full disk does not make it wait forever either: callers are informed of what is missing.
     pub async fn wait_until_started(&self) {
-        let inner = &self.inner;
+        let (inner, local) = (&self.inner, self.local());
         let all_led = async {
-            self.local().views.wait_until_in_force().await;
+            local.views.wait_until_in_force().await;
             // What cannot be led while others are away must not keep this node from answering for what can.
             let until = Instant::now() + Duration::from_millis(START_UNLED_MS_MAX);
             while !inner.unled().is_empty() && Instant::now() < until {
@@ -496,11 +493,8 @@ impl Handle {
             let mut patience = DEGRADED_START_MS;
             while patience > 0 {
                 tokio::time::sleep(Duration::from_millis(10)).await;
-                patience = if self.local().groups.trouble().is_some() {
-                    patience.saturating_sub(10)
-                } else {
-                    DEGRADED_START_MS
-                };
+                patience =
+                    if local.groups.trouble().is_some() { patience.saturating_sub(10) } else { DEGRADED_START_MS };
             }
         };
         tokio::select! {

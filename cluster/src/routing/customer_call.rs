@@ -183,14 +183,15 @@ impl Local {
         deadline: Instant,
     ) -> Result<Box<Draft>, Error> {
         let (call, assumed, tenant) = (decide.call, decide.assumed.clone(), &view.tenant);
-        let is_traced = !call.dry_run && self.draw_trace(view);
+        let is_traced = !call.dry_run && self.draw(view.catalog.settings().trace_percent.0 / 100.0);
         if is_traced {
             Arc::make_mut(&mut decide).call.trace = true;
         }
         let is_explained = decide.request.explain != Explain::Off;
         let sample = if call.dry_run { None } else { self.delivery.draw(tenant) };
         let place = if call.dry_run { None } else { self.draw_for_certificate(view) };
-        if (sample.is_some() || place.is_some()) && !is_explained {
+        let is_sampled = sample.is_some() || place.is_some();
+        if is_sampled && !is_explained {
             // The shard then hands out what the decision has read.
             Arc::make_mut(&mut decide).request.explain = EVERY_OFFER;
         }
@@ -201,7 +202,6 @@ impl Local {
             }
             Served::Answer(_) | Served::State(_) => return Err(Error::Unknown),
         };
-        let is_sampled = sample.is_some() || place.is_some();
         let inputs =
             if is_explained { draft.inputs.as_ref().filter(|_| is_sampled).cloned() } else { draft.inputs.take() };
         if draft.inputs.is_some() {
@@ -227,8 +227,7 @@ impl Local {
 
     /// Draws whether the certificate samples this decision of a paced tenant. Returns a permit to queue the sample.
     fn draw_for_certificate(&self, view: &TenantView) -> Option<OwnedSemaphorePermit> {
-        let is_drawn =
-            view.snapshot.has_paced_caps() && (self.entropy.u64() as f64) < SAMPLED_SHARE * (u64::MAX as f64);
+        let is_drawn = view.snapshot.has_paced_caps() && self.draw(SAMPLED_SHARE);
         is_drawn.then(|| self.delivery.place_for_certificate())?
     }
 
@@ -260,10 +259,9 @@ impl Local {
         });
     }
 
-    /// Draws whether this decision falls into the share that the tenant traces automatically.
-    fn draw_trace(&self, view: &TenantView) -> bool {
-        let percent = view.catalog.settings().trace_percent.0;
-        percent > 0.0 && (self.entropy.u64() as f64) < percent / 100.0 * (u64::MAX as f64)
+    /// Returns true with the given probability. A probability of 0 uses no randomness.
+    fn draw(&self, probability: f64) -> bool {
+        probability > 0.0 && (self.entropy.u64() as f64) < probability * (u64::MAX as f64)
     }
 
     /// Returns the encoded trace if it is wanted and an answer can carry it. This node keeps all others, and the sampled ones.

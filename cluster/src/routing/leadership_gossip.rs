@@ -6,18 +6,12 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::{LeaderClient, Message};
-use crate::catalog::view::Views;
 use crate::raft::groups::RaftGroups;
 use crate::routing::directory::LeadershipGossip;
 use crate::types::limits::{GOSSIP_INTERVAL_MS, GOSSIP_POLL_MS};
 
 /// Announces which groups this node leads. `boots` is the node's boot count. Runs forever: stop it by dropping its task.
-pub(crate) async fn gossip_leadership(
-    leader_client: LeaderClient,
-    groups: Arc<RaftGroups>,
-    views: Arc<Views>,
-    boots: u64,
-) {
+pub(crate) async fn gossip_leadership(leader_client: LeaderClient, groups: Arc<RaftGroups>, boots: u64) {
     let own = leader_client.directory.own();
     let (mut last_sent, mut sent_at, mut words) = (None, Instant::now(), 0);
     loop {
@@ -32,7 +26,7 @@ pub(crate) async fn gossip_leadership(
                 leads: claims.clone(),
                 takes_leads: leader_client.directory.takes_leads(),
                 can_write,
-                in_force: views.revision(),
+                in_force: leader_client.local.views.revision(),
                 age_ms: 0,
             };
             leader_client.directory.hear(own, claim.clone());
