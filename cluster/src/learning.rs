@@ -22,24 +22,24 @@ use tokio::time::Instant;
 use crate::ports::offload::{self, Offload};
 use crate::types::limits::{EVIDENCE_PUBLISH_MS, LEARN_BULK_BYTES_MAX, LEARN_MERGE_MS};
 
-/// The version of a shard's tallies. A later mark compares as larger.
+/// The version of a shard's tallies (its counts of impressions and outcomes). A later version compares as larger.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub(crate) struct Mark {
     /// Number of times the shard was recovered.
     pub(crate) generation: u64,
-    /// Number of changes to the evidence, over all tenants.
+    /// Number of changes to the shard's learning evidence, over all tenants.
     pub(crate) changes: u64,
 }
 
 impl Mark {
-    /// Returns a shard's current mark. O(tenants).
+    /// Returns the current version of a shard's tallies. O(tenants).
     fn of(state: &ShardState) -> Self {
         let changes = state.evidence_by_tenant().map(|(_, evidence)| evidence.changes());
         Mark { generation: state.generation(), changes: changes.fold(0, u64::saturating_add) }
     }
 }
 
-/// The tallies of one shard.
+/// One shard's counts of impressions and outcomes, in the form that nodes exchange.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub(crate) struct Counted {
     pub(crate) shard: ShardId,
@@ -57,7 +57,7 @@ fn size_of_groups(tallies: &Tallies) -> usize {
 
 impl Counted {
     /// Packs a replica's tallies into `room` bytes. If they do not fit, the tallies of customer groups are dropped tenant by tenant, largest first.
-    /// The tallies that determine the overall P still reach every node. Every replica drops the same tallies. O(entries).
+    /// Each offer's overall propensity thus still reaches every node. All replicas drop the same tallies. O(entries).
     fn new(shard: ShardId, mark: Mark, tenants: BTreeMap<TenantId, Tallies>, room: usize) -> Self {
         let mut counted = Counted { shard, mark, tenants };
         let mut size = counted.size();
@@ -88,7 +88,7 @@ impl Counted {
     }
 }
 
-/// The tallies of a local replica, in the replica's own form. They are converted to [`Counted`] outside its thread.
+/// A local replica's tallies before conversion to [`Counted`], which happens outside the replica's thread.
 struct Fresh {
     mark: Mark,
     tenants: Vec<(TenantId, Arc<Counts>)>,
@@ -123,7 +123,7 @@ impl Board {
     }
 }
 
-/// The tallies of all shards as this node knows them, and the tables learned from them.
+/// This node's copy of all shards' tallies, and each tenant's statistics that are learned from the tallies.
 pub(crate) struct Learning {
     board: Mutex<Board>,
     learned: ArcSwap<BTreeMap<TenantId, Arc<Learned>>>,
@@ -132,7 +132,7 @@ pub(crate) struct Learning {
 }
 
 impl Learning {
-    /// Creates the empty state for a cluster with this many shards.
+    /// Creates a `Learning` without tallies, for a cluster with `shards` shards.
     pub(crate) fn new(shards: u16) -> Self {
         let shards = (0..shards).map(|_| None).collect();
         Learning {
@@ -147,12 +147,12 @@ impl Learning {
         self.board.lock().expect("no holder panics")
     }
 
-    /// Returns the table that a decision of this tenant reads. Later updates do not change it. O(log tenants).
+    /// Returns a tenant's current learned statistics. Later updates do not change the result. O(log tenants).
     pub(crate) fn of(&self, tenant: &TenantId) -> Arc<Learned> {
         Arc::clone(self.learned.load().get(tenant).unwrap_or(&self.nothing))
     }
 
-    /// Publishes the tallies of a local replica to the board. O(tenants).
+    /// Hands a local replica's tallies to the task that sums the tallies of all shards. O(tenants).
     fn publish_tallies(&self, shard: ShardId, mark: Mark, state: &ShardState) {
         let tenants = state.evidence_by_tenant().filter(|(_, evidence)| evidence.changes() > 0);
         let tenants = tenants.map(|(tenant, evidence)| (tenant.clone(), Arc::clone(evidence.weighted())));
@@ -175,12 +175,12 @@ impl Learning {
         }
     }
 
-    /// Returns the mark of each shard known on this node.
+    /// Returns the version of each shard's tallies on this node.
     pub(crate) fn marks(&self) -> Vec<(ShardId, Mark)> {
         self.board().shards.iter().flatten().map(|counted| (counted.shard, counted.mark)).collect()
     }
 
-    /// Returns the tallies known here that are newer than `marks`, up to `room` bytes, and whether there are more.
+    /// Returns up to `room` bytes of tallies that are newer than `marks`, and true if more remain.
     pub(crate) fn later_than(&self, marks: &[(ShardId, Mark)], room: usize) -> (Vec<Counted>, bool) {
         let marks: BTreeMap<ShardId, Mark> = marks.iter().copied().collect();
         let is_later = |counted: &&Arc<Counted>| marks.get(&counted.shard).is_none_or(|mark| *mark < counted.mark);
@@ -199,7 +199,7 @@ impl Learning {
         (fitting, has_more)
     }
 
-    /// Sums the changed tallies and swaps in the new tables. Must not be called concurrently.
+    /// Sums the changed tallies and replaces the learned statistics. Must not be called concurrently.
     fn merge(&self) {
         let fresh = std::mem::take(&mut self.board().fresh);
         for (shard, Fresh { mark, tenants }) in fresh {
@@ -223,7 +223,7 @@ impl Learning {
         self.learned.store(Arc::new(learned));
     }
 
-    /// Keeps the learned tables up to date with the board. Runs until its task is dropped.
+    /// Recomputes the learned statistics whenever new tallies arrive. Runs until its task is dropped.
     pub(crate) async fn run(self: Arc<Self>, offload: Arc<dyn Offload>) {
         loop {
             self.news.notified().await;
@@ -238,7 +238,7 @@ impl Learning {
     }
 }
 
-/// Publishes one replica's tallies to the node's board, at a limited rate and only when they have changed.
+/// Publishes one replica's tallies to the node's [`Learning`] when they change, at a limited rate.
 #[derive(Default)]
 pub(crate) struct Posting {
     posted: Mark,

@@ -32,41 +32,41 @@ use crate::catalog::roster::NodeStanding;
 use crate::catalog::view::TenantView;
 use crate::types::group::Group;
 
-/// Identifies a retried call: a 128-bit hash of the caller's key, XXH3-64 of the canonical body.
+/// The idempotency key of a call, with a hash of the request body that detects a reused key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct CallKey {
-    /// Hash of the key.
+    /// A 128-bit hash of the caller's idempotency key.
     pub key: u128,
-    /// Hash of the body.
+    /// The XXH3-64 hash of the canonical request body.
     pub body: u64,
 }
 
-/// The options of a call.
+/// The options of a call about one customer, such as a decision or an outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Call {
     /// Time when the caller stops waiting.
     pub deadline: Instant,
     /// The idempotency key. Calls with the same key take effect only once.
     pub idempotency: Option<CallKey>,
-    /// An earlier decision of the same customer whose unshown units are given back in the same batch.
+    /// An earlier decision for the same customer that this call replaces. Its reservations are released.
     pub supersedes: Option<DecisionId>,
-    /// Decide, but record and take nothing.
+    /// True for a dry run, which decides but records nothing and uses no budget.
     pub dry_run: bool,
-    /// Records the decision's inputs, so that the decision can be replayed.
+    /// True to record the decision's inputs, so that the decision can be replayed.
     pub trace: bool,
-    /// The page or visit. Calls that share it get different offers.
+    /// The key of the page view or visit. Calls with the same key get different offers.
     pub page: Option<PageKey>,
     /// The time that a dry run simulates; `None` for the current time.
     pub at: Option<Timestamp>,
-    /// The only offer that a dry run explains.
+    /// Limits a dry run's explanation of removed offers to this offer.
     pub focus: Option<OfferKey>,
-    /// The caller's proof of identity.
+    /// The trust level of the caller, which depends on its credentials.
     pub trust: Trust,
     /// See [`Provenance::is_excess`].
     pub is_excess: bool,
-    /// A dry run leaves out the offers that have a cap.
+    /// True if a dry run leaves out the offers that have a cap.
     pub spares_budgets: bool,
-    /// If the customer's id is an alias, a decision ends the alias instead of following it.
+    /// True if a decision for a merged customer id unlinks the id, instead of using the merged profile.
     pub ends_alias: bool,
 }
 
@@ -89,7 +89,7 @@ impl Call {
         }
     }
 
-    /// Returns the caller, as far as evidence depends on it.
+    /// Returns the facts about the caller that determine whether the call counts as evidence for learning.
     pub(crate) fn provenance(&self) -> Provenance {
         Provenance { trust: self.trust, is_excess: self.is_excess }
     }
@@ -138,18 +138,18 @@ impl<C> Decode<C> for Call {
 }
 bincode::impl_borrow_decode!(Call);
 
-/// The cluster as a node sees it.
+/// The nodes and Raft groups of the cluster, as known to one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterReport {
     /// The cluster's id.
     pub cluster: u128,
     /// The id of the reporting node.
     pub node: u64,
-    /// The node that leads the catalog.
+    /// The id of the node that leads the catalog's Raft group, if known.
     pub meta_leader: Option<u64>,
-    /// All nodes, by id.
+    /// All nodes, sorted by id.
     pub nodes: Vec<NodeReport>,
-    /// The meta group, then the shards by number.
+    /// All Raft groups: first the meta group, then the shards by number.
     pub groups: Vec<GroupReport>,
 }
 
@@ -162,7 +162,7 @@ pub struct NodeReport {
     pub peer_address: String,
     /// The address of the node's HTTP interface.
     pub http_address: String,
-    /// Nodes of one zone fail together.
+    /// The node's failure zone. Nodes in one zone may fail together.
     pub zone: String,
     /// The intended state of the node.
     pub standing: NodeStanding,
@@ -176,20 +176,20 @@ pub struct NodeReport {
     pub replicas: usize,
 }
 
-/// A group's members, by node.
+/// One Raft group in a cluster report, with its members as node ids.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupReport {
-    /// The shard; `None` for the meta group.
+    /// The shard that the group replicates; `None` for the meta group.
     pub shard: Option<ShardId>,
-    /// The node that leads, if one is known to.
+    /// The id of the node that leads the group; `None` if no leader is known.
     pub leader: Option<u64>,
     /// The leader's Raft term.
     pub term: u64,
-    /// Nodes that vote.
+    /// The ids of the nodes whose replicas vote.
     pub voters: Vec<u64>,
-    /// Nodes that receive everything and do not vote.
+    /// The ids of the nodes whose replicas receive the log but do not vote.
     pub learners: Vec<u64>,
-    /// The voters whose replica was given up and is being replaced by a new one. They do not vote at the moment.
+    /// The ids of the voting nodes whose abandoned replica is being replaced. These nodes cannot vote yet.
     pub renewing: Vec<u64>,
     /// The intended voters and learners, while they differ from the current ones.
     pub target: Option<(Vec<u64>, Vec<u64>)>,
@@ -202,7 +202,7 @@ pub struct GroupReport {
 pub struct Progress {
     /// The number of log entries that the replica on each node lacks; `None` for a replica that does not answer.
     pub lags: BTreeMap<u64, Option<u64>>,
-    /// The groups whose members or leader have yet to change. Only the meta group's leader, which plans the moves, lists any.
+    /// The groups whose members or leader have yet to change. Empty except in the meta leader's report.
     pub moving: Vec<Group>,
 }
 
@@ -225,24 +225,24 @@ pub struct Examined {
     /// Time when the replica was started. A node restarts a replica from its on-disk state if its actor died, or if no other replica took over the
     /// leadership that it gave up. Between restarts a replica never moves backwards.
     pub began: Instant,
-    /// The last entry that is applied.
+    /// The position of the last log entry that the replica has applied.
     pub position: Position,
-    /// Index of the last entry that its log holds, or held before a snapshot took its place.
+    /// Index of the last entry in the replica's log, including entries that a snapshot has replaced.
     pub log_end: u64,
     /// Number of times that another replica's snapshot has replaced this replica's state since it was started.
     pub installs: u64,
-    /// The term in which it leads, if it does.
+    /// The Raft term in which the replica leads; `None` if it does not lead.
     pub leads_in_term: Option<u64>,
-    /// The state in its stored form: of a shard `ShardState::decode_chunks` reads it, of the meta group `MetaState::decode_chunks`.
+    /// The encoded state, as `ShardState::decode_chunks` or `MetaState::decode_chunks` reads it.
     pub pieces: Vec<Vec<u8>>,
 }
 
 /// The node that answers calls about a customer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LeaderLocation {
-    /// On this node.
+    /// This node leads the customer's shard.
     Here,
-    /// On the given node, as far as this node knows.
+    /// The node with this id leads the customer's shard, as far as this node knows.
     At(u64),
     /// The customer's shard has no known leader.
     Nowhere,
@@ -251,7 +251,7 @@ pub enum LeaderLocation {
 /// The reason why a decision is degraded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum Degraded {
-    /// Other decisions took the last units three times in a row, so offers that need units of global caps were left
+    /// Concurrent decisions took the remaining budget three times in a row, so offers with global caps were left
     /// out.
     Contention,
 }
@@ -259,27 +259,27 @@ pub enum Degraded {
 /// A decision with the cluster's metadata. In messages between nodes, a revision replaces the catalog view.
 #[derive(Clone, Debug, Encode, Decode)]
 pub struct Decided<View = Arc<TenantView>> {
-    /// The decision.
+    /// The engine's result: the proposed offers and any explanation.
     pub decision: Decision,
-    /// The decision's id in the profile. A decision that takes no units has an id too.
+    /// The id of the decision. Every decision has an id, even if it reserves nothing.
     pub id: DecisionId,
-    /// Log time of the decision.
+    /// Time of the decision, by the clock of the shard's log.
     pub at: Timestamp,
     /// The seed of the decision's random draws. The same seed and inputs give an identical decision.
     pub seed: u64,
     /// True if the idempotency key was seen before. The original decision is returned, without its explanation.
     pub duplicate: bool,
-    /// Ranks (from 1) of a repeated answer's propositions that may not be shown now, with the reasons. The others keep their ranks.
+    /// For a duplicate, the ranks (from 1) of the propositions that may no longer be shown, with the reasons.
     pub excluded: BTreeMap<u16, RemovalReason>,
-    /// The values that were compared, for offers that the explanation lists as removed.
+    /// For each removed offer in the explanation, the values that its rules compared.
     pub comparisons: BTreeMap<OfferKey, Vec<Comparison>>,
-    /// The reason why the decision is degraded, if it is.
+    /// The reason why the decision is degraded; `None` for a normal decision.
     pub degraded: Option<Degraded>,
-    /// The catalog used for the decision (for a duplicate, the newest one), or one that agrees on all that it shows.
+    /// The catalog that the decision used, or an equivalent revision. For a duplicate, the newest catalog.
     pub view: View,
     /// Expiry time of each proposition's reserved units; `None` for propositions that reserve none.
     pub expires: Vec<Option<Timestamp>>,
-    /// The encoded trace, if one was requested and an answer can carry it. A duplicate has none, because it was not decided again.
+    /// The encoded trace, if it was requested and fits into an answer. A duplicate has no trace.
     pub trace: Option<Vec<u8>>,
 }
 
@@ -301,7 +301,7 @@ impl<View> Decided<View> {
         }
     }
 
-    /// Returns the same decision with another form of its view.
+    /// Returns the same decision with its `view` field replaced.
     pub(crate) fn with_view<Other>(self, view: Other) -> Decided<Other> {
         let Decided { decision, id, at, seed, duplicate, excluded, comparisons, degraded, expires, trace, view: _ } =
             self;
@@ -309,7 +309,7 @@ impl<View> Decided<View> {
     }
 }
 
-/// The progress of listing a shard's customers.
+/// A position in the paged listing of a shard's customers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Listing {
     pub(crate) shard: ShardId,
@@ -322,46 +322,46 @@ impl Listing {
         f64::from(self.part) / CHUNKS as f64
     }
 
-    /// Returns the position as the cursor of a page.
+    /// Returns the position as a pagination cursor.
     pub fn cursor(self) -> String {
         format!("{}.{}", self.shard.0, self.part)
     }
 }
 
-/// An outcome, with names resolved by the caller.
+/// A request to record an outcome. The caller has already resolved names to catalog keys.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct RespondRequest {
-    /// The tenant.
+    /// The id of the customer's tenant.
     pub tenant: TenantId,
     /// The customer who responded.
     pub customer: CustomerId,
-    /// The proposition answered, when a `recommendationId` was given: decision and rank from 1.
+    /// The decision id and rank (from 1) of the proposition, if the caller gave a `recommendationId`.
     pub proposition: Option<(DecisionId, u16)>,
-    /// Time when that decision was made. Given together with the proposition, or neither is given.
+    /// Time of the proposition's decision. Set if and only if `proposition` is set.
     pub decided_at: Option<Timestamp>,
     /// The offer that was shown.
     pub offer: OfferKey,
     /// The creative that was shown, or `NONE`.
     pub creative: CreativeKey,
-    /// Channel, or NONE.
+    /// The channel in which the offer was shown, or `NONE`.
     pub channel: ChannelKey,
-    /// Placement, or NONE.
+    /// The placement in which the offer was shown, or `NONE`.
     pub placement: PlacementKey,
     /// The outcome that occurred.
     pub outcome: OutcomeKey,
-    /// Money or value of a conversion.
+    /// The monetary value of a conversion.
     pub value: Option<Amount>,
-    /// The order or refund that it reports.
+    /// The order or refund that the outcome reports.
     pub order: Option<OrderReport>,
-    /// Time of the outcome by the client's clock. It is only stored.
+    /// Time of the outcome by the client's clock. The time is stored, but affects nothing.
     pub client_time: Option<Timestamp>,
     /// True if the outcome is evidence for learning. False for fallback, mandatory and held-out propositions.
     pub evidence: bool,
-    /// The customer, as online learners saw them when that decision was made.
+    /// The customer's features for online learners, at the time of the decision.
     pub feature_bins: Vec<FeatureBins>,
     /// The scope of an `opt_out`; `None` with any other outcome.
     pub opt_out: Option<OptOut>,
-    /// The offer was withheld from a held-out customer: the outcome is recorded, and nothing is counted as shown.
+    /// True if the offer was withheld from a holdout customer. The outcome then implies no impression.
     pub withheld: bool,
 }
 
@@ -378,44 +378,44 @@ pub struct Responded {
     pub repeat: bool,
     /// True if the outcome exceeds a cap. The outcome is stored but not counted.
     pub over_cap: bool,
-    /// The refund asked for more than was left of its order, and counted only the rest.
+    /// True if a refund exceeded the remaining value of its order. Only the remaining value was counted.
     pub exceeds_order: bool,
 }
 
-/// A profile as it is read.
+/// A copy of a customer's profile, with attribute and segment names as text.
 #[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
 pub struct ProfileView {
-    /// `customer.*`, in no order.
+    /// The `customer.*` attributes as names and values, in no particular order.
     pub attributes: Vec<(Arc<str>, Value)>,
-    /// Segments, by name.
+    /// The names of the customer's segments, sorted.
     pub segments: Vec<Arc<str>>,
-    /// Rows by schema.
+    /// The customer's row of each schema, as column names and values.
     pub rows: Vec<(SchemaKey, Vec<(Arc<str>, Value)>)>,
-    /// Impressions, oldest first.
+    /// The customer's impressions, oldest first.
     pub exposures: Vec<Exposure>,
-    /// Outcomes, opt-outs, reservations, keys.
+    /// The customer's outcomes, opt-outs, reservations and idempotency keys.
     pub interactions: Option<Box<InteractionHistory>>,
-    /// The last recorded visit of a visitor; `None` for a customer.
+    /// Time of an anonymous visitor's last recorded visit; `None` for a known customer.
     pub last_visit: Option<Timestamp>,
 }
 
 /// The result of looking for a customer's profile.
 #[derive(Clone, Debug)]
 pub struct Found {
-    /// The profile's id. It differs from the customer's if that profile was merged into another.
+    /// The id of the profile. It differs from the requested id if that profile was merged into another.
     pub customer: CustomerId,
     /// The profile; `None` for a customer never seen, or deleted.
     pub profile: Option<ProfileView>,
-    /// A view that names the keys in the profile. On a node that lags, it may lack new ones, but never those of opt-outs.
+    /// The catalog that names the profile's keys. On a lagging node it may lack new entities, but no opt-out target.
     pub view: Arc<TenantView>,
 }
 
-/// An accepted change to the catalog; the snapshot of its revision is in force.
+/// An accepted change to the catalog, which is already in force.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Changed {
-    /// Revision that holds it.
+    /// The catalog revision that contains the change.
     pub revision: Revision,
-    /// Id of the entity written.
+    /// The id of the entity that was written.
     pub id: String,
     /// The effect of the change.
     pub change: proffer_engine::catalog::Changed,
@@ -432,28 +432,28 @@ pub struct ExperimentReport {
     pub unreachable: Vec<ShardId>,
 }
 
-/// The global accounts of an offer.
+/// The state of an offer's global caps.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BudgetReport {
-    /// One per open account: cap by cap, earlier periods first.
+    /// One report for each cap and open period, sorted by cap and then by period.
     pub accounts: Vec<AccountReport>,
 }
 
 /// One global cap in one period: `pool + in flight + Σ shards (free + reserved + spent) = limit`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AccountReport {
-    /// The cap.
+    /// The key of the global cap.
     pub cap: CapKey,
-    /// The period's ordinal number.
+    /// The sequence number of the cap's period.
     pub ordinal: u32,
-    /// The period.
+    /// The start and end of the cap's period.
     pub span: Span,
-    /// Limit in force, in units or micro-units of money.
+    /// The cap's current limit, as a count or in millionths of the currency.
     pub limit: u64,
     /// Units not granted to any shard; negative if the limit was lowered below the granted units. For a soft cap, the
     /// remainder of the limit; negative if the cap was overshot.
     pub pool: i64,
-    /// Granted or returned, not yet seen by the receiver.
+    /// Units in transit between the ledger and the shards: granted or returned, but not yet received.
     pub in_flight: u64,
     /// The holdings of each shard. Shards that hold nothing are omitted.
     pub shards: Vec<ShardReport>,
@@ -464,11 +464,11 @@ pub struct AccountReport {
 /// The use of one global cap in one period, in units or micro-units of money.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Spending {
-    /// The cap.
+    /// The key of the global cap.
     pub cap: CapKey,
-    /// The period.
+    /// The start and end of the cap's period.
     pub span: Span,
-    /// The limit in force.
+    /// The cap's current limit.
     pub limit: u64,
     /// The confirmed units of all shards.
     pub spent: u64,
@@ -478,19 +478,19 @@ pub struct Spending {
     pub pacer: Option<Pacer>,
 }
 
-/// The answers of all nodes to one question.
+/// The answers of all nodes to one request.
 #[derive(Clone, Debug)]
 pub struct Gathered<T> {
-    /// The answers, each with its node.
+    /// The answers, each with the id of the node that gave it.
     pub answers: Vec<(u64, T)>,
     /// The nodes that did not answer in time.
     pub unreachable: Vec<u64>,
 }
 
-/// One shard's holdings in an account.
+/// One shard's share of a global cap in one period.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ShardReport {
-    /// The shard.
+    /// The id of the shard.
     pub shard: ShardId,
     /// Units that decisions may still take.
     pub free: u64,
@@ -498,7 +498,7 @@ pub struct ShardReport {
     pub reserved: u64,
     /// Confirmed units, net of refunds. Negative if the shard has refunded orders that other shards counted.
     pub spent: i128,
-    /// Log time of this report.
+    /// Time of this report, by the clock of the shard's log.
     pub as_of: Timestamp,
 }
 
@@ -511,7 +511,7 @@ pub struct Status {
     pub reasons: Vec<String>,
     /// Notices for the operator that do not block anything: the durability guarantee, and the replicas that are being replaced.
     pub remarks: Vec<String>,
-    /// Newest catalog revision in force here.
+    /// The newest catalog revision in force on this node.
     pub revision: Revision,
     /// Number of shards.
     pub shards: u16,
@@ -520,7 +520,7 @@ pub struct Status {
 /// An operator's request to the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum Operation {
-    /// Moves a node's leaderships, then its replicas, to other nodes that can take them.
+    /// Moves a node's leaderships, and then its replicas, to other nodes.
     Drain {
         /// The node to drain.
         node: u64,

@@ -27,11 +27,11 @@ pub struct KeptTrace {
     pub at: Timestamp,
     /// The revision of the catalog that the decision used.
     pub revision: Revision,
-    /// The encoded trace. It is empty in an export that has no room for it.
+    /// The encoded trace. Empty if an export has exceeded its size limit.
     pub record: Arc<[u8]>,
 }
 
-/// A traced decision in brief.
+/// A summary of a traced decision.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct TraceSummary {
     /// The trace's id.
@@ -40,26 +40,26 @@ pub struct TraceSummary {
     pub customer: CustomerId,
     /// Time of the decision.
     pub at: Timestamp,
-    /// The revision of the catalog that decided.
+    /// The revision of the catalog that the decision used.
     pub revision: Revision,
     /// The channel that the request named.
     pub channel: Option<ChannelKey>,
-    /// The flow that decided; `None` for the base flow.
+    /// The flow that made the decision; `None` for the base flow.
     pub flow: Option<FlowKey>,
     /// The slots that the request named.
     pub slots: Vec<SlotTarget>,
     /// The proposed offers, by rank.
     pub offers: Vec<OfferKey>,
-    /// The reason of the first slot that stayed empty, or of an empty answer.
+    /// The reason why the first empty slot, or the whole answer, has no offer.
     pub empty: Option<EmptyReason>,
-    /// An offer was passed over for lack of a unit of its budget.
+    /// True if an offer was skipped because none of its budget was available.
     pub is_budget_limited: bool,
-    /// A model could not score, or the decision kept losing units to others.
+    /// True if a model could not score, or concurrent decisions kept taking the remaining budget.
     pub is_degraded: bool,
 }
 
 impl KeptTrace {
-    /// Summarizes the trace; `None` if its record is left out. O(record).
+    /// Returns a summary of the trace; `None` if its record is empty or unreadable. O(record).
     pub(crate) fn summary(&self) -> Option<TraceSummary> {
         let Recorded { request, decision, contention, .. } = Trace::decode(&self.record).ok()?.recorded;
         Some(TraceSummary {
@@ -128,7 +128,7 @@ impl Traces {
         self.by_tenant.get(tenant).map_or_else(Vec::new, |kept| lock(&kept).iter().rev().cloned().collect())
     }
 
-    /// Returns the newest traces of some customers, each up to a time. Beyond [`EXPORTED_TRACE_BYTES_MAX`], the records are left out.
+    /// Returns each customer's newest traces up to a time. Records past [`EXPORTED_TRACE_BYTES_MAX`] are empty.
     pub(crate) fn export(&self, tenant: &TenantId, customers: &[(CustomerId, Timestamp)]) -> Vec<KeptTrace> {
         let mut traces = self.of(tenant);
         traces.retain(|trace| customers.iter().any(|(id, until)| *id == trace.customer && trace.at <= *until));

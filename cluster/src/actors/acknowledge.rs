@@ -22,8 +22,8 @@ use crate::types::limits::{
     ESCROW_MESSAGES_MAX, OVER_READ_MS, OVER_READS_MAX, SHARD_NOTICE_WAIT_MS, TELL_SHARDS_AGAIN_MS,
 };
 
-/// Completes a change's duties, then answers its caller. It waits briefly for shards, so that the next decision finds
-/// its units and excess units are returned. A leaderless shard catches up through the ledger's rounds and
+/// Finishes a committed catalog change, then answers its caller. Waits briefly for shards, so that new budgets are
+/// usable and excess units are returned. A shard without a leader catches up through the ledger's rounds and
 /// [`Fences`](super::fences::Fences). Exclusions do not depend on that: every node enforces them, and checks its
 /// answers again before sending them. A caller that stops waiting gets no guarantee.
 pub(super) async fn acknowledge(context: Context, ready: Acknowledgment) {
@@ -38,8 +38,8 @@ pub(super) async fn acknowledge(context: Context, ready: Acknowledgment) {
     }
 }
 
-/// Completes all duties, then returns the answers. `None`: the granter that knew the granted leases is gone, so an exclusion cannot be confirmed to
-/// hold everywhere.
+/// Updates the shards and waits for any exclusion to hold on all nodes, then returns the answers. Returns `None` if
+/// the lease granter stopped before it confirmed the exclusion.
 async fn see_to(
     context: &Context,
     mut answers: Vec<Result<Changed, Error>>,
@@ -59,7 +59,7 @@ async fn see_to(
     }
 }
 
-/// Sends totals to shards, and waits until every shard has committed them.
+/// Sends the ledger's budget totals to shards, and waits until every shard has committed them.
 async fn tell(context: &Context, notices: Vec<(ShardId, EscrowMessage)>, generations: &BTreeMap<ShardId, u64>) {
     let mut messages: BTreeMap<ShardId, Vec<EscrowMessage>> = BTreeMap::new();
     for (shard, message) in notices {

@@ -14,12 +14,12 @@ use crate::meta::leader::Context;
 use crate::types::limits::TELL_SHARDS_AGAIN_MS;
 use crate::types::task;
 
-/// Tells every shard of the newest fence and of the cluster's feature level.
+/// Sends every shard the cluster's feature level and the fence: the oldest catalog revision still allowed.
 pub(super) struct Fences {
     newest: watch::Sender<News>,
 }
 
-/// The fence and feature level that all shards must know.
+/// The fence (the oldest catalog revision still allowed) and the feature level that all shards must know.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct News {
     fence: Revision,
@@ -27,7 +27,7 @@ struct News {
 }
 
 impl Fences {
-    /// Spawns one task for each shard in `tasks`, starting from a fence that all shards know.
+    /// Spawns one task for each shard into `tasks`. The tasks are idle until [`Fences::raise`] is called.
     pub(super) fn new(context: &Context, tasks: &mut JoinSet<()>) -> Self {
         let fences = Fences { newest: watch::Sender::new(News::default()) };
         for shard in 0..context.shards.len() {

@@ -19,10 +19,10 @@ pub(crate) trait GroupState: Sized + Send + 'static {
     /// The result of applying a command.
     type Outcome: Send;
 
-    /// Returns the pieces of the state's snapshot.
+    /// Encodes the state as the pieces of a snapshot.
     fn encode(&self) -> Vec<Vec<u8>>;
 
-    /// Reads the pieces of a snapshot.
+    /// Decodes the state from the pieces of a snapshot.
     fn decode(pieces: Vec<Vec<u8>>) -> Result<Self, String>;
 }
 
@@ -58,15 +58,15 @@ pub(crate) enum LogMsg<S: GroupState> {
     Apply { position: Position, commands: Vec<S::Command>, reply: oneshot::Sender<Vec<S::Outcome>> },
     /// The replica has gained leadership, or lost it (`None`).
     Leads(Option<Leader>),
-    /// Share the committed state.
+    /// Reply with a cheap copy of the committed state.
     Share(oneshot::Sender<S>),
-    /// Replace the state with one from another replica.
+    /// Replace the state with a snapshot from another replica.
     Install { state: Box<S>, position: Position, reply: oneshot::Sender<()> },
     /// The log has ended, so the actor must end too.
     Abandon(String),
 }
 
-/// An actor as its log sees it.
+/// Adapts an actor to the state machine interface that a group's log calls.
 pub(super) struct LogAdapter<S: GroupState, M> {
     pub(super) actor: ActorRef<M>,
     /// Wraps a log message in the actor's message type.

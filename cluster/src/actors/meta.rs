@@ -31,9 +31,9 @@ pub(crate) enum MetaMsg {
     Work,
     /// A message from the log.
     Log(LogMsg<MetaState>),
-    /// The log has answered the entry in flight.
+    /// The result of proposing the current log entry.
     Proposed(Proposed<MetaOutcome>),
-    /// A compile has ended.
+    /// The compile of a tenant's catalog has finished.
     Compiled(Box<Compiled>),
     /// The actor's timer has fired.
     Ring,
@@ -164,7 +164,7 @@ impl MetaBody {
         self.leader.as_mut().expect("the actor ends if a step does not return it")
     }
 
-    /// Runs a step of the leader. One that may be long runs on another thread, so that this one goes on with decisions and leases.
+    /// Runs a step of the meta leader. A long step runs on another thread, so that it delays no decisions or leases.
     async fn run_step<T: Send + 'static>(
         &mut self,
         is_long: bool,
@@ -242,7 +242,7 @@ impl MetaBody {
         Ok(())
     }
 
-    /// Tells the shards of the newest fence, and begins to answer the calls whose changes are in force.
+    /// Tells the shards of the newest exclusion, and starts to answer the calls whose catalog changes are in force.
     fn acknowledge(&mut self) {
         if let Some(fence) = self.leader().fence_to_tell() {
             let level = self.leader().level();

@@ -28,7 +28,7 @@ use crate::types::task;
 
 /// Messages of the supervisor.
 pub(crate) enum RootMsg {
-    /// A dead actor's state is recovered: start it again.
+    /// Start a group's actor with its recovered state.
     Revive(Box<Recovered>),
     /// Stop the actor of a group that is no longer assigned to this node. Its replica has already stopped.
     Unhost(Group, oneshot::Sender<()>),
@@ -42,7 +42,7 @@ pub(crate) enum RootMsg {
     Drain,
 }
 
-/// A group's state, ready for an actor.
+/// A group's state as recovered from disk, with the position of its last applied entry.
 pub(crate) enum Recovered {
     Meta(MetaState, Position),
     Shard(ShardContext, ShardState, Position),
@@ -118,7 +118,7 @@ impl Supervisor {
         answer.await.ok()
     }
 
-    /// Starts a group's replica again, with its actor.
+    /// Restarts a group's replica and its actor.
     pub(crate) fn restart(&self, group: Group) {
         let _ = self.root.cast(RootMsg::Restart(group));
     }
@@ -149,7 +149,7 @@ pub(crate) async fn recover(
     }
 }
 
-/// Starts the supervisor over recovered groups.
+/// Starts the supervisor, and an actor for each recovered group.
 pub(crate) async fn spawn(start: RootStart, recovered: Vec<Recovered>) -> Result<Supervisor, StartError> {
     let shards = Arc::new(start.shards.clone());
     let name = format!("{}/root", start.node);
@@ -363,7 +363,7 @@ impl RootBody {
         self.meta.iter().map(|_| Group::Meta).chain(self.shards.keys().copied())
     }
 
-    /// Writes a snapshot of each of these groups, one after the other.
+    /// Writes a snapshot of each group in `due`, one at a time.
     fn keep(&self, due: Vec<Group>) -> impl Future<Output = ()> + Send + use<> {
         let groups = Arc::clone(&self.start.groups);
         async move {

@@ -39,11 +39,11 @@ pub(crate) enum ShardMsg {
     Work,
     /// A message from the log.
     Log(LogMsg<ShardState>),
-    /// The log has answered the entry in flight.
+    /// The result of proposing the current log entry.
     Proposed(Proposed<Outcome>),
     /// The actor's timer has fired.
     Ring,
-    /// Another revision of the catalog is in force on this node.
+    /// A new catalog revision is in force on this node.
     CatalogChanged,
     /// The result of asking a quorum whether this replica is still the given leader.
     Confirmed(Leader, bool),
@@ -75,7 +75,7 @@ impl ShardContext {
         Now { instant: Instant::now(), wall: self.clock.wall() }
     }
 
-    /// Records a violation, and returns the error that ends the actor. Its successor recovers the state from the disk.
+    /// Records a violated invariant, and returns the error that stops the actor. The actor then restarts from disk.
     fn violated(&self, violation: Violation) -> ActorProcessingErr {
         let error = violation.to_string().into();
         self.violations.record(violation);
@@ -98,7 +98,7 @@ impl ShardContext {
         }
     }
 
-    /// Plans on a background thread. The call then queues again, with its plan.
+    /// Plans a decision on a background thread, then queues the call again with its plan.
     fn offload(&self, mut pending: Box<Pending>, job: Box<PlanJob>) {
         let (background, inbox, tenant) = (Arc::clone(&self.background), Arc::clone(&self.inbox), job.tenant().clone());
         let plan = move || {
@@ -241,7 +241,7 @@ impl ShardBody {
         self.leader.effects().for_each(|effect| self.context.perform(effect));
     }
 
-    /// Begins one call and performs its effects at once. While tenants share the node, the processor time goes to the tenant's throttle.
+    /// Starts one call and performs its effects. While several tenants are active, charges the CPU time to the tenant.
     fn begin(&mut self, pending: Box<Pending>) {
         let (ShardContext { background, clock, entropy, .. }, request) = (&self.context, &pending.request);
         let (now, commands) = (self.context.now(), request.command_count());
@@ -258,7 +258,7 @@ impl ShardBody {
         self.context.inbox.observe(commands, now.instant.elapsed());
     }
 
-    /// Begins a few calls. While the log is slower than the callers, they stay in the inbox, where they are counted.
+    /// Starts a batch of calls. While the log is backed up, calls stay in the inbox, whose limits then apply.
     fn begin_some(&mut self) {
         for _ in 0..BATCH_REQUESTS_MAX {
             if self.leader.is_held_up() {
@@ -287,7 +287,7 @@ impl ShardBody {
         }
     }
 
-    /// Takes some calls from the inbox, and asks a quorum whether this replica leads. The confirmation does not cover later calls.
+    /// Takes a batch of calls from the inbox, and asks a quorum to confirm this replica's leadership for that batch.
     fn confirm(&mut self, myself: &ActorRef<ShardMsg>) {
         let Some(leader) = *self.propose.leader().borrow() else { return };
         if self.confirming || self.leader.is_held_up() {

@@ -19,7 +19,7 @@ use crate::catalog::roster::{Configured, NodeInfo, NodeStanding, Recover};
 use crate::types::founding::Founding;
 use crate::types::group::Group;
 
-/// An operation, with its time and the leader under which it was proposed.
+/// A command in the meta group's log: an operation, with its time and the leader that proposed it.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct MetaCommand {
     /// Cluster time at the proposer.
@@ -44,18 +44,18 @@ pub enum MetaOp {
     Found(Founding),
     /// Change a tenant's catalog. The entry's index is the revision.
     Change(catalog::Command),
-    /// Open accounts of global caps; each shard is granted its first share. An account that is open already only takes the timetable.
+    /// Open accounts of global caps, and grant each shard a first share. An open account only gets the timetable.
     Open(Vec<Opened>),
     /// Record a shard's escrow reports, and grant the units that it asks for.
     Settle {
-        /// The generation of the shard. Reports of any other than the current generation are ignored.
+        /// The shard's generation (number of forced recoveries). Reports from any other generation are ignored.
         generation: u64,
         /// The reporting shard.
         shard: ShardId,
         /// The shard's totals, one report for each account.
         reports: Vec<EscrowReport>,
     },
-    /// Close the accounts whose periods are over.
+    /// Close the budget accounts whose periods are over.
     EndPeriods,
     /// Admit a new node, or record the restart of a known one.
     Enroll(NodeInfo),
@@ -65,7 +65,7 @@ pub enum MetaOp {
         group: Group,
         /// Nodes whose replicas vote.
         voters: BTreeSet<u64>,
-        /// Nodes whose replicas are sent everything and do not vote.
+        /// Nodes whose replicas receive the log but do not vote.
         learners: BTreeSet<u64>,
         /// The node that should lead.
         leader: Option<u64>,
@@ -78,22 +78,22 @@ pub enum MetaOp {
     SetStanding {
         /// The node's id.
         node: u64,
-        /// The new standing.
+        /// The node's new intended state.
         standing: NodeStanding,
     },
-    /// Forget a node that was removed and holds nothing any more.
+    /// Delete a removed node from the roster, once it holds no replicas.
     Forget {
         /// The node's id.
         node: u64,
     },
-    /// Give a node new replicas in place of those that it has given up.
+    /// Replace the replicas that a node has abandoned with new replicas on the same node.
     Replace {
         /// The id of the node's disk.
         disk: u128,
-        /// The affected groups, each with the id up to which the node has given up its replicas.
+        /// The affected groups, each with the highest replica id that the node has abandoned.
         given_up: BTreeMap<Group, u64>,
     },
-    /// Start a new generation of a group from its surviving replica. This is a fence.
+    /// Re-create a group that lost its majority, from its surviving replica. No node decides until it has applied this.
     Recover(Recover),
     /// Record the highest feature level that a node supports.
     Able {
@@ -102,13 +102,13 @@ pub enum MetaOp {
         /// The highest feature level that the node supports.
         level: Level,
     },
-    /// Raise the feature level: entries after this one are applied at it.
+    /// Raise the cluster's feature level. The new level applies to all later entries.
     Level(Level),
-    /// Update the worth of a unit in each paced account.
+    /// Update the price that pacing puts on one unit of each paced budget.
     Pace,
 }
 
-/// An account to open, with its timetable if it is paced.
+/// A budget account to open: its id, its terms, and its timetable if it is paced.
 pub type Opened = (AccountId, Terms, Option<Timetable>);
 
 /// The result of applying a command.
@@ -118,11 +118,11 @@ pub enum MetaOutcome {
     Changed(Box<Change>),
     /// The catalog refused the change. Nothing changed.
     Refused(catalog::Refusal),
-    /// The result of any other command: totals to send to shards.
+    /// The command was applied. Holds the budget totals to send to shards, if any.
     Notices(Vec<(ShardId, EscrowMessage)>),
     /// The command was proposed under another leader, and was ignored.
     WrongLeader,
-    /// The result of an enrollment.
+    /// A node was admitted or its restart was recorded, or its replicas were replaced.
     Enrolled {
         /// The node's id.
         node: u64,
@@ -138,14 +138,14 @@ pub enum MetaOutcome {
 pub struct Change {
     /// The result that the catalog returned.
     pub changed: catalog::Changed,
-    /// The totals to send to shards, because limits were lowered or caps were removed.
+    /// The budget totals to send to shards, because limits were lowered or caps were removed.
     pub notices: Vec<(ShardId, EscrowMessage)>,
-    /// Accounts whose limit is exceeded by what shards hold.
+    /// The budget accounts in which shards hold more units than the new limit allows.
     pub over: Vec<AccountId>,
 }
 
-/// Returns true if a change may exclude an offer or change a key. Once it is acknowledged, no node decides or authenticates under
-/// an older catalog, and no shard reserves under one.
+/// Returns true for an emergency exclusion or an API key change. Once such a change is acknowledged, no node decides
+/// or authenticates under an older catalog, and no shard reserves budget under an older catalog.
 pub(crate) fn is_exclusion(command: &catalog::Command) -> bool {
     match &command.op {
         Op::Update { kind: EntityKind::Offer, patch, .. } => {
@@ -166,7 +166,7 @@ pub(crate) fn is_exclusion(command: &catalog::Command) -> bool {
     }
 }
 
-/// Returns the patch of a change that excludes an offer.
+/// Returns the patch of a command that sets an offer's emergency exclusion; `None` for any other command.
 pub(crate) fn exclusion_patch(command: &catalog::Command) -> Option<&Value> {
     let Op::Update { patch, .. } = &command.op else { return None };
     is_exclusion(command).then_some(patch)

@@ -16,26 +16,26 @@ use crate::catalog::state::MetaState;
 use crate::catalog::view::{InForce, SiteName, TenantSet, TenantView};
 use crate::types::limits::COMPILES_MAX;
 
-/// The compiles that a node has to run, at most one for each tenant at a time.
+/// Schedules the compiles of tenants' catalogs on a node, at most one for each tenant at a time.
 #[derive(Default)]
 pub(crate) struct Compiler {
     lagging: BTreeMap<TenantId, Backlog>,
-    /// Lagging tenants that have no compile running or finished.
+    /// The tenants with uncompiled changes that wait for a compile to start.
     queue: VecDeque<TenantId>,
     running: usize,
     finished: Vec<Compiled>,
 }
 
-/// The changes that a tenant's view lacks.
+/// The catalog changes that a tenant's compiled view does not include yet.
 #[derive(Default)]
 struct Backlog {
     /// The changes since the last compile began; `None` if there are none.
     touched: Option<Vec<Touched>>,
-    /// The revision of the newest exclusion.
+    /// The revision of the tenant's newest emergency exclusion.
     exclusion: Revision,
 }
 
-/// One tenant's compile, with everything it needs to run anywhere.
+/// A job that compiles one tenant's catalog. It owns its inputs, so it can run on any thread.
 pub(crate) struct Compile {
     tenant: TenantId,
     number: u32,
@@ -54,7 +54,7 @@ pub(crate) struct Compiled {
 }
 
 impl Compiler {
-    /// Records a change of a tenant's catalog. `exclusion` is its revision if it may exclude an offer.
+    /// Records a change of a tenant's catalog. `exclusion` is its revision if it may be an emergency exclusion.
     pub(crate) fn note(&mut self, tenant: &TenantId, touched: &[Touched], exclusion: Option<Revision>) {
         let backlog = self.lagging.entry(tenant.clone()).or_insert_with(|| {
             self.queue.push_back(tenant.clone());
@@ -64,12 +64,12 @@ impl Compiler {
         backlog.exclusion = backlog.exclusion.max(exclusion.unwrap_or_default());
     }
 
-    /// Records that `state` replaces the one before, so any of its tenants may have any change.
+    /// Marks all tenants for a full compile, because `state` has replaced the previous state.
     pub(crate) fn note_all(&mut self, state: &MetaState) {
         state.numbers().for_each(|(tenant, _)| self.note(tenant, &[Touched::Everything], Some(state.fence())));
     }
 
-    /// Returns the next compile to run, if there is room for one. It shares the catalog's tables with the state.
+    /// Returns the next compile job; `None` if no tenant waits or too many compiles are running.
     pub(crate) fn next(&mut self, state: &MetaState, in_force: &InForce) -> Option<Compile> {
         if self.running >= COMPILES_MAX {
             return None;
@@ -146,7 +146,7 @@ fn site_names(view: &TenantView) -> impl Iterator<Item = (SiteName, &String)> {
     })
 }
 
-/// Returns the tenant of each `siteKey` and host. A view that lags may still have a name that has moved on, so the newest view wins. O(sites).
+/// Maps each `siteKey` and host to its tenant. If a name has moved between tenants, the newest view wins. O(sites).
 fn index_sites(tenants: &BTreeMap<TenantId, Arc<TenantView>>) -> [BTreeMap<String, TenantId>; 2] {
     let mut views: Vec<_> = tenants.values().filter(|view| !view.catalog.sites().is_empty()).collect();
     views.sort_by_key(|view| view.revision);

@@ -14,7 +14,7 @@ use subtle::ConstantTimeEq;
 pub(crate) struct Keyring(BTreeMap<[u8; 16], ([u8; 16], Arc<Identity>)>);
 
 impl Keyring {
-    /// Collects the keys of all tenants. O(keys).
+    /// Builds the keyring from the API keys of all tenants. O(keys).
     pub(crate) fn of(catalog: &Catalog) -> Self {
         let mut keys = Keyring::default();
         for (tenant, catalog) in catalog.tenants() {

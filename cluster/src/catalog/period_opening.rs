@@ -15,7 +15,7 @@ use proffer_engine::time::Timestamp;
 use crate::catalog::command::Opened;
 use crate::catalog::state::{MetaState, global_caps};
 
-/// The time when the next account of each cap is due. This is derived state; every leader rebuilds it.
+/// The schedule for opening the next period of each global cap. It is derived state that every leader rebuilds.
 #[derive(Debug, Default)]
 pub(crate) struct PeriodOpenings {
     due: BTreeSet<(Timestamp, TenantId, OfferKey)>,
@@ -61,19 +61,19 @@ impl PeriodOpenings {
         }
     }
 
-    /// Returns the next time when an account is due.
+    /// Returns the next time when a budget account must be opened.
     pub(crate) fn next(&self) -> Option<Timestamp> {
         self.due.first().map(|(at, ..)| *at)
     }
 
-    /// The offers for which an account falls due by `now`.
+    /// Returns the offers that need a new budget account by `now`.
     pub(crate) fn due(&self, now: Timestamp) -> Vec<(TenantId, OfferKey)> {
         let due = self.due.iter().take_while(|(at, ..)| *at <= now);
         due.map(|(_, tenant, offer)| (tenant.clone(), *offer)).collect()
     }
 }
 
-/// The accounts to open for an offer at `now`. Open accounts of paced caps are among them, because an edit may have changed their timetables.
+/// Returns the budget accounts to open for an offer, plus its open paced accounts, whose timetables may have changed.
 pub fn to_open(
     catalog: &TenantCatalog,
     calendar: &Calendar,

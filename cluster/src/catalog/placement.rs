@@ -14,7 +14,7 @@ use std::hash::Hasher;
 /// The number of replicas of a group, if the cluster has enough nodes.
 pub const REPLICAS: usize = 3;
 
-/// A node as placement sees it.
+/// A node that the placement of replicas considers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Candidate {
     /// The node's id.
@@ -30,14 +30,14 @@ pub struct Candidate {
 pub struct Placed {
     /// The nodes of the group's voters.
     pub voters: BTreeSet<u64>,
-    /// The nodes of the group's non-voting replicas. A cluster of two nodes keeps its second copy in one.
+    /// The nodes of the group's non-voting replicas. In a cluster of two nodes, the second replica does not vote.
     pub learners: BTreeSet<u64>,
-    /// The node that leads, or should.
+    /// The node that leads the group, or is planned to lead it.
     pub leader: Option<u64>,
 }
 
 impl Placed {
-    /// Returns true if a node has a replica.
+    /// Returns true if the node has a replica of the group.
     pub fn holds(&self, node: u64) -> bool {
         self.voters.contains(&node) || self.learners.contains(&node)
     }
@@ -48,8 +48,8 @@ pub type Placement = BTreeMap<u64, Placed>;
 
 /// Computes the target placement from the current one. O(groups × nodes) for each member that moves.
 ///
-/// With one node every group has one voter, with two a voter and a learner, from three on three voters. Nodes differ by at most one in
-/// members and, where their voters allow it, in leaders. Planning twice changes nothing more.
+/// A group has one voter on one node, a voter and a learner on two nodes, and three voters on more. Node loads differ
+/// by at most one replica and, where possible, one leadership. Planning the result again changes nothing.
 pub fn plan(nodes: &[Candidate], now: &Placement) -> Placement {
     let nodes: Vec<&Candidate> = nodes.iter().filter(|node| node.takes).collect();
     if nodes.is_empty() {
@@ -87,12 +87,12 @@ impl Members<'_> {
         loads
     }
 
-    /// Counts a group's members in the zone of `node`, leaving out `but`.
+    /// Returns the number of a group's members in the zone of `node`, not counting the node `but`.
     fn neighbors(&self, members: &BTreeSet<u64>, node: u64, but: Option<u64>) -> usize {
         members.iter().filter(|other| Some(**other) != but && self.zone(**other) == self.zone(node)).count()
     }
 
-    /// Adds members until every group has `replicas` of them.
+    /// Adds or removes members until every group has `replicas` members.
     fn fill(&mut self, replicas: usize) {
         let groups: Vec<u64> = self.of_group.keys().copied().collect();
         let mut loads = self.loads();
@@ -122,7 +122,7 @@ impl Members<'_> {
         }
     }
 
-    /// Moves members until no two nodes differ by more than one, as long as no zone gets crowded by it.
+    /// Moves replicas until node loads differ by at most one, without putting more of a group's replicas in one zone.
     fn level(&mut self) {
         loop {
             let loads = self.loads();
@@ -139,7 +139,7 @@ impl Members<'_> {
         }
     }
 
-    /// Picks the best group whose member can move from the node `from` to the node `to`.
+    /// Returns the best group whose replica can move from the node `from` to the node `to`, with both nodes.
     fn movable(&self, from: u64, to: u64) -> Option<(u64, u64, u64)> {
         let has_one = |members: &BTreeSet<u64>| members.contains(&from) && !members.contains(&to);
         let candidates = self.of_group.iter().filter(|(_, members)| {
@@ -190,7 +190,7 @@ fn lead(members: &Members<'_>, now: &Placement) -> Placement {
     plan
 }
 
-/// Finds the shortest chain of leadership transfers from a node to one that leads at least two groups fewer.
+/// Finds the shortest chain of leadership transfers from a busiest node to a node that leads at least two groups fewer.
 fn chain(plan: &Placement, leaders: &BTreeMap<u64, usize>) -> Option<Vec<(u64, u64)>> {
     let most = leaders.values().copied().max()?;
     for start in leaders.iter().filter(|(_, count)| **count == most).map(|(node, _)| *node) {

@@ -17,7 +17,7 @@ use crate::types::limits::{LEADERS_MOVED_PER_ROUND, SHARDS_MOVING_MAX};
 /// The target members and leader of each group, as node ids.
 pub type Wanted = BTreeMap<Group, Placed>;
 
-/// Returns the next commands toward the target; none if it is reached or earlier moves must finish first. `silent`
+/// Returns the next commands toward the target placement; none if it is reached or moves must finish first. `silent`
 /// lists the nodes whose replicas must be replaced. O(groups × nodes) for each replica that moves.
 pub fn next(roster: &Roster, silent: &BTreeSet<u64>) -> Vec<MetaOp> {
     let wanted = wanted(roster, silent);
@@ -65,10 +65,10 @@ pub fn next(roster: &Roster, silent: &BTreeSet<u64>) -> Vec<MetaOp> {
     ops
 }
 
-/// Returns the nodes to pass to [`next`] as silent. `gone` lists the currently unreachable nodes.
+/// Returns the nodes whose replicas [`next`] must move away. `gone` lists the currently unreachable nodes.
 ///
-/// A short absence starts no move. But while replicas move anyway, they leave the nodes that are down first, and none goes there. A member that is
-/// gone, and whose address a live new node has taken, counts as silent at once.
+/// A short outage alone starts no move, but while replicas move anyway, all unreachable nodes are avoided. An
+/// unreachable node is also avoided at once if a live new node has taken its address.
 pub fn avoided(roster: &Roster, mut silent: BTreeSet<u64>, gone: &BTreeSet<u64>) -> BTreeSet<u64> {
     silent.extend(
         roster.successions().filter(|(old, new)| gone.contains(old) && !gone.contains(new)).map(|(old, _)| old),
@@ -81,14 +81,14 @@ pub fn avoided(roster: &Roster, mut silent: BTreeSet<u64>, gone: &BTreeSet<u64>)
     silent
 }
 
-/// Returns the live member whose address a new node advertises. The new node must wait, or it would become that member's successor.
+/// Returns the live node that already has a joining node's address. The joining node must wait, or it would replace it.
 pub fn live_member_at(roster: &Roster, newcomer: &NodeInfo, gone: &BTreeSet<u64>) -> Option<u64> {
     let mut live = roster.nodes().filter(|(node, record)| !gone.contains(node) && !is_removing(record));
     let holder = live.find(|(_, record)| record.info.peer_address == newcomer.peer_address);
     holder.filter(|_| roster.node_of_disk(newcomer.disk).is_none()).map(|(node, _)| node)
 }
 
-/// Returns a dead member and the live node that has joined at its address, if every group has a live majority without that member.
+/// Returns a dead node that can safely be removed, and the live node that has joined at its address.
 pub fn replaceable(roster: &Roster, gone: &BTreeSet<u64>) -> Option<(u64, u64)> {
     roster.successions().find(|(old, new)| {
         let is_dead = gone.contains(old) && roster.node(*old).is_some_and(|record| !is_removing(record));
@@ -142,7 +142,7 @@ fn has_quorum(voters: &BTreeSet<u64>, is_alive: impl Fn(u64) -> bool) -> bool {
     2 * voters.iter().filter(|node| is_alive(**node)).count() > voters.len()
 }
 
-/// Ranks how unfit a node is to hold or lead replicas. Smaller is better.
+/// Returns a rank of how unfit a node is to hold or lead replicas. A smaller rank is better.
 fn unfitness(record: &NodeRecord, is_silent: bool) -> u8 {
     match (record.standing, is_silent) {
         (NodeStanding::Up, false) => 0,
@@ -197,7 +197,7 @@ fn shards(roster: &Roster, silent: &BTreeSet<u64>) -> Wanted {
         .collect()
 }
 
-/// Takes leaderships from nodes that should not lead, where another member can.
+/// Moves leaderships away from unfit nodes, in each group that has a fit member.
 fn lead_by_fit(plan: &mut Placement, is_fit: impl Fn(&u64) -> bool, is_silent: impl Fn(&u64) -> bool) {
     let mut leads: BTreeMap<u64, usize> = BTreeMap::new();
     for leader in plan.values().filter_map(|placed| placed.leader) {
@@ -222,7 +222,7 @@ fn lead_by_fit(plan: &mut Placement, is_fit: impl Fn(&u64) -> bool, is_silent: i
     }
 }
 
-/// Plans the meta group. Every node that holds any replica gets one, and one, three or five of them vote.
+/// Plans the meta group's members. Every node with any replica is a member, and one, three or five members vote.
 fn meta(roster: &Roster, silent: &BTreeSet<u64>) -> Option<Placed> {
     let record = roster.group(Group::Meta)?;
     let meant = on_nodes(roster, record.meant());
@@ -362,7 +362,7 @@ pub fn outlook(roster: &Roster, silent: &BTreeSet<u64>) -> String {
     }
 }
 
-/// Checks that at least one other node remains.
+/// Checks that at least one other live node remains in the cluster.
 fn check_company(roster: &Roster, node: u64, gone: &BTreeSet<u64>) -> Result<(), String> {
     let is_company =
         |(other, record): (u64, &NodeRecord)| other != node && !is_removing(record) && !gone.contains(&other);
@@ -388,7 +388,7 @@ fn now(roster: &Roster) -> Wanted {
     roster.groups().map(|(group, record)| (group, on_nodes(roster, &record.now))).collect()
 }
 
-/// Returns the final placement that would result if a node had this standing.
+/// Returns the final placement that would result if a node had the given intended state.
 fn predict_placement(roster: &Roster, node: u64, standing: NodeStanding, gone: &BTreeSet<u64>) -> Wanted {
     let mut roster = roster.clone();
     match roster.set_standing(node, standing) {

@@ -28,7 +28,7 @@ pub struct MetaState {
     log_time: Timestamp,
     /// Index of the last entry that changed the catalog.
     revision: Revision,
-    /// Revision of the last emergency exclusion, or change of a key.
+    /// Revision of the last emergency exclusion, API key change or group recovery.
     fence: Revision,
     catalog: Catalog,
     ledger: Ledger,
@@ -36,7 +36,7 @@ pub struct MetaState {
     roster: Arc<Roster>,
     /// Each tenant's number, assigned in order of creation.
     numbers: BTreeMap<TenantId, u32>,
-    /// Global caps whose accounts are kept, by offer. Derived from the catalog, kept to see which are gone.
+    /// The global caps of each tenant and offer. Derived from the catalog, and kept to detect removed caps.
     global: BTreeMap<(u32, OfferKey), Vec<CapKey>>,
 }
 
@@ -118,17 +118,17 @@ impl MetaState {
         &self.roster
     }
 
-    /// A tenant's number, never reused.
+    /// Returns a tenant's numeric id, which is never reused.
     pub fn number(&self, tenant: &TenantId) -> Option<u32> {
         self.numbers.get(tenant).copied()
     }
 
-    /// All tenants with their numbers.
+    /// Returns all tenants with their numeric ids.
     pub fn numbers(&self) -> impl Iterator<Item = (&TenantId, u32)> {
         self.numbers.iter().map(|(tenant, number)| (tenant, *number))
     }
 
-    /// Applies the command that stands at `position`.
+    /// Applies the command at the log position `position`, and returns its outcome.
     pub fn apply(&mut self, position: Position, command: &MetaCommand) -> MetaOutcome {
         self.apply_checked(position, command, &mut Vec::new())
     }
@@ -206,7 +206,7 @@ impl MetaState {
         }
     }
 
-    /// Changes the roster atomically. If nothing changes, the roster keeps its `Arc`.
+    /// Applies `change` to the roster, completely or not at all. An unchanged roster keeps its `Arc`.
     fn arrange<T>(&mut self, change: impl FnOnce(&mut Roster) -> Result<T, String>) -> Result<T, String> {
         let mut roster = Roster::clone(&self.roster);
         let done = change(&mut roster)?;
@@ -237,7 +237,7 @@ impl MetaState {
         Ok(())
     }
 
-    /// Returns the escrow message for `shard` about an account. It is meant for a shard that reports knowing less than the ledger.
+    /// Returns the message that brings `shard` up to date with the ledger's totals for a budget account.
     pub fn message(&self, account: AccountId, shard: ShardId) -> Option<EscrowMessage> {
         self.ledger.message(account, shard, self.log_time)
     }
@@ -285,7 +285,7 @@ impl MetaState {
         MetaOutcome::Changed(Box::new(Change { changed, notices, over }))
     }
 
-    /// Returns the number of shards that share a pool. A recovered shard takes nothing until it has a leader again.
+    /// Returns the number of shards that share a budget. A recovered shard does not count until it has a leader.
     fn active_shards(&self) -> u64 {
         let is_active = |shard: &u16| !self.roster.is_unborn(Group::Shard(ShardId(*shard)));
         (0..self.shards()).filter(is_active).count() as u64

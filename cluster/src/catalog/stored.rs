@@ -24,7 +24,7 @@ struct StoredHead {
     fence: Revision,
     numbers: BTreeMap<TenantId, u32>,
     accounts: u64,
-    /// The highest id that the roster has assigned.
+    /// The highest replica id that the roster has assigned.
     last_id: u64,
     /// The number of rows in the roster.
     parts: u64,

@@ -21,7 +21,7 @@ use crate::types::invariants::{Invariant, Violation};
 pub struct TenantView {
     /// The tenant that owns this view.
     pub tenant: TenantId,
-    /// The tenant's number, never reused: accounts and ids carry it.
+    /// The tenant's numeric id, which is never reused. Budget accounts and generated ids contain it.
     pub number: u32,
     /// The revision of both the catalog and the snapshot.
     pub revision: Revision,
@@ -37,7 +37,7 @@ impl TenantView {
     }
 }
 
-/// One tenant's catalog as it is, or was at an earlier revision.
+/// A handle to one tenant's catalog at the current revision or an earlier one.
 #[derive(Clone, Debug)]
 pub struct CatalogAt {
     view: Arc<TenantView>,
@@ -62,12 +62,12 @@ impl CatalogAt {
 pub(crate) struct InForce {
     /// The meta group's last applied revision. All exclusions and key changes up to it are enforced.
     pub(crate) revision: Revision,
-    /// The newest revision that the views of all tenants have.
+    /// The newest revision that is compiled for all tenants.
     pub(crate) compiled: Revision,
     pub(crate) tenants: BTreeMap<TenantId, Arc<TenantView>>,
     /// Tenants whose newest changes are still being compiled, each with the revision that its view has reached.
     pub(crate) lagging: BTreeMap<TenantId, Revision>,
-    /// The lagging tenants, in the compact form that is reported to other nodes.
+    /// The tenants in `lagging`, in the compact form that is reported to other nodes.
     pub(crate) lagging_set: TenantSet,
     /// Tenants whose calls wait: their view lacks an emergency exclusion, or their first compile has not ended.
     pub(crate) held: BTreeSet<TenantId>,
@@ -78,7 +78,7 @@ pub(crate) struct InForce {
     pub(crate) broken: BTreeMap<TenantId, Arc<TenantCatalog>>,
 }
 
-/// A kind of name that the sites of only one tenant may have.
+/// A kind of name that identifies a site. Each such name belongs to only one tenant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SiteName {
     /// A `siteKey`.
@@ -95,7 +95,7 @@ impl TenantSet {
     pub(crate) const NONE: TenantSet = TenantSet(0);
     pub(crate) const ALL: TenantSet = TenantSet(u64::MAX);
 
-    /// Returns the set of the tenants with these numbers.
+    /// Returns the set of the tenants with the given numeric ids.
     pub(crate) fn of(numbers: impl IntoIterator<Item = u32>) -> Self {
         TenantSet(numbers.into_iter().fold(0, |set, number| set | 1 << (number % u64::BITS)))
     }
@@ -106,12 +106,12 @@ impl TenantSet {
 }
 
 impl InForce {
-    /// Returns the revision up to which a tenant's view has all its changes.
+    /// Returns the newest revision whose changes are all included in a tenant's view.
     pub(crate) fn revision_of(&self, tenant: &TenantId) -> Revision {
         self.lagging.get(tenant).copied().unwrap_or(self.revision)
     }
 
-    /// Returns true if a tenant's calls have to wait for its compile.
+    /// Returns true if a tenant's calls must wait until its catalog is compiled.
     pub(crate) fn is_held(&self, tenant: &TenantId) -> bool {
         self.held.contains(tenant)
     }
@@ -123,7 +123,7 @@ impl InForce {
     }
 }
 
-/// The views of a node: loaded by every request, swapped by the meta group's compiler.
+/// The compiled catalogs of all tenants on a node. Requests read them, and the meta group's actor replaces them.
 #[derive(Debug, Default)]
 pub(crate) struct Views {
     in_force: ArcSwap<InForce>,
@@ -134,7 +134,7 @@ pub(crate) struct Views {
 }
 
 impl Views {
-    /// The tenant's view, if there is such a tenant.
+    /// Returns a tenant's view; `None` for an unknown tenant.
     pub(crate) fn tenant(&self, tenant: &TenantId) -> Option<Arc<TenantView>> {
         self.in_force.load().tenants.get(tenant).cloned()
     }
@@ -150,18 +150,18 @@ impl Views {
         self.in_force.load().tenants.keys().cloned().collect()
     }
 
-    /// Returns the holder of the key whose secret has this MAC.
+    /// Returns the holder of the API key whose secret has this MAC.
     pub(crate) fn identity(&self, mac: &[u8; 32]) -> Option<Arc<Identity>> {
         self.in_force.load().keys.holder(mac).cloned()
     }
 
-    /// Returns the view that has a site with this name.
+    /// Returns the view of the tenant that has a site with this name.
     pub(crate) fn of_site(&self, kind: SiteName, name: &str) -> Option<Arc<TenantView>> {
         let in_force = self.in_force.load();
         in_force.tenants.get(in_force.sites[kind as usize].get(name)?).cloned()
     }
 
-    /// Returns [`InForce::revision`].
+    /// Returns the newest catalog revision that is in force on this node.
     pub(crate) fn revision(&self) -> Revision {
         self.in_force.load().revision
     }
@@ -205,15 +205,15 @@ impl Views {
         self.expected.borrow().is_some_and(|expected| revision >= expected) && revision >= self.revision()
     }
 
-    /// Returns a receiver that wakes at each swap.
+    /// Returns a receiver that wakes whenever the views are replaced.
     pub(crate) fn watch(&self) -> watch::Receiver<Revision> {
         self.revision.subscribe()
     }
 
-    /// Puts `next` in force. Only one task calls it.
+    /// Replaces the views in force with `next`. Only one task may call this method.
     ///
     /// # Errors
-    /// If `next` is older than the views in force. Those stay, because an older catalog could undo an exclusion or the revocation of a key.
+    /// If `next` is older than the views in force, because it could undo an exclusion or the revocation of an API key.
     pub(crate) fn swap(&self, next: InForce) -> Result<(), Violation> {
         let (revision, before) = (next.revision, self.revision());
         if revision < before {
@@ -225,7 +225,7 @@ impl Views {
         Ok(())
     }
 
-    /// Returns a tenant's catalog at `revision`, if that is in force or can be reconstructed.
+    /// Returns a tenant's catalog at `revision`; `None` if that revision cannot be reconstructed.
     pub(crate) fn at(&self, tenant: &TenantId, revision: Revision) -> Option<CatalogAt> {
         let view = self.tenant(tenant).filter(|view| view.catalog.knows(revision))?;
         Some(CatalogAt { view, revision })

@@ -10,7 +10,7 @@ use crate::inbox::meta_request::LedgerRow;
 use crate::inbox::shard_request::Held;
 use crate::requests::{AccountReport, BudgetReport, ShardReport};
 
-/// The state of some accounts according to the ledger and the shards, each read at its own instant.
+/// The ledger's and the shards' records of some budget accounts. Each record was read at a different time.
 #[derive(Default)]
 pub(crate) struct Sides {
     pub(crate) ledger: Vec<LedgerRow>,
@@ -23,7 +23,7 @@ impl Sides {
         self.held.extend(held.into_iter().map(|held| ((held.account, shard), held)));
     }
 
-    /// Uses the last report of a shard that cannot be reached.
+    /// Fills in an unreachable shard's holdings from its last report to the ledger.
     pub(crate) fn put_reported(&mut self, shard: ShardId) {
         let reported = self.ledger.iter().filter_map(|row| {
             let EscrowReport { account, granted_seen, returned, minted, free, reserved, spent, as_of, .. } =
@@ -34,8 +34,8 @@ impl Sides {
         self.put(shard, reported);
     }
 
-    /// Returns the shards whose totals contradict the ledger's. A giver records a transfer before the receiver does, so
-    /// one side was read too early.
+    /// Returns the shards whose totals contradict the ledger's. A sender records a transfer before the receiver does,
+    /// so a contradiction means that the sender was read too early.
     pub(crate) fn torn(&self) -> BTreeSet<ShardId> {
         let pairs = self.ledger.iter().flat_map(|row| {
             let known = self.held.range((row.account, ShardId(0))..=(row.account, ShardId(u16::MAX)));

@@ -15,7 +15,7 @@ use crate::types::error::Error;
 use crate::types::limits::{ATTRIBUTES_PAGE, SURVEY_STEPS};
 
 impl Handle {
-    /// Counts the types of a page of attributes whose names sort after `after`. Also returns true if more may follow. O(profiles).
+    /// Returns the type counts of a page of attributes named after `after`, and true if more may follow. O(profiles).
     ///
     /// # Errors
     /// If a shard does not answer in time.
@@ -38,7 +38,7 @@ impl Handle {
         Ok((all.into_iter().take(ATTRIBUTES_PAGE).collect(), has_more))
     }
 
-    /// Returns those of the first few hundred `names` that no profile has. O(shards · names).
+    /// Returns the attribute names that no profile has. Checks only the first few hundred `names`. O(shards · names).
     ///
     /// # Errors
     /// If a shard does not answer in time.
@@ -57,9 +57,9 @@ impl Handle {
         Ok(names)
     }
 
-    /// Looks for `probes` in as many profiles as a fixed amount of work allows, and returns by `deadline`.
+    /// Searches profiles for the attributes, values and segments in `probes`, within a work limit and `deadline`.
     ///
-    /// A shard without a known leader is not asked. Like a shard that answers late, it leaves the result incomplete.
+    /// The result is incomplete if a shard has no known leader or answers late.
     pub async fn survey(&self, tenant: &TenantId, probes: &[Probe], deadline: Instant) -> Survey {
         let (client, steps) = (&self.inner.leader_client, SURVEY_STEPS / self.inner.router.all().count() as u32);
         let request = &ShardRequest::Scan(Scan::Survey { tenant: tenant.clone(), probes: probes.to_vec(), steps });

@@ -25,7 +25,7 @@ use crate::types::throttle::Work;
 const PART_BYTES: usize = ENTRY_BYTES_MAX / 4;
 
 impl Handle {
-    /// Changes many profiles of one tenant in bulk. Of two patches for one customer, the later one wins.
+    /// Patches many profiles of one tenant, and returns the number applied. A customer's patches apply in order.
     ///
     /// # Errors
     /// [`Error::Partial`] says how many were applied and which were refused; repeating is harmless.
@@ -85,7 +85,7 @@ impl Handle {
         written.into_result(asked).map(|_| revision)
     }
 
-    /// Returns the start positions for listing customers, one per shard.
+    /// Returns the start position of each shard's customer listing.
     pub fn listings(&self) -> Vec<Listing> {
         self.inner.router.all().map(|shard| Listing { shard, part: 0 }).collect()
     }
@@ -152,7 +152,7 @@ struct Written {
     applied: usize,
     /// The refused operations, by their index in the whole write.
     refused: Vec<(usize, Error)>,
-    /// The reason that the rest was not tried or has an unknown outcome. A retry may succeed.
+    /// The retryable error that stopped the write. Later operations were not tried, or have an unknown outcome.
     stopped: Option<Error>,
 }
 
@@ -194,7 +194,7 @@ impl Written {
     }
 }
 
-/// Takes the next items that fit into `bytes_max` together, and at least one.
+/// Takes the next items whose encodings fit into `bytes_max` together. Always takes at least one item.
 pub(crate) fn next_part<T: Encode>(items: &mut Peekable<impl Iterator<Item = T>>, bytes_max: usize) -> Vec<T> {
     let mut bytes = 0;
     let next = || {

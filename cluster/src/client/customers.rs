@@ -28,11 +28,11 @@ use crate::traces::{KeptTrace, Traces};
 use crate::types::error::Error;
 use crate::types::limits::{EXCLUDED_TRIES, FORGET_TIMEOUT, MOVES_MAX, REVISION_WAIT};
 
-/// Makes the request about a customer, for one attempt.
+/// Builds the shard request for one attempt of a call, given the customer's current id.
 type MakeRequest<'a> = &'a (dyn Fn(&CustomerId) -> ShardRequest + Sync);
 
 impl Handle {
-    /// Makes a decision and, unless it is a dry run, takes its units. Returns after they are committed.
+    /// Makes a decision. Except in a dry run, reserves the offers' caps and budgets, and waits for the commit.
     ///
     /// # Errors
     /// See [`Error`]; [`Error::Unknown`] if the deadline passed while its units were being taken.
@@ -43,7 +43,7 @@ impl Handle {
     /// As [`Handle::decide`]. A dry run reads the profile as if it had the `assumed` attributes; null removes one.
     ///
     /// # Errors
-    /// As [`Handle::decide`], and [`Error::Invalid`] if no profile could hold them.
+    /// As [`Handle::decide`], and [`Error::Invalid`] if the assumed attributes do not fit into the profile.
     pub async fn decide_assuming(
         &self,
         request: Request,
@@ -89,7 +89,7 @@ impl Handle {
         }
     }
 
-    /// Returns a view that renders another node's decision as that node's own view would. `before` was in force when the call began.
+    /// Returns a catalog view that can render another node's decision. `before` is the view at the start of the call.
     pub(crate) async fn view_of(
         &self,
         decided: &Decided<Revision>,
@@ -109,10 +109,10 @@ impl Handle {
         Ok(Arc::new(TenantView { tenant: tenant.clone(), number: view.number, revision, catalog, snapshot }))
     }
 
-    /// Returns `view` if it includes `revision`. Otherwise waits for a view of the same tenant that does.
+    /// Returns `view` if it includes `revision`. Otherwise waits for a newer view of the same tenant.
     ///
     /// # Errors
-    /// [`Error::Unavailable`] if none arrives in time.
+    /// [`Error::Unavailable`] if the revision does not arrive in time.
     pub async fn view_since(
         &self,
         view: &Arc<TenantView>,
@@ -174,7 +174,7 @@ impl Handle {
         Ok(responded)
     }
 
-    /// Releases the units of a decision's propositions that were not shown. Idempotent.
+    /// Releases the caps and budgets that a decision reserved for offers that were not shown. Idempotent.
     ///
     /// # Errors
     /// See [`Error`].
@@ -183,7 +183,7 @@ impl Handle {
         self.write_following_merges(&release.tenant, &release.customer, &op, call).await.map(drop)
     }
 
-    /// Replaces attributes and segments of a profile, for the next decision. Returns the profile's id, which a merge may have changed.
+    /// Replaces a profile's attributes and segments. Returns the profile's id, which a merge may have changed.
     ///
     /// # Errors
     /// See [`Error`].
@@ -192,7 +192,7 @@ impl Handle {
         self.write_following_merges(&write.tenant, &write.customer, &op, Call::until(deadline)).await
     }
 
-    /// Changes some attributes, segments or opt-outs of a profile. Harmless when repeated.
+    /// Changes some attributes, segments or opt-outs of a profile. Idempotent.
     ///
     /// # Errors
     /// See [`Error`].
@@ -230,8 +230,8 @@ impl Handle {
         Ok(Found { customer, profile: profile.map(|profile| *profile), view })
     }
 
-    /// Ends the alias that a merge has left. The id gets an empty profile, with the opt-outs that it had before the merge.
-    /// Any other id stays as it is.
+    /// Unlinks an id from the profile that it was merged into. The id gets an empty profile with its earlier opt-outs.
+    /// Does nothing if the id is not an alias.
     ///
     /// # Errors
     /// See [`Error`].
@@ -244,7 +244,7 @@ impl Handle {
     /// Returns the profile with exactly this id; `None` for a customer never seen, or deleted.
     ///
     /// # Errors
-    /// [`Error::Moved`] if it was merged into another; and see [`Error`].
+    /// [`Error::Moved`] if the profile was merged into another; and see [`Error`].
     pub(crate) async fn get_profile(
         &self,
         tenant: &TenantId,
@@ -257,8 +257,8 @@ impl Handle {
         Ok(profile.map(|profile| *profile))
     }
 
-    /// Removes a profile with all it owns, the other ids that lead to it, and their traces on all reachable nodes.
-    /// Of an id that leads to another profile, it removes only that id. Harmless when repeated.
+    /// Deletes a profile, its aliases, and their traces on all reachable nodes.
+    /// If `customer` is itself an alias, deletes only the alias. Idempotent.
     ///
     /// # Errors
     /// See [`Error`].
@@ -284,7 +284,7 @@ impl Handle {
         Ok(())
     }
 
-    /// Deletes the traces of these customers on all reachable nodes. Every node that once led their shard may keep some.
+    /// Deletes the given customers' traces on all reachable nodes, because any former shard leader may have some.
     pub async fn forget_traces(&self, tenant: &TenantId, ids: &[CustomerId], deadline: Instant) {
         self.traces().forget(tenant, ids);
         let patience = deadline.min(Instant::now() + FORGET_TIMEOUT);
@@ -302,7 +302,7 @@ impl Handle {
         &self.local().traces
     }
 
-    /// Returns the newest traces that the leader of a profile's shard keeps of it.
+    /// Returns a profile's newest traces from the node that leads the profile's shard.
     ///
     /// # Errors
     /// See [`Error`].
@@ -317,7 +317,7 @@ impl Handle {
         if let Answer::Traces(traces) = answer { Ok(traces) } else { Err(Error::Unknown) }
     }
 
-    /// Applies a command to the profile with exactly this id. The command must be harmless when repeated.
+    /// Applies an idempotent command to the profile with exactly this id, without following merges.
     pub(crate) async fn write_one(
         &self,
         tenant: &TenantId,
@@ -402,7 +402,7 @@ fn write_request(tenant: &TenantId, op: ShardOp, trust: Trust) -> ShardRequest {
     ShardRequest::Write { class: TrafficClass::Interactive(tenant.clone(), trust), ops: vec![op] }
 }
 
-/// Returns the same decision for the profile `customer`. A merged profile tells keys apart by the id that they were given under.
+/// Readdresses a decision request to `customer`. The idempotency key stays scoped to the original id.
 fn decide_for(decide: &Arc<DecideRequest>, customer: &CustomerId) -> Arc<DecideRequest> {
     let (named, mut decide) = (&decide.request.customer, Arc::clone(decide));
     if named != customer {
@@ -413,7 +413,7 @@ fn decide_for(decide: &Arc<DecideRequest>, customer: &CustomerId) -> Arc<DecideR
     decide
 }
 
-/// Returns the same outcome or event for the profile `customer`.
+/// Readdresses an outcome or event to `customer`.
 fn record_for(record: &Arc<RecordRequest>, customer: &CustomerId) -> Arc<RecordRequest> {
     let mut record = Arc::clone(record);
     if record.event.customer() != customer {

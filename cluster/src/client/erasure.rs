@@ -16,8 +16,8 @@ use crate::requests::Call;
 use crate::types::error::Error;
 use crate::types::limits::FIRST_SCRUB_S;
 
-/// The number of scrub rounds in each erasure period. Two replace both snapshots, a third covers entries that were not
-/// yet applied in the first, and the fourth leaves time for the work.
+/// The number of times per erasure period that a node rewrites its snapshots. Two rounds replace both snapshots,
+/// a third covers entries that were not yet applied in the first round, and the fourth is a time margin.
 const ROUNDS: u32 = 4;
 
 /// Replaces all of the node's log segments and snapshots at least once in every period of `within`.
@@ -41,7 +41,7 @@ pub(crate) async fn scrub(groups: Arc<RaftGroups>, within: Duration) {
 }
 
 impl Handle {
-    /// Returns the listed erasures of all tenants at or after `since`, in no order.
+    /// Returns the recorded customer erasures of all tenants at or after `since`, in no particular order.
     ///
     /// # Errors
     /// If a shard does not answer in time.
@@ -60,9 +60,9 @@ impl Handle {
         Ok(ErasureList { key_id: self.inner.router.key_id(), erasures: all })
     }
 
-    /// Lists an erasure in the id's own shard, where its late outcomes arrive.
+    /// Records a customer's erasure in the customer's shard, so that late outcomes cannot recreate the profile.
     ///
-    /// A full list is an error: a restore would bring an unlisted customer back.
+    /// Fails if the list of erasures is full, because a restore would bring an unrecorded customer back.
     pub(crate) async fn list_erasure(&self, tenant: &TenantId, id: &CustomerId, call: Call) -> Result<(), Error> {
         let (digest, is_visitor) = (self.inner.router.digest(tenant, id), id.is_visitor());
         self.write_one(tenant, id, ShardOp::ListErasure { tenant: tenant.clone(), digest, is_visitor }, call).await
@@ -72,8 +72,8 @@ impl Handle {
 /// The erasures of a cluster, as `GET /cluster/erasures` listed them.
 #[derive(Clone, Debug)]
 pub struct ErasureList {
-    /// Identifies the key of the hashes. Clusters that descend from one another share it.
+    /// Identifies the key that hashed the customer ids. A restored cluster has the same key as its original.
     pub key_id: u64,
-    /// All listed erasures. A restore applies those that happened after its backup.
+    /// All recorded erasures. A restore applies the erasures that happened after its backup.
     pub erasures: Vec<Erasure>,
 }

@@ -17,7 +17,7 @@ use crate::storage::log::gauges::LogGauges;
 use crate::types::invariants::Violations;
 use crate::types::limits::HOLDINGS_WAIT_MS;
 
-/// The gauges of a node.
+/// The current values of a node's metrics.
 #[derive(Clone, Debug)]
 pub struct Gauges {
     /// The node's readiness, and the revision in force.
@@ -32,7 +32,7 @@ pub struct Gauges {
     pub broken: usize,
     /// The gauges of the shards that the node leads.
     pub shards: Vec<ShardGauges>,
-    /// Calls to the catalog that are admitted here and not answered.
+    /// The number of catalog calls that this node has admitted and not yet answered.
     pub catalog_open: usize,
     /// The number of catalog calls that this node has refused since it started, because its inbox was full.
     pub catalog_shed: u64,
@@ -44,11 +44,11 @@ pub struct Gauges {
     pub disk_free_bytes: Option<u64>,
     /// The number of frames received from other nodes since this node started.
     pub frames_received: u64,
-    /// The totals of all global accounts, if the node leads the meta group.
+    /// The totals over all global caps; `None` unless the node leads the meta group.
     pub holdings: Option<Holdings>,
-    /// Each tenant's use of its tables.
+    /// Each tenant's use of its quotas, by table.
     pub usage: Vec<(TenantId, Vec<TableUse>)>,
-    /// Tenant, rule and number of calls that exceeded their work budget.
+    /// The number of calls that exceeded their work budget, for each tenant and rule.
     pub over_budget: Vec<(TenantId, String, u64)>,
 }
 

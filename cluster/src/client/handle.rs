@@ -48,7 +48,7 @@ pub(crate) struct Inner {
     pub(crate) leader_client: LeaderClient,
     /// The parameters that the cluster was created with.
     pub(crate) founding: Founding,
-    /// Hands over this node's leaderships, if there can be other nodes to take them.
+    /// Hands this node's leaderships to other nodes; `None` if the node runs without peers.
     pub(crate) step_down: Option<StepDown>,
     /// The tasks that run beside the actors for the lifetime of the node.
     pub(crate) tasks: Mutex<JoinSet<()>>,
@@ -83,7 +83,7 @@ impl Handle {
         &self.inner.leader_client.local
     }
 
-    /// The tenant's catalog and snapshot in force; `None` if there is no such tenant. Load it once per request. O(log tenants).
+    /// Returns a tenant's current catalog view; `None` for an unknown tenant. Call once per request. O(log tenants).
     pub fn tenant(&self, tenant: &TenantId) -> Option<Arc<TenantView>> {
         self.local().views.tenant(tenant)
     }
@@ -103,12 +103,12 @@ impl Handle {
         self.local().views.tenants()
     }
 
-    /// The cluster's secret: drawn when it was founded, the same on every node and at every start.
+    /// Returns the cluster's random secret, which is the same on every node and never changes.
     pub fn secret(&self) -> [u8; 16] {
         self.inner.router.secret()
     }
 
-    /// Returns the time span whose changes are lost, because the cluster was restored from a backup taken at its start.
+    /// Returns the time span whose changes were lost in a restore from a backup; `None` if there was no restore.
     pub fn lost_time(&self) -> Option<Span> {
         self.inner.founding.restored.map(|restored| restored.lost)
     }
@@ -130,7 +130,7 @@ impl Handle {
         self.local().lease_holder.held_for(tenant, deadline).await
     }
 
-    /// Returns cluster time, which this node knows from its first catalog lease on.
+    /// Returns cluster time. A node learns cluster time from its first catalog lease.
     ///
     /// # Errors
     /// [`Error::Unavailable`] before the first lease.
@@ -149,7 +149,7 @@ impl Handle {
     /// Returns the holder of the API key whose secret has this MAC, unless the key has expired.
     ///
     /// # Errors
-    /// [`Error::Unavailable`] without a catalog lease: a key that is found here may have been revoked.
+    /// [`Error::Unavailable`] without a catalog lease, because this node may have missed a revocation.
     pub fn verify_api_key(&self, mac: &[u8; 32]) -> Result<Option<Arc<Identity>>, Error> {
         // In this order: what was revoked before it is looked up is not in what is looked up.
         let (now, identity) = (self.leased_time()?, self.local().views.identity(mac));
@@ -178,22 +178,22 @@ impl Handle {
         self.local().current_notice()
     }
 
-    /// Returns a tenant's catalog at `revision`, if that is in force or can be reconstructed.
+    /// Returns a tenant's catalog at `revision`; `None` if that revision cannot be reconstructed.
     pub fn catalog_at(&self, tenant: &TenantId, revision: Revision) -> Option<CatalogAt> {
         self.local().views.at(tenant, revision)
     }
 
-    /// Returns the newest catalog revision that this node has applied. Keys are checked at it. A tenant's view may be older.
+    /// Returns the newest catalog revision applied on this node. A tenant's compiled view may be older.
     pub fn revision(&self) -> Revision {
         self.local().views.revision()
     }
 
-    /// Returns the revision up to which a tenant's view on this node has all its changes.
+    /// Returns the newest revision whose changes are all included in a tenant's view on this node.
     pub fn revision_of(&self, tenant: &TenantId) -> Revision {
         self.local().views.read(|views| views.revision_of(tenant))
     }
 
-    /// Returns the location that answers calls about a customer. This is only a hint, because leaders change. O(nodes).
+    /// Returns the node that leads a customer's shard. The result is only a hint, because leaders change. O(nodes).
     pub fn place(&self, tenant: &TenantId, customer: &CustomerId) -> LeaderLocation {
         self.inner.leader_client.locate(self.shard_number(tenant, customer).into()).unwrap_or(LeaderLocation::Nowhere)
     }
@@ -203,13 +203,13 @@ impl Handle {
         self.inner.leader_client.peers.load().as_ref().map_or(Vec::new(), |peers| peers.nodes())
     }
 
-    /// Continues the spans of calls across nodes from now on. Only the first propagator is taken.
+    /// Sets the propagator that carries tracing spans between nodes. Only the first call has an effect.
     pub fn propagate_spans(&self, spans: Arc<dyn SpanPropagator>) {
         let _ = self.local().spans.set(spans);
     }
 
-    /// Changes the catalog, and returns once this node decides under the change. For an emergency exclusion, it also
-    /// waits until no shard can take units under an older catalog.
+    /// Changes the catalog, and returns once this node's decisions use the change. For an emergency exclusion, also
+    /// waits until no shard can reserve budget under an older catalog.
     ///
     /// # Errors
     /// [`Error::Refused`] with the reason, if the catalog refuses the change.
@@ -259,7 +259,7 @@ impl Handle {
         Ok(answers)
     }
 
-    /// Sends commands to the catalog's leader. Their time includes the compile, so a costly edit earns a long pause.
+    /// Sends commands to the catalog's leader. Their duration, including the compile, counts against `throttle`.
     async fn change_part(
         &self,
         commands: Vec<Command>,
@@ -276,7 +276,7 @@ impl Handle {
         Ok(changed)
     }
 
-    /// Waits until a tenant's view on this node has all its changes up to `revision`.
+    /// Waits until a tenant's view on this node includes all changes up to `revision`.
     ///
     /// # Errors
     /// [`Error::Unavailable`] past the deadline.
@@ -297,7 +297,7 @@ impl Handle {
         self.local().views.wait_until(|views| views.revision > revision).await;
     }
 
-    /// Waits until revision `revision` is in force on every node that may decide: for one tenant, or else for all.
+    /// Waits until `revision` is in force on every node that may decide, for `tenant` or, if `None`, for all tenants.
     ///
     /// # Errors
     /// [`Error::NotLed`] if nobody leads the catalog, [`Error::Unavailable`] past the deadline.
@@ -319,11 +319,11 @@ impl Handle {
         }
     }
 
-    /// Returns true if any id has this opt-out. With `counts_outcomes`, an impression or outcome of the scope's offer counts too.
-    /// Asks all shards. O(profiles), on copies outside the shards' batches.
+    /// Returns true if any customer has opted out of `scope` or, with `counts_outcomes`, has seen the scope's offer.
+    /// Scans a copy of every shard's state. O(profiles).
     ///
     /// # Errors
-    /// [`Error::Unavailable`] and the like if one shard cannot answer.
+    /// See [`Error`]: if any shard cannot answer.
     pub async fn has_history(
         &self,
         tenant: &TenantId,
@@ -341,7 +341,7 @@ impl Handle {
         Ok(false)
     }
 
-    /// Returns the global accounts of an offer, combining the ledger with all shard leaders. A shard whose totals are
+    /// Returns the state of an offer's global caps, from the ledger and all shard leaders. A shard whose totals are
     /// inconsistent with the ledger's is read again.
     ///
     /// An unreachable shard is represented by its last report, unless `linearizable` is set.
@@ -399,7 +399,7 @@ impl Handle {
         self.local().groups.answers_reads()
     }
 
-    /// The node's readiness, with the reasons if it cannot decide.
+    /// Returns the node's readiness, with the reasons if it cannot decide.
     pub fn status(&self) -> Status {
         let mut reasons = Vec::new();
         if self.inner.closing.load(Ordering::Acquire) {
@@ -448,7 +448,7 @@ impl Handle {
         self.inner.tasks.lock().expect("no holder panics").abort_all();
     }
 
-    /// The shard that a profile lives in.
+    /// Returns the shard that stores a customer's profile.
     pub fn shard_number(&self, tenant: &TenantId, customer: &CustomerId) -> ShardId {
         self.inner.router.shard(tenant, customer)
     }
@@ -460,14 +460,14 @@ impl Handle {
         Ok(())
     }
 
-    /// Returns the view of a tenant, if this node takes calls for it.
+    /// Returns a tenant's catalog view. Fails if the tenant is unknown or the node is shutting down.
     pub(crate) fn known(&self, tenant: &TenantId) -> Result<Arc<TenantView>, Error> {
         self.open()?;
         self.tenant(tenant).ok_or_else(|| Error::UnknownTenant(tenant.to_string()))
     }
 }
 
-/// Returns true for a change that only stops something: an emergency exclusion, a change of keys, or new quotas.
+/// Returns true for an urgent change that skips throttling: an emergency exclusion, or a change of API keys or quotas.
 fn is_never_throttled(command: &Command) -> bool {
     match exclusion_patch(command).and_then(Value::as_map) {
         Some(members) => members.len() == 1,

@@ -18,13 +18,13 @@ use crate::types::group::Group;
 use crate::types::limits::GATHER_TIMEOUT;
 
 impl Handle {
-    /// Returns each node's sums of sampled decisions.
+    /// Returns each node's delivery statistics: the results of sampled decisions, by offer.
     pub async fn delivery(&self, query: DeliveryQuery, deadline: Instant) -> Gathered<DeliveryReport> {
         let read = |answer| if let Answer::Delivery(report) = answer { Some(report) } else { None };
         self.gather(ToNode::Delivery(query), read, deadline).await
     }
 
-    /// Returns each node's counts of the tenant's last days.
+    /// Returns each node's daily decision counts for a tenant.
     pub async fn days(&self, tenant: &TenantId, deadline: Instant) -> Gathered<DaysReport> {
         let read = |answer| if let Answer::Days(days) = answer { Some(days) } else { None };
         self.gather(ToNode::Days(tenant.clone()), read, deadline).await
@@ -36,7 +36,7 @@ impl Handle {
         self.gather(ToNode::ListTraces(tenant.clone()), read, deadline).await
     }
 
-    /// Asks each node for a trace.
+    /// Looks up the trace with this id on every node.
     pub async fn find_trace(&self, tenant: &TenantId, id: &str, deadline: Instant) -> Gathered<Option<KeptTrace>> {
         let read = |answer| if let Answer::Traces(mut traces) = answer { Some(traces.pop()) } else { None };
         self.gather(ToNode::FindTrace { tenant: tenant.clone(), id: id.to_owned() }, read, deadline).await
@@ -48,7 +48,7 @@ impl Handle {
         self.gather(ToNode::Console, read, deadline).await
     }
 
-    /// Returns a tenant's accounts of now and of the last two days, sorted by cap, as the shards last reported them.
+    /// Returns the last reported use of a tenant's global caps, now and in the last two days, sorted by cap.
     ///
     /// # Errors
     /// See [`Error`].
@@ -60,7 +60,7 @@ impl Handle {
         if let MetaAnswer::Spending(accounts) = answer { Ok(accounts) } else { Err(Error::Unknown) }
     }
 
-    /// Returns the evidence of one offer or of all, over all shards, sorted by source, weight and day.
+    /// Returns the learning evidence of one offer, or of all offers, sorted by source, weight and day.
     ///
     /// # Errors
     /// A shard does not answer in time.
@@ -88,7 +88,7 @@ impl Handle {
         Ok(periods)
     }
 
-    /// Sends a request to every node, this one included. It waits at most [`GATHER_TIMEOUT`].
+    /// Sends a request to every node, including this node, and waits at most [`GATHER_TIMEOUT`] for the answers.
     async fn gather<T>(&self, request: ToNode, read: fn(Answer) -> Option<T>, deadline: Instant) -> Gathered<T> {
         let (client, patience) = (&self.inner.leader_client, deadline.min(Instant::now() + GATHER_TIMEOUT));
         let mut nodes = self.other_nodes();

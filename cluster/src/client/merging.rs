@@ -71,7 +71,7 @@ impl Merging {
         if let ShardAnswer::Applied(_) = answer { Ok(()) } else { Err(Error::Unknown) }
     }
 
-    /// Seals the source profile and transfers its contents to the target. Aborts a merge that cannot succeed.
+    /// Freezes the source profile of a merge and copies its contents to the target. Aborts a merge that cannot succeed.
     async fn bring(&self, of: Pair<'_>, deadline: Instant) -> Result<(), Error> {
         let receive = |transfer| self.step(of, of.target, MergeStep::Receive(transfer), deadline);
         let moved = self.seal(of, deadline).and_then(receive).await;
@@ -95,7 +95,7 @@ impl Merging {
         }
     }
 
-    /// Seals the source, and returns its contents.
+    /// Freezes the source profile of a merge, and returns its contents.
     pub(crate) async fn seal(&self, of: Pair<'_>, deadline: Instant) -> Result<Box<ProfileTransfer>, Error> {
         self.step(of, of.source, MergeStep::Seal { into: of.target.clone() }, deadline).await?;
         let request =
@@ -104,13 +104,13 @@ impl Merging {
         if let ShardAnswer::Transfer(transfer) = answer { Ok(transfer) } else { Err(Error::Unknown) }
     }
 
-    /// Removes the source profile, then notifies the target.
+    /// Completes a merge: removes the source profile, then notifies the target profile.
     async fn part(&self, of: Pair<'_>, deadline: Instant) -> Result<(), Error> {
         self.step(of, of.source, MergeStep::Leave, deadline).await?;
         self.step(of, of.target, MergeStep::Settle, deadline).await
     }
 
-    /// Looks up the state of the merge for which a profile is sealed, and acts on it.
+    /// Resolves a frozen source profile: reopens it if its merge was aborted, and removes it if the merge is complete.
     async fn resume_merge(&self, of: Pair<'_>, deadline: Instant) -> Result<(), Error> {
         let (tenant, customer, merge) = (of.tenant.clone(), of.target.clone(), of.merge);
         let request = ShardRequest::Lookup(tenant, Lookup::Arrival { customer, merge });
@@ -215,7 +215,7 @@ impl Handle {
         .await
     }
 
-    /// Signs out the visitors who were merged into a customer, if no call with a key has merged another. Returns true if there were any.
+    /// Unlinks the visitors merged into a customer, unless an API key made one of the merges. Returns true if it did.
     async fn end_sign_ins(&self, tenant: &TenantId, customer: &CustomerId, call: Call) -> Result<bool, Error> {
         let (_, arrivals) = self.links(tenant, customer, call.deadline).await?;
         if arrivals.is_empty() || arrivals.iter().any(|arrival| arrival.trust == Trust::Key) {
@@ -235,7 +235,7 @@ impl Handle {
         in_batches(ended.collect()).await.map(|()| true)
     }
 
-    /// Returns the customer that an id was merged into, and the merges into the id's own profile.
+    /// Returns the customer that `id` was merged into, if any, and the merges whose target is `id`.
     async fn links(
         &self,
         tenant: &TenantId,
@@ -281,7 +281,7 @@ impl Handle {
         Ok(())
     }
 
-    /// Lists an id as erased, removes its mention in another profile, and erases the ids that were merged into it. Returns their merges.
+    /// Records a customer's erasure, unlinks the id from any merge target, and erases its aliases. Returns the merges.
     ///
     /// # Errors
     /// See [`Error`]. After a failure, some merged ids may still be aliases of this customer.
@@ -325,7 +325,7 @@ async fn in_batches(mut calls: Vec<impl Future<Output = Result<(), Error>>>) -> 
     Ok(())
 }
 
-/// Returns an error that makes the caller try again, unless all of these merges are complete.
+/// Returns a retryable error unless all the given merges are complete.
 fn check_settled(arrivals: &[Arrival]) -> Result<(), Error> {
     match arrivals.iter().all(|arrival| arrival.arriving == Arriving::Settled) {
         true => Ok(()),

@@ -23,7 +23,7 @@ impl Handle {
         self.inner.leader_client.directory.own()
     }
 
-    /// Returns the roster as far as this node has applied it.
+    /// Returns this node's copy of the roster, which lists the cluster's nodes and replicas.
     pub fn roster(&self) -> Arc<Roster> {
         Arc::clone(&self.local().roster.borrow())
     }

@@ -21,7 +21,7 @@ use crate::types::sharding::Router;
 pub struct ExportedOptOut {
     /// The tenant that the opt-out was exported from.
     pub tenant: TenantId,
-    /// The customer, visitor or alias.
+    /// The id of the customer, visitor or alias that opted out.
     pub customer: CustomerId,
     /// The kind and id of the channel, category or offer; `None` for an opt-out of everything.
     pub target: Option<(EntityKind, String)>,
@@ -30,7 +30,7 @@ pub struct ExportedOptOut {
 }
 
 impl ExportedOptOut {
-    /// Returns the opt-out in the keys of `catalog`; `None` if the catalog lacks its target.
+    /// Returns the opt-out with its target resolved in `catalog`; `None` if the catalog lacks the target.
     pub(crate) fn resolve(&self, catalog: &TenantCatalog) -> Option<OptOut> {
         match &self.target {
             None => Some(OptOut::All),
@@ -42,7 +42,7 @@ impl ExportedOptOut {
     }
 }
 
-/// The time of the last erasure of each listed customer.
+/// The time of each erased customer's last erasure.
 pub struct LastErasures {
     router: Router,
     times: BTreeMap<u64, Timestamp>,
@@ -59,7 +59,7 @@ impl LastErasures {
         }
     }
 
-    /// Returns the customer's erasure if it may have come after an export. An opt-out that was made after an erasure stays valid.
+    /// Returns the customer's erasure if it may be later than `exported_at`. An earlier erasure is ignored.
     pub fn after(&self, exported_at: Timestamp, tenant: &TenantId, customer: &CustomerId) -> Option<Erasure> {
         let digest = self.router.digest(tenant, customer);
         let at = *self.times.get(&digest)?;
@@ -68,7 +68,7 @@ impl LastErasures {
 }
 
 impl Handle {
-    /// Returns the position of a [cursor](Listing::cursor); `None` if `cursor` is none of this cluster.
+    /// Parses a [cursor](Listing::cursor) into a position; `None` if the cursor is not valid for this cluster.
     pub fn listing_at(&self, cursor: &str) -> Option<Listing> {
         let (shard, part) = cursor.split_once('.')?;
         let (shard, part) = (shard.parse().ok()?, part.parse::<u8>().ok()?);

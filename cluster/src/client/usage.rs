@@ -25,12 +25,12 @@ impl Handle {
         &self.local().background.activity
     }
 
-    /// Returns the throttle of a tenant on this node.
+    /// Returns the throttle that limits a tenant's share of this node.
     pub fn throttle(&self, tenant: &TenantId) -> Arc<Throttle> {
         self.local().background.throttle(tenant)
     }
 
-    /// Returns the throttle of a tenant, if it has to give way to others now.
+    /// Returns a tenant's throttle if it applies now, because other tenants are active on this node.
     pub fn throttle_in_force(&self, tenant: &TenantId) -> Option<Arc<Throttle>> {
         let view = self.tenant(tenant)?;
         (view.catalog.quotas().throttled && self.activity().is_contended(view.number)).then(|| self.throttle(tenant))
@@ -41,7 +41,7 @@ impl Handle {
         &self.local().memory
     }
 
-    /// Returns a tenant's use of every table.
+    /// Returns a tenant's use of each quota, by table.
     ///
     /// # Errors
     /// A shard does not answer in time.
@@ -51,7 +51,7 @@ impl Handle {
         Ok(self.tables(view, &answers.into_iter().map(usage).collect::<Result<Vec<_>, _>>()?))
     }
 
-    /// Returns every tenant's use of every table, counting only the shards that this node leads.
+    /// Returns every tenant's use of each quota, counting only the shards that this node leads.
     pub(crate) async fn local_usage(&self) -> Vec<(TenantId, Vec<TableUse>)> {
         let deadline = Instant::now() + Duration::from_millis(HOLDINGS_WAIT_MS);
         let states = join_all(self.inner.router.all().map(|shard| self.local().state(shard, deadline))).await;

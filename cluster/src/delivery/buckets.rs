@@ -15,7 +15,7 @@ use crate::types::limits::{DELIVERY_COUNTS_PER_OFFER, DELIVERY_COUNTS_SPARE};
 pub enum Fate {
     /// The offer was proposed.
     Proposed,
-    /// The offer would have been proposed, but the customer is held out.
+    /// The offer would have been proposed, but the customer is in a holdout group.
     Withheld,
     /// The offer was removed. Holds the reason from the first step that removed it.
     Removed(RemovalReason),
@@ -24,7 +24,7 @@ pub enum Fate {
 }
 
 impl Fate {
-    /// Returns true for the reasons of which a catalog can have any number.
+    /// Returns true if the offer was removed by a specific rule, filter, guardrail, cap or policy.
     fn names_a_rule(self) -> bool {
         use RemovalReason::{Filter, GlobalCap, Guardrail, Paced, Policy, ProfileCap, Rule};
         matches!(
@@ -34,12 +34,12 @@ impl Fate {
     }
 }
 
-/// A number of samples, and the decisions that they stand for.
+/// A number of sampled decisions, and the estimated number of decisions that they represent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Encode, Decode)]
 pub struct Count {
-    /// Decisions that were explained.
+    /// The number of sampled decisions.
     pub samples: u32,
-    /// The sum of their weights: an estimate of all decisions.
+    /// The estimated number of all decisions: the sum of the samples' weights.
     pub decisions: f32,
 }
 
@@ -50,7 +50,7 @@ impl AddAssign for Count {
     }
 }
 
-/// A stretch of time that ends now. It includes every bucket that it touches, so it can be one bucket longer than its name.
+/// A time window that ends now. It consists of whole buckets, so it can be up to one bucket longer than its name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub enum Window {
     /// The last hour, in buckets of 10 minutes.
@@ -86,7 +86,7 @@ impl Window {
     }
 }
 
-/// The samples of a stretch of time.
+/// The counts of the decisions sampled in one interval of time.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct Bucket {
     /// The window that the bucket belongs to.
@@ -95,12 +95,12 @@ pub struct Bucket {
     pub since: Timestamp,
     /// The count of all samples in the bucket.
     pub total: Count,
-    /// Sorted by offer and fate. Each pair appears once.
+    /// The count for each offer and result, sorted by both. Each pair appears once.
     pub counts: Vec<((OfferKey, Fate), Count)>,
 }
 
 impl Bucket {
-    /// Adds buckets of one window; `None` if there is none. O(counts · log).
+    /// Returns the sum of buckets of the same window; `None` if `buckets` is empty. O(counts · log).
     pub fn sum<'a>(buckets: impl IntoIterator<Item = &'a Bucket>) -> Option<Bucket> {
         let mut buckets = buckets.into_iter();
         let mut sum = buckets.next()?.clone();
@@ -120,7 +120,7 @@ impl Bucket {
         &self.counts[from..from + length]
     }
 
-    /// Returns a copy without the counts of other offers.
+    /// Returns a copy of the bucket with only the counts of `offer`.
     pub(super) fn only(&self, offer: OfferKey) -> Bucket {
         Bucket { counts: self.of(offer).to_vec(), ..*self }
     }
@@ -145,7 +145,7 @@ impl Bucket {
         }
     }
 
-    /// Restores the order of the counts. They are two sorted runs, which the stable sort merges in linear time.
+    /// Sorts the counts and adds up equal keys. The counts are two sorted runs, so the sort takes linear time.
     fn sort_and_merge(&mut self) {
         self.counts.sort_by_key(|(key, _)| *key);
         self.counts.dedup_by(|later, earlier| {
@@ -158,12 +158,12 @@ impl Bucket {
     }
 }
 
-/// One tenant's buckets, by window and start. There are at most 22.
+/// One tenant's buckets of sampled decisions, by window and start time. There are at most 22.
 #[derive(Default)]
 pub(super) struct History(BTreeMap<(Window, Timestamp), Bucket>);
 
 impl History {
-    /// Counts a sample in each window, and drops expired buckets. `fates` is sorted, and names an offer once.
+    /// Counts a sample in each window, and drops expired buckets. `fates` must be sorted, with each offer once.
     pub(super) fn add(&mut self, at: Timestamp, weight: u32, fates: &[(OfferKey, Fate)]) {
         self.0.retain(|(window, start), _| *start >= window.start(at));
         for window in [Window::Hour, Window::Day, Window::Week] {

@@ -12,7 +12,7 @@ use proffer_engine::time::{Period, Span, Timestamp};
 use super::buckets::Window;
 use crate::types::limits::DAYS_KEPT;
 
-/// The decisions of one day of the tenant's calendar.
+/// The decision counts of one day in the tenant's calendar.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct Day {
     /// The day's time span, from midnight to midnight.
@@ -21,13 +21,13 @@ pub struct Day {
     pub by_hour: [u64; 24],
     /// The number of propositions of each offer.
     pub proposed: BTreeMap<OfferKey, u64>,
-    /// The sums for the certificate, while the tenant has paced caps.
+    /// The score sums for the pacing certificate. They are counted only while the tenant has paced caps.
     pub earnings: Earnings,
-    /// The scores of paced offers before pacing, by offer and flow: their number and their sum, in the explained samples.
+    /// For each paced offer and flow, the number and the sum of its scores before pacing, in sampled decisions.
     pub paced_scores: BTreeMap<(OfferKey, Option<FlowKey>), (u64, f64)>,
 }
 
-/// One node's counts of a tenant's last days.
+/// One node's daily decision counts for a tenant.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct DaysReport {
     /// The time when the node started. The counts include no earlier decision.
@@ -65,24 +65,24 @@ impl Day {
         self.by_hour.iter().sum()
     }
 
-    /// Adds a number of scores and their sum.
+    /// Adds `count` scores with the total `sum` to the entry of an offer and flow.
     pub(super) fn add_scores(&mut self, place: (OfferKey, Option<FlowKey>), (count, sum): (u64, f64)) {
         let known = self.paced_scores.entry(place).or_default();
         *known = (known.0 + count, known.1 + sum);
     }
 }
 
-/// One tenant's last days on one node.
+/// One tenant's recent daily decision counts on this node.
 #[derive(Default)]
 pub(super) struct Days {
-    /// Oldest first. The propositions of the last day are in `offers`, so that a proposition costs one lookup.
+    /// The days, oldest first. For speed, the newest day's propositions are counted in `offers` instead.
     days: Vec<Day>,
-    /// The time of each offer's last proposition, and its propositions on the last day.
+    /// For each offer, the time of its last proposition and its number of propositions on the newest day.
     offers: BTreeMap<OfferKey, (Timestamp, u64)>,
 }
 
 impl Days {
-    /// Counts a decision, with its earnings if the tenant has paced caps. O(propositions · log).
+    /// Counts a decision. `earned` is the sum of its scores, if the tenant has paced caps. O(propositions · log).
     pub(super) fn count(&mut self, calendar: &Calendar, at: Timestamp, decision: &Decision, earned: Option<f64>) {
         if self.days.last().is_none_or(|day| day.span.until <= at) {
             self.begin(calendar.span_at(Period::Day, at));
@@ -109,7 +109,7 @@ impl Days {
         });
     }
 
-    /// Returns the day of an instant, if it is kept.
+    /// Returns the counts of the day that contains `at`; `None` if that day is not kept.
     pub(super) fn at(&mut self, at: Timestamp) -> Option<&mut Day> {
         self.days.iter_mut().rfind(|day| day.span.contains(at))
     }
@@ -128,7 +128,7 @@ impl Days {
         days
     }
 
-    /// Returns the time of the last proposition of each of these offers.
+    /// Returns the time of the last proposition of each offer in the range `offers`.
     pub(super) fn last_proposed(&self, offers: std::ops::RangeInclusive<OfferKey>) -> Vec<(OfferKey, Timestamp)> {
         self.offers.range(offers).map(|(offer, (at, _))| (*offer, *at)).collect()
     }

@@ -27,27 +27,27 @@ use crate::ports::clock::Clock;
 use crate::types::limits::CERTIFICATE_SAMPLES_WAITING;
 use crate::types::per_tenant::PerTenant;
 
-/// A question about one tenant's samples.
+/// A query for one tenant's delivery statistics.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct DeliveryQuery {
-    /// The tenant.
+    /// The tenant whose statistics are read.
     pub tenant: TenantId,
-    /// The end of all windows.
+    /// The time at which the hour, day and week windows end.
     pub now: Timestamp,
-    /// With an offer, the answer has its counts in every bucket. Without one, it has all offers' counts of the last day in one bucket.
+    /// The offer whose counts to return for every bucket; `None` returns all offers' counts of the last day, summed.
     pub offer: Option<OfferKey>,
 }
 
 /// One node's answer to a [`DeliveryQuery`].
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct DeliveryReport {
-    /// The sums of samples.
+    /// The counts of sampled decisions, in buckets of time.
     pub buckets: Vec<Bucket>,
     /// The last time that each offer was proposed, sorted by offer, for about a week. This is exact: a sample can miss a rare offer.
     pub last_proposed: Vec<(OfferKey, Timestamp)>,
 }
 
-/// The samples of one node. They are gone when it stops.
+/// One node's delivery statistics. They are held in memory and lost when the node stops.
 pub(crate) struct Delivery {
     sampler: Arc<Sampler>,
     certificate_places: Arc<Semaphore>,
@@ -76,27 +76,27 @@ impl Delivery {
         }
     }
 
-    /// Returns a sample if the tenant's next decision is to be one.
+    /// Randomly chooses whether to sample a tenant's next decision. Returns the sample if so.
     pub(crate) fn draw(&self, tenant: &TenantId) -> Option<Sample> {
         self.sampler.draw(tenant)
     }
 
-    /// Returns a place for a sample of the certificate, unless the background threads have fallen behind.
+    /// Returns a permit to queue a sample for the pacing certificate; `None` if too many samples are waiting.
     pub(crate) fn place_for_certificate(&self) -> Option<OwnedSemaphorePermit> {
         Arc::clone(&self.certificate_places).try_acquire_owned().ok()
     }
 
-    /// Counts a decision, sampled or not, with its earnings if the tenant has paced caps. O(propositions · log).
+    /// Adds a decision to the daily counts. `earned` is its score sum, if caps are paced. O(propositions · log).
     pub(crate) fn note_decided(&self, view: &TenantView, at: Timestamp, decision: &Decision, earned: Option<f64>) {
         lock(&self.of(&view.tenant).days).count(view.snapshot.calendar(), at, decision, earned);
     }
 
-    /// Counts a decision that was ranked again for the certificate.
+    /// Records the result of ranking a decision again for the pacing certificate.
     pub(crate) fn note_missed(&self, tenant: &TenantId, at: Timestamp, missed: Missed) {
         lock(&self.of(tenant).days).at(at).into_iter().for_each(|day| day.earnings.sample(missed));
     }
 
-    /// Returns the tenant's last days. O(offers).
+    /// Returns a tenant's recent daily decision counts. O(offers).
     pub(crate) fn days(&self, tenant: &TenantId) -> DaysReport {
         let own = self.tenants.get(tenant).unwrap_or_default();
         let days = lock(&own.days).all();
@@ -139,7 +139,7 @@ impl Delivery {
         sample.cost = self.clock.thread_time().saturating_sub(begun);
     }
 
-    /// Answers a question. It may wait for a sample that is being added.
+    /// Returns the delivery statistics for a query. May block while a sample is being added.
     pub(crate) fn read(&self, DeliveryQuery { tenant, now, offer }: &DeliveryQuery) -> DeliveryReport {
         let offers = offer.map_or(OfferKey(0)..=OfferKey(u32::MAX), |offer| offer..=offer);
         let own = self.tenants.get(tenant).unwrap_or_default();

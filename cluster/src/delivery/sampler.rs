@@ -20,18 +20,18 @@ use crate::types::per_tenant::PerTenant;
 /// Maximum number of times that the probability of a sample is halved.
 const HALVINGS_MAX: u32 = 31;
 
-/// The debts of all tenants on one node.
+/// Chooses the decisions to sample on one node. A tenant's recent samples (its debt) lower its sampling rate.
 #[derive(Default)]
 pub(super) struct Sampler {
     debts: PerTenant<Mutex<Debt>>,
-    /// The tenants in debt, each with the time when its debt is paid off. Only a finished sample takes this lock.
+    /// The tenants with recent samples, each with the time when its samples stop lowering its sampling rate.
     debtors: Mutex<BTreeMap<TenantId, Instant>>,
-    /// Samples that are not counted yet. They are every tenant's debt, which bounds their number when the background threads fall behind.
+    /// The number of samples still waiting for a background thread. They lower every tenant's sampling rate.
     open: AtomicU32,
 }
 
 struct Debt {
-    /// The unpaid samples at `since`. Their number falls evenly, to none at `paid_at`.
+    /// The number of samples that lower the sampling rate at `since`. It falls linearly to 0 at `paid_at`.
     samples: f32,
     since: Instant,
     paid_at: Instant,
@@ -45,8 +45,8 @@ impl Debt {
         Mutex::new(Debt { samples: 0.0, since: now, paid_at: now, draws: 0 })
     }
 
-    /// Returns the number of unpaid samples. Each counts as one, so that a costly sample cannot stop sampling for
-    /// minutes.
+    /// Returns the number of samples that still lower the sampling rate. Cost is ignored, so that one costly sample
+    /// cannot stop sampling for minutes.
     fn samples_at(&self, now: Instant) -> f32 {
         if now >= self.paid_at {
             return 0.0;
@@ -61,8 +61,8 @@ pub(crate) struct Sample {
     pub(super) tenant: TenantId,
     /// The number of decisions that the sample represents.
     pub(super) weight: u32,
-    /// The sample's processor time, once counted. If the call fails, the minimum is still charged, for the shard's
-    /// copy.
+    /// The CPU time that explaining the sample took. If the call fails, the tenant is still charged a minimum, for
+    /// copying the decision's inputs.
     pub(super) cost: Duration,
 }
 

@@ -14,7 +14,7 @@ use crate::types::limits::OVER_BUDGET_RULES_MAX;
 use crate::types::per_tenant::PerTenant;
 use crate::types::throttle::{Throttle, Work};
 
-/// The background work of one node.
+/// Runs a node's slow work on background threads, with limits for each tenant.
 pub(crate) struct Background {
     offload: Arc<dyn Offload>,
     tenants: PerTenant<Share>,
@@ -46,7 +46,7 @@ impl Background {
         Arc::clone(&self.share(tenant).throttle)
     }
 
-    /// Runs `work` once the tenant has a free thread.
+    /// Runs `work` on a background thread, once the tenant's thread limit and throttle allow it.
     ///
     /// # Errors
     /// If `work` panicked.
@@ -71,7 +71,7 @@ impl Background {
         *over_budget.entry(if has_room { rule.clone() } else { "other".to_owned() }).or_default() += 1;
     }
 
-    /// Returns the number of refusals so far, by tenant and rule.
+    /// Returns the number of calls that exceeded their work budget, by tenant and rule.
     pub(crate) fn over_budget(&self) -> Vec<(TenantId, String, u64)> {
         let mut refusals = Vec::new();
         for (tenant, share) in self.tenants.sorted() {

@@ -31,7 +31,7 @@ use crate::types::error::Error;
 use crate::types::limits::COMPARED_OFFERS_MAX;
 use crate::types::metrics::{Stage, Times};
 
-/// Everything a decision reads. The state is an excerpt with the customer's profile.
+/// A copy of everything that a decision reads. Of the shard's profiles, it includes only the customer's.
 #[derive(Clone, Debug)]
 pub(crate) struct Inputs {
     pub(crate) state: ShardState,
@@ -41,9 +41,9 @@ pub(crate) struct Inputs {
     pub(crate) request: Request,
     pub(crate) at: Moment,
     pub(crate) seed: u64,
-    /// The offers whose last unit another decision took meanwhile. The request excludes them too.
+    /// The offers whose remaining cap a concurrent decision used up. `request` excludes these offers too.
     pub(crate) masked: Vec<OfferKey>,
-    /// True if no unit counted as free, because the decision kept losing units to others.
+    /// True if the decision treated all global caps as used up, after repeated conflicts with other decisions.
     pub(crate) hides_escrow: bool,
     /// The actual current time, if the dry run decides for a different time.
     pub(crate) present: Option<Timestamp>,
@@ -53,13 +53,13 @@ pub(crate) struct Inputs {
 #[derive(Debug)]
 pub(crate) struct Draft {
     pub(crate) decided: Decided,
-    /// The inputs of the decision, if it still has to be explained.
+    /// The inputs of the decision, if it still has to be explained or sampled.
     pub(crate) inputs: Option<Box<Inputs>>,
-    /// The trace, if one was asked for. It is encoded outside the shard's batch.
+    /// The decision's trace, if one was requested. It is encoded later, outside the shard's actor.
     pub(crate) trace: Option<Box<Trace>>,
     /// The durations of the decision's stages, once it is answered.
     pub(crate) took: Times,
-    /// The sum of the decision's scores before pacing, if the certificate counts it.
+    /// The sum of the decision's scores before pacing, if the pacing certificate counts the decision.
     pub(crate) earned: Option<f64>,
 }
 
@@ -71,7 +71,7 @@ impl Inputs {
         decide(&view.snapshot, reader.subject(&id), &mut Binding::new(), escrow, learned, request, at, *seed, scratch)
     }
 
-    /// Decides as the batch did, with the larger budget of an explanation.
+    /// Repeats the shard's decision, with the larger work budget of an explanation.
     fn decide_explained(&self) -> Decision {
         let reader = self.overlay.view(&self.state);
         let escrow = Searched::new(&reader, self.view.number, self.hides_escrow).seen_from(self.present);
@@ -80,7 +80,7 @@ impl Inputs {
         self.run(&self.request, &escrow, &mut scratch)
     }
 
-    /// Decides within the budget of a real call, and without an explanation.
+    /// Decides without an explanation, within the work budget of a real call.
     fn decide(&self, is_traced: bool) -> Result<(Decision, Option<Box<Trace>>), Error> {
         let reader = self.overlay.view(&self.state);
         let escrow = Searched::new(&reader, self.view.number, self.hides_escrow).seen_from(self.present);
@@ -104,8 +104,8 @@ impl Inputs {
         Ok((decision, trace))
     }
 
-    /// Explains `answered`, which was decided on these inputs. Propositions that it has lost since are reported as
-    /// such.
+    /// Explains the decision `answered`, which was made on these inputs. Propositions that were dropped after the
+    /// decision are reported as removed.
     pub(crate) fn explain(&self, answered: &Decision) -> Option<Box<Explanation>> {
         let Decision { propositions, explanation, .. } = self.decide_explained();
         let mut explanation = explanation?;
@@ -130,7 +130,7 @@ impl Inputs {
         Some(explanation)
     }
 
-    /// Ranks the offers again for the certificate. `answered` must have been decided on these inputs.
+    /// Ranks the offers again for the pacing certificate. `answered` must have been decided on these inputs.
     pub(crate) fn missed(&self, answered: &Decision) -> Option<Missed> {
         let mut request = self.request.clone();
         request.exclude_offers.retain(|offer| !self.masked.contains(offer));
@@ -153,7 +153,7 @@ impl Inputs {
         ProfileId { tenant: self.request.tenant.clone(), customer: self.request.customer.clone() }
     }
 
-    /// Returns the values that were compared for the offers that `decision` explains.
+    /// Returns the values that rules compared, for each removed offer in the decision's explanation.
     fn comparisons(&self, decision: &Decision) -> BTreeMap<OfferKey, Vec<Comparison>> {
         let Some(explanation) = &decision.explanation else { return BTreeMap::new() };
         let removed = &explanation.removed[..explanation.removed.len().min(COMPARED_OFFERS_MAX)];
@@ -185,7 +185,7 @@ impl Inputs {
         }
     }
 
-    /// Performs a dry run, which takes no units. Records a trace if the call asks for one.
+    /// Performs a dry run, which reserves nothing. Records a trace if the call asks for one.
     pub(crate) fn try_out(mut self, call: &Call, assumed: Vec<(String, Value)>) -> Result<Box<Draft>, Error> {
         if !assumed.is_empty() {
             self.assume(assumed)?;
@@ -218,7 +218,7 @@ impl Inputs {
 }
 
 impl Draft {
-    /// Adds the explanation, if one was asked for.
+    /// Adds the explanation to the decision, if the caller requested one.
     pub(crate) fn explain(mut self: Box<Self>) -> Box<Self> {
         if let Some(inputs) = self.inputs.take() {
             let (begun, decided) = (Instant::now(), &mut self.decided);

@@ -24,9 +24,9 @@ use crate::types::metrics::Counter;
 pub(crate) struct MetaInbox {
     waiting: Mutex<Waiting>,
     wake_signal: WakeSignal,
-    /// Wakes the lease granter, even while an entry is in flight.
+    /// Wakes the task that grants catalog leases, even while a log entry is being committed.
     lease_signal: WakeSignal,
-    /// Limits the calls, and their bytes, that are admitted but not yet answered.
+    /// Limits the number of calls that are admitted but not yet answered. `bytes` limits their total size.
     places: Arc<Semaphore>,
     bytes: Arc<Semaphore>,
     /// The number of calls refused because the inbox was full.
@@ -58,7 +58,7 @@ impl Waiting {
     }
 }
 
-/// The reports of one generation of a shard.
+/// The waiting budget reports of one shard, all from the same generation of the shard.
 #[derive(Default)]
 struct Reports {
     generation: u64,
@@ -68,12 +68,12 @@ struct Reports {
 /// A request that the inbox has admitted.
 pub(crate) struct Admitted {
     pub(crate) request: MetaRequest,
-    /// A catalog change that has not started by this time fails. Other requests are answered even after it.
+    /// The time after which a catalog change fails if it has not started. Other requests ignore the deadline.
     pub(crate) deadline: Instant,
     pub(crate) reply: MetaReply,
 }
 
-/// The reply port of a request. It holds the request's share of the inbox until it is used or dropped.
+/// The channel for a request's result. It holds the request's share of the inbox until it is used or dropped.
 pub(crate) struct MetaReply {
     port: oneshot::Sender<Result<MetaAnswer, Error>>,
     _room: [OwnedSemaphorePermit; 2],
@@ -103,7 +103,7 @@ impl MetaReply {
 pub(crate) enum LeaseRequest {
     /// A node asks for a lease.
     Renew { renew: Renew, reply: oneshot::Sender<Grant> },
-    /// A node reports the revision in force there.
+    /// A node reports the catalog revision that it has in force.
     Report(Report),
 }
 
@@ -129,7 +129,7 @@ impl MetaInbox {
         self.wake_signal.is_up()
     }
 
-    /// Opens the inbox for a recovered actor, and its lease queue for that actor's granter.
+    /// Opens the inbox. `waker` wakes the meta group's actor, and `granter` wakes the task that grants leases.
     pub(crate) fn open(&self, waker: Waker, granter: Waker) {
         self.lease_signal.open(granter);
         self.wake_signal.open(waker);
@@ -211,7 +211,7 @@ impl MetaInbox {
         self.lease_signal.ring();
     }
 
-    /// Returns the next lease request from a node. If there is none, the next one to arrive triggers the wake signal.
+    /// Takes the next lease request. If none is waiting, the next request to arrive wakes the lease granter.
     pub(crate) fn next_lease_request(&self) -> Option<LeaseRequest> {
         loop {
             let next = self.lock().leases.pop_front();
@@ -221,8 +221,8 @@ impl MetaInbox {
         }
     }
 
-    /// Queues a shard's escrow reports, which are never refused and are answered by a notice. A newer report replaces a
-    /// waiting one for the same account, but keeps its wish. A later generation's reports supersede an earlier one's.
+    /// Queues a shard's budget reports, which are never refused. A newer report replaces a waiting report of the same
+    /// account, but keeps the larger request for units. Reports from an older generation of the shard are dropped.
     pub(crate) fn report(&self, shard: ShardId, generation: u64, reports: Vec<EscrowReport>) {
         if reports.is_empty() {
             return;
@@ -243,13 +243,13 @@ impl MetaInbox {
         self.wake_signal.ring();
     }
 
-    /// Holds back new reports until [`MetaInbox::let_reports_go`] or a timeout, so that no returned units are recorded.
+    /// Pauses the booking of shard reports for a backup, until [`MetaInbox::let_reports_go`] or a timeout.
     /// `term` is this node's term as meta leader.
     pub(crate) fn hold_reports(&self, backup: u64, term: u64) {
         self.lock().hold = Some(Hold { backup, term, until: Instant::now() + Duration::from_millis(BACKUP_HOLD_MS) });
     }
 
-    /// Releases the held reports. Returns true if they were held for this backup throughout, under one leader.
+    /// Resumes the booking of shard reports. Returns true if this backup's pause was unbroken, and in the same term.
     pub(crate) fn let_reports_go(&self, backup: u64, term: u64) -> bool {
         let mut waiting = self.lock();
         let was_held = waiting.is_held();
@@ -281,7 +281,7 @@ impl MetaInbox {
         self.lock().calls.pop_front()
     }
 
-    /// Lets the next call wake the actor again. Returns true if calls wait already.
+    /// Re-enables the wake-up of the actor for the next call. Returns true if calls are already waiting.
     pub(crate) fn rearm(&self) -> bool {
         self.wake_signal.rearm(|| !self.is_empty())
     }

@@ -25,15 +25,15 @@ use crate::types::limits::ENTRY_OVERHEAD_BYTES;
 /// A request to the leader of the meta group.
 #[derive(Clone, Debug, Encode, Decode)]
 pub(crate) enum MetaRequest {
-    /// Books a shard's totals. Safe to lose.
+    /// Records a shard's budget totals in the ledger. The request is safe to lose.
     Report { shard: ShardId, generation: u64, reports: Vec<EscrowReport> },
     /// Changes the catalog. The commands apply in order, each wholly or not at all.
     Change(Vec<Command>),
-    /// Reads the ledger's side of an offer's accounts.
+    /// Reads the ledger's records of an offer's global caps.
     Budget { tenant: TenantId, offer: OfferKey },
-    /// Admits a node, or records another start of one.
+    /// Admits a new node to the cluster, or records the restart of a known node.
     Enroll(NodeInfo),
-    /// Gives a node new replicas. For each group, it names the last replica that the node has given up.
+    /// Replaces the replicas that a node has abandoned. `given_up` has the highest abandoned replica id of each group.
     Replace { disk: u128, given_up: BTreeMap<Group, u64> },
     /// Records the highest feature level that a node supports. Safe to lose.
     Able { disk: u128, level: Level },
@@ -45,15 +45,15 @@ pub(crate) enum MetaRequest {
     Renew(Renew),
     /// Records the revision that is in force on a node. Safe to lose.
     InForce(Report),
-    /// Answers when a revision is applied on every node that holds a catalog lease, and compiled there for these tenants.
+    /// Waits until every node with a catalog lease has applied a revision, and compiled it for the given tenants.
     Everywhere(Revision, TenantSet),
-    /// Reads the units that shards were granted and have not counted.
+    /// Reads the budget units that shards were granted and have not spent.
     Grants,
-    /// Sums all global accounts.
+    /// Reads the totals over all global caps.
     Holdings,
-    /// Sums the amounts by which these accounts exceed their limits.
+    /// Reads the total amount by which the given budget accounts exceed their limits.
     Over(Vec<AccountId>),
-    /// Starts a new generation of a group from its surviving replica.
+    /// Re-creates a group that lost its majority, from its surviving replica.
     Recover(Recover),
     /// Reads how much of each of a tenant's budgets is spent.
     Spending(TenantId),
@@ -62,27 +62,27 @@ pub(crate) enum MetaRequest {
 /// The answer to a [`MetaRequest`].
 #[derive(Clone, Debug, Encode, Decode)]
 pub(crate) enum MetaAnswer {
-    /// The request has arrived, or its wait is over.
+    /// An acknowledgment without data: the request was received, or the awaited condition holds.
     Noted,
-    /// The result of each change.
+    /// The result of each catalog command, in order.
     Changed(Vec<Result<Changed, Error>>),
-    /// The ledger's rows.
+    /// The ledger's records of the requested budget accounts.
     Rows(Vec<LedgerRow>),
     /// The node's id, and the id of its replica of the meta group.
     Enrolled { node: u64, replica: u64 },
-    /// The reason for a refusal that a retry does not change.
+    /// The request was refused for this reason. A retry does not help.
     Barred(String),
     /// A description of an operation's effect.
     Operated(String),
     /// The renewed lease.
     Granted(Grant),
-    /// The units that shards were granted and have not counted.
+    /// The budget units that shards were granted and have not spent.
     Grants(Grants),
-    /// The sums over all global accounts.
+    /// The totals over all global caps.
     Holdings(Holdings),
-    /// The amount by which the accounts exceed their limits.
+    /// The total amount by which the requested budget accounts exceed their limits.
     Over(u64),
-    /// The open accounts of a tenant.
+    /// The use of each of a tenant's global caps.
     Spending(Vec<Spending>),
 }
 
@@ -107,7 +107,7 @@ impl MetaAnswer {
     }
 }
 
-/// The ledger's side of one account.
+/// The ledger's record of one global cap in one period.
 #[derive(Clone, Debug, Encode, Decode)]
 pub(crate) struct LedgerRow {
     pub(crate) account: AccountId,
@@ -117,6 +117,6 @@ pub(crate) struct LedgerRow {
     pub(crate) pacer: Option<Pacer>,
     /// The ledger's totals for each shard.
     pub(crate) totals: BTreeMap<ShardId, Totals>,
-    /// The last report of each shard.
+    /// Each shard's last report about this cap and period.
     pub(crate) reports: BTreeMap<ShardId, EscrowReport>,
 }

@@ -34,35 +34,35 @@ pub struct ShardMeter {
     pub unsuppressed: Counter,
     /// The number of candidates left after contact policies.
     pub contactable: Counter,
-    /// Propositions that won their place by score.
+    /// The number of propositions that were chosen by score.
     pub regular: Counter,
     /// The number of propositions of mandatory offers.
     pub mandatory: Counter,
     /// The number of propositions of fallback offers.
     pub fallback: Counter,
-    /// Offers withheld from held-out customers.
+    /// The number of offers withheld from holdout customers.
     pub withheld: Counter,
-    /// Places left empty, by [`EMPTY_REASONS`].
+    /// The number of empty slots and answers, for each of [`EMPTY_REASONS`].
     pub empty: [Counter; EMPTY_REASONS.len()],
-    /// Decisions that passed over an offer because the shard held no unit of a global cap.
+    /// The number of decisions that skipped an offer because the shard's share of a global cap was used up.
     pub without_unit: Counter,
-    /// Decisions that lost a unit of a cap to another before they were committed, and were made again.
+    /// The number of decisions that were made again because a concurrent decision used up a cap.
     pub outrun_for_cap: Counter,
-    /// Decisions that were made again because a concurrent one used up a contact policy or the mandatory limit.
+    /// The number of decisions repeated because a concurrent decision used up a contact policy or the mandatory limit.
     pub outrun_for_policy: Counter,
-    /// Outcomes recorded and counted.
+    /// The number of outcomes that were recorded and counted.
     pub outcomes: Counter,
-    /// Outcomes whose idempotency key was seen before.
+    /// The number of outcomes whose idempotency key was seen before.
     pub outcomes_duplicate: Counter,
-    /// Outcomes of a kind that their proposition already had.
+    /// The number of outcomes that repeated an earlier outcome of the same proposition.
     pub outcomes_repeat: Counter,
-    /// Outcomes that exceeded a cap. They are stored, but not counted toward that cap.
+    /// The number of outcomes that exceeded a cap. They are stored, but not counted toward that cap.
     pub outcomes_over_cap: Counter,
-    /// Outcomes that came after the reservation had lapsed.
+    /// The number of outcomes that arrived after their reservation had expired.
     pub outcomes_late: Counter,
-    /// Visitors evicted to make room for others.
+    /// The number of visitor profiles that were evicted to make room for new ones.
     pub evicted: Counter,
-    /// Calls refused because the inbox was full.
+    /// The number of calls refused because the inbox was full.
     pub shed: Counter,
     /// The number of log entries proposed.
     pub entries: Counter,
@@ -110,7 +110,7 @@ impl ShardMeter {
         }
     }
 
-    /// Counts an answered outcome, in the first category that applies to it.
+    /// Counts an answered outcome as duplicate, repeat, over cap, late or normal, whichever applies first.
     pub(crate) fn note_responded(&self, responded: &Responded) {
         let counter = match *responded {
             Responded { duplicate: true, .. } => &self.outcomes_duplicate,

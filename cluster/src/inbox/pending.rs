@@ -14,7 +14,7 @@ use crate::inbox::shard_request::{ShardAnswer, ShardRequest};
 use crate::types::error::Error;
 use crate::types::metrics::{Stage, StageTimer};
 
-/// A call that is not answered yet.
+/// A call to a shard that is not answered yet.
 pub(crate) struct Pending {
     pub(crate) request: ShardRequest,
     reply: Reply,
@@ -22,7 +22,7 @@ pub(crate) struct Pending {
     pub(crate) stage: CallStage,
     /// The leader does not begin the call after this time.
     pub(crate) deadline: Option<Instant>,
-    /// The call's place among the shard's open calls. It is given back with the answer.
+    /// The call's permit under the shard's limit on open calls. It is released with the answer.
     pub(super) place: Option<OwnedSemaphorePermit>,
     /// Times the stages of a decision; `None` for other calls.
     timer: Option<StageTimer>,
@@ -33,22 +33,22 @@ enum Reply {
     Caller(oneshot::Sender<Result<Served, Error>>),
     /// One command of a write with several commands: its index, and the state that the commands share.
     Part(usize, Arc<Mutex<SplitWrite>>),
-    /// The leader made the call itself.
+    /// No recipient: the shard's leader created the call for its own upkeep.
     Leader,
 }
 
-/// The history of a call.
+/// The state that a call keeps between its attempts.
 #[derive(Clone, Default)]
 pub(crate) struct Attempts {
-    /// Number of times that the log did not take the call's command.
+    /// Number of times that the log rejected the call's command.
     pub(crate) proposed: u8,
-    /// True if an attempt may have been applied. No later error may claim that nothing was.
+    /// True if an earlier attempt may have been applied. Any later error is then reported as an unknown outcome.
     pub(crate) in_doubt: bool,
-    /// Number of times that `apply` refused the units of the decision.
+    /// Number of times that the decision was refused because a concurrent decision used up a cap or contact limit.
     pub(crate) contended: u8,
-    /// The offers that `apply` refused. The decision leaves them out.
+    /// The offers that were refused in earlier attempts. The next attempt leaves them out.
     pub(crate) masked: Vec<OfferKey>,
-    /// True if the decision has already waited for units once, and will not wait again.
+    /// True if the call has already waited for budget from the ledger. A call waits only once.
     pub(crate) waited: bool,
 }
 
@@ -58,15 +58,15 @@ pub(crate) enum CallStage {
     /// The call waits for its turn on the leader.
     #[default]
     Ready,
-    /// The call waits for its turn on the leader, with a plan from a background thread.
+    /// The decision was planned on a background thread, and waits for its turn on the leader.
     Planned(Box<Offloaded>),
-    /// The call waits until this time for units from the ledger.
+    /// The call waits for budget units from the ledger, until this time at most.
     AwaitsUnits(Instant),
     /// The call waits for this catalog revision.
     AwaitsCatalog(Revision),
-    /// The call waits for the commit of a command that it has read. It then gets this result, or reads again if `None`.
+    /// The call waits for the commit of a write that it has read. It then gets this result, or restarts if `None`.
     AwaitsCommit(Sequence, Option<Result<Served, Error>>),
-    /// The call waits for the commit of its own command. A decision keeps its draft here.
+    /// The call waits for the commit of its own command. A decision also carries its unsent answer.
     Proposed(Option<Box<Draft>>),
 }
 
@@ -78,17 +78,17 @@ pub(crate) enum Served {
     Decision(Box<Draft>),
     /// The inputs of a dry run.
     DryRun(Box<Inputs>),
-    /// The committed state, to scan.
+    /// A copy of the shard's committed state, for the caller to scan.
     State(Box<ShardState>),
 }
 
 impl Served {
-    /// Returns the answer to a request that leaves no work to the caller.
+    /// Returns the finished answer. Fails with [`Error::Unknown`] for any other kind of result.
     pub(crate) fn into_answer(self) -> Result<ShardAnswer, Error> {
         if let Served::Answer(answer) = self { Ok(answer) } else { Err(Error::Unknown) }
     }
 
-    /// Returns the state that the leader has shared.
+    /// Returns the copy of the shard's state. Fails with [`Error::Unknown`] for any other kind of result.
     pub(crate) fn into_state(self) -> Result<ShardState, Error> {
         if let Served::State(state) = self { Ok(*state) } else { Err(Error::Unknown) }
     }
@@ -104,7 +104,7 @@ impl Pending {
         (Pending::with_reply(request, Reply::Caller(port), deadline), result)
     }
 
-    /// Returns a write that the leader makes itself. Its operation goes straight into a command.
+    /// Returns an empty write without a caller, for a command that the shard's leader proposes itself.
     pub(crate) fn of_leader() -> Box<Self> {
         Pending::with_reply(ShardRequest::internal_write(Vec::new()), Reply::Leader, None)
     }
@@ -123,7 +123,7 @@ impl Pending {
         Box::new(Pending { request, reply, attempts, stage, deadline, place: None, timer })
     }
 
-    /// Returns false if the leader made the call itself.
+    /// Returns true if the call has a caller, and false if the shard's leader created it.
     pub(crate) fn has_caller(&self) -> bool {
         !matches!(self.reply, Reply::Leader)
     }

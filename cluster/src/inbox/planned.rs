@@ -16,18 +16,18 @@ use crate::types::error::Error;
 use crate::types::fault_injection::{InjectedFault, is};
 use crate::types::limits::MISSES_MAX;
 
-/// A decision that is not proposed yet.
+/// A decision that is made, but whose reservations are not yet proposed to the log.
 pub(crate) struct Plan {
     pub(crate) draft: Box<Draft>,
     pub(crate) take: Option<Box<Take>>,
-    /// The accounts in which the decision found no free unit.
+    /// The budget accounts in which the decision found no free unit.
     pub(crate) missed: Vec<AccountId>,
 }
 
-/// A plan that returns from a background thread.
+/// A decision that was planned on a background thread.
 pub(crate) struct Offloaded {
     pub(crate) plan: Result<Plan, Error>,
-    /// The catalog revision of the plan. Its command carries this revision, so that a later fence refuses it.
+    /// The catalog revision that the plan used. The shard refuses the plan if a newer emergency exclusion exists.
     pub(crate) revision: Revision,
     pub(crate) profile: Option<Profile>,
     pub(crate) at: Timestamp,
@@ -42,12 +42,12 @@ impl Offloaded {
     }
 }
 
-/// A view of the tenant's escrow that records the accounts in which a decision found no unit.
+/// A view of the shard's budget units for one tenant. It records the accounts in which a decision found none.
 pub(crate) struct Searched<'a, L: ?Sized> {
     reader: &'a L,
     tenant: u32,
     pub(crate) missed: RefCell<Vec<AccountId>>,
-    /// True if no unit counts as free. This is the last resort of a decision that keeps losing units to others.
+    /// True to treat all global caps as used up. This is the last resort after repeated conflicts with other decisions.
     hides_escrow: bool,
     /// The actual current time, in a dry run for a different time. Periods other than the current one count as having
     /// units.
@@ -65,7 +65,7 @@ impl<'a, L: StateReader + ?Sized> Searched<'a, L> {
 }
 
 impl<L: StateReader + ?Sized> EscrowView for Searched<'_, L> {
-    /// An account with a unit is never missed, so its lookup may be skipped.
+    /// Returns a version that lets the engine skip accounts known to have units; `None` if this view alters them.
     fn stamp(&self) -> Option<u64> {
         self.reader.escrow_stamp().filter(|_| !self.hides_escrow && self.present.is_none())
     }

@@ -29,20 +29,20 @@ pub(crate) struct ShardInbox {
     wake_signal: WakeSignal,
     /// Moving estimate of one command's cost, in nanoseconds.
     command_ns: AtomicU64,
-    /// The replica that served the inbox last.
+    /// The id of the replica that last served the inbox.
     serving_replica: AtomicU64,
-    /// The first replica of the current generation. Replicas with lower ids belong to a lost generation.
+    /// The id of the first replica since the last forced recovery. Replicas with lower ids are obsolete.
     founder: AtomicU64,
     term_floor: AtomicU64,
     /// Limits the calls that are admitted but not yet answered.
     places: Arc<Semaphore>,
-    /// True if the replica's applied state has an unfinished merge.
+    /// True if the local replica has an unfinished profile merge.
     merging: AtomicBool,
     /// The number of profiles in the local replica's applied state.
     profiles: AtomicU64,
     /// The metrics of the calls that pass through this inbox.
     pub(crate) meter: ShardMeter,
-    /// Held during a scan that sums over all profiles. It bounds the number of state copies and threads.
+    /// A lock that lets only one scan of all profiles run at a time, which bounds state copies and threads.
     counting: Arc<Turnstile<()>>,
 }
 
@@ -50,9 +50,9 @@ pub(crate) struct ShardInbox {
 struct Waiting {
     /// The cluster's internal requests, which go first and are never refused.
     internal: VecDeque<Box<Pending>>,
-    /// The calls of each tenant that has any. The first tenant is served next, and then goes to the end.
+    /// The waiting calls of each tenant. Tenants are served round-robin, from the front.
     by_tenant: VecDeque<(TenantId, VecDeque<Waiter>)>,
-    /// An empty queue, kept for its memory.
+    /// An empty queue, kept to reuse its allocation.
     spare: VecDeque<Waiter>,
     calls: usize,
     work_ns: u64,
@@ -100,7 +100,7 @@ impl ShardInbox {
         }
     }
 
-    /// Returns true if this node leads the shard and it has an unfinished merge.
+    /// Returns true if this node leads the shard and the shard has an unfinished profile merge.
     pub(crate) fn is_merging(&self) -> bool {
         self.merging.load(Ordering::Relaxed) && self.is_up()
     }
@@ -110,12 +110,12 @@ impl ShardInbox {
         Arc::clone(&self.counting).lock_owned().await
     }
 
-    /// Returns true if a recovered actor serves the inbox, and its generation is not lost.
+    /// Returns true if this node leads the shard, with a replica that no forced recovery has replaced.
     pub(crate) fn is_up(&self) -> bool {
         self.wake_signal.is_up() && !self.is_lost()
     }
 
-    /// Returns true if an actor of any generation serves the inbox.
+    /// Returns true if an actor serves the inbox, even if a forced recovery has replaced its replica.
     pub(crate) fn is_open(&self) -> bool {
         self.wake_signal.is_up()
     }
@@ -126,31 +126,31 @@ impl ShardInbox {
         self.wake_signal.open(waker);
     }
 
-    /// Records that the shard was recovered. Replicas before `founder` belong to a lost generation, and all their answers are void from now on.
+    /// Records a forced recovery of the shard. From now on, answers of replicas with ids below `founder` are void.
     pub(crate) fn begin_generation(&self, founder: u64, term_floor: u64) {
         self.term_floor.fetch_max(term_floor, Ordering::SeqCst);
         self.founder.fetch_max(founder, Ordering::SeqCst);
     }
 
-    /// Returns the first replica of the current generation. An answer that arrives while this value rises is void.
+    /// Returns the id of the first replica since the last forced recovery. A change voids calls in progress.
     pub(crate) fn founder(&self) -> u64 {
         self.founder.load(Ordering::SeqCst)
     }
 
-    /// Checks that the shard has the same generation as when `founder` was read.
+    /// Checks that the shard had no forced recovery since [`ShardInbox::founder`] returned `founder`.
     ///
     /// # Errors
-    /// [`Error::Unknown`] if the generation changed, because the lost generation's writes may or may not have survived.
+    /// [`Error::Unknown`] after a forced recovery, because earlier writes may or may not have survived it.
     pub(crate) fn check_generation(&self, founder: u64) -> Result<(), Error> {
         if self.founder() == founder { Ok(()) } else { Err(Error::Unknown) }
     }
 
-    /// Returns true if the last replica behind the inbox belongs to a lost generation. Its answers are void.
+    /// Returns true if a forced recovery has replaced the replica that last served the inbox.
     fn is_lost(&self) -> bool {
         self.serving_replica.load(Ordering::SeqCst) < self.founder()
     }
 
-    /// Returns the term floor. A leader whose term is not higher leads a lost generation.
+    /// Returns the Raft term above which the last forced recovery restarted the shard, or 0 if there was none.
     pub(crate) fn term_floor(&self) -> u64 {
         self.term_floor.load(Ordering::SeqCst)
     }
@@ -195,7 +195,7 @@ impl ShardInbox {
         self.check_generation(founder).map(|()| served)
     }
 
-    /// Queues an internal request, which reaches the leader wherever that is. Returns the receiver of the result.
+    /// Queues an internal request for the shard's leader, on this node or another. Returns the result's receiver.
     pub(crate) fn submit_internal(&self, request: ShardRequest) -> oneshot::Receiver<Result<Served, Error>> {
         let (pending, result) = Pending::new(request, None);
         self.push_internal(pending);
@@ -207,7 +207,7 @@ impl ShardInbox {
         self.wake_signal.ring();
     }
 
-    /// Admits a call, or refuses it. O(tenants waiting).
+    /// Queues a call, or refuses it if the inbox is full. O(tenants waiting).
     fn send(&self, mut pending: Box<Pending>) -> Result<(), Error> {
         let Some(tenant) = pending.request.tenant().cloned() else {
             self.push_internal(pending);
@@ -232,7 +232,7 @@ impl ShardInbox {
         Ok(())
     }
 
-    /// Queues a call again that was admitted before, and still has its place.
+    /// Queues an already admitted call again, without checking the inbox's limits.
     pub(crate) fn resume(&self, tenant: TenantId, pending: Box<Pending>) {
         if !self.is_up() {
             return pending.answer(Err(not_led()));
@@ -263,7 +263,7 @@ impl ShardInbox {
         Some(waiter.pending)
     }
 
-    /// Lets the next call wake the actor again. Returns true if calls wait already.
+    /// Re-enables the wake-up of the actor for the next call. Returns true if calls are already waiting.
     pub(crate) fn rearm(&self) -> bool {
         self.wake_signal.rearm(|| self.waiting() > 0)
     }
@@ -310,8 +310,8 @@ impl Waiting {
         self.by_tenant[index].1.push_back(waiter);
     }
 
-    /// Returns true if a request fits the limits on count, work, bulk share and tenant share. A tenant's first always
-    /// fits.
+    /// Returns true if a request fits the limits on count, work, bulk share and tenant share. A tenant's first
+    /// interactive request always fits.
     fn has_room(&self, tenant: &TenantId, bulk: bool, work_ns: u64) -> bool {
         if self.calls == 0 {
             return true;

@@ -36,18 +36,18 @@ pub(crate) enum ShardRequest {
     Profile { tenant: TenantId, customer: CustomerId },
     /// Applies commands that need no catalog, in order.
     Write { class: TrafficClass, ops: Vec<ShardOp> },
-    /// Delivers the ledger's totals. Safe to lose.
+    /// Delivers budget totals from the ledger. The request is safe to lose.
     Notice(Notice),
     /// Performs a short read of the committed state, on the shard's actor.
     Lookup(TenantId, Lookup),
     /// Performs a long read of the committed state, on a background thread.
     Scan(Scan),
-    /// Shares the committed state with a task on the leader's own node.
+    /// Returns a copy of the committed state. Only tasks on the leader's own node may send this request.
     State,
 }
 
 impl ShardRequest {
-    /// Returns an internal write, such as a fence, a recall or a step of a merge.
+    /// Returns a write that the cluster makes itself, such as a budget recall or a step of a profile merge.
     pub(crate) fn internal_write(ops: Vec<ShardOp>) -> Self {
         ShardRequest::Write { class: TrafficClass::Internal, ops }
     }
@@ -107,7 +107,7 @@ impl ShardRequest {
         matches!(self, ShardRequest::Decide(decide) if decide.call.dry_run || decide.call.idempotency.is_none())
     }
 
-    /// Returns true if applying the request twice does no harm: it carries an idempotency key, or names its result.
+    /// Returns true if the request is safe to apply twice. Only a decision without an idempotency key is not.
     pub(crate) fn is_idempotent(&self) -> bool {
         !matches!(self, ShardRequest::Decide(decide) if decide.call.idempotency.is_none())
     }
@@ -124,12 +124,12 @@ pub(crate) enum TrafficClass {
     Bulk(TenantId),
 }
 
-/// A decision to make.
+/// A request for a decision, with the options of its call.
 #[derive(Clone, Debug, Encode, Decode)]
 pub(crate) struct DecideRequest {
     pub(crate) request: Request,
     pub(crate) call: Call,
-    /// Attributes that a dry run sets in its copy of the profile. Null removes one.
+    /// Attributes that a dry run sets in its copy of the profile. A null value removes the attribute.
     pub(crate) assumed: Vec<(String, Value)>,
 }
 
@@ -138,7 +138,7 @@ pub(crate) struct DecideRequest {
 pub(crate) struct RecordRequest {
     pub(crate) event: CustomerEvent,
     pub(crate) call: Call,
-    /// The hash under which an erasure of the customer is listed.
+    /// The hash of the customer's id, for lookup in the shard's list of erased customers.
     pub(crate) erasure_digest: u64,
 }
 
@@ -147,12 +147,12 @@ pub(crate) struct RecordRequest {
 pub(crate) enum CustomerEvent {
     /// A customer's reaction to an offer.
     Outcome(RespondRequest),
-    /// Any other event, which behavioral metrics may count.
+    /// An event that is not about an offer. Behavioral metrics may count it.
     Event(EventRequest),
 }
 
 impl CustomerEvent {
-    /// Returns the tenant whose catalog determines what the event counts for.
+    /// Returns the tenant that the event belongs to.
     pub(crate) fn tenant(&self) -> &TenantId {
         match self {
             CustomerEvent::Outcome(request) => &request.tenant,
@@ -172,9 +172,9 @@ impl CustomerEvent {
 /// A notice from the ledger to a shard.
 #[derive(Clone, Debug, Default, Encode, Decode)]
 pub struct Notice {
-    /// The generation of the shard that the notice is for.
+    /// The generation (number of forced recoveries) of the recipient shard. Any other generation ignores the notice.
     pub generation: u64,
-    /// The totals of some accounts.
+    /// The ledger's totals for the shard, one message for each budget account.
     pub messages: Vec<EscrowMessage>,
     /// The shard's reports that this notice acknowledges. The ledger has recorded them.
     pub booked: Vec<EscrowReport>,
@@ -183,36 +183,36 @@ pub struct Notice {
 /// A short read of one tenant's data.
 #[derive(Clone, Debug, Encode, Decode)]
 pub(crate) enum Lookup {
-    /// The shard's escrow in these accounts. Accounts unknown to the shard are left out.
+    /// Reads the shard's share of the given budget accounts. Accounts unknown to the shard are left out.
     Held(Vec<AccountId>),
-    /// The contents of a profile that is sealed for a merge.
+    /// Reads the contents of a profile that is frozen as the source of a merge.
     Transfer { customer: CustomerId, merge: MergeId },
-    /// The progress of a merge into this profile.
+    /// Reads the progress of a merge into the given profile.
     Arrival { customer: CustomerId, merge: MergeId },
     /// Finds which of these attribute names at least one profile has.
     KnownNames(Vec<String>),
-    /// The tenant's use of the tables.
+    /// Reads the tenant's use of its quotas on this shard.
     Usage,
-    /// The evidence of one offer or of all, by period.
+    /// Reads the learning evidence of one offer, or of all offers, by period.
     Evidence(Option<OfferKey>),
 }
 
-/// A long read.
+/// A long read of a shard's state, which runs on a background thread.
 #[derive(Clone, Debug, Encode, Decode)]
 pub(crate) enum Scan {
-    /// Checks whether any id has this opt-out. With `counts_outcomes`, an impression or outcome of the scope's offer counts too.
+    /// Checks whether any customer has opted out of `scope` or, with `counts_outcomes`, has seen the scope's offer.
     History { tenant: TenantId, scope: OptOut, counts_outcomes: bool },
-    /// Lists the shard's customers, part by part.
+    /// Lists a page of the tenant's customers in the shard, starting at `part`.
     Customers { tenant: TenantId, segment: Option<String>, include_visitors: bool, part: u16 },
-    /// Sums the results of an experiment, or of a slice of it. With two models, the results cover those that the models score.
+    /// Sums the results of an experiment, or of a slice of it. `contest` compares a challenger model with the rest.
     Experiment { tenant: TenantId, experiment: ExperimentId, slice: Slice, contest: Option<Contest> },
-    /// Counts the types of a page of attributes.
+    /// Counts the value types of each attribute, for a page of attribute names that sort after `after`.
     Attributes { tenant: TenantId, after: String },
-    /// Lists the erasures of all tenants from `since` on, part by part.
+    /// Lists a page of all tenants' customer erasures at or after `since`, starting at `part`.
     Erasures { part: u8, since: Timestamp },
-    /// Looks for attributes, values and segments, for at most `steps`.
+    /// Searches profiles for the attributes, values and segments in `probes`, within `steps` steps of work.
     Survey { tenant: TenantId, probes: Vec<Probe>, steps: u32 },
-    /// Lists the tenant's opt-outs, part by part.
+    /// Lists a page of the tenant's opt-outs, starting at `part`.
     OptOuts { tenant: TenantId, part: u16 },
 }
 
@@ -221,29 +221,29 @@ pub(crate) enum Scan {
 pub(crate) enum ShardAnswer {
     /// The outcome or event is recorded.
     Recorded(Responded),
-    /// The profile, if there is one.
+    /// The requested profile; `None` if it does not exist.
     Profile(Option<Box<ProfileView>>),
     /// The number of commands applied.
     Applied(usize),
-    /// The notice has arrived.
+    /// The shard has received the ledger's notice.
     Noted,
-    /// The shard's escrow.
+    /// The shard's share of each requested budget account.
     Held(Vec<Held>),
-    /// The contents of a sealed profile.
+    /// The contents of a profile that is frozen as the source of a merge.
     Transfer(Box<ProfileTransfer>),
     /// The progress of the merge; `None` if the merge is unknown.
     Arriving(Option<Arriving>),
-    /// The names that are known.
+    /// The requested attribute names that at least one profile has.
     Names(Vec<String>),
-    /// A tenant's use of the tables.
+    /// A tenant's use of its quotas on this shard.
     Usage(Usage),
-    /// True if a profile has seen the offer.
+    /// True if a profile has the opt-out or history that [`Scan::History`] asked for.
     Seen(bool),
     /// A page of customers, and the part of the shard where the next page starts.
     Customers(Vec<CustomerId>, Option<u16>),
     /// The results of an experiment.
     Experiment(PhasedTally),
-    /// A page of attributes.
+    /// The counts of value types for a page of attributes.
     Attributes(AttributeCounts),
     /// A page of erasures, and the part where the next page starts.
     Erasures(Vec<Erasure>, Option<u8>),
@@ -251,11 +251,11 @@ pub(crate) enum ShardAnswer {
     Survey(Survey),
     /// A page of opt-outs, and the part of the shard where the next page starts.
     OptOuts(Vec<(CustomerId, OptOut)>, Option<u16>),
-    /// A tenant's evidence by period.
+    /// A tenant's learning evidence, by period.
     Evidence(Vec<PeriodTally>),
 }
 
-/// A shard's escrow for one account.
+/// A shard's share of one global cap in one period.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub(crate) struct Held {
     pub(crate) account: AccountId,

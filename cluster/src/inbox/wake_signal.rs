@@ -19,12 +19,12 @@ pub(crate) struct WakeSignal {
 }
 
 impl WakeSignal {
-    /// Returns true if a recovered actor serves the inbox.
+    /// Returns true if an actor serves the inbox.
     pub(crate) fn is_up(&self) -> bool {
         self.up.load(Ordering::SeqCst)
     }
 
-    /// Attaches a recovered actor to the inbox, and wakes it.
+    /// Attaches an actor to the inbox, and wakes the actor.
     pub(crate) fn open(&self, waker: Waker) {
         *self.lock() = Some(Arc::clone(&waker));
         self.woken.store(true, Ordering::SeqCst);
@@ -61,7 +61,7 @@ impl WakeSignal {
         }
     }
 
-    /// Lets the next call wake the actor again. Returns true if `waits` finds calls that wait already.
+    /// Re-enables the wake-up of the actor for the next call. Returns true if `waits` reports waiting calls.
     pub(crate) fn rearm(&self, waits: impl FnOnce() -> bool) -> bool {
         // In this order: what comes after the look rings.
         self.woken.store(false, Ordering::SeqCst);

@@ -16,15 +16,15 @@ use crate::types::limits::{BULK_WAIT_MS, LEADER_POLL_MS};
 /// [`LeaderClient::call`] only borrows a request, because it may have to repeat it. A request on a hot path keeps its body in an `Arc`, so that
 /// [`Request::serve`] copies nothing.
 pub(crate) trait Request: Sync {
-    /// The groups that serve the request: `ShardId` if only shards do.
+    /// The type that identifies the request's Raft group: `ShardId` for a request that only shards serve.
     type Group: Copy + Into<Group> + Send;
     /// The result of the request. A remote leader sends it as an [`Answer`].
     type Answer: TryFrom<Answer> + Send;
 
-    /// Returns the failures after which the request is sent again.
+    /// Returns the retry policy of the request.
     fn retry(&self) -> Retry;
 
-    /// Returns true if the request waits while the leader is overloaded. By default, it fails at once.
+    /// Returns true if the request waits for an overloaded leader. By default, the request fails at once.
     fn waits_for_room(&self) -> bool {
         false
     }
@@ -44,13 +44,13 @@ pub(crate) trait Request: Sync {
 /// The retry policy of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Retry {
-    /// One attempt. The sender soon sends a newer request anyway.
+    /// The request is sent only once, for example because a newer request follows soon.
     Never,
     /// The request waits for a leader. It is never repeated after an unknown outcome, because it could take effect twice.
     IfNotApplied,
-    /// The request is also repeated after an unknown outcome. The call is then in doubt: a later failure cannot promise that nothing was applied.
+    /// The request is repeated even after an unknown outcome. A later failure is then reported as an unknown outcome.
     Idempotent,
-    /// The request is repeated like an idempotent one. It changes nothing, so it is never in doubt.
+    /// The request is repeated even after an unknown outcome. It changes nothing, so errors are reported unchanged.
     Read,
 }
 
@@ -61,7 +61,7 @@ enum Wait {
     Room,
 }
 
-/// The history of one call, as far as it affects retries.
+/// The retry state of one call.
 struct Attempts {
     retry: Retry,
     waits_for_room: bool,
@@ -70,7 +70,7 @@ struct Attempts {
 }
 
 impl Attempts {
-    /// Records a failed attempt, with `left` until the deadline. Returns what to wait for, or the error that ends the call.
+    /// Records a failed attempt; `left` is the time to the deadline. Returns the event to wait for, or the final error.
     fn failed(&mut self, error: Error, left: Duration) -> Result<Wait, Error> {
         let is_lost = error == Error::Unknown;
         let may_repeat = match self.retry {
@@ -162,7 +162,7 @@ impl LeaderClient {
         Ok(self.leader_elsewhere(group).map_or(LeaderLocation::Nowhere, LeaderLocation::At))
     }
 
-    /// Waits until the leader is no longer at `was`. The wait is short, because inboxes and links change without notice to the directory.
+    /// Waits briefly for a group's leader to move away from `was`. Not every move is signaled, so the wait times out.
     async fn wait_for_other_leader(&self, group: Group, was: LeaderLocation) {
         let mut changes = self.directory.watch();
         let until = Instant::now() + Duration::from_millis(LEADER_POLL_MS);

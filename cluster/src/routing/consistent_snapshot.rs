@@ -24,7 +24,7 @@ enum HeldState {
 }
 
 impl ConsistentSnapshots {
-    /// Keeps a captured state until it is fetched or expires.
+    /// Keeps a group's captured state until a backup fetches it or it expires.
     pub(super) fn keep(&self, backup: u64, group: Group, pieces: Pieces) {
         self.lock().insert((backup, group), HeldState::Shared(pieces));
         let kept = Arc::downgrade(&self.0);
@@ -36,7 +36,7 @@ impl ConsistentSnapshots {
         });
     }
 
-    /// Returns the next pieces of a captured state, and the number that remain. Fetching the last one releases the
+    /// Returns the next pieces of a group's captured state, and the number that remain. The last fetch releases the
     /// state.
     pub(super) async fn fetch(
         &self,

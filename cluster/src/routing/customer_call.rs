@@ -35,30 +35,30 @@ const EVERY_OFFER: Explain = Explain::Full { limit: u32::MAX };
 /// A customer call on the node that received it from the client.
 pub(crate) struct CustomerCall<'a> {
     pub(crate) local: &'a Local,
-    /// The tenant's view. It is no older than the one in which the client's names were resolved.
+    /// The tenant's catalog view, at least as new as the view that resolved the names in the request.
     pub(crate) view: &'a TenantView,
     pub(crate) retry: Retry,
-    /// Makes the request for one attempt.
+    /// Builds the shard request for one attempt.
     pub(crate) request: &'a (dyn Fn() -> ShardRequest + Sync),
 }
 
 /// A customer call that one node forwards to the shard leader's node.
 #[derive(Clone, Debug, Encode, Decode)]
 pub(crate) struct PeerCall {
-    /// The leader serves the call under this revision of the catalog, or a later one.
+    /// The minimum catalog revision under which the leader may serve the call.
     pub(crate) revision: Revision,
     /// The context of the call's tracing span, if the call is traced.
     pub(crate) span: Vec<(String, String)>,
     pub(crate) request: ShardRequest,
 }
 
-/// The result of a call.
+/// The result of a call about one customer.
 pub(crate) enum CallResult {
     /// A decision made on this node.
     Decided(Box<Draft>),
-    /// A decision made on another node, which identifies its view by revision.
+    /// A decision made on another node. It carries a catalog revision instead of a catalog view.
     DecidedElsewhere(Box<Decided<Revision>>),
-    /// Any other answer, with the catalog revision that is needed to resolve its keys.
+    /// An answer other than a decision, with the catalog revision that resolves the answer's keys.
     Answered(ShardAnswer, Revision),
 }
 
@@ -96,7 +96,7 @@ impl Request for CustomerCall<'_> {
 }
 
 impl PeerCall {
-    /// Serves the call for the node that the client asked.
+    /// Serves a forwarded call, and returns the answer for the forwarding node.
     pub(crate) async fn serve(self, client: &LeaderClient, shard: ShardId, deadline: Instant) -> Result<Answer, Error> {
         let (PeerCall { revision, span, request }, local) = (self, &client.local);
         let span = local.spans.get().map_or_else(Span::none, |spans| spans.resume(client.directory.own(), span));
@@ -120,7 +120,7 @@ impl PeerCall {
 }
 
 impl Local {
-    /// Waits until this node has a lease and the peer's revision of the catalog. Returns the view of the request's tenant.
+    /// Waits until this node has a catalog lease and the catalog `revision`. Returns the view of the request's tenant.
     async fn catch_up(
         &self,
         shard: ShardId,
@@ -140,7 +140,7 @@ impl Local {
         self.views.tenant(tenant).ok_or_else(|| Error::UnknownTenant(tenant.to_string()))
     }
 
-    /// Counts a peer's call as its tenant's activity here, and waits out the tenant's pause. The call holds the result until it ends.
+    /// Applies the tenant's throttle to a forwarded call. Returns a guard to hold until the call ends.
     async fn wait_for_turn(&self, view: &TenantView) -> Result<impl Send + use<>, Error> {
         let throttle = self.background.throttle(&view.tenant);
         throttle.switch(view.catalog.quotas().throttled);
@@ -152,7 +152,7 @@ impl Local {
         turn.map_err(|_late| Error::Overloaded { retry_after_ms: RETRY_AFTER_START_MS })
     }
 
-    /// Serves a call to a shard that is led here.
+    /// Serves a customer call on a shard that this node leads.
     async fn serve_call(
         &self,
         shard: ShardId,
@@ -174,7 +174,7 @@ impl Local {
         Ok(CallResult::Answered(answer, revision))
     }
 
-    /// Has the shard decide, and then does the slow work that it leaves: dry runs, explanations and traces.
+    /// Asks the shard for a decision, then does the slow parts outside the shard: dry runs, explanations and traces.
     async fn decide(
         &self,
         inbox: &ShardInbox,
@@ -225,14 +225,14 @@ impl Local {
         Ok(draft)
     }
 
-    /// Draws whether the certificate samples this decision of a paced tenant. Returns a permit to queue the sample.
+    /// Randomly samples a decision for the pacing certificate. Returns a permit to queue the sample, if chosen.
     fn draw_for_certificate(&self, view: &TenantView) -> Option<OwnedSemaphorePermit> {
         let is_drawn = view.snapshot.has_paced_caps() && self.draw(SAMPLED_SHARE);
         is_drawn.then(|| self.delivery.place_for_certificate())?
     }
 
-    /// On a background thread, explains the decision if it is a `sample`, and ranks it again for the certificate if it
-    /// has a `place`. The call does not wait for this.
+    /// Analyzes a decision in the background: for delivery statistics if `sample` is set, and for the pacing
+    /// certificate if `place` is set. The call does not wait for the analysis.
     fn count_sample(
         &self,
         mut sample: Option<Sample>,
@@ -264,7 +264,7 @@ impl Local {
         probability > 0.0 && (self.entropy.u64() as f64) < probability * (u64::MAX as f64)
     }
 
-    /// Returns the encoded trace if it is wanted and an answer can carry it. This node keeps all others, and the sampled ones.
+    /// Returns the encoded trace if it was requested and fits into an answer. Stores it if not, or if it was sampled.
     fn keep_or_carry(&self, decided: &Decided, trace: &Trace, is_wanted: bool, is_sampled: bool) -> Option<Vec<u8>> {
         let (record, request) = (trace.encode(), &trace.recorded.request);
         let is_carried = is_wanted && record.len() <= TRACE_BYTES_ANSWERED;
@@ -282,7 +282,7 @@ impl Local {
     }
 }
 
-/// Returns true if `catalog` has everything that a decision shows, as it was at `revision`. An explanation can name anything.
+/// Returns true if no entity in the decision has changed since `revision`. Always false with an explanation.
 pub(crate) fn is_unchanged(decision: &Decision, catalog: &TenantCatalog, revision: Revision) -> bool {
     let last_change = |chosen: &Proposition| {
         let offer = catalog.offers().get(chosen.offer)?;

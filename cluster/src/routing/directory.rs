@@ -23,7 +23,7 @@ pub(crate) type LedGroups = BTreeMap<Group, u64>;
 pub(crate) struct LeadershipGossip {
     /// The announcing node.
     pub(crate) node: u64,
-    /// The node's boot count and the announcement's sequence number. The higher pair wins, regardless of the order of arrival.
+    /// The node's boot count and the announcement's sequence number. A higher pair means a newer announcement.
     pub(crate) word: (u64, u64),
     /// All groups that the node leads, each with its term.
     pub(crate) leads: LedGroups,
@@ -44,7 +44,7 @@ struct Heard {
     at: Instant,
     /// The node that relayed the announcement, if it did not arrive directly.
     via: Option<u64>,
-    /// Time when something last arrived directly from the node.
+    /// Time when an announcement last arrived directly from the node, without a relay.
     itself_at: Option<Instant>,
 }
 
@@ -74,7 +74,7 @@ impl Directory {
         self.own
     }
 
-    /// Records an announcement received from the node `from`. Returns true if it is newer than the known one.
+    /// Records an announcement received from the node `from`. Returns true if it is newer than the stored announcement.
     /// O(groups).
     pub(crate) fn hear(&self, from: u64, claim: LeadershipGossip) -> bool {
         let LeadershipGossip { node, word, age_ms, .. } = claim;
@@ -104,7 +104,7 @@ impl Directory {
         true
     }
 
-    /// Returns the announcements to relay to other nodes: those that this node received directly.
+    /// Returns the announcements that this node received directly, for relaying to other nodes.
     pub(crate) fn rumors(&self) -> Vec<LeadershipGossip> {
         let claims = self.lock_gossip();
         let heard = claims.iter().filter(|(node, heard)| **node != self.own && heard.via.is_none());
@@ -135,12 +135,12 @@ impl Directory {
         }
     }
 
-    /// Sets whether this node takes leaderships: from when it is ready until it is about to end.
+    /// Sets whether this node accepts leaderships. It does from when it is ready until shutdown begins.
     pub(crate) fn take_leads(&self, takes: bool) {
         self.leaving.store(!takes, Ordering::Relaxed);
     }
 
-    /// Returns true if this node takes leaderships.
+    /// Returns true if this node accepts the leadership of more groups.
     pub(crate) fn takes_leads(&self) -> bool {
         !self.leaving.load(Ordering::Relaxed) && !self.unfit.load(Ordering::Relaxed)
     }
@@ -176,7 +176,7 @@ impl Directory {
         self.lock_gossip().get(&node).is_some_and(is_new)
     }
 
-    /// Returns true if another node has a revision in force.
+    /// Returns true if any other node has announced that this catalog revision, or a newer one, is in force.
     pub(crate) fn is_in_force_elsewhere(&self, revision: Revision) -> bool {
         self.lock_gossip().iter().any(|(node, heard)| *node != self.own && heard.claim.in_force >= revision)
     }

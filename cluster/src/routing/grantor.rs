@@ -18,7 +18,7 @@ use crate::types::task;
 /// Gets this node's lease from the meta leader: locally, directly or through a relay.
 pub(crate) struct NearestGrantor {
     leader_client: LeaderClient,
-    /// Rotates through the relays, so that one without a route to the leader is not asked twice in a row.
+    /// A counter that rotates through the relay nodes, so that a failing relay is not asked twice in a row.
     relays: AtomicUsize,
 }
 
@@ -28,7 +28,7 @@ impl NearestGrantor {
         NearestGrantor { leader_client, relays: AtomicUsize::new(0) }
     }
 
-    /// Returns the next peer to relay a renewal, unless this node leads or has a link to the leader. A node without a lease may not know who leads.
+    /// Returns the next node to relay a lease renewal; `None` if this node is the meta leader or is connected to it.
     fn relay(&self) -> Option<u64> {
         let peers = self.leader_client.peers.load_full()?;
         match self.leader_client.locate(Group::Meta).ok()? {

@@ -5,12 +5,12 @@ use std::sync::Mutex;
 
 use crate::types::limits::KEPT_ANSWERS_BYTES_MAX;
 
-/// Encoded answers with their numbers, oldest first.
+/// Large encoded answers that wait to be fetched by other nodes, each with its id, oldest first.
 #[derive(Debug, Default)]
 pub(crate) struct LargeAnswers(Mutex<VecDeque<(u64, Vec<u8>)>>);
 
 impl LargeAnswers {
-    /// Keeps an answer, and drops the oldest if there is no room. The number must be random: a peer may still ask for one of an earlier start.
+    /// Stores an answer, and drops the oldest ones if full. `number` must be random, to stay unique across restarts.
     pub(crate) fn keep(&self, number: u64, answer: Vec<u8>) {
         let mut answers = self.0.lock().expect("no holder panics");
         answers.push_back((number, answer));
@@ -19,7 +19,7 @@ impl LargeAnswers {
         }
     }
 
-    /// Removes an answer and returns it.
+    /// Removes and returns the answer that is stored under `number`.
     pub(crate) fn take(&self, number: u64) -> Option<Vec<u8>> {
         let mut answers = self.0.lock().expect("no holder panics");
         let index = answers.iter().position(|(kept, _)| *kept == number)?;

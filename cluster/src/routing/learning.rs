@@ -11,7 +11,7 @@ use crate::learning::Learning;
 use crate::transport::{Class, Lane};
 use crate::types::limits::{DELIVERY_MS, LEARN_ASK_MS, LEARN_BULK_BYTES_MAX, LEARN_CONTROL_BYTES_MAX};
 
-/// Fetches new tallies a few times a second, until the task is dropped.
+/// Fetches new shard tallies from all other nodes a few times a second, until the task is dropped.
 pub(crate) async fn learn_from_others(leader_client: LeaderClient, learning: Arc<Learning>) {
     loop {
         tokio::time::sleep(Duration::from_millis(LEARN_ASK_MS)).await;
@@ -21,7 +21,7 @@ pub(crate) async fn learn_from_others(leader_client: LeaderClient, learning: Arc
     }
 }
 
-/// Fetches new tallies from one node. If they do not fit the control lane, it asks again on the bulk lane.
+/// Fetches new shard tallies from one node. Tallies too large for the control lane come on the bulk lane.
 async fn learn_from(leader_client: &LeaderClient, learning: &Learning, node: u64) {
     for (lane, within) in [(Lane::Control, LEARN_ASK_MS), (Lane::Bulk, DELIVERY_MS)] {
         let deadline = Instant::now() + Duration::from_millis(within);

@@ -39,7 +39,7 @@ pub(crate) struct Local {
     pub(crate) meta: Arc<MetaInbox>,
     pub(crate) offload: Arc<dyn Offload>,
     pub(crate) groups: Arc<dyn Groups>,
-    /// The roster as applied on this node.
+    /// This node's copy of the roster, which lists the cluster's nodes and replicas.
     pub(crate) roster: watch::Receiver<Arc<Roster>>,
     /// The snapshots taken on this node for backups and not yet fetched.
     pub(crate) snapshots: ConsistentSnapshots,
@@ -50,9 +50,9 @@ pub(crate) struct Local {
     pub(crate) views: Arc<Views>,
     pub(crate) background: Arc<Background>,
     pub(crate) entropy: Arc<dyn Entropy>,
-    /// The traces of decisions made here.
+    /// The traces of the decisions that this node made.
     pub(crate) traces: Traces,
-    /// The sample of the decisions made here.
+    /// The delivery statistics of the decisions that this node made.
     pub(crate) delivery: Arc<Delivery>,
     /// The configured console URL. See [`Config::console_url`](crate::types::config::Config::console_url).
     pub(crate) console_url: Option<String>,
@@ -64,7 +64,7 @@ pub(crate) struct Local {
 }
 
 impl Local {
-    /// Returns the posted notice, unless it has expired.
+    /// Returns the current notice for the operator, unless it has expired.
     pub(crate) fn current_notice(&self) -> Option<String> {
         let notice = self.notice.load_full()?;
         (notice.1.elapsed() < NOTICE_LIFE).then(|| notice.0.clone())
@@ -75,7 +75,7 @@ impl Local {
         inbox.ok_or_else(|| Error::NotFound(format!("shard {}", shard.0)))
     }
 
-    /// Returns true if this node's inbox of the group takes requests.
+    /// Returns true if this node leads the group and accepts its requests.
     pub(crate) fn leads(&self, group: Group) -> Result<bool, Error> {
         match group {
             Group::Meta => Ok(self.meta.is_up()),
@@ -83,7 +83,7 @@ impl Local {
         }
     }
 
-    /// Serves a request to a shard that is led here.
+    /// Serves a request to a shard that this node leads.
     pub(crate) async fn shard(
         &self,
         shard: ShardId,
@@ -100,7 +100,7 @@ impl Local {
         }
     }
 
-    /// Runs a scan on a background thread, on the state that the leader shares.
+    /// Runs a scan on a background thread, on a copy of the shard's committed state.
     async fn scan(&self, inbox: &ShardInbox, scan: Scan, deadline: Instant) -> Result<ShardAnswer, Error> {
         // Sums over all profiles run one at a time. A sum keeps its turn to its end, even if its caller has gone.
         let counting = if matches!(scan, Scan::Experiment { .. } | Scan::Attributes { .. } | Scan::Survey { .. }) {
@@ -117,12 +117,12 @@ impl Local {
         answer.map_err(|_late| Error::Expired)?.map_err(|_lost| Error::Poisonous)
     }
 
-    /// Returns the committed state of a shard that is led here, shared.
+    /// Returns a cheap copy of the committed state of a shard that this node leads.
     pub(crate) async fn state(&self, shard: ShardId, deadline: Instant) -> Result<ShardState, Error> {
         self.inbox(shard)?.call(ShardRequest::State, deadline).await?.into_state()
     }
 
-    /// Serves a request to the meta group, if it is led here.
+    /// Serves a request to the meta group. Fails unless this node leads the group.
     pub(crate) async fn meta(&self, request: MetaRequest, deadline: Instant) -> Result<MetaAnswer, Error> {
         if let MetaRequest::Report { shard, .. } = request {
             // The ledger would grant units to a shard that does not exist.

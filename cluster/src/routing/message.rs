@@ -33,15 +33,15 @@ pub(crate) enum Message {
     Node(ToNode),
     /// Asks the meta group's leader to re-create a shard by forced recovery.
     Recover(ToRecover),
-    /// The durable progress of the sender's replicas. Safe to lose.
+    /// The log positions that the sender's replicas have made durable. The message is safe to lose.
     Reached(Vec<(u64, Reach)>),
-    /// Asks for shard counts that are newer than these marks.
+    /// Asks for the shard tallies that are newer than the given versions.
     Learn(Vec<(ShardId, Mark)>),
     /// A request to the leader of any group.
     Leader(Group, ToLeader),
     /// A client's call about a customer, to the leader of the customer's shard.
     Call(ShardId, PeerCall),
-    /// Asks for the answer that is kept under this number.
+    /// Fetches a large answer by the number from [`Answer::Kept`].
     Fetch(u64),
 }
 
@@ -50,7 +50,7 @@ pub(crate) enum Message {
 pub(crate) enum Recipient {
     /// The node with this id.
     Node(u64),
-    /// The node that the relay knows as the group's leader.
+    /// The leader of this group, as known to the relay node.
     Leader(Group),
 }
 
@@ -58,49 +58,49 @@ pub(crate) enum Recipient {
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub(crate) struct ToRecover {
     pub(crate) shard: ShardId,
-    /// Accepts the loss of data that only the lost replicas had. Without it, the request only reports what may be lost.
+    /// True to accept losing data that only the lost replicas had. If false, the possible loss is only reported.
     pub(crate) accept_loss: bool,
     /// The name of whoever requested the recovery.
     pub(crate) by: String,
 }
 
-/// The answer to a message.
+/// A node's answer to a [`Message`].
 #[derive(Clone, Debug, Encode, Decode)]
 pub(crate) enum Answer {
     /// The message was received.
     Heard,
     /// The answer of the meta group.
     Meta(MetaAnswer),
-    /// The survey of the node's replica, if it has one.
+    /// The state of the node's replica of a group, for a forced recovery; `None` if the node has no replica.
     ReplicaSurvey(Option<ReplicaSurvey>),
-    /// The shards' counts, and whether there are more than fit in the answer.
+    /// The shards' tallies, and true if more tallies remain than fit into the answer.
     Learned(Vec<Counted>, bool),
     /// The leader has captured the group's state for a backup, at this log position.
     Cut {
         node: u64,
         position: Position,
     },
-    /// Pieces of a captured state, and the number of pieces that remain.
+    /// Pieces of a state that was captured for a backup, and the number of pieces that remain.
     Pieces(Vec<Vec<u8>>, u64),
     /// The node's health.
     Condition(Condition),
-    /// The position of the mark that was written to the group's log.
+    /// The log position of a new mark: an entry after which replicas hash their state for comparison.
     Marked(Position),
-    /// Hash of the state after a mark.
+    /// The hash of a replica's state at the requested log position.
     Hash(u128),
     /// The answer of a shard.
     Shard(ShardAnswer),
-    /// The decision for a client's call, with the revision of its view.
+    /// The decision for a client's call, with the revision of the catalog that renders it.
     Decided(Box<Decided<Revision>>),
-    /// The answer to any other call of a client, with the revision of the leader's view.
+    /// The answer to a client's call other than a decision, with the leader's catalog revision.
     Called(ShardAnswer, Revision),
     /// The traces of a profile.
     Traces(Vec<KeptTrace>),
-    /// The answer is too large for the control lane. It is kept under this number.
+    /// The answer is too large for the control lane. [`Message::Fetch`] retrieves it by this number.
     Kept(u64),
-    /// The newest traces of a tenant.
+    /// Summaries of a tenant's newest traces.
     TraceSummaries(Vec<TraceSummary>),
-    /// The sums of sampled decisions.
+    /// The node's delivery statistics: the results of sampled decisions, by offer.
     Delivery(DeliveryReport),
     Days(DaysReport),
     /// The URL of the node's console, if it serves one.
@@ -130,7 +130,7 @@ pub(crate) fn encode_answer(answer: Result<Answer, Error>) -> Vec<u8> {
     codec::encode(&answer)
 }
 
-/// Decodes an answer.
+/// Decodes another node's answer or error. Unreadable bytes give [`Error::Unknown`].
 pub(super) fn decode_answer(bytes: &[u8]) -> Result<Answer, Error> {
     codec::decode("an answer of another node", bytes).unwrap_or_else(|error| {
         tracing::warn!(%error, "another node's answer cannot be read");
@@ -141,7 +141,7 @@ pub(super) fn decode_answer(bytes: &[u8]) -> Result<Answer, Error> {
 /// A node's health, as reported by the node itself.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Condition {
-    /// The lead of the node's clock over cluster time, in milliseconds; `None` if it does not know cluster time.
+    /// Milliseconds by which the node's clock is ahead of cluster time; `None` if it does not know cluster time.
     pub clock_ahead_ms: Option<i64>,
     /// The free space on the node's disk, in bytes; `None` if it has no disk or cannot tell.
     pub free_bytes: Option<u64>,

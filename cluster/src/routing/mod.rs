@@ -53,10 +53,10 @@ pub(crate) use message::{Answer, Message, Recipient, ToRecover};
 pub(crate) use node_request::{ExportTraces, ToLeader, ToNode};
 pub(crate) use undelivered::forward_undelivered;
 
-/// The links to the other nodes, once there are any.
+/// The connections to the other nodes. Empty until this node connects to its peers.
 pub(crate) type PeerLinks = Arc<ArcSwapOption<Peers>>;
 
-/// Sends a request to the node that leads a group, which may be this one.
+/// A client that sends requests to the leader of a Raft group, on this node or another.
 #[derive(Clone)]
 pub(crate) struct LeaderClient {
     pub(crate) local: Arc<Local>,
@@ -65,7 +65,7 @@ pub(crate) struct LeaderClient {
 }
 
 impl LeaderClient {
-    /// Picks a relay for a node to which this node has no link.
+    /// Returns a node that can relay messages to `node`; `None` if no relay is needed or known.
     fn go_between(&self, peers: &Peers, node: u64) -> Option<u64> {
         if peers.is_up(node) {
             return None;
@@ -80,14 +80,14 @@ impl LeaderClient {
         (is_linked || self.directory.is_fresh(node)).then_some(node)
     }
 
-    /// Returns a group's leader and term, unless it belongs to a lost generation.
+    /// Returns the node id and term of a group's leader. Ignores a leader from before a forced recovery.
     pub(crate) fn leader(&self, group: Group) -> Option<(u64, u64)> {
         let Group::Shard(shard) = group else { return self.directory.leader(group) };
         let inbox = self.local.inbox(shard).ok()?;
         self.directory.leader(group).filter(|(_, term)| *term > inbox.term_floor() || inbox.term_floor() == 0)
     }
 
-    /// Sends a message to another node, and fetches the answer if it is large.
+    /// Sends a message to another node, and returns the answer. A large answer takes a second request.
     async fn ask(&self, node: u64, message: &Message, deadline: Instant) -> Result<Answer, Error> {
         let answer = self.deliver(node, message, deadline).await?;
         let Answer::Kept(number) = answer else { return Ok(answer) };
@@ -102,7 +102,7 @@ impl LeaderClient {
         self.send(node, way_of(message), message, deadline).await
     }
 
-    /// Asks `relay` to pass a message on.
+    /// Sends a message to its recipient through the node `relay`.
     async fn ask_through(
         &self,
         relay: u64,

@@ -18,47 +18,47 @@ use crate::types::error::Error;
 use crate::types::group::Group;
 use crate::types::limits::LISTED_TRACES_MAX;
 
-/// A request to the leader of any group. A random number identifies a backup.
+/// A request to the leader of any Raft group. `backup` is the random id of a backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub(crate) enum ToLeader {
     /// Hold back shard reports until the meta group's state is captured. Only the meta leader serves this.
     Hold { backup: u64 },
     /// Capture the group's current state for a backup.
     Cut { backup: u64 },
-    /// Write a mark into the group's log.
+    /// Write a mark into the group's log: an entry after which replicas hash their state for comparison.
     Mark,
     /// Report the lag of the group's replicas.
     Progress,
 }
 
-/// A request to a given node.
+/// A request to a specific node, whether or not it leads a group.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub(crate) enum ToNode {
     /// Report the node's health.
     Condition,
-    /// Return the hash of the replica's state after the mark.
+    /// Return the hash of a replica's state at the log position `mark`.
     Hash { group: Group, mark: Position },
-    /// Return the pieces of a captured state, starting at the index `from`.
+    /// Return the pieces of a state that was captured for a backup, starting at the index `from`.
     Fetch { backup: u64, group: Group, from: u64 },
-    /// Report what remains of a group on the node.
+    /// Report the state of the node's replica of a group, for a forced recovery.
     Survey(Group),
     /// Return the traces of a profile.
     ExportTraces(ExportTraces),
-    /// Forget the traces of these customers.
+    /// Delete the traces of the given customers.
     ForgetTraces { tenant: TenantId, customers: Vec<CustomerId> },
     /// Summarize the newest traces of a tenant.
     ListTraces(TenantId),
     /// Return the trace with this id.
     FindTrace { tenant: TenantId, id: String },
-    /// Return the sums of sampled decisions.
+    /// Return the node's delivery statistics: the results of sampled decisions, by offer.
     Delivery(DeliveryQuery),
-    /// Asks for the node's counts of a tenant's last days.
+    /// Return the node's daily decision counts for a tenant.
     Days(TenantId),
     /// Return the URL of the node's console.
     Console,
 }
 
-/// A request for the traces that a shard's leader keeps of some customers, each up to a time.
+/// A request to a shard's leader for customers' traces. Each customer comes with the latest time to include.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub(crate) struct ExportTraces {
     pub(crate) tenant: TenantId,

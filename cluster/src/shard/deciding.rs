@@ -26,7 +26,7 @@ use crate::types::fault_injection::{InjectedFault, is};
 use crate::types::limits::{BATCH_STEPS_MAX, ESCROW_WAIT_MS};
 
 impl ShardLeader {
-    /// Plans a decision, unless `stage` brings a plan that is still valid.
+    /// Plans a decision and returns its next step. Reuses a background plan in `stage` if it is still valid.
     pub(super) fn decide(
         &mut self,
         decide: &Arc<DecideRequest>,
@@ -95,7 +95,7 @@ impl ShardLeader {
         }
     }
 
-    /// Acts on a plan: waits for more units, answers at once, or proposes the units that the decision takes.
+    /// Returns the next step of a planned decision: wait for more budget, answer at once, or propose its reservations.
     fn carry_out(
         &mut self,
         Plan { draft, take, missed }: Plan,
@@ -128,7 +128,7 @@ impl ShardLeader {
         Ok(Step::Take { op, revision, id, draft, supersedes: call.supersedes.is_some() })
     }
 
-    /// Returns the operation that takes the units, with the changes to behavioral metrics that follow at once.
+    /// Returns the operation that makes a decision's reservations and updates the behavioral metrics.
     fn measure_take(&mut self, take: Box<Take>, id: &ProfileId, view: &TenantView, now: Timestamp) -> ShardOp {
         if view.catalog.metrics().is_empty() {
             return ShardOp::Take(take);
@@ -146,7 +146,7 @@ impl ShardLeader {
     }
 }
 
-/// Gives `result` once the uncommitted command that it has read, if any, has committed.
+/// Returns the step that answers with `result`, after waiting for the uncommitted command `read`, if any.
 fn after_commit(read: Option<Sequence>, result: Result<Served, Error>) -> Result<Step, Error> {
     match read {
         Some(read) => Ok(Step::Wait(CallStage::AwaitsCommit(read, Some(result)))),

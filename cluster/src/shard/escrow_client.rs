@@ -20,28 +20,28 @@ use crate::inbox::shard_request::Notice;
 use crate::types::fault_injection::{InjectedFault, is};
 use crate::types::limits::{ESCROW_MESSAGES_MAX, LEDGER_ROUND_MS, SOFT_SHARES};
 
-/// One shard's client of the ledger. It is public for the pacing study, which drives it without Raft.
+/// Exchanges one shard's budget units with the ledger. Public for the pacing study, which runs it without Raft.
 #[derive(Debug)]
 pub struct EscrowClient {
-    /// The accounts written since the last report.
+    /// The budget accounts that changed since the last report to the ledger.
     touched: BTreeSet<AccountId>,
-    /// The accounts that had units taken since the last report. Only these ask for more in advance; otherwise a shard
-    /// would keep asking for the units that it just gave back.
+    /// The budget accounts that had units taken since the last report. Only these accounts request more in advance;
+    /// otherwise a shard would keep requesting the units that it just returned.
     used: BTreeSet<AccountId>,
-    /// The accounts in which units may have become free.
+    /// The budget accounts in which reserved units may have become free.
     freed: BTreeSet<AccountId>,
     /// The accounts to which a refund may have returned units since the last report. They are reported at once.
     refunded: BTreeSet<AccountId>,
     /// The changed accounts whose reports the ledger has not confirmed.
     unbooked: BTreeSet<AccountId>,
-    /// The accounts in which a decision found no free unit.
+    /// The budget accounts in which a decision found no free unit.
     wanted: BTreeSet<AccountId>,
     /// The accounts with a request in flight, until its grant is committed. The ledger adds nothing while a grant is in
     /// transit, so a second request would make its pool seem empty.
     requested: BTreeSet<AccountId>,
-    /// The accounts whose pool was empty. They are not requested again until it refills or the next round begins.
+    /// The budget accounts whose ledger pool was empty. They are not requested until a refill or the next report round.
     empty: BTreeSet<AccountId>,
-    /// The last reported total counted on this shard, for each soft account.
+    /// For each soft cap's account, the shard's total count in its last report to the ledger.
     reported: BTreeMap<AccountId, u64>,
     /// The accounts whose free units must be returned, because other shards have run out or the limit was lowered.
     recalled: BTreeMap<AccountId, EscrowMessage>,
@@ -165,7 +165,7 @@ impl EscrowClient {
         self.wanted.extend(missed);
     }
 
-    /// Returns true if the pool of one of these accounts may have units.
+    /// Returns true if the ledger may still have units for at least one of the given accounts.
     pub fn may_have(&self, accounts: &[AccountId]) -> bool {
         accounts.iter().any(|account| !self.empty.contains(account))
     }
@@ -175,7 +175,7 @@ impl EscrowClient {
         self.requested.is_empty()
     }
 
-    /// Returns the reports that the ledger needs now: units that went back, and units that are wanted.
+    /// Returns the urgent reports for the ledger, which return units or request more.
     pub fn reports(&mut self, state: &ShardState) -> Vec<EscrowReport> {
         let used = std::mem::take(&mut self.used);
         let refunded = std::mem::take(&mut self.refunded);
@@ -207,15 +207,15 @@ impl EscrowClient {
         reports
     }
 
-    /// Returns true if a soft account has counted enough since its last report to be reported at once. The threshold is
-    /// the share of the remaining units that a grant would have.
+    /// Returns true if a soft cap's unreported count is large enough to report at once. The threshold is a fixed
+    /// fraction of the cap's remaining units.
     fn is_news(&self, id: AccountId, account: &EscrowAccount) -> bool {
         let Some(left) = account.left() else { return false };
         let unreported = account.minted().saturating_sub(self.reported.get(&id).copied().unwrap_or(0));
         unreported > 0 && unreported >= left / SOFT_SHARES
     }
 
-    /// Returns the reports of a new round, if one is due. They repeat what is not known to be booked, and ask empty pools again.
+    /// Returns the periodic reports, if they are due. They repeat unconfirmed totals and unmet requests for units.
     pub fn round(&mut self, state: &ShardState, now: Instant) -> Option<Vec<EscrowReport>> {
         if now < self.last_round + Duration::from_millis(LEDGER_ROUND_MS) {
             return None;
@@ -250,7 +250,7 @@ impl EscrowClient {
         Some(reports)
     }
 
-    /// Returns the time when the next round is due; `None` while there is nothing to report.
+    /// Returns the time when the next periodic reports are due; `None` while there is nothing to report.
     pub fn next_timer(&self) -> Option<Instant> {
         let idle = self.unbooked.is_empty()
             && self.wanted.is_empty()
@@ -301,7 +301,7 @@ impl EscrowClient {
         to_commit
     }
 
-    /// Returns a command that commits the recall again, to give back the units that became free in recalled accounts.
+    /// Returns a command that gives newly freed units back to the ledger, for accounts that the ledger has recalled.
     pub fn give_back_again(&mut self, state: &ShardState) -> Option<ShardOp> {
         let freed = std::mem::take(&mut self.freed);
         let has_free = |message: &&EscrowMessage| {
@@ -320,7 +320,7 @@ impl EscrowClient {
         }
     }
 
-    /// Marks the accounts of all reservations that expire by `through`.
+    /// Marks for reporting the accounts of all reservations that expire by `through`.
     fn note_due(&mut self, state: &ShardState, through: Timestamp) {
         let due = state.due(through);
         self.touched.extend(&due.accounts);

@@ -46,17 +46,17 @@ pub(super) struct Caches {
 
 struct TenantCache {
     binding: Binding,
-    /// The calendar periods around the last decision, with their revision. They are reused while they are valid.
+    /// The calendar periods at the last decision, with their catalog revision. They are reused while they are valid.
     frame: Option<(Revision, CalendarFrame)>,
 }
 
 impl Caches {
-    /// Clears the cached meanings of symbols, so that they are looked up again.
+    /// Clears the cached lookups of attribute and segment names.
     pub(super) fn forget_names(&mut self) {
         self.by_tenant.clear();
     }
 
-    /// Returns the binding, the buffers and the calendar for a decision of the tenant.
+    /// Returns the cached name lookups, scratch buffers and calendar periods for a tenant's decision.
     pub(super) fn of(&mut self, view: &TenantView, now: Timestamp) -> (&mut Binding, &mut Scratch, CalendarFrame) {
         if !self.by_tenant.contains_key(&view.tenant) {
             self.by_tenant.insert(view.tenant.clone(), TenantCache { binding: Binding::new(), frame: None });
@@ -80,7 +80,7 @@ pub(super) struct Params {
     pub(super) learned: Arc<Learned>,
 }
 
-/// The inputs and buffers of one plan.
+/// The inputs and scratch buffers for planning one decision.
 pub(super) struct Planner<'a> {
     pub(super) request: &'a Request,
     pub(super) params: &'a Params,
@@ -92,7 +92,7 @@ pub(super) struct Planner<'a> {
     pub(super) scratch: &'a mut Scratch,
 }
 
-/// A long decision, with a copy of everything that it reads.
+/// A decision that is too slow for the shard's actor, with a copy of its inputs for a background thread.
 pub(crate) struct PlanJob {
     pub(super) decide: Arc<DecideRequest>,
     pub(super) params: Params,
@@ -109,7 +109,7 @@ impl PlanJob {
         &self.params.id.tenant
     }
 
-    /// Plans with the tenant's whole budget.
+    /// Plans the decision with the tenant's full work budget.
     pub(crate) fn run(&self) -> Offloaded {
         let PlanJob { decide, params, attempts, state, overlay, view, revision } = self;
         let (request, binding, scratch) = (&decide.request, &mut Binding::new(), &mut Scratch::new());
@@ -220,7 +220,7 @@ impl Planner<'_> {
     }
 }
 
-/// Derives the id of a decision from its seed and time. A key that is used again after it was forgotten thus names another decision.
+/// Derives a decision's id from its seed, time and attempt. Reusing an expired idempotency key thus gives a new id.
 fn decision_id(seed: u64, now: Timestamp, tries: u8) -> DecisionId {
     let mut bytes = [0; 17];
     bytes[..8].copy_from_slice(&seed.to_le_bytes());
@@ -229,8 +229,8 @@ fn decision_id(seed: u64, now: Timestamp, tries: u8) -> DecisionId {
     DecisionId(xxh3_64(&bytes))
 }
 
-/// Returns the expiry time of each proposition's earliest reservation. Units that the decision itself consumes are not reserved. If the decision also
-/// counts as the impression, that is most of them.
+/// Returns the expiry time of each proposition's earliest reservation; `None` if it has no reservation. A cap that
+/// is counted at once, on the decision or on its implicit impression, needs no reservation.
 pub(super) fn expiries(view: &TenantView, decision: &Decision) -> Vec<Option<Timestamp>> {
     let of_one = |proposition: &Proposition| {
         let channel = view.catalog.channels().get(proposition.channel);

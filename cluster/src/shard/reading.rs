@@ -80,7 +80,7 @@ fn view_profile(state: &ShardState, id: &ProfileId) -> Option<ProfileView> {
     })
 }
 
-/// Answers a short read.
+/// Answers a [`Lookup`]: a short read of the shard's committed state.
 pub(super) fn look_up(state: &ShardState, tenant: &TenantId, lookup: &Lookup) -> Result<ShardAnswer, Error> {
     let id = |customer: &CustomerId| ProfileId { tenant: tenant.clone(), customer: customer.clone() };
     Ok(match lookup {
@@ -120,7 +120,7 @@ pub(super) fn look_up(state: &ShardState, tenant: &TenantId, lookup: &Lookup) ->
     })
 }
 
-/// Answers a long read. It must not run on the shard's actor.
+/// Answers a [`Scan`]: a long read of the shard's state. Must not run on the shard's actor.
 pub(crate) fn run_scan(state: &ShardState, scan: Scan) -> ShardAnswer {
     match scan {
         Scan::History { tenant, scope, counts_outcomes } => {
@@ -153,7 +153,7 @@ pub(crate) fn run_scan(state: &ShardState, scan: Scan) -> ShardAnswer {
     }
 }
 
-/// Returns true if a profile has an impression or outcome of the offer, even one of which only the count is left.
+/// Returns true if a profile has an impression or outcome of the offer, including old ones kept only as a count.
 fn has_seen(profile: &Profile, offer: OfferKey) -> bool {
     let older = profile.interactions.iter().flat_map(|interactions| &interactions.older);
     profile.exposures.iter().any(|seen| seen.offer == offer)

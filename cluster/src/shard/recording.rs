@@ -63,7 +63,7 @@ impl ShardLeader {
         Ok(Step::Record(op, in_force.revision))
     }
 
-    /// Returns true for the outcome of a decision whose customer was erased afterward. It would bring the customer back without their opt-outs.
+    /// Returns true if the customer was erased after the outcome's decision. Recording it would recreate the profile.
     fn predates_erasure(&self, id: &ProfileId, digest: u64, request: &RespondRequest, trust: Trust) -> bool {
         let Some(((decision, _), decided_at)) = request.proposition.zip(request.decided_at) else { return false };
         let reader = self.overlay.view(&self.state);
@@ -74,7 +74,7 @@ impl ShardLeader {
             && !history().is_some_and(|history| history.decisions.iter().any(|known| known.decision == decision))
     }
 
-    /// Returns the operation that records the event, with its changes to behavioral metrics, and the strict accounts in which it lacks a unit.
+    /// Returns the operation that records an event and updates metrics, and the accounts of hard caps that lack units.
     fn plan_event(
         &mut self,
         event: &CustomerEvent,

@@ -17,7 +17,7 @@ use crate::types::error::Error;
 use crate::types::fault_injection::{InjectedFault, is};
 use crate::types::metrics::Times;
 
-/// Returns the form in which a key is stored. It is the same under every leader.
+/// Returns the stored form of an idempotency key: the key itself, unless a test has injected a fault.
 pub(super) fn stored_key(key: CallKey, leader: Leader) -> CallKey {
     if is(InjectedFault::KeysForgottenOnFailover) {
         CallKey { key: key.key & !0xFFFF | u128::from(leader.term), ..key }
@@ -30,20 +30,20 @@ pub(super) fn idempotency(key: CallKey, until: Timestamp) -> Idempotency {
     Idempotency { key: key.key, body: key.body, until }
 }
 
-/// Returns the seed of a call with a key: XXH3-64 of `tenant NUL customer NUL key`. A retry draws the same, and another customer does not.
+/// Returns the random seed of an idempotent call: XXH3-64 of `tenant NUL customer NUL key`. Retries get the same seed.
 pub(super) fn seed_of(id: &ProfileId, key: CallKey) -> u64 {
     let (tenant, customer) = (id.tenant.0.as_bytes(), id.customer.0.as_bytes());
     xxh3_64(&[tenant, &[0], customer, &[0], &key.key.to_le_bytes()].concat())
 }
 
-/// Returns the earlier call with the same key.
+/// Returns the stored earlier call with the same idempotency key, unless it has expired.
 pub(super) fn first_call(reader: &impl StateReader, id: &ProfileId, call: &Call, now: Timestamp) -> Option<Keyed> {
     let key = call.idempotency?.key;
     reader.profile(id)?.interactions.as_ref()?.keyed.iter().find(|keyed| keyed.key == key && now < keyed.until).cloned()
 }
 
 impl Planner<'_> {
-    /// Returns the answer to a call whose key was answered before.
+    /// Returns the stored answer for the call's idempotency key; `None` if the key is new.
     pub(super) fn repeat(&mut self) -> Option<Result<Box<Draft>, Error>> {
         let Params { id, call, at, .. } = self.params;
         let first = first_call(&self.overlay.view(self.state), id, call, at.now)?;
@@ -83,7 +83,7 @@ impl Planner<'_> {
     }
 }
 
-/// Takes withdrawn propositions out of the counts of their slots.
+/// Subtracts withdrawn propositions from their slots' counts, and marks the slots that become empty.
 fn recount(decision: &mut Decision, withdrawn: &[(u16, RemovalReason)]) {
     if decision.slots.is_empty() && withdrawn.len() == decision.propositions.len() {
         decision.empty.get_or_insert(EmptyReason::NoCandidate);

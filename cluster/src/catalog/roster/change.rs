@@ -12,15 +12,15 @@ use crate::types::limits::{
     ENTRY_COMMANDS_MAX, NODES_MAX, PEER_ADDRESS_BYTES_MAX, REMOVED_NODES_MAX, SHARDS_MAX, ZONE_BYTES_MAX,
 };
 
-/// The number of replica ids reserved for each log entry. No entry needs that many.
+/// The number of replica ids reserved for each log entry, which is more than any entry needs.
 const IDS_PER_ENTRY: u64 = 65_536;
 const _: () = assert!(ENTRY_COMMANDS_MAX <= 4_096 && SHARDS_MAX < 1_024);
 
-/// After the n-th `recover-meta`, new node ids lie above n times this: the lost end of the log may have admitted more nodes.
+/// The range of node ids for each forced recovery of the meta group, so that ids in a lost log are never reused.
 const NODE_IDS_PER_GENERATION: u64 = 1_000;
 
 impl Roster {
-    /// Returns the id for a joining node: 2, 3, 4 and so on. None is used twice, because `removed` forgets its lowest ids first.
+    /// Returns the id for a joining node: 2, 3, 4 and so on. No id is ever reused, even after its node is removed.
     fn next_node_id(&self) -> u64 {
         let floor = self.generation(Group::Meta).saturating_mul(NODE_IDS_PER_GENERATION);
         self.nodes.keys().chain(self.removed.keys()).copied().fold(floor, u64::max).saturating_add(1)
@@ -131,7 +131,7 @@ impl Roster {
         })
     }
 
-    /// Replaces the replicas that a node has given up but should hold. `given_up` has the highest such id for each
+    /// Replaces the replicas that a node has abandoned. `given_up` has the highest abandoned replica id of each
     /// group. The old replicas leave once their leader reports a configuration without them. Returns the node's id and
     /// the id of its meta replica. Idempotent.
     ///
@@ -202,7 +202,7 @@ impl Roster {
         Ok(())
     }
 
-    /// Removes departed replicas from a group's target. A leader that knew only an older target may have added one.
+    /// Removes replicas that have left the roster from a group's target members.
     fn configure_out(&mut self, group: Group) {
         let Some(record) = self.groups.get_mut(&group) else { return };
         let is_there = |replica: &u64| self.replicas.contains_key(replica);
@@ -258,7 +258,7 @@ impl Roster {
         Ok(())
     }
 
-    /// Forgets a node that is being removed and holds nothing any more. Its disk never comes back.
+    /// Deletes a node that is being removed and holds no replicas. Its disk can never rejoin.
     pub(in crate::catalog) fn forget(&mut self, node: u64) -> Result<(), String> {
         let Some(record) = self.nodes.get(&node) else { return Err(format!("there is no node n{node}")) };
         if record.standing != NodeStanding::Removing {
@@ -279,7 +279,7 @@ impl Roster {
 }
 
 impl GroupRecord {
-    /// Sets the group's target, or clears it if the current members already match.
+    /// Sets the group's target members, or clears the target if the current members already match.
     fn aim(&mut self, target: Members) {
         let target = (target != self.now).then_some(target);
         if target != self.target {

@@ -25,7 +25,7 @@ use crate::types::limits::TERMS_PER_GENERATION;
 pub struct NodeInfo {
     /// The unique id of the node's disk.
     pub disk: u128,
-    /// The number of starts on the node's disk so far.
+    /// The number of times that the node has started with this disk.
     pub boots: u64,
     /// The address for other nodes, as `host:port`. Empty while the node is alone and needs none.
     pub peer_address: String,
@@ -67,7 +67,7 @@ pub struct ReplicaRecord {
 /// The members of one group, as replica ids.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Members {
-    /// The replicas that vote.
+    /// The ids of the replicas that vote.
     pub voters: BTreeSet<u64>,
     /// The replicas that receive all entries and do not vote.
     pub learners: BTreeSet<u64>,
@@ -90,13 +90,13 @@ impl Members {
 pub struct GroupRecord {
     /// The current members, as the group's leader last reported them.
     pub now: Members,
-    /// The position of that configuration in the group's log; `None` while none was reported.
+    /// The log position of the current members' configuration; `None` until a leader has reported one.
     pub at: Option<Position>,
     /// The target members; `None` if the current members match.
     pub target: Option<Members>,
-    /// Number of times the target was changed.
+    /// Number of times that the group's target members were changed.
     pub targets: u64,
-    /// The value of `targets` that the last reporting leader knew.
+    /// The value of `targets` that the group's leader knew when it last reported its members.
     pub heard: u64,
     /// The node that should lead.
     pub leader: Option<u64>,
@@ -105,13 +105,13 @@ pub struct GroupRecord {
 }
 
 impl GroupRecord {
-    /// Returns the intended members.
+    /// Returns the group's target members, or its current members if there is no target.
     pub fn meant(&self) -> &Members {
         self.target.as_ref().unwrap_or(&self.now)
     }
 }
 
-/// The report of a group's leader: a committed configuration with one set of voters.
+/// A group leader's report of its committed Raft configuration, outside any joint consensus.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Configured {
     /// The reporting group.
@@ -120,22 +120,22 @@ pub struct Configured {
     pub members: Members,
     /// The position of the configuration in the group's log.
     pub at: Position,
-    /// The target that the leader knew before it read the configuration: [`GroupRecord::targets`].
+    /// The value of [`GroupRecord::targets`] that the leader knew before it read the configuration.
     pub targets: u64,
 }
 
-/// The surviving state of a group that permanently lost its majority, as it was found. The new generation starts from it.
+/// A request to re-create a group that permanently lost its majority, from the best surviving replica.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Recover {
     /// The group to recover.
     pub group: Group,
-    /// The new generation: the previous one plus one. The cluster is founded with generation 0.
+    /// The group's new generation, which counts its forced recoveries. A new cluster starts at 0.
     pub generation: u64,
     /// The surviving replica with the most advanced log.
     pub survivor: u64,
     /// The last position in the survivor's log.
     pub last: Position,
-    /// The requester: an API key's id, and its tenant.
+    /// The requester of the recovery: an API key's id, and its tenant.
     pub by: String,
 }
 
@@ -150,21 +150,21 @@ pub(crate) struct SurvivingReplica {
     pub(crate) by: String,
 }
 
-/// The recovery that started a group's current generation.
+/// The record of a group's latest forced recovery.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Recovery {
-    /// The surviving state that was found, and the requester.
+    /// The recovery request, with the surviving replica and the requester.
     pub of: Recover,
     /// The first replica of this generation, on the survivor's node. Replicas of earlier generations have lower ids.
     pub founder: u64,
     /// Time of the recovery, in cluster time.
     pub at: Timestamp,
-    /// The revision of the recovery's entry. It is a fence: every node that decides has applied it.
+    /// The catalog revision of the recovery's log entry. No node decides until it has applied this revision.
     pub revision: Revision,
 }
 
 impl Recovery {
-    /// Returns the term above which this generation starts. No earlier generation reaches it.
+    /// Returns the Raft term above which the recovered group starts. No leader from before the recovery reaches it.
     pub fn term_floor(&self) -> u64 {
         self.of.generation.saturating_mul(TERMS_PER_GENERATION)
     }
@@ -182,9 +182,9 @@ pub struct Roster {
     recovered: BTreeMap<Group, Recovery>,
     /// The feature level that the cluster is at.
     level: Level,
-    /// The highest feature level of each node that supports more than the first.
+    /// The highest feature level that each node supports. Nodes that support only the first level are left out.
     able: BTreeMap<u64, Level>,
-    /// For each member that has not started since a new node joined at its peer address, that new node.
+    /// Maps an old node to the new node that joined at its peer address, until the old node restarts.
     successors: BTreeMap<u64, u64>,
     last_id: u64,
 }
@@ -210,15 +210,15 @@ impl Roster {
         self.nodes.iter().find(|(_, record)| record.info.disk == disk).map(|(node, _)| *node)
     }
 
-    /// Returns each member whose peer address a new node has joined at and still has, with that new node.
+    /// Returns pairs of an old node and the new node that has taken over its peer address.
     pub fn successions(&self) -> impl Iterator<Item = (u64, u64)> {
         let address = |node| self.node(node).map(|record| &record.info.peer_address);
         let all = self.successors.iter().map(|(old, new)| (*old, *new));
         all.filter(move |(old, new)| address(*old).is_some() && address(*old) == address(*new))
     }
 
-    /// Returns true if the roster knows this start of a disk. If not, it may be older than a roster that the node acted
-    /// on before its restart. O(nodes).
+    /// Returns true if the roster has recorded this boot of a disk. If not, it may be older than the roster that
+    /// the node acted on before its restart. O(nodes).
     pub fn knows_start(&self, disk: u128, boots: u64) -> bool {
         self.nodes.values().any(|record| (record.info.disk, record.info.boots) == (disk, boots))
     }
@@ -233,18 +233,18 @@ impl Roster {
         self.replicas.get(&replica).copied()
     }
 
-    /// The replicas that a node holds, or should. O(replicas).
+    /// Returns the id and group of each replica that is assigned to a node. O(replicas).
     pub fn replicas_of(&self, node: u64) -> impl Iterator<Item = (u64, Group)> {
         let on_node = move |(_, record): &(&u64, &ReplicaRecord)| record.node == node;
         self.replicas.iter().filter(on_node).map(|(replica, record)| (*replica, record.group))
     }
 
-    /// Returns a group's replica on a node: the newest, if one that was given up has not left yet. O(replicas).
+    /// Returns the id of a group's replica on a node, or of the newest replica if the node has several. O(replicas).
     pub fn replica_on(&self, group: Group, node: u64) -> Option<u64> {
         self.replicas_of(node).filter(|(_, of)| *of == group).last().map(|(replica, _)| replica)
     }
 
-    /// Returns the replicas that a node should hold but has given up. `given_up` has each group's highest such id.
+    /// Returns the replicas that a node should hold but has abandoned. `given_up` has the highest such id by group.
     /// O(replicas).
     pub fn given_up(&self, node: u64, given_up: &BTreeMap<Group, u64>) -> impl Iterator<Item = (u64, Group)> {
         self.replicas_of(node).filter(|(replica, group)| {
@@ -279,17 +279,17 @@ impl Roster {
         self.groups.get(&group)
     }
 
-    /// Returns the recovered groups, each with the recovery that started its current generation.
+    /// Returns the groups that had a forced recovery, each with its latest recovery.
     pub fn recoveries(&self) -> impl Iterator<Item = (Group, &Recovery)> {
         self.recovered.iter().map(|(group, recovery)| (*group, recovery))
     }
 
-    /// Returns the recovery that started a group's current generation; `None` while the group is in its first generation.
+    /// Returns a group's latest forced recovery; `None` if it never had one.
     pub fn recovery(&self, group: Group) -> Option<&Recovery> {
         self.recovered.get(&group)
     }
 
-    /// Returns a group's current generation.
+    /// Returns a group's generation: the number of its forced recoveries.
     pub fn generation(&self, group: Group) -> u64 {
         self.recovery(group).map_or(0, |recovery| recovery.of.generation)
     }

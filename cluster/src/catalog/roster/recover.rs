@@ -10,7 +10,7 @@ use crate::types::group::Group;
 use crate::types::limits::{RECOVERED_BY_BYTES_MAX, REMOVED_NODES_MAX};
 
 impl Roster {
-    /// Starts a new generation of a group. Its only member is a new replica on the survivor's node; all other replicas have left.
+    /// Re-creates a group with one new replica on the survivor's node. All earlier replicas leave the group.
     pub(crate) fn recover(&mut self, recover: &Recover, at: Timestamp, revision: Revision) -> Result<(), String> {
         if recover.group == Group::Meta {
             return Err("the catalog is not begun anew by an entry of its own".to_owned());
@@ -33,7 +33,7 @@ impl Roster {
         self.recovered.insert(group, Recovery { of: recover.clone(), founder, at, revision });
     }
 
-    /// Starts a new generation of every group on the only surviving node of the cluster. The other nodes' disks never rejoin.
+    /// Re-creates every group on the only surviving node of the cluster. The other nodes' disks can never rejoin.
     pub(in crate::catalog) fn begin_alone(
         &mut self,
         surviving: &SurvivingReplica,
@@ -70,7 +70,7 @@ impl Roster {
         Ok(())
     }
 
-    /// Returns the survivor's node, if the group may be recovered from it.
+    /// Checks that a group may be recovered from the surviving replica, and returns that replica's node.
     ///
     /// # Errors
     /// The reason why the group cannot be recovered.

@@ -13,7 +13,7 @@ use crate::catalog::command::Opened;
 use crate::types::group::Group;
 
 impl MetaState {
-    /// Gives an offer's accounts the limits and prices in force, and closes those whose cap is gone.
+    /// Updates an offer's budget accounts to the catalog's limits and prices, and closes the accounts of removed caps.
     pub(super) fn follow_caps(
         &mut self,
         tenant: &TenantId,
@@ -68,7 +68,7 @@ impl MetaState {
         accounts.filter(|(_, account)| account.state() == AccountState::Open).map(|(id, _)| id).collect()
     }
 
-    /// Opens accounts. A large pool grants each shard a first share at once; a small pool grants only on request.
+    /// Opens budget accounts. A large budget grants each shard a first share at once; a small one grants on request.
     pub(super) fn open(&mut self, accounts: &[Opened]) -> Vec<(ShardId, EscrowMessage)> {
         let shards = self.shards();
         let mut notices = Vec::new();
@@ -96,7 +96,7 @@ impl MetaState {
         notices
     }
 
-    /// Grants the pool's free units to the shards that have run out.
+    /// Grants an account's remaining units to the shards that have run out.
     pub(super) fn feed(&mut self, id: AccountId, notices: &mut Vec<(ShardId, EscrowMessage)>) {
         let (now, active) = (self.log_time, self.active_shards());
         let starving: Vec<ShardId> = self.ledger.starving(id, now).collect();
@@ -120,7 +120,7 @@ impl MetaState {
         notices.extend((0..self.shards()).map(ShardId).filter_map(|shard| Some((shard, self.message(id, shard)?))));
     }
 
-    /// Closed periods are forgotten when a later one of the cap is open, so that its number stays in use. The certificate reads a paced one for a day more.
+    /// Deletes a cap's closed accounts before `id`. A paced account stays one more day, for the pacing certificate.
     fn forget_closed_before(&mut self, id: AccountId) {
         let is_read =
             |account: &Account| account.pacer().is_some() && self.log_time.since_ms(account.span().until) < DAY_MS;

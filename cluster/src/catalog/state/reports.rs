@@ -10,7 +10,7 @@ use crate::types::group::Group;
 use crate::types::invariants::{Invariant, Violation};
 
 impl MetaState {
-    /// Books the reports of one generation of a shard. Returns the totals to send to shards.
+    /// Records a shard's budget reports in the ledger. Returns the totals to send to shards.
     pub(super) fn book_reports(
         &mut self,
         (shard, generation): (ShardId, u64),
@@ -32,7 +32,7 @@ impl MetaState {
         notices
     }
 
-    /// Returns the violation that a refused report shows, unless the refusal is harmless.
+    /// Returns the invariant violation that a refused report reveals; `None` if the refusal is harmless.
     fn violation(&self, shard: ShardId, report: &EscrowReport, error: LedgerError) -> Option<Violation> {
         let (id, group) = (report.account, Group::Shard(shard));
         let has_later_period =

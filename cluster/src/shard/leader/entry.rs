@@ -28,13 +28,13 @@ use crate::types::limits::{
 use crate::types::metrics::Stage;
 use crate::types::shard_command::Command;
 
-/// A command on its way into the log.
+/// A shard command that is queued for the log or awaits its commit.
 pub(super) struct Proposal {
     pub(super) command: Command,
-    /// The call, unless it was answered while the command was in flight.
+    /// The call that waits for the command; `None` if the call was answered before the commit.
     pub(super) pending: Option<Box<Pending>>,
     sequence: Sequence,
-    /// The command's outcome on the overlay.
+    /// The command's expected outcome, from applying it to the overlay of uncommitted changes.
     expected: Outcome,
     bytes: usize,
     /// True if the command must be in the same entry as the next one.
@@ -42,13 +42,13 @@ pub(super) struct Proposal {
 }
 
 impl Proposal {
-    /// Returns the call, ready to begin again.
+    /// Returns the command's call, reset for another attempt.
     fn into_call(self) -> Option<Box<Pending>> {
         self.pending.map(|pending| rewind(pending, &self.command))
     }
 }
 
-/// Makes a call ready to begin again. A write gets its operation back from the command.
+/// Resets a call for another attempt. A write gets its operation back from `command`.
 fn rewind(mut pending: Box<Pending>, command: &Command) -> Box<Pending> {
     if let ShardRequest::Write { ops, .. } = &mut pending.request {
         ops.push(command.op.clone());
@@ -58,7 +58,7 @@ fn rewind(mut pending: Box<Pending>, command: &Command) -> Box<Pending> {
 }
 
 impl ShardLeader {
-    /// Applies a call's operation to the overlay and queues it. With `joins`, it goes into the same entry as the command before it.
+    /// Applies an operation to the overlay and queues it for the log, in the previous command's entry if `joins`.
     pub(super) fn apply_and_queue(
         &mut self,
         mut pending: Box<Pending>,
@@ -105,19 +105,19 @@ impl ShardLeader {
         }
     }
 
-    /// Returns the room that this shard has for a tenant's commands.
+    /// Returns the quotas and the memory pressure that limit a tenant's writes to this shard.
     pub(in crate::shard) fn allowance<'a>(&self, view: &'a TenantView) -> Allowance<'a> {
         let (shards, pressure) = (self.context.shards, self.context.memory.pressure());
         Allowance { quotas: view.catalog.quotas(), shards, pressure }
     }
 
-    /// Returns true if a call is no evidence because this shard could not tell it from a replay by an evicted visitor.
+    /// Returns true if an anonymous call could be an undetected replay, and so must not count as evidence for learning.
     pub(in crate::shard) fn may_be_replay(&self, trust: Trust, view: &TenantView) -> bool {
         trust.is_anonymous()
             && !self.allowance(view).has_room_for_site_keys(self.overlay.view(&self.state), &view.tenant)
     }
 
-    /// Runs the command on the overlay, as `apply` will. A command that panics must never enter the log.
+    /// Applies a command to the overlay of uncommitted changes. A command that panics never enters the log.
     fn apply_speculatively(
         &mut self,
         command: &mut ShardCommand,
@@ -138,7 +138,7 @@ impl ShardLeader {
         })
     }
 
-    /// Drops old data that a call about the profile `id` comes across.
+    /// Proposes to drop the expired history of the profile `id`, and the tenant's evidence of deleted offers, if due.
     pub(in crate::shard) fn trim(&mut self, id: ProfileId, view: &TenantView, leader: Leader) {
         // History is dropped once an eighth of it is due, so that few calls pay for it.
         let (reader, age_ms) = (self.overlay.view(&self.state), view.catalog.quotas().history_ms());
@@ -156,7 +156,7 @@ impl ShardLeader {
         }
     }
 
-    /// Returns the next entry to propose, if none is in flight.
+    /// Returns the next log entry to propose; `None` if nothing is queued or an earlier entry awaits its commit.
     pub(crate) fn next_entry(&mut self) -> Option<(Vec<Command>, Leader)> {
         let leader = self.leader?;
         if !self.in_flight.is_empty() || self.queued.is_empty() {
@@ -183,7 +183,7 @@ impl ShardLeader {
         Some((self.in_flight.iter().map(|proposal| Arc::clone(&proposal.command)).collect(), leader))
     }
 
-    /// Handles the log's result for the entry in flight.
+    /// Handles the log's result for the entry that was last proposed.
     pub(crate) fn proposed(&mut self, proposed: Proposed<Outcome>) -> Result<(), Violation> {
         let entry = std::mem::take(&mut self.in_flight);
         match proposed {
@@ -245,7 +245,7 @@ impl ShardLeader {
         self.start_over();
     }
 
-    /// Ends a call whose command has been applied.
+    /// Answers a call whose command has been applied, or retries the call if the outcome requires it.
     fn finish(&mut self, pending: Option<Box<Pending>>, command: &Command, outcome: Outcome) {
         let ShardCommand { caller, .. } = &**command;
         if let Some(evictions) = caller.evictions.as_ref().filter(|_| !matches!(outcome, Outcome::Refused(_))) {
@@ -282,7 +282,7 @@ impl ShardLeader {
         self.answer(pending, result);
     }
 
-    /// Handles a call whose command `apply` has refused, on the overlay or from the log.
+    /// Retries, delays or fails a call whose command was refused, before or after its commit.
     fn reconsider(&mut self, mut pending: Box<Pending>, refusal: Refusal) {
         if let (ShardRequest::Decide(_), Refusal::CapRefused { offers, caps }) = (&pending.request, &refusal) {
             self.effects.push(Effect::Contended { is_for_cap: !caps.is_empty() });
@@ -312,7 +312,7 @@ impl ShardLeader {
         }
     }
 
-    /// Retries the calls of an entry that the log did not take. They go before the calls that were queued on top of them.
+    /// Retries the calls of an entry that the log did not accept, ahead of the calls that were queued later.
     fn retry_entry(&mut self, entry: Vec<Proposal>) {
         self.start_over();
         for proposal in entry.into_iter().rev() {
@@ -326,7 +326,7 @@ impl ShardLeader {
         }
     }
 
-    /// Rebuilds the overlay from the entry in flight. Queued calls begin again, and so do calls that have read the overlay.
+    /// Rebuilds the overlay of uncommitted changes from the proposed entry. Restarts all calls that depended on it.
     pub(super) fn start_over(&mut self) {
         self.overlay.clear();
         // Names that only the overlay knew lose their numbers.
@@ -346,7 +346,7 @@ impl ShardLeader {
     }
 }
 
-/// Returns the caller's error for a refusal that deciding again cannot fix.
+/// Converts a command's final refusal to the error that the caller gets.
 pub(in crate::shard) fn refused(refusal: &Refusal) -> Error {
     match refusal {
         Refusal::IdempotencyConflict => Error::KeyReused,

@@ -48,7 +48,7 @@ use crate::types::metrics::Stage;
 use crate::types::shard_command::Command;
 use crate::types::timing::Timing;
 
-/// The parts of its node that a leader reads.
+/// The node-wide state and settings that a shard's leader reads.
 #[derive(Clone)]
 pub(crate) struct Context {
     pub(crate) shard: ShardId,
@@ -57,11 +57,11 @@ pub(crate) struct Context {
     pub(crate) memory: Arc<Memory>,
     pub(crate) views: Arc<Views>,
     pub(crate) learning: Arc<Learning>,
-    /// The timeouts for which replicas wait for a leader.
+    /// The election timeouts of the cluster's Raft groups.
     pub(crate) timing: Timing,
 }
 
-/// One reading of both clocks.
+/// The current time, by the monotonic clock and by the cluster's clock.
 #[derive(Clone, Copy)]
 pub(crate) struct Now {
     pub(crate) instant: Instant,
@@ -73,24 +73,24 @@ pub(crate) struct Now {
 pub(crate) enum Effect {
     /// Answer a call.
     Answer(Box<Pending>, Result<Served, Error>),
-    /// Send the shard's totals to the ledger.
+    /// Send the shard's budget totals to the ledger.
     Report { generation: u64, reports: Vec<EscrowReport> },
     /// Plan a long decision on a background thread, then queue its call again.
     Offload(Box<Pending>, Box<PlanJob>),
-    /// Count a decision that lost a race with another: for a cap's unit if `is_for_cap`, otherwise under a policy.
+    /// Count a decision that conflicted with a concurrent one: over a cap if `is_for_cap`, otherwise over a policy.
     Contended { is_for_cap: bool },
-    /// Count visitors who were evicted.
+    /// Count this number of evicted visitor profiles.
     Evicted(usize),
 }
 
-/// The next step of a call that has been begun.
+/// The next step of a call that the leader has started.
 pub(super) enum Step {
     Answer(Served),
     Wait(CallStage),
     Offload(Box<PlanJob>),
     /// Propose the operation that records an event under this revision of the catalog.
     Record(ShardOp, Revision),
-    /// Propose the operation that takes the units of a decision.
+    /// Propose the operation that makes a decision's reservations.
     Take {
         op: ShardOp,
         revision: Revision,
@@ -106,28 +106,28 @@ pub(crate) struct ShardLeader {
     pub(super) now: Now,
     pub(super) state: ShardState,
     applied: Position,
-    /// The time when the state next has time-driven work.
+    /// The time when something in the shard's state next expires.
     due: Option<Timestamp>,
     pub(super) overlay: Overlay,
-    /// This replica and its term, while it leads.
+    /// This replica's id and Raft term; `None` while the replica does not lead.
     leader: Option<Leader>,
     /// The time when this replica lost leadership, if it did.
     lost_at: Option<Instant>,
-    /// The calls to begin before any from the inbox.
+    /// The calls to start or restart before any new call from the inbox.
     ready: VecDeque<Box<Pending>>,
-    /// The calls that wait for units, for a newer catalog or for the commit of what they have read.
+    /// The calls that wait for budget units, for a newer catalog, or for the commit of a write that they have read.
     #[expect(clippy::vec_box, reason = "a call keeps its box from queue to queue")]
     waiting: Vec<Box<Pending>>,
-    /// The commands of the next entries.
+    /// The commands that wait to be proposed to the log.
     queued: VecDeque<Proposal>,
     queued_bytes: usize,
-    /// The commands of the one entry that the log has not answered yet.
+    /// The commands of the proposed log entry that awaits its result. There is at most one such entry.
     in_flight: Vec<Proposal>,
     effects: Vec<Effect>,
     pub(super) caches: Caches,
     pub(super) escrow_client: EscrowClient,
     tick_pending: bool,
-    /// No tick is proposed before this time: the last was recent, or the log did not take one of the leader's own commands.
+    /// The earliest time for the next tick, the command that expires data. Set after a tick or a failed upkeep command.
     quiet_until: Instant,
     /// The last time that this leader proposed to drop old evidence.
     evidence_trimmed: Option<Instant>,
@@ -136,7 +136,7 @@ pub(crate) struct ShardLeader {
 }
 
 impl ShardLeader {
-    /// Takes over recovered state whose last entry is `applied`.
+    /// Creates the state machine from recovered state. `applied` is the position of the last applied entry.
     pub(crate) fn new(context: Context, state: ShardState, applied: Position, now: Now) -> Self {
         ShardLeader {
             context,
@@ -162,12 +162,12 @@ impl ShardLeader {
         }
     }
 
-    /// Sets the time for the inputs that follow.
+    /// Sets the current time, which all later calls on the leader use.
     pub(crate) fn set_time(&mut self, now: Now) {
         self.now = now;
     }
 
-    /// Takes the effects of the inputs so far, in order.
+    /// Removes and returns the actions that the actor has yet to perform, in order.
     pub(crate) fn effects(&mut self) -> impl Iterator<Item = Effect> {
         self.effects.drain(..)
     }
@@ -182,7 +182,7 @@ impl ShardLeader {
         self.leader.is_some()
     }
 
-    /// Returns true if no call should start until the log answers, or until this replica leads.
+    /// Returns true if no new call may start, because this replica does not lead or too many commands are queued.
     pub(crate) fn is_held_up(&self) -> bool {
         self.leader.is_none() || self.queued_bytes >= QUEUED_BYTES_MAX
     }
@@ -193,7 +193,7 @@ impl ShardLeader {
         self.in_flight.is_empty() && self.queued.is_empty() && self.ready.is_empty() && !awaits_commit
     }
 
-    /// Returns the calls to begin before any from the inbox.
+    /// Returns the queue of calls to start or restart before any new call from the inbox.
     pub(crate) fn ready(&mut self) -> &mut VecDeque<Box<Pending>> {
         &mut self.ready
     }
@@ -254,7 +254,7 @@ impl ShardLeader {
         }
     }
 
-    /// Proposes the totals in a ledger notice that the shard does not have yet.
+    /// Proposes to the log the budget totals in a ledger notice that are new to the shard.
     fn receive(&mut self, notice: Notice, leader: Leader) -> Step {
         if notice.generation == self.state.generation() {
             let news = self.escrow_client.receive(&self.overlay.view(&self.state), notice);
@@ -313,12 +313,12 @@ impl ShardLeader {
         }
     }
 
-    /// Returns a violation of the log's contract. The leader must not be used after one.
+    /// Returns the error for a violated log invariant. The leader must not be used afterward.
     fn violation(&self, details: String) -> Violation {
         Violation { invariant: Invariant::Log, group: Group::Shard(self.context.shard), details }
     }
 
-    /// Notes that this replica leads in a term, or does not lead.
+    /// Records that this replica has gained leadership, or lost it (`None`).
     pub(crate) fn set_leadership(&mut self, leader: Option<Leader>) {
         if self.leader == leader {
             return;
@@ -346,7 +346,7 @@ impl ShardLeader {
         [tick, self.escrow_client.next_timer(), self.next_review(), self.evidence_review].into_iter().flatten().min()
     }
 
-    /// Does the time-driven work that is due.
+    /// Performs the scheduled work that is due: timeouts, expiry, evidence upkeep and reports to the ledger.
     pub(crate) fn wake(&mut self) {
         let now = self.now.instant;
         if !self.leads() {
@@ -366,13 +366,13 @@ impl ShardLeader {
         }
     }
 
-    /// Schedules a review of the evidence, because the catalog or the shard's tenants may have changed.
+    /// Schedules [`ShardLeader::review_evidence`], because the catalog or the shard's tenants may have changed.
     pub(crate) fn review_evidence_soon(&mut self) {
         let soon = self.now.instant + EVIDENCE_REVIEW_DELAY;
         self.evidence_review = (self.state.tenants().len() > 0).then(|| self.evidence_review.unwrap_or(soon).min(soon));
     }
 
-    /// Queues an upkeep for each tenant whose evidence has aged by a day, or follows other rules than its catalog.
+    /// Queues an update of each tenant's learning evidence, if a day has passed or its evidence rules have changed.
     fn review_evidence(&mut self) {
         let (in_force, today) = (self.context.views.load(), Day::of(self.log_time()));
         let due = self.state.evidence_by_tenant().filter_map(|(tenant, evidence)| {
@@ -386,7 +386,7 @@ impl ShardLeader {
         due.into_iter().for_each(|op| self.queue_own(op));
     }
 
-    /// Queues a tick if something has expired, at most `early` before the pause between ticks is over.
+    /// Queues a tick, the command that removes expired data, if one is due. `early` shortens the pause between ticks.
     fn tick(&mut self, early: Duration) {
         let now = self.now.instant;
         if !self.tick_pending && self.quiet_until <= now + early && self.due.is_some_and(|due| due <= self.log_time()) {
@@ -403,7 +403,7 @@ impl ShardLeader {
         self.now.wall.max(self.overlay.view(&self.state).log_time())
     }
 
-    /// Reports returned and wanted units to the ledger.
+    /// Reports returned budget units, and requests for more, to the ledger.
     pub(super) fn report_changes(&mut self) {
         let reports = self.escrow_client.reports(&self.state);
         self.report(reports);
@@ -415,14 +415,14 @@ impl ShardLeader {
         }
     }
 
-    /// Gives back the units that became free in recalled accounts.
+    /// Returns newly freed budget units to the ledger, for accounts that the ledger has recalled.
     fn give_back(&mut self) {
         if let Some(op) = self.escrow_client.give_back_again(&self.state) {
             self.queue_own(op);
         }
     }
 
-    /// Queues an operation of the leader's own for the next batch.
+    /// Queues an operation without a caller for the next batch.
     fn queue_own(&mut self, op: ShardOp) {
         let mut pending = Pending::of_leader();
         pending.request = ShardRequest::internal_write(vec![op]);

@@ -11,7 +11,7 @@ use crate::types::limits::{BEHIND_MS, OWN_RETRY_MS, WAITERS_SWEEP_MS};
 use crate::types::metrics::Stage;
 
 impl ShardLeader {
-    /// Ends a call.
+    /// Ends a call, and queues its result for the caller if it has one.
     pub(super) fn answer(&mut self, pending: Box<Pending>, result: Result<Served, Error>) {
         if pending.has_caller() {
             return self.effects.push(Effect::Answer(pending, result));
@@ -23,7 +23,7 @@ impl ShardLeader {
         }
     }
 
-    /// Delays the next tick. An immediate retry would hit the same obstacle, such as a full disk, for ever.
+    /// Delays the next expiry command, because an immediate retry would hit the same obstacle, such as a full disk.
     pub(super) fn back_off(&mut self) {
         self.quiet_until = self.now.instant + Duration::from_millis(OWN_RETRY_MS);
     }
@@ -44,7 +44,7 @@ impl ShardLeader {
         self.ready.extend(self.waiting.extract_if(.., |pending| is_over(&pending.stage)));
     }
 
-    /// Resumes the decisions that wait for units, once the ledger has answered all requests.
+    /// Resumes the calls that wait for budget units, if the ledger has answered all requests.
     pub(super) fn resume_if_idle(&mut self) {
         if self.escrow_client.is_idle() {
             self.resume(|stage| matches!(stage, CallStage::AwaitsUnits(_)));
@@ -70,7 +70,7 @@ impl ShardLeader {
         self.resume(|stage| matches!(stage, CallStage::AwaitsCatalog(need) if *need <= revision));
     }
 
-    /// Answers the calls that have read no command after `through`, which has committed.
+    /// Answers or restarts the calls that waited for the commit of commands up to `through`.
     pub(super) fn release(&mut self, through: Sequence) {
         let has_committed =
             |pending: &mut Box<Pending>| matches!(pending.stage, CallStage::AwaitsCommit(read, _) if read <= through);
@@ -83,20 +83,20 @@ impl ShardLeader {
         }
     }
 
-    /// Returns the time when the calls in flight stop waiting. A replica that is cut off may never learn the fate of its entry.
+    /// Returns the time when uncommitted calls fail after a loss of leadership, since their result may never arrive.
     pub(super) fn doubted_at(&self) -> Option<Instant> {
         let mut calls = self.in_flight.iter().filter_map(|proposal| proposal.pending.as_ref());
         let lost_at = self.lost_at.filter(|_| calls.any(|pending| pending.has_caller()));
         lost_at.map(|lost_at| lost_at + self.context.timing.longest_election())
     }
 
-    /// Fails the calls in flight with an unknown outcome. Their commands may still be applied, and are not begun again here.
+    /// Fails the calls of the proposed entry with an unknown outcome. Their commands may still be applied.
     pub(super) fn doubt_in_flight(&mut self) {
         let calls = self.in_flight.iter_mut().filter_map(|proposal| proposal.pending.take_if(|call| call.has_caller()));
         self.effects.extend(calls.map(|pending| Effect::Answer(pending, Err(Error::Unknown))));
     }
 
-    /// Refuses all calls but those in flight, if this replica does not lead.
+    /// Refuses all calls that are not yet proposed to the log, if this replica does not lead.
     pub(super) fn refuse_unless_leading(&mut self) {
         if !self.leads() {
             self.resume(|_| true);
