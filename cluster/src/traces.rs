@@ -1,6 +1,6 @@
 //! A node's bounded store of the traces of its most recent decisions (docs/adr/0019).
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bincode::{Decode, Encode};
@@ -27,11 +27,11 @@ pub struct KeptTrace {
     pub at: Timestamp,
     /// The revision of the catalog that the decision used.
     pub revision: Revision,
-    /// The encoded trace. It is empty in an export that has no room for it.
+    /// The encoded trace. Empty if an export has exceeded its size limit.
     pub record: Arc<[u8]>,
 }
 
-/// A traced decision in brief.
+/// A summary of a traced decision.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct TraceSummary {
     /// The trace's id.
@@ -40,26 +40,26 @@ pub struct TraceSummary {
     pub customer: CustomerId,
     /// Time of the decision.
     pub at: Timestamp,
-    /// The revision of the catalog that decided.
+    /// The revision of the catalog that the decision used.
     pub revision: Revision,
     /// The channel that the request named.
     pub channel: Option<ChannelKey>,
-    /// The flow that decided; `None` for the base flow.
+    /// The flow that made the decision; `None` for the base flow.
     pub flow: Option<FlowKey>,
     /// The slots that the request named.
     pub slots: Vec<SlotTarget>,
     /// The proposed offers, by rank.
     pub offers: Vec<OfferKey>,
-    /// The reason of the first slot that stayed empty, or of an empty answer.
+    /// The reason why the first empty slot, or the whole answer, has no offer.
     pub empty: Option<EmptyReason>,
-    /// An offer was passed over for lack of a unit of its budget.
+    /// True if an offer was skipped because none of its budget was available.
     pub is_budget_limited: bool,
-    /// A model could not score, or the decision kept losing units to others.
+    /// True if a model could not score, or concurrent decisions kept taking the remaining budget.
     pub is_degraded: bool,
 }
 
 impl KeptTrace {
-    /// Summarizes the trace; `None` if its record is left out. O(record).
+    /// Returns a summary of the trace; `None` if its record is empty or unreadable. O(record).
     pub(crate) fn summary(&self) -> Option<TraceSummary> {
         let Recorded { request, decision, contention, .. } = Trace::decode(&self.record).ok()?.recorded;
         Some(TraceSummary {
@@ -81,57 +81,54 @@ impl KeptTrace {
 /// The traces of a node, oldest first. They are held in memory and lost when the node stops.
 #[derive(Debug, Default)]
 pub struct Traces {
-    by_tenant: PerTenant<Mutex<Ring>>,
+    by_tenant: PerTenant<Mutex<VecDeque<KeptTrace>>>,
+    /// The size of each tenant's traces. A writer locks this map first, and holds it while it changes any traces.
+    sizes: Mutex<BTreeMap<TenantId, Size>>,
 }
 
 #[derive(Debug, Default)]
-struct Ring {
-    kept: VecDeque<KeptTrace>,
+struct Size {
+    traces: usize,
     bytes: usize,
 }
 
-impl Ring {
-    fn push(&mut self, trace: KeptTrace) {
-        self.bytes += trace.record.len();
-        self.kept.push_back(trace);
-    }
-}
-
 impl Traces {
-    /// Stores a trace. If the node has no room, the tenant that uses most loses its oldest. O(tenants · log).
+    /// Stores a trace. If the node has no room, the tenant that uses the most loses its oldest trace. O(tenants).
     pub(crate) fn keep(&self, trace: KeptTrace) {
+        let mut sizes = lock(&self.sizes);
+        let size = sizes.entry(trace.tenant.clone()).or_default();
+        *size = Size { traces: size.traces + 1, bytes: size.bytes + trace.record.len() };
         let own = self.by_tenant.get_or_insert_with(&trace.tenant, Mutex::default);
-        lock(&own).push(trace);
-        // The limits span all tenants, so all rings are locked together. The sorted order prevents deadlocks.
-        let all = self.by_tenant.sorted();
-        let mut rings: Vec<_> = all.iter().map(|(_, ring)| lock(ring)).collect();
-        let limits: [(fn(&Ring) -> usize, usize); 2] =
-            [(|ring| ring.bytes, TRACE_BYTES_KEPT), (|ring| ring.kept.len(), TRACES_KEPT)];
-        for (size, most) in limits {
-            while rings.iter().map(|ring| size(ring)).sum::<usize>() > most
-                && let Some(largest) = rings.iter_mut().max_by_key(|ring| size(ring))
+        lock(&own).push_back(trace);
+        let limits: [(fn(&Size) -> usize, usize); 2] =
+            [(|size| size.bytes, TRACE_BYTES_KEPT), (|size| size.traces, TRACES_KEPT)];
+        for (measure, most) in limits {
+            while sizes.values().map(measure).sum::<usize>() > most
+                && let Some((largest, size)) = sizes.iter_mut().max_by_key(|(_, size)| measure(size))
+                && let Some(oldest) = self.by_tenant.get(largest).and_then(|kept| lock(&kept).pop_front())
             {
-                let freed = largest.kept.pop_front().map_or(0, |oldest| oldest.record.len());
-                largest.bytes -= freed;
+                *size = Size { traces: size.traces - 1, bytes: size.bytes - oldest.record.len() };
             }
         }
     }
 
-    /// Forgets the traces of these customers.
+    /// Deletes the traces of the given customers.
     pub(crate) fn forget(&self, tenant: &TenantId, customers: &[CustomerId]) {
-        if let Some(ring) = self.by_tenant.get(tenant) {
-            let mut ring = lock(&ring);
-            ring.kept.retain(|trace| !customers.contains(&trace.customer));
-            ring.bytes = ring.kept.iter().map(|trace| trace.record.len()).sum();
+        if let Some(size) = lock(&self.sizes).get_mut(tenant)
+            && let Some(kept) = self.by_tenant.get(tenant)
+        {
+            let mut kept = lock(&kept);
+            kept.retain(|trace| !customers.contains(&trace.customer));
+            *size = Size { traces: kept.len(), bytes: kept.iter().map(|trace| trace.record.len()).sum() };
         }
     }
 
     /// Returns a tenant's traces, newest first.
     pub fn of(&self, tenant: &TenantId) -> Vec<KeptTrace> {
-        self.by_tenant.get(tenant).map_or_else(Vec::new, |ring| lock(&ring).kept.iter().rev().cloned().collect())
+        self.by_tenant.get(tenant).map_or_else(Vec::new, |kept| lock(&kept).iter().rev().cloned().collect())
     }
 
-    /// Returns the newest traces of some customers, each up to a time. Beyond [`EXPORTED_TRACE_BYTES_MAX`], the records are left out.
+    /// Returns each customer's newest traces up to a time. Records past [`EXPORTED_TRACE_BYTES_MAX`] are empty.
     pub(crate) fn export(&self, tenant: &TenantId, customers: &[(CustomerId, Timestamp)]) -> Vec<KeptTrace> {
         let mut traces = self.of(tenant);
         traces.retain(|trace| customers.iter().any(|(id, until)| *id == trace.customer && trace.at <= *until));
@@ -150,14 +147,14 @@ impl Traces {
     pub fn usage(&self, tenant: &TenantId) -> TableUse {
         TableUse {
             table: "traces",
-            used: self.by_tenant.get(tenant).map_or(0, |ring| lock(&ring).kept.len() as u64),
+            used: self.by_tenant.get(tenant).map_or(0, |kept| lock(&kept).len() as u64),
             limit: TRACES_KEPT as u64,
         }
     }
 }
 
-fn lock(ring: &Mutex<Ring>) -> MutexGuard<'_, Ring> {
-    ring.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]
@@ -191,5 +188,14 @@ mod tests {
         );
         traces.keep(kept(1, TRACE_BYTES_KEPT + 1));
         assert!(traces.of(&TenantId::new("odd")).is_empty(), "one that is larger than all there is room for");
+    }
+
+    #[test]
+    fn forgotten_traces_free_their_room() {
+        let traces = Traces::default();
+        traces.keep(kept(0, TRACE_BYTES_KEPT / 2));
+        traces.forget(&TenantId::new("even"), &[CustomerId::new("c")]);
+        traces.keep(kept(1, TRACE_BYTES_KEPT));
+        assert_eq!(["even", "odd"].map(|tenant| traces.of(&TenantId::new(tenant)).len()), [0, 1]);
     }
 }

@@ -22,8 +22,8 @@ use crate::types::limits::{
     ESCROW_MESSAGES_MAX, OVER_READ_MS, OVER_READS_MAX, SHARD_NOTICE_WAIT_MS, TELL_SHARDS_AGAIN_MS,
 };
 
-/// Completes a change's duties, then answers its caller. It waits briefly for shards, so that the next decision finds
-/// its units and excess units are returned. A leaderless shard catches up through the ledger's rounds and
+/// Finishes a committed catalog change, then answers its caller. Waits briefly for shards, so that new budgets are
+/// usable and excess units are returned. A shard without a leader catches up through the ledger's rounds and
 /// [`Fences`](super::fences::Fences). Exclusions do not depend on that: every node enforces them, and checks its
 /// answers again before sending them. A caller that stops waiting gets no guarantee.
 pub(super) async fn acknowledge(context: Context, ready: Acknowledgment) {
@@ -38,8 +38,8 @@ pub(super) async fn acknowledge(context: Context, ready: Acknowledgment) {
     }
 }
 
-/// Completes all duties, then returns the answers. `None`: the granter that knew the granted leases is gone, so an exclusion cannot be confirmed to
-/// hold everywhere.
+/// Updates the shards and waits for any exclusion to hold on all nodes, then returns the answers. Returns `None` if
+/// the lease granter stopped before it confirmed the exclusion.
 async fn see_to(
     context: &Context,
     mut answers: Vec<Result<Changed, Error>>,
@@ -59,7 +59,7 @@ async fn see_to(
     }
 }
 
-/// Sends totals to shards, and waits until every shard has committed them.
+/// Sends the ledger's budget totals to shards, and waits until every shard has committed them.
 async fn tell(context: &Context, notices: Vec<(ShardId, EscrowMessage)>, generations: &BTreeMap<ShardId, u64>) {
     let mut messages: BTreeMap<ShardId, Vec<EscrowMessage>> = BTreeMap::new();
     for (shard, message) in notices {
@@ -128,7 +128,7 @@ mod tests {
 
     /// A meta group's context, with shards that nobody leads.
     fn context(shards: u16) -> Context {
-        let views = Arc::new(Views::new());
+        let views = Arc::new(Views::default());
         let clock = Arc::new(ManualClock::new(proffer_engine::time::Timestamp(0)));
         let inbox = Arc::new(MetaInbox::default());
         inbox.open(Arc::new(|| {}), Arc::new(|| {}));
@@ -213,7 +213,7 @@ mod tests {
         let mut tasks = JoinSet::new();
         let fences = Fences::new(&context, &mut tasks);
         for fence in 1..=100 {
-            fences.raise(Revision(fence));
+            fences.raise(Revision(fence), Level::FIRST);
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
         for shard in 0..2 {
@@ -232,7 +232,7 @@ mod tests {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
         assert!(asked(&context, 0).is_none(), "it has heard");
-        fences.raise_level(Level(2));
+        fences.raise(Revision(0), Level(2));
         tokio::time::sleep(Duration::from_millis(1)).await;
         assert_eq!(asked(&context, 1).unwrap().0, [ShardOp::Level(Level(2))]);
     }

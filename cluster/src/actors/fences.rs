@@ -14,12 +14,12 @@ use crate::meta::leader::Context;
 use crate::types::limits::TELL_SHARDS_AGAIN_MS;
 use crate::types::task;
 
-/// Tells every shard of the newest fence and of the cluster's feature level.
+/// Sends every shard the cluster's feature level and the fence: the oldest catalog revision still allowed.
 pub(super) struct Fences {
     newest: watch::Sender<News>,
 }
 
-/// The fence and feature level that all shards must know.
+/// The fence (the oldest catalog revision still allowed) and the feature level that all shards must know.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct News {
     fence: Revision,
@@ -27,7 +27,7 @@ struct News {
 }
 
 impl Fences {
-    /// Spawns one task for each shard in `tasks`, starting from a fence that all shards know.
+    /// Spawns one task for each shard into `tasks`. The tasks are idle until [`Fences::raise`] is called.
     pub(super) fn new(context: &Context, tasks: &mut JoinSet<()>) -> Self {
         let fences = Fences { newest: watch::Sender::new(News::default()) };
         for shard in 0..context.shards.len() {
@@ -36,21 +36,11 @@ impl Fences {
         fences
     }
 
-    /// Sends shards a new fence, which must be committed and in force on the meta leader.
-    pub(super) fn raise(&self, fence: Revision) {
+    /// Sends shards a fence and a feature level, if either is new. The fence must be committed and in force here.
+    pub(super) fn raise(&self, fence: Revision, level: Level) {
         self.newest.send_if_modified(|newest| {
-            let is_news = newest.fence < fence;
-            newest.fence = fence.max(newest.fence);
-            is_news
-        });
-    }
-
-    /// Sends shards the cluster's feature level.
-    pub(super) fn raise_level(&self, level: Level) {
-        self.newest.send_if_modified(|newest| {
-            let is_news = newest.level < level;
-            newest.level = level.max(newest.level);
-            is_news
+            let raised = News { fence: fence.max(newest.fence), level: level.max(newest.level) };
+            std::mem::replace(newest, raised) != raised
         });
     }
 }

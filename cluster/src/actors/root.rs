@@ -28,7 +28,7 @@ use crate::types::task;
 
 /// Messages of the supervisor.
 pub(crate) enum RootMsg {
-    /// A dead actor's state is recovered: start it again.
+    /// Start a group's actor with its recovered state.
     Revive(Box<Recovered>),
     /// Stop the actor of a group that is no longer assigned to this node. Its replica has already stopped.
     Unhost(Group, oneshot::Sender<()>),
@@ -42,7 +42,7 @@ pub(crate) enum RootMsg {
     Drain,
 }
 
-/// A group's state, ready for an actor.
+/// A group's state as recovered from disk, with the position of its last applied entry.
 pub(crate) enum Recovered {
     Meta(MetaState, Position),
     Shard(ShardContext, ShardState, Position),
@@ -118,7 +118,7 @@ impl Supervisor {
         answer.await.ok()
     }
 
-    /// Starts a group's replica again, with its actor.
+    /// Restarts a group's replica and its actor.
     pub(crate) fn restart(&self, group: Group) {
         let _ = self.root.cast(RootMsg::Restart(group));
     }
@@ -149,7 +149,7 @@ pub(crate) async fn recover(
     }
 }
 
-/// Starts the supervisor over recovered groups.
+/// Starts the supervisor, and an actor for each recovered group.
 pub(crate) async fn spawn(start: RootStart, recovered: Vec<Recovered>) -> Result<Supervisor, StartError> {
     let shards = Arc::new(start.shards.clone());
     let name = format!("{}/root", start.node);
@@ -311,12 +311,7 @@ impl RootBody {
 
     /// Stops a group's actor, if there is one, without treating that as a failure.
     async fn dismiss(&mut self, group: Group) {
-        let cell = match group {
-            Group::Meta => self.meta.as_ref().map(ActorRef::get_cell),
-            Group::Shard(_) => self.shards.get(&group).map(ActorRef::get_cell),
-        };
-        self.forget(group);
-        if let Some(cell) = cell {
+        if let Some(cell) = self.forget(group) {
             self.groups.remove(&cell.get_id());
             // One that does not stop in time is left to itself: its log feeds it no more.
             let _ = cell.stop_and_wait(None, Some(Duration::from_millis(DRAIN_MS_MAX))).await;
@@ -331,18 +326,16 @@ impl RootBody {
         }
     }
 
-    fn forget(&mut self, group: Group) {
+    /// Removes a group's actor from the hosted actors, and returns it.
+    fn forget(&mut self, group: Group) -> Option<ActorCell> {
         match group {
-            Group::Meta => drop(self.meta.take()),
-            Group::Shard(_) => drop(self.shards.remove(&group)),
+            Group::Meta => self.meta.take().map(|actor| actor.get_cell()),
+            Group::Shard(_) => self.shards.remove(&group).map(|actor| actor.get_cell()),
         }
     }
 
     fn hosts(&self, group: Group) -> bool {
-        match group {
-            Group::Meta => self.meta.is_some(),
-            Group::Shard(_) => self.shards.contains_key(&group),
-        }
+        self.all().any(|hosted| hosted == group)
     }
 
     /// Waits for `back_off`, recovers a group's state from snapshot and log, and has its actor started.
@@ -370,7 +363,7 @@ impl RootBody {
         self.meta.iter().map(|_| Group::Meta).chain(self.shards.keys().copied())
     }
 
-    /// Writes a snapshot of each of these groups, one after the other.
+    /// Writes a snapshot of each group in `due`, one at a time.
     fn keep(&self, due: Vec<Group>) -> impl Future<Output = ()> + Send + use<> {
         let groups = Arc::clone(&self.start.groups);
         async move {

@@ -7,7 +7,7 @@ use std::iter::Peekable;
 use bincode::Encode;
 use proffer_engine::catalog::{Command, Op, ReferenceRow};
 use proffer_engine::codec;
-use proffer_engine::keys::{CustomerId, Revision, SchemaKey, ShardId, TenantId};
+use proffer_engine::keys::{CustomerId, Revision, ShardId, TenantId};
 use proffer_engine::profile::command::patch::ProfilePatch;
 use proffer_engine::profile::command::{PutRow, ShardOp};
 use tokio::task::JoinSet;
@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use crate::client::handle::Handle;
 use crate::inbox::shard_request::{Scan, ShardAnswer, ShardRequest, TrafficClass};
-use crate::requests::{CustomerRow, Listing};
+use crate::requests::Listing;
 use crate::types::error::Error;
 use crate::types::limits::{ENTRY_BYTES_MAX, PART_TIMEOUT, THROTTLED_PART_BYTES};
 use crate::types::task;
@@ -25,7 +25,7 @@ use crate::types::throttle::Work;
 const PART_BYTES: usize = ENTRY_BYTES_MAX / 4;
 
 impl Handle {
-    /// Changes many profiles of one tenant in bulk. Of two patches for one customer, the later one wins.
+    /// Patches many profiles of one tenant, and returns the number applied. A customer's patches apply in order.
     ///
     /// # Errors
     /// [`Error::Partial`] says how many were applied and which were refused; repeating is harmless.
@@ -45,24 +45,8 @@ impl Handle {
     ///
     /// # Errors
     /// [`Error::Partial`] says how many were applied and which were refused; repeating is harmless.
-    pub async fn put_rows(
-        &self,
-        tenant: &TenantId,
-        schema: SchemaKey,
-        rows: Vec<CustomerRow>,
-        deadline: Instant,
-    ) -> Result<usize, Error> {
-        let ops = rows.into_iter().map(|row| {
-            let customer = row.customer.clone();
-            let op = ShardOp::PutRow(PutRow {
-                tenant: tenant.clone(),
-                customer: row.customer,
-                schema,
-                columns: row.columns,
-                merge: row.merge,
-            });
-            (customer, op)
-        });
+    pub async fn put_rows(&self, tenant: &TenantId, rows: Vec<PutRow>, deadline: Instant) -> Result<usize, Error> {
+        let ops = rows.into_iter().map(|row| (row.customer.clone(), ShardOp::PutRow(row)));
         self.write_bulk(tenant, ops.collect(), deadline).await
     }
 
@@ -87,26 +71,21 @@ impl Handle {
             counts.push(rows.len());
             commands.push(command(Op::PutRows { schema: schema.to_owned(), columns: columns.to_vec(), rows }));
         }
-        let (mut applied, mut next, mut revision) = (0, 0, Revision(0));
-        let (mut refused, mut stopped) = (Vec::new(), None);
+        let (mut written, mut next, mut revision) = (Written::default(), 0, Revision(0));
         for (count, changed) in counts.into_iter().zip(self.change_many(commands, deadline).await?) {
             match changed {
                 Ok(changed) => {
-                    applied += count;
+                    written.applied += count;
                     revision = revision.max(changed.revision);
                 }
-                Err(error) if error.retryable() => _ = stopped.get_or_insert(error),
-                Err(error) => refused.extend((next..next + count).map(|index| (index, error.clone()))),
+                Err(error) => (next..next + count).for_each(|index| written.refuse(index, error.clone())),
             }
             next += count;
         }
-        match stopped.or_else(|| refused.first().map(|(_, error)| error.clone())) {
-            None => Ok(revision),
-            Some(cause) => Err(Error::Partial { applied, asked, refused, cause: Box::new(cause) }),
-        }
+        written.into_result(asked).map(|_| revision)
     }
 
-    /// Returns the start positions for listing customers, one per shard.
+    /// Returns the start position of each shard's customer listing.
     pub fn listings(&self) -> Vec<Listing> {
         self.inner.router.all().map(|shard| Listing { shard, part: 0 }).collect()
     }
@@ -163,22 +142,17 @@ impl Handle {
             whole.stopped =
                 part.stopped.clone().filter(|error| *error == Error::Unknown).or(whole.stopped).or(part.stopped);
         }
-        let Written { applied, mut refused, stopped } = whole;
-        refused.sort_by_key(|(index, _)| *index);
-        match stopped.or_else(|| refused.first().map(|(_, error)| error.clone())) {
-            None => Ok(applied),
-            Some(cause) => Err(Error::Partial { applied, asked, refused, cause: Box::new(cause) }),
-        }
+        whole.into_result(asked)
     }
 }
 
-/// The result of one shard's share of a bulk write.
+/// The result of a bulk write, or of one shard's share of it.
 #[derive(Default)]
 struct Written {
     applied: usize,
     /// The refused operations, by their index in the whole write.
     refused: Vec<(usize, Error)>,
-    /// The reason that the rest was not tried or has an unknown outcome. A retry may succeed.
+    /// The retryable error that stopped the write. Later operations were not tried, or have an unknown outcome.
     stopped: Option<Error>,
 }
 
@@ -208,9 +182,19 @@ impl Written {
             self.refused.push((index, error));
         }
     }
+
+    /// Returns the number of applied operations, or [`Error::Partial`] unless all `asked` were applied.
+    fn into_result(self, asked: usize) -> Result<usize, Error> {
+        let Written { applied, mut refused, stopped } = self;
+        refused.sort_by_key(|(index, _)| *index);
+        match stopped.or_else(|| refused.first().map(|(_, error)| error.clone())) {
+            None => Ok(applied),
+            Some(cause) => Err(Error::Partial { applied, asked, refused, cause: Box::new(cause) }),
+        }
+    }
 }
 
-/// Takes the next items that fit into `bytes_max` together, and at least one.
+/// Takes the next items whose encodings fit into `bytes_max` together. Always takes at least one item.
 pub(crate) fn next_part<T: Encode>(items: &mut Peekable<impl Iterator<Item = T>>, bytes_max: usize) -> Vec<T> {
     let mut bytes = 0;
     let next = || {

@@ -17,7 +17,7 @@ use crate::storage::log::gauges::LogGauges;
 use crate::types::invariants::Violations;
 use crate::types::limits::HOLDINGS_WAIT_MS;
 
-/// The gauges of a node.
+/// The current values of a node's metrics.
 #[derive(Clone, Debug)]
 pub struct Gauges {
     /// The node's readiness, and the revision in force.
@@ -32,7 +32,7 @@ pub struct Gauges {
     pub broken: usize,
     /// The gauges of the shards that the node leads.
     pub shards: Vec<ShardGauges>,
-    /// Calls to the catalog that are admitted here and not answered.
+    /// The number of catalog calls that this node has admitted and not yet answered.
     pub catalog_open: usize,
     /// The number of catalog calls that this node has refused since it started, because its inbox was full.
     pub catalog_shed: u64,
@@ -44,44 +44,44 @@ pub struct Gauges {
     pub disk_free_bytes: Option<u64>,
     /// The number of frames received from other nodes since this node started.
     pub frames_received: u64,
-    /// The totals of all global accounts, if the node leads the meta group.
+    /// The totals over all global caps; `None` unless the node leads the meta group.
     pub holdings: Option<Holdings>,
-    /// Each tenant's use of its tables.
+    /// Each tenant's use of its quotas, by table.
     pub usage: Vec<(TenantId, Vec<TableUse>)>,
-    /// Tenant, rule and number of calls that exceeded their work budget.
+    /// The number of calls that exceeded their work budget, for each tenant and rule.
     pub over_budget: Vec<(TenantId, String, u64)>,
 }
 
 impl Handle {
     /// Returns this node's call counters for each shard, regardless of which node leads it now.
     pub fn meters(&self) -> impl Iterator<Item = &ShardMeter> {
-        self.inner.shards.iter().map(|inbox| &inbox.meter)
+        self.local().shards.iter().map(|inbox| &inbox.meter)
     }
 
     /// Returns the violations of invariants that this node has found since it started.
     pub fn violations(&self) -> &Violations {
-        &self.inner.leader_client.local.violations
+        &self.local().violations
     }
 
     /// Returns the node's gauges. O(shards); on the catalog's leader, occasionally O(accounts × shards).
     pub async fn gauges(&self) -> Gauges {
-        let (inner, holdings) = (&self.inner, self.holdings().await);
+        let (inner, local, holdings) = (&self.inner, self.local(), self.holdings().await);
         let usage = self.local_usage().await;
-        let shards = inner.router.all().zip(&inner.shards).filter(|(_, inbox)| inbox.is_up());
+        let shards = inner.router.all().zip(&local.shards).filter(|(_, inbox)| inbox.is_up());
         Gauges {
             status: self.status(),
-            is_leased: inner.lease_holder.is_held(),
-            clock_ahead_ms: inner.lease_holder.clock().own_ahead(),
+            is_leased: local.lease_holder.is_held(),
+            clock_ahead_ms: local.lease_holder.clock().own_ahead(),
             unled: inner.unled().len(),
-            broken: inner.views.load().broken.len(),
+            broken: local.views.load().broken.len(),
             shards: shards.map(|(shard, inbox)| inbox.gauges(shard)).collect(),
-            catalog_open: inner.meta.open_calls(),
-            catalog_shed: inner.meta.shed.get(),
-            replicas: inner.groups.replicas(),
-            log: inner.groups.log(),
-            disk_free_bytes: inner.leader_client.local.disk.free_bytes(),
+            catalog_open: local.meta.open_calls(),
+            catalog_shed: local.meta.shed.get(),
+            replicas: local.groups.replicas(),
+            log: local.groups.log(),
+            disk_free_bytes: local.disk.free_bytes(),
             frames_received: inner.leader_client.peers.load().as_ref().map_or(0, |peers| peers.frames_received()),
-            over_budget: inner.background.over_budget(),
+            over_budget: local.background.over_budget(),
             usage,
             holdings,
         }
@@ -90,7 +90,7 @@ impl Handle {
     /// Returns the totals of all global accounts, if this node leads the meta group and its leader answers promptly.
     async fn holdings(&self) -> Option<Holdings> {
         let deadline = Instant::now() + Duration::from_millis(HOLDINGS_WAIT_MS);
-        let answer = self.inner.meta.call(MetaRequest::Holdings, deadline).await;
+        let answer = self.local().meta.call(MetaRequest::Holdings, deadline).await;
         if let Ok(MetaAnswer::Holdings(holdings)) = answer { Some(holdings) } else { None }
     }
 }

@@ -7,9 +7,9 @@ use std::collections::BTreeSet;
 use std::pin::pin;
 use std::time::Duration;
 
-use futures_util::StreamExt;
 use futures_util::future::try_join_all;
 use futures_util::stream::FuturesUnordered;
+use futures_util::{StreamExt, TryFutureExt};
 use proffer_engine::keys::{CustomerId, ShardId, TenantId};
 use proffer_engine::profile::apply::Refusal;
 use proffer_engine::profile::apply::merging::{OpenMerge, Unmergeable};
@@ -21,9 +21,9 @@ use tokio::time::{Instant, sleep};
 use crate::client::handle::{Handle, Inner};
 use crate::inbox::shard_request::{Lookup, ShardAnswer, ShardRequest, TrafficClass};
 use crate::requests::Call;
-use crate::routing::{LeaderClient, repeat};
+use crate::routing::{LeaderClient, repeat, soon};
 use crate::types::error::Error;
-use crate::types::limits::{DELIVERY_MS, MERGES_AT_ONCE, MERGES_ROUND_MS};
+use crate::types::limits::{MERGES_AT_ONCE, MERGES_ROUND_MS};
 use crate::types::sharding::Router;
 
 /// Drives merges of profiles from step to step.
@@ -71,9 +71,10 @@ impl Merging {
         if let ShardAnswer::Applied(_) = answer { Ok(()) } else { Err(Error::Unknown) }
     }
 
-    /// Seals the source profile and transfers its contents to the target. Aborts a merge that cannot succeed.
+    /// Freezes the source profile of a merge and copies its contents to the target. Aborts a merge that cannot succeed.
     async fn bring(&self, of: Pair<'_>, deadline: Instant) -> Result<(), Error> {
-        let moved = self.try_to_bring(of, deadline).await;
+        let receive = |transfer| self.step(of, of.target, MergeStep::Receive(transfer), deadline);
+        let moved = self.seal(of, deadline).and_then(receive).await;
         if moved.as_ref().is_err_and(|error| !error.retryable()) {
             self.step(of, of.target, MergeStep::Abandon, deadline).await?;
             if !matches!(moved, Err(Error::Moved { .. })) {
@@ -94,12 +95,7 @@ impl Merging {
         }
     }
 
-    async fn try_to_bring(&self, of: Pair<'_>, deadline: Instant) -> Result<(), Error> {
-        let transfer = self.seal(of, deadline).await?;
-        self.step(of, of.target, MergeStep::Receive(transfer), deadline).await
-    }
-
-    /// Seals the source, and returns its contents.
+    /// Freezes the source profile of a merge, and returns its contents.
     pub(crate) async fn seal(&self, of: Pair<'_>, deadline: Instant) -> Result<Box<ProfileTransfer>, Error> {
         self.step(of, of.source, MergeStep::Seal { into: of.target.clone() }, deadline).await?;
         let request =
@@ -108,13 +104,13 @@ impl Merging {
         if let ShardAnswer::Transfer(transfer) = answer { Ok(transfer) } else { Err(Error::Unknown) }
     }
 
-    /// Removes the source profile, then notifies the target.
+    /// Completes a merge: removes the source profile, then notifies the target profile.
     async fn part(&self, of: Pair<'_>, deadline: Instant) -> Result<(), Error> {
         self.step(of, of.source, MergeStep::Leave, deadline).await?;
         self.step(of, of.target, MergeStep::Settle, deadline).await
     }
 
-    /// Looks up the state of the merge for which a profile is sealed, and acts on it.
+    /// Resolves a frozen source profile: reopens it if its merge was aborted, and removes it if the merge is complete.
     async fn resume_merge(&self, of: Pair<'_>, deadline: Instant) -> Result<(), Error> {
         let (tenant, customer, merge) = (of.tenant.clone(), of.target.clone(), of.merge);
         let request = ShardRequest::Lookup(tenant, Lookup::Arrival { customer, merge });
@@ -147,8 +143,10 @@ impl Merging {
             }
             let mut open = Vec::new();
             for (inbox, shard) in self.leader_client.local.shards.iter().zip((0..).map(ShardId)) {
-                if inbox.is_merging() {
-                    open.extend(self.leader_client.local.open_merges(shard, soon()).await.unwrap_or_default());
+                if inbox.is_merging()
+                    && let Ok(state) = self.leader_client.local.state(shard, soon()).await
+                {
+                    open.extend(state.open_merges());
                 }
             }
             let found: BTreeSet<_> = open.iter().map(key).collect();
@@ -175,10 +173,7 @@ impl Merging {
         let (tenant, merge, trust) = (&id.tenant, *merge, *trust);
         let arrives = Pair { tenant, source: other, target: &id.customer, merge, trust };
         let went_on = match arriving {
-            Some(Arriving::Expected) => match self.bring(arrives, soon()).await {
-                Ok(()) => self.part(arrives, soon()).await,
-                Err(error) => Err(error),
-            },
+            Some(Arriving::Expected) => self.bring(arrives, soon()).and_then(|()| self.part(arrives, soon())).await,
             Some(Arriving::Received | Arriving::Settled) => self.part(arrives, soon()).await,
             None => {
                 let leaves = Pair { tenant, source: &id.customer, target: other, merge, trust };
@@ -189,10 +184,6 @@ impl Merging {
             tracing::debug!(%error, "a merge of two profiles is incomplete");
         }
     }
-}
-
-fn soon() -> Instant {
-    Instant::now() + Duration::from_millis(DELIVERY_MS)
 }
 
 impl Handle {
@@ -224,7 +215,7 @@ impl Handle {
         .await
     }
 
-    /// Signs out the visitors who were merged into a customer, if no call with a key has merged another. Returns true if there were any.
+    /// Unlinks the visitors merged into a customer, unless an API key made one of the merges. Returns true if it did.
     async fn end_sign_ins(&self, tenant: &TenantId, customer: &CustomerId, call: Call) -> Result<bool, Error> {
         let (_, arrivals) = self.links(tenant, customer, call.deadline).await?;
         if arrivals.is_empty() || arrivals.iter().any(|arrival| arrival.trust == Trust::Key) {
@@ -244,7 +235,7 @@ impl Handle {
         in_batches(ended.collect()).await.map(|()| true)
     }
 
-    /// Returns the customer that an id was merged into, and the merges into the id's own profile.
+    /// Returns the customer that `id` was merged into, if any, and the merges whose target is `id`.
     async fn links(
         &self,
         tenant: &TenantId,
@@ -267,7 +258,7 @@ impl Handle {
         call @ Call { deadline, .. }: Call,
     ) -> Result<(), Error> {
         let (merge, arriving) = loop {
-            let merge = MergeId(self.inner.entropy.u64());
+            let merge = MergeId(self.local().entropy.u64());
             let step = MergeStep::Expect { from: from.clone() };
             let merge = Merge { tenant: tenant.clone(), customer: customer.clone(), merge, step };
             self.write_one(tenant, customer, ShardOp::Merge(Box::new(merge)), call).await?;
@@ -290,7 +281,7 @@ impl Handle {
         Ok(())
     }
 
-    /// Lists an id as erased, removes its mention in another profile, and erases the ids that were merged into it. Returns their merges.
+    /// Records a customer's erasure, unlinks the id from any merge target, and erases its aliases. Returns the merges.
     ///
     /// # Errors
     /// See [`Error`]. After a failure, some merged ids may still be aliases of this customer.
@@ -334,7 +325,7 @@ async fn in_batches(mut calls: Vec<impl Future<Output = Result<(), Error>>>) -> 
     Ok(())
 }
 
-/// Returns an error that makes the caller try again, unless all of these merges are complete.
+/// Returns a retryable error unless all the given merges are complete.
 fn check_settled(arrivals: &[Arrival]) -> Result<(), Error> {
     match arrivals.iter().all(|arrival| arrival.arriving == Arriving::Settled) {
         true => Ok(()),

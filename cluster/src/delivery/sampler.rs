@@ -3,6 +3,7 @@
 //! A sample puts its tenant in debt, and time pays the debt off. Every [`SAMPLES_PER_HALVING`] samples of debt halve the chance of the next one.
 //! A sample's weight is the inverse of its chance, so sums of weights are unbiased (Horvitz and Thompson, 1952).
 
+use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
@@ -19,16 +20,18 @@ use crate::types::per_tenant::PerTenant;
 /// Maximum number of times that the probability of a sample is halved.
 const HALVINGS_MAX: u32 = 31;
 
-/// The debts of all tenants on one node.
+/// Chooses the decisions to sample on one node. A tenant's recent samples (its debt) lower its sampling rate.
 #[derive(Default)]
 pub(super) struct Sampler {
     debts: PerTenant<Mutex<Debt>>,
-    /// Samples that are not counted yet. They are every tenant's debt, which bounds their number when the background threads fall behind.
+    /// The tenants with recent samples, each with the time when its samples stop lowering its sampling rate.
+    debtors: Mutex<BTreeMap<TenantId, Instant>>,
+    /// The number of samples still waiting for a background thread. They lower every tenant's sampling rate.
     open: AtomicU32,
 }
 
 struct Debt {
-    /// The unpaid samples at `since`. Their number falls evenly, to none at `paid_at`.
+    /// The number of samples that lower the sampling rate at `since`. It falls linearly to 0 at `paid_at`.
     samples: f32,
     since: Instant,
     paid_at: Instant,
@@ -42,8 +45,8 @@ impl Debt {
         Mutex::new(Debt { samples: 0.0, since: now, paid_at: now, draws: 0 })
     }
 
-    /// Returns the number of unpaid samples. Each counts as one, so that a costly sample cannot stop sampling for
-    /// minutes.
+    /// Returns the number of samples that still lower the sampling rate. Cost is ignored, so that one costly sample
+    /// cannot stop sampling for minutes.
     fn samples_at(&self, now: Instant) -> f32 {
         if now >= self.paid_at {
             return 0.0;
@@ -58,8 +61,8 @@ pub(crate) struct Sample {
     pub(super) tenant: TenantId,
     /// The number of decisions that the sample represents.
     pub(super) weight: u32,
-    /// The sample's processor time, once counted. If the call fails, the minimum is still charged, for the shard's
-    /// copy.
+    /// The CPU time that explaining the sample took. If the call fails, the tenant is still charged a minimum, for
+    /// copying the decision's inputs.
     pub(super) cost: Duration,
 }
 
@@ -81,15 +84,16 @@ impl Sampler {
 impl Drop for Sample {
     fn drop(&mut self) {
         self.sampler.open.fetch_sub(1, Relaxed);
-        let (debts, now) = (self.sampler.debts.sorted(), Instant::now());
+        let (mut debtors, now) = (lock(&self.sampler.debtors), Instant::now());
         // Tenants in debt share the node's rate.
-        let others = debts.iter().filter(|(tenant, debt)| *tenant != self.tenant && lock(debt).paid_at > now).count();
-        let payoff = (self.cost * SAMPLE_PAYOFF_PER_COST).max(SAMPLE_PAYOFF_MIN) * (others as u32 + 1);
+        debtors.retain(|tenant, paid_at| *tenant != self.tenant && *paid_at > now);
+        let payoff = (self.cost * SAMPLE_PAYOFF_PER_COST).max(SAMPLE_PAYOFF_MIN) * (debtors.len() as u32 + 1);
         if let Some(debt) = self.sampler.debts.get(&self.tenant) {
             // The time is read under the lock, so that `since` never goes back.
             let (mut debt, now) = (lock(&debt), Instant::now());
             (debt.samples, debt.since) = (debt.samples_at(now) + 1.0, now);
             debt.paid_at = debt.paid_at.max(now) + payoff;
+            debtors.insert(self.tenant.clone(), debt.paid_at);
         }
     }
 }

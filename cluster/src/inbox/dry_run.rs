@@ -7,7 +7,7 @@ use proffer_engine::decide::analysis::certificate::Missed;
 use proffer_engine::decide::explain::comparisons::Comparison;
 use proffer_engine::decide::request::{Explain, Request};
 use proffer_engine::decide::trace::{Contention, Noting, Read, Trace};
-use proffer_engine::decide::{Scratch, Situation, decide as decide_on};
+use proffer_engine::decide::{Scratch, Situation, decide};
 use proffer_engine::keys::OfferKey;
 use proffer_engine::learn::Learned;
 use proffer_engine::limits::EXPLANATION_BUDGETS;
@@ -15,7 +15,7 @@ use proffer_engine::profile::apply::Outcome;
 use proffer_engine::profile::command::decision::{Decision, Explanation, Proposition};
 use proffer_engine::profile::command::patch::ProfilePatch;
 use proffer_engine::profile::command::{DecisionId, Leader, Position, ShardCommand, ShardOp};
-use proffer_engine::profile::state::view::Instant as Moment;
+use proffer_engine::profile::state::view::{EscrowView, Instant as Moment};
 use proffer_engine::profile::store::access::{ProfileId, StateReader};
 use proffer_engine::profile::store::overlay::Overlay;
 use proffer_engine::profile::store::shard::ShardState;
@@ -31,7 +31,7 @@ use crate::types::error::Error;
 use crate::types::limits::COMPARED_OFFERS_MAX;
 use crate::types::metrics::{Stage, Times};
 
-/// Everything a decision reads. The state is an excerpt with the customer's profile.
+/// A copy of everything that a decision reads. Of the shard's profiles, it includes only the customer's.
 #[derive(Clone, Debug)]
 pub(crate) struct Inputs {
     pub(crate) state: ShardState,
@@ -41,9 +41,9 @@ pub(crate) struct Inputs {
     pub(crate) request: Request,
     pub(crate) at: Moment,
     pub(crate) seed: u64,
-    /// The offers whose last unit another decision took meanwhile. The request excludes them too.
+    /// The offers whose remaining cap a concurrent decision used up. `request` excludes these offers too.
     pub(crate) masked: Vec<OfferKey>,
-    /// True if no unit counted as free, because the decision kept losing units to others.
+    /// True if the decision treated all global caps as used up, after repeated conflicts with other decisions.
     pub(crate) hides_escrow: bool,
     /// The actual current time, if the dry run decides for a different time.
     pub(crate) present: Option<Timestamp>,
@@ -53,50 +53,39 @@ pub(crate) struct Inputs {
 #[derive(Debug)]
 pub(crate) struct Draft {
     pub(crate) decided: Decided,
-    /// The inputs of the decision, if it still has to be explained.
+    /// The inputs of the decision, if it still has to be explained or sampled.
     pub(crate) inputs: Option<Box<Inputs>>,
-    /// The trace, if one was asked for. It is encoded outside the shard's batch.
+    /// The decision's trace, if one was requested. It is encoded later, outside the shard's actor.
     pub(crate) trace: Option<Box<Trace>>,
     /// The durations of the decision's stages, once it is answered.
     pub(crate) took: Times,
-    /// The sum of the decision's scores before pacing, if the certificate counts it.
+    /// The sum of the decision's scores before pacing, if the pacing certificate counts the decision.
     pub(crate) earned: Option<f64>,
 }
 
 impl Inputs {
-    /// Decides as the batch did, with the larger budget of an explanation.
-    fn decide_explained(&self) -> Decision {
-        let reader = self.overlay.view(&self.state);
-        let id = self.profile_id();
-        let escrow = Searched::new(&reader, self.view.number, self.hides_escrow).seen_from(self.present);
-        let (mut binding, mut scratch) = (Binding::new(), Scratch::default());
-        scratch.steps = Some(self.view.catalog.quotas().decision_steps.saturating_mul(EXPLANATION_BUDGETS));
-        let subject = reader.subject(&id);
-        let (snapshot, learned, request) = (&self.view.snapshot, &self.learned, &self.request);
-        decide_on(snapshot, subject, &mut binding, &escrow, learned, request, &self.at, self.seed, &mut scratch)
+    /// Runs the engine on this copy of the profile.
+    fn run(&self, request: &Request, escrow: &dyn EscrowView, scratch: &mut Scratch) -> Decision {
+        let Inputs { view, learned, at, seed, .. } = self;
+        let (reader, id) = (self.overlay.view(&self.state), self.profile_id());
+        decide(&view.snapshot, reader.subject(&id), &mut Binding::new(), escrow, learned, request, at, *seed, scratch)
     }
 
-    /// Decides within the budget of a real call, and without an explanation.
+    /// Repeats the shard's decision, with the larger work budget of an explanation.
+    fn decide_explained(&self) -> Decision {
+        let reader = self.overlay.view(&self.state);
+        let escrow = Searched::new(&reader, self.view.number, self.hides_escrow).seen_from(self.present);
+        let mut scratch = Scratch::default();
+        scratch.steps = Some(self.view.catalog.quotas().decision_steps.saturating_mul(EXPLANATION_BUDGETS));
+        self.run(&self.request, &escrow, &mut scratch)
+    }
+
+    /// Decides without an explanation, within the work budget of a real call.
     fn decide(&self, is_traced: bool) -> Result<(Decision, Option<Box<Trace>>), Error> {
         let reader = self.overlay.view(&self.state);
-        let id = self.profile_id();
         let escrow = Searched::new(&reader, self.view.number, self.hides_escrow).seen_from(self.present);
-        let noting = Noting::new(&escrow);
-        let subject = reader.subject(&id);
-        let (mut binding, mut scratch) = (Binding::new(), Scratch::default());
-        let (snapshot, learned, request) = (&self.view.snapshot, &self.learned, &self.request);
-        let unexplained = Request { explain: Explain::Off, ..request.clone() };
-        let decision = decide_on(
-            snapshot,
-            subject,
-            &mut binding,
-            &noting,
-            learned,
-            &unexplained,
-            &self.at,
-            self.seed,
-            &mut scratch,
-        );
+        let (noting, mut scratch) = (Noting::new(&escrow), Scratch::default());
+        let decision = self.run(&Request { explain: Explain::Off, ..self.request.clone() }, &noting, &mut scratch);
         if let Some(spender) = decision.remarks.over_budget {
             return Err(self.view.over_budget(spender));
         }
@@ -106,16 +95,17 @@ impl Inputs {
             escrow: noting.into_seen(),
             refused: self.masked.clone(),
             contention: Contention::None,
-            learned: Arc::clone(learned),
+            learned: Arc::clone(&self.learned),
             rows: scratch.take_rows(),
             strata: scratch.strata(),
         };
-        let trace = is_traced.then(|| Box::new(Trace::new(subject, request, read, &decision)));
+        let trace =
+            is_traced.then(|| Box::new(Trace::new(reader.subject(&self.profile_id()), &self.request, read, &decision)));
         Ok((decision, trace))
     }
 
-    /// Explains `answered`, which was decided on these inputs. Propositions that it has lost since are reported as
-    /// such.
+    /// Explains the decision `answered`, which was made on these inputs. Propositions that were dropped after the
+    /// decision are reported as removed.
     pub(crate) fn explain(&self, answered: &Decision) -> Option<Box<Explanation>> {
         let Decision { propositions, explanation, .. } = self.decide_explained();
         let mut explanation = explanation?;
@@ -140,7 +130,7 @@ impl Inputs {
         Some(explanation)
     }
 
-    /// Ranks the offers again for the certificate. `answered` must have been decided on these inputs.
+    /// Ranks the offers again for the pacing certificate. `answered` must have been decided on these inputs.
     pub(crate) fn missed(&self, answered: &Decision) -> Option<Missed> {
         let mut request = self.request.clone();
         request.exclude_offers.retain(|offer| !self.masked.contains(offer));
@@ -163,7 +153,7 @@ impl Inputs {
         ProfileId { tenant: self.request.tenant.clone(), customer: self.request.customer.clone() }
     }
 
-    /// Returns the values that were compared for the offers that `decision` explains.
+    /// Returns the values that rules compared, for each removed offer in the decision's explanation.
     fn comparisons(&self, decision: &Decision) -> BTreeMap<OfferKey, Vec<Comparison>> {
         let Some(explanation) = &decision.explanation else { return BTreeMap::new() };
         let removed = &explanation.removed[..explanation.removed.len().min(COMPARED_OFFERS_MAX)];
@@ -195,7 +185,7 @@ impl Inputs {
         }
     }
 
-    /// Performs a dry run, which takes no units. Records a trace if the call asks for one.
+    /// Performs a dry run, which reserves nothing. Records a trace if the call asks for one.
     pub(crate) fn try_out(mut self, call: &Call, assumed: Vec<(String, Value)>) -> Result<Box<Draft>, Error> {
         if !assumed.is_empty() {
             self.assume(assumed)?;
@@ -218,26 +208,17 @@ impl Inputs {
         if let Some((explanation, offer)) = decision.explanation.as_mut().zip(call.focus) {
             explanation.removed.retain(|removed| removed.offer == offer);
         }
-        let expires = vec![None; decision.propositions.len()];
         let decided = Decided {
             comparisons: self.comparisons(&decision),
-            decision,
-            id: DecisionId(self.seed),
-            at: self.at.now,
-            seed: self.seed,
-            duplicate: false,
-            excluded: BTreeMap::new(),
-            degraded: None,
-            view: self.view,
-            expires,
-            trace: None,
+            expires: vec![None; decision.propositions.len()],
+            ..Decided::new(decision, DecisionId(self.seed), self.at.now, self.seed, self.view)
         };
         Ok(Box::new(Draft { decided, inputs: None, trace, took: Times::default(), earned: None }))
     }
 }
 
 impl Draft {
-    /// Adds the explanation, if one was asked for.
+    /// Adds the explanation to the decision, if the caller requested one.
     pub(crate) fn explain(mut self: Box<Self>) -> Box<Self> {
         if let Some(inputs) = self.inputs.take() {
             let (begun, decided) = (Instant::now(), &mut self.decided);
