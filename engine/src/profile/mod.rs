@@ -1,8 +1,7 @@
 //! A shard's profile state, as a pure state machine: commands in, outcomes out.
 //!
-//! [`apply::apply`] runs a [`command::ShardCommand`] on a [`store::access::StateWriter`]. The writer is either the
-//! committed [`store::shard::ShardState`] or the leader's [`store::overlay::Overlay`] of proposed commands. Both run
-//! the same code, so they agree.
+//! [`apply::apply`] runs a [`command::ShardCommand`] on the committed [`store::shard::ShardState`]. The leader runs
+//! proposed commands on its [`store::overlay::Overlay`]. Both use the same code, so they agree.
 //!
 //! Invariant: `apply` never reads the catalog. The leader puts everything that `apply` needs into the command, in
 //! [`command::planning`] and [`command::measuring`].

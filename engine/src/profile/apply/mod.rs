@@ -36,7 +36,8 @@ use crate::profile::apply::refunds::OrderError;
 use crate::profile::command::{DecisionId, FirstAnswer, Position, PutProfile, PutRow, ShardCommand, ShardOp};
 use crate::profile::state::combining::fill;
 use crate::profile::state::{Named, Profile};
-use crate::profile::store::access::{ProfileId, StateReader, StateWriter};
+use crate::profile::store::access::{ProfileId, StateReader};
+use crate::profile::store::shard::ShardState;
 use crate::profile::store::symbols::Symbols;
 use crate::time::Timestamp;
 use crate::value::Value;
@@ -146,11 +147,11 @@ pub enum Refusal {
 
 /// Applies the command at log `position`. A refusal changes nothing, not even log time. The cost depends on the
 /// profile's history and on what the command touches; that of a tick depends on what is due.
-pub fn apply<C: StateWriter>(writer: &mut C, position: Position, command: &ShardCommand) -> Outcome {
-    match prepare(&*writer, position, command) {
+pub fn apply(state: &mut ShardState, position: Position, command: &ShardCommand) -> Outcome {
+    match prepare(&*state, position, command) {
         Ok((draft, outcome)) => {
             let now = draft.now();
-            draft.finish().commit(writer, now);
+            draft.finish().commit(state, now);
             outcome
         }
         Err(refusal) => Outcome::Refused(refusal),

@@ -79,7 +79,7 @@ pub trait StateReader {
 }
 
 /// Write access to a shard's state. Only `apply` uses it, once the command can no longer be refused.
-pub trait StateWriter: StateReader {
+pub trait StateWriter {
     /// Advances log time.
     fn advance(&mut self, to: Timestamp);
     /// Raises the oldest catalog revision that commands may be decided under.

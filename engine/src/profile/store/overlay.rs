@@ -12,8 +12,9 @@ use crate::budget::message::AccountId;
 use crate::keys::{CapKey, Revision, TenantId};
 use crate::level::Level;
 use crate::model::settings::quotas::ShardTable;
+use crate::profile::apply::draft::Writes;
 use crate::profile::apply::usage::Allowance;
-use crate::profile::apply::{Outcome, apply, prepare};
+use crate::profile::apply::{Outcome, Refusal, prepare};
 use crate::profile::command::{Position, ShardCommand};
 use crate::profile::state::Profile;
 use crate::profile::store::access::{Due, ProfileId, StateReader, StateWriter};
@@ -59,6 +60,9 @@ struct Touched<T> {
     value: T,
 }
 
+/// The log time, writes and outcome of a command, or its refusal.
+type Prepared = Result<(Timestamp, Writes, Outcome), Refusal>;
+
 impl Overlay {
     /// Returns an overlay without pending commands.
     pub fn new() -> Self {
@@ -68,12 +72,9 @@ impl Overlay {
     /// Applies `command` after all pending commands, and returns its sequence number and outcome. A refused command
     /// changes nothing and must not be proposed.
     pub fn apply(&mut self, base: &ShardState, position: Position, command: &ShardCommand) -> (Sequence, Outcome) {
-        let sequence = Sequence(self.last.0 + 1);
-        let outcome = apply(&mut OverlayWriter { base, overlay: self, sequence }, position, command);
-        if !matches!(outcome, Outcome::Refused(_)) {
-            self.last = sequence;
-        }
-        (self.last, outcome)
+        let view = self.view(base);
+        let prepared = prepare(&view, position, command).map(|(draft, outcome)| (draft.now(), draft.finish(), outcome));
+        self.push(base, prepared)
     }
 
     /// As [`Overlay::apply`], but it also refuses a command that needs more room than `allowance` gives. It completes
@@ -98,7 +99,12 @@ impl Overlay {
             }
             Ok((draft.now(), draft.finish(), outcome))
         });
-        match checked {
+        self.push(base, checked)
+    }
+
+    /// Stores the writes of a prepared command under the next sequence number, unless the command was refused.
+    fn push(&mut self, base: &ShardState, prepared: Prepared) -> (Sequence, Outcome) {
+        match prepared {
             Ok((now, writes, outcome)) => {
                 let sequence = Sequence(self.last.0 + 1);
                 writes.commit(&mut OverlayWriter { base, overlay: self, sequence }, now);
@@ -211,52 +217,6 @@ impl<'a> View<'a> {
             None => self.base.profile(id),
         }
     }
-
-    fn find_account(self, id: AccountId) -> Option<&'a EscrowAccount> {
-        match self.overlay.accounts.get(&id) {
-            Some(touched) => touched.value.as_ref(),
-            None => self.base.account(id),
-        }
-    }
-
-    fn find_current(self, tenant: u32, cap: CapKey, now: Timestamp) -> Option<(AccountId, &'a EscrowAccount)> {
-        let touched = self.overlay.accounts.range(Escrow::range_of(tenant, cap)).rev();
-        let pending = touched
-            .filter_map(|(id, touched)| Some((*id, touched.value.as_ref()?)))
-            .find(|(_, account)| account.span().contains(now));
-        let base = || {
-            let (id, account) = self.base.current_account(tenant, cap, now)?;
-            (!self.overlay.accounts.contains_key(&id)).then_some((id, account))
-        };
-        pending.or_else(base)
-    }
-
-    fn find_symbols(self, tenant: &TenantId) -> Option<&'a Arc<Symbols>> {
-        match self.overlay.symbols.get(tenant) {
-            Some(touched) => Some(&touched.value),
-            None => self.base.symbols(tenant),
-        }
-    }
-
-    fn find_due(self, now: Timestamp) -> Due {
-        let mut due = self.base.due(now);
-        due.profiles.retain(|id| !self.overlay.profiles.contains_key(id));
-        due.accounts.retain(|id| !self.overlay.accounts.contains_key(id));
-        let is_due = |at: Option<Timestamp>| at.is_some_and(|at| at <= now);
-        let profiles = self.overlay.profiles.iter();
-        due.profiles.extend(
-            profiles
-                .filter(|(_, touched)| is_due(touched.value.as_ref().and_then(Profile::due)))
-                .map(|(id, _)| id.clone()),
-        );
-        let accounts = self.overlay.accounts.iter();
-        due.accounts.extend(
-            accounts
-                .filter(|(_, touched)| is_due(touched.value.as_ref().and_then(EscrowAccount::due)))
-                .map(|(id, _)| *id),
-        );
-        due
-    }
 }
 
 impl StateReader for View<'_> {
@@ -281,11 +241,22 @@ impl StateReader for View<'_> {
     }
 
     fn account(&self, id: AccountId) -> Option<&EscrowAccount> {
-        self.find_account(id)
+        match self.overlay.accounts.get(&id) {
+            Some(touched) => touched.value.as_ref(),
+            None => self.base.account(id),
+        }
     }
 
     fn current_account(&self, tenant: u32, cap: CapKey, now: Timestamp) -> Option<(AccountId, &EscrowAccount)> {
-        self.find_current(tenant, cap, now)
+        let touched = self.overlay.accounts.range(Escrow::range_of(tenant, cap)).rev();
+        let pending = touched
+            .filter_map(|(id, touched)| Some((*id, touched.value.as_ref()?)))
+            .find(|(_, account)| account.span().contains(now));
+        let base = || {
+            let (id, account) = self.base.current_account(tenant, cap, now)?;
+            (!self.overlay.accounts.contains_key(&id)).then_some((id, account))
+        };
+        pending.or_else(base)
     }
 
     fn escrow_stamp(&self) -> Option<u64> {
@@ -298,7 +269,10 @@ impl StateReader for View<'_> {
     }
 
     fn symbols(&self, tenant: &TenantId) -> Option<&Arc<Symbols>> {
-        self.find_symbols(tenant)
+        match self.overlay.symbols.get(tenant) {
+            Some(touched) => Some(&touched.value),
+            None => self.base.symbols(tenant),
+        }
     }
 
     fn usage(&self, tenant: &TenantId) -> Usage {
@@ -319,75 +293,37 @@ impl StateReader for View<'_> {
     }
 
     fn due(&self, now: Timestamp) -> Due {
-        self.find_due(now)
-    }
-}
-
-impl StateReader for OverlayWriter<'_> {
-    fn log_time(&self) -> Timestamp {
-        self.view().log_time()
-    }
-
-    fn fence(&self) -> Revision {
-        self.view().fence()
-    }
-
-    fn generation(&self) -> u64 {
-        self.base.generation()
-    }
-
-    fn level(&self) -> Level {
-        self.view().level()
-    }
-
-    fn profile(&self, id: &ProfileId) -> Option<&Profile> {
-        self.view().find_profile(id)
-    }
-
-    fn account(&self, id: AccountId) -> Option<&EscrowAccount> {
-        self.view().find_account(id)
-    }
-
-    fn current_account(&self, tenant: u32, cap: CapKey, now: Timestamp) -> Option<(AccountId, &EscrowAccount)> {
-        self.view().find_current(tenant, cap, now)
-    }
-
-    fn escrow_stamp(&self) -> Option<u64> {
-        self.view().escrow_stamp()
-    }
-
-    fn closed_below(&self, tenant: u32, cap: CapKey) -> u32 {
-        self.view().closed_below(tenant, cap)
-    }
-
-    fn symbols(&self, tenant: &TenantId) -> Option<&Arc<Symbols>> {
-        self.view().find_symbols(tenant)
-    }
-
-    fn usage(&self, tenant: &TenantId) -> Usage {
-        self.view().usage(tenant)
-    }
-
-    fn key(&self, tenant: &TenantId, kind: KeyKind, digest: u64, now: Timestamp) -> Option<u16> {
-        self.view().key(tenant, kind, digest, now)
-    }
-
-    fn due(&self, now: Timestamp) -> Due {
-        self.view().find_due(now)
+        let mut due = self.base.due(now);
+        due.profiles.retain(|id| !self.overlay.profiles.contains_key(id));
+        due.accounts.retain(|id| !self.overlay.accounts.contains_key(id));
+        let is_due = |at: Option<Timestamp>| at.is_some_and(|at| at <= now);
+        let profiles = self.overlay.profiles.iter();
+        due.profiles.extend(
+            profiles
+                .filter(|(_, touched)| is_due(touched.value.as_ref().and_then(Profile::due)))
+                .map(|(id, _)| id.clone()),
+        );
+        let accounts = self.overlay.accounts.iter();
+        due.accounts.extend(
+            accounts
+                .filter(|(_, touched)| is_due(touched.value.as_ref().and_then(EscrowAccount::due)))
+                .map(|(id, _)| *id),
+        );
+        due
     }
 }
 
 impl StateWriter for OverlayWriter<'_> {
     fn advance(&mut self, to: Timestamp) {
-        self.overlay.log_time = Some(self.touch(self.log_time().max(to)));
+        self.overlay.log_time = Some(self.touch(self.view().log_time().max(to)));
     }
 
     fn raise_fence(&mut self, to: Revision) {
-        self.overlay.fence = Some(self.touch(self.fence().max(to)));
+        self.overlay.fence = Some(self.touch(self.view().fence().max(to)));
     }
 
     fn raise_level(&mut self, to: Level) {
-        self.overlay.level = Some(self.touch(self.level().max(to)));
+        self.overlay.level = Some(self.touch(self.view().level().max(to)));
     }
 
     fn put_profile(&mut self, id: &ProfileId, profile: Profile) {
@@ -409,7 +345,7 @@ impl StateWriter for OverlayWriter<'_> {
     }
 
     fn put_account(&mut self, id: AccountId, account: EscrowAccount) {
-        if self.account(id).map(EscrowAccount::standing) != Some(account.standing()) {
+        if self.view().account(id).map(EscrowAccount::standing) != Some(account.standing()) {
             self.overlay.restocked = Some(self.sequence);
         }
         let touched = self.touch(Some(account));
@@ -420,7 +356,7 @@ impl StateWriter for OverlayWriter<'_> {
         self.overlay.restocked = Some(self.sequence);
         let removed = self.touch(None);
         self.overlay.accounts.insert(id, removed);
-        let below = self.closed_below(id.tenant, id.cap).max(id.ordinal.saturating_add(1));
+        let below = self.view().closed_below(id.tenant, id.cap).max(id.ordinal.saturating_add(1));
         let touched = self.touch(below);
         self.overlay.closed_below.insert((id.tenant, id.cap), touched);
     }
