@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use bincode::{Decode, Encode};
 
+use crate::budget::escrow::units;
 use crate::budget::ledger::{Account, AccountState, Ledger};
 use crate::budget::message::AccountId;
 use crate::budget::pacing::Verdict;
@@ -65,7 +66,7 @@ impl Holdings {
         let in_flight = i128::from(account.limit()) - pool - free - reserved - spent;
         // A limit that was lowered or overshot leaves less than nothing.
         let unit = account.unit();
-        let actions = |amount: i128| u64::try_from(amount.max(0)).unwrap_or(u64::MAX) / unit;
+        let actions = |amount: i128| units(amount) / unit;
         self.accounts += 1;
         self.exhausted += u64::from(actions(pool) + actions(free) + actions(in_flight) == 0);
         let sums = [&mut self.pool, &mut self.in_flight, &mut self.free, &mut self.reserved, &mut self.spent];

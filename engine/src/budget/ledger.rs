@@ -8,10 +8,10 @@ use std::num::NonZeroU64;
 
 use bincode::{Decode, Encode};
 
-use crate::budget::escrow::{EscrowAccount, EscrowReport};
+use crate::budget::escrow::{EscrowAccount, EscrowReport, units};
 use crate::budget::message::{AccountId, EscrowMessage, Recall, SoftTerms};
 use crate::budget::pacing::Pacer;
-use crate::keys::ShardId;
+use crate::keys::{CapKey, ShardId};
 use crate::limits::STARVING_MS;
 use crate::time::{Span, Timestamp};
 
@@ -200,7 +200,7 @@ impl Account {
 
     /// Returns the units by which the shards exceed a lowered or soft limit.
     pub fn over_by(&self) -> u64 {
-        u64::try_from((-self.pool()).max(0)).unwrap_or(u64::MAX)
+        units(-self.pool())
     }
 
     /// Returns the size of one grant: `max(1, pool / (4 × active shards))` whole actions, limited by the pacer's
@@ -309,8 +309,7 @@ impl Ledger {
         if self.accounts.contains_key(&id) {
             return Err(LedgerError::AlreadyOpen);
         }
-        let of_cap = AccountId { ordinal: 0, ..id }..=AccountId { ordinal: u32::MAX, ..id };
-        let last = self.accounts.range(of_cap).next_back();
+        let last = self.accounts_of(id.tenant, id.cap).next_back();
         if last.is_some_and(|(last, earlier)| last.ordinal > id.ordinal || earlier.span.until > account.span.from) {
             return Err(LedgerError::OutOfOrder);
         }
@@ -329,13 +328,8 @@ impl Ledger {
     }
 
     /// Returns the accounts of one cap, oldest first.
-    pub fn accounts_of(
-        &self,
-        tenant: u32,
-        cap: crate::keys::CapKey,
-    ) -> impl DoubleEndedIterator<Item = (AccountId, &Account)> {
-        let first = AccountId { tenant, cap, ordinal: 0 };
-        self.accounts.range(first..=AccountId { ordinal: u32::MAX, ..first }).map(|(id, account)| (*id, account))
+    pub fn accounts_of(&self, tenant: u32, cap: CapKey) -> impl DoubleEndedIterator<Item = (AccountId, &Account)> {
+        self.accounts.range(AccountId::range_of(tenant, cap)).map(|(id, account)| (*id, account))
     }
 
     /// Grants units to `shard`, and returns the message with its new total. `granted_seen` is the total that the shard

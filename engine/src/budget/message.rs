@@ -73,3 +73,15 @@ pub struct AccountId {
     /// Number of the period, counted from 0. It only increases and is never reused.
     pub ordinal: u32,
 }
+
+impl AccountId {
+    /// Returns the range of all account ids of one cap.
+    pub(crate) fn range_of(tenant: u32, cap: CapKey) -> std::ops::RangeInclusive<AccountId> {
+        AccountId { tenant, cap, ordinal: 0 }..=AccountId { tenant, cap, ordinal: u32::MAX }
+    }
+
+    /// Returns a placeholder for a cap that the shard has no account of. Nothing can be taken from it.
+    pub fn nowhere(cap: CapKey) -> Self {
+        AccountId { tenant: u32::MAX, cap, ordinal: u32::MAX }
+    }
+}

@@ -11,11 +11,8 @@ use crate::profile::apply::Refusal;
 use crate::profile::command::TakeAccount;
 use crate::profile::command::trust::Trust;
 use crate::profile::state::Profile;
-use crate::profile::store::access::{ProfileId, StateReader, StateWriter};
+use crate::profile::store::access::{ProfileId, StateReader, StateWriter, TallyUpdate};
 use crate::profile::store::key_table::{KeyEntry, KeyKind};
-use crate::profile::tallies::evidence::{Observation, Upkeep};
-use crate::profile::tallies::experiments::Participation;
-use crate::profile::tallies::strata::Contribution;
 use crate::time::Timestamp;
 
 /// The changes that a command is about to make.
@@ -36,10 +33,7 @@ pub(crate) struct Writes {
     pub(crate) forgotten: Vec<AccountId>,
     pub(crate) keys: Vec<(TenantId, KeyKind, KeyEntry)>,
     pub(crate) names: Option<(TenantId, Vec<Arc<str>>)>,
-    pub(crate) observed: Vec<(TenantId, Observation)>,
-    pub(crate) contribution: Vec<(TenantId, Contribution)>,
-    pub(crate) departed: Vec<(TenantId, Participation)>,
-    pub(crate) upkeep: Option<(TenantId, Box<Upkeep>)>,
+    pub(crate) tallies: Vec<(TenantId, TallyUpdate)>,
     pub(crate) fence: Option<Revision>,
     pub(crate) level: Option<Level>,
 }
@@ -87,6 +81,10 @@ impl<'a, L: StateReader> Draft<'a, L> {
         profile.make_room(self.now);
         profile.tidy();
         self.writes.profiles.push((id, profile));
+    }
+
+    pub(crate) fn tally(&mut self, tenant: &TenantId, updates: impl IntoIterator<Item = TallyUpdate>) {
+        self.writes.tallies.extend(updates.into_iter().map(|update| (tenant.clone(), update)));
     }
 
     /// Returns an escrow account, advanced to the command's time; `None` if the shard does not have it.
@@ -138,23 +136,14 @@ impl Writes {
         for (id, profile) in self.profiles {
             writer.put_profile(&id, profile);
         }
-        for (tenant, part) in &self.departed {
-            writer.keep_result(tenant, part);
-        }
         for (id, account) in self.accounts {
             writer.put_account(id, account);
         }
         for id in self.forgotten {
             writer.forget_account(id);
         }
-        for (tenant, seen) in &self.observed {
-            writer.observe(tenant, seen);
-        }
-        if let Some((tenant, upkeep)) = &self.upkeep {
-            writer.keep_up_evidence(tenant, upkeep);
-        }
-        for (tenant, seen) in &self.contribution {
-            writer.try_out(tenant, seen);
+        for (tenant, update) in &self.tallies {
+            writer.update_tallies(tenant, update);
         }
     }
 }

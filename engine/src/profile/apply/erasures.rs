@@ -10,7 +10,7 @@ use crate::profile::state::Profile;
 use crate::profile::state::merges::Merges;
 use crate::profile::store::access::{ProfileId, StateReader};
 use crate::profile::store::key_table::{KeyEntry, KeyKind};
-use crate::profile::store::shard::ShardState;
+use crate::profile::store::shard::{ShardState, read_page};
 use crate::time::{DAY_MS, Timestamp};
 
 /// The resolution of erasure times. The list has a bucket for each day, and a tag is the time of day in this unit,
@@ -62,20 +62,15 @@ impl ShardState {
     /// Returns about `enough` erasures of all tenants at or after `since`, from part `first` of 256 on, and the part to
     /// go on with.
     pub fn erasures(&self, first: u8, since: Timestamp, enough: usize) -> (Vec<Erasure>, Option<u8>) {
-        let mut found = Vec::new();
-        for prefix in first..=u8::MAX {
-            if found.len() >= enough {
-                return (found, Some(prefix));
-            }
+        read_page(first..=u8::MAX, enough, |prefix| {
             let lists = self.tenants.iter().flat_map(|tenant| LISTS.map(|kind| &tenant.keys[kind as usize]));
-            let entries = lists.flat_map(|list| list.with_prefix(prefix));
+            let entries = lists.flat_map(move |list| list.with_prefix(prefix));
             let erasures = entries.map(|KeyEntry { digest, tag, until }| Erasure {
                 digest,
                 at: until.plus_ms(i64::from(tag) * ERASURE_TICK_MS - ERASURE_LISTED_MS),
             });
-            found.extend(erasures.filter(|erasure| erasure.at >= since));
-        }
-        (found, None)
+            erasures.filter(move |erasure| erasure.at >= since)
+        })
     }
 
     /// Lists an erasure of another cluster with its own time. Only for a state that no replica runs yet.
@@ -90,12 +85,9 @@ impl ShardState {
     /// Erases the customers for which `erased` returns a digest, lists the erasures and returns their number. Only for
     /// a state that no replica runs yet. O(profiles).
     pub fn erase_where(&mut self, erased: impl Fn(&ProfileId) -> Option<u64>) -> usize {
-        let ids = self.unsorted().map(|entry| ProfileId {
-            tenant: self.tenants[entry.tenant as usize].id.clone(),
-            customer: CustomerId::new(&entry.customer),
-        });
         let (mut found, mut mentions) = (Vec::new(), Vec::new());
-        for (id, entry) in ids.zip(self.unsorted()) {
+        for entry in self.unsorted() {
+            let id = self.id_of(entry.tenant, &entry.customer);
             let is_erased = |from: &CustomerId| erased(&ProfileId { customer: from.clone(), ..id.clone() }).is_some();
             let arrivals = entry.profile.merges().into_iter().flat_map(Merges::arrivals);
             mentions

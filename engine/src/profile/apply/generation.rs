@@ -8,7 +8,7 @@ use crate::budget::ledger::Ledger;
 use crate::keys::{Revision, ShardId};
 use crate::profile::command::TakeAccount;
 use crate::profile::state::orders::Counter;
-use crate::profile::store::shard::ShardState;
+use crate::profile::store::shard::{Escrow, ShardState};
 use crate::time::Timestamp;
 
 impl ShardState {
@@ -44,10 +44,8 @@ impl ShardState {
                 order.entries.retain(|entry| !matches!(entry.counter, Counter::GlobalCap(..)));
             }
         });
-        let known = std::mem::take(&mut Arc::make_mut(&mut self.escrow).accounts);
-        let closed_below = self.escrow.closed_below.clone();
-        *Arc::make_mut(&mut self.escrow) = Default::default();
         let escrow = Arc::make_mut(&mut self.escrow);
+        let Escrow { accounts: known, closed_below, .. } = std::mem::take(escrow);
         escrow.closed_below = closed_below;
         let is_open = |id| ledger.message(id, shard, spent_by).filter(|message| !message.closed);
         for id in known.keys().filter(|id| is_open(**id).is_none()) {

@@ -36,7 +36,7 @@ use crate::profile::apply::refunds::OrderError;
 use crate::profile::command::{DecisionId, FirstAnswer, Position, PutProfile, PutRow, ShardCommand, ShardOp};
 use crate::profile::state::combining::fill;
 use crate::profile::state::{Named, Profile};
-use crate::profile::store::access::{ProfileId, StateReader};
+use crate::profile::store::access::{ProfileId, StateReader, TallyUpdate};
 use crate::profile::store::shard::ShardState;
 use crate::profile::store::symbols::Symbols;
 use crate::time::Timestamp;
@@ -215,7 +215,7 @@ fn run<L: StateReader>(
             Ok(Outcome::Done)
         }
         ShardOp::KeepUpEvidence { tenant, upkeep } => {
-            draft.writes().upkeep = Some((tenant.clone(), upkeep.clone()));
+            draft.tally(tenant, [TallyUpdate::Upkeep(upkeep.clone())]);
             Ok(Outcome::Done)
         }
         ShardOp::Take(take) => draft.take(take),

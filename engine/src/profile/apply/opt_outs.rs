@@ -8,7 +8,7 @@ use crate::profile::command::{OptOut, ShardOp};
 use crate::profile::state::Profile;
 use crate::profile::state::merges::{Away, Leaving, Merges, unlink};
 use crate::profile::store::access::ProfileId;
-use crate::profile::store::shard::{CHUNKS, ShardState};
+use crate::profile::store::shard::{CHUNKS, ShardState, read_page};
 use crate::time::Timestamp;
 
 impl Profile {
@@ -25,9 +25,7 @@ impl ShardState {
     /// Returns a tenant's opt-outs in one of the shard's [`CHUNKS`] parts. Every table that holds opt-outs must be
     /// listed here.
     fn opt_outs_in(&self, tenant: &TenantId, part: usize) -> impl Iterator<Item = (&str, OptOut)> {
-        let number = self.numbers.get(tenant).copied();
-        let entries = self.sorted_chunk(part).into_iter().filter(move |entry| Some(entry.tenant) == number);
-        entries.flat_map(|entry| {
+        self.entries_in(tenant, part).flat_map(|entry| {
             // A backup from before a merge still has the merged id as a customer, who must get the later opt-outs too.
             let merged = entry.profile.merges().into_iter().flat_map(Merges::joined).map(|arrival| &arrival.from);
             let ids = std::iter::once(&*entry.customer).chain(merged.filter(|id| !id.is_visitor()).map(|id| &*id.0));
@@ -43,15 +41,9 @@ impl ShardState {
         first: u16,
         enough: usize,
     ) -> (Vec<(CustomerId, OptOut)>, Option<u16>) {
-        let mut found = Vec::new();
-        for part in usize::from(first)..CHUNKS {
-            if found.len() >= enough {
-                return (found, u16::try_from(part).ok());
-            }
-            found
-                .extend(self.opt_outs_in(tenant, part).map(|(customer, opt_out)| (CustomerId::new(customer), opt_out)));
-        }
-        (found, None)
+        read_page(first..CHUNKS as u16, enough, |part| {
+            self.opt_outs_in(tenant, part.into()).map(|(customer, opt_out)| (CustomerId::new(customer), opt_out))
+        })
     }
 
     /// Returns true if any id of the tenant has this opt-out. O(profiles · log).

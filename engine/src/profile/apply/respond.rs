@@ -15,7 +15,7 @@ use crate::profile::state::orders::{Counter, Entry, Order, Source};
 use crate::profile::state::{
     Answer, DecisionRecord, Exposure, InteractionHistory, OutcomeRecord, Profile, Reservation,
 };
-use crate::profile::store::access::{ProfileId, StateReader};
+use crate::profile::store::access::{ProfileId, StateReader, TallyUpdate};
 use crate::profile::store::key_table::KeyKind;
 use crate::profile::tallies::evidence::Observation;
 use crate::time::{Day, Timestamp};
@@ -115,7 +115,7 @@ impl<L: StateReader> Draft<'_, L> {
                 value_in,
                 now,
             );
-            self.writes().contribution.extend(converted.into_iter().map(|seen| (respond.tenant.clone(), seen)));
+            self.tally(&respond.tenant, converted.into_iter().map(TallyUpdate::Contribution));
         }
     }
 
@@ -126,7 +126,7 @@ impl<L: StateReader> Draft<'_, L> {
             let (offer, category, feature_bins) = (respond.offer, respond.category, respond.feature_bins.clone());
             let (source, day) = (respond.provenance.source(), respond.day(draft.now()));
             let seen = Observation { offer, category, feature_bins, source, day, shown, positive };
-            draft.writes().observed.push((id.tenant.clone(), seen));
+            draft.tally(&id.tenant, [TallyUpdate::Observation(seen)]);
         };
         if is_impression || !was_shown(profile, respond) {
             self.use_cap_units(profile, respond, CountEvent::Impression, responded);

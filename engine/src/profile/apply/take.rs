@@ -16,7 +16,7 @@ use crate::profile::state::keyed::Keyed;
 use crate::profile::state::metrics::Trigger;
 use crate::profile::state::pages::PageOffer;
 use crate::profile::state::{Answer, DecisionRecord, Exposure, PolicyHold, Profile, Reservation};
-use crate::profile::store::access::{ProfileId, StateReader};
+use crate::profile::store::access::{ProfileId, StateReader, TallyUpdate};
 use crate::profile::tallies::evidence::Observation;
 use crate::time::{Day, Timestamp};
 
@@ -185,7 +185,7 @@ impl<L: StateReader> Draft<'_, L> {
             if counts {
                 let experiments = &mut profile.interactions.get_or_insert_default().experiments;
                 let joined = experiments.enroll(enrollment, take.provenance.source(), now);
-                self.writes().contribution.extend(joined.into_iter().map(|seen| (take.tenant.clone(), seen)));
+                self.tally(&take.tenant, joined.into_iter().map(TallyUpdate::Contribution));
             } else {
                 profile.note_arm(enrollment.experiment, &id.customer, now);
             }
@@ -342,7 +342,7 @@ impl<L: StateReader> Draft<'_, L> {
             let (category, feature_bins, source) =
                 (shown.category, take.feature_bins.clone(), take.provenance.source());
             let seen = Observation { offer, category, feature_bins, source, day, shown: true, positive: false };
-            self.writes().observed.push((id.tenant.clone(), seen));
+            self.tally(&id.tenant, [TallyUpdate::Observation(seen)]);
         }
     }
 }

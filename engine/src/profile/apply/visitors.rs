@@ -14,7 +14,7 @@ use crate::profile::command::trust::{Caller, Evictions};
 use crate::profile::command::{ShardOp, TakeAccount};
 use crate::profile::state::merges::{Merges, unlink};
 use crate::profile::state::{InteractionHistory, Profile, Visitor};
-use crate::profile::store::access::{ProfileId, StateReader};
+use crate::profile::store::access::{ProfileId, StateReader, TallyUpdate};
 use crate::profile::store::key_table::KeyKind;
 use crate::time::{DAY_MS, Day, SECOND_MS, Timestamp};
 
@@ -166,8 +166,7 @@ impl<L: StateReader> Draft<'_, L> {
         if keeps_keys {
             self.close_counted_days(&id, &history);
         }
-        let participations = history.experiments.participations().iter();
-        self.writes().departed.extend(participations.map(|part| (id.tenant.clone(), part.clone())));
+        self.tally(&id.tenant, history.experiments.participations().iter().cloned().map(TallyUpdate::Departure));
         let visitor = profile.visitor.filter(|visitor| now < visitor.opt_out_expiry());
         let visitor = visitor.map(|visitor| Box::new(Visitor { opt_outs: history.opt_outs.into(), ..*visitor }));
         self.writes().profiles.push((id, Profile { visitor, ..Profile::default() }));

@@ -199,13 +199,6 @@ impl Order {
     }
 }
 
-impl AccountId {
-    /// Returns a placeholder for a cap that the shard has no account of. Nothing can be taken from it.
-    pub fn nowhere(cap: CapKey) -> Self {
-        AccountId { tenant: u32::MAX, cap, ordinal: u32::MAX }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

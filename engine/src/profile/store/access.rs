@@ -96,14 +96,21 @@ pub trait StateWriter {
     fn forget_account(&mut self, id: AccountId);
     /// Assigns symbols to new names.
     fn intern(&mut self, tenant: &TenantId, names: &[Arc<str>]);
-    /// Counts evidence for learning. The leader's pending view skips this, because no command reads evidence.
-    fn observe(&mut self, tenant: &TenantId, seen: &Observation);
-    /// Counts a customer of an experiment for uplift. The leader's pending view skips this.
-    fn try_out(&mut self, tenant: &TenantId, seen: &Contribution);
-    /// Adds a dropped visitor to the sums of an experiment. The leader's pending view skips this.
-    fn keep_result(&mut self, tenant: &TenantId, part: &Participation);
-    /// Ages, weights or drops evidence. The leader's pending view skips this.
-    fn keep_up_evidence(&mut self, tenant: &TenantId, upkeep: &Upkeep);
+    /// Updates a tenant's tallies. The leader's pending view skips this, because no command reads them.
+    fn update_tallies(&mut self, tenant: &TenantId, update: &TallyUpdate);
+}
+
+/// A change to a tenant's counters for learning and experiments.
+#[derive(Debug)]
+pub enum TallyUpdate {
+    /// Counts an impression or a positive outcome as evidence for learning.
+    Observation(Observation),
+    /// Counts a customer of an experiment for uplift.
+    Contribution(Contribution),
+    /// Adds a dropped visitor to the sums of an experiment.
+    Departure(Participation),
+    /// Ages, weights or drops evidence.
+    Upkeep(Box<Upkeep>),
 }
 
 /// One tenant's escrow in a shard.

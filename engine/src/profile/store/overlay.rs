@@ -17,14 +17,11 @@ use crate::profile::apply::usage::Allowance;
 use crate::profile::apply::{Outcome, Refusal, prepare};
 use crate::profile::command::{Position, ShardCommand};
 use crate::profile::state::Profile;
-use crate::profile::store::access::{Due, ProfileId, StateReader, StateWriter};
+use crate::profile::store::access::{Due, ProfileId, StateReader, StateWriter, TallyUpdate};
 use crate::profile::store::key_table::{KeyEntry, KeyKind};
-use crate::profile::store::shard::{Escrow, ShardState};
+use crate::profile::store::shard::ShardState;
 use crate::profile::store::symbols::Symbols;
 use crate::profile::store::usage::Usage;
-use crate::profile::tallies::evidence::{Observation, Upkeep};
-use crate::profile::tallies::experiments::Participation;
-use crate::profile::tallies::strata::Contribution;
 use crate::time::Timestamp;
 
 /// The number of a pending command, in the order of proposal. One [`Overlay`] never reuses a number.
@@ -200,7 +197,7 @@ impl OverlayWriter<'_> {
 impl<'a> View<'a> {
     /// Returns a tenant's visitors, idlest first. Those that a pending command has touched come last.
     pub(crate) fn idlest(self, tenant: &'a TenantId) -> impl Iterator<Item = (ProfileId, &'a Profile)> {
-        let known = self.base.numbers.get(tenant).map(|number| &self.base.tenants[*number as usize].visitors);
+        let known = self.base.tenant(tenant).map(|tenant| &tenant.visitors);
         let ids = known.into_iter().flatten().map(|(_, id)| ProfileId { tenant: tenant.clone(), customer: id.clone() });
         let committed = ids.filter(move |id| !self.overlay.profiles.contains_key(id));
         let pending = std::iter::once_with(move || {
@@ -248,7 +245,7 @@ impl StateReader for View<'_> {
     }
 
     fn current_account(&self, tenant: u32, cap: CapKey, now: Timestamp) -> Option<(AccountId, &EscrowAccount)> {
-        let touched = self.overlay.accounts.range(Escrow::range_of(tenant, cap)).rev();
+        let touched = self.overlay.accounts.range(AccountId::range_of(tenant, cap)).rev();
         let pending = touched
             .filter_map(|(id, touched)| Some((*id, touched.value.as_ref()?)))
             .find(|(_, account)| account.span().contains(now));
@@ -374,11 +371,5 @@ impl StateWriter for OverlayWriter<'_> {
     }
 
     /// Does nothing: no command reads evidence, and only committed evidence is published.
-    fn observe(&mut self, _: &TenantId, _: &Observation) {}
-
-    fn try_out(&mut self, _: &TenantId, _: &Contribution) {}
-
-    fn keep_result(&mut self, _: &TenantId, _: &Participation) {}
-
-    fn keep_up_evidence(&mut self, _: &TenantId, _: &Upkeep) {}
+    fn update_tallies(&mut self, _: &TenantId, _: &TallyUpdate) {}
 }

@@ -14,14 +14,12 @@ use crate::keys::{CapKey, CustomerId, Revision, TenantId};
 use crate::level::Level;
 use crate::model::settings::quotas::ShardTable;
 use crate::profile::state::{InteractionHistory, Profile};
-use crate::profile::store::access::{Due, ProfileId, StateReader, StateWriter};
+use crate::profile::store::access::{Due, ProfileId, StateReader, StateWriter, TallyUpdate};
 use crate::profile::store::key_table::{KeyEntry, KeyKind, KeyTable};
 use crate::profile::store::symbols::Symbols;
 use crate::profile::store::usage::Usage;
 use crate::profile::tallies::departed::Departed;
-use crate::profile::tallies::evidence::{Evidence, Observation, Upkeep};
-use crate::profile::tallies::experiments::Participation;
-use crate::profile::tallies::strata::Contribution;
+use crate::profile::tallies::evidence::Evidence;
 use crate::time::{Day, Timestamp};
 
 /// The number of chunks in a shard. Snapshots share chunks, and a write copies only the chunk that it changes.
@@ -71,7 +69,7 @@ pub(crate) struct Escrow {
     /// By tenant and cap: accounts below this ordinal are closed, so that a late message cannot reopen one.
     pub(crate) closed_below: BTreeMap<(u32, CapKey), u32>,
     /// The accounts, sorted by the time when they are next due.
-    due: BTreeMap<(Timestamp, AccountId), ()>,
+    due: BTreeSet<(Timestamp, AccountId)>,
     /// The XOR of the hashes of all accounts' standings.
     stamp: u64,
 }
@@ -135,6 +133,22 @@ fn chunk_of(hash: u64) -> usize {
     (hash >> 56) as usize
 }
 
+/// Reads whole `parts` until there are `enough` items. Returns the items, and the first part that was not read.
+pub(crate) fn read_page<P: Copy, I: Iterator>(
+    parts: impl Iterator<Item = P>,
+    enough: usize,
+    read: impl Fn(P) -> I,
+) -> (Vec<I::Item>, Option<P>) {
+    let mut items = Vec::new();
+    for part in parts {
+        if items.len() >= enough {
+            return (items, Some(part));
+        }
+        items.extend(read(part));
+    }
+    (items, None)
+}
+
 impl ShardState {
     /// Returns an empty shard.
     pub fn new() -> Self {
@@ -155,6 +169,15 @@ impl ShardState {
         copy
     }
 
+    pub(crate) fn tenant(&self, id: &TenantId) -> Option<&Tenant> {
+        Some(&self.tenants[*self.numbers.get(id)? as usize])
+    }
+
+    /// Returns the id of a profile that is stored under a tenant's number.
+    pub(crate) fn id_of(&self, tenant: u32, customer: &str) -> ProfileId {
+        ProfileId { tenant: self.tenants[tenant as usize].id.clone(), customer: CustomerId::new(customer) }
+    }
+
     /// Returns the number of profiles.
     pub fn profile_count(&self) -> u64 {
         self.profiles
@@ -162,10 +185,7 @@ impl ShardState {
 
     /// Returns the profiles that are part of an unfinished merge.
     pub(crate) fn merging(&self) -> impl Iterator<Item = ProfileId> + '_ {
-        self.merging.iter().map(|(tenant, customer)| ProfileId {
-            tenant: self.tenants[*tenant as usize].id.clone(),
-            customer: CustomerId::new(customer),
-        })
+        self.merging.iter().map(|(tenant, customer)| self.id_of(*tenant, customer))
     }
 
     /// Returns true if any profile is part of an unfinished merge.
@@ -176,7 +196,7 @@ impl ShardState {
     /// Returns the time when a `Tick` next has work to do. O(chunks).
     pub fn next_due(&self) -> Option<Timestamp> {
         let profiles = self.chunks_due.iter().copied().min().filter(|at| *at < Timestamp::FOREVER).into_iter();
-        profiles.chain(self.escrow.due.first_key_value().map(|((at, _), ())| *at)).chain(self.keys_due).min()
+        profiles.chain(self.escrow.due.first().map(|(at, _)| *at)).chain(self.keys_due).min()
     }
 
     /// Returns the chunks that have a profile due at `now`. O(chunks), without reading the others.
@@ -191,7 +211,7 @@ impl ShardState {
             let due = chunk.due.range(..=(now, u64::MAX)).map(|((at, _), _)| *at);
             Box::new(due) as Box<dyn Iterator<Item = Timestamp>>
         });
-        let accounts = self.escrow.due.keys().map(|(at, _)| *at).take_while(|at| *at <= now);
+        let accounts = self.escrow.due.iter().map(|(at, _)| *at).take_while(|at| *at <= now);
         let mut sources: Vec<_> = profiles.chain(std::iter::once(Box::new(accounts) as Box<_>)).collect();
         let firsts = sources.iter_mut().enumerate().filter_map(|(source, due)| Some(Reverse((due.next()?, source))));
         let mut heap: BinaryHeap<_> = firsts.collect();
@@ -216,7 +236,7 @@ impl ShardState {
 
     /// Returns a tenant's counters for learning.
     pub fn evidence(&self, tenant: &TenantId) -> Option<&Evidence> {
-        Some(&self.tenants[*self.numbers.get(tenant)? as usize].evidence)
+        Some(&self.tenant(tenant)?.evidence)
     }
 
     /// Returns each tenant's counters for learning.
@@ -241,13 +261,16 @@ impl ShardState {
         entries
     }
 
+    /// Returns one tenant's profiles in one chunk, sorted by customer id.
+    pub(crate) fn entries_in(&self, tenant: &TenantId, chunk: usize) -> impl Iterator<Item = &Entry> {
+        let number = self.numbers.get(tenant).copied();
+        self.sorted_chunk(chunk).into_iter().filter(move |entry| Some(entry.tenant) == number)
+    }
+
     /// Returns all profiles of a tenant, in an order that depends only on their ids.
     pub fn profiles_of(&self, tenant: &TenantId) -> impl Iterator<Item = (CustomerId, &Profile)> {
-        let number = self.numbers.get(tenant).copied();
-        (0..CHUNKS)
-            .flat_map(|chunk| self.sorted_chunk(chunk))
-            .filter(move |entry| Some(entry.tenant) == number)
-            .map(|entry| (CustomerId::new(&entry.customer), &entry.profile))
+        let entries = (0..CHUNKS).flat_map(|chunk| self.entries_in(tenant, chunk));
+        entries.map(|entry| (CustomerId::new(&entry.customer), &entry.profile))
     }
 
     /// Lists a tenant's customers, optionally those in one segment. Reads whole chunks from `part` on until it has
@@ -260,23 +283,17 @@ impl ShardState {
         part: u16,
         enough: usize,
     ) -> (Vec<CustomerId>, Option<u16>) {
-        let Some(number) = self.numbers.get(tenant).copied() else { return (Vec::new(), None) };
-        let segment = segment.map(|name| self.tenants[number as usize].symbols.find_ignoring_case(name));
+        let Some(symbols) = self.symbols(tenant) else { return (Vec::new(), None) };
+        let segment = segment.map(|name| symbols.find_ignoring_case(name));
         let is_meant = |entry: &&Entry| {
             let is_in =
                 segment.as_ref().is_none_or(|spellings| spellings.iter().any(|of| entry.profile.segments.contains(of)));
             let is_wanted = entry.profile.visitor.is_none() || include_visitors && entry.profile.has_data();
-            entry.tenant == number && is_in && is_wanted && entry.profile.check_active(self.log_time).is_ok()
+            is_in && is_wanted && entry.profile.check_active(self.log_time).is_ok()
         };
-        let mut customers = Vec::new();
-        for chunk in usize::from(part)..CHUNKS {
-            if customers.len() >= enough {
-                return (customers, u16::try_from(chunk).ok());
-            }
-            let found = self.sorted_chunk(chunk).into_iter().filter(is_meant);
-            customers.extend(found.map(|entry| CustomerId::new(&*entry.customer)));
-        }
-        (customers, None)
+        read_page(part..CHUNKS as u16, enough, |chunk| {
+            self.entries_in(tenant, chunk.into()).filter(is_meant).map(|entry| CustomerId::new(&entry.customer))
+        })
     }
 
     /// Returns a profile's memory overhead in bytes, including its table slot. Excludes its id, attributes, segments
@@ -419,15 +436,11 @@ impl Escrow {
 
     /// Removes the accounts of a cap up to and including `id`'s, for good.
     pub(crate) fn forget(&mut self, id: AccountId) {
-        self.remove(id);
-        let below = self.closed_below.entry((id.tenant, id.cap)).or_default();
-        *below = (*below).max(id.ordinal.saturating_add(1));
-    }
-
-    fn remove(&mut self, id: AccountId) {
         let old = self.accounts.remove(&id);
         self.stamp ^= stamp_of(id, old.as_ref());
         self.reindex(id, old.as_ref(), None);
+        let below = self.closed_below.entry((id.tenant, id.cap)).or_default();
+        *below = (*below).max(id.ordinal.saturating_add(1));
     }
 
     fn reindex(&mut self, id: AccountId, old: Option<&EscrowAccount>, due: Option<Timestamp>) {
@@ -435,13 +448,8 @@ impl Escrow {
             self.due.remove(&(at, id));
         }
         if let Some(at) = due {
-            self.due.insert((at, id), ());
+            self.due.insert((at, id));
         }
-    }
-
-    /// Returns the range of all account ids of one cap.
-    pub(crate) fn range_of(tenant: u32, cap: CapKey) -> std::ops::RangeInclusive<AccountId> {
-        AccountId { tenant, cap, ordinal: 0 }..=AccountId { tenant, cap, ordinal: u32::MAX }
     }
 }
 
@@ -489,12 +497,11 @@ impl StateReader for ShardState {
     }
 
     fn symbols(&self, tenant: &TenantId) -> Option<&Arc<Symbols>> {
-        Some(&self.tenants[*self.numbers.get(tenant)? as usize].symbols)
+        Some(&self.tenant(tenant)?.symbols)
     }
 
     fn usage(&self, tenant: &TenantId) -> Usage {
-        let Some(number) = self.numbers.get(tenant) else { return Usage::default() };
-        let tenant = &self.tenants[*number as usize];
+        let Some(tenant) = self.tenant(tenant) else { return Usage::default() };
         let mut usage = tenant.usage;
         usage[ShardTable::Names] = tenant.symbols.names_in_use();
         KeyKind::ALL.into_iter().for_each(|kind| usage[kind.table()] = tenant.keys[kind as usize].len());
@@ -502,7 +509,7 @@ impl StateReader for ShardState {
     }
 
     fn key(&self, tenant: &TenantId, kind: KeyKind, digest: u64, now: Timestamp) -> Option<u16> {
-        self.tenants[*self.numbers.get(tenant)? as usize].keys[kind as usize].get(digest, now)
+        self.tenant(tenant)?.keys[kind as usize].get(digest, now)
     }
 
     fn due(&self, now: Timestamp) -> Due {
@@ -513,16 +520,12 @@ impl StateReader for ShardState {
                     .table
                     .iter_hash(*hash)
                     .filter(|entry| entry.profile.due() == Some(*at) && entry.hash(&self.tenants) == *hash);
-                let ids = lapsing.map(|entry| ProfileId {
-                    tenant: self.tenants[entry.tenant as usize].id.clone(),
-                    customer: CustomerId::new(&entry.customer),
-                });
-                profiles.extend(ids);
+                profiles.extend(lapsing.map(|entry| self.id_of(entry.tenant, &entry.customer)));
             }
         }
         profiles.sort_unstable();
         let last = AccountId { tenant: u32::MAX, cap: CapKey(u32::MAX), ordinal: u32::MAX };
-        let accounts = self.escrow.due.range(..=(now, last)).map(|((_, id), ())| *id).collect();
+        let accounts = self.escrow.due.range(..=(now, last)).map(|(_, id)| *id).collect();
         Due { profiles, accounts }
     }
 }
@@ -577,23 +580,14 @@ impl StateWriter for ShardState {
         }
     }
 
-    fn observe(&mut self, tenant: &TenantId, seen: &Observation) {
+    fn update_tallies(&mut self, tenant: &TenantId, update: &TallyUpdate) {
         let number = self.number_of(tenant);
-        Arc::make_mut(&mut self.tenants[number as usize].evidence).observe(seen);
-    }
-
-    fn try_out(&mut self, tenant: &TenantId, seen: &Contribution) {
-        let number = self.number_of(tenant);
-        Arc::make_mut(&mut self.tenants[number as usize].evidence).try_out(seen);
-    }
-
-    fn keep_result(&mut self, tenant: &TenantId, part: &Participation) {
-        let number = self.number_of(tenant);
-        self.tenants[number as usize].departed.add(part, self.log_time);
-    }
-
-    fn keep_up_evidence(&mut self, tenant: &TenantId, upkeep: &Upkeep) {
-        let number = self.number_of(tenant);
-        Arc::make_mut(&mut self.tenants[number as usize].evidence).keep_up(upkeep, Day::of(self.log_time));
+        let Tenant { evidence, departed, .. } = &mut self.tenants[number as usize];
+        match update {
+            TallyUpdate::Observation(seen) => Arc::make_mut(evidence).observe(seen),
+            TallyUpdate::Contribution(seen) => Arc::make_mut(evidence).try_out(seen),
+            TallyUpdate::Departure(part) => departed.add(part, self.log_time),
+            TallyUpdate::Upkeep(upkeep) => Arc::make_mut(evidence).keep_up(upkeep, Day::of(self.log_time)),
+        }
     }
 }
