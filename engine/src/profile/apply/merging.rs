@@ -9,7 +9,7 @@ use crate::codec::encode;
 use crate::keys::{CustomerId, Symbol, TenantId};
 use crate::limits::{MERGED_MS, MERGES_PER_PROFILE, PROFILE_TRANSFER_BYTES};
 use crate::profile::apply::draft::Draft;
-use crate::profile::apply::{Names, Outcome, Refusal};
+use crate::profile::apply::{Names, Refusal};
 use crate::profile::command::trust::Trust;
 use crate::profile::command::{Merge, MergeStep, ProfileTransfer, TakeAccount};
 use crate::profile::state::merges::{Arrival, Arriving, Away, Leaving, MergeId, Merges, unlink};
@@ -68,7 +68,7 @@ impl Profile {
     /// # Errors
     /// [`Refusal::Moving`] while the profile is being merged into another, and [`Refusal::Moved`] afterward.
     pub fn check_active(&self, now: Timestamp) -> Result<(), Refusal> {
-        match self.merges().and_then(Merges::away) {
+        match self.away() {
             Some(Away { leaving: Leaving::Sealed(_), .. }) => Err(Refusal::Moving),
             Some(Away { leaving: Leaving::Gone(until, _), into, .. }) if now < *until => {
                 Err(Refusal::Moved { into: into.clone() })
@@ -84,18 +84,16 @@ impl ProfileTransfer {
         let named =
             |values: &[(Symbol, Value)]| values.iter().map(|(symbol, value)| (name(symbol), value.clone())).collect();
         let mut interactions = profile.interactions.clone();
-        let merges = interactions.as_mut().map(|interactions| std::mem::take(&mut interactions.merges));
-        let held = match merges.as_ref().and_then(Merges::away) {
-            Some(Away { leaving: Leaving::Sealed(held), .. }) => held.clone(),
-            Some(_) | None => Vec::new(),
-        };
+        if let Some(interactions) = &mut interactions {
+            interactions.merges = Merges::default();
+        }
         ProfileTransfer {
             attributes: named(&profile.attributes),
             segments: profile.segments.iter().map(name).collect(),
             rows: profile.rows.iter().map(|(schema, row)| (*schema, named(row))).collect(),
             exposures: profile.exposures.clone(),
             interactions,
-            held,
+            held: profile.sealed_reservations().to_vec(),
         }
     }
 
@@ -118,19 +116,14 @@ impl ProfileTransfer {
 impl ShardState {
     /// Returns the contents of a profile that is sealed for this merge; `None` if it is not.
     pub fn transfer(&self, id: &ProfileId, merge: MergeId) -> Option<ProfileTransfer> {
-        let profile = self.profile(id)?;
-        let away = profile.merges()?.away()?;
-        let is_sealed = away.merge == merge && matches!(away.leaving, Leaving::Sealed(_));
-        is_sealed.then(|| ProfileTransfer::of(profile, self.subject(id).symbols))
+        let profile = self.profile(id).filter(|profile| is_sealed(profile, merge))?;
+        Some(ProfileTransfer::of(profile, self.subject(id).symbols))
     }
 
     /// Returns the reservations of global caps that a sealed profile held.
     pub fn sealed(&self, tenant: &TenantId, customer: &CustomerId) -> &[Reservation] {
         let id = ProfileId { tenant: tenant.clone(), customer: customer.clone() };
-        match self.profile(&id).and_then(Profile::merges).and_then(Merges::away) {
-            Some(Away { leaving: Leaving::Sealed(held), .. }) => held,
-            Some(_) | None => &[],
-        }
+        self.profile(&id).map_or(&[], Profile::sealed_reservations)
     }
 
     /// Returns the unfinished merges, sorted by profile. O(unfinished merges).
@@ -157,10 +150,10 @@ impl ShardState {
 }
 
 impl<L: StateReader> Draft<'_, L> {
-    pub(crate) fn merge(&mut self, merge: &Merge) -> Result<Outcome, Refusal> {
+    pub(crate) fn merge(&mut self, merge: &Merge) -> Result<(), Refusal> {
         let id = ProfileId { tenant: merge.tenant.clone(), customer: merge.customer.clone() };
         let mut profile = self.open_profile(&id);
-        let left_by = profile.merges().and_then(Merges::away).map(|away| away.merge);
+        let left_by = profile.away().map(|away| away.merge);
         match &merge.step {
             MergeStep::Expect { from } => self.expect(&mut profile, merge, from)?,
             MergeStep::Seal { into } => self.seal(&mut profile, merge, into)?,
@@ -197,7 +190,7 @@ impl<L: StateReader> Draft<'_, L> {
             MergeStep::Leave | MergeStep::Reopen => {}
         }
         self.store_profile(id, profile);
-        Ok(Outcome::Done)
+        Ok(())
     }
 
     fn expect(&self, profile: &mut Profile, merge: &Merge, from: &CustomerId) -> Result<(), Refusal> {
@@ -295,11 +288,7 @@ impl<L: StateReader> Draft<'_, L> {
 
     /// Moves an arrival from state `from` to state `to`, or removes it if `to` is `None`.
     fn arrive(&self, profile: &mut Profile, merge: MergeId, from: Arriving, to: Option<Arriving>) {
-        let Some(interactions) =
-            profile.interactions.as_mut().filter(|interactions| !interactions.merges.arrivals().is_empty())
-        else {
-            return;
-        };
+        let Some(interactions) = &mut profile.interactions else { return };
         let is_meant = |arrival: &Arrival| arrival.merge == merge && arrival.arriving == from;
         interactions.merges.change(|known| match to {
             None => known.arrivals.retain(|arrival| !is_meant(arrival)),
@@ -331,6 +320,5 @@ impl<L: StateReader> Draft<'_, L> {
 }
 
 fn is_sealed(profile: &Profile, merge: MergeId) -> bool {
-    let away = profile.merges().and_then(Merges::away);
-    away.is_some_and(|away| away.merge == merge && matches!(away.leaving, Leaving::Sealed(_)))
+    profile.away().is_some_and(|away| away.merge == merge && matches!(away.leaving, Leaving::Sealed(_)))
 }

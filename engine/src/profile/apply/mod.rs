@@ -189,8 +189,8 @@ fn run<L: StateReader>(
         return Err(Refusal::Fenced { need });
     }
     match &command.op {
-        ShardOp::PutProfile(put) => put_profile(draft, put),
-        ShardOp::PutRow(put) => put_row(draft, put),
+        ShardOp::PutProfile(put) => put_profile(draft, put)?,
+        ShardOp::PutRow(put) => put_row(draft, put)?,
         ShardOp::DeleteProfile { tenant, customer, unlinked } => {
             let id = ProfileId { tenant: tenant.clone(), customer: customer.clone() };
             let is_linked = |profile: &Profile| {
@@ -201,26 +201,18 @@ fn run<L: StateReader>(
                 return Err(Refusal::Moving);
             }
             draft.erase(id);
-            Ok(Outcome::Done)
         }
-        ShardOp::ListErasure { tenant, digest, is_visitor } => {
-            draft.list_erasure(tenant, *digest, *is_visitor);
-            Ok(Outcome::Done)
-        }
+        ShardOp::ListErasure { tenant, digest, is_visitor } => draft.list_erasure(tenant, *digest, *is_visitor),
         ShardOp::TrimHistory { tenant, customer, age_ms } => {
             let id = ProfileId { tenant: tenant.clone(), customer: customer.clone() };
             let mut profile = draft.open_profile(&id);
             profile.trim_history(draft.now(), *age_ms);
             draft.store_profile(id, profile);
-            Ok(Outcome::Done)
         }
-        ShardOp::KeepUpEvidence { tenant, upkeep } => {
-            draft.tally(tenant, [TallyUpdate::Upkeep(upkeep.clone())]);
-            Ok(Outcome::Done)
-        }
-        ShardOp::Take(take) => draft.take(take),
-        ShardOp::Respond(respond) => draft.respond(respond),
-        ShardOp::Event(event) => draft.record_event(event),
+        ShardOp::KeepUpEvidence { tenant, upkeep } => draft.tally(tenant, [TallyUpdate::Upkeep(upkeep.clone())]),
+        ShardOp::Take(take) => return draft.take(take),
+        ShardOp::Respond(respond) => return draft.respond(respond),
+        ShardOp::Event(event) => return draft.record_event(event),
         ShardOp::Release(release) => {
             let id = ProfileId { tenant: release.tenant.clone(), customer: release.customer.clone() };
             let mut profile = draft.open_active(&id)?;
@@ -229,22 +221,17 @@ fn run<L: StateReader>(
                 .as_mut()
                 .map_or(0, |interactions| interactions.release(draft, release.decision, &release.ranks));
             draft.store_profile(id, profile);
-            Ok(Outcome::Released { units: u32::try_from(units).unwrap_or(u32::MAX) })
+            return Ok(Outcome::Released { units: u32::try_from(units).unwrap_or(u32::MAX) });
         }
-        ShardOp::PatchProfile { tenant, customer, patch } => draft.patch(tenant, customer, patch),
-        ShardOp::Tick => Ok(lapse(draft, draft.now())),
-        ShardOp::Lapse(through) => Ok(lapse(draft, draft.now().min(*through))),
-        ShardOp::Fence(to) => {
-            draft.writes().fence = Some(*to);
-            Ok(Outcome::Done)
-        }
-        ShardOp::Level(to) => {
-            draft.writes().level = Some(*to);
-            Ok(Outcome::Done)
-        }
-        ShardOp::Escrow { generation, messages } => Ok(receive_all(draft, *generation, messages)),
-        ShardOp::Merge(merge) => draft.merge(merge),
+        ShardOp::PatchProfile { tenant, customer, patch } => draft.patch(tenant, customer, patch)?,
+        ShardOp::Tick => lapse(draft, draft.now()),
+        ShardOp::Lapse(through) => lapse(draft, draft.now().min(*through)),
+        ShardOp::Fence(to) => draft.writes().fence = Some(*to),
+        ShardOp::Level(to) => draft.writes().level = Some(*to),
+        ShardOp::Escrow { generation, messages } => receive_all(draft, *generation, messages),
+        ShardOp::Merge(merge) => draft.merge(merge)?,
     }
+    Ok(Outcome::Done)
 }
 
 /// Returns true if the operation was planned from the catalog, so that the fence applies to it.
@@ -271,17 +258,16 @@ fn was_decided(op: &ShardOp) -> bool {
 }
 
 /// Applies the ledger's totals, unless they are for another generation of the shard.
-fn receive_all<L: StateReader>(draft: &mut Draft<'_, L>, generation: u64, messages: &[EscrowMessage]) -> Outcome {
+fn receive_all<L: StateReader>(draft: &mut Draft<'_, L>, generation: u64, messages: &[EscrowMessage]) {
     if generation == draft.reader().generation() {
         for message in messages {
             receive(draft, message);
         }
     }
-    Outcome::Done
 }
 
 /// Removes expired data from the profiles and accounts that were due by `through`.
-fn lapse<L: StateReader>(draft: &mut Draft<'_, L>, through: Timestamp) -> Outcome {
+fn lapse<L: StateReader>(draft: &mut Draft<'_, L>, through: Timestamp) {
     let due = draft.reader().due(through);
     for id in due.profiles {
         if draft.reader().profile(&id).and_then(Profile::expiry).is_some_and(|expiry| expiry <= draft.now()) {
@@ -294,7 +280,6 @@ fn lapse<L: StateReader>(draft: &mut Draft<'_, L>, through: Timestamp) -> Outcom
     for id in due.accounts {
         draft.account(id);
     }
-    Outcome::Done
 }
 
 /// Applies the ledger's totals to one account.
@@ -327,7 +312,7 @@ pub fn are_segments_storable(segments: &[String]) -> bool {
     segments.len() <= SEGMENTS_PER_PROFILE && encode(&segments).len() <= ATTRIBUTE_BYTES
 }
 
-fn put_profile<L: StateReader>(draft: &mut Draft<'_, L>, put: &PutProfile) -> Result<Outcome, Refusal> {
+fn put_profile<L: StateReader>(draft: &mut Draft<'_, L>, put: &PutProfile) -> Result<(), Refusal> {
     let is_storable = put.attributes.as_deref().is_none_or(are_values_storable)
         && put.segments.as_deref().is_none_or(are_segments_storable);
     if !is_storable {
@@ -349,10 +334,10 @@ fn put_profile<L: StateReader>(draft: &mut Draft<'_, L>, put: &PutProfile) -> Re
     }
     draft.writes().names = names.fresh();
     draft.store_profile(id, profile);
-    Ok(Outcome::Done)
+    Ok(())
 }
 
-fn put_row<L: StateReader>(draft: &mut Draft<'_, L>, put: &PutRow) -> Result<Outcome, Refusal> {
+fn put_row<L: StateReader>(draft: &mut Draft<'_, L>, put: &PutRow) -> Result<(), Refusal> {
     if !are_values_storable(&put.columns) {
         return Err(Refusal::ProfileTooLarge);
     }
@@ -371,7 +356,7 @@ fn put_row<L: StateReader>(draft: &mut Draft<'_, L>, put: &PutRow) -> Result<Out
     }
     draft.writes().names = names.fresh();
     draft.store_profile(id, profile);
-    Ok(Outcome::Done)
+    Ok(())
 }
 
 /// Resolves names to symbols for one command, and predicts the symbols that new names will get.

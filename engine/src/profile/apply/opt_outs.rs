@@ -14,7 +14,7 @@ use crate::time::Timestamp;
 impl Profile {
     /// Returns the profile's opt-outs, or those that an alias keeps for the time after it ends.
     pub(crate) fn own_opt_outs(&self) -> &[OptOut] {
-        match self.merges().and_then(Merges::away) {
+        match self.away() {
             Some(Away { leaving: Leaving::Gone(_, kept), .. }) => kept,
             Some(_) | None => self.opt_outs(),
         }

@@ -6,7 +6,7 @@ use crate::expr::compare::fold_case;
 use crate::keys::{CustomerId, Symbol, TenantId};
 use crate::limits::INTERACTIONS_PER_PROFILE;
 use crate::profile::apply::draft::Draft;
-use crate::profile::apply::{Names, Outcome, Refusal, Responded};
+use crate::profile::apply::{Names, Refusal, Responded};
 use crate::profile::command::patch::{ProfilePatch, SetPatch};
 use crate::profile::state::{Named, Profile};
 use crate::profile::store::access::{ProfileId, StateReader};
@@ -19,11 +19,11 @@ impl<L: StateReader> Draft<'_, L> {
         tenant: &TenantId,
         customer: &CustomerId,
         patch: &ProfilePatch,
-    ) -> Result<Outcome, Refusal> {
+    ) -> Result<(), Refusal> {
         let id = ProfileId { tenant: tenant.clone(), customer: customer.clone() };
         if let Some(call) = &patch.idempotency {
             if self.first_answer(KeyKind::Event, &id, call)?.is_some() {
-                return Ok(Outcome::Done);
+                return Ok(());
             }
             self.keep_answer(KeyKind::Event, &id, call, Responded::default());
         }
@@ -42,7 +42,7 @@ impl<L: StateReader> Draft<'_, L> {
         }
         self.writes().names = names.fresh();
         self.store_profile(id, profile);
-        Ok(Outcome::Done)
+        Ok(())
     }
 }
 

@@ -12,7 +12,7 @@ use crate::primitives::counting::Window;
 use crate::profile::apply::draft::Draft;
 use crate::profile::command::trust::{Caller, Evictions};
 use crate::profile::command::{ShardOp, TakeAccount};
-use crate::profile::state::merges::{Merges, unlink};
+use crate::profile::state::merges::unlink;
 use crate::profile::state::{InteractionHistory, Profile, Visitor};
 use crate::profile::store::access::{ProfileId, StateReader, TallyUpdate};
 use crate::profile::store::key_table::KeyKind;
@@ -46,14 +46,13 @@ impl Profile {
         if !self.has_data() {
             return Some(visitor.opt_out_expiry());
         }
-        let alias = self.merges().and_then(Merges::away).and_then(|away| away.leaving.until());
+        let alias = self.away().and_then(|away| away.leaving.until());
         alias.max(Some(visitor.until))
     }
 
     /// Returns true if a visitor may be evicted. A backup needs both sides of a recent merge.
     pub(crate) fn is_evictable(&self, now: Timestamp) -> bool {
-        let away = self.merges().and_then(Merges::away);
-        !self.is_merging() && away.is_none_or(|away| now.since_ms(away.at) >= ALIAS_UNEVICTABLE_MS)
+        !self.is_merging() && self.away().is_none_or(|away| now.since_ms(away.at) >= ALIAS_UNEVICTABLE_MS)
     }
 
     /// Frees the interactions of a visitor if they hold only opt-outs.

@@ -178,6 +178,16 @@ impl Profile {
         self.interactions.as_ref().map(|interactions| &interactions.merges)
     }
 
+    /// Returns the merge that moved this profile into another, or is about to.
+    pub(crate) fn away(&self) -> Option<&Away> {
+        self.merges()?.away()
+    }
+
+    /// Returns the reservations of global caps that the profile held when it was sealed; empty if it is not sealed.
+    pub(crate) fn sealed_reservations(&self) -> &[Reservation] {
+        if let Some(Away { leaving: Leaving::Sealed(held), .. }) = self.away() { held } else { &[] }
+    }
+
     /// Returns true if the profile is part of an unfinished merge.
     pub(crate) fn is_merging(&self) -> bool {
         self.merges().is_some_and(Merges::is_open)
