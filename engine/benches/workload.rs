@@ -404,7 +404,7 @@ impl Workload {
             let category = offer.body.category_id.as_ref().and_then(|id| catalog.categories().key_of(&id.0));
             let channel = catalog.channel_of(placement).expect("of the channel");
             let exposure = Exposure::new(NOW.plus_ms(-age), offer.key, creative, channel, placement);
-            profile.exposures.push(exposure.in_category(category));
+            profile.push_exposure(exposure.in_category(category));
             for cap in catalog.caps(offer.key) {
                 let used = Used::Calendar(frame.week, 1 + dice.below(3));
                 if interactions.cap_uses.of(cap.cap).is_empty() {

@@ -1,6 +1,6 @@
 //! The tenant's calendar: local times in its time zone, and the boundaries of its days, weeks and months.
 
-use std::sync::OnceLock;
+use std::sync::LazyLock;
 
 use jiff::civil::{Date, DateTime, Weekday};
 use jiff::tz::{TimeZone, TimeZoneDatabase};
@@ -71,22 +71,14 @@ impl Calendar {
     /// # Errors
     /// If the zone's name is unknown.
     pub fn new(zone_name: &str, week_start: WeekStart) -> Result<Self, UnknownZone> {
-        let zone = bundled().get(zone_name).map_err(|_| UnknownZone(zone_name.to_owned()))?;
-        let week_start = match week_start {
-            WeekStart::Monday => Weekday::Monday,
-            WeekStart::Tuesday => Weekday::Tuesday,
-            WeekStart::Wednesday => Weekday::Wednesday,
-            WeekStart::Thursday => Weekday::Thursday,
-            WeekStart::Friday => Weekday::Friday,
-            WeekStart::Saturday => Weekday::Saturday,
-            WeekStart::Sunday => Weekday::Sunday,
-        };
-        Ok(Calendar { zone, week_start })
+        let zone = ZONES.get(zone_name).map_err(|_| UnknownZone(zone_name.to_owned()))?;
+        // `WeekStart` lists the days in order, from Monday.
+        Ok(Calendar { zone, week_start: Weekday::Monday.wrapping_add(week_start as u8) })
     }
 
     /// Returns the same calendar in another IANA zone; `None` if the name is unknown.
     pub fn in_zone(&self, zone_name: &str) -> Option<Self> {
-        Some(Calendar { zone: bundled().get(zone_name).ok()?, week_start: self.week_start })
+        Some(Calendar { zone: ZONES.get(zone_name).ok()?, week_start: self.week_start })
     }
 
     /// Returns the local wall-clock time at `at` and the periods that contain it.
@@ -181,9 +173,7 @@ impl Calendar {
     }
 
     fn local(&self, at: Timestamp) -> ZonedDateTime {
-        jiff::Timestamp::from_millisecond(at.0.clamp(EARLIEST_MS, LATEST_MS))
-            .expect("clamped to years that jiff knows")
-            .to_zoned_datetime(self.zone.clone())
+        to_jiff(at).to_zoned_datetime(self.zone.clone())
     }
 
     fn span_of(&self, period: Period, date: Date) -> Span {
@@ -212,10 +202,12 @@ impl Calendar {
     }
 }
 
-/// Returns the bundled time zone database. The host's is never used, because all replicas must agree.
-fn bundled() -> &'static TimeZoneDatabase {
-    static ZONES: OnceLock<TimeZoneDatabase> = OnceLock::new();
-    ZONES.get_or_init(TimeZoneDatabase::bundled)
+/// The bundled time zone database. The host's is never used, because all replicas must agree.
+static ZONES: LazyLock<TimeZoneDatabase> = LazyLock::new(TimeZoneDatabase::bundled);
+
+/// Converts an instant to jiff's type, clamped to the years that jiff supports.
+fn to_jiff(at: Timestamp) -> jiff::Timestamp {
+    jiff::Timestamp::from_millisecond(at.0.clamp(EARLIEST_MS, LATEST_MS)).expect("clamped to years that jiff knows")
 }
 
 fn wall_clock(local: &ZonedDateTime) -> (u8, u16) {
@@ -225,9 +217,7 @@ fn wall_clock(local: &ZonedDateTime) -> (u8, u16) {
 
 /// Formats an instant as ISO 8601 in UTC.
 pub fn iso(at: Timestamp) -> String {
-    jiff::Timestamp::from_millisecond(at.0.clamp(EARLIEST_MS, LATEST_MS))
-        .expect("clamped to years that jiff knows")
-        .to_string()
+    to_jiff(at).to_string()
 }
 
 choice! {

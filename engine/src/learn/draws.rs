@@ -4,17 +4,17 @@
 use crate::keys::OfferKey;
 use crate::primitives::stable_hash::{GAMMA, mix};
 
-/// The purpose of a random draw. Different purposes of one decision draw independently.
+/// The purpose of a random draw. Its number is mixed into the seed, so different purposes draw independently.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Purpose {
     /// Sampling an offer's propensity from its posterior distribution.
-    Posterior,
+    Posterior = 1,
     /// The choice between exploring and exploiting.
-    Explores,
+    Explores = 2,
     /// Drawing an offer's random propensity in a decision that explores.
-    Explored,
+    Explored = 3,
     /// The rounding of a model's value for calibration.
-    Rounding,
+    Rounding = 4,
 }
 
 /// A sequence of pseudorandom numbers, seeded by a hash: SplitMix64 (Steele, Lea and Flood, *Fast splittable
@@ -42,14 +42,8 @@ impl Draws {
     }
 
     fn begin(seed: u64, purpose: Purpose, offer: u32) -> Self {
-        let purpose: u64 = match purpose {
-            Purpose::Posterior => 1,
-            Purpose::Explores => 2,
-            Purpose::Explored => 3,
-            Purpose::Rounding => 4,
-        };
         // Neighboring offers of neighboring seeds have nothing in common after being mixed twice.
-        Draws(mix(seed ^ mix(purpose << 32 | u64::from(offer))))
+        Draws(mix(seed ^ mix((purpose as u64) << 32 | u64::from(offer))))
     }
 
     fn next(&mut self) -> u64 {

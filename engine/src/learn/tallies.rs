@@ -75,16 +75,16 @@ impl Tallies {
     pub fn sum<'a>(shards: impl IntoIterator<Item = &'a Tallies>) -> Self {
         let mut sum = Tallies::default();
         for shard in shards {
-            add(&mut sum.all, &shard.all);
+            sum.all = sum.all.combine(shard.all, u64::saturating_add);
             sum.offers.extend_from_slice(&shard.offers);
             sum.categories.extend_from_slice(&shard.categories);
             sum.strata.extend_from_slice(&shard.strata);
             sum.receptions.extend_from_slice(&shard.receptions);
         }
-        unite(&mut sum.offers, add);
-        unite(&mut sum.categories, add);
-        unite(&mut sum.strata, Cohorts::add);
-        unite(&mut sum.receptions, add);
+        unite(&mut sum.offers);
+        unite(&mut sum.categories);
+        unite(&mut sum.strata);
+        unite(&mut sum.receptions);
         sum
     }
 
@@ -103,19 +103,14 @@ impl Tallies {
     }
 }
 
-fn add(into: &mut Tally, more: &Tally) {
-    into.shown = into.shown.saturating_add(more.shown);
-    into.positive = into.positive.saturating_add(more.positive);
-}
-
 /// Sorts the entries, and adds up entries with the same key.
-fn unite<K: Ord + Copy, T>(entries: &mut Vec<(K, T)>, add: fn(&mut T, &T)) {
+fn unite<K: Ord + Copy, C: Counter>(entries: &mut Vec<(K, C)>) {
     // Each shard's are sorted already: the stable sort merges such runs.
     entries.sort_by_key(|(key, _)| *key);
     entries.dedup_by(|later, kept| {
         let is_same = later.0 == kept.0;
         if is_same {
-            add(&mut kept.1, &later.1);
+            kept.1 = kept.1.combine(later.1, u64::saturating_add);
         }
         is_same
     });

@@ -25,8 +25,7 @@ use proffer_engine::profile::command::{
 use proffer_engine::profile::state::metrics::Metrics;
 use proffer_engine::profile::state::view::{EscrowView, Free, Instant};
 use proffer_engine::profile::state::{
-    BucketingId, CapUse, Exposure, Exposures, InteractionHistory, Named, OutcomeRecord, PolicyHold, Profile,
-    Reservation, Used,
+    BucketingId, CapUse, Exposure, InteractionHistory, Named, OutcomeRecord, PolicyHold, Profile, Reservation, Used,
 };
 use proffer_engine::profile::store::access::{ProfileId, StateReader, StateWriter};
 use proffer_engine::profile::store::shard::ShardState;
@@ -298,7 +297,7 @@ fn profile(catalog: &TenantCatalog, symbols: &mut Symbols, at: &Instant, dice: &
         attributes: sorted(attributes),
         segments: segments.into(),
         rows,
-        exposures: Exposures::default(),
+        exposures: Box::default(),
         ..Profile::default()
     };
     let mut interactions = InteractionHistory::default();
@@ -408,7 +407,7 @@ fn happen(
                 if creatives.is_empty() || dice.chance(30) { CreativeKey::NONE } else { dice.pick(&creatives) };
             let placement = dice.pick(&[PlacementKey(0), PlacementKey(1), PlacementKey(2), PlacementKey::NONE]);
             let seen = Exposure::new(ago(at, dice), offer, creative, channel, placement);
-            profile.exposures.push(seen.in_category(category));
+            profile.push_exposure(seen.in_category(category));
         }
         10 | 11 => interactions.outcomes.push(OutcomeRecord {
             at: ago(at, dice),

@@ -23,7 +23,7 @@ fn scene() -> Scene {
     }
     let (at, offer, category) = (scene.now.plus_ms(-2 * HOUR_MS), scene.key("a"), Some(CategoryKey(0)));
     let seen = Exposure::new(at, offer, CreativeKey::NONE, ChannelKey(0), PlacementKey::NONE);
-    scene.profile.exposures.push(seen.in_category(category));
+    scene.profile.push_exposure(seen.in_category(category));
     let dismissed = OutcomeRecord {
         at,
         offer,

@@ -118,7 +118,7 @@ impl Scene {
             ChannelKey(0),
             PlacementKey::NONE,
         );
-        self.profile.exposures.push(seen);
+        self.profile.push_exposure(seen);
         self
     }
 

@@ -13,7 +13,7 @@ use crate::profile::apply::{Names, Refusal};
 use crate::profile::command::trust::Trust;
 use crate::profile::command::{Merge, MergeStep, ProfileTransfer, TakeAccount};
 use crate::profile::state::merges::{Arrival, Arriving, Away, Leaving, MergeId, Merges, unlink};
-use crate::profile::state::{InteractionHistory, Lapsed, Profile, Reservation};
+use crate::profile::state::{InteractionHistory, Profile, Reservation};
 use crate::profile::store::access::{ProfileId, StateReader};
 use crate::profile::store::shard::ShardState;
 use crate::profile::store::symbols::Symbols;
@@ -312,8 +312,8 @@ impl<L: StateReader> Draft<'_, L> {
             let interactions = profile.interactions.get_or_insert_default();
             if is_taken {
                 interactions.reservations.insert(*unit);
-            } else if interactions.decisions.iter().any(|record| record.decision == unit.decision) {
-                interactions.lapsed.push(Lapsed { decision: unit.decision, rank: unit.rank, cap: unit.cap });
+            } else {
+                interactions.note_lapsed(unit);
             }
         }
     }

@@ -29,7 +29,7 @@ use crate::profile::state::merges::MergeId;
 use crate::profile::state::metrics::{MetricUpdates, Series};
 use crate::profile::state::orders::Order;
 use crate::profile::state::pages::PageKey;
-use crate::profile::state::{Exposures, InteractionHistory, Reservation};
+use crate::profile::state::{Exposure, InteractionHistory, Reservation};
 use crate::profile::tallies::evidence::Upkeep;
 use crate::profile::tallies::evidence_rules::Provenance;
 use crate::profile::tallies::experiments::Enrollment;
@@ -512,7 +512,7 @@ pub struct ProfileTransfer {
     /// The profile's rows by schema, with their columns by name.
     pub rows: Vec<(SchemaKey, Vec<(String, Value)>)>,
     /// Impressions, oldest first.
-    pub exposures: Exposures,
+    pub exposures: Box<[Exposure]>,
     /// The interaction history, without the merge state.
     pub interactions: Option<Box<InteractionHistory>>,
     /// The reservations of global caps that the profile held before it was sealed.

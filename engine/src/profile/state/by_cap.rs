@@ -82,15 +82,6 @@ impl<T: OfCap> FromIterator<T> for ByCap<T> {
     }
 }
 
-impl<T> IntoIterator for ByCap<T> {
-    type Item = T;
-    type IntoIter = std::vec::IntoIter<T>;
-
-    fn into_iter(self) -> Self::IntoIter {
-        self.0.into_iter()
-    }
-}
-
 // Decoding sorts the list, so that damaged bytes cannot break the binary searches.
 impl<C, T: OfCap + Decode<C>> Decode<C> for ByCap<T> {
     fn decode<D: Decoder<Context = C>>(decoder: &mut D) -> Result<Self, DecodeError> {

@@ -34,7 +34,7 @@ impl Profile {
             return Err(Refusal::ProfileTooLarge);
         }
         let exposures = self.exposures.iter().chain(other.exposures.iter()).copied();
-        self.exposures = in_order(exposures, Exposure::at).into_iter().collect();
+        self.exposures = in_order(exposures, Exposure::at).into();
         if let Some(interactions) = other.interactions {
             self.interactions.get_or_insert_default().take_in(*interactions, scope)?;
         }
@@ -65,13 +65,13 @@ impl InteractionHistory {
         self.crowds.append(&mut other.crowds);
         self.add_older(&other);
         self.outcomes = in_order(self.outcomes.drain(..).chain(other.outcomes), |outcome| outcome.at);
-        for used in other.cap_uses {
+        for used in other.cap_uses.iter().cloned() {
             match self.cap_uses.of_mut(used.cap) {
                 [known, ..] => known.add(used),
                 [] => self.cap_uses.insert(used),
             }
         }
-        other.reservations.into_iter().for_each(|unit| self.reservations.insert(unit));
+        other.reservations.iter().for_each(|unit| self.reservations.insert(*unit));
         self.policy_holds.append(&mut other.policy_holds);
         self.pages = in_order(self.pages.drain(..).chain(other.pages), |given| given.until);
         self.orders.0 = in_order(self.orders.0.drain(..).chain(other.orders.0), |order| order.until);

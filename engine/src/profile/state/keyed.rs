@@ -50,14 +50,8 @@ impl KeyedCalls {
 
     /// Drops the answers whose keys have expired.
     pub(crate) fn lapse(&mut self, now: Timestamp) {
-        let bytes = &mut self.bytes;
-        self.calls.retain(|keyed| {
-            let stays = now < keyed.until;
-            if !stays {
-                *bytes -= keyed.bytes();
-            }
-            stays
-        });
+        let expired = self.calls.extract_if(.., |keyed| keyed.until <= now);
+        self.bytes -= expired.map(|keyed| keyed.bytes()).sum::<u64>();
     }
 
     /// Returns the total bytes of the stored answers. O(1).

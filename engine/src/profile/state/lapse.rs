@@ -49,7 +49,7 @@ impl Profile {
         self.interactions.as_ref().and_then(|interactions| interactions.due.0).into_iter().chain(self.expiry()).min()
     }
 
-    /// Appends an impression.
+    /// Appends an impression, and moves the offer's earlier impressions into its category.
     pub(crate) fn expose(&mut self, exposure: Exposure) {
         if let Some(category) = exposure.category() {
             let crowds =
@@ -58,7 +58,15 @@ impl Profile {
                 *earlier = earlier.in_category(Some(category));
             }
         }
-        self.exposures.push(exposure);
+        self.push_exposure(exposure);
+    }
+
+    /// Appends an impression, and leaves the earlier ones unchanged. O(impressions).
+    pub fn push_exposure(&mut self, exposure: Exposure) {
+        let mut list = std::mem::take(&mut self.exposures).into_vec();
+        list.reserve_exact(1);
+        list.push(exposure);
+        self.exposures = list.into_boxed_slice();
     }
 
     /// Frees unused memory, including an empty interaction history, and computes the profile's next due time.
@@ -109,9 +117,10 @@ impl Profile {
             return;
         }
         let interactions = self.interactions.get_or_insert_default();
-        for seen in self.exposures.drain_first(old) {
-            interactions.fold(&seen, 1);
+        for seen in &self.exposures[..old] {
+            interactions.fold(seen, 1);
         }
+        self.exposures = self.exposures[old..].into();
         for (last, times) in
             interactions.crowds.extract_if(.., |(last, _)| now.since_ms(last.at()) >= age_ms).collect::<Vec<_>>()
         {
@@ -186,19 +195,19 @@ impl InteractionHistory {
         draft: &mut Draft<'_, L>,
         goes: impl Fn(&Reservation) -> bool,
     ) -> usize {
-        let before = self.reservations.len();
-        let (decisions, lapsed) = (&self.decisions, &mut self.lapsed);
-        self.reservations.retain(|held| {
-            let stays = !goes(held);
-            if !stays {
-                draft.give_back(held.account);
-                if decisions.iter().any(|record| record.decision == held.decision) {
-                    lapsed.push(Lapsed { decision: held.decision, rank: held.rank, cap: held.cap });
-                }
-            }
-            stays
-        });
-        before - self.reservations.len()
+        let released = self.reservations.take(goes);
+        for held in &released {
+            draft.give_back(held.account);
+            self.note_lapsed(held);
+        }
+        released.len()
+    }
+
+    /// Records that a reservation ended unused, if its decision can still get outcomes.
+    pub(crate) fn note_lapsed(&mut self, held: &Reservation) {
+        if self.decisions.iter().any(|record| record.decision == held.decision) {
+            self.lapsed.push(Lapsed { decision: held.decision, rank: held.rank, cap: held.cap });
+        }
     }
 
     /// Releases the reservations, policy holds and page entries of a decision's unshown propositions. Empty `ranks`

@@ -249,16 +249,13 @@ impl Kept {
 
 /// Merges the tallies in each fixed interval of `grain` milliseconds into one, at the time of the latest.
 fn coarsen(buckets: &mut Vec<(Timestamp, Tally)>, grain: i64) {
-    let mut fewer: Vec<(Timestamp, Tally)> = Vec::with_capacity(buckets.len());
-    for (at, tally) in buckets.drain(..) {
-        match fewer.last_mut() {
-            Some((last, all)) if last.0.div_euclid(grain) == at.0.div_euclid(grain) => {
-                (*last, *all) = (at, all.with(tally));
-            }
-            Some(_) | None => fewer.push((at, tally)),
+    buckets.dedup_by(|(at, tally), (last, all)| {
+        let is_same_interval = last.0.div_euclid(grain) == at.0.div_euclid(grain);
+        if is_same_interval {
+            (*last, *all) = (*at, all.with(*tally));
         }
-    }
-    *buckets = fewer;
+        is_same_interval
+    });
 }
 
 /// All series of a profile, sorted by metric and group.
@@ -292,11 +289,9 @@ impl Metrics {
 
     /// Counts one occurrence in its series. O(series + buckets).
     pub(crate) fn feed(&mut self, feed: &Feed, now: Timestamp) {
-        if self.0.iter().any(|series| series.metric == feed.metric && series.generation > feed.generation) {
-            // Counted by what the metric meant before: that is over.
+        if !self.adopt_generation(feed.metric, feed.generation) {
             return;
         }
-        self.0.retain(|series| series.metric != feed.metric || series.generation == feed.generation);
         match self.0.binary_search_by(|series| key(series).cmp(&(feed.metric, &feed.group))) {
             Ok(place) => {
                 let series = &mut self.0[place];
@@ -306,21 +301,20 @@ impl Metrics {
                 }
             }
             Err(place) => {
-                self.0.insert(
-                    place,
-                    Series {
-                        metric: feed.metric,
-                        group: feed.group.clone(),
-                        generation: feed.generation,
-                        fed_at: now,
-                        kept: Kept::of(feed.window, feed.number, now),
-                    },
-                );
-                if self.0.len() > METRIC_SERIES_PER_PROFILE {
-                    self.drop_stalest();
-                }
+                let Feed { metric, generation, ref group, window, number, .. } = *feed;
+                let kept = Kept::of(window, number, now);
+                self.insert(place, Series { metric, group: group.clone(), generation, fed_at: now, kept });
             }
         }
+    }
+
+    /// Drops the series of a metric's earlier generations. Returns false, and drops nothing, if a later one exists.
+    fn adopt_generation(&mut self, metric: MetricKey, generation: u32) -> bool {
+        let is_outdated = self.0.iter().any(|series| series.metric == metric && series.generation > generation);
+        if !is_outdated {
+            self.0.retain(|series| series.metric != metric || series.generation == generation);
+        }
+        !is_outdated
     }
 
     /// Returns the tally of a series that holds an occurrence that was counted `at`, unless the window has moved past
@@ -346,29 +340,27 @@ impl Metrics {
     /// Adds the series of another profile of the same person. Their expired tallies must already be removed.
     pub(crate) fn take_in(&mut self, other: Metrics) {
         for series in other.0 {
-            if self.0.iter().any(|known| known.metric == series.metric && known.generation > series.generation) {
+            if !self.adopt_generation(series.metric, series.generation) {
                 continue;
             }
-            self.0.retain(|known| known.metric != series.metric || known.generation == series.generation);
             match self.0.binary_search_by(|known| key(known).cmp(&key(&series))) {
                 Ok(place) => {
                     let known = &mut self.0[place];
                     known.fed_at = known.fed_at.max(series.fed_at);
                     known.kept.take_in(series.kept);
                 }
-                Err(place) => {
-                    self.0.insert(place, series);
-                    if self.0.len() > METRIC_SERIES_PER_PROFILE {
-                        self.drop_stalest();
-                    }
-                }
+                Err(place) => self.insert(place, series),
             }
         }
     }
 
-    /// Drops the least recently updated group of the metric with the most groups, so that one metric cannot crowd out
-    /// the others. Ungrouped series are kept: they always fit.
-    fn drop_stalest(&mut self) {
+    /// Inserts a series. A full table then drops the least recently updated group of the metric with the most groups,
+    /// so that one metric cannot crowd out the others. Ungrouped series are kept: they always fit.
+    fn insert(&mut self, place: usize, series: Series) {
+        self.0.insert(place, series);
+        if self.0.len() <= METRIC_SERIES_PER_PROFILE {
+            return;
+        }
         let grouped = || self.0.iter().enumerate().filter(|(_, series)| series.group != Group::default());
         let mut groups = BTreeMap::<MetricKey, usize>::new();
         grouped().for_each(|(_, series)| *groups.entry(series.metric).or_default() += 1);

@@ -53,8 +53,8 @@ pub struct Profile {
     pub segments: Box<[Symbol]>,
     /// Rows by schema, sorted by schema.
     pub rows: Vec<(SchemaKey, Named)>,
-    /// Impressions, oldest first.
-    pub exposures: Exposures,
+    /// Impressions, oldest first. The list has no spare capacity, because most profiles are idle most of the time.
+    pub exposures: Box<[Exposure]>,
     /// Outcomes, reservations and all other history. Most profiles have none.
     pub interactions: Option<Box<InteractionHistory>>,
     /// The last visit and expiry of a visitor; `None` for a customer.
@@ -83,48 +83,6 @@ pub struct Exposure {
     pub channel: ChannelKey,
     /// The category (16 bits), placement (22 bits) and time (42 bits), lowest bits first.
     packed: [u16; 5],
-}
-
-/// A profile's impressions, oldest first. The list has no spare capacity, because most profiles are idle most of the
-/// time.
-#[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
-pub struct Exposures(Box<[Exposure]>);
-
-impl Exposures {
-    /// Appends an impression. O(impressions).
-    pub fn push(&mut self, exposure: Exposure) {
-        let mut list = std::mem::take(&mut self.0).into_vec();
-        list.reserve_exact(1);
-        list.push(exposure);
-        self.0 = list.into_boxed_slice();
-    }
-
-    /// Removes and returns the oldest `count` impressions.
-    pub(crate) fn drain_first(&mut self, count: usize) -> Vec<Exposure> {
-        let mut first = std::mem::take(&mut self.0).into_vec();
-        self.0 = first.split_off(count).into_boxed_slice();
-        first
-    }
-}
-
-impl std::ops::Deref for Exposures {
-    type Target = [Exposure];
-
-    fn deref(&self) -> &[Exposure] {
-        &self.0
-    }
-}
-
-impl std::ops::DerefMut for Exposures {
-    fn deref_mut(&mut self) -> &mut [Exposure] {
-        &mut self.0
-    }
-}
-
-impl FromIterator<Exposure> for Exposures {
-    fn from_iter<I: IntoIterator<Item = Exposure>>(exposures: I) -> Self {
-        Exposures(exposures.into_iter().collect())
-    }
 }
 
 const PLACEMENT_BITS: u32 = 22;

@@ -4,7 +4,7 @@ use crate::keys::{CapKey, CategoryKey, OfferKey, SchemaKey};
 use crate::primitives::counting::Window;
 use crate::profile::command::{Counted, OptOut, TakeAccount};
 use crate::profile::state::metrics::Metrics;
-use crate::profile::state::{Answer, Exposure, Exposures, InteractionHistory, Named, OutcomeRecord, Profile, Used};
+use crate::profile::state::{Answer, Exposure, InteractionHistory, Named, OutcomeRecord, Profile, Used};
 use crate::profile::tallies::experiments::Experiments;
 use crate::time::{Day, Timestamp};
 
@@ -35,7 +35,7 @@ impl Profile {
             metrics: all.metrics.clone(),
             ..InteractionHistory::default()
         });
-        Profile { exposures: Exposures::default(), interactions: interactions.map(Box::new), ..self.clone() }
+        Profile { exposures: Box::default(), interactions: interactions.map(Box::new), ..self.clone() }
     }
 
     /// Returns the number of matching impressions in `window` at `now`, plus the unexpired holds of strict policies.

@@ -74,18 +74,13 @@ impl Profile {
         crowds.sort_by_key(|(last, _)| (thing(last), last.at()));
         let room = kept(EXPOSURES_PER_PROFILE);
         for grain in GRAINS.into_iter().map(Some).chain([None]) {
-            let mut fewer: Vec<(Exposure, u32)> = Vec::with_capacity(crowds.len());
-            for (later, more) in crowds {
-                match fewer.last_mut() {
-                    Some((last, times))
-                        if thing(last) == thing(&later) && are_together(last.at(), later.at(), grain, now) =>
-                    {
-                        (*last, *times) = (later, times.saturating_add(more));
-                    }
-                    Some(_) | None => fewer.push((later, more)),
+            crowds.dedup_by(|(later, more), (last, times)| {
+                let is_merged = thing(last) == thing(later) && are_together(last.at(), later.at(), grain, now);
+                if is_merged {
+                    (*last, *times) = (*later, times.saturating_add(*more));
                 }
-            }
-            crowds = fewer;
+                is_merged
+            });
             if crowds.len() <= room {
                 break;
             }

@@ -20,7 +20,7 @@ use crate::profile::state::orders::{Entry, OrderRecord};
 use crate::profile::state::pages::PageOffer;
 use crate::profile::state::{
     Answer, BucketingId, CapUse, DecisionRecord, Exposure, InteractionHistory, Lapsed, Named, OutcomeRecord,
-    PolicyHold, Profile, Reservation, Used,
+    PolicyHold, Profile, Reservation,
 };
 use crate::profile::tallies::experiments::{Opened, Participation, Reaction};
 use crate::profile::tallies::phases::Side;
@@ -106,17 +106,13 @@ impl Profile {
 
 impl InteractionHistory {
     fn weight(&self) -> usize {
-        let times = self.cap_uses.iter().map(|use_of| match &use_of.used {
-            Used::Rolling(times) => size_of_val(times.as_slice()),
-            Used::Lifetime(_) | Used::Calendar(..) => 0,
-        });
         let mandatory = self.mandatory.as_ref().map_or(0, |(_, offers)| size_of_val(offers.as_slice()));
         size_of::<InteractionHistory>()
             + size_of_val(self.crowds.as_slice())
             + size_of_val(self.older.as_slice())
             + size_of_val(self.outcomes.as_slice())
             + size_of_val(&*self.cap_uses)
-            + times.sum::<usize>()
+            + self.rolling_times() * size_of::<Timestamp>()
             + size_of_val(&*self.reservations)
             + size_of_val(self.policy_holds.as_slice())
             + size_of_val(self.opt_outs.as_slice())

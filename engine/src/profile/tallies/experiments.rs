@@ -199,9 +199,7 @@ impl Participation {
             Err(_) => {}
         }
     }
-}
 
-impl Participation {
     /// Merges two participations of one person. The earlier one decides the arm, the phase and the first offers.
     fn take_in(&mut self, other: Participation) {
         let mut later = other;

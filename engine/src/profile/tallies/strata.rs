@@ -97,22 +97,12 @@ impl Cohort {
     pub fn rate(&self) -> Option<f64> {
         (self.weights > 0).then(|| self.converted_weights.min(self.weights) as f64 / self.weights as f64)
     }
-
-    /// Adds the counts and weights of another cohort.
-    pub fn add(&mut self, more: &Cohort) {
-        self.customers = self.customers.saturating_add(more.customers);
-        self.converted = self.converted.saturating_add(more.converted);
-        self.weights = self.weights.saturating_add(more.weights);
-        self.converted_weights = self.converted_weights.saturating_add(more.converted_weights);
-        self.squared_weights = self.squared_weights.saturating_add(more.squared_weights);
-    }
 }
 
 impl Cohorts {
     /// Adds the treated and control cohorts of `more`.
     pub fn add(&mut self, more: &Cohorts) {
-        self.treated.add(&more.treated);
-        self.control.add(&more.control);
+        *self = self.combine(*more, u64::saturating_add);
     }
 }
 
