@@ -3,7 +3,6 @@
 use bincode::{Decode, Encode};
 
 use crate::model::offer::{CapPer, CapWindow};
-use crate::model::policy::{CrossChannelCap, CustomerTotalCap, FrequencyCap, TotalPeriod};
 use crate::time::{CalendarFrame, DAY_MS, HOUR_MS, Period, Span, Timestamp};
 
 /// Returns the window in which a cap counts at the instant of `frame`.
@@ -32,40 +31,6 @@ pub fn rolling_ms(period: Period) -> i64 {
         Period::Week => 7 * DAY_MS,
         Period::Month => 30 * DAY_MS,
     }
-}
-
-/// Returns the window and the value of each limit that a `frequency_cap` policy sets: daily, weekly, monthly, total.
-pub fn frequency_limits(config: &FrequencyCap, frame: &CalendarFrame) -> impl Iterator<Item = (Window, u64)> {
-    let per = |period| period_window(period, config.window, frame);
-    [
-        (per(Period::Day), config.max_per_day),
-        (per(Period::Week), config.max_per_week),
-        (per(Period::Month), config.max_per_month),
-        (Window::Lifetime, config.max_total),
-    ]
-    .into_iter()
-    .filter_map(|(window, limit)| Some((window, limit?)))
-}
-
-/// Returns the window and the limit of a `customer_total_cap` policy.
-pub fn total_limit(config: &CustomerTotalCap, frame: &CalendarFrame) -> (Window, u64) {
-    let window = match config.period_type {
-        TotalPeriod::Daily => period_window(Period::Day, config.window, frame),
-        TotalPeriod::Weekly => period_window(Period::Week, config.window, frame),
-        TotalPeriod::Monthly => period_window(Period::Month, config.window, frame),
-        TotalPeriod::Alltime => Window::Lifetime,
-    };
-    (window, config.max_total)
-}
-
-/// Returns the window and the limit of a `cross_channel_cap` policy.
-pub fn cross_channel_limit(config: &CrossChannelCap) -> (Window, u64) {
-    (rolling_days(config.period_days), config.max_total)
-}
-
-/// Returns a rolling window of `days` × 24 hours.
-pub fn rolling_days(days: f64) -> Window {
-    Window::Rolling { ms: days_ms(days) }
 }
 
 /// Converts days of 24 hours to milliseconds, rounding and saturating.
@@ -122,24 +87,6 @@ mod tests {
         assert_eq!(cap_window(CapPer::Month, CapWindow::Rolling, &frame), Window::Rolling { ms: 30 * DAY_MS });
         assert_eq!(cap_window(CapPer::Hours(6), CapWindow::Rolling, &frame), Window::Rolling { ms: 6 * HOUR_MS });
         assert_eq!(cap_window(CapPer::Lifetime, CapWindow::Calendar, &frame), Window::Lifetime);
-    }
-
-    #[test]
-    fn frequency_limits_are_those_given() {
-        let frame = frame();
-        let config = FrequencyCap {
-            max_per_day: Some(1),
-            max_per_week: None,
-            max_per_month: Some(9),
-            max_total: Some(20),
-            window: CapWindow::Calendar,
-            enforcement: crate::model::offer::Enforcement::Soft,
-        };
-        let limits: Vec<_> = frequency_limits(&config, &frame).collect();
-        assert_eq!(
-            limits,
-            [(Window::Calendar(frame.day), 1), (Window::Calendar(frame.month), 9), (Window::Lifetime, 20)]
-        );
     }
 
     #[test]

@@ -11,6 +11,7 @@ mod metrics;
 mod models;
 mod pacing;
 mod policies;
+mod policy_limits;
 mod references;
 mod regressions;
 mod requests;

@@ -16,6 +16,7 @@ mod limits;
 mod metrics;
 mod models;
 mod policies;
+pub mod policy_limits;
 mod propensity;
 mod rules;
 mod scoring;

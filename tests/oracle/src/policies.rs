@@ -6,15 +6,14 @@ use super::case::{Case, OfferRow};
 use super::choice::{Choice, Choices};
 use super::creatives::CreativeRow;
 use super::flow::selects;
+use super::policy_limits::{cross_channel_limit, frequency_limits, total_limit};
 use super::slots::Slot;
 use proffer_engine::catalog::CapOrigin;
 use proffer_engine::keys::{CategoryKey, OfferKey, PolicyKey};
 use proffer_engine::model::policy::{BudgetExhausted, ContactPolicy, OutcomeAction, OutcomeBased, PolicyConfig};
 use proffer_engine::model::rule::{Scope, ScopeKind};
 use proffer_engine::model::{Entity, Status};
-use proffer_engine::primitives::counting::{
-    Window, cross_channel_limit, days_ms, frequency_limits, hours_ms, total_limit,
-};
+use proffer_engine::primitives::counting::{Window, days_ms, hours_ms};
 use proffer_engine::primitives::schedule::LocalHours;
 use proffer_engine::profile::command::Counted;
 

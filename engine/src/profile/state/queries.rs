@@ -1,6 +1,6 @@
 //! The questions that a decision asks of a profile: impressions, fatigue and the use of caps.
 
-use crate::keys::{CapKey, CategoryKey, OfferKey, SchemaKey};
+use crate::keys::{CapKey, OfferKey, SchemaKey};
 use crate::primitives::counting::Window;
 use crate::profile::command::{Counted, OptOut, TakeAccount};
 use crate::profile::state::metrics::Metrics;
@@ -62,11 +62,6 @@ impl Profile {
             Counted::Placement(placement) => seen.placement() == placement,
             Counted::Category(category) => seen.category() == Some(category),
         }
-    }
-
-    /// Returns the category that an offer had when it was last shown.
-    pub fn category_of(&self, offer: OfferKey) -> Option<CategoryKey> {
-        self.exposures.iter().rev().find(|seen| seen.offer == offer)?.category()
     }
 
     /// Returns the time of the last impression of `offer`.

@@ -296,19 +296,6 @@ impl ShardState {
         })
     }
 
-    /// Returns a profile's memory overhead in bytes, including its table slot. Excludes its id, attributes, segments
-    /// and rows, and the lists inside its interaction history.
-    pub fn interaction_bytes(&self, id: &ProfileId) -> usize {
-        let Some(profile) = self.profile(id) else { return 0 };
-        let chunk = &self.chunks[chunk_of(hash_of(&id.tenant, &id.customer.0))];
-        let slot = chunk.table.allocation_size().div_ceil(chunk.table.len());
-        // The tenant's number takes a whole word, by alignment; it is part of the id.
-        let given = size_of_val(&profile.attributes) + size_of_val(&profile.segments) + size_of_val(&profile.rows);
-        let fixed = size_of::<Entry>() - given - size_of::<Box<str>>() - size_of::<u64>();
-        let interactions = profile.interactions.as_ref().map_or(0, |interactions| size_of_val(&**interactions));
-        fixed + slot + size_of_val(&*profile.exposures) + interactions
-    }
-
     pub(crate) fn number_of(&mut self, tenant: &TenantId) -> u32 {
         if let Some(number) = self.numbers.get(tenant) {
             return *number;
@@ -588,6 +575,26 @@ impl StateWriter for ShardState {
             TallyUpdate::Contribution(seen) => Arc::make_mut(evidence).try_out(seen),
             TallyUpdate::Departure(part) => departed.add(part, self.log_time),
             TallyUpdate::Upkeep(upkeep) => Arc::make_mut(evidence).keep_up(upkeep, Day::of(self.log_time)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    impl ShardState {
+        /// Returns a profile's memory overhead in bytes, including its table slot. Excludes its id, attributes,
+        /// segments and rows, and the lists inside its interaction history.
+        pub(crate) fn interaction_bytes(&self, id: &ProfileId) -> usize {
+            let Some(profile) = self.profile(id) else { return 0 };
+            let chunk = &self.chunks[chunk_of(hash_of(&id.tenant, &id.customer.0))];
+            let slot = chunk.table.allocation_size().div_ceil(chunk.table.len());
+            // The tenant's number takes a whole word, by alignment; it is part of the id.
+            let given = size_of_val(&profile.attributes) + size_of_val(&profile.segments) + size_of_val(&profile.rows);
+            let fixed = size_of::<Entry>() - given - size_of::<Box<str>>() - size_of::<u64>();
+            let interactions = profile.interactions.as_ref().map_or(0, |interactions| size_of_val(&**interactions));
+            fixed + slot + size_of_val(&*profile.exposures) + interactions
         }
     }
 }

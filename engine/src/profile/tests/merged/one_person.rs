@@ -125,7 +125,8 @@ impl Fixture {
         }
         for offer in (1..5).map(OfferKey) {
             prop_assert_eq!(merged.last_shown(offer), one.last_shown(offer));
-            prop_assert_eq!(merged.category_of(offer), one.category_of(offer));
+            let category = |of: &Profile| of.exposures.iter().rfind(|seen| seen.offer == offer)?.category();
+            prop_assert_eq!(category(merged), category(one));
             prop_assert_eq!(merged.fatigue(offer, 1e7, now), one.fatigue(offer, 1e7, now));
         }
         prop_assert_eq!(merged.opt_outs(), one.opt_outs());
