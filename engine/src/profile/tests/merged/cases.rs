@@ -1,6 +1,7 @@
 //! Tests how a merge treats attributes, keys, clocks and profiles that are too full.
 
 use super::*;
+use crate::codec::{decode, encode};
 
 /// Both in one shard; what becomes of each step.
 fn merge_within(state: &mut ShardState, now: Timestamp, merge: u64, from: &str, into: &str) -> Result<(), Refusal> {
@@ -125,6 +126,26 @@ fn a_profile_that_comes_from_a_shard_whose_clock_runs_ahead_can_be_stored_and_co
             assert_eq!((tally.count, tally.sum), (2, 5), "{ahead} ms ahead, metric {metric}");
         }
     }
+}
+
+#[test]
+fn a_profile_with_metrics_experiments_and_merges_survives_encoding_and_decoding() {
+    let mut state = ShardState::new();
+    let ShardOp::Take(mut take) = taking("ann", 1, 70, START, Vec::new()) else { panic!("not a take") };
+    take.enrollments.push(crate::profile::tests::fuzz::enrollment());
+    run(&mut state, START, ShardOp::Take(take));
+    run(&mut state, START, ShardOp::Respond(Box::new(responding("ann", 1, Some(1), 70, CLICK, START))));
+    run(&mut state, START, viewing("anonymous", 2, 3, START));
+    merge_within(&mut state, START, 1, "anonymous", "ann").unwrap();
+
+    let profile = state.profile(&id("ann")).unwrap();
+    let history = profile.interactions.as_ref().unwrap();
+    assert_eq!(history.metrics.series().len(), 3);
+    assert_eq!(history.experiments.participations()[0].reactions.len(), 1);
+    assert_eq!(history.merges.arrivals().len(), 1);
+    assert_eq!(&decode::<Profile>("a profile", &encode(profile)).unwrap(), profile);
+    let restored = ShardState::decode_chunks(state.encode_chunks()).unwrap();
+    assert_eq!((restored.profile(&id("ann")), restored.hash()), (Some(profile), state.hash()));
 }
 
 #[test]
