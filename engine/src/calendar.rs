@@ -10,8 +10,8 @@ use crate::fields::moment::Moment;
 use crate::fields::record::choice;
 use crate::time::{CalendarFrame, DAY_MS, Period, SECOND_MS, Span, Timestamp};
 
-/// A tenant's calendar: an IANA time zone and the first day of the week. Decisions and validation use it.
-/// A shard's `apply` never does, because commands carry the instants that it needs.
+/// A tenant's calendar: an IANA time zone and the first day of the week. Only decisions and validation use a calendar:
+/// a shard's commands already carry the instants that `apply` needs.
 ///
 /// A day has 23 or 25 hours when the clocks change.
 #[derive(Clone, Debug, PartialEq)]
@@ -33,7 +33,7 @@ const LATEST_MS: i64 = 200_000_000_000_000;
 /// The default calendar: UTC, with weeks that start on Monday.
 pub static UTC: Calendar = Calendar { zone: TimeZone::UTC, week_start: Weekday::Monday };
 
-/// An ISO 8601 text in an attribute or a condition.
+/// A date or time, parsed from ISO 8601 text in an attribute or a condition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum IsoDate {
     /// A whole day: `2026-01-31`.
@@ -99,14 +99,14 @@ impl Calendar {
         }
     }
 
-    /// Returns the weekday (0 = Sunday) and the minute of the day at an instant. It is cheaper than a frame.
+    /// Returns the local weekday (0 = Sunday) and minute of the day at `at`. Cheaper than [`Calendar::frame`].
     pub fn wall_clock(&self, at: Timestamp) -> (u8, u16) {
         wall_clock(&self.local(at))
     }
 
-    /// Returns the instant for an authored date or time.
-    /// A time without an offset is in the tenant's zone, and a date means its midnight.
-    /// A local time that a clock change skips gives the later instant, and one that it repeats the earlier.
+    /// Converts a date or time from the catalog to an instant. A time without an offset is in the tenant's zone, and a
+    /// date means its midnight. A local time that a clock change skips resolves to the later instant. A local time that
+    /// occurs twice resolves to the earlier instant.
     pub fn resolve(&self, moment: &Moment) -> Timestamp {
         let text = moment.0.as_str();
         if let Ok(instant) = text.parse::<jiff::Timestamp>() {
@@ -119,7 +119,7 @@ impl Calendar {
         self.midnight(date)
     }
 
-    /// Returns the first instant after an authored end. A date includes its whole day, and second 59 its whole minute.
+    /// Converts an inclusive end date or time to an exclusive instant. A date covers its day, and `:59` its minute.
     pub fn resolve_end(&self, moment: &Moment) -> Timestamp {
         if !moment.0.contains(['T', 't', ' '])
             && let Ok(day) = moment.0.parse()

@@ -9,7 +9,7 @@ use bincode::enc::{Encode, EncoderImpl};
 
 use crate::limits::DECODED_LEVELS_MAX;
 
-/// Maximum size of an encoded value, which is that of one peer frame. [`decode`] counts the value's size in memory
+/// Maximum size in bytes of an encoded value, equal to the size of one peer frame. [`decode`] counts the size in memory
 /// ([`decoded_size`], plus the space reserved for list items), so it may reject a smaller encoding too.
 pub const MAX_ENCODED_BYTES: usize = 16 * 1024 * 1024;
 
@@ -59,7 +59,7 @@ pub fn encode_stored<T: Encode + Decode<()>>(what: &'static str, value: &T) -> V
     bytes
 }
 
-/// Returns the size that [`decode`] counts for a value once it is read. O(size), without allocating.
+/// Returns the bytes that [`decode`] counts against its size limit for `value`. O(size), without allocating.
 pub fn decoded_size<T: Encode>(value: &T) -> usize {
     let mut encoder = EncoderImpl::new(SizeWriter::default(), FULL_WIDTH);
     value.encode(&mut encoder).expect("all stored types are encodable");

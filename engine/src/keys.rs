@@ -50,7 +50,7 @@ key! {
     MetricKey(u32);
     /// The key of a scoring model.
     ModelKey(u32);
-    /// The numeric key of a site. It differs from the `siteKey`, the text by which web pages name the site.
+    /// The numeric key of a site. Not to be confused with `siteKey`, the text by which web pages name the site.
     SiteRowKey(u32);
     /// The key of one cap of one offer (its `capId`). Editing the limit keeps the key.
     /// Changing `per`, `window`, `countOn`, `scope` or the placement gives the cap a new key.
@@ -68,17 +68,17 @@ key! {
 }
 
 impl ChannelKey {
-    /// Stands for "no channel named" where a channel is optional; never given to a channel.
+    /// The key that means "no channel". No real channel has this key.
     pub const NONE: ChannelKey = ChannelKey(u16::MAX);
 }
 
 impl CreativeKey {
-    /// Stands for "no creative"; never given to a creative.
+    /// The key that means "no creative". No real creative has this key.
     pub const NONE: CreativeKey = CreativeKey(u32::MAX);
 }
 
 impl PlacementKey {
-    /// Stands for "no placement"; never given to a placement.
+    /// The key that means "no placement". No real placement has this key.
     pub const NONE: PlacementKey = PlacementKey(u32::MAX);
 }
 
@@ -87,7 +87,7 @@ impl PlacementKey {
 pub struct TenantId(pub std::sync::Arc<str>);
 
 impl TenantId {
-    /// Wraps a name that the caller has checked.
+    /// Creates a tenant id. The caller must have validated the name.
     pub fn new(name: impl AsRef<str>) -> Self {
         TenantId(std::sync::Arc::from(name.as_ref()))
     }
@@ -99,12 +99,12 @@ impl fmt::Display for TenantId {
     }
 }
 
-/// A customer's id as the channel gives it: 1–256 bytes, opaque.
+/// A customer's id, as sent by the caller: an opaque text of 1–256 bytes.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
 pub struct CustomerId(pub std::sync::Arc<str>);
 
 impl CustomerId {
-    /// Wraps an id that the caller has checked for length.
+    /// Creates a customer id. The caller must have validated the length.
     pub fn new(id: impl AsRef<str>) -> Self {
         CustomerId(std::sync::Arc::from(id.as_ref()))
     }

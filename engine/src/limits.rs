@@ -4,14 +4,14 @@ use crate::time::{DAY_MS, SECOND_MS};
 
 // Profiles (profile/).
 
-/// Time for which impressions and outcomes stay in a profile's history. Every window is shorter.
+/// Retention period of a profile's impressions and outcomes. It is longer than any window of a cap or policy.
 pub const RETENTION_MS: i64 = 400 * DAY_MS;
 /// Maximum number of impression records in a profile's history. Beyond it, similar older records are combined.
 pub const EXPOSURES_PER_PROFILE: usize = 4_096;
 /// Maximum number of entries in each of a profile's other lists: outcomes, reservations, holds, decisions, opt-outs,
 /// ghosts, cap uses and idempotency keys. profile/state/room.rs handles a full list.
 pub const INTERACTIONS_PER_PROFILE: usize = 4_096;
-/// Maximum number of outcomes that a profile remembers in order to count each once. Also limits its lapsed units.
+/// Maximum number of outcomes that a profile keeps to detect repeats. Also limits its expired reservations.
 pub const ANSWERS_PER_PROFILE: usize = 16_384;
 /// Maximum number of lifetime counters that a profile keeps for impressions that have left its history.
 pub const OLDER_PER_PROFILE: usize = 16_384;
@@ -36,19 +36,19 @@ pub const ROWS_PER_PROFILE: usize = 100;
 pub const ATTRIBUTE_BYTES: usize = 64 * 1_024;
 /// Maximum number of attribute, column and segment names of a tenant in one shard, whatever the tenant's quota.
 pub const NAMES_PER_TENANT: usize = 100_000;
-/// Time for which an erasure stays listed for use in a restore from backup.
+/// Time for which an erased customer stays on the erasure list, so that restoring a backup can erase them again.
 pub const ERASURE_LISTED_MS: i64 = 400 * DAY_MS;
 /// Time for which a visitor's opt-outs are kept after the last visit.
 pub const VISITOR_OPT_OUT_MS: i64 = 400 * DAY_MS;
-/// Minimum interval between the visits recorded by decisions that write nothing else.
+/// Minimum interval between updates of a visitor's last-visit time by decisions that write nothing else.
 pub const VISIT_GRAIN_MS: i64 = 60_000;
-/// Minimum age of a merge before the alias that it left can be evicted.
+/// Minimum time after a merge before the merged visitor's id (an alias of the target) can be evicted.
 pub const ALIAS_UNEVICTABLE_MS: i64 = 60_000;
 /// Maximum number of visitors that one command may evict.
 pub const EVICTIONS_PER_COMMAND: usize = 128;
 /// Bytes that a tenant's visitors may always use in one shard, even while memory is tight.
 pub const VISITOR_BYTES_FLOOR: u64 = 1 << 20;
-/// While memory is tight, a shard's visitors grow to the next multiple of this many bytes. The space that an eviction frees can then be used again.
+/// Under memory pressure, a shard's visitor data may grow only to the next multiple of this many bytes.
 pub const VISITOR_BYTES_STEP: u64 = 1 << 16;
 /// Number of a visitor's opt-outs that count as one entry of the quota `visitorOptOuts`.
 pub const OPT_OUTS_PER_ENTRY: usize = 16;
@@ -64,8 +64,8 @@ pub const METRIC_SERIES_PER_PROFILE: usize = 256;
 pub const METRIC_BUCKETS_PER_SERIES: usize = 128;
 /// Maximum length of the property value that names a metric's group, in bytes. Longer values are not counted.
 pub const METRIC_GROUP_BYTES: usize = 255;
-/// Maximum number of experiments that a profile takes part in at once.
-/// Their windows share [`INTERACTIONS_PER_PROFILE`].
+/// Maximum number of experiments that a profile takes part in at once. The outcome windows of all of them together are
+/// limited by [`INTERACTIONS_PER_PROFILE`].
 pub const EXPERIMENTS_PER_PROFILE: usize = 64;
 /// Maximum number of outcome types kept for a customer in one experiment. It covers all types that a tenant can have.
 pub const OUTCOMES_PER_EXPERIMENT: usize = CUSTOM_OUTCOMES_MAX + 24;
@@ -78,9 +78,9 @@ pub const STRATA_PER_TENANT: usize = 8_192;
 /// Maximum number of online learners' counters (model, offer, group) of one tenant in a shard.
 /// Nodes exchange all of them.
 pub const RECEPTIONS_PER_TENANT: usize = 8_192;
-/// Number of extra counters that calibration shares between offers once the learners' table is full.
+/// Number of extra calibration counters, each shared by many offers, that a full table of learners' counters allows.
 pub const RECEPTIONS_SPARE: usize = 1_024;
-/// Maximum number of regular expressions in one flow. Each takes the catalog's leader milliseconds to check.
+/// Maximum number of regular expressions in one flow. Validating one takes the catalog's leader milliseconds.
 pub const FLOW_PATTERNS_MAX: usize = 16;
 /// Default of the setting `evidenceDays`.
 pub const EVIDENCE_DAYS_DEFAULT: u32 = 400;
@@ -88,15 +88,15 @@ pub const EVIDENCE_DAYS_DEFAULT: u32 = 400;
 pub const EVIDENCE_DAYS_MAX: u32 = 800;
 /// Number of recent days whose evidence a shard keeps day by day. Older days are folded into calendar months.
 pub const EVIDENCE_SINGLE_DAYS: u32 = 30;
-/// Number of days kept day by day while a tenant has more than [`EVIDENCE_COUNTERS_MAX`] counters in the shard.
+/// Days of evidence kept at daily resolution while a tenant exceeds [`EVIDENCE_COUNTERS_MAX`] counters in a shard.
 pub const EVIDENCE_SINGLE_DAYS_MIN: u32 = 3;
-/// Number of a tenant's evidence counters in a shard above which only [`EVIDENCE_SINGLE_DAYS_MIN`] days stay apart.
+/// Number of a tenant's evidence counters in a shard above which daily counts are folded into months sooner.
 pub const EVIDENCE_COUNTERS_MAX: usize = 500_000;
 /// Maximum number of date ranges in `droppedEvidence`, of a tenant or of one site.
 pub const EVIDENCE_DROPS_MAX: usize = 100;
 /// Number of counters of deleted offers and categories that a shard may keep, however small the catalog is.
 pub const EVIDENCE_SLACK: usize = 64;
-/// Maximum number of offers' counters that one command drops. The same limit applies to categories.
+/// Maximum number of deleted offers, and of deleted categories, whose evidence counters one command removes.
 pub const EVIDENCE_FORGOTTEN_MAX: usize = 8_192;
 /// Days without an impression after which an online learner's counter may be evicted from a full table.
 pub const RECEPTION_DAYS: u32 = 30;
@@ -109,8 +109,8 @@ pub const MERGED_MS: i64 = 30 * DAY_MS;
 pub const MERGES_PER_PROFILE: usize = 1_000;
 /// Maximum encoded size of a profile that is merged into another, in bytes. The profile must fit in one log record.
 pub const PROFILE_TRANSFER_BYTES: usize = 768 * 1_024;
-/// Maximum number of propositions in one command.
-/// The same limit applies to ghosts, policy holds and units of soft caps.
+/// Maximum number of propositions in one command. The same limit applies to withheld offers, policy holds and units of
+/// soft caps.
 pub const PROPOSITIONS_PER_TAKE: usize = 10_000;
 /// Target size in memory of one piece of an encoded shard, in bytes. A single profile may exceed it.
 pub const PIECE_BYTES: usize = 1_024 * 1_024;
@@ -189,7 +189,7 @@ pub const REFERENCE_BYTES_MAX: usize = 128 * 1_024 * 1_024;
 pub const CUSTOM_OUTCOMES_MAX: usize = 1_000;
 /// Maximum number of API keys of one tenant. The same limit applies to the keys ever loaded from files.
 pub const API_KEYS_MAX: usize = 1_000;
-/// Maximum number of earlier secrets of one API key that still work.
+/// Maximum number of previous secrets of one API key that remain valid after rotation.
 pub const API_SECRETS_MAX: usize = 8;
 /// Maximum number of tenants of one cluster.
 pub const TENANTS_MAX: usize = 10_000;
@@ -271,16 +271,16 @@ pub const HALF_LIFE_HOURS_MAX: f64 = 87_600.0;
 /// Maximum number of distinct placeholders in one creative.
 pub const PLACEHOLDERS_MAX: usize = 100;
 
-/// Time for which an offer counts as already given on the page with the same `pageKey`.
+/// Time for which an offer is not proposed again for the same `pageKey`.
 pub const PAGE_MS: i64 = 1_800 * SECOND_MS;
 /// Maximum number of comparisons that are listed for one removed offer.
 pub const COMPARISONS_MAX: usize = 20;
 
 // The work budget (expr/meter.rs).
 
-/// Maximum steps for precomputing one test for one offer. A costlier test is evaluated in each decision instead.
+/// Maximum steps for precomputing one predicate for one offer. A costlier predicate is evaluated in each decision.
 pub const CELL_STEPS_MAX: u32 = 20_000;
-/// Steps that one compile may spend on tests, per cell of the quota `compiledCells`. Decisions evaluate the rest.
+/// Steps that compiling a catalog may spend on precomputing predicates, per cell of the quota `compiledCells`.
 pub const COMPILE_STEPS_PER_CELL: u64 = 20;
 /// The work budget of an explanation, as a multiple of a decision's budget.
 pub const EXPLANATION_BUDGETS: u32 = 20;

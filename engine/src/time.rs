@@ -92,8 +92,8 @@ impl Span {
     }
 }
 
-/// The tenant's local time at one instant, and the periods around it. Computed once per decision (or reused while [`CalendarFrame::valid`] holds), so
-/// that no rule does calendar arithmetic.
+/// The tenant's local time at one instant, with the day, week and month that contain the instant. A decision computes
+/// or reuses one frame, so that no rule does calendar arithmetic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct CalendarFrame {
     /// The local minute during which this frame is valid.

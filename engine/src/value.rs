@@ -9,8 +9,8 @@ use bincode::{Decode, Encode};
 
 use crate::codec::Nesting;
 
-/// A JSON-shaped value. Numbers are finite `f64` (one number type): code that constructs a value from external input rejects NaN and infinities.
-/// Cloning is O(1): text, lists and maps are shared.
+/// A JSON value. Numbers are finite `f64`: code that builds a value from external input rejects NaN and infinities.
+/// Cloning is O(1), because text, lists and maps are shared.
 #[derive(Clone, Debug, Default, PartialEq, Encode)]
 pub enum Value {
     /// A missing or unknown value. Arithmetic and comparisons with null give null.

@@ -29,7 +29,7 @@ pub struct EscrowAccount {
     spent: i128,
     /// Spent units of a rolling cap, grouped by the time at which they become free again, earliest first.
     cooling: VecDeque<(Timestamp, u64)>,
-    /// Size of the last grant. The shard asks for more units when half of that grant is used.
+    /// Size of the last grant. The shard requests more units when it has used half of the last grant.
     last_grant: u64,
     /// Recent usage: the start of a second, the units used in that second, and the units used in the second before.
     recent: (Timestamp, u64, u64),
@@ -38,7 +38,7 @@ pub struct EscrowAccount {
     /// Version of the account's terms; see [`EscrowMessage::version`].
     version: u32,
     soft: Option<SoftTerms>,
-    /// The current worth of a unit, if the account is paced.
+    /// The current pacing price of one unit, if the account is paced.
     quote: Option<Quote>,
     /// The number and the scores of the units taken while the account was paced.
     scored: Scored,
@@ -74,13 +74,13 @@ pub struct EscrowReport {
     pub pacing: Option<PacingReport>,
 }
 
-/// Returns a sum of signed amounts as units. A sum of reports from different instants can be negative, and then counts as 0.
+/// Converts a signed sum to units. A sum of reports from different times can be negative, which gives 0.
 pub fn units(sum: i128) -> u64 {
     u64::try_from(sum.max(0)).unwrap_or(u64::MAX)
 }
 
 impl EscrowReport {
-    /// Returns the version of the terms and the number of the quote. Later reports have higher ones.
+    /// Returns the version of the account's terms and the number of its quote. The pair never decreases over time.
     pub fn terms(&self) -> (u32, Option<u32>) {
         (self.version, self.pacing.map(|pacing| pacing.quote))
     }
@@ -120,9 +120,9 @@ impl EscrowAccount {
         account
     }
 
-    /// Creates the account for a new generation of a shard whose previous generation was partly lost. The lost generation may have spent every
-    /// granted unit that the ledger has not seen returned. All those units count as spent, at `spent_by` at the latest. `known` is the surviving copy
-    /// of the account. Of its counts, only the total counted without holding units is trusted, because that takes no units from others.
+    /// Creates the account for a shard that was restarted after losing its majority. The lost replicas may have spent
+    /// every unit that was granted and not returned, so all such units count as spent at `spent_by`. `known` is the
+    /// surviving copy of the account; only its end time and its total of minted units are used.
     pub fn inherit(message: &EscrowMessage, given: Totals, known: Option<&EscrowAccount>, spent_by: Timestamp) -> Self {
         let Totals { granted, returned, minted } = given;
         let mut account =
@@ -185,8 +185,8 @@ impl EscrowAccount {
         i128::from(self.granted_seen) + i128::from(self.minted) - i128::from(self.returned)
     }
 
-    /// Returns how much of a soft account's limit is left, as far as the shard knows. Returns `None` for a strict account, where
-    /// [`EscrowAccount::free`] is the amount that may be taken.
+    /// Returns the amount left of a soft account's limit, as far as the shard knows. Returns `None` for a strict
+    /// account, which may spend only [`EscrowAccount::free`].
     pub fn left(&self) -> Option<u64> {
         let soft = self.soft?;
         let elsewhere = i128::from(soft.taken_elsewhere) - i128::from(soft.returned_elsewhere);
@@ -203,7 +203,7 @@ impl EscrowAccount {
         self.unit
     }
 
-    /// Returns the worth of a unit, if the account is paced.
+    /// Returns the pacing price of one unit, if the account is paced.
     pub fn quote(&self) -> Option<Quote> {
         self.quote
     }
@@ -213,7 +213,7 @@ impl EscrowAccount {
         (self.span, self.unit, self.free() >= self.unit, self.quote.unwrap_or_default().worth)
     }
 
-    /// Notes the score, before pacing, for which a decision took a unit.
+    /// Records the score, before pacing, of a proposition that took a unit of this account.
     pub fn note_score(&mut self, score: f64) {
         if self.quote.is_some() {
             self.scored.units = self.scored.units.saturating_add(1);
@@ -241,7 +241,7 @@ impl EscrowAccount {
         self.reserved
     }
 
-    /// Returns the spent units, including cooling ones, net of refunds. One shard's value can be negative.
+    /// Returns the spent units net of refunds, including those inside a rolling window. The value can be negative.
     pub fn spent(&self) -> i128 {
         self.spent + i128::from(self.cooling_units())
     }
@@ -256,7 +256,7 @@ impl EscrowAccount {
         self.granted_seen
     }
 
-    /// Returns true if the shard has no free, reserved or cooling units, and may mint none.
+    /// Returns true if the account is not soft, and has no units that are free, reserved or inside a rolling window.
     pub fn is_drained(&self) -> bool {
         self.free() == 0 && self.reserved == 0 && self.cooling.is_empty() && self.soft.is_none()
     }
@@ -306,9 +306,9 @@ impl EscrowAccount {
         Timestamp(free_at.0.div_euclid(width).saturating_mul(width))
     }
 
-    /// Returns to the ledger `amount` that an order spent at `spent_at`, on this shard or another. Does nothing after the account's period.
-    /// The units do not become free here, because the ledger closes an account once it knows of no free unit.
-    /// A rolling cap returns only units of the order's own bucket, because the shard that spent a unit frees it when the bucket ends.
+    /// Returns a refunded order's `amount` to the ledger. Does nothing after the account's period. The units do not
+    /// become free here, because the ledger closes an account once it knows of no free unit. A rolling cap refunds only
+    /// units that are still in this shard's bucket for `spent_at`.
     pub fn refund(&mut self, amount: u64, spent_at: Timestamp, now: Timestamp) {
         if now >= self.span.until {
             return;
@@ -330,8 +330,8 @@ impl EscrowAccount {
         self.advance_time(now);
     }
 
-    /// Applies the passage of time. Cooled units become free again. Free units are returned after the period, when they are fewer than one action
-    /// costs, or when a soft account does not need them. Nothing is minted after the period.
+    /// Advances the account to `now`. Units that have left a rolling window become free. Free units go back to the
+    /// ledger if the period is over, the account is soft, or they cannot pay for one action.
     pub fn advance_time(&mut self, now: Timestamp) {
         while self.cooling.front().is_some_and(|(due, _)| *due <= now) {
             self.cooling.pop_front();

@@ -76,7 +76,7 @@ impl Holdings {
     }
 }
 
-/// Units that shards were granted and have not counted. Used to find stranded units.
+/// The units that shards have been granted but have not spent. Monitoring uses this to find stranded units.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Grants {
     /// Unspent actions by shard, including grants that are still in transit.

@@ -17,7 +17,7 @@ use crate::time::{Span, Timestamp};
 
 pub use audit::Discrepancy;
 
-/// All global accounts.
+/// The ledger of global caps: one account for each cap and period.
 ///
 /// Invariant: `pool + in flight + Σ shards (free + reserved + spent) = limit` for each account.
 /// The sender subtracts before the receiver adds, so a fault can strand units for a while but never create one.
@@ -29,7 +29,7 @@ pub struct Ledger {
     accounts: BTreeMap<AccountId, Account>,
 }
 
-/// One account: one cap in one period.
+/// The ledger's account of one global cap in one period.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Account {
     limit: u64,
@@ -249,7 +249,7 @@ impl Account {
     }
 }
 
-/// Totals that the ledger knows of one shard.
+/// The ledger's totals for one shard in one account.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Totals {
     /// Total units granted to the shard.
@@ -366,10 +366,10 @@ impl Ledger {
         self.message(id, shard, now).ok_or(LedgerError::Unknown)
     }
 
-    /// Books a shard's report: units returned are in the pool again.
+    /// Records a shard's report. The units that the shard has returned go back into the pool.
     ///
     /// # Errors
-    /// If there is no such account, or the report contradicts it. Nothing is changed then; see [`Ledger::audit`].
+    /// Fails without changes if the account does not exist, or the report contradicts it. See [`Ledger::audit`].
     pub fn see(&mut self, shard: ShardId, report: EscrowReport, now: Timestamp) -> Result<(), LedgerError> {
         let account = self.accounts.get_mut(&report.account).ok_or(LedgerError::Unknown)?;
         account.check(shard, &report)?;
@@ -437,7 +437,7 @@ impl Ledger {
         }
     }
 
-    /// Returns the message with the account's totals for `shard`. It may be sent any number of times. Returns `None` if there is no such account.
+    /// Returns the idempotent message that tells `shard` its totals; `None` if the account does not exist.
     pub fn message(&self, id: AccountId, shard: ShardId, now: Timestamp) -> Option<EscrowMessage> {
         let account = self.accounts.get(&id)?;
         let others_starve = account.starving.iter().any(|(starving, until)| *starving != shard && now < *until);
@@ -497,8 +497,8 @@ impl Ledger {
         Some(Totals { granted: given.granted, returned: given.returned_seen, minted: given.minted_seen })
     }
 
-    /// Starts a new generation of a shard that permanently lost its majority. Units that it was granted and is not known to have returned count as
-    /// spent ([`EscrowAccount::inherit`]). Totals carry over. The lost generation's reports of its units and requests no longer apply. O(accounts).
+    /// Starts a new generation of a shard that permanently lost its majority. Units that were granted and not returned
+    /// count as spent ([`EscrowAccount::inherit`]), and the shard's requests are dropped. O(accounts).
     pub fn begin_generation(&mut self, shard: ShardId, now: Timestamp) {
         for (id, account) in &mut self.accounts {
             account.starving.remove(&shard);
@@ -533,7 +533,7 @@ impl Ledger {
         closed
     }
 
-    /// Returns the distribution of the account's units, with `shards` supplying the shards' side. Returns `None` if there is no such account.
+    /// Returns the distribution of an account's units over the ledger and `shards`; `None` if there is no such account.
     pub fn whereabouts<'a>(
         &self,
         id: AccountId,

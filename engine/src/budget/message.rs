@@ -28,12 +28,12 @@ pub struct EscrowMessage {
     pub version: u32,
     /// Present if the cap is soft: the shard then counts actions without a grant until the limit is reached.
     pub soft: Option<SoftTerms>,
-    /// The worth of a unit, if the account is paced. Within one version, the quote with the higher number wins.
+    /// The pacing price of a unit, if the account is paced. Within one version, the quote with the higher number wins.
     pub quote: Option<Quote>,
 }
 
 impl EscrowMessage {
-    /// Returns the version of the terms and the number of the quote. Later messages have higher ones.
+    /// Returns the version of the account's terms and the number of its quote. The pair never decreases over time.
     pub fn terms(&self) -> (u32, Option<u32>) {
         (self.version, self.quote.map(|quote| quote.number))
     }
@@ -80,7 +80,7 @@ impl AccountId {
         AccountId { tenant, cap, ordinal: 0 }..=AccountId { tenant, cap, ordinal: u32::MAX }
     }
 
-    /// Returns a placeholder for a cap that the shard has no account of. Nothing can be taken from it.
+    /// Returns a placeholder id for a cap that has no account on this shard. No units can be taken from it.
     pub fn nowhere(cap: CapKey) -> Self {
         AccountId { tenant: u32::MAX, cap, ordinal: u32::MAX }
     }

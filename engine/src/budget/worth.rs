@@ -2,14 +2,14 @@
 
 use bincode::{Decode, Encode};
 
-/// An amount of score in fixed point (2⁻³²), so that all replicas compute the same. It saturates at about 2 billion.
+/// A pacing price or score in fixed point (2⁻³²), so that all replicas compute the same. Saturates near 2 billion.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub struct Worth(pub i64);
 
 impl Worth {
-    /// A worth of zero, which takes nothing from a score.
+    /// A pacing price of zero, which leaves scores unchanged.
     pub const ZERO: Worth = Worth(0);
-    /// The quote of an account that is too far ahead of its plan: no score is worth a unit.
+    /// The price of an account that is too far ahead of its plan. No offer's score can pay it.
     pub const HELD: Worth = Worth(i64::MAX);
     const ONE: f64 = (1u64 << 32) as f64;
 
@@ -30,18 +30,18 @@ impl Worth {
     }
 }
 
-/// The worth of one unit of a paced account, as sent to the shards. A unit is one action, even in a money budget.
+/// The pacing price of one unit of an account, as sent to the shards. A unit is one action, even in a money budget.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Quote {
     /// A sequence number that rises with each change, so that the newer of two quotes wins.
     pub number: u32,
     /// The amount that decisions subtract from the score.
     pub worth: Worth,
-    /// The worth at the start of the day, which the pacing certificate uses.
+    /// The pacing price at the start of the day, which the pacing certificate uses.
     pub morning: Worth,
 }
 
-/// Running totals of the units that a shard's decisions have taken by score.
+/// Running totals of the paced units that a shard's decisions have taken, and of those decisions' scores.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Scored {
     /// The number of units taken.

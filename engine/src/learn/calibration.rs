@@ -12,7 +12,7 @@ use crate::keys::{ModelKey, OfferKey};
 use crate::profile::tallies::evidence::Tally;
 use crate::profile::tallies::receptions::{Level, OTHER_OFFERS, Reception};
 
-/// Propositions are counted by the model's log-odds, in steps of this size.
+/// The width, in log-odds, of the buckets in which a calibrated model's predictions are counted.
 const STEP: f64 = 0.25;
 /// The precision of a calibration shift, in log-odds.
 const RESOLUTION: f64 = 1.0 / 1024.0;
@@ -48,7 +48,7 @@ pub struct Calibrations(BTreeMap<(ModelKey, u16), Index<f64>>);
 impl Calibrations {
     pub(super) const NONE: Self = Calibrations(BTreeMap::new());
 
-    /// Fits the shifts to the counts of all shards, and ignores those of online learners.
+    /// Fits the calibration shifts to the counts of all shards. Ignores the counts of online learners.
     pub(super) fn new(counted: &[(Reception, Tally)]) -> Self {
         let mut models = BTreeMap::<_, BTreeMap<OfferKey, Vec<(i8, Tally)>>>::new();
         for (place, tally) in counted {

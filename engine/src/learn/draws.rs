@@ -25,7 +25,7 @@ pub struct Draws(u64);
 /// 2^−52, the spacing of uniform draws in (0, 1). With a finer spacing, the largest draw would round to 1.
 const STEP: f64 = 1.0 / 4_503_599_627_370_496.0;
 
-/// Maps the upper 52 of these bits to a number in (0, 1). The result is never 0 or 1.
+/// Maps the upper 52 bits of `bits` to a number strictly between 0 and 1.
 fn within_unit(bits: u64) -> f64 {
     ((bits >> 12) as f64 + 0.5) * STEP
 }

@@ -49,14 +49,14 @@ pub struct ArmResult {
 }
 
 impl ArmResult {
-    /// Returns the plain averages of one arm.
+    /// Returns the unweighted averages of one arm.
     pub fn of(tally: ArmTally) -> Self {
         let rate = tally.share().rate();
         let interval = rate.map(|rate| wilson(rate, tally.customers as f64));
         ArmResult { tally, rate, interval, revenue: tally.sample().map(|sample| sample.mean) }
     }
 
-    /// Returns the weighted averages of one arm over `phases`, which all have both arms. Without such phases, returns the plain averages of `tally`.
+    /// Returns one arm's averages, weighted over `phases`. Without phases, returns the unweighted averages of `tally`.
     fn weighted(tally: ArmTally, phases: &[ExperimentTally], arm: fn(&ExperimentTally) -> ArmTally) -> Self {
         if phases.is_empty() {
             return ArmResult::of(tally);
@@ -95,7 +95,7 @@ pub struct ExperimentResult {
 }
 
 impl ExperimentResult {
-    /// Computes the result from each phase's sums over all shards. A phase with an empty arm adds only to the arms' tallies.
+    /// Computes the result from each phase's totals. A phase with an empty arm adds only to the arms' tallies.
     pub fn of(phases: &[ExperimentTally]) -> Self {
         let all = ExperimentTally::sum(phases);
         let phases: Vec<_> = phases.iter().copied().filter(|phase| phase.weight() > 0.0).collect();

@@ -3,7 +3,7 @@
 use crate::keys::OfferKey;
 use crate::profile::tallies::evidence::Tally;
 
-/// An entry of a table. One value is reserved to mark a free position.
+/// A value that an [`Index`] can store. One value of the type is reserved to mark a free slot.
 pub(super) trait Entry: Copy {
     const FREE: Self;
 

@@ -10,8 +10,8 @@ use crate::keys::{ModelKey, OfferKey};
 use crate::profile::tallies::evidence::Tally;
 use crate::profile::tallies::receptions::{Groups, Reception};
 
-/// Strength of the regularization toward 0. It corresponds to a normal prior with a standard deviation of ½ on a group's contribution to the
-/// log-odds.
+/// Strength of the regularization toward 0. Equivalent to a normal prior with a standard deviation of ½ on each group's
+/// contribution to the log-odds.
 const RIDGE: f64 = 4.0;
 /// Maximum number of Newton steps in one fit. Valid counts need only a few.
 const STEPS: usize = 50;
@@ -58,8 +58,8 @@ struct Row {
 }
 
 impl Regression {
-    /// Fits the regression to the counts of one offer, given in ascending order. `whole` is the offer's P for all customers. O(steps · (rows ·
-    /// features² + groups³)), and less if one feature has many groups.
+    /// Fits the regression to one offer's counts, sorted by key. `whole` is the offer's propensity over all customers.
+    /// O(steps · (rows · features² + groups³)), and less if one feature has many groups.
     pub fn fit(whole: f64, counted: &[(Reception, Tally)]) -> Self {
         let mut groups: Vec<Group> = counted.iter().flat_map(|(place, _)| groups_of(place.groups)).collect();
         groups.sort_unstable();
@@ -81,7 +81,7 @@ impl Regression {
         self.weights[0]
     }
 
-    /// Returns the contribution for customers that this feature puts in this group, or 0 if the group had no customers.
+    /// Returns the log-odds contribution of one group of one feature, or 0 if the group had no customers.
     pub fn of(&self, feature: u8, group: u8) -> f64 {
         self.groups.binary_search(&(feature, group)).map_or(0.0, |place| self.weights[place + 1])
     }
@@ -234,7 +234,7 @@ pub struct OnlineRegressions(Vec<(ModelKey, Table)>);
 impl OnlineRegressions {
     pub(super) const NONE: Self = OnlineRegressions(Vec::new());
 
-    /// Fits the regressions to the counts, which are ordered by key. `whole` returns an offer's P for all customers.
+    /// Fits the regressions to counts sorted by key. `whole` returns an offer's propensity over all customers.
     pub(super) fn new(counted: &[(Reception, Tally)], whole: impl Fn(OfferKey) -> f64) -> Self {
         let by_model = counted.chunk_by(|(one, _), (other, _)| one.model == other.model);
         let by_model = by_model.filter(|counted| counted[0].0.groups.level().is_none());
@@ -257,7 +257,7 @@ impl OnlineRegressions {
     }
 }
 
-/// The effects of the features of a decision's customer.
+/// The shifts of log-odds, by offer, that an online learner predicts from one customer's features.
 #[derive(Clone, Debug, Default)]
 pub struct FeatureEffects<'a> {
     table: Option<&'a Table>,

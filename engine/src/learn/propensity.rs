@@ -93,7 +93,7 @@ impl Learned {
         }
     }
 
-    /// Builds the statistics from the tallies of all shards ([`Tallies::sum`]). O(entries), plus a fit for each offer that an online learner knows.
+    /// Builds the statistics from the summed tallies of all shards. O(entries), plus one fit per learner and offer.
     pub fn new(tallies: Tallies) -> Self {
         let all = match tallies.all.shown {
             ALL_LEAST.. => Propensity::learned(tallies.all, NEUTRAL_PROPENSITY, PropensitySource::Global),
@@ -140,7 +140,7 @@ impl Learned {
         &self.uplifts
     }
 
-    /// Returns the regressions that estimate which offers the customers of a group like more or less than others do.
+    /// Returns the online learners' regressions, which estimate each customer group's preference for each offer.
     pub fn regressions(&self) -> &OnlineRegressions {
         &self.regressions
     }
@@ -160,7 +160,7 @@ impl Learned {
         }
     }
 
-    /// Returns the offer's own tally, and its prior without that tally.
+    /// Returns the offer's own tally, and the prior propensity toward which the tally is smoothed.
     pub fn evidence(&self, offer: OfferKey, category: Option<CategoryKey>) -> (Tally, Propensity) {
         (self.offers.find(offer).unwrap_or_default(), self.prior(category))
     }

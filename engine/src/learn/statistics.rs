@@ -107,7 +107,7 @@ pub fn wilson(rate: f64, size: f64) -> Interval {
     Interval { lower: lower.clamp(0.0, rate), upper: upper.clamp(rate, 1.0) }
 }
 
-/// Returns the weight n₁n₂/(n₁ + n₂) of a stratum whose two groups have these sizes; 0 if one is empty (W. G. Cochran, Biometrics 10, 1954).
+/// Returns a stratum's weight n₁n₂/(n₁ + n₂) from its two group sizes (W. G. Cochran, Biometrics 10, 1954).
 pub fn stratum_weight(first: u64, second: u64) -> f64 {
     first as f64 * second as f64 / (first as f64 + second as f64).max(1.0)
 }
@@ -131,14 +131,14 @@ fn cautious_variance(first: Share, second: Share, strata: usize) -> f64 {
         .max(of_one_rate * unbiased(both.of as f64, strata))
 }
 
-/// Returns Mantel and Haenszel's factor n/(n − 1) for a stratum of `size`, without which many small `strata` understate the variance.
-/// A single stratum goes without, as in the usual z-test.
+/// Returns Mantel and Haenszel's variance correction n/(n − 1) for a stratum of `size`. Without it, many small strata
+/// understate the variance. Returns 1 for a single stratum, as in the usual z-test.
 fn unbiased(size: f64, strata: usize) -> f64 {
     if strata > 1 { size / (size - 1.0) } else { 1.0 }
 }
 
-/// Tests two rates over strata (N. Mantel and W. Haenszel, J. Natl. Cancer Inst. 22, 1959, without continuity correction). For one stratum it is the pooled
-/// z-test (D. S. Moore et al., *Introduction to the Practice of Statistics*, 8.2). `None` if each stratum has an empty group, or members who all did the same.
+/// Compares two rates over strata (Mantel–Haenszel test, 1959, without continuity correction). With one stratum, this
+/// is the pooled z-test. Returns `None` if every stratum has an empty group or no variation in outcomes.
 pub fn two_proportions(strata: &[[Share; 2]]) -> Option<Test> {
     let count = compared(strata).count();
     let (mut sum, mut variance) = (0.0, 0.0);
@@ -157,9 +157,9 @@ pub fn two_sided(z: f64) -> f64 {
     libm::erfc(libm::fabs(z) / SQRT_2)
 }
 
-/// Returns the difference of two means over strata, weighted by [`stratum_weight`], with Welch's 95 % interval (B. L. Welch, Biometrika 34, 1947) and its
-/// degrees of freedom (F. E. Satterthwaite, Biometrics Bulletin 2, 1946). A sample of one must bring a variance from elsewhere.
-/// `None` if each stratum has an empty sample.
+/// Returns the difference of two means over strata, weighted by [`stratum_weight`], with a 95 % interval (Welch, 1947)
+/// and its degrees of freedom (Satterthwaite, 1946). For a sample of one value, the caller must supply a variance.
+/// Returns `None` if every stratum has an empty sample.
 pub fn welch(strata: &[[Sample; 2]]) -> Option<MeanDifference> {
     let weight = |[first, second]: &[Sample; 2]| stratum_weight(first.size, second.size);
     let total = Some(strata.iter().map(weight).sum::<f64>()).filter(|total| *total > 0.0)?;
@@ -179,7 +179,7 @@ pub fn welch(strata: &[[Sample; 2]]) -> Option<MeanDifference> {
     Some(MeanDifference { value, interval: Some((Interval { lower: value - half, upper: value + half }, degrees)) })
 }
 
-/// Returns a p-value and a 95 % interval for a difference of rates over strata. Both hold however often one looks. `None` if each stratum has an empty group.
+/// Returns an always-valid p-value and 95 % interval for a difference of rates; `None` if nothing can be compared.
 ///
 /// Let S be the sum of the strata's differences, weighted by [`stratum_weight`], and V its estimated variance. Without a difference,
 /// √(ρ/(V + ρ)) · exp(S²/(2(V + ρ))) is a martingale, and p is its inverse. This is the two-sided normal mixture of H. Robbins (Ann. Math. Statist. 41, 1970)

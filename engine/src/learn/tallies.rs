@@ -30,7 +30,7 @@ pub struct Tallies {
 }
 
 impl Tallies {
-    /// Returns the tallies of a tenant that has only this one shard. O(offers).
+    /// Returns the rounded tallies of a single shard's evidence. O(offers).
     pub fn of(evidence: &Evidence) -> Self {
         Tallies::weighted(evidence.weighted()).rounded()
     }
@@ -88,7 +88,7 @@ impl Tallies {
         sum
     }
 
-    /// Returns the uplift counts for the strata of this model; without a model, those of flows that name none. O(log places).
+    /// Returns the uplift counts of `model`, or for `None` those of flows without an uplift model. O(log counters).
     pub fn strata_of(&self, model: Option<ModelKey>) -> &[(StratumKey, Cohorts)] {
         let first = self.strata.partition_point(|(place, _)| place.model < model);
         let strata = &self.strata[first..];

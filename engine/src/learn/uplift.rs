@@ -50,8 +50,8 @@ impl Effect {
         Effect { tau, interval: Interval { lower: (tau - half).max(-1.0), upper: (tau + half).min(1.0) } }
     }
 
-    /// Returns the bucket of a set of customers. `control` is their outcome rate when the offer is withheld, and `mean` is that rate among all
-    /// customers.
+    /// Classifies a set of customers by the offer's effect. `control` is their outcome rate without the offer, and
+    /// `mean` is the outcome rate of all customers without the offer.
     pub fn bucket(&self, control: f64, mean: f64) -> Bucket {
         let Interval { lower, upper } = self.interval;
         let by_themselves = control >= mean;
@@ -111,7 +111,7 @@ pub struct Surfaces {
 }
 
 impl Surfaces {
-    /// Builds the estimates from an offer's strata, in ascending order. Returns `None` if an arm has fewer than [`LEAST`] customers. O(strata).
+    /// Builds the estimates from an offer's sorted strata; `None` if an arm has under [`LEAST`] customers. O(strata).
     pub fn new<'s>(strata: impl Iterator<Item = &'s Cohorts> + Clone) -> Option<Self> {
         let mut total = Cohorts::default();
         strata.clone().for_each(|cohorts| total.add(cohorts));
@@ -190,9 +190,9 @@ impl Surfaces {
         cohorts.treated.size().min(cohorts.control.size()) >= LEAST
     }
 
-    /// Returns the offer's effect on customers of a stratum. While an arm of the stratum has fewer than [`LEAST`] customers, returns the effect on
-    /// all customers. The interval reflects the sampling error of the difference of the two responses. It ignores the gain from shrinkage, because
-    /// the variation between strata is itself poorly known.
+    /// Returns the offer's effect on a stratum, or on all customers while an arm of the stratum has fewer than
+    /// [`LEAST`] customers. The interval reflects the sampling error of the difference between the arms. It ignores the
+    /// gain from shrinkage, because the variation between strata is itself poorly known.
     pub fn effect(&self, learner: Learner, cohorts: &Cohorts) -> Effect {
         if !Surfaces::is_known_apart(cohorts) {
             return self.overall();
@@ -288,8 +288,8 @@ impl Uplifts {
     }
 }
 
-/// The uplift of offers for the customer of a decision. It comes from the customer's stratum, or from all customers while the stratum has too few
-/// observations.
+/// The uplift of each offer for one customer. The estimates come from the customer's stratum, or from all customers
+/// while the stratum has too few observations.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Uplift<'a>([Option<&'a Column>; 2]);
 

@@ -10,11 +10,11 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 use crate::keys::{CustomerId, OfferKey, TenantId};
 use crate::primitives::stable_hash::GAMMA;
 
-/// A cell of the first round has 2^14 keys. The low bits of a random number choose the key, and the high bits the time.
+/// Number of low bits of a random number that choose an offer key within a cell. The high bits choose the time.
 const KEY_BITS: u32 = 14;
-/// 2^64, which stands for 1 in a [`Point`].
+/// The number 1 in the fixed-point scale of a [`Point`]: 2^64.
 const ONE: f64 = (1u128 << 64) as f64;
-/// The increment of the generator wyrand (Wang Yi, 2019). Neighboring cells are neighbors in its sequence.
+/// The state increment of the random generator wyrand (Wang Yi, 2019). Adjacent cells use adjacent states.
 const WYRAND_STEP: u64 = 0xA076_1D64_78BD_642F;
 
 /// Returns wyrand's output for a state. It takes less than half the instructions of SplitMix64.
@@ -24,10 +24,10 @@ fn wyrand(state: u64) -> u64 {
     (product >> 64) as u64 ^ product as u64
 }
 
-/// An interval of the arrival process in which each cell, a block of offer keys, expects one arrival.
+/// A time interval of the random process that breaks ties. Each cell (block of offer keys) expects one arrival in it.
 #[derive(Clone, Copy, Debug)]
 pub struct Round {
-    /// A cell has 2^bits keys, and the round lasts 2^−bits.
+    /// Base-2 logarithm of the number of offer keys in a cell. The round lasts 2^−bits.
     bits: u32,
     start: f64,
 }
@@ -39,12 +39,12 @@ impl Round {
         Round { bits, start: earlier as f64 / (1u32 << KEY_BITS) as f64 }
     }
 
-    /// Returns the cells that hold these keys.
+    /// Returns the numbers of the cells (blocks of offer keys) that contain `keys`.
     pub fn cells(self, keys: &RangeInclusive<OfferKey>) -> RangeInclusive<u32> {
         keys.start().0 >> self.bits..=keys.end().0 >> self.bits
     }
 
-    /// Returns the time at a point of this round.
+    /// Converts a point within this round to an arrival time.
     pub fn time(self, point: Point) -> f64 {
         self.start - libm::log(point.0 as f64 / ONE) / f64::from(1u32 << self.bits)
     }
@@ -88,7 +88,7 @@ impl Point {
 /// The rounds of the arrival process, earliest first.
 pub const ROUNDS: [Round; 7] =
     [Round::new(14), Round::new(12), Round::new(10), Round::new(8), Round::new(6), Round::new(4), Round::new(2)];
-/// The open-ended round after [`ROUNDS`]. Each key is its own cell, and only its first arrival is drawn.
+/// The final, unbounded round after [`ROUNDS`]. Each offer key is its own cell, and only its first arrival is drawn.
 const REST: Round = Round::new(0);
 
 /// The arrival times of all offers for one customer, which order tied offers.
@@ -101,14 +101,14 @@ impl Arrivals {
         Arrivals(xxh3_64_with_seed(customer.0.as_bytes(), xxh3_64(tenant.0.as_bytes())))
     }
 
-    /// Returns the generator's state for the first number of a cell. Adding `GAMMA` leads to the cell's next number, far away in the sequence.
+    /// Returns the random generator's first state for a cell. Adding `GAMMA` gives the cell's next state.
     #[inline(always)]
     fn state(self, round: Round, cell: u32) -> u64 {
         let of_round = self.0.wrapping_add((u64::from(round.bits) << 32).wrapping_mul(GAMMA));
         of_round.wrapping_add(u64::from(cell).wrapping_mul(WYRAND_STEP))
     }
 
-    /// Visits the arrivals in one cell before `until`, earliest first. A key can arrive several times, and need not belong to an offer.
+    /// Calls `visit` for each arrival in a cell before `until`, earliest first. Keys may repeat, or be unused.
     #[inline(always)]
     pub fn in_cell<T>(
         self,
@@ -128,7 +128,7 @@ impl Arrivals {
         ControlFlow::Continue(())
     }
 
-    /// Returns an offer's time, which is its first arrival. It may return infinity instead of a time after `latest`, which saves work.
+    /// Returns an offer's first arrival time. To save work, a time after `latest` may be returned as infinity.
     pub fn time(self, offer: OfferKey, latest: f64) -> f64 {
         let find = |key, point| if key == offer { ControlFlow::Break(point) } else { ControlFlow::Continue(()) };
         for round in &ROUNDS {

@@ -11,7 +11,7 @@ use crate::time::{DAY_MS, Timestamp};
 /// The propensity (P) of an offer without evidence or a model.
 pub const NEUTRAL_PROPENSITY: f64 = 0.5;
 
-/// The lowest relevance (R). It is above 0, so that one bad signal cannot remove an offer.
+/// The lowest relevance (R). The floor is above 0, so that one bad signal cannot remove an offer.
 pub const RELEVANCE_FLOOR: f64 = 0.01;
 
 /// Returns the term `weight · ln factor` of a log-score: 0 for a weight of 0 (so that 0⁰ = 1), −∞ for a factor of 0.
@@ -149,7 +149,7 @@ pub struct RelevanceSignals {
     pub on_channel: bool,
     /// Time when the offer was last shown to the profile.
     pub last_shown: Option<Timestamp>,
-    /// Number of the offer's preferred segments that the customer is in, and their total number (0 of 0: no preference).
+    /// The number of the offer's preferred segments that the customer is in, and the number of preferred segments.
     pub segments: (usize, usize),
 }
 
@@ -218,7 +218,7 @@ fn share(value: f64, largest: f64) -> f64 {
     if largest > 0.0 { value.max(0.0) / largest } else { 0.0 }
 }
 
-/// The values of one offer that objectives weigh.
+/// The properties of one offer that a flow's objectives combine into a weighted sum.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Aims<'a> {
     /// The log-score of the scoring method.

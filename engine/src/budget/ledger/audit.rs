@@ -4,7 +4,7 @@ use super::{Account, Ledger};
 use crate::budget::escrow::EscrowReport;
 use crate::keys::ShardId;
 
-/// The way in which a shard's report contradicts the ledger. Loss, duplication and reordering of messages cause none of these.
+/// A contradiction between a shard's report and the ledger. Lost, duplicated or reordered messages never cause one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Discrepancy {
     /// `returned + free + reserved + spent` differs from `granted_seen + minted`.
@@ -42,10 +42,10 @@ impl Account {
 }
 
 impl Ledger {
-    /// Starts an audit of the account whose report [`Ledger::see`] has refused. The account grants nothing until each of the `shards` has sent a
-    /// sound report under a new version of the terms. Returns true if the shards must be told of that version.
+    /// Starts an audit after [`Ledger::see`] has refused a report. The account grants nothing until all `shards` send a
+    /// valid report under a new version of the terms. Returns true if the shards must be sent that version.
     ///
-    /// Units that the shard really holds leave the pool, so that they are not granted twice. A report that does not add up changes no total.
+    /// The shard's units leave the pool, so that they are not granted twice. An unbalanced report changes no total.
     pub fn audit(&mut self, shard: ShardId, report: &EscrowReport, shards: u16) -> bool {
         let Some(account) = self.accounts.get_mut(&report.account) else { return false };
         let is_balanced = account.check(shard, report) != Err(Discrepancy::Unbalanced);

@@ -32,8 +32,8 @@ impl Account {
         self.pacer().map_or(pool, |pacer| pool.min(allowed(pacer)))
     }
 
-    /// Returns true if a shard of a paced account has reported far more free units than it would be granted.
-    /// It could spend those before the ledger hears of it. Released reservations pile up that way.
+    /// Returns true if a shard of a paced account has far more free units than one grant, as happens when released
+    /// reservations pile up. The shard could spend the surplus before the pacer reacts.
     pub(super) fn has_too_many(&self, shard: ShardId, now: Timestamp) -> bool {
         let free = self.shards.get(&shard).and_then(|given| given.last).filter(|_| self.pacer.is_some());
         free.is_some_and(|last| {
@@ -49,7 +49,7 @@ impl Account {
             && self.pool() / i128::from(self.unit.get()) >= 4 * self.shards.len() as i128
     }
 
-    /// Tells the pacer of a report that has replaced `before`.
+    /// Passes a shard's new report to the pacer. `before` is the shard's previous report.
     pub(super) fn tell_pacer(&mut self, before: Option<EscrowReport>, report: &EscrowReport, now: Timestamp) {
         let Some(mut pacer) = self.pacer.take() else { return };
         let scored = |report: &EscrowReport| report.pacing.unwrap_or_default().scored;
@@ -64,7 +64,7 @@ impl Account {
 }
 
 impl Ledger {
-    /// Paces an open, strict account by a timetable. A new period learns from the one before. Returns true if the shards must be told.
+    /// Paces an open, strict account by `timetable`. Returns true if the shards must be notified.
     pub fn pace(&mut self, id: AccountId, timetable: &Timetable, now: Timestamp) -> bool {
         let is_new = self.accounts.get(&id).is_some_and(|account| account.used() == 0);
         self.pace_from(id, timetable, is_new, now)
@@ -91,7 +91,7 @@ impl Ledger {
         true
     }
 
-    /// Ends the pacing of an account. Returns true if it was paced: the shards must be told then.
+    /// Stops pacing an account. Returns true if the account was paced, so that the shards must be notified.
     pub fn stop_pacing(&mut self, id: AccountId) -> bool {
         let Some(account) = self.accounts.get_mut(&id).filter(|account| account.pacer.is_some()) else { return false };
         account.pacer = None;
@@ -104,7 +104,7 @@ impl Ledger {
         self.accounts.values().any(|account| account.needs_step(now))
     }
 
-    /// Moves the worth of each paced account. Returns the accounts whose quote has changed. O(accounts).
+    /// Updates the pacing price of each paced account. Returns the accounts whose quote has changed. O(accounts).
     pub fn step_pacers(&mut self, now: Timestamp) -> Vec<AccountId> {
         let due = self.accounts().filter(|(_, account)| account.needs_step(now));
         let due: Vec<AccountId> = due.map(|(id, _)| id).collect();

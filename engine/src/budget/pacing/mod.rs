@@ -20,15 +20,15 @@ use crate::time::{DAY_MS, Span, Timestamp};
 
 /// One unit, in the fixed-point scale that a pacing step uses.
 const UNIT: i128 = 1 << 16;
-/// An idle account takes a pacing step only once this much is due. Smaller amounts would round to zero.
+/// Minimum planned amount, in [`UNIT`] parts, before an idle account takes a pacing step. Less would round to zero.
 const DUE_MIN: i128 = UNIT / 16;
 /// Lower bound on the number of units of a burst that one pacing step may take into account.
 const BURST_UNITS: i128 = 4;
 /// Approximate number of recent units that the moving average of scores covers.
 const MEAN_UNITS: u64 = 64;
-/// A score counts as at most this multiple of the mean. A score below the mean by this factor halves the mean.
+/// Outlier bound: a score counts as at most this multiple of the mean. A score this many times lower halves the mean.
 const OUTLIER_FACTOR: i64 = 16;
-/// Shards get a new quote when the worth has moved by the mean score divided by this number.
+/// Shards get a new quote when the pacing price has moved by the mean score divided by this number.
 const QUOTE_STEPS: i64 = 64;
 
 /// An account's limit and the cost of one action.
@@ -68,14 +68,14 @@ pub struct Pacer {
     /// The time at which the last unit was used, while none is left.
     used_up_at: Option<Timestamp>,
     worth: Worth,
-    /// The mean score of recent units, before pacing. It scales each change of the worth.
+    /// The mean score of recent units, before pacing. Each change of the pacing price is proportional to this mean.
     mean_score: Worth,
     /// The number of units in `mean_score`, up to [`MEAN_UNITS`].
     mean_units: u64,
     quote: Quote,
-    /// The start of the day that the quote's `morning` is for.
+    /// The start of the day to which [`Quote::morning`] applies.
     morning_at: Timestamp,
-    /// The rest of the day on which pacing began, whose morning has no worth. Empty in later periods.
+    /// The span from the start of pacing to the end of that day, which has no morning price. Empty in later periods.
     first_day: Span,
     /// True if the previous period had no scores yet when this period was opened, so that learning must be repeated.
     is_provisional: bool,
@@ -88,8 +88,8 @@ fn blend(mean: Worth, value: Worth, part: u64, whole: u64) -> Worth {
 }
 
 impl Pacer {
-    /// Creates a pacer with a worth of 0 and an even plan. `used` is the amount already used.
-    /// The timetable must be valid.
+    /// Creates a pacer with a price of 0 and an even plan. `used` is the amount already used. The timetable must be
+    /// valid.
     pub fn new(size: Size, timetable: Timetable, used: u64, now: Timestamp) -> Self {
         let began = Mark { at: now.max(timetable.period.from), used };
         let morning_at = day_start(timetable.period, began.at);
@@ -165,7 +165,7 @@ impl Pacer {
         self.size.unit > 0 && self.plan.is_sound()
     }
 
-    /// Returns the worth that shards are to use.
+    /// Returns the pacing price that shards must apply.
     pub fn quote(&self) -> Quote {
         self.quote
     }
@@ -175,7 +175,7 @@ impl Pacer {
         &self.plan.timetable
     }
 
-    /// Returns true if pacing began within `day`, so that its morning had no worth.
+    /// Returns true if pacing began during `day`, so that the day had no pacing price at its start.
     pub fn began_in(&self, day: Span) -> bool {
         self.first_day.from < self.first_day.until && self.first_day.overlaps(&day)
     }
@@ -191,8 +191,8 @@ impl Pacer {
         }
     }
 
-    /// Updates the quote if the worth has moved enough, or to [`Worth::HELD`] if the account is too far ahead of its
-    /// plan. Returns true if the quote has changed.
+    /// Updates the quote if the price has moved enough, or sets it to [`Worth::HELD`] if the account is too far ahead
+    /// of its plan. Returns true if the quote has changed.
     fn update_quote(&mut self, morning: Worth, now: Timestamp) -> bool {
         let has_moved = self.worth.0.abs_diff(self.quote.worth.0) >= (self.mean_score.0 / QUOTE_STEPS).unsigned_abs();
         let worth = match self.is_held(now) {
@@ -247,7 +247,7 @@ impl Pacer {
         (left * (rest - self.plan.rest(now))).checked_div(rest).unwrap_or(0)
     }
 
-    /// Moves the worth by `mean score / (2 √budget)` for each unit off plan. Returns true if the quote has changed.
+    /// Moves the price by `mean score / (2 √budget)` for each unit off plan. Returns true if the quote has changed.
     pub fn step(&mut self, now: Timestamp) -> bool {
         if !self.needs_step(now) {
             return false;
@@ -294,7 +294,7 @@ impl Pacer {
         }
     }
 
-    /// Returns the amount that may still be used at `now`. It bounds what a burst takes before the worth has risen.
+    /// Returns the amount that may still be used at `now`. This bounds a burst of traffic before the price has risen.
     pub fn allowance(&self, now: Timestamp) -> u64 {
         self.size.limit.saturating_sub(self.used).saturating_sub(self.held_back(now))
     }
@@ -309,7 +309,7 @@ impl Pacer {
     }
 }
 
-/// Returns the start of the 24 hours of `period` that hold `at`.
+/// Returns the start of the 24-hour interval that contains `at`, counting intervals from the start of `period`.
 fn day_start(period: Span, at: Timestamp) -> Timestamp {
     at.plus_ms(-at.since_ms(period.from).rem_euclid(DAY_MS))
 }

@@ -33,7 +33,7 @@ pub struct Outlook {
     pub used: u64,
     /// The amount that the plan allows by now.
     pub planned: u64,
-    /// The worth of one more unit.
+    /// The current pacing price of one unit.
     pub worth: Worth,
     /// The time at which the budget ran out, or will run out at the recent pace. `None` if units will be left over.
     pub lasts_until: Option<Timestamp>,
@@ -49,15 +49,15 @@ impl Pacer {
         self.size.limit - self.planned_for_later(at)
     }
 
-    /// Returns the amount used at the start of the plan and by the end of each slice since, the last one cut at `now`. O(slices).
+    /// Returns the cumulative amount used at the start of the plan and at the end of each slice up to `now`. O(slices).
     pub fn history(&self, now: Timestamp) -> impl Iterator<Item = (Timestamp, u64)> {
         let since_start = self.plan.history(now).filter(|(at, _)| *at > self.began.at);
         let later = since_start.map(|(at, later)| (at, self.stepped.used.saturating_sub_signed(later)));
         std::iter::once((self.began.at, self.began.used)).chain(later)
     }
 
-    /// Returns this account's part of a day's pacing certificate: its unspent units × the morning's worth.
-    /// Returns 0 for a period longer than a day, which keeps its unspent units.
+    /// Returns the account's unspent units × the morning's price, a term of the day's pacing certificate. Returns 0 for
+    /// a period longer than a day, which keeps its unspent units.
     pub fn left_over_worth(&self, day: Span, spent: u64) -> f64 {
         let is_of_the_day = self.plan.timetable.period == day && (spent > 0 || self.is_running(day.from));
         let units = if is_of_the_day { self.size.limit.saturating_sub(spent) / self.size.unit } else { 0 };

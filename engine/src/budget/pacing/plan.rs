@@ -12,7 +12,7 @@ const WEIGHT: u32 = 1 << 20;
 const EVEN_PARTS: i128 = 32;
 /// Weight of the old plan in learning, relative to one period's actual usage.
 const INERTIA: i128 = 4;
-/// A slice in which the worth exceeded its average by a tenth of the mean score gains this many tenths of weight.
+/// Learning rate: a slice whose price was above average by 10 % of the mean score gains `GAIN` × 10 % of weight.
 const GAIN: i128 = 2;
 
 /// The times at which a paced account can be spent. The meta leader computes it, because that needs a calendar.
@@ -49,9 +49,9 @@ struct Slice {
     through: u64,
     /// The amount used in this slice. Released reservations can make it negative.
     used: i64,
-    /// The milliseconds of this slice for which a worth has been recorded.
+    /// The milliseconds of this slice for which a pacing price has been recorded.
     booked_ms: u64,
-    /// The mean worth of a unit over the recorded milliseconds.
+    /// The mean pacing price of a unit over the recorded milliseconds.
     worth: Worth,
 }
 
@@ -136,7 +136,7 @@ impl Plan {
         self.height(Timestamp::FOREVER) - self.height(at)
     }
 
-    /// Books the worth that held during `span`, and an amount that was used at its end. O(slices in `span`).
+    /// Records the pacing price during `span`, and the amount `used` at the span's end. O(slices in `span`).
     pub(super) fn book(&mut self, span: Span, worth: Worth, used: i64) {
         let (first, last) = (self.locate(span.from).0, self.locate(span.until).0);
         for index in first..=last {
@@ -163,7 +163,7 @@ impl Plan {
         })
     }
 
-    /// Returns the mean worth of the booked slices within `span`, weighted by their shares of the plan.
+    /// Returns the mean pacing price of the recorded slices within `span`, weighted by their shares of the plan.
     pub(super) fn mean_worth(&self, span: Span) -> Option<Worth> {
         let within = self.locate(span.from).0..=self.locate(span.until.plus_ms(-1)).0;
         let weighted = within.filter(|index| self.slices[*index].booked_ms > 0).map(|index| {
@@ -174,9 +174,9 @@ impl Plan {
         (shares > 0).then(|| Worth((sum / shares) as i64))
     }
 
-    /// Returns the next period's plan, and its first worth if this period was ever open. The use is known for the slices within `watched`.
+    /// Returns the next period's plan, and its initial price if there is data. Usage is known only within `watched`.
     ///
-    /// A slice moves toward the share that it really used. It gets more if a unit was worth more then than on average. O(slices).
+    /// Each slice's weight moves toward its actual share of usage, and rises if its price was above average. O(slices).
     pub(super) fn learn(&self, next: Timetable, watched: Span, mean_score: Worth, limit: u64) -> (Plan, Option<Worth>) {
         let mean = self.mean_worth(self.timetable.period);
         if !next.learns || next.open_percent.len() != self.slices.len() {

@@ -13,13 +13,13 @@ use crate::profile::store::key_table::{KeyEntry, KeyKind};
 use crate::profile::store::shard::{ShardState, read_page};
 use crate::time::{DAY_MS, Timestamp};
 
-/// The resolution of erasure times. The list has a bucket for each day, and a tag is the time of day in this unit,
-/// rounded up.
+/// The resolution of erasure times, in milliseconds. The erasure list has a bucket for each day, and stores the time of
+/// day in this unit, rounded up.
 pub const ERASURE_TICK_MS: i64 = 2_000;
 /// The lists of erased customers and of erased visitors.
 const LISTS: [KeyKind; 2] = [KeyKind::Erasure, KeyKind::VisitorErasure];
 
-/// One erased customer.
+/// A record that a customer was erased.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Erasure {
     /// A hash of tenant and customer, keyed with the cluster's secret.
@@ -59,8 +59,8 @@ impl<L: StateReader> Draft<'_, L> {
 }
 
 impl ShardState {
-    /// Returns about `enough` erasures of all tenants at or after `since`, from part `first` of 256 on, and the part to
-    /// go on with.
+    /// Returns a page of about `enough` erasures of all tenants at or after `since`, and the cursor of the next page.
+    /// `first` is this page's cursor, from 0.
     pub fn erasures(&self, first: u8, since: Timestamp, enough: usize) -> (Vec<Erasure>, Option<u8>) {
         read_page(first..=u8::MAX, enough, |prefix| {
             let lists = self.tenants.iter().flat_map(|tenant| LISTS.map(|kind| &tenant.keys[kind as usize]));
@@ -73,7 +73,7 @@ impl ShardState {
         })
     }
 
-    /// Lists an erasure of another cluster with its own time. Only for a state that no replica runs yet.
+    /// Adds another cluster's erasure to the list, with its original time. Call this only before replicas start.
     pub fn relist_erasure(&mut self, id: &ProfileId, Erasure { digest, at }: Erasure) {
         let now = self.log_time;
         // Listing rounds the time up, and `at` is rounded already.
@@ -82,8 +82,8 @@ impl ShardState {
         draft.finish().commit(self, now);
     }
 
-    /// Erases the customers for which `erased` returns a digest, lists the erasures and returns their number. Only for
-    /// a state that no replica runs yet. O(profiles).
+    /// Erases each customer for whom `erased` returns a digest, and adds them to the erasure list. Returns their
+    /// number. Call this only before replicas start. O(profiles).
     pub fn erase_where(&mut self, erased: impl Fn(&ProfileId) -> Option<u64>) -> usize {
         let (mut found, mut mentions) = (Vec::new(), Vec::new());
         for entry in self.unsorted() {

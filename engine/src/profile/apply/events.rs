@@ -36,7 +36,7 @@ impl<L: StateReader> Draft<'_, L> {
 }
 
 impl Profile {
-    /// Counts the feeds that have this `trigger`, and drops deleted metrics. Each metric counts an `order` once.
+    /// Applies the metric updates with this `trigger`, and drops deleted metrics. Each metric counts an `order` once.
     pub(crate) fn update_metrics(
         &mut self,
         updates: &MetricUpdates,
@@ -64,7 +64,7 @@ impl Profile {
 }
 
 impl Feed {
-    /// Returns the counter under which an order's record lists this feed.
+    /// Returns the counter that identifies this metric and group in an order's record.
     pub(crate) fn counter(&self) -> Counter {
         Counter::Metric {
             metric: self.metric,

@@ -34,7 +34,7 @@ pub enum Unmergeable {
     /// The target has reached its limit of recent merges.
     #[error("as many profiles were merged into this one within 30 days as may be")]
     TooMany,
-    /// The target no longer expects the merge.
+    /// The merge was canceled at the target.
     #[error("the merge was given up")]
     GivenUp,
 }
@@ -48,22 +48,22 @@ pub struct OpenMerge {
     pub merge: MergeId,
     /// The customer id of the merge's other profile.
     pub other: CustomerId,
-    /// The progress of the merge at this profile; `None`: this profile is the source, and is sealed.
+    /// The progress of the merge if this profile is the target; `None` if this profile is the sealed source.
     pub arriving: Option<Arriving>,
     /// The time of the merge's last step at this profile.
     pub at: Timestamp,
-    /// The trust level of the call that began the merge. A source does not know it, and has [`Trust::Key`].
+    /// The trust level of the call that began the merge. Only the target stores it; a source reports [`Trust::Key`].
     pub trust: Trust,
 }
 
-/// Returns the value that is mixed into the key of a call once the customer id it was made under has been merged into
-/// another.
+/// Returns the mask for the idempotency keys of a merged customer id. XORing the keys with it keeps them apart from the
+/// target's own keys.
 pub fn key_scope(customer: &CustomerId) -> u128 {
     xxh3_128(customer.0.as_bytes())
 }
 
 impl Profile {
-    /// Checks that this profile answers the calls about its customer.
+    /// Checks that this profile accepts calls: it has not been merged into another profile, and is not being merged.
     ///
     /// # Errors
     /// [`Refusal::Moving`] while the profile is being merged into another, and [`Refusal::Moved`] afterward.
@@ -114,7 +114,7 @@ impl ProfileTransfer {
 }
 
 impl ShardState {
-    /// Returns the contents of a profile that is sealed for this merge; `None` if it is not.
+    /// Returns the contents of the source profile of `merge`; `None` unless the profile is sealed for that merge.
     pub fn transfer(&self, id: &ProfileId, merge: MergeId) -> Option<ProfileTransfer> {
         let profile = self.profile(id).filter(|profile| is_sealed(profile, merge))?;
         Some(ProfileTransfer::of(profile, self.subject(id).symbols))
@@ -300,7 +300,7 @@ impl<L: StateReader> Draft<'_, L> {
         });
     }
 
-    /// Reserves again the units that a sealed profile gave back. A unit that this shard cannot supply counts as lapsed.
+    /// Reserves a sealed profile's released cap units again. A unit that this shard cannot supply counts as expired.
     fn take_anew(&mut self, profile: &mut Profile, held: &[Reservation]) {
         for unit in held {
             let TakeAccount::Global { account, amount } = unit.account else { continue };

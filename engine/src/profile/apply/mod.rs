@@ -45,11 +45,11 @@ use crate::value::Value;
 /// The result of a command.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub enum Outcome {
-    /// The result of a take.
+    /// The result of recording a decision.
     Took(Took),
-    /// The result of a respond.
+    /// The result of recording an outcome or event.
     Responded(Responded),
-    /// The result of a release: the number of units returned.
+    /// The result of releasing a decision's reservations.
     Released {
         /// The number of reservations that were released.
         units: u32,
@@ -60,14 +60,14 @@ pub enum Outcome {
     Refused(Refusal),
 }
 
-/// The result of a take that succeeded, or that was recognized as a retry.
+/// The result of recording a decision, or of recognizing the call as a retry.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct Took {
-    /// The decision that holds the units: the first one if this is a retry.
+    /// The id of the decision that holds the units. For a retry, this is the original decision.
     pub decision: DecisionId,
     /// The time of the decision that holds the units.
     pub at: Timestamp,
-    /// The first answer, if this is a retry. `None`: the command's own answer was taken.
+    /// The answer to the original call if this is a retry; `None` if this command recorded a new decision.
     pub first_answer: Option<Arc<FirstAnswer>>,
 }
 
@@ -83,7 +83,7 @@ pub struct Responded {
     pub repeat: bool,
     /// True if a cap had no unit left. The outcome is stored, but does not count against that cap.
     pub over_cap: bool,
-    /// The refund asked for more than was left of its order, and counted only the rest.
+    /// True if the refund exceeded the rest of its order, so that only the rest was refunded.
     pub exceeds_order: bool,
 }
 
@@ -104,7 +104,7 @@ pub enum Refusal {
     CapRefused {
         /// The offers to exclude from the next attempt.
         offers: Vec<OfferKey>,
-        /// Caps without a unit (policies and the mandatory limit are not among them).
+        /// The caps that had no unit left. Excludes contact policies and the limit on mandatory offers.
         caps: Vec<CapKey>,
     },
     /// The idempotency key was used before with another request body.
@@ -116,10 +116,10 @@ pub enum Refusal {
     /// The profile has reached its limit of idempotency keys for decisions.
     #[error("as many idempotency keys are held as may be")]
     KeyTableFull,
-    /// The tenant's share of a table is full.
+    /// The tenant has reached its quota for this table in the shard.
     #[error("the quota {} is used up", .0.as_str())]
     QuotaExceeded(ShardTable),
-    /// Too many or too large attributes, segments, columns or rows.
+    /// The profile would have too many or too large attributes, segments, columns or rows.
     #[error("the profile is larger than it may be")]
     ProfileTooLarge,
     /// The command contradicts itself.
@@ -301,8 +301,8 @@ fn receive<L: StateReader>(draft: &mut Draft<'_, L>, message: &EscrowMessage) {
     }
 }
 
-/// Returns true if a profile can hold these attributes, or a row these columns. For callers that must know before they
-/// write.
+/// Returns true if these attributes or columns are within the size limits of a profile or row. Callers use this to
+/// validate input before they write.
 pub fn are_values_storable(values: &[(String, Value)]) -> bool {
     values.len() <= ATTRIBUTES_PER_PROFILE && encode(&values).len() <= ATTRIBUTE_BYTES
 }

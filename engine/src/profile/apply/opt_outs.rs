@@ -12,7 +12,7 @@ use crate::profile::store::shard::{CHUNKS, ShardState, read_page};
 use crate::time::Timestamp;
 
 impl Profile {
-    /// Returns the profile's opt-outs, or those that an alias keeps for the time after it ends.
+    /// Returns the profile's opt-outs. For an alias of a merged profile, returns the opt-outs to restore when it ends.
     pub(crate) fn own_opt_outs(&self) -> &[OptOut] {
         match self.away() {
             Some(Away { leaving: Leaving::Gone(_, kept), .. }) => kept,
@@ -33,8 +33,8 @@ impl ShardState {
         })
     }
 
-    /// Returns a tenant's opt-outs in whole parts from `first` on, until there are `enough`, and the part to go on
-    /// with.
+    /// Returns a page of about `enough` opt-outs of a tenant, and the cursor of the next page. `first` is this page's
+    /// cursor, from 0.
     pub fn opt_outs_of(
         &self,
         tenant: &TenantId,
@@ -51,9 +51,9 @@ impl ShardState {
         (0..CHUNKS).any(|part| self.opt_outs_in(tenant, part).any(|(_, opt_out)| opt_out == scope))
     }
 
-    /// Adds an opt-out to exactly this id, whatever the quotas. Only for a state that no replica runs yet.
+    /// Adds an opt-out to `id`, without following aliases or checking quotas. Call this only before replicas start.
     ///
-    /// The export counts as a visit, because the file does not have the time of the last one.
+    /// `exported_at` is recorded as a visit, because an export file does not have the time of the last visit.
     pub fn replay_opt_out(&mut self, id: ProfileId, opt_out: OptOut, exported_at: Timestamp, quotas: &Quotas) {
         let now = self.log_time;
         let mut draft = Draft::new(&*self, now);

@@ -38,8 +38,8 @@ pub enum OrderError {
 /// The result of a refund.
 pub(crate) struct Refunded {
     pub(crate) answer: Responded,
-    /// True if the refund is new, and was sent under a type of its own such as `refund`. It is then also an occurrence
-    /// of that type.
+    /// True if the refund is new, and was sent under its own event or outcome type, such as `refund`. The refund then
+    /// also counts as an occurrence of that type.
     pub(crate) is_occurrence: bool,
 }
 
@@ -123,7 +123,7 @@ impl<L: StateReader> Draft<'_, L> {
         Ok(Refunded { answer, is_occurrence })
     }
 
-    /// Makes one record of an order that both profiles of a merge have counted, and undoes what was counted twice.
+    /// After a merge, combines the records of orders that both profiles had, and undoes the double counting.
     /// O(orders · log).
     pub(crate) fn unite_orders(&mut self, history: &mut InteractionHistory) {
         let (now, mut places) = (self.now(), BTreeMap::new());
@@ -178,8 +178,8 @@ impl<L: StateReader> Draft<'_, L> {
     }
 }
 
-/// Lowers the value of an entry to `rest`, and with it the experiment or metric that counted the value. Returns a
-/// metric's tally.
+/// Lowers an order entry's value to `rest`, and corrects the experiment or metric that counted the value. Returns the
+/// metric's tally, if the entry belongs to a metric.
 fn lower<'a>(
     entry: &mut Entry,
     rest: Micros,
@@ -214,8 +214,8 @@ fn is_unit(entry: &Entry) -> bool {
 }
 
 impl InteractionHistory {
-    /// Marks the outcome that was recorded `at` as refunded. A full history keeps similar outcomes under the time of
-    /// the last.
+    /// Marks the outcome recorded at time `at` as refunded. In a compacted history, the matching record may have a
+    /// later time.
     fn mark_refunded(&mut self, source: Source, at: Timestamp) {
         let record = self.outcomes.iter_mut().find(|record| {
             (record.offer, record.outcome) == (source.offer, source.outcome)

@@ -54,7 +54,7 @@ impl<L: StateReader> Draft<'_, L> {
         Ok(Outcome::Responded(responded))
     }
 
-    /// Counts an outcome that is no refund, and adds it to the history.
+    /// Counts an outcome that is not a refund, and adds it to the history.
     ///
     /// # Errors
     /// Another offer has reported the same order with another value.
@@ -95,9 +95,9 @@ impl<L: StateReader> Draft<'_, L> {
         Ok(responded)
     }
 
-    /// Counts an outcome in experiments. It counts once per key, and equally in both arms. An outcome that is a repeat,
-    /// late, past a cap or withheld counts like any other, because a ghost's outcome is never a repeat, late or past a
-    /// cap. Only treated customers have impressions.
+    /// Counts an outcome in experiments, once per idempotency key. Repeated, late, over-cap and withheld outcomes count
+    /// too, so that both arms are treated alike: a held-out customer's outcome is never repeated, late or over a cap.
+    /// Impressions do not count, because only treated customers have them.
     fn hear(&mut self, profile: &mut Profile, respond: &Respond) {
         if let Some(interactions) = profile.interactions.as_mut().filter(|_| respond.outcome != IMPRESSION) {
             let positive = respond.sentiment == Sentiment::Positive;
@@ -274,7 +274,7 @@ impl Respond {
         Day::of(self.decided_at.unwrap_or(now))
     }
 
-    /// Returns true if no earlier answer to the offer's propositions of the same day matches.
+    /// Returns true if `matches` rejects every earlier outcome of the offer's propositions from the same day.
     fn is_first_of_day(&self, profile: &Profile, now: Timestamp, matches: impl Fn(&Answer) -> bool) -> bool {
         profile.interactions.as_ref().is_none_or(|history| history.has_none_on(self.offer, self.day(now), matches))
     }
@@ -312,7 +312,7 @@ impl InteractionHistory {
     }
 }
 
-/// Returns the window of a profile cap at the time of the outcome. It may be a later one than that of the decision.
+/// Returns a profile cap's window at the time of the outcome, which may be later than its window at the decision.
 fn window_now(respond: &Respond, cap: CapKey) -> Option<Window> {
     match respond.counts.iter().find(|unit| unit.cap == cap)?.account {
         TakeAccount::Profile { window, .. } => Some(window),

@@ -14,7 +14,7 @@ use crate::profile::tallies::evidence_rules::Provenance;
 use crate::time::{DAY_MS, Day, Timestamp};
 
 const FLAG_BITS: u32 = 4;
-/// A key is kept longer than asked by at most this fraction. A table has up to twice as many buckets.
+/// Bounds the rounding of expiry times: a key is kept at most 1/`BUCKETS_MIN` longer than requested.
 const BUCKETS_MIN: i64 = 16;
 
 fn digest(id: &ProfileId, call: &Idempotency) -> u64 {
@@ -26,7 +26,7 @@ fn impression_digest(id: &ProfileId, (decision, rank): (DecisionId, u16)) -> u64
     xxh3_64_with_seed(&proposition.to_le_bytes(), !xxh3_64(id.customer.0.as_bytes()))
 }
 
-/// Returns the digest that marks a closed day. It uses rank 0, which no proposition has.
+/// Returns the digest under which [`Draft::close_day`] stores a day. It uses rank 0, which no proposition has.
 fn day_digest(id: &ProfileId, day: Day) -> u64 {
     impression_digest(id, (DecisionId(day.0.into()), 0))
 }
@@ -42,10 +42,10 @@ fn bucket_end(until: Timestamp, now: Timestamp) -> Timestamp {
 }
 
 impl<L: StateReader> Draft<'_, L> {
-    /// Returns the first answer to a call. It needs no profile, so it also works after a merge or an erasure.
+    /// Returns the stored answer if the call is a retry. This also works after the profile was merged or erased.
     ///
     /// # Errors
-    /// The key came with another body.
+    /// The idempotency key was used before with another request body.
     pub(crate) fn first_answer(
         &self,
         kind: KeyKind,
@@ -84,32 +84,32 @@ impl<L: StateReader> Draft<'_, L> {
         self.writes().keys.push((id.tenant.clone(), kind, entry));
     }
 
-    /// Remembers until the end of the following day that a dropped visitor was evidence, or was enrolled, on `day`.
-    /// Otherwise a caller could evict its own visitor with other ids, and count again.
+    /// Records, until the end of the next day, that a dropped visitor counted for learning or an experiment on `day`.
+    /// Otherwise a caller could use other ids to evict its own visitor, and be counted again.
     pub(crate) fn close_day(&mut self, id: &ProfileId, day: Day) {
         let until = bucket_end(Timestamp((i64::from(day.0) + 2) * DAY_MS), self.now());
         let entry = KeyEntry { digest: day_digest(id, day), tag: 0, until };
         self.writes().keys.push((id.tenant.clone(), KeyKind::SiteOutcome, entry));
     }
 
-    /// Returns true if a decision of `day` may be evidence and enroll: its address was within its limit, and
-    /// [`Draft::close_day`] was not called.
+    /// Returns true if a decision of `day` may count for learning and experiments. The caller's address must be within
+    /// its limit, and [`Draft::close_day`] must not have been called for the day.
     pub(crate) fn may_count(&self, id: &ProfileId, provenance: Provenance, day: Day) -> bool {
         let is_closed =
             || self.reader().key(&id.tenant, KeyKind::SiteOutcome, day_digest(id, day), self.now()).is_some();
         !(provenance.is_excess || provenance.trust.is_anonymous() && is_closed())
     }
 
-    /// Remembers for a day that a dropped visitor saw a proposition. Otherwise a later click would imply a second
-    /// impression. The click is evidence only if the impression was.
+    /// Records for a day that a dropped visitor saw a proposition, so that a later click implies no second impression.
+    /// The click is used for learning only if the impression was.
     pub(crate) fn keep_impression(&mut self, id: &ProfileId, proposition: (DecisionId, u16), is_evidence: bool) {
         let until = bucket_end(self.now().plus_ms(DAY_MS), self.now());
         let entry = KeyEntry { digest: impression_digest(id, proposition), tag: is_evidence.into(), until };
         self.writes().keys.push((id.tenant.clone(), KeyKind::SiteOutcome, entry));
     }
 
-    /// Returns whether an impression that [`Draft::keep_impression`] has remembered was evidence; `None` for any other
-    /// proposition.
+    /// Looks up an impression stored by [`Draft::keep_impression`]. Returns true if it was used for learning, and
+    /// `None` if the proposition has no stored impression.
     pub(crate) fn kept_impression(&self, id: &ProfileId, proposition: (DecisionId, u16)) -> Option<bool> {
         let tag =
             self.reader().key(&id.tenant, KeyKind::SiteOutcome, impression_digest(id, proposition), self.now())?;

@@ -20,7 +20,7 @@ use crate::profile::store::access::{ProfileId, StateReader, TallyUpdate};
 use crate::profile::tallies::evidence::Observation;
 use crate::time::{Day, Timestamp};
 
-/// Offers and caps for which there was no unit.
+/// The offers and caps of a decision that had no unit left.
 #[derive(Default)]
 struct Missing {
     offers: Vec<OfferKey>,
@@ -177,7 +177,7 @@ impl<L: StateReader> Draft<'_, L> {
         Ok(Outcome::Took(Took { decision: take.decision, at: self.now(), first_answer: None }))
     }
 
-    /// Enrolls the customer in the take's experiments. If the decision may not count, only the arms are noted.
+    /// Enrolls the customer in the decision's experiments. If the decision may not count, only the arms are recorded.
     fn enroll(&mut self, id: &ProfileId, profile: &mut Profile, take: &Take) {
         let now = self.now();
         let counts = !take.enrollments.is_empty() && self.may_count(id, take.provenance, Day::of(now));

@@ -16,8 +16,8 @@ use crate::profile::state::Profile;
 use crate::profile::store::access::{ProfileId, StateReader};
 use crate::profile::store::overlay::View;
 
-/// The room that a decision without a key needs for its outcomes. A new profile with three impressions takes about half
-/// of it.
+/// The bytes that a decision without an API key needs for its outcomes. A new profile with three impressions takes
+/// about half as much.
 const IMPRESSION_BYTES: u64 = 2_048;
 
 /// Returns the length and the limit of each part of a profile that refuses calls when it is full.
@@ -39,7 +39,7 @@ fn lengths(profile: &Profile, priority: Priority) -> [(usize, usize); 10] {
     ]
 }
 
-/// The importance of a write when room is short, lowest first.
+/// The priority of a write when quotas or memory run short, lowest first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Priority {
     /// A write of attributes, segments or rows, or the start of a merge.
@@ -48,13 +48,13 @@ pub enum Priority {
     Traffic,
     /// A write that adds an opt-out.
     OptOut,
-    /// The step of a merge that moves the data. It is never refused if a call with a key began the merge.
+    /// The step of a merge that moves the data. It is never refused if a call with an API key began the merge.
     Transfer,
 }
 
 impl Priority {
-    /// Returns the refusal of a write that found no room. A merge's transfer gets a final refusal, so that its source
-    /// does not stay sealed.
+    /// Returns the refusal for a write that exceeds a quota. A merge's transfer gets a refusal that is not retried, so
+    /// that the source profile does not stay sealed.
     pub(crate) fn refusal(self, cause: Refusal) -> Refusal {
         if self == Priority::Transfer { Refusal::ProfileTooLarge } else { cause }
     }
@@ -66,11 +66,11 @@ pub enum Pressure {
     /// Only quotas apply.
     #[default]
     None,
-    /// Visitors take no more memory: each new one evicts another.
+    /// Visitor data may not grow: each new visitor evicts another.
     Tight,
-    /// Calls without a key store nothing new, except opt-outs.
+    /// Calls without an API key store nothing new, except opt-outs.
     Scarce,
-    /// Calls with a key store no new customers or data either, and calls without a key no opt-outs of new visitors.
+    /// No call stores new customers or data. Calls without an API key cannot store new visitors' opt-outs either.
     Low,
 }
 
@@ -114,8 +114,8 @@ impl ShardOp {
     }
 }
 
-/// The room that a shard's leader gives one command. This is the only place where a caller's trust level limits
-/// storage.
+/// The storage limits that a shard's leader applies to one command. This is the only place where a caller's trust level
+/// limits storage.
 #[derive(Clone, Copy, Debug)]
 pub struct Allowance<'a> {
     /// The quotas of the command's tenant.
@@ -127,9 +127,9 @@ pub struct Allowance<'a> {
 }
 
 impl Allowance<'_> {
-    /// Refuses writes that add to a full table, and returns the visitors and keys to drop, if any. With a key, the
-    /// write that fills a table passes, except for names. O(1) for a call with a key about a customer, while there is
-    /// room.
+    /// Refuses writes that add to a full table, and returns the visitors and keys to evict, if any. With an API key,
+    /// the write that fills a table succeeds, unless it adds names. O(1) for a call with an API key about a customer,
+    /// while no table is full.
     pub(crate) fn check(
         &self,
         tenant: &TenantId,
@@ -218,19 +218,19 @@ impl Allowance<'_> {
         Ok((drops_key || !visitors.is_empty()).then_some(Evictions { visitors, keeps_keys }))
     }
 
-    /// Returns true if the keys of pages' outcomes are stored. Without them, an evicted visitor's replay looks like a
-    /// new outcome.
+    /// Returns true if there is room for the idempotency keys of outcomes from web pages. Without those keys, an
+    /// evicted visitor's retry looks like a new outcome.
     pub fn has_room_for_site_keys(&self, reader: View<'_>, tenant: &TenantId) -> bool {
         let table = ShardTable::SiteOutcomeKeys;
         reader.usage(tenant)[table] < self.share(table) && self.pressure < Pressure::Scarce
     }
 
-    /// Checks that the impression of a decision without a key could be stored. Otherwise its offers would be shown past
-    /// their soft caps.
+    /// Checks that there is room for the impressions of a decision without an API key. Otherwise the decision's offers
+    /// could be shown beyond their soft caps.
     ///
     /// # Errors
-    /// [`Refusal::QuotaExceeded`] if the profile is a customer's, and pages have used their room. A visitor evicts
-    /// others instead.
+    /// [`Refusal::QuotaExceeded`] if the profile is a customer's, and calls from web pages have used up their share of
+    /// the quota. A visitor evicts other visitors instead.
     pub fn check_room_for_impression(&self, reader: View<'_>, id: &ProfileId, trust: Trust) -> Result<(), Refusal> {
         let profile = reader.profile(id);
         if profile.map_or(id.customer.is_visitor() || trust.is_anonymous(), |profile| profile.visitor.is_some()) {
@@ -265,7 +265,7 @@ impl Allowance<'_> {
     }
 }
 
-/// Refuses a write without a key that grows a part of a profile beyond half of its limit.
+/// Refuses a write without an API key that grows a part of a profile beyond half of its limit.
 fn check_half_of_profile(old: Option<&Profile>, new: &Profile, priority: Priority) -> Result<(), Refusal> {
     let before = |part: usize| old.map_or(0, |old| lengths(old, priority)[part].0);
     let mut parts = lengths(new, priority).into_iter().enumerate();

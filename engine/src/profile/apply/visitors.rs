@@ -18,7 +18,7 @@ use crate::profile::store::access::{ProfileId, StateReader, TallyUpdate};
 use crate::profile::store::key_table::KeyKind;
 use crate::time::{DAY_MS, Day, SECOND_MS, Timestamp};
 
-/// The beginning of the profile id of every visitor that a site names.
+/// The prefix of the profile ids of a site's anonymous visitors.
 pub const VISITOR_PREFIX: &str = "visitor:";
 
 impl CustomerId {
@@ -35,7 +35,7 @@ impl Profile {
         self.visitor.as_ref().is_some_and(|visitor| now.since_ms(visitor.last_visit) >= grain)
     }
 
-    /// Returns the last visit of a profile that counts in the table `visitors`.
+    /// Returns the time of a visitor's last visit; `None` for a customer, or a visitor with only opt-outs left.
     pub(crate) fn idle_since(&self) -> Option<Timestamp> {
         Some(self.visitor.as_ref().filter(|_| self.has_data())?.last_visit)
     }
@@ -50,12 +50,12 @@ impl Profile {
         alias.max(Some(visitor.until))
     }
 
-    /// Returns true if a visitor may be evicted. A backup needs both sides of a recent merge.
+    /// Returns true if a visitor may be evicted. A recently merged visitor stays, because a backup needs both profiles.
     pub(crate) fn is_evictable(&self, now: Timestamp) -> bool {
         !self.is_merging() && self.away().is_none_or(|away| now.since_ms(away.at) >= ALIAS_UNEVICTABLE_MS)
     }
 
-    /// Frees the interactions of a visitor if they hold only opt-outs.
+    /// Frees a visitor's interaction history if it holds only opt-outs, and moves the opt-outs into [`Visitor`].
     pub(crate) fn pack_opt_outs(&mut self) {
         let (Some(visitor), Some(history)) = (&mut self.visitor, &mut self.interactions) else { return };
         let opt_outs = std::mem::take(&mut history.opt_outs);
@@ -66,7 +66,7 @@ impl Profile {
         }
     }
 
-    /// Moves a visitor's packed opt-outs into the interactions, where commands and readers of a whole history expect
+    /// Moves the opt-outs stored in [`Visitor`] back into the interaction history, where commands and exports expect
     /// them.
     pub fn unpack_opt_outs(&mut self) {
         if let Some(visitor) = self.visitor.as_mut().filter(|visitor| !visitor.opt_outs.is_empty()) {
@@ -144,8 +144,8 @@ impl<L: StateReader> Draft<'_, L> {
         }
     }
 
-    /// Removes all of a visitor but unexpired opt-outs. Reserved units go back, and experiments keep the visitor in
-    /// their sums.
+    /// Deletes a visitor's data, except unexpired opt-outs. Releases the visitor's reserved units, and keeps the
+    /// visitor's results in the totals of experiments.
     pub(crate) fn drop_visitor(&mut self, id: ProfileId, keeps_keys: bool) {
         let (mut profile, now) = (self.open_profile(&id), self.now());
         unlink(&mut profile);
@@ -171,8 +171,8 @@ impl<L: StateReader> Draft<'_, L> {
         self.writes().profiles.push((id, Profile { visitor, ..Profile::default() }));
     }
 
-    /// Closes today and yesterday for a visitor whose history goes away, if the visitor was evidence or was enrolled
-    /// then.
+    /// Keeps a visitor whose history is deleted from counting again for learning or experiments. Calls
+    /// [`Draft::close_day`] for today and yesterday, if the visitor counted on that day.
     pub(crate) fn close_counted_days(&mut self, id: &ProfileId, history: &InteractionHistory) {
         let enrolled = history.experiments.participations().iter().filter_map(|part| part.began()).map(Day::of);
         let counted = history.answers.iter().filter(|answer| answer.is_evidence).map(|answer| answer.day);

@@ -35,8 +35,8 @@ pub struct Decision {
     pub arm: Option<Arm>,
     /// The propositions that a held-out customer would have received.
     pub ghosts: Vec<Ghost>,
-    /// The customer's feature bins for the online learners that this decision will train, if any proposition is
-    /// evidence.
+    /// The customer's feature bins for the online learners that this decision will train. Empty if no proposition is
+    /// used for learning.
     pub feature_bins: Vec<FeatureBins>,
     /// Flags about the decision as a whole.
     pub remarks: Remarks,
@@ -51,7 +51,7 @@ pub struct Remarks {
     pub budget_limited: bool,
     /// True if a model could not score a proposed offer, so that a propensity of 0.5 was used.
     pub degraded: bool,
-    /// The largest consumer, if the work budget was exceeded. Such a decision proposes nothing and is never stored.
+    /// The part of the catalog that used most steps, if the work budget was exceeded. The decision is then not stored.
     pub over_budget: Option<Spender>,
 }
 
@@ -98,9 +98,9 @@ pub struct Proposition {
     pub activity: Option<ActivityKey>,
     /// Index into the request's slots.
     pub slot: Option<u16>,
-    /// The offer's score, less the worth of its paced units; 1 for mandatory offers and 0 for fallback offers.
+    /// The offer's score minus the pacing price of its cap units; 1 for mandatory offers and 0 for fallback offers.
     pub score: f64,
-    /// The way the offer entered the answer.
+    /// The reason why the offer is in the answer: regular, mandatory or fallback.
     pub kind: PropositionKind,
     /// The cap units that the proposition reserves or uses.
     pub takes: Vec<CapTake>,
@@ -115,7 +115,7 @@ pub const PROPERTIES: u16 = u16::MAX;
 /// The field index of the creative's placeholder values in [`Proposition::computed`]: one map, keyed by expression.
 pub const PLACEHOLDERS: u16 = u16::MAX - 1;
 
-/// The way a proposition entered the answer.
+/// The reason why a proposition is in the answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum PropositionKind {
     /// The offer won its place by score.
@@ -148,13 +148,13 @@ pub enum EmptyReason {
     FallbackUnavailable,
     /// Another slot of the same atomic channel stayed empty.
     Coupling,
-    /// The answer's limit was used up by earlier slots.
+    /// Earlier slots used up the request's limit on the number of offers.
     Limit,
-    /// The customer is held out.
+    /// The customer is in a holdout group, and gets no offers.
     Holdout,
 }
 
-/// Distinct offers left after each step, over the union of all slots.
+/// The number of distinct offers left after each step of a decision, over all slots.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Funnel {
     /// Offers left after the checks of status, schedule, exclusion, inventory, collection and creative.
@@ -187,7 +187,7 @@ pub struct Ghost {
     pub creative: CreativeKey,
 }
 
-/// The explanation of why a decision gave this answer.
+/// The score factors of a decision's propositions, and the reasons why other offers were left out.
 #[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
 pub struct Explanation {
     /// The score factors of each proposition, in the order of the propositions.
@@ -234,22 +234,22 @@ pub struct Factors {
 /// The effect of pacing on a score: the offer is ranked by `before − unit_worth`.
 #[derive(Clone, Copy, Debug, PartialEq, Encode, Decode)]
 pub struct PacedScore {
-    /// The paced cap whose unit is worth most.
+    /// The offer's paced cap with the highest pacing price.
     pub cap: CapKey,
     /// The score before pacing.
     pub before: f64,
-    /// The worth of one unit of each paced cap, together.
+    /// The sum of the pacing prices of the offer's paced caps.
     pub unit_worth: Worth,
 }
 
-/// One offer that is not in the answer.
+/// An offer that was left out of the answer, with the reason.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct Removed {
     /// The key of the offer.
     pub offer: OfferKey,
     /// The first step of the pipeline that removed the offer.
     pub reason: RemovalReason,
-    /// The numbers behind [`RemovalReason::Paced`].
+    /// The score and the pacing price, if the reason is [`RemovalReason::Paced`].
     pub pacing: Option<PacedScore>,
 }
 
@@ -307,8 +307,8 @@ pub enum RemovalReason {
 }
 
 impl Explanation {
-    /// Lists the `lost` offers that are not `answered` as [`RemovalReason::Contended`], then keeps the `limit` removed
-    /// offers that got furthest.
+    /// Marks each `lost` offer that is not `answered` as [`RemovalReason::Contended`]. Then keeps only the `limit`
+    /// removed offers that got furthest in the pipeline.
     pub fn account_for(&mut self, lost: &[OfferKey], answered: impl Fn(OfferKey) -> bool, limit: usize) {
         let mut lost: Vec<OfferKey> = lost.iter().copied().filter(|offer| !answered(*offer)).collect();
         lost.sort_unstable();
@@ -365,11 +365,11 @@ pub(crate) fn depth(reason: &RemovalReason) -> u8 {
 /// The source of a propensity P.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum PropensitySource {
-    /// The offer's own outcomes.
+    /// The propensity was learned from the offer's own outcomes.
     Offer,
-    /// The outcomes of the offer's category.
+    /// The propensity was learned from the outcomes of the offer's category.
     Category,
-    /// The outcomes of all offers.
+    /// The propensity was learned from the outcomes of all offers.
     Global,
     /// The default propensity, because there are too few outcomes.
     Default,

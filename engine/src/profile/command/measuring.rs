@@ -23,10 +23,10 @@ use crate::profile::state::view::Instant;
 use crate::time::Timestamp;
 use crate::value::{Members, Value};
 
-/// The largest absolute number that metrics aggregate. Only count metrics count an event with a larger one.
+/// The largest absolute number that metrics aggregate. An event with a larger number affects only count metrics.
 pub const NUMBER_MAX: f64 = 1e12;
 
-/// An event as the channel reports it, names resolved to keys.
+/// A customer event as the caller reported it, with names resolved to keys.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct EventRequest {
     /// The id of the tenant.
@@ -47,7 +47,7 @@ pub struct EventRequest {
     pub order: Option<OrderReport>,
 }
 
-/// An occurrence in the form that metrics read.
+/// An event or outcome, with the fields that metrics filter and group by.
 struct MetricEvent<'a> {
     what: EventKind<'a>,
     value: Option<Micros>,
@@ -69,7 +69,7 @@ pub fn micros(number: f64) -> Option<Micros> {
     (libm::fabs(number) <= NUMBER_MAX).then(|| Micros(libm::round(number * 1e6) as i64))
 }
 
-/// Returns the `value` that metrics read. A cancellation has none yet: `apply` takes it from the order.
+/// Returns the `value` that metrics read. A refund without an amount gives 0; `apply` gets its value from the order.
 fn metric_value(amount: Option<Amount>, order: Option<&Order>) -> Option<Micros> {
     let is_refund = order.is_some_and(|order| order.refund.is_some());
     amount.map(|amount| amount.value).or(is_refund.then_some(Micros(0)))
@@ -105,8 +105,8 @@ pub fn measure_respond(
     ShardOp::Respond(Box::new(respond))
 }
 
-/// Returns the operation that applies a take, with the metric updates of its implied impressions. O(metrics ·
-/// propositions).
+/// Returns the operation that records a decision, with the metric updates of its implied impressions.
+/// O(metrics · propositions).
 pub fn measure_take(catalog: &TenantCatalog, profile: Option<&Profile>, mut take: Box<Take>, at: &Instant) -> ShardOp {
     let mut feeds = Vec::new();
     for (proposition, rank) in take.propositions.iter().zip(1..).filter(|(shown, _)| shown.implied_impression) {
@@ -127,7 +127,7 @@ pub fn measure_take(catalog: &TenantCatalog, profile: Option<&Profile>, mut take
     ShardOp::Take(take)
 }
 
-/// Returns the costliest metric, if filters would take more than [`EVENT_STEPS_MAX`] for the properties of an event.
+/// Returns the costliest metric if filtering the event's properties would exceed [`EVENT_STEPS_MAX`], else `None`.
 pub fn metric_over_budget(catalog: &TenantCatalog, request: &EventRequest) -> Option<Spender> {
     fn pay(meter: &Meter, filters: &FilterGroup, properties: &Members) -> bool {
         filters.conditions.iter().all(|term| match term {

@@ -37,12 +37,12 @@ use crate::profile::tallies::receptions::FeatureBins;
 use crate::time::{Span, Timestamp};
 use crate::value::Value;
 
-/// A log entry of a shard: an operation, with the authority under which it was decided.
+/// An entry of a shard's log: an operation, with the leader and the catalog revision that it was planned under.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct ShardCommand {
     /// Cluster time at the proposer. The shard's log time advances to this time, but never goes back.
     pub now: Timestamp,
-    /// The leader that decided the command. `apply` refuses the command if another leader wrote it to the log.
+    /// The leader that planned the command. `apply` refuses the command if another leader wrote it to the log.
     pub leader: Leader,
     /// The catalog revision that the command was decided under. `apply` refuses one older than the shard's fence.
     pub revision: Revision,
@@ -73,7 +73,7 @@ pub struct Position {
 /// The operations that change a shard.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub enum ShardOp {
-    /// Replace attributes and segments of a profile; `None` leaves that part alone.
+    /// Replace the attributes or segments of a profile.
     PutProfile(PutProfile),
     /// Upsert the customer's row of a schema.
     PutRow(PutRow),
@@ -83,8 +83,8 @@ pub enum ShardOp {
         tenant: TenantId,
         /// The id of the customer.
         customer: CustomerId,
-        /// The merges into the profile whose aliases have ended. The deletion is refused if the profile has any other,
-        /// because that alias would outlive it.
+        /// The merges into this profile whose aliases have been removed. If the profile has any other merge, the
+        /// deletion is refused, because that merge's alias would outlive the profile.
         unlinked: Vec<MergeId>,
     },
     /// Record a decision, and reserve or use its cap units.
@@ -106,15 +106,15 @@ pub enum ShardOp {
     Tick,
     /// Refuse all further commands that were decided under an older catalog revision than this one.
     Fence(Revision),
-    /// Apply the ledger's totals to the shard's escrow accounts.
+    /// Update the shard's escrow accounts with the ledger's totals of granted units.
     Escrow {
         /// The shard generation that the totals are for, from 0. A shard of another generation ignores them.
         generation: u64,
         /// The ledger's totals, one message for each account.
         messages: Vec<EscrowMessage>,
     },
-    /// Like [`ShardOp::Tick`], but only for what was due by this time. It splits the backlog after a downtime into
-    /// several log entries.
+    /// Like [`ShardOp::Tick`], but expires only the data that was due by this time. This splits the backlog after a
+    /// downtime into several log entries.
     Lapse(Timestamp),
     /// Record a customer event.
     Event(Box<Event>),
@@ -128,7 +128,7 @@ pub enum ShardOp {
         tenant: TenantId,
         /// A keyed hash of the customer's id.
         digest: u64,
-        /// True if a visitor is erased. Visitors have a list of their own, so that they cannot fill that of customers.
+        /// True if the id is a visitor's. Visitors have a separate list, so that they cannot fill the customers' list.
         is_visitor: bool,
     },
     /// Drop old impressions and outcomes of a profile, for a tenant with a short `historySeconds`.
@@ -140,7 +140,7 @@ pub enum ShardOp {
         /// The age in milliseconds at which impressions and outcomes are dropped.
         age_ms: i64,
     },
-    /// Age, weight or drop evidence.
+    /// Age, reweight or drop a tenant's evidence (the outcome counts used for learning).
     KeepUpEvidence {
         /// The id of the tenant.
         tenant: TenantId,
@@ -177,11 +177,11 @@ pub struct PutRow {
     pub merge: bool,
 }
 
-/// Identifies a decision within its profile: drawn from the decision's seed.
+/// The id of a decision, unique within its profile. It is derived from the decision's random seed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
 pub struct DecisionId(pub u64);
 
-/// Two hashes that make a keyed call recognizable: 128 bits of the idempotency key, XXH3-64 of the canonical body.
+/// The hashes by which a retry is recognized: 128 bits of the idempotency key, and XXH3-64 of the canonical body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
 pub struct Idempotency {
     /// Hash of the idempotency key.
@@ -192,7 +192,7 @@ pub struct Idempotency {
     pub until: Timestamp,
 }
 
-/// The units that a decision takes: applied atomically.
+/// A command that records a decision, and reserves or uses all of its cap units atomically.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct Take {
     /// The id of the tenant.
@@ -203,20 +203,20 @@ pub struct Take {
     pub decision: DecisionId,
     /// The idempotency key of the call, if it has one.
     pub idempotency: Option<Idempotency>,
-    /// An earlier decision whose unshown units are released by the same command.
+    /// An earlier decision that this one replaces. The units reserved for its unshown propositions are released.
     pub supersedes: Option<DecisionId>,
     /// The page that the offers are shown on. The take is refused if one of its offers is on that page already.
     pub page: Option<PageKey>,
     /// The propositions in rank order, including those that take no units, because any of them can get an outcome.
     pub propositions: Vec<TakenProposition>,
-    /// The withheld propositions.
+    /// The propositions that were withheld because the customer is in a holdout group.
     pub ghosts: Vec<Ghost>,
     /// The calendar day in which mandatory offers are counted, and the limit on distinct mandatory offers in that day.
     pub mandatory: Option<(Span, u32)>,
-    /// Strict contact policies to re-check and hold.
+    /// The strict contact policies that `apply` must check again and reserve an impression under.
     pub policies: Vec<PolicyTake>,
-    /// Units of soft caps that the decision or its implied impressions use at once. A missing unit does not refuse the
-    /// take.
+    /// Units of soft caps that the decision or its implied impressions use at once. The command succeeds even if such a
+    /// cap has no unit left.
     pub counts: Vec<CapTake>,
     /// The end of the window in which the propositions accept outcomes.
     pub answerable_until: Timestamp,
@@ -224,7 +224,7 @@ pub struct Take {
     pub provenance: Provenance,
     /// The customer's feature bins for online learners.
     pub feature_bins: Vec<FeatureBins>,
-    /// The answer to give to retries. Present exactly if the take has an idempotency key.
+    /// The answer to return to retries. Present if and only if the call has an idempotency key.
     pub answer: Option<Arc<FirstAnswer>>,
     /// The changes to behavioral metrics, for propositions that count as shown at once.
     pub metrics: MetricUpdates,
@@ -232,7 +232,7 @@ pub struct Take {
     pub enrollments: Vec<Enrollment>,
 }
 
-/// The answer to a keyed decision, kept so that a retry gets all of it again.
+/// The answer to a decision with an idempotency key, stored so that a retry gets the same answer.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct FirstAnswer {
     /// The complete decision, without its explanation (and without its computed fields, if it is larger than
@@ -241,7 +241,7 @@ pub struct FirstAnswer {
     /// True if offers that take units of global caps were left out, because other decisions kept taking the units
     /// first.
     pub contended: bool,
-    /// Metrics of impressions before the decision: its own impressions must not bar its retry.
+    /// The impression metrics from before the decision, so that its own impressions cannot make a retry ineligible.
     pub metrics: Vec<Series>,
 }
 
@@ -255,7 +255,7 @@ impl FirstAnswer {
         kept
     }
 
-    /// Returns the bytes that decoding the answer claims, roughly its size in memory. O(size).
+    /// Returns the decoded size of the answer in bytes, which is roughly its size in memory. O(size).
     pub fn bytes(&self) -> usize {
         size_of::<FirstAnswer>() + decoded_size(self)
     }
@@ -272,15 +272,15 @@ pub struct TakenProposition {
     pub channel: ChannelKey,
     /// The placement, or [`PlacementKey::NONE`].
     pub placement: PlacementKey,
-    /// Category at decision time.
+    /// The offer's category at the time of the decision.
     pub category: Option<CategoryKey>,
     /// The offer's score before pacing.
     pub score: f64,
     /// True if the offer counts against the daily limit of mandatory offers.
     pub mandatory: bool,
-    /// True for a fallback offer, which takes no units and is not evidence for learning.
+    /// True for a fallback offer, which takes no cap units and is not used for learning.
     pub fallback: bool,
-    /// True if it is evidence for learning: not fallback, mandatory or for a held-out customer.
+    /// True if the proposition is used for learning. False for fallback and mandatory offers, and held-out customers.
     pub evidence: bool,
     /// True if the channel counts the decision itself as an impression.
     pub implied_impression: bool,
@@ -288,41 +288,41 @@ pub struct TakenProposition {
     pub takes: Vec<CapTake>,
 }
 
-/// One unit (or price) of one cap.
+/// The claim of one proposition on one cap: a unit, or the action's cost for a money budget.
 #[derive(Clone, Copy, Debug, PartialEq, Encode, Decode)]
 pub struct CapTake {
     /// The key of the cap.
     pub cap: CapKey,
     /// The account that the unit comes from.
     pub account: TakeAccount,
-    /// The event that turns the reservation into use.
+    /// The event that confirms the reservation, so that the unit counts as used.
     pub count_on: CountEvent,
     /// Time when the reservation expires.
     pub expires_at: Timestamp,
 }
 
-/// The event that turns a reservation into use.
+/// The event that confirms a reservation, so that its cap unit counts as used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum CountEvent {
-    /// The decision itself, so the unit is used at once.
+    /// The unit is used at once, when the decision is made.
     Decision,
-    /// The first impression.
+    /// The unit is used at the proposition's first impression.
     Impression,
-    /// The first outcome of this type.
+    /// The unit is used at the proposition's first outcome of this type.
     Outcome(OutcomeKey),
 }
 
 /// The account that a unit comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Encode, Decode)]
 pub enum TakeAccount {
-    /// The profile's own counter: refused when used + reserved ≥ limit in the window.
+    /// The counter of a per-customer cap. The unit is refused if used + reserved ≥ limit in the window.
     Profile {
         /// The cap's limit at the time of the decision.
         limit: u64,
         /// The window that the cap counts in.
         window: Window,
     },
-    /// The shard's escrow of a global account.
+    /// The shard's share of a global cap's units.
     Global {
         /// The account, which covers one period.
         account: AccountId,
@@ -331,8 +331,8 @@ pub enum TakeAccount {
     },
 }
 
-/// A strict contact policy that a take must check again. It works like a profile cap over the impressions that the
-/// policy counts.
+/// A strict contact policy that `apply` checks again when it records a decision. The check works like a profile cap
+/// over the impressions that the policy counts.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct PolicyTake {
     /// The rank (from 1) of the proposition that the policy applies to.
@@ -376,7 +376,7 @@ pub struct Respond {
     pub customer: CustomerId,
     /// The idempotency key under which the outcome counts once.
     pub idempotency: Idempotency,
-    /// The proposition answered, when a `recommendationId` was given: decision and rank from 1.
+    /// The decision and the rank (from 1) of the proposition, if the call had a `recommendationId`.
     pub proposition: Option<(DecisionId, u16)>,
     /// The time of the proposition's decision.
     pub decided_at: Option<Timestamp>,
@@ -396,15 +396,15 @@ pub struct Respond {
     pub outcome: OutcomeKey,
     /// The outcome's sentiment.
     pub sentiment: Sentiment,
-    /// Money or value of a conversion.
+    /// The monetary or other value of the outcome.
     pub value: Option<Amount>,
     /// The order or refund that the call reports, if any.
     pub order: Option<Box<Order>>,
     /// Time of the outcome by the client's clock. It is only stored: all counting uses log time.
     pub client_time: Option<Timestamp>,
-    /// True if it is evidence for learning (not for fallback, mandatory, held-out propositions).
+    /// True if the outcome is used for learning. False for fallback, mandatory and withheld propositions.
     pub evidence: bool,
-    /// The caller of the proposition's decision, or else of the outcome.
+    /// The caller who requested the proposition's decision. Without a proposition, the caller who sent the outcome.
     pub provenance: Provenance,
     /// The customer's feature bins for online learners, at the time of the decision.
     pub feature_bins: Vec<FeatureBins>,
@@ -497,8 +497,8 @@ pub enum MergeStep {
     Reopen,
     /// At either profile: drop the record of a completed merge. The source's id then no longer leads to the target.
     Forget,
-    /// At the source: the alias ends. The id is an empty profile again, with the opt-outs that it had. The default id
-    /// stands for any merge.
+    /// At the source: end the alias. The customer id becomes an empty profile again, with its earlier opt-outs.
+    /// `MergeId::default()` matches any merge.
     Unlink,
 }
 

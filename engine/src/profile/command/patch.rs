@@ -5,12 +5,12 @@ use bincode::{Decode, Encode};
 use crate::profile::command::{Idempotency, OptOut};
 use crate::value::Value;
 
-/// A change to one profile. Applying it twice is the same as once.
+/// A partial update of one profile. Applying a patch twice has the same effect as applying it once.
 #[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
 pub struct ProfilePatch {
     /// Removes all attributes first.
     pub clear_attributes: bool,
-    /// A JSON Merge Patch of the attributes: null removes one.
+    /// A JSON Merge Patch of the attributes. A null value removes the attribute.
     pub attributes: Vec<(String, Value)>,
     /// The change to the segments. Names ignore case.
     pub segments: SetPatch<String>,

@@ -21,7 +21,7 @@ use crate::profile::tallies::evidence_rules::Provenance;
 use crate::profile::tallies::receptions::FeatureBins;
 use crate::time::Timestamp;
 
-/// An outcome as the channel reports it, names resolved to keys.
+/// An outcome as the caller reported it, with names resolved to keys.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RespondRequest {
     /// The id of the tenant.
@@ -30,9 +30,9 @@ pub struct RespondRequest {
     pub customer: CustomerId,
     /// The idempotency key of the call.
     pub idempotency: Idempotency,
-    /// The proposition, if a `recommendationId` named one.
+    /// The proposition that the outcome refers to, if the call had a `recommendationId`.
     pub proposition: Option<Proposed>,
-    /// The caller of the proposition's decision, or else of the outcome.
+    /// The caller who requested the proposition's decision. Without a proposition, the caller who sent the outcome.
     pub provenance: Provenance,
     /// The customer's feature bins for online learners, at the time of the decision.
     pub feature_bins: Vec<FeatureBins>,
@@ -48,7 +48,7 @@ pub struct RespondRequest {
     pub outcome: OutcomeKey,
     /// The outcome's sentiment.
     pub sentiment: Sentiment,
-    /// Money or value of a conversion.
+    /// The monetary or other value of the outcome.
     pub value: Option<Amount>,
     /// The order or refund that the call reports, if any.
     pub order: Option<OrderReport>,
@@ -71,7 +71,7 @@ pub struct Proposed {
     pub decided_at: Timestamp,
     /// The end of the window in which the proposition accepts outcomes.
     pub answerable_until: Timestamp,
-    /// True if it is evidence: not fallback, mandatory or held out.
+    /// True if the proposition is used for learning. False for fallback, mandatory and withheld propositions.
     pub evidence: bool,
 }
 
@@ -170,7 +170,7 @@ pub fn take_account(escrow: &impl EscrowView, cap: &CapDefinition, at: &Instant)
 }
 
 impl Order {
-    /// Plans the report of an order or refund under an outcome's key or an event's type. O(the profile's orders).
+    /// Builds the command data for an order or refund that an outcome or event reports. O(the profile's orders).
     pub(crate) fn plan(
         catalog: &TenantCatalog,
         profile: Option<&Profile>,

@@ -10,35 +10,35 @@ pub enum Trust {
     /// The caller has an API key, or is the cluster itself.
     #[default]
     Key,
-    /// A page showed a customer token.
+    /// The call came from a web page with a valid customer token.
     Token,
-    /// A page of this site showed no proof, so anybody could have made the call.
+    /// The call came from a web page of this site without a token, so anybody could have made it.
     Anonymous(SiteRowKey),
 }
 
 impl Trust {
-    /// Returns true if anybody could have made the call.
+    /// Returns true if the call had neither an API key nor a customer token.
     pub fn is_anonymous(self) -> bool {
         matches!(self, Trust::Anonymous(_))
     }
 }
 
-/// The caller behind a command, and what the leader has derived from the tenant's quotas. The default is a command of
-/// the cluster itself.
+/// The caller of a command, with the values that the leader derived from the tenant's quotas. The default value stands
+/// for a command that the cluster issued itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Caller {
     /// The caller's proof of identity.
     pub trust: Trust,
-    /// The tenant's `visitorIdleSeconds`; 0 if the command is no visit.
+    /// The tenant's `visitorIdleSeconds`; 0 if the command does not count as a visit.
     pub idle_seconds: u32,
-    /// The visitors who make room for the command.
+    /// The visitors to evict, so that the command fits within the tenant's quotas.
     pub evictions: Option<Box<Evictions>>,
 }
 
 /// The visitors and keys that a command drops to make room. The leader chooses them, so replicas need no quotas.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Evictions {
-    /// The visitors, of the command's tenant.
+    /// The ids of the visitors to evict. All belong to the command's tenant.
     pub visitors: Vec<CustomerId>,
     /// True if `siteOutcomeKeys` has room for the command's own key, and for the recent impressions of the visitors.
     pub keeps_keys: bool,

@@ -10,7 +10,7 @@ use crate::profile::command::{CountEvent, Counted};
 use crate::profile::state::Profile;
 use crate::time::Timestamp;
 
-/// A profile cap whose counter is younger than its offer.
+/// A profile cap that was added or changed after its offer went live. Earlier uses are counted from the history.
 #[derive(Clone, Copy, Debug)]
 pub struct Backfill {
     /// The key of the cap.
@@ -26,7 +26,7 @@ pub struct Backfill {
 }
 
 impl Backfill {
-    /// Returns the uses in `window` that the history has and the cap's counter lacks. O(history).
+    /// Counts the uses in `window` that are in the profile's history but not in the cap's counter. O(history).
     pub fn uses(&self, profile: &Profile, window: Window, now: Timestamp) -> u64 {
         let in_history = match self.count_on {
             // Decisions are not kept, but each impression had one.
@@ -61,7 +61,7 @@ impl Backfill {
         kept.map(|(_, times)| times).chain(older).map(u64::from).sum()
     }
 
-    /// Counts the open propositions of the offer that hold units of earlier caps only. O(reservations + answers).
+    /// Counts the offer's pending propositions that were reserved before this cap existed. O(reservations + answers).
     pub fn reservations(&self, profile: &Profile, now: Timestamp) -> u64 {
         let Some(interactions) = &profile.interactions else { return 0 };
         let live = interactions

@@ -9,12 +9,12 @@ use crate::time::Timestamp;
 const UNASSIGNED: (Timestamp, Timestamp) = (Timestamp::FOREVER, Timestamp::FOREVER);
 
 impl Profile {
-    /// Returns the earlier id that creatives and challengers are drawn by, if a merge brought one.
+    /// Returns the customer's pre-merge id that seeds the choice of creatives and challengers, if there is one.
     pub fn bucketing_id(&self) -> Option<&CustomerId> {
         self.find_bucketing_id(None).map(|known| &known.id)
     }
 
-    /// Returns the earlier id that the arm of `experiment` is drawn by, if a merge brought one.
+    /// Returns the customer's pre-merge id that seeds the assignment to an arm of `experiment`, if there is one.
     pub fn bucketing_id_in(&self, experiment: ExperimentId) -> Option<&CustomerId> {
         self.find_bucketing_id(Some(experiment)).map(|known| &known.id)
     }
@@ -27,12 +27,12 @@ impl Profile {
         self.bucketing_ids().iter().find(|known| known.experiment == experiment)
     }
 
-    /// Returns true if the customer has got an arm of `experiment`, with or without an enrollment.
+    /// Returns true if the customer has been assigned to an arm of `experiment`, with or without an enrollment.
     pub fn has_arm_in(&self, experiment: ExperimentId) -> bool {
         self.assigned_at(Some(experiment)) < UNASSIGNED
     }
 
-    /// Notes that the visitor `id` got an arm without being enrolled, so that a sign-in keeps the arm.
+    /// Records that visitor `id` was assigned an arm without being enrolled, so that signing in keeps the arm.
     pub(crate) fn note_arm(&mut self, experiment: ExperimentId, id: &CustomerId, now: Timestamp) {
         if !self.has_arm_in(experiment) && self.bucketing_ids().len() < EXPERIMENTS_PER_PROFILE {
             let ids = &mut self.interactions.get_or_insert_default().bucketing_ids;
@@ -40,8 +40,8 @@ impl Profile {
         }
     }
 
-    /// Adopts the bucketing id of `other`, whose customer id is `id`, wherever `other` was assigned first. Call it
-    /// before the profiles are combined.
+    /// Copies each bucketing id from `other` (customer `id`) where `other` got its assignment first. Call this before
+    /// the profiles are combined.
     pub(crate) fn inherit_buckets(&mut self, other: &Profile, id: &CustomerId) {
         let parts = other.experiments().into_iter().flat_map(|experiments| experiments.participations());
         let noted = other.bucketing_ids().iter().map(|known| known.experiment);
@@ -72,9 +72,9 @@ impl Profile {
         self.interactions.get_or_insert_default().bucketing_ids = ids;
     }
 
-    /// Returns two times that order assignments. The first is the first enrollment in `experiment`, or for `None` the
-    /// first known proposition. The second is when an arm was drawn without an enrollment, so enrolled ids sort first.
-    /// A missing time is `FOREVER`.
+    /// Returns a sort key for when the profile was assigned: (first enrollment in `experiment`, time of an assignment
+    /// without enrollment). Without `experiment`, the first proposition counts too. A missing time is `FOREVER`, so
+    /// enrolled profiles sort first.
     fn assigned_at(&self, experiment: Option<ExperimentId>) -> (Timestamp, Timestamp) {
         let parts = self.experiments().into_iter().flat_map(|experiments| experiments.participations());
         let windows =

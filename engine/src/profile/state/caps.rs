@@ -7,7 +7,7 @@ use crate::profile::state::{CapUse, InteractionHistory, Profile, Used};
 use crate::time::Timestamp;
 
 impl Profile {
-    /// Returns true if the cap has a unit left in `window`, and its use could be counted.
+    /// Returns true if the cap has a unit left in `window`, and the profile has room to record another use.
     pub(crate) fn has_unit(&self, cap: CapKey, limit: u64, window: Window, now: Timestamp) -> bool {
         let limit = match window {
             Window::Rolling { .. } => limit.min(ROLLING_TIMES),
@@ -19,7 +19,7 @@ impl Profile {
 }
 
 impl InteractionHistory {
-    /// Takes back one use of `cap` that was counted `at`. A use of an earlier calendar period changes nothing.
+    /// Undoes one use of `cap` that was counted at time `at`. A use in an earlier calendar period is ignored.
     pub(crate) fn uncount_use(&mut self, cap: CapKey, at: Timestamp) {
         let [CapUse { used, .. }, ..] = self.cap_uses.of_mut(cap) else { return };
         match used {
@@ -33,7 +33,7 @@ impl InteractionHistory {
         }
     }
 
-    /// Counts one confirmed use of `cap` in `window`. A use in a calendar period that is over changes nothing any more.
+    /// Counts one confirmed use of `cap` in `window`. A use in a calendar period that has ended is ignored.
     pub(crate) fn count_use(&mut self, cap: CapKey, window: Window, now: Timestamp) {
         let first = || match window {
             Window::Lifetime => Used::Lifetime(1),

@@ -16,8 +16,8 @@ use crate::profile::state::{CapUse, Exposure, InteractionHistory, Named, Profile
 use crate::time::Timestamp;
 
 impl Profile {
-    /// Adds the contents of `other`, whose expired data must already be removed. Its idempotency keys are mixed with
-    /// `scope`. O(size of both · log).
+    /// Merges `other` into this profile. Expired data must already be removed from `other`. The idempotency keys of
+    /// `other` are XORed with `scope`. O(size of both · log).
     ///
     /// # Errors
     /// The combined profile exceeds a limit. The caller must then discard `self`.
@@ -112,7 +112,7 @@ impl InteractionHistory {
         if self.is_within_limits() { Ok(()) } else { Err(Refusal::ProfileTooLarge) }
     }
 
-    /// Returns true if there is room for everything that cannot be dropped.
+    /// Returns true if the cap counters, reservations, policy holds and stored answers are within their limits.
     fn is_within_limits(&self) -> bool {
         let held = self.reservations.len();
         self.cap_uses.len() + held <= INTERACTIONS_PER_PROFILE
@@ -122,7 +122,7 @@ impl InteractionHistory {
             && self.keyed.bytes() <= KEYED_BYTES_PER_PROFILE
     }
 
-    /// Adds the other profile's totals of old impressions. The sums count at the later of the two times.
+    /// Adds the totals of old impressions from `other`. The sums are dated at the later of the two `older_until` times.
     fn add_older(&mut self, other: &InteractionHistory) {
         let counted: BTreeSet<Counted> = self.older.iter().chain(&other.older).map(|(counted, _)| *counted).collect();
         let sum = |counted| (counted, self.older(counted).saturating_add(other.older(counted)));

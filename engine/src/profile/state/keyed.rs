@@ -23,7 +23,7 @@ pub struct Keyed {
     pub decision: DecisionId,
     /// The time of the decision.
     pub at: Timestamp,
-    /// The first answer. It is shared, because every change of a profile begins with a copy.
+    /// The answer to the first call. It is in an `Arc`, because every change of a profile copies the profile.
     pub answer: Arc<FirstAnswer>,
 }
 

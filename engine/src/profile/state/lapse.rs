@@ -83,12 +83,12 @@ impl Profile {
         self.pack_opt_outs();
     }
 
-    /// Returns true if nothing is known of this customer.
+    /// Returns true if the profile holds no data and no opt-outs.
     pub(crate) fn is_empty(&self) -> bool {
         !self.has_data() && self.opt_outs().is_empty()
     }
 
-    /// Returns true if the profile has more than a visitor's packed opt-outs.
+    /// Returns true if the profile holds any data other than the opt-outs of an expired visitor.
     pub(crate) fn has_data(&self) -> bool {
         self.interactions.is_some()
             || !(self.attributes.is_empty()
@@ -107,7 +107,7 @@ impl Profile {
             .min()
     }
 
-    /// Drops outcomes of this age or more, and folds such impressions into totals.
+    /// Drops outcomes that are at least `age_ms` old, and replaces impressions of that age with totals.
     pub(crate) fn trim_history(&mut self, now: Timestamp, age_ms: i64) {
         if let Some(interactions) = &mut self.interactions {
             interactions.outcomes.retain(|outcome| now.since_ms(outcome.at) < age_ms);
@@ -154,7 +154,7 @@ impl InteractionHistory {
             .min())
     }
 
-    /// Adds impressions to the totals of old impressions. All of these count at the time of the latest one.
+    /// Adds `times` impressions to the totals of old impressions, which are all dated at the latest one's time.
     pub(crate) fn fold(&mut self, seen: &Exposure, times: u32) {
         self.older_until = self.older_until.max(seen.at());
         let counted = [
@@ -188,8 +188,8 @@ impl InteractionHistory {
         self.lapsed.retain(|lapsed| gone.binary_search(&lapsed.decision).is_err());
     }
 
-    /// Removes the matching reservations, returns their units to the accounts, and returns their number. An outcome
-    /// that needs one of them is then marked late.
+    /// Cancels the matching reservations and frees their units. Returns the number canceled. A later outcome that
+    /// needed one of the reservations is marked as late.
     pub(crate) fn give_back<L: StateReader>(
         &mut self,
         draft: &mut Draft<'_, L>,

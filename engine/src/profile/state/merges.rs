@@ -15,7 +15,7 @@ use crate::time::Timestamp;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
 pub struct MergeId(pub u64);
 
-/// The merge state of a profile; empty for most.
+/// The merges that a profile is the source or target of. Empty for most profiles.
 #[derive(Clone, Debug, Default, PartialEq, Encode)]
 pub struct Merges(Option<Box<Known>>);
 
@@ -33,7 +33,7 @@ pub struct Away {
     pub merge: MergeId,
     /// The customer that the profile is merged into.
     pub into: CustomerId,
-    /// The time when the profile was sealed.
+    /// The time when the source profile was sealed (closed to further calls).
     pub at: Timestamp,
     /// The progress of the merge at the source.
     pub leaving: Leaving,
@@ -42,9 +42,9 @@ pub struct Away {
 /// The progress of a merge at its source.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub enum Leaving {
-    /// The source is sealed. Lists the reservations of global caps that it had.
+    /// The source accepts no calls until the merge ends. Holds the source's earlier reservations of global caps.
     Sealed(Vec<Reservation>),
-    /// The id is an alias of the target until this time. It keeps its own opt-outs in case the alias ends early.
+    /// The source id is an alias of the target until this time. Its opt-outs are kept in case the alias ends early.
     Gone(Timestamp, Vec<OptOut>),
     /// The alias has ended early, and the profile is active. The record lasts until this time, so that a backup can
     /// match it with the target's record.
@@ -72,8 +72,8 @@ pub struct Arrival {
     pub at: Timestamp,
     /// The progress of the merge at the target.
     pub arriving: Arriving,
-    /// The trust level of the call that began the merge. It decides the room for the transfer, whoever completes the
-    /// merge.
+    /// The trust level of the call that began the merge. The quotas of this level apply to the transferred data,
+    /// whoever completes the merge.
     pub trust: Trust,
 }
 
@@ -116,7 +116,7 @@ impl Merges {
         self.arrivals().iter().filter(|arrival| arrival.arriving != Arriving::Expected)
     }
 
-    /// Adds an opt-out to those that an alias keeps. Returns false if the id is no alias.
+    /// Adds an opt-out to a profile that is an alias of another. Returns false if the profile is not an alias.
     pub(crate) fn keep_in_alias(&mut self, opt_out: OptOut) -> bool {
         let away = self.0.as_mut().and_then(|known| known.away.as_mut());
         let Some(Away { leaving: Leaving::Gone(_, kept), .. }) = away else { return false };
@@ -126,7 +126,7 @@ impl Merges {
         true
     }
 
-    /// Returns true if a merge has steps left.
+    /// Returns true if the profile is part of an unfinished merge.
     fn is_open(&self) -> bool {
         self.away().is_some_and(|away| matches!(away.leaving, Leaving::Sealed(_)))
             || self.arrivals().iter().any(|arrival| arrival.arriving != Arriving::Settled)
@@ -148,7 +148,7 @@ impl Merges {
         gone.into_iter().chain(settled.map(|arrival| arrival.at.plus_ms(MERGED_MS))).min()
     }
 
-    /// Returns an upper bound on the bytes that decoding this value claims.
+    /// Returns an upper bound on the decoded size of the merge records, in bytes.
     pub(crate) fn weight(&self) -> usize {
         let away = self.away().map_or(0, |away| {
             away.into.0.len()

@@ -36,7 +36,7 @@ pub struct Group {
 }
 
 impl Group {
-    /// Returns XXH3-64 of the group's bytes. An order's record names a group by it.
+    /// Returns the XXH3-64 hash of the encoded group. Order records refer to a group by this hash.
     pub fn digest(&self) -> u64 {
         xxh3_64(&encode(self))
     }
@@ -51,16 +51,16 @@ pub struct MetricUpdates {
     pub deleted: Vec<MetricKey>,
 }
 
-/// One occurrence as one metric counts it, with everything that `apply` needs to know about the metric.
+/// An update of one metric by one event or outcome, with everything that `apply` needs to know about the metric.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Feed {
-    /// The condition under which the feed counts.
+    /// The part of the command that triggers this metric update.
     pub trigger: Trigger,
     /// The key of the metric.
     pub metric: MetricKey,
     /// The version of the metric's definition. A new version restarts the count.
     pub generation: u32,
-    /// The group that the feed counts in.
+    /// The metric's group that is updated.
     pub group: Group,
     /// The number that is aggregated; 0 for a count.
     pub number: Micros,
@@ -70,12 +70,12 @@ pub struct Feed {
     pub window: Window,
 }
 
-/// The part of a command that makes a feed count.
+/// The part of a command that triggers a metric update.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum Trigger {
-    /// The feed counts when the proposition of this rank (0 in a respond) is recorded as shown.
+    /// The metric is updated when the proposition of this rank (0 in a `respond` call) is recorded as shown.
     Impression(u16),
-    /// The feed counts when the outcome or event itself is counted.
+    /// The metric is updated when the outcome or event itself is counted.
     Itself,
 }
 
@@ -134,7 +134,7 @@ pub struct Series {
     pub group: Group,
     /// The version of the metric's definition that was counted.
     pub generation: u32,
-    /// Time of the last feed.
+    /// Time of the last update of the series.
     pub fed_at: Timestamp,
     /// The tallies, in the form that the metric's window needs.
     pub kept: Kept,
@@ -317,8 +317,8 @@ impl Metrics {
         !is_outdated
     }
 
-    /// Returns the tally of a series that holds an occurrence that was counted `at`, unless the window has moved past
-    /// it. O(series + buckets).
+    /// Returns the tally that includes an occurrence counted at time `at`, or `None` if the occurrence has left the
+    /// metric's window. O(series + buckets).
     pub(crate) fn tally_at(
         &mut self,
         (metric, generation, group): (MetricKey, u32, u64),
@@ -370,7 +370,7 @@ impl Metrics {
         self.0.remove(stalest.unwrap_or(0));
     }
 
-    /// Returns the wanted series as they stand at `now`, each as one tally that time does not change.
+    /// Returns a copy of the wanted series as of `now`, each reduced to one tally that never expires.
     pub(crate) fn frozen(&self, now: Timestamp, is_wanted: impl Fn(&Series) -> bool) -> Vec<Series> {
         let freeze = |series: &Series| {
             Some(Series { kept: Kept::Ever(series.kept.at(now)?), group: series.group.clone(), ..*series })
@@ -401,7 +401,7 @@ impl Metrics {
         self.0.shrink_to_fit();
     }
 
-    /// Returns an upper bound on the bytes that decoding this value claims.
+    /// Returns an upper bound on the decoded size of all series, in bytes.
     pub(crate) fn weight(&self) -> usize {
         let beyond = |series: &Series| {
             let buckets = match &series.kept {

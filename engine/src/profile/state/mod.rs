@@ -41,7 +41,7 @@ use crate::profile::tallies::experiments::{ExperimentId, Experiments};
 use crate::time::{Day, Span, Timestamp};
 use crate::value::Value;
 
-/// Named values, sorted by symbol.
+/// The attributes of a profile or the columns of a row, sorted by the symbols of their names.
 pub type Named = Box<[(Symbol, Value)]>;
 
 /// Everything that a shard stores about one customer or visitor.
@@ -66,9 +66,9 @@ pub struct Profile {
 pub struct Visitor {
     /// Time of the last recorded visit.
     pub last_visit: Timestamp,
-    /// Expiry time of everything but the opt-outs.
+    /// Expiry time of the visitor's data. Opt-outs are kept longer.
     pub(crate) until: Timestamp,
-    /// The opt-outs, while the profile has no other interactions.
+    /// The visitor's opt-outs, stored here to save memory while the profile has no interaction history.
     pub(crate) opt_outs: Box<[OptOut]>,
 }
 
@@ -150,13 +150,13 @@ impl Exposure {
 #[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
 pub struct InteractionHistory {
     /// Compacted impressions: an entry of `exposures`, and the number of similar earlier impressions merged into it.
-    /// They count at that entry's later time, so no limit is exceeded.
+    /// The merged impressions count at the entry's later time, so no limit is exceeded.
     pub crowds: Vec<(Exposure, u32)>,
     /// Totals of the impressions that are no longer stored individually, sorted by what they count for.
     pub older: Vec<(Counted, u32)>,
-    /// The time of the latest impression in `older`. All of them count at this time.
+    /// The time of the latest impression in `older`. All impressions in `older` are treated as having this time.
     pub older_until: Timestamp,
-    /// The count used for each item that `older` has no room for.
+    /// The impression count assumed for any offer, channel or other item that has no entry in `older`.
     pub older_rest: u32,
     /// Outcomes other than impressions, oldest first.
     pub outcomes: Vec<OutcomeRecord>,
@@ -164,7 +164,7 @@ pub struct InteractionHistory {
     pub cap_uses: ByCap<CapUse>,
     /// Cap units reserved for propositions whose counted event has not happened yet.
     pub reservations: ByCap<Reservation>,
-    /// Holds of strict contact policies.
+    /// Pending impressions that are reserved under strict contact policies.
     pub policy_holds: Vec<PolicyHold>,
     /// The customer's opt-outs, sorted.
     pub opt_outs: Vec<OptOut>,
@@ -174,23 +174,23 @@ pub struct InteractionHistory {
     pub answered: Vec<(OfferKey, Timestamp)>,
     /// The offers withheld from a held-out customer, each with the time when it was first withheld.
     pub ghosts: Vec<(Ghost, Timestamp)>,
-    /// Recent decisions with an open proposition, for outcomes and retries.
+    /// Recent decisions whose propositions can still get outcomes.
     pub decisions: Vec<DecisionRecord>,
     /// The outcomes of the propositions of `decisions`, oldest first. Each outcome type counts once for each
     /// proposition.
     pub answers: Vec<Answer>,
-    /// Reservations that expired or were released, oldest first. An outcome that needs one is marked late.
+    /// Reservations that expired or were released, oldest first. A later outcome for such a reservation is marked late.
     pub lapsed: Vec<Lapsed>,
-    /// The time up to which outcomes of decisions were dropped for lack of room. Further outcomes of those decisions
-    /// count as repeats.
+    /// The time of the newest decision whose outcomes were dropped for lack of room. Further outcomes of dropped
+    /// decisions count as repeats.
     pub forgotten_until: Timestamp,
-    /// Answers for retries of decisions.
+    /// The stored answers of decisions with an idempotency key.
     pub keyed: KeyedCalls,
-    /// Offers given under page keys, oldest first.
+    /// The offers proposed for each `pageKey`, oldest first.
     pub pages: Vec<PageOffer>,
-    /// The orders of the outcome window, with their refunds.
+    /// The customer's orders that are still within the outcome window, with their refunds.
     pub orders: Orders,
-    /// Earlier ids that arms and variants are drawn by.
+    /// The customer's earlier ids that seed the assignment to experiment arms and creative variants.
     pub bucketing_ids: Vec<BucketingId>,
     /// The counts of the behavioral metrics.
     pub metrics: Metrics,
@@ -198,7 +198,7 @@ pub struct InteractionHistory {
     pub experiments: Experiments,
     /// The merges that this profile is the source or target of.
     pub merges: Merges,
-    /// The next time when some of this data expires, as of the last command.
+    /// The earliest expiry time in this history, as of the last command.
     pub(crate) due: Due,
 }
 
@@ -225,7 +225,7 @@ pub struct OutcomeRecord {
     /// Number of outcomes that this record stands for: itself, and similar earlier ones that were not kept
     /// individually.
     pub times: u32,
-    /// Number of those outcomes whose order was refunded in full.
+    /// Number of this record's outcomes whose order was refunded in full.
     pub refunded: u32,
     /// True if this is the refund of an earlier outcome of this type. No cap or policy counts a refund.
     pub is_refund: bool,
@@ -255,7 +255,7 @@ impl OutcomeRecord {
 pub struct CapUse {
     /// The key of the cap.
     pub cap: CapKey,
-    /// The amount used, in the shape its window needs.
+    /// The cap's confirmed uses: a count, or a list of times for a rolling window.
     pub used: Used,
 }
 
@@ -311,7 +311,7 @@ pub struct PolicyHold {
     pub decision: DecisionId,
     /// The rank of the proposition, from 1.
     pub rank: u16,
-    /// The impressions that the hold counts among.
+    /// The set of impressions that the policy counts, such as those of one offer or one channel.
     pub counted: Counted,
     /// Time when the hold expires.
     pub expires_at: Timestamp,
@@ -337,17 +337,17 @@ pub struct Answer {
     pub rank: u16,
     /// The outcome type.
     pub outcome: OutcomeKey,
-    /// True for a positive outcome. Only a proposition's first positive outcome is evidence.
+    /// True for a positive outcome. Only a proposition's first positive outcome is used for learning.
     pub positive: bool,
     /// The proposition's offer.
     pub offer: OfferKey,
     /// The day of the decision.
     pub day: Day,
-    /// True for an impression that was counted as evidence. A profile has at most one for each offer and day.
+    /// True for an impression that was used for learning. A profile has at most one such impression per offer and day.
     pub is_evidence: bool,
 }
 
-/// A unit that was held for a proposition and given back before it was used.
+/// A reservation that expired or was released before its cap unit was used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Lapsed {
     /// The id of the decision.
@@ -366,7 +366,7 @@ pub struct BucketingId {
     pub experiment: Option<ExperimentId>,
     /// The id that seeds the assignments.
     pub id: CustomerId,
-    /// The time when the id got its arm, if that was without an enrollment. Otherwise the enrollment has the time.
+    /// The time when the id was assigned an arm without being enrolled; `None` if the id was enrolled.
     pub unenrolled_at: Option<Timestamp>,
 }
 

@@ -14,7 +14,7 @@ use crate::profile::command::DecisionId;
 use crate::profile::tallies::experiments::ExperimentId;
 use crate::time::Timestamp;
 
-/// The order that an outcome or event names, as the caller sent it.
+/// The order id of an outcome or event, and the refund id if there is one, as sent by the caller.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct OrderReport {
     /// The `orderId` that the caller sent.
@@ -23,7 +23,7 @@ pub struct OrderReport {
     pub refund: Option<RefundId>,
 }
 
-/// The identity under which a refund counts once.
+/// The id by which a refund is deduplicated.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum RefundId {
     /// The call's `refundId`.
@@ -32,7 +32,7 @@ pub enum RefundId {
     Key(String),
 }
 
-/// The way in which a shop reports an order: as an event, or as an outcome of one offer.
+/// The event type, or the outcome type and offer, under which a shop reports an order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub struct Reporter {
     /// XXH3-64 of the outcome's key or the event's type.
@@ -46,9 +46,9 @@ pub struct Reporter {
 pub struct Order {
     /// XXH3-64 of the `orderId`.
     pub hash: u64,
-    /// The end of the outcome window, if the order is new.
+    /// Expiry time for the order's record. Used only if this is the first report of the order.
     pub until: Timestamp,
-    /// The way in which the command was reported.
+    /// The event type or outcome, and the offer, under which the order was reported.
     pub reporter: Reporter,
     /// The order's amount, or the refund's negative amount. A refund without an amount cancels the rest of the order.
     pub amount: Option<Amount>,
@@ -61,7 +61,7 @@ pub struct Order {
 pub struct Refund {
     /// XXH3-64 of the [`RefundId`].
     pub id: u64,
-    /// True if the call had no `refundId`.
+    /// True if the refund is identified by the call's idempotency key, because the call had no `refundId`.
     pub is_keyed: bool,
     /// True if the refund was sent under the name of a positive outcome, such as `conversion`.
     pub has_positive_type: bool,
@@ -93,7 +93,7 @@ pub struct RefundRecord {
     pub at: Timestamp,
     /// The requested amount, 0 or more, in the order's own currency.
     pub amount: Micros,
-    /// Present if the refund has no `refundId`, and was reported in the same way as the order.
+    /// The event type or outcome of the refund. Set only if it has no `refundId` and the order has the same reporter.
     pub reporter: Option<Reporter>,
 }
 
@@ -102,7 +102,7 @@ pub struct RefundRecord {
 pub struct Entry {
     /// The cap, metric or experiment that counted the order.
     pub counter: Counter,
-    /// The outcome that reported the order. Entries of reports and metrics have none.
+    /// The outcome that reported the order; `None` for [`Counter::Report`] and [`Counter::Metric`].
     pub source: Option<Source>,
     /// Log time at which the order was counted.
     pub at: Timestamp,
@@ -125,9 +125,9 @@ pub struct Source {
 /// The counters that an order can count in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum Counter {
-    /// One way in which the order was reported.
+    /// An event type or outcome under which the order was reported.
     Report(Reporter),
-    /// The source's offer, once for each outcome type.
+    /// The offer that the order is attributed to. An order counts once for each offer and outcome type.
     Offer,
     /// The profile's history of outcomes, from which a cap that is added later counts.
     History,
@@ -212,8 +212,8 @@ impl OrderRecord {
         }
     }
 
-    /// Adds an entry, and returns its value net of refunds. Returns `None` if the place has counted the order, or if
-    /// the order was refunded in full.
+    /// Adds an entry, and returns its value net of refunds. Returns `None` if the entry's counter has already counted
+    /// the order, or if the order was refunded in full.
     pub(crate) fn count_once(&mut self, entry: Entry) -> Option<Micros> {
         if self.is_refunded() || self.entries.iter().any(|known| known.is_same_place(&entry)) {
             return None;
@@ -223,8 +223,8 @@ impl OrderRecord {
         Some(value)
     }
 
-    /// Returns true if this order can inherit `unit` from a refunded order: it is not refunded, came later, and has no
-    /// such unit for the same offer and outcome.
+    /// Returns true if this order can take over a refunded order's cap `unit`. This order must be later, not refunded,
+    /// and without a unit of that cap for the same offer and outcome.
     pub(crate) fn lacks(&self, unit: &Entry) -> bool {
         let outcome = |entry: &Entry| entry.source.map(|source| (source.offer, source.outcome));
         let own = || self.entries.iter().filter(|entry| outcome(entry) == outcome(unit));
@@ -233,8 +233,8 @@ impl OrderRecord {
             && own().all(|entry| !entry.counter.is_same_unit(unit.counter))
     }
 
-    /// Returns true if `report` is the first from its offer, and has another value than the order has from other
-    /// offers. Such values are those of single items, and the order would count only one of them.
+    /// Returns true if `report` attributes the order to a new offer, with a different value than earlier offers had.
+    /// The caller is then sending item prices instead of the order's total.
     pub(crate) fn contradicts(&self, report: &Order, source: Source) -> bool {
         let offers =
             self.entries.iter().filter(|entry| entry.counter == Counter::Offer).filter_map(|entry| entry.source);

@@ -19,7 +19,7 @@ impl PageKey {
     }
 }
 
-/// One offer on one page.
+/// A record that an offer was proposed for a `pageKey`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct PageOffer {
     /// The hash of the page's key.
@@ -35,13 +35,13 @@ pub struct PageOffer {
 }
 
 impl Profile {
-    /// Returns the offers that other decisions than `own` have on the page.
+    /// Returns the offers that were proposed for `page` by decisions other than `own`.
     pub fn offers_beside(&self, own: DecisionId, page: PageKey) -> Vec<OfferKey> {
         let all = self.interactions.iter().flat_map(|interactions| &interactions.pages);
         all.filter(|given| given.page == page && given.decision != own).map(|given| given.offer).collect()
     }
 
-    /// Returns the offers that `page` has at `now`.
+    /// Returns the offers that were proposed for `page` and have not expired at `now`.
     pub fn offers_on(&self, page: PageKey, now: Timestamp) -> impl Iterator<Item = OfferKey> {
         let all = self.interactions.iter().flat_map(|interactions| &interactions.pages);
         all.filter(move |given| given.page == page && now < given.until).map(|given| given.offer)

@@ -9,8 +9,8 @@ use crate::profile::tallies::experiments::Experiments;
 use crate::time::{Day, Timestamp};
 
 impl InteractionHistory {
-    /// Returns true if no answer to the propositions of `offer` on `day` matches. False if answers of that day were
-    /// forgotten for lack of room.
+    /// Returns true if `matches` rejects every outcome of the propositions of `offer` on `day`. Returns false if
+    /// outcomes of that day were dropped for lack of room.
     pub(crate) fn has_none_on(&self, offer: OfferKey, day: Day, matches: impl Fn(&Answer) -> bool) -> bool {
         let is_whole = self.forgotten_until == Timestamp::default() || Day::of(self.forgotten_until) < day;
         is_whole && !self.answers.iter().any(|answer| (answer.offer, answer.day) == (offer, day) && matches(answer))
@@ -24,7 +24,7 @@ impl InteractionHistory {
 }
 
 impl Profile {
-    /// Returns the customer as if no offer had been shown or reserved: no cap or policy binds, and nothing fatigues.
+    /// Returns a copy of the profile without impressions or reservations, so that no cap, policy or fatigue applies.
     #[must_use]
     pub fn without_contacts(&self) -> Profile {
         let interactions = self.interactions.as_deref().map(|all| InteractionHistory {
@@ -52,7 +52,7 @@ impl Profile {
         shown + crowded + older + held as u64
     }
 
-    /// Returns true if `counted` counts this impression.
+    /// Returns true if the impression `seen` belongs to the set `counted`.
     pub fn counts(&self, counted: Counted, seen: &Exposure) -> bool {
         match counted {
             Counted::All => true,

@@ -17,11 +17,11 @@ use crate::profile::command::{Counted, DecisionId, OptOut};
 use crate::profile::state::{Exposure, InteractionHistory, OutcomeRecord, Profile, Used};
 use crate::time::Timestamp;
 
-/// Impressions are merged within an interval of their age divided by one of these numbers. Each next number is tried
-/// only if there is still no room.
+/// Divisors for compacting a full history: impressions merge if they are within their age divided by the divisor. Each
+/// divisor is tried only if the previous one did not free enough room.
 const GRAINS: [i64; 4] = [64, 16, 4, 1];
 
-/// Returns the length that a full list is trimmed to. It leaves room, so the next trim is not needed at once.
+/// Returns the length that a full list is trimmed to: three quarters of its limit, so that trims are rare.
 const fn kept(limit: usize) -> usize {
     limit / 4 * 3
 }
@@ -34,7 +34,7 @@ fn drop_oldest<T>(list: &mut Vec<T>, limit: usize) {
 }
 
 impl Profile {
-    /// Brings every list back under its limit. O(orders) unless one is over it.
+    /// Trims or compacts each list of the profile that exceeds its limit. O(orders) if no list does.
     pub(crate) fn make_room(&mut self, now: Timestamp) {
         if self.exposures.len() > EXPOSURES_PER_PROFILE {
             self.compact_impressions(now);
@@ -134,8 +134,8 @@ impl InteractionHistory {
         self.outcomes.push(outcome);
     }
 
-    /// Drops old decisions. Those without outcomes go first, and among them those without reservations; their outcomes
-    /// merely lose the `late` flag. Further outcomes of a dropped decision that had outcomes count as repeats.
+    /// Drops old decisions: first those with neither outcomes nor reservations, then those without outcomes, then the
+    /// rest. Further outcomes of a dropped decision that had outcomes count as repeats.
     fn forget_oldest_decisions(&mut self) {
         let answered: BTreeSet<DecisionId> = self.answers.iter().map(|answer| answer.decision).collect();
         let holding = self.reservations.iter().map(|held| held.decision);
@@ -195,7 +195,7 @@ impl InteractionHistory {
 }
 
 impl OutcomeRecord {
-    /// Returns what outcomes must share to be kept as one record.
+    /// Returns the fields that must be equal for two outcomes to be merged into one record.
     fn kind(&self) -> impl Ord + use<> {
         let currency = self.value.and_then(|amount| amount.currency);
         (self.offer, self.category, self.outcome, self.over_cap, self.repeat, self.is_refund, currency)

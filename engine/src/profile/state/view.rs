@@ -9,10 +9,10 @@ use crate::profile::state::Profile;
 use crate::profile::store::symbols::Symbols;
 use crate::time::{CalendarFrame, Timestamp};
 
-/// The shard's escrow as a decision sees it.
+/// A decision's read-only view of the global cap units that its shard holds.
 pub trait EscrowView {
-    /// Returns what the shard may spend of a global cap in the period of `now`. `None` if the shard has no such
-    /// account, so that a strict cap allows nothing.
+    /// Returns the amount of a global cap that the shard may spend in the period of `now`. Returns `None` if the shard
+    /// has no account for the cap; a strict cap then allows nothing.
     fn free(&self, cap: CapKey, now: Timestamp) -> Option<Free>;
 
     /// Returns a hash of the accounts, their periods and worths, and which of them have a free unit. A decision may
@@ -25,22 +25,22 @@ pub trait EscrowView {
 /// The amount of a global cap that a shard may still spend.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Free {
-    /// The id of the account. A take refers to it.
+    /// The id of the cap's account for the current period.
     pub account: AccountId,
     /// The units, or micro-units of money, that the shard holds. A strict cap may take no more.
     pub amount: u64,
-    /// The amount of one action, as the shard knows it.
+    /// The amount that one action takes: 1, or its cost in micro-units.
     pub unit: u64,
-    /// The known remainder of a soft cap, which needs no units on the shard; `None` if the account belongs to a strict
-    /// cap.
+    /// The amount left of a soft cap, as far as the shard knows. The value is `None` for a strict cap, which spends
+    /// only the units in `amount`.
     pub left: Option<u64>,
     /// The end of the account's period.
     pub until: Timestamp,
-    /// The next period's account and its units in hand, once it is open.
+    /// The id of the next period's account and its free units, once that account is open.
     pub next: Option<(AccountId, u64)>,
-    /// The worth of a unit; 0 if the account is not paced.
+    /// The pacing price of one unit, which is subtracted from an offer's score; 0 if the account is not paced.
     pub worth: Worth,
-    /// The worth of a unit at the start of the day.
+    /// The pacing price of one unit at the start of the day.
     pub morning: Worth,
 }
 
@@ -72,11 +72,11 @@ impl Free {
 pub struct Subject<'a> {
     /// The customer's profile; `None` for an unknown customer.
     pub profile: Option<&'a Profile>,
-    /// Names of the profile's symbols.
+    /// The table that maps the profile's symbols to attribute, column and segment names.
     pub symbols: &'a Symbols,
 }
 
-/// The instant of a decision.
+/// The time of a decision, with the tenant's calendar periods at that time.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Instant {
     /// The shard's log time.

@@ -27,7 +27,7 @@ use crate::profile::tallies::phases::Side;
 use crate::time::Timestamp;
 use crate::value::Value;
 
-/// The largest weight of an interaction history that is within its limits.
+/// The largest decoded size, in bytes, of an interaction history that is within its limits.
 const INTERACTION_BYTES_MAX: usize = size_of::<InteractionHistory>()
     + EXPOSURES_PER_PROFILE * size_of::<(Exposure, u32)>()
     + OLDER_PER_PROFILE * size_of::<(Counted, u32)>()
@@ -86,7 +86,7 @@ impl Profile {
         of_named(&self.attributes) + size_of_val(&*self.segments) + rows
     }
 
-    /// Returns the weight of the whole profile, in bytes. O(size of the profile).
+    /// Returns an upper bound on the decoded size of the whole profile, in bytes. O(size of the profile).
     pub(crate) fn weight(&self) -> usize {
         let interactions = self.interactions.as_ref().map_or(0, |interactions| interactions.weight());
         let visitor =

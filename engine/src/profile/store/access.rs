@@ -28,12 +28,12 @@ pub struct ProfileId {
     pub customer: CustomerId,
 }
 
-/// The profiles and accounts that are due.
+/// The profiles and escrow accounts that have data to expire.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Due {
     /// The profiles that have expired data.
     pub profiles: Vec<ProfileId>,
-    /// The escrow accounts whose period has ended, or whose units have finished cooling.
+    /// The escrow accounts whose period has ended, or whose spent units have left a rolling window.
     pub accounts: Vec<AccountId>,
 }
 
@@ -59,11 +59,11 @@ pub trait StateReader {
     fn closed_below(&self, tenant: u32, cap: CapKey) -> u32;
     /// Returns the names of a tenant's attributes, columns and segments.
     fn symbols(&self, tenant: &TenantId) -> Option<&Arc<Symbols>>;
-    /// Returns a tenant's use of each table. O(1).
+    /// Returns the entries or bytes that a tenant uses in each of the shard's tables. O(1).
     fn usage(&self, tenant: &TenantId) -> Usage;
-    /// Returns the tag of a key that has not expired.
+    /// Returns the 16-bit tag stored under `digest` in a key table; `None` if the entry is missing or has expired.
     fn key(&self, tenant: &TenantId, kind: KeyKind, digest: u64, now: Timestamp) -> Option<u16>;
-    /// Returns the profiles and accounts that are due at `now`. O(due).
+    /// Returns the profiles and escrow accounts that have data to expire at `now`. O(due).
     fn due(&self, now: Timestamp) -> Due;
 
     /// Returns a tenant's escrow accounts, as a decision reads them.
@@ -71,7 +71,7 @@ pub trait StateReader {
         TenantEscrow { reader: self, tenant }
     }
 
-    /// Returns the customer's profile and its names, as a decision reads them.
+    /// Returns the customer's profile and the tenant's symbol table, as a decision reads them.
     fn subject(&self, id: &ProfileId) -> Subject<'_> {
         static NO_NAMES: std::sync::LazyLock<Symbols> = std::sync::LazyLock::new(Symbols::default);
         Subject { profile: self.profile(id), symbols: self.symbols(&id.tenant).map_or(&*NO_NAMES, Arc::as_ref) }
@@ -86,13 +86,13 @@ pub trait StateWriter {
     fn raise_fence(&mut self, to: Revision);
     /// Raises the feature level.
     fn raise_level(&mut self, to: Level);
-    /// Stores a profile; an empty one is removed.
+    /// Stores a profile, or deletes it if it is empty.
     fn put_profile(&mut self, id: &ProfileId, profile: Profile);
     /// Stores an entry in one of a tenant's key tables.
     fn put_key(&mut self, tenant: &TenantId, kind: KeyKind, entry: KeyEntry);
     /// Stores an escrow account.
     fn put_account(&mut self, id: AccountId, account: EscrowAccount);
-    /// Removes the accounts of a cap up to and including `id`'s, for good.
+    /// Removes an account, and permanently closes its period and all earlier periods of the same cap.
     fn forget_account(&mut self, id: AccountId);
     /// Assigns symbols to new names.
     fn intern(&mut self, tenant: &TenantId, names: &[Arc<str>]);
@@ -113,7 +113,7 @@ pub enum TallyUpdate {
     Upkeep(Box<Upkeep>),
 }
 
-/// One tenant's escrow in a shard.
+/// A read-only view of one tenant's escrow accounts in a shard.
 #[derive(Debug)]
 pub struct TenantEscrow<'a, L: ?Sized> {
     reader: &'a L,

@@ -12,7 +12,7 @@ use crate::value::Value;
 choice! {
     /// The type of a value, as imports and explanations name it.
     pub enum AttributeType {
-        /// A text that is no date.
+        /// A text that is not a date.
         Text => "text",
         /// An ISO 8601 date or time.
         Date => "date",
@@ -43,11 +43,11 @@ impl AttributeType {
     }
 }
 
-/// Numbers of profiles, by name of the attribute and type of its value.
+/// The number of profiles that have each attribute, by attribute name and value type.
 pub type AttributeCounts = BTreeMap<String, BTreeMap<AttributeType, u64>>;
 
 impl ShardState {
-    /// Counts the first `limit` attributes whose names sort after `after`. O(attributes of all profiles).
+    /// Counts profiles by attribute, for the first `limit` names that sort after `after`. O(all attributes).
     pub fn count_attributes(&self, tenant: &TenantId, after: &str, limit: usize) -> AttributeCounts {
         let (Some(number), Some(symbols)) = (self.numbers.get(tenant), self.symbols(tenant)) else {
             return AttributeCounts::new();

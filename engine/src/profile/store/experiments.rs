@@ -9,10 +9,10 @@ use crate::profile::tallies::phases::Contest;
 use crate::time::Day;
 
 impl ShardState {
-    /// Returns the results of an experiment, or of a slice of it, for the customers of this shard, by phase and as of
-    /// log time. With a `contest`, only treated customers count: those scored by its challenger form the treatment
-    /// group, the others the control group. It leaves out the customers whose enrollment is dropped evidence. The sums
-    /// are exact, so order does not matter. O(profiles).
+    /// Sums an experiment's results over this shard's customers, by phase, as of log time. With a `contest`, only
+    /// treated customers count: those scored by the challenger form the treatment group, and the others the control
+    /// group. Customers who were enrolled on a day of dropped evidence are left out. The sums are exact, so order does
+    /// not matter. O(profiles).
     pub fn experiment(
         &self,
         tenant: &TenantId,

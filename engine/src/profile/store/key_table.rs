@@ -46,9 +46,9 @@ impl KeyKind {
 /// One entry of a key table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KeyEntry {
-    /// A hash whose values are spread evenly.
+    /// The hash of the key. Its values must be evenly distributed.
     pub digest: u64,
-    /// The 16 bits stored under the digest.
+    /// The 16-bit value stored for the key.
     pub tag: u16,
     /// The entry's expiry time. Callers round it, because each distinct time becomes a bucket.
     pub until: Timestamp,
@@ -67,7 +67,7 @@ fn tag(&[.., high, low]: &Packed) -> u16 {
     u16::from_be_bytes([high, low])
 }
 
-/// Sorted pages, by the first byte of the digest.
+/// The entries that share one expiry time, in sorted pages by the first byte of the digest.
 type Bucket = BTreeMap<u8, Arc<Vec<Packed>>>;
 
 /// A table of hashed keys that expire in buckets of time. A clone shares all pages.
@@ -77,7 +77,7 @@ pub(crate) struct KeyTable {
     len: u64,
 }
 
-/// A part of one page, as it is stored.
+/// The serialized form of a part of one page of a key table.
 #[derive(Debug, Encode, Decode)]
 pub(crate) struct StoredKeys {
     until: Timestamp,
@@ -85,7 +85,7 @@ pub(crate) struct StoredKeys {
     entries: Vec<Packed>,
 }
 
-/// Finds a digest, or the place for it. It walks from the interpolated position: O(√n) steps through adjacent memory.
+/// Returns the index of a digest in a page, or its insertion point. Scans O(√n) entries from an interpolated index.
 fn search(page: &[Packed], digest: u64) -> Result<usize, usize> {
     let wanted = digest & ((1 << SUFFIX_BITS) - 1);
     let mut index = ((u128::from(wanted) * page.len() as u128) >> SUFFIX_BITS) as usize;
@@ -178,7 +178,7 @@ impl KeyTable {
         })
     }
 
-    /// Appends a stored part. Returns false if it is empty or out of order.
+    /// Appends deserialized entries to the table. Returns false if there are none, or if they are out of order.
     pub(crate) fn restore(&mut self, StoredKeys { until, prefix, entries }: StoredKeys) -> bool {
         self.len += entries.len() as u64;
         let page = self.page_mut(until, prefix);

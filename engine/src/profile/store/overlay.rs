@@ -43,8 +43,8 @@ pub struct Overlay {
     profiles: BTreeMap<ProfileId, Touched<Option<Profile>>>,
     /// The changed escrow accounts; `None` for a closed account.
     accounts: BTreeMap<AccountId, Touched<Option<EscrowAccount>>>,
-    /// The last command that changed an account's standing. While it is pending, the committed state's stamp does not
-    /// hold.
+    /// The last pending command that changed an escrow account in a way that decisions can see. Until that command
+    /// commits, the committed state's escrow stamp is invalid.
     restocked: Option<Sequence>,
     closed_below: BTreeMap<(u32, CapKey), Touched<u32>>,
     symbols: BTreeMap<TenantId, Touched<Arc<Symbols>>>,
@@ -74,9 +74,9 @@ impl Overlay {
         self.push(base, prepared)
     }
 
-    /// As [`Overlay::apply`], but it also refuses a command that needs more room than `allowance` gives. It completes
-    /// the command's [`Caller`](crate::profile::command::trust::Caller), so that replicas record the same visit and
-    /// evict the same visitors.
+    /// Like [`Overlay::apply`], but also refuses a command that needs more room than `allowance` gives. Fills in the
+    /// command's [`Caller`](crate::profile::command::trust::Caller), so that replicas record the same visit and evict
+    /// the same visitors.
     pub fn apply_within(
         &mut self,
         base: &ShardState,
@@ -195,7 +195,7 @@ impl OverlayWriter<'_> {
 }
 
 impl<'a> View<'a> {
-    /// Returns a tenant's visitors, idlest first. Those that a pending command has touched come last.
+    /// Returns a tenant's visitors, longest idle first. Visitors that a pending command has changed come last.
     pub(crate) fn idlest(self, tenant: &'a TenantId) -> impl Iterator<Item = (ProfileId, &'a Profile)> {
         let known = self.base.tenant(tenant).map(|tenant| &tenant.visitors);
         let ids = known.into_iter().flatten().map(|(_, id)| ProfileId { tenant: tenant.clone(), customer: id.clone() });

@@ -37,10 +37,10 @@ pub struct ShardState {
     pub(crate) numbers: BTreeMap<TenantId, u32>,
     pub(crate) escrow: Arc<Escrow>,
     chunks: Box<[Arc<Chunk>]>,
-    /// The first due time of each chunk, or [`Timestamp::FOREVER`]. Every log entry scans these, so they lie side by
-    /// side.
+    /// The earliest expiry time in each chunk, or [`Timestamp::FOREVER`]. The times are contiguous in memory, because
+    /// every log entry scans them.
     chunks_due: Box<[Timestamp]>,
-    /// The first expiry in any key table.
+    /// The earliest expiry time in any key table.
     keys_due: Option<Timestamp>,
     profiles: u64,
     /// The profiles that are part of an unfinished merge, as (tenant number, customer id).
@@ -57,7 +57,7 @@ pub(crate) struct Tenant {
     pub(crate) keys: [Arc<KeyTable>; KeyKind::ALL.len()],
     /// The room that the tenant's profiles take in each table.
     usage: Usage,
-    /// The tenant's visitors by last visit, except those who have only opt-outs left.
+    /// The tenant's visitors, sorted by last visit. Excludes expired visitors of whom only opt-outs remain.
     pub(crate) visitors: Set<(Timestamp, CustomerId), 64>,
     pub(crate) departed: Departed,
 }
@@ -70,7 +70,7 @@ pub(crate) struct Escrow {
     pub(crate) closed_below: BTreeMap<(u32, CapKey), u32>,
     /// The accounts, sorted by the time when they are next due.
     due: BTreeSet<(Timestamp, AccountId)>,
-    /// The XOR of the hashes of all accounts' standings.
+    /// The XOR of the hashes of each account's [standing](EscrowAccount::standing). Decisions use it as a cache key.
     stamp: u64,
 }
 
@@ -155,7 +155,7 @@ impl ShardState {
         Self::default()
     }
 
-    /// Returns a copy with only one profile. Unlike a clone, it does not make the next write copy a whole chunk.
+    /// Returns a copy of the shard with only one profile. Unlike a clone, the copy shares no chunk with the original.
     #[must_use]
     pub fn excerpt(&self, id: &ProfileId) -> Self {
         let mut copy = self.clone();
@@ -204,8 +204,8 @@ impl ShardState {
         self.chunks_due.iter().zip(&self.chunks).filter(move |(due, _)| **due <= now).map(|(_, chunk)| &**chunk)
     }
 
-    /// Returns the time by which the first `most` profiles and accounts became due; `None` if no more than `most` are
-    /// due at `now`. O(chunks + most · log chunks).
+    /// Returns the time at which the first `most` expiries of profiles and accounts were due, to split a backlog.
+    /// Returns `None` if at most `most` are due at `now`. O(chunks + most · log chunks).
     pub fn due_in_part(&self, most: usize, now: Timestamp) -> Option<Timestamp> {
         let profiles = self.chunks_due_at(now).map(|chunk| {
             let due = chunk.due.range(..=(now, u64::MAX)).map(|((at, _), _)| *at);
@@ -375,7 +375,7 @@ impl ShardState {
         self.chunks_due[chunk_of(hash)] = chunk.due.first_key_value().map_or(Timestamp::FOREVER, |((at, _), _)| *at);
     }
 
-    /// Changes every history that has reservations or orders. `change` must not alter a due time. O(profiles).
+    /// Applies `change`, which must not alter expiry times, to each history with reservations or orders. O(profiles).
     pub(crate) fn change_holders(&mut self, change: impl Fn(&mut InteractionHistory)) {
         for chunk in &mut self.chunks {
             let holds = |entry: &Entry| {
@@ -421,7 +421,7 @@ impl Escrow {
         self.reindex(id, old.as_ref(), due);
     }
 
-    /// Removes the accounts of a cap up to and including `id`'s, for good.
+    /// Removes an account, and permanently closes its period and all earlier periods of the same cap.
     pub(crate) fn forget(&mut self, id: AccountId) {
         let old = self.accounts.remove(&id);
         self.stamp ^= stamp_of(id, old.as_ref());

@@ -29,7 +29,7 @@ enum Piece {
         generation: u64,
         level: Level,
     },
-    /// A tenant and the head of its evidence. Later pieces refer to the tenant by its position among these pieces.
+    /// A tenant and its evidence metadata. Later pieces refer to a tenant by its index among the `Tenant` pieces.
     Tenant {
         id: TenantId,
         evidence: Head,
@@ -60,7 +60,7 @@ enum Piece {
     Closed(Vec<((u32, CapKey), u32)>),
     /// A batch of profiles, as (tenant number, customer id, profile).
     Profiles(Vec<(u32, Box<str>, Profile)>),
-    /// The last piece. A stored shard without it was cut short.
+    /// The last piece. A stored shard that lacks this piece is truncated.
     End {
         profiles: u64,
     },

@@ -15,7 +15,7 @@ use crate::profile::store::attributes::AttributeType;
 use crate::profile::store::shard::ShardState;
 use crate::value::Value;
 
-/// The result of a search, in one shard or in several.
+/// The result of searching the profiles of one or more shards for attributes, values and segments.
 #[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
 pub struct Survey {
     /// The number of the tenant's profiles that were read.
@@ -24,12 +24,12 @@ pub struct Survey {
     pub results: Vec<ProbeResult>,
 }
 
-/// The result of one probe. The default stands for profiles that were not read.
+/// The result of searching for one attribute, value or segment. The default means that no profile was read.
 #[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
 pub struct ProbeResult {
     /// True if a profile has the attribute, value or segment.
     pub is_found: bool,
-    /// True if it is certain that no profile has it. After a partial search, both flags may be false.
+    /// True if no profile has the attribute, value or segment. After a partial search, both flags may be false.
     pub is_absent: bool,
     /// The types that an attribute was seen with.
     pub types: BTreeSet<StoredType>,
@@ -50,8 +50,8 @@ impl StoredType {
         Some(StoredType { item: AttributeType::of(item)?, is_list: value.as_list().is_some() })
     }
 
-    /// Returns true if `condition` can be true or false for a value of this type. With another type it is unknown, and
-    /// never passes.
+    /// Returns true if `condition` can be evaluated for a value of this type. For other types, the condition is unknown
+    /// and never passes.
     pub fn suits(self, condition: &Condition) -> bool {
         let item = match self.item {
             AttributeType::Text => Value::text("a"),

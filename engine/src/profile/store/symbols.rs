@@ -7,8 +7,8 @@ use crate::expr::compare::fold_case;
 use crate::keys::Symbol;
 use crate::profile::state::Profile;
 
-/// Numbers for the names of attributes, columns and segments. A name is forgotten with its last use, and its number is
-/// given again.
+/// A table that maps the names of attributes, columns and segments to numbers (symbols). A name is removed when no
+/// profile uses it any more, and its number is reused.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Symbols {
     /// The names and their symbols. Shared, because the use counts change far more often.
@@ -54,13 +54,13 @@ impl Symbols {
         symbol
     }
 
-    /// Returns the symbol that [`Symbols::intern`] gives after `last`, or first.
+    /// Returns the symbol that [`Symbols::intern`] would assign after `last`, or its next symbol if `last` is `None`.
     pub(crate) fn next_after(&self, last: Option<Symbol>) -> Symbol {
         let from = last.map_or(0, |last| last.0 + 1);
         self.table.free.range(Symbol(from)..).next().copied().unwrap_or(Symbol(from.max(self.len() as u32)))
     }
 
-    /// Counts the names of the profile `new` in place of those of `old`.
+    /// Updates the use counts when profile `old` is replaced by `new`, and frees the symbols that become unused.
     pub(crate) fn replace_uses(&mut self, old: Option<&Profile>, new: &Profile) {
         new.symbols().for_each(|symbol| self.uses[symbol.0 as usize] += 1);
         for symbol in old.into_iter().flat_map(Profile::symbols) {

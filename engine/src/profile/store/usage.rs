@@ -8,7 +8,7 @@ use crate::limits::OPT_OUTS_PER_ENTRY;
 use crate::model::settings::quotas::ShardTable;
 use crate::profile::state::Profile;
 
-/// Entries or bytes in each [`ShardTable`].
+/// The number of entries or bytes that a tenant uses in each [`ShardTable`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Usage([u64; ShardTable::ALL.len()]);
 
@@ -27,7 +27,7 @@ impl IndexMut<ShardTable> for Usage {
 }
 
 impl Usage {
-    /// Counts the profile `new` in place of `old`. O(their values).
+    /// Updates the usage when profile `old` is replaced by `new`. O(values of both profiles).
     pub(crate) fn replace(&mut self, customer: &str, old: Option<&Profile>, new: &Profile) {
         old.into_iter().flat_map(|old| sizes(customer, old)).for_each(|(table, size)| self[table] -= size);
         sizes(customer, new).into_iter().for_each(|(table, size)| self[table] += size);

@@ -11,7 +11,7 @@ use crate::profile::tallies::strata::{Cohorts, StratumKey};
 
 /// A group of sums that can be added and subtracted together.
 pub trait Counter: Copy + Default + PartialEq {
-    /// Combines each sum with the same sum of `other`.
+    /// Applies `with` to each pair of corresponding sums in `self` and `other`.
     #[must_use]
     fn combine(self, other: Self, with: impl Fn(u64, u64) -> u64) -> Self;
 
@@ -71,7 +71,7 @@ impl Counts {
         self.offers.len() + self.categories.len() + self.strata.len() + self.receptions.len()
     }
 
-    /// Returns at least one table, with at most `most` entries in each map. The tables add up to this one.
+    /// Splits the counts into one or more parts that add up to the whole, with at most `most` entries in each map.
     pub(crate) fn split(&self, most: usize) -> impl Iterator<Item = Counts> {
         let (mut offers, mut categories) = (self.offers.iter(), self.categories.iter());
         let (mut strata, mut receptions) = (self.strata.iter(), self.receptions.iter());

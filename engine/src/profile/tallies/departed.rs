@@ -12,7 +12,7 @@ use crate::profile::tallies::experiments::{ExperimentId, Participation, Slice};
 use crate::profile::tallies::phases::{Contest, Phase};
 use crate::time::{Day, Timestamp};
 
-/// Identifies one sum: a query that the visitors count for, and their day, source and phase of enrollment.
+/// The key of one sum of dropped visitors: the query that it answers, and the day, source and phase of enrollment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub(crate) struct Cell {
     /// The day of enrollment. It sorts first, so that expired sums are at the front.
@@ -36,8 +36,8 @@ impl Cell {
 pub(crate) struct Departed(pub(crate) Map<Cell, PhaseTally, 32>);
 
 impl Departed {
-    /// Adds a visitor to each query that counts them, and drops expired sums. O(sides · first offers · outcomes ·
-    /// reactions).
+    /// Adds a visitor to the sum of every query that includes the visitor, and drops expired sums.
+    /// O(sides · first offers · outcomes · reactions).
     pub(crate) fn add(&mut self, part: &Participation, now: Timestamp) {
         let expired: Vec<Cell> =
             self.0.into_iter().map(|(cell, _)| *cell).take_while(|cell| cell.is_expired(now)).collect();
@@ -65,7 +65,7 @@ impl Departed {
         }
     }
 
-    /// Returns the sums for one query, of the sources and days that count. O(sums).
+    /// Returns the sums for one query, over the sources and days that `is_counted` accepts. O(sums).
     pub(crate) fn tally(
         &self,
         experiment: ExperimentId,

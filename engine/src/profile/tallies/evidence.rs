@@ -21,13 +21,13 @@ use crate::time::Day;
 /// The number of propositions that were shown, and how many of them had a positive outcome.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Tally {
-    /// Propositions with a first impression.
+    /// Number of propositions that were shown at least once.
     pub shown: u64,
-    /// Number of those propositions with a first positive outcome.
+    /// Number of shown propositions with at least one positive outcome.
     pub positive: u64,
 }
 
-/// The contribution of one proposition to the counters.
+/// An impression or positive outcome of one proposition, to be counted for learning.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Observation {
     /// The key of the offer.
@@ -46,12 +46,12 @@ pub struct Observation {
     pub positive: bool,
 }
 
-/// Days of one source that are counted together: a single day, or several of one calendar month.
+/// A set of days whose evidence from one source is summed: a single day, or several days of one calendar month.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub(crate) struct Period {
     source: Source,
     first: Day,
-    /// Bit n stands for the day n days after the first.
+    /// The period's days as a bit mask: bit n stands for the day n days after `first`.
     days: u32,
 }
 
@@ -75,7 +75,7 @@ impl Period {
     }
 }
 
-/// The unweighted tally of one period.
+/// The unweighted impressions and positive outcomes of one source in one day or month.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct PeriodTally {
     /// The callers that the evidence came from.
@@ -93,13 +93,13 @@ pub struct PeriodTally {
 /// A change that a shard's leader makes to a tenant's evidence.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub enum Upkeep {
-    /// Drops the counters of deleted offers and categories. The sum over all offers keeps what they counted.
+    /// Drops the counters of deleted offers and categories. The total over all offers still includes their counts.
     Forget(Vec<OfferKey>, Vec<CategoryKey>),
     /// Applies these rules to all evidence, removes expired periods, and folds older days into months.
     Follow(Rules),
 }
 
-/// The part of [`Evidence`] that is stored in one piece.
+/// The metadata of [`Evidence`]: everything that is stored except the counts.
 #[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
 pub(crate) struct Head {
     rules: Rules,
@@ -109,14 +109,14 @@ pub(crate) struct Head {
     receptions: Receptions,
 }
 
-/// A tenant's evidence in one shard.
+/// A tenant's evidence in one shard: the counts of impressions and positive outcomes that learning uses.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Evidence {
     head: Head,
     periods: BTreeMap<Period, Arc<Counts>>,
-    /// Derived: the sum of all periods, each times its weight.
+    /// The sum of all periods, each multiplied by its weight. Derived from `periods`.
     weighted: Arc<Counts>,
-    /// Derived: the uplift counters that some period has.
+    /// The keys of the uplift counters that occur in any period. Derived from `periods`.
     strata: BTreeSet<StratumKey>,
 }
 
@@ -146,7 +146,7 @@ impl Evidence {
         }
     }
 
-    /// Returns the period that has `day`, or a new one. `None` if the day has expired.
+    /// Returns the period that contains `day`, or a new period for that day. Returns `None` if the day has expired.
     fn period_for(&self, source: Source, day: Day) -> Option<Period> {
         let new = Period { source, first: day, days: 1 };
         let candidates = Period { first: Day(day.0.saturating_sub(30)), ..new }..=Period { days: u32::MAX, ..new };
@@ -166,8 +166,8 @@ impl Evidence {
         self.periods.values_mut().chain([&mut self.weighted]).for_each(|counts| change(Arc::make_mut(counts)));
     }
 
-    /// Returns deleted keys once there are over twice as many counters as `catalog` has offers and categories. O(1)
-    /// until then.
+    /// Returns the upkeep that drops the counters of deleted offers and categories, once there are over twice as many
+    /// counters as `catalog` has offers and categories. O(1) until then.
     pub fn surplus(&self, catalog: &TenantCatalog) -> Option<Upkeep> {
         let (offers, categories, own) = (catalog.offers(), catalog.categories(), &self.weighted);
         if own.offers.len() + own.categories.len() <= 2 * (offers.len() + categories.len()) + EVIDENCE_SLACK {
@@ -218,7 +218,7 @@ impl Evidence {
         (self.head.rules, self.head.aged_on) = (rules.clone(), today);
     }
 
-    /// Joins the older days of each source and month. Dropped days stay apart from the others, so no weight changes.
+    /// Folds each source's older days into months. Dropped days form separate periods, so no weight changes.
     fn fold(&mut self, today: Day) {
         let is_crowded = self.periods.values().map(|counts| counts.entries()).sum::<usize>() > EVIDENCE_COUNTERS_MAX;
         let single_days = if is_crowded { EVIDENCE_SINGLE_DAYS_MIN } else { EVIDENCE_SINGLE_DAYS };
@@ -235,17 +235,17 @@ impl Evidence {
         self.periods.extend(months.into_values());
     }
 
-    /// Returns the sum of all periods, each times its weight. So the counts are in hundredths.
+    /// Returns the sum of all periods, each multiplied by its weight. The counts are in hundredths.
     pub fn weighted(&self) -> &Arc<Counts> {
         &self.weighted
     }
 
-    /// Returns the number of changes so far. It only grows, also when counts fall.
+    /// Returns the number of changes to the evidence so far. The number never decreases, even when counts do.
     pub fn changes(&self) -> u64 {
         self.head.changes
     }
 
-    /// Returns the rules in force.
+    /// Returns the current rules for weighting and dropping evidence.
     pub fn rules(&self) -> &Rules {
         &self.head.rules
     }
@@ -267,7 +267,7 @@ impl Evidence {
         (self.head.clone(), parts)
     }
 
-    /// Returns evidence with a stored head and no counts. [`Evidence::restore`] adds the counts.
+    /// Creates evidence from stored metadata, without counts. [`Evidence::restore`] adds the counts.
     pub(crate) fn of_head(head: Head) -> Self {
         Evidence { head, ..Evidence::default() }
     }

@@ -24,13 +24,13 @@ pub enum Source {
     Site(SiteRowKey),
 }
 
-/// The caller of a decision, as far as evidence depends on it. It holds no address.
+/// The facts about a decision's caller that determine how the decision counts for learning. Holds no IP address.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Provenance {
     /// The caller's proof of identity.
     pub trust: Trust,
-    /// True if the caller's address had brought its share of visitors for the day. The decision and its outcomes are
-    /// then no evidence.
+    /// True if the caller's IP address had exceeded its daily limit of visitors. The decision and its outcomes are then
+    /// not used for learning.
     pub is_excess: bool,
 }
 
@@ -53,7 +53,7 @@ pub struct Rules {
     pub(crate) dropped: Vec<DayRange>,
     /// The weight and the dropped days of each site.
     pub(crate) sites: BTreeMap<SiteRowKey, (u8, Vec<DayRange>)>,
-    /// A site that is not listed was deleted if its key is below this one. Otherwise it is newer than these rules.
+    /// The next unused site key. An unlisted site with a lower key was deleted; any other is newer than these rules.
     pub(crate) next_site: SiteRowKey,
 }
 
@@ -88,7 +88,7 @@ impl Rules {
         ranges.any(|range| (range.from..=range.to).contains(&day))
     }
 
-    /// Returns the weight of the days of `source` that were not dropped.
+    /// Returns the weight of evidence from `source`, in hundredths. Dropped days are not considered.
     pub(crate) fn weight(&self, source: Source) -> u8 {
         let Source::Site(site) = source else { return FULL_WEIGHT };
         let unlisted = if site < self.next_site { 0 } else { FULL_WEIGHT };

@@ -9,7 +9,7 @@ use crate::profile::tallies::experiments::{Participation, Reaction, Slice};
 use crate::profile::tallies::phases::{Contest, Phase};
 use crate::time::Timestamp;
 
-/// Sums over the customers of one arm. They add up in any order, over shards too.
+/// Totals over the customers in one arm of an experiment. The totals of shards can be added in any order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct ArmTally {
     /// Number of enrolled customers.
@@ -33,7 +33,7 @@ pub struct ExperimentTally {
     pub control: ArmTally,
 }
 
-/// Sums over the customers who were enrolled under one share.
+/// Totals over the customers who were enrolled in one phase of an experiment, that is, under one holdout share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct PhaseTally {
     /// The sums of the treatment and control arms.
@@ -44,7 +44,7 @@ pub struct PhaseTally {
     pub last: Timestamp,
 }
 
-/// The phases of an experiment that have customers: at most 10,001.
+/// The totals of an experiment, by phase (holdout share). There are at most 10,001 phases.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct PhasedTally(pub BTreeMap<Phase, PhaseTally>);
 
@@ -137,7 +137,7 @@ impl ExperimentTally {
         self.control.add(&more.control);
     }
 
-    /// Returns the sums over several phases. Their rates are not comparable if the shares differ.
+    /// Returns the totals over several phases. The arms' rates are not comparable if the holdout shares differ.
     pub fn sum(phases: &[ExperimentTally]) -> Self {
         let mut sum = ExperimentTally::default();
         phases.iter().for_each(|phase| sum.add(phase));

@@ -40,8 +40,8 @@ pub struct Enrollment {
     pub control: bool,
     /// The share of customers that the experiment holds out.
     pub phase: Phase,
-    /// The customer's sides of the `champion_challenger` models that the flow scores by. For an enrolled customer, only
-    /// those whose share has changed.
+    /// The customer's side (champion or challenger) in each `champion_challenger` model of the flow. For a customer who
+    /// is already enrolled, lists only the models whose share has changed.
     pub sides: Vec<Side>,
     /// The number of days from now in which outcomes of the offers count.
     pub window_days: u16,
@@ -60,7 +60,7 @@ pub struct Participation {
     pub control: bool,
     /// The share that was held out at the first enrollment.
     pub phase: Phase,
-    /// The customer's sides of the `champion_challenger` models that scored them then.
+    /// The customer's side (champion or challenger) in each `champion_challenger` model, at the first enrollment.
     pub sides: Box<[Side]>,
     /// True if a later decision put the customer in the other arm, because the holdout share changed or differs between
     /// flows.
@@ -91,10 +91,10 @@ pub struct Opened {
     pub at: Timestamp,
 }
 
-/// All outcomes of one kind for one offer.
+/// A customer's outcomes of one type for one offer, within an experiment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Reaction {
-    /// The offer; `None` stands for any offer, and is used when there were too many.
+    /// The offer; `None` collects the outcomes of all offers that exceeded the limit on entries.
     pub offer: Option<OfferKey>,
     /// The key of the outcome.
     pub outcome: OutcomeKey,
@@ -250,8 +250,8 @@ impl Experiments {
         Some(&self.0[place]).filter(|of| of.windows.iter().any(|window| window.is_kept(now)))
     }
 
-    /// Returns the part of an enrollment that is new at `now`; `None` if nothing is new. Data that has expired by then
-    /// counts as absent. Copies nothing: O(offers · log windows + windows), plus O(windows of all experiments) if an
+    /// Returns the part of an enrollment that the profile has not recorded yet; `None` if nothing is new. Data that has
+    /// expired at `now` counts as absent. O(offers · log windows + windows), plus O(windows of all experiments) if an
     /// offer is new.
     pub fn news(&self, mut enrollment: Enrollment, now: Timestamp) -> Option<Enrollment> {
         let part = self.participation(enrollment.experiment, now);
@@ -370,8 +370,8 @@ impl Experiments {
         converted
     }
 
-    /// Changes the value that outcomes of an offer have brought in an experiment, also after the offer's window. Counts
-    /// stay.
+    /// Adds `change` to the revenue of an offer's outcomes in an experiment, even after the offer's window has closed.
+    /// The number of outcomes is unchanged.
     pub(crate) fn correct(&mut self, experiment: ExperimentId, offer: OfferKey, outcome: OutcomeKey, change: Micros) {
         let Some(part) = self.0.iter_mut().find(|part| part.experiment == experiment) else { return };
         let find = |offer| part.reactions.binary_search_by_key(&(offer, outcome), key);
@@ -411,7 +411,7 @@ impl Experiments {
         self.0.shrink_to_fit();
     }
 
-    /// Returns an upper bound on the bytes that decoding this value claims.
+    /// Returns an upper bound on the decoded size of all participations, in bytes.
     pub(crate) fn weight(&self) -> usize {
         let lists = |part: &Participation| {
             size_of_val(&*part.sides) + size_of_val(&*part.windows) + size_of_val(&*part.reactions)

@@ -7,8 +7,8 @@ use crate::keys::ModelKey;
 /// 100 %, in hundredths of a percent.
 const WHOLE: u16 = 10_000;
 
-/// Identifies a phase by its share, in hundredths of a percent (0 to 10,000): the share of the holdout, or of a
-/// challenger.
+/// A phase of an experiment, identified by the share of the holdout or challenger, in hundredths of a percent (0 to
+/// 10,000).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub struct Phase(pub u16);
 
@@ -33,7 +33,7 @@ impl Phase {
     }
 }
 
-/// A `champion_challenger` model and its two members. With other members, it is another comparison.
+/// A `champion_challenger` model and the two models that it compares. Replacing either starts a new comparison.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub struct Contest {
     /// The `champion_challenger` model.
@@ -53,7 +53,7 @@ pub struct Side {
     pub phase: Phase,
     /// True if the challenger scored the customer.
     pub challenged: bool,
-    /// True if the customer was on the other side later.
+    /// True if a later decision assigned the customer to the other model.
     pub moved: bool,
 }
 

@@ -13,7 +13,7 @@ use crate::time::Day;
 /// The key under which calibration counts all offers that have no room for a counter of their own.
 pub const OTHER_OFFERS: OfferKey = OfferKey(u32::MAX);
 
-/// The value of a calibrated model for one proposition.
+/// A calibrated model's raw prediction for one proposition, rounded so that propositions can be counted by it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Level {
     /// The model's [version](crate::model::algorithm::AlgorithmModel::calibrated_version).
@@ -40,7 +40,7 @@ impl Groups {
         self.0.to_le_bytes().into_iter().take_while(|byte| *byte > 0).map(|byte| byte - 1)
     }
 
-    /// Returns the group of the propositions with this level.
+    /// Returns the group in which a calibrated model counts the propositions with this prediction level.
     pub fn of_level(Level { version, step }: Level) -> Self {
         // The first byte is 0 and the second is not, which no list of features gives.
         let [low, high] = version.to_le_bytes();
@@ -54,12 +54,12 @@ impl Groups {
     }
 }
 
-/// The customer of a decision as an online learner or a calibrated model sees them.
+/// The feature bins of a decision's customer in one online learner or calibrated model.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct FeatureBins {
     /// The key of the model.
     pub model: ModelKey,
-    /// The only offer that the groups hold for. `None`: all offers of the decision.
+    /// The offer that the groups apply to; `None` if they apply to all offers of the decision.
     pub offer: Option<OfferKey>,
     /// The customer's group in each of the learner's features.
     pub groups: Groups,
@@ -83,13 +83,13 @@ pub struct Reception {
     pub groups: Groups,
 }
 
-/// The counters that a tenant has room for in one shard, each with the last day on which the offer was shown there.
+/// The keys of a tenant's online learning counters in one shard, each with the day of its last impression.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub(crate) struct Receptions(BTreeMap<Reception, Day>);
 
 impl Receptions {
-    /// Returns the counters that one proposition adds to, one for each model that it teaches, and those that were
-    /// evicted to make room. O(log places); O(places) for a new one where there is no room.
+    /// Returns the keys of the counters that a proposition adds to (one per model), and the keys that were evicted to
+    /// make room. O(log counters), or O(counters) when a new counter finds the table full.
     pub(crate) fn admit(&mut self, seen: &Observation) -> (Vec<Reception>, Vec<Reception>) {
         let (mut places, mut evicted) = (Vec::new(), Vec::new());
         for FeatureBins { model, groups, .. } in seen.feature_bins.iter().filter(|bins| bins.is_about(seen.offer)) {

@@ -12,8 +12,8 @@ use crate::time::Day;
 /// A group of customers that an uplift model treats as alike, and the outcome that the model measures.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Stratum {
-    /// The model that defines the strata; `None`: flows that name no model, where all customers are in the first
-    /// stratum.
+    /// The model that defines the strata. `None` for flows without an uplift model, which put all customers in stratum
+    /// 0.
     pub model: Option<ModelKey>,
     /// The number of the stratum, from 0.
     pub number: u8,
@@ -56,7 +56,7 @@ pub struct Cohorts {
     pub control: Cohort,
 }
 
-/// The contribution of one customer to the counters.
+/// One customer's enrollment or conversion, to be added to an uplift counter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Contribution {
     /// The key of the counter.
@@ -120,7 +120,7 @@ impl Counter for Cohorts {
 }
 
 impl Contribution {
-    /// Returns the amounts that this adds to its counter.
+    /// Returns the amounts that this enrollment or conversion adds to its uplift counter.
     pub(crate) fn cohorts(&self) -> Cohorts {
         let own = Cohort::new((!self.converted).into(), self.converted.into(), self.phase.weight(self.control));
         let (treated, control) = if self.control { (Cohort::default(), own) } else { (own, Cohort::default()) };
