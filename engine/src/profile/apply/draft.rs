@@ -20,7 +20,7 @@ use crate::time::Timestamp;
 pub(crate) struct Draft<'a, L> {
     reader: &'a L,
     now: Timestamp,
-    writes: Writes,
+    pub(crate) writes: Writes,
     /// The trust level of the call that the command serves.
     pub(crate) trust: Trust,
 }
@@ -50,10 +50,6 @@ impl<'a, L: StateReader> Draft<'a, L> {
     /// Log time of the command.
     pub(crate) fn now(&self) -> Timestamp {
         self.now
-    }
-
-    pub(crate) fn writes(&mut self) -> &mut Writes {
-        &mut self.writes
     }
 
     pub(crate) fn finish(self) -> Writes {

@@ -10,7 +10,8 @@ use crate::profile::state::Profile;
 use crate::profile::state::merges::Merges;
 use crate::profile::store::access::{ProfileId, StateReader};
 use crate::profile::store::key_table::{KeyEntry, KeyKind};
-use crate::profile::store::shard::{ShardState, read_page};
+use crate::profile::store::read_page;
+use crate::profile::store::shard::ShardState;
 use crate::time::{DAY_MS, Timestamp};
 
 /// The resolution of erasure times, in milliseconds. The erasure list has a bucket for each day, and stores the time of
@@ -46,7 +47,7 @@ impl<L: StateReader> Draft<'_, L> {
         let time_of_day = self.now().0.rem_euclid(DAY_MS);
         let (tag, until) =
             ((time_of_day / ERASURE_TICK_MS + 1) as u16, self.now().plus_ms(ERASURE_LISTED_MS - time_of_day));
-        self.writes().keys.push((tenant.clone(), kind, KeyEntry { digest, tag, until }));
+        self.writes.keys.push((tenant.clone(), kind, KeyEntry { digest, tag, until }));
     }
 
     /// Removes a profile and gives back the units that it holds.

@@ -271,7 +271,7 @@ impl<L: StateReader> Draft<'_, L> {
             known.arrivals.retain(|arrival| arrival.merge == merge.merge || arrival.from != from);
         });
         self.arrive(profile, merge.merge, Arriving::Expected, Some(Arriving::Received));
-        self.writes().names = fresh;
+        self.writes.names = fresh;
         Ok(())
     }
 

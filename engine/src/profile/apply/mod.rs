@@ -226,8 +226,8 @@ fn run<L: StateReader>(
         ShardOp::PatchProfile { tenant, customer, patch } => draft.patch(tenant, customer, patch)?,
         ShardOp::Tick => lapse(draft, draft.now()),
         ShardOp::Lapse(through) => lapse(draft, draft.now().min(*through)),
-        ShardOp::Fence(to) => draft.writes().fence = Some(*to),
-        ShardOp::Level(to) => draft.writes().level = Some(*to),
+        ShardOp::Fence(to) => draft.writes.fence = Some(*to),
+        ShardOp::Level(to) => draft.writes.level = Some(*to),
         ShardOp::Escrow { generation, messages } => receive_all(draft, *generation, messages),
         ShardOp::Merge(merge) => draft.merge(merge)?,
     }
@@ -332,7 +332,7 @@ fn put_profile<L: StateReader>(draft: &mut Draft<'_, L>, put: &PutProfile) -> Re
     if profile.value_weight() > VALUE_BYTES_PER_PROFILE {
         return Err(Refusal::ProfileTooLarge);
     }
-    draft.writes().names = names.fresh();
+    draft.writes.names = names.fresh();
     draft.store_profile(id, profile);
     Ok(())
 }
@@ -354,7 +354,7 @@ fn put_row<L: StateReader>(draft: &mut Draft<'_, L>, put: &PutRow) -> Result<(),
     if profile.value_weight() > VALUE_BYTES_PER_PROFILE {
         return Err(Refusal::ProfileTooLarge);
     }
-    draft.writes().names = names.fresh();
+    draft.writes.names = names.fresh();
     draft.store_profile(id, profile);
     Ok(())
 }

@@ -8,7 +8,8 @@ use crate::profile::command::{OptOut, ShardOp};
 use crate::profile::state::Profile;
 use crate::profile::state::merges::{Away, Leaving, Merges, unlink};
 use crate::profile::store::access::ProfileId;
-use crate::profile::store::shard::{CHUNKS, ShardState, read_page};
+use crate::profile::store::read_page;
+use crate::profile::store::shard::{CHUNKS, ShardState};
 use crate::time::Timestamp;
 
 impl Profile {

@@ -40,7 +40,7 @@ impl<L: StateReader> Draft<'_, L> {
         if has_grown && profile.has_too_many_values() || profile.opt_outs().len() > INTERACTIONS_PER_PROFILE {
             return Err(Refusal::ProfileTooLarge);
         }
-        self.writes().names = names.fresh();
+        self.writes.names = names.fresh();
         self.store_profile(id, profile);
         Ok(())
     }

@@ -81,7 +81,7 @@ impl<L: StateReader> Draft<'_, L> {
             until: bucket_end(call.until, self.now()),
         };
         let kind = if kind == KeyKind::Outcome && self.trust != Trust::Key { KeyKind::SiteOutcome } else { kind };
-        self.writes().keys.push((id.tenant.clone(), kind, entry));
+        self.writes.keys.push((id.tenant.clone(), kind, entry));
     }
 
     /// Records, until the end of the next day, that a dropped visitor counted for learning or an experiment on `day`.
@@ -89,7 +89,7 @@ impl<L: StateReader> Draft<'_, L> {
     pub(crate) fn close_day(&mut self, id: &ProfileId, day: Day) {
         let until = bucket_end(Timestamp((i64::from(day.0) + 2) * DAY_MS), self.now());
         let entry = KeyEntry { digest: day_digest(id, day), tag: 0, until };
-        self.writes().keys.push((id.tenant.clone(), KeyKind::SiteOutcome, entry));
+        self.writes.keys.push((id.tenant.clone(), KeyKind::SiteOutcome, entry));
     }
 
     /// Returns true if a decision of `day` may count for learning and experiments. The caller's address must be within
@@ -105,7 +105,7 @@ impl<L: StateReader> Draft<'_, L> {
     pub(crate) fn keep_impression(&mut self, id: &ProfileId, proposition: (DecisionId, u16), is_evidence: bool) {
         let until = bucket_end(self.now().plus_ms(DAY_MS), self.now());
         let entry = KeyEntry { digest: impression_digest(id, proposition), tag: is_evidence.into(), until };
-        self.writes().keys.push((id.tenant.clone(), KeyKind::SiteOutcome, entry));
+        self.writes.keys.push((id.tenant.clone(), KeyKind::SiteOutcome, entry));
     }
 
     /// Looks up an impression stored by [`Draft::keep_impression`]. Returns true if it was used for learning, and

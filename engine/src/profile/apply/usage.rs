@@ -134,14 +134,14 @@ impl Allowance<'_> {
         &self,
         tenant: &TenantId,
         priority: Priority,
-        draft: &mut Draft<'_, View<'_>>,
+        draft: &Draft<'_, View<'_>>,
     ) -> Result<Option<Evictions>, Refusal> {
         use ShardTable::{Names, ProfileBytes, Profiles, SiteOutcomeKeys, VisitorBytes, VisitorOptOuts, Visitors};
         let (reader, now, has_key) = (*draft.reader(), draft.now(), draft.trust == Trust::Key);
         if has_key && priority == Priority::Transfer {
             return Ok(None);
         }
-        let (writes, before) = (&*draft.writes(), reader.usage(tenant));
+        let (writes, before) = (&draft.writes, reader.usage(tenant));
         let limit = |table| self.limit(table, priority, has_key);
         let names = writes.names.as_ref().map(|(_, fresh)| before[Names] + fresh.len() as u64);
         if names.is_some_and(|names| names > self.limit(Names, Priority::Data, has_key)) {

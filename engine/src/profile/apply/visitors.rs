@@ -111,7 +111,7 @@ impl<L: StateReader> Draft<'_, L> {
     /// Records a visit at `now` in the profile that `op` has written, or turns a visitor into a customer.
     pub(crate) fn note_visit(&mut self, op: &ShardOp, caller: &Caller, now: Timestamp) {
         let reader = self.reader();
-        let Some((id, profile)) = self.writes().profiles.first_mut().filter(|_| caller.idle_seconds > 0) else {
+        let Some((id, profile)) = self.writes.profiles.first_mut().filter(|_| caller.idle_seconds > 0) else {
             return;
         };
         let is_visit = id.customer.is_visitor() || caller.trust.is_anonymous();
@@ -133,11 +133,11 @@ impl<L: StateReader> Draft<'_, L> {
     /// Drops the visitors and keys that the leader has chosen.
     pub(crate) fn evict(&mut self, tenant: &TenantId, evictions: &Evictions) {
         if !evictions.keeps_keys {
-            self.writes().keys.retain(|(_, kind, _)| *kind != KeyKind::SiteOutcome);
+            self.writes.keys.retain(|(_, kind, _)| *kind != KeyKind::SiteOutcome);
         }
         for customer in &evictions.visitors {
             let id = ProfileId { tenant: tenant.clone(), customer: customer.clone() };
-            let is_written = self.writes().profiles.iter().any(|(written, _)| *written == id);
+            let is_written = self.writes.profiles.iter().any(|(written, _)| *written == id);
             if !is_written && self.reader().profile(&id).and_then(Profile::expiry).is_some() {
                 self.drop_visitor(id, evictions.keeps_keys);
             }
@@ -168,7 +168,7 @@ impl<L: StateReader> Draft<'_, L> {
         self.tally(&id.tenant, history.experiments.participations().iter().cloned().map(TallyUpdate::Departure));
         let visitor = profile.visitor.filter(|visitor| now < visitor.opt_out_expiry());
         let visitor = visitor.map(|visitor| Box::new(Visitor { opt_outs: history.opt_outs.into(), ..*visitor }));
-        self.writes().profiles.push((id, Profile { visitor, ..Profile::default() }));
+        self.writes.profiles.push((id, Profile { visitor, ..Profile::default() }));
     }
 
     /// Keeps a visitor whose history is deleted from counting again for learning or experiments. Calls

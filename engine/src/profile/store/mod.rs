@@ -10,3 +10,19 @@ pub mod stored;
 pub mod survey;
 pub mod symbols;
 pub mod usage;
+
+/// Reads whole `parts` until there are `enough` items. Returns the items, and the first part that was not read.
+pub(crate) fn read_page<P: Copy, I: Iterator>(
+    parts: impl Iterator<Item = P>,
+    enough: usize,
+    read: impl Fn(P) -> I,
+) -> (Vec<I::Item>, Option<P>) {
+    let mut items = Vec::new();
+    for part in parts {
+        if items.len() >= enough {
+            return (items, Some(part));
+        }
+        items.extend(read(part));
+    }
+    (items, None)
+}

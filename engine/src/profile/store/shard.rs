@@ -16,6 +16,7 @@ use crate::model::settings::quotas::ShardTable;
 use crate::profile::state::{InteractionHistory, Profile};
 use crate::profile::store::access::{Due, ProfileId, StateReader, StateWriter, TallyUpdate};
 use crate::profile::store::key_table::{KeyEntry, KeyKind, KeyTable};
+use crate::profile::store::read_page;
 use crate::profile::store::symbols::Symbols;
 use crate::profile::store::usage::Usage;
 use crate::profile::tallies::departed::Departed;
@@ -131,22 +132,6 @@ fn hash_of(tenant: &TenantId, customer: &str) -> u64 {
 
 fn chunk_of(hash: u64) -> usize {
     (hash >> 56) as usize
-}
-
-/// Reads whole `parts` until there are `enough` items. Returns the items, and the first part that was not read.
-pub(crate) fn read_page<P: Copy, I: Iterator>(
-    parts: impl Iterator<Item = P>,
-    enough: usize,
-    read: impl Fn(P) -> I,
-) -> (Vec<I::Item>, Option<P>) {
-    let mut items = Vec::new();
-    for part in parts {
-        if items.len() >= enough {
-            return (items, Some(part));
-        }
-        items.extend(read(part));
-    }
-    (items, None)
 }
 
 impl ShardState {
