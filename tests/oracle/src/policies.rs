@@ -16,6 +16,7 @@ use proffer_engine::model::{Entity, Status};
 use proffer_engine::primitives::counting::{Window, days_ms, hours_ms};
 use proffer_engine::primitives::schedule::LocalHours;
 use proffer_engine::profile::command::Counted;
+use proffer_engine::profile::state::Profile;
 
 type PolicyRow = Arc<Entity<PolicyKey, ContactPolicy>>;
 
@@ -179,7 +180,7 @@ impl Case<'_> {
     ) -> bool {
         let current =
             |other: OfferKey| self.catalog.offers().get(other).and_then(|other| self.category_of(&other.body));
-        let seen_in = |other: OfferKey| self.profile.category_of(other).or_else(|| current(other));
+        let seen_in = |other: OfferKey| last_category(self.profile, other).or_else(|| current(other));
         let is_recent = |at| self.now().since_ms(at) < lookback_ms;
         let seen = self
             .profile
@@ -222,4 +223,9 @@ impl Case<'_> {
                 }
         })
     }
+}
+
+/// Returns the category that an offer had when it was last shown.
+fn last_category(profile: &Profile, offer: OfferKey) -> Option<CategoryKey> {
+    profile.exposures.iter().rfind(|seen| seen.offer == offer)?.category()
 }

@@ -6,7 +6,7 @@ use crate::budget::message::AccountId;
 use crate::catalog::caps::CapDefinition;
 use crate::catalog::outcomes::IMPRESSION;
 use crate::catalog::tenant::TenantCatalog;
-use crate::keys::{CapKey, ChannelKey, CreativeKey, CustomerId, OfferKey, OutcomeKey, PlacementKey, TenantId};
+use crate::keys::{ChannelKey, CreativeKey, CustomerId, OfferKey, OutcomeKey, PlacementKey, TenantId};
 use crate::model::offer::{CapScope, CountOn};
 use crate::model::settings::Sentiment;
 use crate::model::settings::currency::Amount;
@@ -206,6 +206,7 @@ mod tests {
     use crate::catalog::Catalog;
     use crate::catalog::periods::{period_of, terms_of};
     use crate::catalog::{Actor, Command, EntityKind, Op};
+    use crate::keys::CapKey;
     use crate::keys::Revision;
     use crate::primitives::counting::Window;
     use crate::profile::state::view::Free;
