@@ -167,7 +167,7 @@ mod tests {
         let offers = (0..10_000).map(|offer| (OfferKey(offer), Tally { shown: 70, positive: 10 })).collect();
         let rounded = Tallies { offers, ..Tallies::default() }.rounded();
         let mut sum = Tally::default();
-        rounded.offers.iter().for_each(|(_, tally)| add(&mut sum, tally));
+        rounded.offers.iter().for_each(|(_, tally)| sum.add_times(*tally, 1));
         assert!(sum.shown.abs_diff(7_000) < 150 && sum.positive.abs_diff(1_000) < 100, "{sum:?}");
         assert!(rounded.offers.iter().all(|(_, tally)| tally.positive <= tally.shown));
     }

@@ -237,8 +237,10 @@ fn recount_strata(calls: &[(Timestamp, u8, Called)]) -> Vec<(StratumKey, Cohorts
         for (at, _, called) in calls.iter().filter(|(_, of, _)| *of == customer) {
             let mut add = |control: bool, began, offer, joined: u64, converted: u64| {
                 let cohorts = counted.entry(StratumKey { model, offer: OfferKey(offer), stratum: number }).or_default();
-                let cohort = if control { &mut cohorts.control } else { &mut cohorts.treated };
-                cohort.add(&Cohort::new(joined, converted, phase_at(began).weight(control)));
+                let mut more = Cohorts::default();
+                let cohort = if control { &mut more.control } else { &mut more.treated };
+                *cohort = Cohort::new(joined, converted, phase_at(began).weight(control));
+                cohorts.add(&more);
             };
             match called {
                 Called::Decided { experiment, control, days, offers } if *experiment == asked && part.is_none() => {

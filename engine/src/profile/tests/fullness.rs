@@ -16,7 +16,7 @@ use crate::profile::command::decision::{Decision, FlowChoice, Funnel, Ghost, Pro
 use crate::profile::command::*;
 use crate::profile::state::keyed::Keyed;
 use crate::profile::state::*;
-use crate::profile::store::access::{ProfileId, StateReader, StateWriter};
+use crate::profile::store::access::{ProfileId, StateReader, StateWriter, TallyUpdate};
 use crate::profile::store::shard::ShardState;
 use crate::profile::tallies::evidence::Observation;
 use crate::time::{DAY_MS, Timestamp};
@@ -151,9 +151,9 @@ fn a_tenant_with_all_the_names_and_counters_it_may_have_can_be_read_again() {
     for number in 0..50_000 {
         let (offer, category) = (OfferKey(number), Some(CategoryKey(number)));
         let (feature_bins, positive) = (Vec::new(), number % 3 == 0);
-        state.observe(
+        state.update_tallies(
             &ann().tenant,
-            &Observation {
+            &TallyUpdate::Observation(Observation {
                 offer,
                 category,
                 feature_bins,
@@ -161,7 +161,7 @@ fn a_tenant_with_all_the_names_and_counters_it_may_have_can_be_read_again() {
                 day: Default::default(),
                 shown: true,
                 positive,
-            },
+            }),
         );
     }
     check_stored(&state);
