@@ -1,6 +1,6 @@
 //! The tenant's calendar: local times in its time zone, and the boundaries of its days, weeks and months.
 
-use std::sync::OnceLock;
+use std::sync::LazyLock;
 
 use jiff::civil::{Date, DateTime, Weekday};
 use jiff::tz::{TimeZone, TimeZoneDatabase};
@@ -10,8 +10,8 @@ use crate::fields::moment::Moment;
 use crate::fields::record::choice;
 use crate::time::{CalendarFrame, DAY_MS, Period, SECOND_MS, Span, Timestamp};
 
-/// A tenant's calendar: an IANA time zone and the first day of the week. Decisions and validation use it.
-/// A shard's `apply` never does, because commands carry the instants that it needs.
+/// A tenant's calendar: an IANA time zone and the first day of the week. Only decisions and validation use a calendar:
+/// a shard's commands already carry the instants that `apply` needs.
 ///
 /// A day has 23 or 25 hours when the clocks change.
 #[derive(Clone, Debug, PartialEq)]
@@ -33,7 +33,7 @@ const LATEST_MS: i64 = 200_000_000_000_000;
 /// The default calendar: UTC, with weeks that start on Monday.
 pub static UTC: Calendar = Calendar { zone: TimeZone::UTC, week_start: Weekday::Monday };
 
-/// An ISO 8601 text in an attribute or a condition.
+/// A date or time, parsed from ISO 8601 text in an attribute or a condition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum IsoDate {
     /// A whole day: `2026-01-31`.
@@ -71,22 +71,14 @@ impl Calendar {
     /// # Errors
     /// If the zone's name is unknown.
     pub fn new(zone_name: &str, week_start: WeekStart) -> Result<Self, UnknownZone> {
-        let zone = bundled().get(zone_name).map_err(|_| UnknownZone(zone_name.to_owned()))?;
-        let week_start = match week_start {
-            WeekStart::Monday => Weekday::Monday,
-            WeekStart::Tuesday => Weekday::Tuesday,
-            WeekStart::Wednesday => Weekday::Wednesday,
-            WeekStart::Thursday => Weekday::Thursday,
-            WeekStart::Friday => Weekday::Friday,
-            WeekStart::Saturday => Weekday::Saturday,
-            WeekStart::Sunday => Weekday::Sunday,
-        };
-        Ok(Calendar { zone, week_start })
+        let zone = ZONES.get(zone_name).map_err(|_| UnknownZone(zone_name.to_owned()))?;
+        // `WeekStart` lists the days in order, from Monday.
+        Ok(Calendar { zone, week_start: Weekday::Monday.wrapping_add(week_start as u8) })
     }
 
     /// Returns the same calendar in another IANA zone; `None` if the name is unknown.
     pub fn in_zone(&self, zone_name: &str) -> Option<Self> {
-        Some(Calendar { zone: bundled().get(zone_name).ok()?, week_start: self.week_start })
+        Some(Calendar { zone: ZONES.get(zone_name).ok()?, week_start: self.week_start })
     }
 
     /// Returns the local wall-clock time at `at` and the periods that contain it.
@@ -107,14 +99,14 @@ impl Calendar {
         }
     }
 
-    /// Returns the weekday (0 = Sunday) and the minute of the day at an instant. It is cheaper than a frame.
+    /// Returns the local weekday (0 = Sunday) and minute of the day at `at`. Cheaper than [`Calendar::frame`].
     pub fn wall_clock(&self, at: Timestamp) -> (u8, u16) {
         wall_clock(&self.local(at))
     }
 
-    /// Returns the instant for an authored date or time.
-    /// A time without an offset is in the tenant's zone, and a date means its midnight.
-    /// A local time that a clock change skips gives the later instant, and one that it repeats the earlier.
+    /// Converts a date or time from the catalog to an instant. A time without an offset is in the tenant's zone, and a
+    /// date means its midnight. A local time that a clock change skips resolves to the later instant. A local time that
+    /// occurs twice resolves to the earlier instant.
     pub fn resolve(&self, moment: &Moment) -> Timestamp {
         let text = moment.0.as_str();
         if let Ok(instant) = text.parse::<jiff::Timestamp>() {
@@ -127,7 +119,7 @@ impl Calendar {
         self.midnight(date)
     }
 
-    /// Returns the first instant after an authored end. A date includes its whole day, and second 59 its whole minute.
+    /// Converts an inclusive end date or time to an exclusive instant. A date covers its day, and `:59` its minute.
     pub fn resolve_end(&self, moment: &Moment) -> Timestamp {
         if !moment.0.contains(['T', 't', ' '])
             && let Ok(day) = moment.0.parse()
@@ -181,9 +173,7 @@ impl Calendar {
     }
 
     fn local(&self, at: Timestamp) -> ZonedDateTime {
-        jiff::Timestamp::from_millisecond(at.0.clamp(EARLIEST_MS, LATEST_MS))
-            .expect("clamped to years that jiff knows")
-            .to_zoned_datetime(self.zone.clone())
+        to_jiff(at).to_zoned_datetime(self.zone.clone())
     }
 
     fn span_of(&self, period: Period, date: Date) -> Span {
@@ -212,10 +202,12 @@ impl Calendar {
     }
 }
 
-/// Returns the bundled time zone database. The host's is never used, because all replicas must agree.
-fn bundled() -> &'static TimeZoneDatabase {
-    static ZONES: OnceLock<TimeZoneDatabase> = OnceLock::new();
-    ZONES.get_or_init(TimeZoneDatabase::bundled)
+/// The bundled time zone database. The host's is never used, because all replicas must agree.
+static ZONES: LazyLock<TimeZoneDatabase> = LazyLock::new(TimeZoneDatabase::bundled);
+
+/// Converts an instant to jiff's type, clamped to the years that jiff supports.
+fn to_jiff(at: Timestamp) -> jiff::Timestamp {
+    jiff::Timestamp::from_millisecond(at.0.clamp(EARLIEST_MS, LATEST_MS)).expect("clamped to years that jiff knows")
 }
 
 fn wall_clock(local: &ZonedDateTime) -> (u8, u16) {
@@ -225,9 +217,7 @@ fn wall_clock(local: &ZonedDateTime) -> (u8, u16) {
 
 /// Formats an instant as ISO 8601 in UTC.
 pub fn iso(at: Timestamp) -> String {
-    jiff::Timestamp::from_millisecond(at.0.clamp(EARLIEST_MS, LATEST_MS))
-        .expect("clamped to years that jiff knows")
-        .to_string()
+    to_jiff(at).to_string()
 }
 
 choice! {

@@ -30,7 +30,7 @@ pub struct Tallies {
 }
 
 impl Tallies {
-    /// Returns the tallies of a tenant that has only this one shard. O(offers).
+    /// Returns the rounded tallies of a single shard's evidence. O(offers).
     pub fn of(evidence: &Evidence) -> Self {
         Tallies::weighted(evidence.weighted()).rounded()
     }
@@ -75,20 +75,20 @@ impl Tallies {
     pub fn sum<'a>(shards: impl IntoIterator<Item = &'a Tallies>) -> Self {
         let mut sum = Tallies::default();
         for shard in shards {
-            add(&mut sum.all, &shard.all);
+            sum.all = sum.all.combine(shard.all, u64::saturating_add);
             sum.offers.extend_from_slice(&shard.offers);
             sum.categories.extend_from_slice(&shard.categories);
             sum.strata.extend_from_slice(&shard.strata);
             sum.receptions.extend_from_slice(&shard.receptions);
         }
-        unite(&mut sum.offers, add);
-        unite(&mut sum.categories, add);
-        unite(&mut sum.strata, Cohorts::add);
-        unite(&mut sum.receptions, add);
+        unite(&mut sum.offers);
+        unite(&mut sum.categories);
+        unite(&mut sum.strata);
+        unite(&mut sum.receptions);
         sum
     }
 
-    /// Returns the uplift counts for the strata of this model; without a model, those of flows that name none. O(log places).
+    /// Returns the uplift counts of `model`, or for `None` those of flows without an uplift model. O(log counters).
     pub fn strata_of(&self, model: Option<ModelKey>) -> &[(StratumKey, Cohorts)] {
         let first = self.strata.partition_point(|(place, _)| place.model < model);
         let strata = &self.strata[first..];
@@ -103,19 +103,14 @@ impl Tallies {
     }
 }
 
-fn add(into: &mut Tally, more: &Tally) {
-    into.shown = into.shown.saturating_add(more.shown);
-    into.positive = into.positive.saturating_add(more.positive);
-}
-
 /// Sorts the entries, and adds up entries with the same key.
-fn unite<K: Ord + Copy, T>(entries: &mut Vec<(K, T)>, add: fn(&mut T, &T)) {
+fn unite<K: Ord + Copy, C: Counter>(entries: &mut Vec<(K, C)>) {
     // Each shard's are sorted already: the stable sort merges such runs.
     entries.sort_by_key(|(key, _)| *key);
     entries.dedup_by(|later, kept| {
         let is_same = later.0 == kept.0;
         if is_same {
-            add(&mut kept.1, &later.1);
+            kept.1 = kept.1.combine(later.1, u64::saturating_add);
         }
         is_same
     });
@@ -172,7 +167,7 @@ mod tests {
         let offers = (0..10_000).map(|offer| (OfferKey(offer), Tally { shown: 70, positive: 10 })).collect();
         let rounded = Tallies { offers, ..Tallies::default() }.rounded();
         let mut sum = Tally::default();
-        rounded.offers.iter().for_each(|(_, tally)| add(&mut sum, tally));
+        rounded.offers.iter().for_each(|(_, tally)| sum.add_times(*tally, 1));
         assert!(sum.shown.abs_diff(7_000) < 150 && sum.positive.abs_diff(1_000) < 100, "{sum:?}");
         assert!(rounded.offers.iter().all(|(_, tally)| tally.positive <= tally.shown));
     }

@@ -10,16 +10,17 @@ use crate::profile::state::Profile;
 use crate::profile::state::merges::Merges;
 use crate::profile::store::access::{ProfileId, StateReader};
 use crate::profile::store::key_table::{KeyEntry, KeyKind};
+use crate::profile::store::read_page;
 use crate::profile::store::shard::ShardState;
 use crate::time::{DAY_MS, Timestamp};
 
-/// The resolution of erasure times. The list has a bucket for each day, and a tag is the time of day in this unit,
-/// rounded up.
+/// The resolution of erasure times, in milliseconds. The erasure list has a bucket for each day, and stores the time of
+/// day in this unit, rounded up.
 pub const ERASURE_TICK_MS: i64 = 2_000;
 /// The lists of erased customers and of erased visitors.
 const LISTS: [KeyKind; 2] = [KeyKind::Erasure, KeyKind::VisitorErasure];
 
-/// One erased customer.
+/// A record that a customer was erased.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Erasure {
     /// A hash of tenant and customer, keyed with the cluster's secret.
@@ -46,7 +47,7 @@ impl<L: StateReader> Draft<'_, L> {
         let time_of_day = self.now().0.rem_euclid(DAY_MS);
         let (tag, until) =
             ((time_of_day / ERASURE_TICK_MS + 1) as u16, self.now().plus_ms(ERASURE_LISTED_MS - time_of_day));
-        self.writes().keys.push((tenant.clone(), kind, KeyEntry { digest, tag, until }));
+        self.writes.keys.push((tenant.clone(), kind, KeyEntry { digest, tag, until }));
     }
 
     /// Removes a profile and gives back the units that it holds.
@@ -59,26 +60,21 @@ impl<L: StateReader> Draft<'_, L> {
 }
 
 impl ShardState {
-    /// Returns about `enough` erasures of all tenants at or after `since`, from part `first` of 256 on, and the part to
-    /// go on with.
+    /// Returns a page of about `enough` erasures of all tenants at or after `since`, and the cursor of the next page.
+    /// `first` is this page's cursor, from 0.
     pub fn erasures(&self, first: u8, since: Timestamp, enough: usize) -> (Vec<Erasure>, Option<u8>) {
-        let mut found = Vec::new();
-        for prefix in first..=u8::MAX {
-            if found.len() >= enough {
-                return (found, Some(prefix));
-            }
+        read_page(first..=u8::MAX, enough, |prefix| {
             let lists = self.tenants.iter().flat_map(|tenant| LISTS.map(|kind| &tenant.keys[kind as usize]));
-            let entries = lists.flat_map(|list| list.with_prefix(prefix));
+            let entries = lists.flat_map(move |list| list.with_prefix(prefix));
             let erasures = entries.map(|KeyEntry { digest, tag, until }| Erasure {
                 digest,
                 at: until.plus_ms(i64::from(tag) * ERASURE_TICK_MS - ERASURE_LISTED_MS),
             });
-            found.extend(erasures.filter(|erasure| erasure.at >= since));
-        }
-        (found, None)
+            erasures.filter(move |erasure| erasure.at >= since)
+        })
     }
 
-    /// Lists an erasure of another cluster with its own time. Only for a state that no replica runs yet.
+    /// Adds another cluster's erasure to the list, with its original time. Call this only before replicas start.
     pub fn relist_erasure(&mut self, id: &ProfileId, Erasure { digest, at }: Erasure) {
         let now = self.log_time;
         // Listing rounds the time up, and `at` is rounded already.
@@ -87,15 +83,12 @@ impl ShardState {
         draft.finish().commit(self, now);
     }
 
-    /// Erases the customers for which `erased` returns a digest, lists the erasures and returns their number. Only for
-    /// a state that no replica runs yet. O(profiles).
+    /// Erases each customer for whom `erased` returns a digest, and adds them to the erasure list. Returns their
+    /// number. Call this only before replicas start. O(profiles).
     pub fn erase_where(&mut self, erased: impl Fn(&ProfileId) -> Option<u64>) -> usize {
-        let ids = self.unsorted().map(|entry| ProfileId {
-            tenant: self.tenants[entry.tenant as usize].id.clone(),
-            customer: CustomerId::new(&entry.customer),
-        });
         let (mut found, mut mentions) = (Vec::new(), Vec::new());
-        for (id, entry) in ids.zip(self.unsorted()) {
+        for entry in self.unsorted() {
+            let id = self.id_of(entry.tenant, &entry.customer);
             let is_erased = |from: &CustomerId| erased(&ProfileId { customer: from.clone(), ..id.clone() }).is_some();
             let arrivals = entry.profile.merges().into_iter().flat_map(Merges::arrivals);
             mentions

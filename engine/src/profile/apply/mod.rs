@@ -36,7 +36,8 @@ use crate::profile::apply::refunds::OrderError;
 use crate::profile::command::{DecisionId, FirstAnswer, Position, PutProfile, PutRow, ShardCommand, ShardOp};
 use crate::profile::state::combining::fill;
 use crate::profile::state::{Named, Profile};
-use crate::profile::store::access::{ProfileId, StateReader, StateWriter};
+use crate::profile::store::access::{ProfileId, StateReader, TallyUpdate};
+use crate::profile::store::shard::ShardState;
 use crate::profile::store::symbols::Symbols;
 use crate::time::Timestamp;
 use crate::value::Value;
@@ -44,11 +45,11 @@ use crate::value::Value;
 /// The result of a command.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub enum Outcome {
-    /// The result of a take.
+    /// The result of recording a decision.
     Took(Took),
-    /// The result of a respond.
+    /// The result of recording an outcome or event.
     Responded(Responded),
-    /// The result of a release: the number of units returned.
+    /// The result of releasing a decision's reservations.
     Released {
         /// The number of reservations that were released.
         units: u32,
@@ -59,14 +60,14 @@ pub enum Outcome {
     Refused(Refusal),
 }
 
-/// The result of a take that succeeded, or that was recognized as a retry.
+/// The result of recording a decision, or of recognizing the call as a retry.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct Took {
-    /// The decision that holds the units: the first one if this is a retry.
+    /// The id of the decision that holds the units. For a retry, this is the original decision.
     pub decision: DecisionId,
     /// The time of the decision that holds the units.
     pub at: Timestamp,
-    /// The first answer, if this is a retry. `None`: the command's own answer was taken.
+    /// The answer to the original call if this is a retry; `None` if this command recorded a new decision.
     pub first_answer: Option<Arc<FirstAnswer>>,
 }
 
@@ -82,7 +83,7 @@ pub struct Responded {
     pub repeat: bool,
     /// True if a cap had no unit left. The outcome is stored, but does not count against that cap.
     pub over_cap: bool,
-    /// The refund asked for more than was left of its order, and counted only the rest.
+    /// True if the refund exceeded the rest of its order, so that only the rest was refunded.
     pub exceeds_order: bool,
 }
 
@@ -103,7 +104,7 @@ pub enum Refusal {
     CapRefused {
         /// The offers to exclude from the next attempt.
         offers: Vec<OfferKey>,
-        /// Caps without a unit (policies and the mandatory limit are not among them).
+        /// The caps that had no unit left. Excludes contact policies and the limit on mandatory offers.
         caps: Vec<CapKey>,
     },
     /// The idempotency key was used before with another request body.
@@ -115,10 +116,10 @@ pub enum Refusal {
     /// The profile has reached its limit of idempotency keys for decisions.
     #[error("as many idempotency keys are held as may be")]
     KeyTableFull,
-    /// The tenant's share of a table is full.
+    /// The tenant has reached its quota for this table in the shard.
     #[error("the quota {} is used up", .0.as_str())]
     QuotaExceeded(ShardTable),
-    /// Too many or too large attributes, segments, columns or rows.
+    /// The profile would have too many or too large attributes, segments, columns or rows.
     #[error("the profile is larger than it may be")]
     ProfileTooLarge,
     /// The command contradicts itself.
@@ -146,11 +147,11 @@ pub enum Refusal {
 
 /// Applies the command at log `position`. A refusal changes nothing, not even log time. The cost depends on the
 /// profile's history and on what the command touches; that of a tick depends on what is due.
-pub fn apply<C: StateWriter>(writer: &mut C, position: Position, command: &ShardCommand) -> Outcome {
-    match prepare(&*writer, position, command) {
+pub fn apply(state: &mut ShardState, position: Position, command: &ShardCommand) -> Outcome {
+    match prepare(&*state, position, command) {
         Ok((draft, outcome)) => {
             let now = draft.now();
-            draft.finish().commit(writer, now);
+            draft.finish().commit(state, now);
             outcome
         }
         Err(refusal) => Outcome::Refused(refusal),
@@ -188,8 +189,8 @@ fn run<L: StateReader>(
         return Err(Refusal::Fenced { need });
     }
     match &command.op {
-        ShardOp::PutProfile(put) => put_profile(draft, put),
-        ShardOp::PutRow(put) => put_row(draft, put),
+        ShardOp::PutProfile(put) => put_profile(draft, put)?,
+        ShardOp::PutRow(put) => put_row(draft, put)?,
         ShardOp::DeleteProfile { tenant, customer, unlinked } => {
             let id = ProfileId { tenant: tenant.clone(), customer: customer.clone() };
             let is_linked = |profile: &Profile| {
@@ -200,26 +201,18 @@ fn run<L: StateReader>(
                 return Err(Refusal::Moving);
             }
             draft.erase(id);
-            Ok(Outcome::Done)
         }
-        ShardOp::ListErasure { tenant, digest, is_visitor } => {
-            draft.list_erasure(tenant, *digest, *is_visitor);
-            Ok(Outcome::Done)
-        }
+        ShardOp::ListErasure { tenant, digest, is_visitor } => draft.list_erasure(tenant, *digest, *is_visitor),
         ShardOp::TrimHistory { tenant, customer, age_ms } => {
             let id = ProfileId { tenant: tenant.clone(), customer: customer.clone() };
             let mut profile = draft.open_profile(&id);
             profile.trim_history(draft.now(), *age_ms);
             draft.store_profile(id, profile);
-            Ok(Outcome::Done)
         }
-        ShardOp::KeepUpEvidence { tenant, upkeep } => {
-            draft.writes().upkeep = Some((tenant.clone(), upkeep.clone()));
-            Ok(Outcome::Done)
-        }
-        ShardOp::Take(take) => draft.take(take),
-        ShardOp::Respond(respond) => draft.respond(respond),
-        ShardOp::Event(event) => draft.record_event(event),
+        ShardOp::KeepUpEvidence { tenant, upkeep } => draft.tally(tenant, [TallyUpdate::Upkeep(upkeep.clone())]),
+        ShardOp::Take(take) => return draft.take(take),
+        ShardOp::Respond(respond) => return draft.respond(respond),
+        ShardOp::Event(event) => return draft.record_event(event),
         ShardOp::Release(release) => {
             let id = ProfileId { tenant: release.tenant.clone(), customer: release.customer.clone() };
             let mut profile = draft.open_active(&id)?;
@@ -228,22 +221,17 @@ fn run<L: StateReader>(
                 .as_mut()
                 .map_or(0, |interactions| interactions.release(draft, release.decision, &release.ranks));
             draft.store_profile(id, profile);
-            Ok(Outcome::Released { units: u32::try_from(units).unwrap_or(u32::MAX) })
+            return Ok(Outcome::Released { units: u32::try_from(units).unwrap_or(u32::MAX) });
         }
-        ShardOp::PatchProfile { tenant, customer, patch } => draft.patch(tenant, customer, patch),
-        ShardOp::Tick => Ok(lapse(draft, draft.now())),
-        ShardOp::Lapse(through) => Ok(lapse(draft, draft.now().min(*through))),
-        ShardOp::Fence(to) => {
-            draft.writes().fence = Some(*to);
-            Ok(Outcome::Done)
-        }
-        ShardOp::Level(to) => {
-            draft.writes().level = Some(*to);
-            Ok(Outcome::Done)
-        }
-        ShardOp::Escrow { generation, messages } => Ok(receive_all(draft, *generation, messages)),
-        ShardOp::Merge(merge) => draft.merge(merge),
+        ShardOp::PatchProfile { tenant, customer, patch } => draft.patch(tenant, customer, patch)?,
+        ShardOp::Tick => lapse(draft, draft.now()),
+        ShardOp::Lapse(through) => lapse(draft, draft.now().min(*through)),
+        ShardOp::Fence(to) => draft.writes.fence = Some(*to),
+        ShardOp::Level(to) => draft.writes.level = Some(*to),
+        ShardOp::Escrow { generation, messages } => receive_all(draft, *generation, messages),
+        ShardOp::Merge(merge) => draft.merge(merge)?,
     }
+    Ok(Outcome::Done)
 }
 
 /// Returns true if the operation was planned from the catalog, so that the fence applies to it.
@@ -270,17 +258,16 @@ fn was_decided(op: &ShardOp) -> bool {
 }
 
 /// Applies the ledger's totals, unless they are for another generation of the shard.
-fn receive_all<L: StateReader>(draft: &mut Draft<'_, L>, generation: u64, messages: &[EscrowMessage]) -> Outcome {
+fn receive_all<L: StateReader>(draft: &mut Draft<'_, L>, generation: u64, messages: &[EscrowMessage]) {
     if generation == draft.reader().generation() {
         for message in messages {
             receive(draft, message);
         }
     }
-    Outcome::Done
 }
 
 /// Removes expired data from the profiles and accounts that were due by `through`.
-fn lapse<L: StateReader>(draft: &mut Draft<'_, L>, through: Timestamp) -> Outcome {
+fn lapse<L: StateReader>(draft: &mut Draft<'_, L>, through: Timestamp) {
     let due = draft.reader().due(through);
     for id in due.profiles {
         if draft.reader().profile(&id).and_then(Profile::expiry).is_some_and(|expiry| expiry <= draft.now()) {
@@ -293,7 +280,6 @@ fn lapse<L: StateReader>(draft: &mut Draft<'_, L>, through: Timestamp) -> Outcom
     for id in due.accounts {
         draft.account(id);
     }
-    Outcome::Done
 }
 
 /// Applies the ledger's totals to one account.
@@ -315,8 +301,8 @@ fn receive<L: StateReader>(draft: &mut Draft<'_, L>, message: &EscrowMessage) {
     }
 }
 
-/// Returns true if a profile can hold these attributes, or a row these columns. For callers that must know before they
-/// write.
+/// Returns true if these attributes or columns are within the size limits of a profile or row. Callers use this to
+/// validate input before they write.
 pub fn are_values_storable(values: &[(String, Value)]) -> bool {
     values.len() <= ATTRIBUTES_PER_PROFILE && encode(&values).len() <= ATTRIBUTE_BYTES
 }
@@ -326,7 +312,7 @@ pub fn are_segments_storable(segments: &[String]) -> bool {
     segments.len() <= SEGMENTS_PER_PROFILE && encode(&segments).len() <= ATTRIBUTE_BYTES
 }
 
-fn put_profile<L: StateReader>(draft: &mut Draft<'_, L>, put: &PutProfile) -> Result<Outcome, Refusal> {
+fn put_profile<L: StateReader>(draft: &mut Draft<'_, L>, put: &PutProfile) -> Result<(), Refusal> {
     let is_storable = put.attributes.as_deref().is_none_or(are_values_storable)
         && put.segments.as_deref().is_none_or(are_segments_storable);
     if !is_storable {
@@ -346,12 +332,12 @@ fn put_profile<L: StateReader>(draft: &mut Draft<'_, L>, put: &PutProfile) -> Re
     if profile.value_weight() > VALUE_BYTES_PER_PROFILE {
         return Err(Refusal::ProfileTooLarge);
     }
-    draft.writes().names = names.fresh();
+    draft.writes.names = names.fresh();
     draft.store_profile(id, profile);
-    Ok(Outcome::Done)
+    Ok(())
 }
 
-fn put_row<L: StateReader>(draft: &mut Draft<'_, L>, put: &PutRow) -> Result<Outcome, Refusal> {
+fn put_row<L: StateReader>(draft: &mut Draft<'_, L>, put: &PutRow) -> Result<(), Refusal> {
     if !are_values_storable(&put.columns) {
         return Err(Refusal::ProfileTooLarge);
     }
@@ -368,9 +354,9 @@ fn put_row<L: StateReader>(draft: &mut Draft<'_, L>, put: &PutRow) -> Result<Out
     if profile.value_weight() > VALUE_BYTES_PER_PROFILE {
         return Err(Refusal::ProfileTooLarge);
     }
-    draft.writes().names = names.fresh();
+    draft.writes.names = names.fresh();
     draft.store_profile(id, profile);
-    Ok(Outcome::Done)
+    Ok(())
 }
 
 /// Resolves names to symbols for one command, and predicts the symbols that new names will get.

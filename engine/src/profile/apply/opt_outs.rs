@@ -8,13 +8,14 @@ use crate::profile::command::{OptOut, ShardOp};
 use crate::profile::state::Profile;
 use crate::profile::state::merges::{Away, Leaving, Merges, unlink};
 use crate::profile::store::access::ProfileId;
+use crate::profile::store::read_page;
 use crate::profile::store::shard::{CHUNKS, ShardState};
 use crate::time::Timestamp;
 
 impl Profile {
-    /// Returns the profile's opt-outs, or those that an alias keeps for the time after it ends.
+    /// Returns the profile's opt-outs. For an alias of a merged profile, returns the opt-outs to restore when it ends.
     pub(crate) fn own_opt_outs(&self) -> &[OptOut] {
-        match self.merges().and_then(Merges::away) {
+        match self.away() {
             Some(Away { leaving: Leaving::Gone(_, kept), .. }) => kept,
             Some(_) | None => self.opt_outs(),
         }
@@ -25,9 +26,7 @@ impl ShardState {
     /// Returns a tenant's opt-outs in one of the shard's [`CHUNKS`] parts. Every table that holds opt-outs must be
     /// listed here.
     fn opt_outs_in(&self, tenant: &TenantId, part: usize) -> impl Iterator<Item = (&str, OptOut)> {
-        let number = self.numbers.get(tenant).copied();
-        let entries = self.sorted_chunk(part).into_iter().filter(move |entry| Some(entry.tenant) == number);
-        entries.flat_map(|entry| {
+        self.entries_in(tenant, part).flat_map(|entry| {
             // A backup from before a merge still has the merged id as a customer, who must get the later opt-outs too.
             let merged = entry.profile.merges().into_iter().flat_map(Merges::joined).map(|arrival| &arrival.from);
             let ids = std::iter::once(&*entry.customer).chain(merged.filter(|id| !id.is_visitor()).map(|id| &*id.0));
@@ -35,23 +34,17 @@ impl ShardState {
         })
     }
 
-    /// Returns a tenant's opt-outs in whole parts from `first` on, until there are `enough`, and the part to go on
-    /// with.
+    /// Returns a page of about `enough` opt-outs of a tenant, and the cursor of the next page. `first` is this page's
+    /// cursor, from 0.
     pub fn opt_outs_of(
         &self,
         tenant: &TenantId,
         first: u16,
         enough: usize,
     ) -> (Vec<(CustomerId, OptOut)>, Option<u16>) {
-        let mut found = Vec::new();
-        for part in usize::from(first)..CHUNKS {
-            if found.len() >= enough {
-                return (found, u16::try_from(part).ok());
-            }
-            found
-                .extend(self.opt_outs_in(tenant, part).map(|(customer, opt_out)| (CustomerId::new(customer), opt_out)));
-        }
-        (found, None)
+        read_page(first..CHUNKS as u16, enough, |part| {
+            self.opt_outs_in(tenant, part.into()).map(|(customer, opt_out)| (CustomerId::new(customer), opt_out))
+        })
     }
 
     /// Returns true if any id of the tenant has this opt-out. O(profiles · log).
@@ -59,9 +52,9 @@ impl ShardState {
         (0..CHUNKS).any(|part| self.opt_outs_in(tenant, part).any(|(_, opt_out)| opt_out == scope))
     }
 
-    /// Adds an opt-out to exactly this id, whatever the quotas. Only for a state that no replica runs yet.
+    /// Adds an opt-out to `id`, without following aliases or checking quotas. Call this only before replicas start.
     ///
-    /// The export counts as a visit, because the file does not have the time of the last one.
+    /// `exported_at` is recorded as a visit, because an export file does not have the time of the last visit.
     pub fn replay_opt_out(&mut self, id: ProfileId, opt_out: OptOut, exported_at: Timestamp, quotas: &Quotas) {
         let now = self.log_time;
         let mut draft = Draft::new(&*self, now);

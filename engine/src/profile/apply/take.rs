@@ -16,11 +16,11 @@ use crate::profile::state::keyed::Keyed;
 use crate::profile::state::metrics::Trigger;
 use crate::profile::state::pages::PageOffer;
 use crate::profile::state::{Answer, DecisionRecord, Exposure, PolicyHold, Profile, Reservation};
-use crate::profile::store::access::{ProfileId, StateReader};
+use crate::profile::store::access::{ProfileId, StateReader, TallyUpdate};
 use crate::profile::tallies::evidence::Observation;
 use crate::time::{Day, Timestamp};
 
-/// Offers and caps for which there was no unit.
+/// The offers and caps of a decision that had no unit left.
 #[derive(Default)]
 struct Missing {
     offers: Vec<OfferKey>,
@@ -177,7 +177,7 @@ impl<L: StateReader> Draft<'_, L> {
         Ok(Outcome::Took(Took { decision: take.decision, at: self.now(), first_answer: None }))
     }
 
-    /// Enrolls the customer in the take's experiments. If the decision may not count, only the arms are noted.
+    /// Enrolls the customer in the decision's experiments. If the decision may not count, only the arms are recorded.
     fn enroll(&mut self, id: &ProfileId, profile: &mut Profile, take: &Take) {
         let now = self.now();
         let counts = !take.enrollments.is_empty() && self.may_count(id, take.provenance, Day::of(now));
@@ -185,7 +185,7 @@ impl<L: StateReader> Draft<'_, L> {
             if counts {
                 let experiments = &mut profile.interactions.get_or_insert_default().experiments;
                 let joined = experiments.enroll(enrollment, take.provenance.source(), now);
-                self.writes().contribution.extend(joined.into_iter().map(|seen| (take.tenant.clone(), seen)));
+                self.tally(&take.tenant, joined.into_iter().map(TallyUpdate::Contribution));
             } else {
                 profile.note_arm(enrollment.experiment, &id.customer, now);
             }
@@ -342,7 +342,7 @@ impl<L: StateReader> Draft<'_, L> {
             let (category, feature_bins, source) =
                 (shown.category, take.feature_bins.clone(), take.provenance.source());
             let seen = Observation { offer, category, feature_bins, source, day, shown: true, positive: false };
-            self.writes().observed.push((id.tenant.clone(), seen));
+            self.tally(&id.tenant, [TallyUpdate::Observation(seen)]);
         }
     }
 }

@@ -12,13 +12,13 @@ use crate::primitives::counting::Window;
 use crate::profile::apply::draft::Draft;
 use crate::profile::command::trust::{Caller, Evictions};
 use crate::profile::command::{ShardOp, TakeAccount};
-use crate::profile::state::merges::{Merges, unlink};
+use crate::profile::state::merges::unlink;
 use crate::profile::state::{InteractionHistory, Profile, Visitor};
-use crate::profile::store::access::{ProfileId, StateReader};
+use crate::profile::store::access::{ProfileId, StateReader, TallyUpdate};
 use crate::profile::store::key_table::KeyKind;
 use crate::time::{DAY_MS, Day, SECOND_MS, Timestamp};
 
-/// The beginning of the profile id of every visitor that a site names.
+/// The prefix of the profile ids of a site's anonymous visitors.
 pub const VISITOR_PREFIX: &str = "visitor:";
 
 impl CustomerId {
@@ -35,7 +35,7 @@ impl Profile {
         self.visitor.as_ref().is_some_and(|visitor| now.since_ms(visitor.last_visit) >= grain)
     }
 
-    /// Returns the last visit of a profile that counts in the table `visitors`.
+    /// Returns the time of a visitor's last visit; `None` for a customer, or a visitor with only opt-outs left.
     pub(crate) fn idle_since(&self) -> Option<Timestamp> {
         Some(self.visitor.as_ref().filter(|_| self.has_data())?.last_visit)
     }
@@ -46,17 +46,16 @@ impl Profile {
         if !self.has_data() {
             return Some(visitor.opt_out_expiry());
         }
-        let alias = self.merges().and_then(Merges::away).and_then(|away| away.leaving.until());
+        let alias = self.away().and_then(|away| away.leaving.until());
         alias.max(Some(visitor.until))
     }
 
-    /// Returns true if a visitor may be evicted. A backup needs both sides of a recent merge.
+    /// Returns true if a visitor may be evicted. A recently merged visitor stays, because a backup needs both profiles.
     pub(crate) fn is_evictable(&self, now: Timestamp) -> bool {
-        let away = self.merges().and_then(Merges::away);
-        !self.is_merging() && away.is_none_or(|away| now.since_ms(away.at) >= ALIAS_UNEVICTABLE_MS)
+        !self.is_merging() && self.away().is_none_or(|away| now.since_ms(away.at) >= ALIAS_UNEVICTABLE_MS)
     }
 
-    /// Frees the interactions of a visitor if they hold only opt-outs.
+    /// Frees a visitor's interaction history if it holds only opt-outs, and moves the opt-outs into [`Visitor`].
     pub(crate) fn pack_opt_outs(&mut self) {
         let (Some(visitor), Some(history)) = (&mut self.visitor, &mut self.interactions) else { return };
         let opt_outs = std::mem::take(&mut history.opt_outs);
@@ -67,7 +66,7 @@ impl Profile {
         }
     }
 
-    /// Moves a visitor's packed opt-outs into the interactions, where commands and readers of a whole history expect
+    /// Moves the opt-outs stored in [`Visitor`] back into the interaction history, where commands and exports expect
     /// them.
     pub fn unpack_opt_outs(&mut self) {
         if let Some(visitor) = self.visitor.as_mut().filter(|visitor| !visitor.opt_outs.is_empty()) {
@@ -112,7 +111,7 @@ impl<L: StateReader> Draft<'_, L> {
     /// Records a visit at `now` in the profile that `op` has written, or turns a visitor into a customer.
     pub(crate) fn note_visit(&mut self, op: &ShardOp, caller: &Caller, now: Timestamp) {
         let reader = self.reader();
-        let Some((id, profile)) = self.writes().profiles.first_mut().filter(|_| caller.idle_seconds > 0) else {
+        let Some((id, profile)) = self.writes.profiles.first_mut().filter(|_| caller.idle_seconds > 0) else {
             return;
         };
         let is_visit = id.customer.is_visitor() || caller.trust.is_anonymous();
@@ -134,19 +133,19 @@ impl<L: StateReader> Draft<'_, L> {
     /// Drops the visitors and keys that the leader has chosen.
     pub(crate) fn evict(&mut self, tenant: &TenantId, evictions: &Evictions) {
         if !evictions.keeps_keys {
-            self.writes().keys.retain(|(_, kind, _)| *kind != KeyKind::SiteOutcome);
+            self.writes.keys.retain(|(_, kind, _)| *kind != KeyKind::SiteOutcome);
         }
         for customer in &evictions.visitors {
             let id = ProfileId { tenant: tenant.clone(), customer: customer.clone() };
-            let is_written = self.writes().profiles.iter().any(|(written, _)| *written == id);
+            let is_written = self.writes.profiles.iter().any(|(written, _)| *written == id);
             if !is_written && self.reader().profile(&id).and_then(Profile::expiry).is_some() {
                 self.drop_visitor(id, evictions.keeps_keys);
             }
         }
     }
 
-    /// Removes all of a visitor but unexpired opt-outs. Reserved units go back, and experiments keep the visitor in
-    /// their sums.
+    /// Deletes a visitor's data, except unexpired opt-outs. Releases the visitor's reserved units, and keeps the
+    /// visitor's results in the totals of experiments.
     pub(crate) fn drop_visitor(&mut self, id: ProfileId, keeps_keys: bool) {
         let (mut profile, now) = (self.open_profile(&id), self.now());
         unlink(&mut profile);
@@ -166,15 +165,14 @@ impl<L: StateReader> Draft<'_, L> {
         if keeps_keys {
             self.close_counted_days(&id, &history);
         }
-        let participations = history.experiments.participations().iter();
-        self.writes().departed.extend(participations.map(|part| (id.tenant.clone(), part.clone())));
+        self.tally(&id.tenant, history.experiments.participations().iter().cloned().map(TallyUpdate::Departure));
         let visitor = profile.visitor.filter(|visitor| now < visitor.opt_out_expiry());
         let visitor = visitor.map(|visitor| Box::new(Visitor { opt_outs: history.opt_outs.into(), ..*visitor }));
-        self.writes().profiles.push((id, Profile { visitor, ..Profile::default() }));
+        self.writes.profiles.push((id, Profile { visitor, ..Profile::default() }));
     }
 
-    /// Closes today and yesterday for a visitor whose history goes away, if the visitor was evidence or was enrolled
-    /// then.
+    /// Keeps a visitor whose history is deleted from counting again for learning or experiments. Calls
+    /// [`Draft::close_day`] for today and yesterday, if the visitor counted on that day.
     pub(crate) fn close_counted_days(&mut self, id: &ProfileId, history: &InteractionHistory) {
         let enrolled = history.experiments.participations().iter().filter_map(|part| part.began()).map(Day::of);
         let counted = history.answers.iter().filter(|answer| answer.is_evidence).map(|answer| answer.day);

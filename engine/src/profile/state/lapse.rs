@@ -49,7 +49,7 @@ impl Profile {
         self.interactions.as_ref().and_then(|interactions| interactions.due.0).into_iter().chain(self.expiry()).min()
     }
 
-    /// Appends an impression.
+    /// Appends an impression, and moves the offer's earlier impressions into its category.
     pub(crate) fn expose(&mut self, exposure: Exposure) {
         if let Some(category) = exposure.category() {
             let crowds =
@@ -58,7 +58,15 @@ impl Profile {
                 *earlier = earlier.in_category(Some(category));
             }
         }
-        self.exposures.push(exposure);
+        self.push_exposure(exposure);
+    }
+
+    /// Appends an impression, and leaves the earlier ones unchanged. O(impressions).
+    pub fn push_exposure(&mut self, exposure: Exposure) {
+        let mut list = std::mem::take(&mut self.exposures).into_vec();
+        list.reserve_exact(1);
+        list.push(exposure);
+        self.exposures = list.into_boxed_slice();
     }
 
     /// Frees unused memory, including an empty interaction history, and computes the profile's next due time.
@@ -75,12 +83,12 @@ impl Profile {
         self.pack_opt_outs();
     }
 
-    /// Returns true if nothing is known of this customer.
+    /// Returns true if the profile holds no data and no opt-outs.
     pub(crate) fn is_empty(&self) -> bool {
         !self.has_data() && self.opt_outs().is_empty()
     }
 
-    /// Returns true if the profile has more than a visitor's packed opt-outs.
+    /// Returns true if the profile holds any data other than the opt-outs of an expired visitor.
     pub(crate) fn has_data(&self) -> bool {
         self.interactions.is_some()
             || !(self.attributes.is_empty()
@@ -99,7 +107,7 @@ impl Profile {
             .min()
     }
 
-    /// Drops outcomes of this age or more, and folds such impressions into totals.
+    /// Drops outcomes that are at least `age_ms` old, and replaces impressions of that age with totals.
     pub(crate) fn trim_history(&mut self, now: Timestamp, age_ms: i64) {
         if let Some(interactions) = &mut self.interactions {
             interactions.outcomes.retain(|outcome| now.since_ms(outcome.at) < age_ms);
@@ -109,9 +117,10 @@ impl Profile {
             return;
         }
         let interactions = self.interactions.get_or_insert_default();
-        for seen in self.exposures.drain_first(old) {
-            interactions.fold(&seen, 1);
+        for seen in &self.exposures[..old] {
+            interactions.fold(seen, 1);
         }
+        self.exposures = self.exposures[old..].into();
         for (last, times) in
             interactions.crowds.extract_if(.., |(last, _)| now.since_ms(last.at()) >= age_ms).collect::<Vec<_>>()
         {
@@ -145,7 +154,7 @@ impl InteractionHistory {
             .min())
     }
 
-    /// Adds impressions to the totals of old impressions. All of these count at the time of the latest one.
+    /// Adds `times` impressions to the totals of old impressions, which are all dated at the latest one's time.
     pub(crate) fn fold(&mut self, seen: &Exposure, times: u32) {
         self.older_until = self.older_until.max(seen.at());
         let counted = [
@@ -179,26 +188,26 @@ impl InteractionHistory {
         self.lapsed.retain(|lapsed| gone.binary_search(&lapsed.decision).is_err());
     }
 
-    /// Removes the matching reservations, returns their units to the accounts, and returns their number. An outcome
-    /// that needs one of them is then marked late.
+    /// Cancels the matching reservations and frees their units. Returns the number canceled. A later outcome that
+    /// needed one of the reservations is marked as late.
     pub(crate) fn give_back<L: StateReader>(
         &mut self,
         draft: &mut Draft<'_, L>,
         goes: impl Fn(&Reservation) -> bool,
     ) -> usize {
-        let before = self.reservations.len();
-        let (decisions, lapsed) = (&self.decisions, &mut self.lapsed);
-        self.reservations.retain(|held| {
-            let stays = !goes(held);
-            if !stays {
-                draft.give_back(held.account);
-                if decisions.iter().any(|record| record.decision == held.decision) {
-                    lapsed.push(Lapsed { decision: held.decision, rank: held.rank, cap: held.cap });
-                }
-            }
-            stays
-        });
-        before - self.reservations.len()
+        let released = self.reservations.take(goes);
+        for held in &released {
+            draft.give_back(held.account);
+            self.note_lapsed(held);
+        }
+        released.len()
+    }
+
+    /// Records that a reservation ended unused, if its decision can still get outcomes.
+    pub(crate) fn note_lapsed(&mut self, held: &Reservation) {
+        if self.decisions.iter().any(|record| record.decision == held.decision) {
+            self.lapsed.push(Lapsed { decision: held.decision, rank: held.rank, cap: held.cap });
+        }
     }
 
     /// Releases the reservations, policy holds and page entries of a decision's unshown propositions. Empty `ranks`

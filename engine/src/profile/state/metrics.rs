@@ -36,7 +36,7 @@ pub struct Group {
 }
 
 impl Group {
-    /// Returns XXH3-64 of the group's bytes. An order's record names a group by it.
+    /// Returns the XXH3-64 hash of the encoded group. Order records refer to a group by this hash.
     pub fn digest(&self) -> u64 {
         xxh3_64(&encode(self))
     }
@@ -51,16 +51,16 @@ pub struct MetricUpdates {
     pub deleted: Vec<MetricKey>,
 }
 
-/// One occurrence as one metric counts it, with everything that `apply` needs to know about the metric.
+/// An update of one metric by one event or outcome, with everything that `apply` needs to know about the metric.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Feed {
-    /// The condition under which the feed counts.
+    /// The part of the command that triggers this metric update.
     pub trigger: Trigger,
     /// The key of the metric.
     pub metric: MetricKey,
     /// The version of the metric's definition. A new version restarts the count.
     pub generation: u32,
-    /// The group that the feed counts in.
+    /// The metric's group that is updated.
     pub group: Group,
     /// The number that is aggregated; 0 for a count.
     pub number: Micros,
@@ -70,12 +70,12 @@ pub struct Feed {
     pub window: Window,
 }
 
-/// The part of a command that makes a feed count.
+/// The part of a command that triggers a metric update.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum Trigger {
-    /// The feed counts when the proposition of this rank (0 in a respond) is recorded as shown.
+    /// The metric is updated when the proposition of this rank (0 in a `respond` call) is recorded as shown.
     Impression(u16),
-    /// The feed counts when the outcome or event itself is counted.
+    /// The metric is updated when the outcome or event itself is counted.
     Itself,
 }
 
@@ -134,7 +134,7 @@ pub struct Series {
     pub group: Group,
     /// The version of the metric's definition that was counted.
     pub generation: u32,
-    /// Time of the last feed.
+    /// Time of the last update of the series.
     pub fed_at: Timestamp,
     /// The tallies, in the form that the metric's window needs.
     pub kept: Kept,
@@ -249,16 +249,13 @@ impl Kept {
 
 /// Merges the tallies in each fixed interval of `grain` milliseconds into one, at the time of the latest.
 fn coarsen(buckets: &mut Vec<(Timestamp, Tally)>, grain: i64) {
-    let mut fewer: Vec<(Timestamp, Tally)> = Vec::with_capacity(buckets.len());
-    for (at, tally) in buckets.drain(..) {
-        match fewer.last_mut() {
-            Some((last, all)) if last.0.div_euclid(grain) == at.0.div_euclid(grain) => {
-                (*last, *all) = (at, all.with(tally));
-            }
-            Some(_) | None => fewer.push((at, tally)),
+    buckets.dedup_by(|(at, tally), (last, all)| {
+        let is_same_interval = last.0.div_euclid(grain) == at.0.div_euclid(grain);
+        if is_same_interval {
+            (*last, *all) = (*at, all.with(*tally));
         }
-    }
-    *buckets = fewer;
+        is_same_interval
+    });
 }
 
 /// All series of a profile, sorted by metric and group.
@@ -292,11 +289,9 @@ impl Metrics {
 
     /// Counts one occurrence in its series. O(series + buckets).
     pub(crate) fn feed(&mut self, feed: &Feed, now: Timestamp) {
-        if self.0.iter().any(|series| series.metric == feed.metric && series.generation > feed.generation) {
-            // Counted by what the metric meant before: that is over.
+        if !self.adopt_generation(feed.metric, feed.generation) {
             return;
         }
-        self.0.retain(|series| series.metric != feed.metric || series.generation == feed.generation);
         match self.0.binary_search_by(|series| key(series).cmp(&(feed.metric, &feed.group))) {
             Ok(place) => {
                 let series = &mut self.0[place];
@@ -306,25 +301,24 @@ impl Metrics {
                 }
             }
             Err(place) => {
-                self.0.insert(
-                    place,
-                    Series {
-                        metric: feed.metric,
-                        group: feed.group.clone(),
-                        generation: feed.generation,
-                        fed_at: now,
-                        kept: Kept::of(feed.window, feed.number, now),
-                    },
-                );
-                if self.0.len() > METRIC_SERIES_PER_PROFILE {
-                    self.drop_stalest();
-                }
+                let Feed { metric, generation, ref group, window, number, .. } = *feed;
+                let kept = Kept::of(window, number, now);
+                self.insert(place, Series { metric, group: group.clone(), generation, fed_at: now, kept });
             }
         }
     }
 
-    /// Returns the tally of a series that holds an occurrence that was counted `at`, unless the window has moved past
-    /// it. O(series + buckets).
+    /// Drops the series of a metric's earlier generations. Returns false, and drops nothing, if a later one exists.
+    fn adopt_generation(&mut self, metric: MetricKey, generation: u32) -> bool {
+        let is_outdated = self.0.iter().any(|series| series.metric == metric && series.generation > generation);
+        if !is_outdated {
+            self.0.retain(|series| series.metric != metric || series.generation == generation);
+        }
+        !is_outdated
+    }
+
+    /// Returns the tally that includes an occurrence counted at time `at`, or `None` if the occurrence has left the
+    /// metric's window. O(series + buckets).
     pub(crate) fn tally_at(
         &mut self,
         (metric, generation, group): (MetricKey, u32, u64),
@@ -346,29 +340,27 @@ impl Metrics {
     /// Adds the series of another profile of the same person. Their expired tallies must already be removed.
     pub(crate) fn take_in(&mut self, other: Metrics) {
         for series in other.0 {
-            if self.0.iter().any(|known| known.metric == series.metric && known.generation > series.generation) {
+            if !self.adopt_generation(series.metric, series.generation) {
                 continue;
             }
-            self.0.retain(|known| known.metric != series.metric || known.generation == series.generation);
             match self.0.binary_search_by(|known| key(known).cmp(&key(&series))) {
                 Ok(place) => {
                     let known = &mut self.0[place];
                     known.fed_at = known.fed_at.max(series.fed_at);
                     known.kept.take_in(series.kept);
                 }
-                Err(place) => {
-                    self.0.insert(place, series);
-                    if self.0.len() > METRIC_SERIES_PER_PROFILE {
-                        self.drop_stalest();
-                    }
-                }
+                Err(place) => self.insert(place, series),
             }
         }
     }
 
-    /// Drops the least recently updated group of the metric with the most groups, so that one metric cannot crowd out
-    /// the others. Ungrouped series are kept: they always fit.
-    fn drop_stalest(&mut self) {
+    /// Inserts a series. A full table then drops the least recently updated group of the metric with the most groups,
+    /// so that one metric cannot crowd out the others. Ungrouped series are kept: they always fit.
+    fn insert(&mut self, place: usize, series: Series) {
+        self.0.insert(place, series);
+        if self.0.len() <= METRIC_SERIES_PER_PROFILE {
+            return;
+        }
         let grouped = || self.0.iter().enumerate().filter(|(_, series)| series.group != Group::default());
         let mut groups = BTreeMap::<MetricKey, usize>::new();
         grouped().for_each(|(_, series)| *groups.entry(series.metric).or_default() += 1);
@@ -378,7 +370,7 @@ impl Metrics {
         self.0.remove(stalest.unwrap_or(0));
     }
 
-    /// Returns the wanted series as they stand at `now`, each as one tally that time does not change.
+    /// Returns a copy of the wanted series as of `now`, each reduced to one tally that never expires.
     pub(crate) fn frozen(&self, now: Timestamp, is_wanted: impl Fn(&Series) -> bool) -> Vec<Series> {
         let freeze = |series: &Series| {
             Some(Series { kept: Kept::Ever(series.kept.at(now)?), group: series.group.clone(), ..*series })
@@ -409,7 +401,7 @@ impl Metrics {
         self.0.shrink_to_fit();
     }
 
-    /// Returns an upper bound on the bytes that decoding this value claims.
+    /// Returns an upper bound on the decoded size of all series, in bytes.
     pub(crate) fn weight(&self) -> usize {
         let beyond = |series: &Series| {
             let buckets = match &series.kept {

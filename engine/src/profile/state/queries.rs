@@ -1,16 +1,16 @@
 //! The questions that a decision asks of a profile: impressions, fatigue and the use of caps.
 
-use crate::keys::{CapKey, CategoryKey, OfferKey, SchemaKey};
+use crate::keys::{CapKey, OfferKey, SchemaKey};
 use crate::primitives::counting::Window;
 use crate::profile::command::{Counted, OptOut, TakeAccount};
 use crate::profile::state::metrics::Metrics;
-use crate::profile::state::{Answer, Exposure, Exposures, InteractionHistory, Named, OutcomeRecord, Profile, Used};
+use crate::profile::state::{Answer, Exposure, InteractionHistory, Named, OutcomeRecord, Profile, Used};
 use crate::profile::tallies::experiments::Experiments;
 use crate::time::{Day, Timestamp};
 
 impl InteractionHistory {
-    /// Returns true if no answer to the propositions of `offer` on `day` matches. False if answers of that day were
-    /// forgotten for lack of room.
+    /// Returns true if `matches` rejects every outcome of the propositions of `offer` on `day`. Returns false if
+    /// outcomes of that day were dropped for lack of room.
     pub(crate) fn has_none_on(&self, offer: OfferKey, day: Day, matches: impl Fn(&Answer) -> bool) -> bool {
         let is_whole = self.forgotten_until == Timestamp::default() || Day::of(self.forgotten_until) < day;
         is_whole && !self.answers.iter().any(|answer| (answer.offer, answer.day) == (offer, day) && matches(answer))
@@ -24,7 +24,7 @@ impl InteractionHistory {
 }
 
 impl Profile {
-    /// Returns the customer as if no offer had been shown or reserved: no cap or policy binds, and nothing fatigues.
+    /// Returns a copy of the profile without impressions or reservations, so that no cap, policy or fatigue applies.
     #[must_use]
     pub fn without_contacts(&self) -> Profile {
         let interactions = self.interactions.as_deref().map(|all| InteractionHistory {
@@ -35,7 +35,7 @@ impl Profile {
             metrics: all.metrics.clone(),
             ..InteractionHistory::default()
         });
-        Profile { exposures: Exposures::default(), interactions: interactions.map(Box::new), ..self.clone() }
+        Profile { exposures: Box::default(), interactions: interactions.map(Box::new), ..self.clone() }
     }
 
     /// Returns the number of matching impressions in `window` at `now`, plus the unexpired holds of strict policies.
@@ -52,7 +52,7 @@ impl Profile {
         shown + crowded + older + held as u64
     }
 
-    /// Returns true if `counted` counts this impression.
+    /// Returns true if the impression `seen` belongs to the set `counted`.
     pub fn counts(&self, counted: Counted, seen: &Exposure) -> bool {
         match counted {
             Counted::All => true,
@@ -62,11 +62,6 @@ impl Profile {
             Counted::Placement(placement) => seen.placement() == placement,
             Counted::Category(category) => seen.category() == Some(category),
         }
-    }
-
-    /// Returns the category that an offer had when it was last shown.
-    pub fn category_of(&self, offer: OfferKey) -> Option<CategoryKey> {
-        self.exposures.iter().rev().find(|seen| seen.offer == offer)?.category()
     }
 
     /// Returns the time of the last impression of `offer`.

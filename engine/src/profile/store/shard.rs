@@ -14,14 +14,13 @@ use crate::keys::{CapKey, CustomerId, Revision, TenantId};
 use crate::level::Level;
 use crate::model::settings::quotas::ShardTable;
 use crate::profile::state::{InteractionHistory, Profile};
-use crate::profile::store::access::{Due, ProfileId, StateReader, StateWriter};
+use crate::profile::store::access::{Due, ProfileId, StateReader, StateWriter, TallyUpdate};
 use crate::profile::store::key_table::{KeyEntry, KeyKind, KeyTable};
+use crate::profile::store::read_page;
 use crate::profile::store::symbols::Symbols;
 use crate::profile::store::usage::Usage;
 use crate::profile::tallies::departed::Departed;
-use crate::profile::tallies::evidence::{Evidence, Observation, Upkeep};
-use crate::profile::tallies::experiments::Participation;
-use crate::profile::tallies::strata::Contribution;
+use crate::profile::tallies::evidence::Evidence;
 use crate::time::{Day, Timestamp};
 
 /// The number of chunks in a shard. Snapshots share chunks, and a write copies only the chunk that it changes.
@@ -39,10 +38,10 @@ pub struct ShardState {
     pub(crate) numbers: BTreeMap<TenantId, u32>,
     pub(crate) escrow: Arc<Escrow>,
     chunks: Box<[Arc<Chunk>]>,
-    /// The first due time of each chunk, or [`Timestamp::FOREVER`]. Every log entry scans these, so they lie side by
-    /// side.
+    /// The earliest expiry time in each chunk, or [`Timestamp::FOREVER`]. The times are contiguous in memory, because
+    /// every log entry scans them.
     chunks_due: Box<[Timestamp]>,
-    /// The first expiry in any key table.
+    /// The earliest expiry time in any key table.
     keys_due: Option<Timestamp>,
     profiles: u64,
     /// The profiles that are part of an unfinished merge, as (tenant number, customer id).
@@ -59,7 +58,7 @@ pub(crate) struct Tenant {
     pub(crate) keys: [Arc<KeyTable>; KeyKind::ALL.len()],
     /// The room that the tenant's profiles take in each table.
     usage: Usage,
-    /// The tenant's visitors by last visit, except those who have only opt-outs left.
+    /// The tenant's visitors, sorted by last visit. Excludes expired visitors of whom only opt-outs remain.
     pub(crate) visitors: Set<(Timestamp, CustomerId), 64>,
     pub(crate) departed: Departed,
 }
@@ -71,8 +70,8 @@ pub(crate) struct Escrow {
     /// By tenant and cap: accounts below this ordinal are closed, so that a late message cannot reopen one.
     pub(crate) closed_below: BTreeMap<(u32, CapKey), u32>,
     /// The accounts, sorted by the time when they are next due.
-    due: BTreeMap<(Timestamp, AccountId), ()>,
-    /// The XOR of the hashes of all accounts' standings.
+    due: BTreeSet<(Timestamp, AccountId)>,
+    /// The XOR of the hashes of each account's [standing](EscrowAccount::standing). Decisions use it as a cache key.
     stamp: u64,
 }
 
@@ -141,7 +140,7 @@ impl ShardState {
         Self::default()
     }
 
-    /// Returns a copy with only one profile. Unlike a clone, it does not make the next write copy a whole chunk.
+    /// Returns a copy of the shard with only one profile. Unlike a clone, the copy shares no chunk with the original.
     #[must_use]
     pub fn excerpt(&self, id: &ProfileId) -> Self {
         let mut copy = self.clone();
@@ -155,6 +154,15 @@ impl ShardState {
         copy
     }
 
+    pub(crate) fn tenant(&self, id: &TenantId) -> Option<&Tenant> {
+        Some(&self.tenants[*self.numbers.get(id)? as usize])
+    }
+
+    /// Returns the id of a profile that is stored under a tenant's number.
+    pub(crate) fn id_of(&self, tenant: u32, customer: &str) -> ProfileId {
+        ProfileId { tenant: self.tenants[tenant as usize].id.clone(), customer: CustomerId::new(customer) }
+    }
+
     /// Returns the number of profiles.
     pub fn profile_count(&self) -> u64 {
         self.profiles
@@ -162,10 +170,7 @@ impl ShardState {
 
     /// Returns the profiles that are part of an unfinished merge.
     pub(crate) fn merging(&self) -> impl Iterator<Item = ProfileId> + '_ {
-        self.merging.iter().map(|(tenant, customer)| ProfileId {
-            tenant: self.tenants[*tenant as usize].id.clone(),
-            customer: CustomerId::new(customer),
-        })
+        self.merging.iter().map(|(tenant, customer)| self.id_of(*tenant, customer))
     }
 
     /// Returns true if any profile is part of an unfinished merge.
@@ -176,7 +181,7 @@ impl ShardState {
     /// Returns the time when a `Tick` next has work to do. O(chunks).
     pub fn next_due(&self) -> Option<Timestamp> {
         let profiles = self.chunks_due.iter().copied().min().filter(|at| *at < Timestamp::FOREVER).into_iter();
-        profiles.chain(self.escrow.due.first_key_value().map(|((at, _), ())| *at)).chain(self.keys_due).min()
+        profiles.chain(self.escrow.due.first().map(|(at, _)| *at)).chain(self.keys_due).min()
     }
 
     /// Returns the chunks that have a profile due at `now`. O(chunks), without reading the others.
@@ -184,14 +189,14 @@ impl ShardState {
         self.chunks_due.iter().zip(&self.chunks).filter(move |(due, _)| **due <= now).map(|(_, chunk)| &**chunk)
     }
 
-    /// Returns the time by which the first `most` profiles and accounts became due; `None` if no more than `most` are
-    /// due at `now`. O(chunks + most · log chunks).
+    /// Returns the time at which the first `most` expiries of profiles and accounts were due, to split a backlog.
+    /// Returns `None` if at most `most` are due at `now`. O(chunks + most · log chunks).
     pub fn due_in_part(&self, most: usize, now: Timestamp) -> Option<Timestamp> {
         let profiles = self.chunks_due_at(now).map(|chunk| {
             let due = chunk.due.range(..=(now, u64::MAX)).map(|((at, _), _)| *at);
             Box::new(due) as Box<dyn Iterator<Item = Timestamp>>
         });
-        let accounts = self.escrow.due.keys().map(|(at, _)| *at).take_while(|at| *at <= now);
+        let accounts = self.escrow.due.iter().map(|(at, _)| *at).take_while(|at| *at <= now);
         let mut sources: Vec<_> = profiles.chain(std::iter::once(Box::new(accounts) as Box<_>)).collect();
         let firsts = sources.iter_mut().enumerate().filter_map(|(source, due)| Some(Reverse((due.next()?, source))));
         let mut heap: BinaryHeap<_> = firsts.collect();
@@ -216,7 +221,7 @@ impl ShardState {
 
     /// Returns a tenant's counters for learning.
     pub fn evidence(&self, tenant: &TenantId) -> Option<&Evidence> {
-        Some(&self.tenants[*self.numbers.get(tenant)? as usize].evidence)
+        Some(&self.tenant(tenant)?.evidence)
     }
 
     /// Returns each tenant's counters for learning.
@@ -241,13 +246,16 @@ impl ShardState {
         entries
     }
 
+    /// Returns one tenant's profiles in one chunk, sorted by customer id.
+    pub(crate) fn entries_in(&self, tenant: &TenantId, chunk: usize) -> impl Iterator<Item = &Entry> {
+        let number = self.numbers.get(tenant).copied();
+        self.sorted_chunk(chunk).into_iter().filter(move |entry| Some(entry.tenant) == number)
+    }
+
     /// Returns all profiles of a tenant, in an order that depends only on their ids.
     pub fn profiles_of(&self, tenant: &TenantId) -> impl Iterator<Item = (CustomerId, &Profile)> {
-        let number = self.numbers.get(tenant).copied();
-        (0..CHUNKS)
-            .flat_map(|chunk| self.sorted_chunk(chunk))
-            .filter(move |entry| Some(entry.tenant) == number)
-            .map(|entry| (CustomerId::new(&entry.customer), &entry.profile))
+        let entries = (0..CHUNKS).flat_map(|chunk| self.entries_in(tenant, chunk));
+        entries.map(|entry| (CustomerId::new(&entry.customer), &entry.profile))
     }
 
     /// Lists a tenant's customers, optionally those in one segment. Reads whole chunks from `part` on until it has
@@ -260,36 +268,17 @@ impl ShardState {
         part: u16,
         enough: usize,
     ) -> (Vec<CustomerId>, Option<u16>) {
-        let Some(number) = self.numbers.get(tenant).copied() else { return (Vec::new(), None) };
-        let segment = segment.map(|name| self.tenants[number as usize].symbols.find_ignoring_case(name));
+        let Some(symbols) = self.symbols(tenant) else { return (Vec::new(), None) };
+        let segment = segment.map(|name| symbols.find_ignoring_case(name));
         let is_meant = |entry: &&Entry| {
             let is_in =
                 segment.as_ref().is_none_or(|spellings| spellings.iter().any(|of| entry.profile.segments.contains(of)));
             let is_wanted = entry.profile.visitor.is_none() || include_visitors && entry.profile.has_data();
-            entry.tenant == number && is_in && is_wanted && entry.profile.check_active(self.log_time).is_ok()
+            is_in && is_wanted && entry.profile.check_active(self.log_time).is_ok()
         };
-        let mut customers = Vec::new();
-        for chunk in usize::from(part)..CHUNKS {
-            if customers.len() >= enough {
-                return (customers, u16::try_from(chunk).ok());
-            }
-            let found = self.sorted_chunk(chunk).into_iter().filter(is_meant);
-            customers.extend(found.map(|entry| CustomerId::new(&*entry.customer)));
-        }
-        (customers, None)
-    }
-
-    /// Returns a profile's memory overhead in bytes, including its table slot. Excludes its id, attributes, segments
-    /// and rows, and the lists inside its interaction history.
-    pub fn interaction_bytes(&self, id: &ProfileId) -> usize {
-        let Some(profile) = self.profile(id) else { return 0 };
-        let chunk = &self.chunks[chunk_of(hash_of(&id.tenant, &id.customer.0))];
-        let slot = chunk.table.allocation_size().div_ceil(chunk.table.len());
-        // The tenant's number takes a whole word, by alignment; it is part of the id.
-        let given = size_of_val(&profile.attributes) + size_of_val(&profile.segments) + size_of_val(&profile.rows);
-        let fixed = size_of::<Entry>() - given - size_of::<Box<str>>() - size_of::<u64>();
-        let interactions = profile.interactions.as_ref().map_or(0, |interactions| size_of_val(&**interactions));
-        fixed + slot + size_of_val(&*profile.exposures) + interactions
+        read_page(part..CHUNKS as u16, enough, |chunk| {
+            self.entries_in(tenant, chunk.into()).filter(is_meant).map(|entry| CustomerId::new(&entry.customer))
+        })
     }
 
     pub(crate) fn number_of(&mut self, tenant: &TenantId) -> u32 {
@@ -371,7 +360,7 @@ impl ShardState {
         self.chunks_due[chunk_of(hash)] = chunk.due.first_key_value().map_or(Timestamp::FOREVER, |((at, _), _)| *at);
     }
 
-    /// Changes every history that has reservations or orders. `change` must not alter a due time. O(profiles).
+    /// Applies `change`, which must not alter expiry times, to each history with reservations or orders. O(profiles).
     pub(crate) fn change_holders(&mut self, change: impl Fn(&mut InteractionHistory)) {
         for chunk in &mut self.chunks {
             let holds = |entry: &Entry| {
@@ -417,17 +406,13 @@ impl Escrow {
         self.reindex(id, old.as_ref(), due);
     }
 
-    /// Removes the accounts of a cap up to and including `id`'s, for good.
+    /// Removes an account, and permanently closes its period and all earlier periods of the same cap.
     pub(crate) fn forget(&mut self, id: AccountId) {
-        self.remove(id);
-        let below = self.closed_below.entry((id.tenant, id.cap)).or_default();
-        *below = (*below).max(id.ordinal.saturating_add(1));
-    }
-
-    fn remove(&mut self, id: AccountId) {
         let old = self.accounts.remove(&id);
         self.stamp ^= stamp_of(id, old.as_ref());
         self.reindex(id, old.as_ref(), None);
+        let below = self.closed_below.entry((id.tenant, id.cap)).or_default();
+        *below = (*below).max(id.ordinal.saturating_add(1));
     }
 
     fn reindex(&mut self, id: AccountId, old: Option<&EscrowAccount>, due: Option<Timestamp>) {
@@ -435,13 +420,8 @@ impl Escrow {
             self.due.remove(&(at, id));
         }
         if let Some(at) = due {
-            self.due.insert((at, id), ());
+            self.due.insert((at, id));
         }
-    }
-
-    /// Returns the range of all account ids of one cap.
-    pub(crate) fn range_of(tenant: u32, cap: CapKey) -> std::ops::RangeInclusive<AccountId> {
-        AccountId { tenant, cap, ordinal: 0 }..=AccountId { tenant, cap, ordinal: u32::MAX }
     }
 }
 
@@ -489,12 +469,11 @@ impl StateReader for ShardState {
     }
 
     fn symbols(&self, tenant: &TenantId) -> Option<&Arc<Symbols>> {
-        Some(&self.tenants[*self.numbers.get(tenant)? as usize].symbols)
+        Some(&self.tenant(tenant)?.symbols)
     }
 
     fn usage(&self, tenant: &TenantId) -> Usage {
-        let Some(number) = self.numbers.get(tenant) else { return Usage::default() };
-        let tenant = &self.tenants[*number as usize];
+        let Some(tenant) = self.tenant(tenant) else { return Usage::default() };
         let mut usage = tenant.usage;
         usage[ShardTable::Names] = tenant.symbols.names_in_use();
         KeyKind::ALL.into_iter().for_each(|kind| usage[kind.table()] = tenant.keys[kind as usize].len());
@@ -502,7 +481,7 @@ impl StateReader for ShardState {
     }
 
     fn key(&self, tenant: &TenantId, kind: KeyKind, digest: u64, now: Timestamp) -> Option<u16> {
-        self.tenants[*self.numbers.get(tenant)? as usize].keys[kind as usize].get(digest, now)
+        self.tenant(tenant)?.keys[kind as usize].get(digest, now)
     }
 
     fn due(&self, now: Timestamp) -> Due {
@@ -513,16 +492,12 @@ impl StateReader for ShardState {
                     .table
                     .iter_hash(*hash)
                     .filter(|entry| entry.profile.due() == Some(*at) && entry.hash(&self.tenants) == *hash);
-                let ids = lapsing.map(|entry| ProfileId {
-                    tenant: self.tenants[entry.tenant as usize].id.clone(),
-                    customer: CustomerId::new(&entry.customer),
-                });
-                profiles.extend(ids);
+                profiles.extend(lapsing.map(|entry| self.id_of(entry.tenant, &entry.customer)));
             }
         }
         profiles.sort_unstable();
         let last = AccountId { tenant: u32::MAX, cap: CapKey(u32::MAX), ordinal: u32::MAX };
-        let accounts = self.escrow.due.range(..=(now, last)).map(|((_, id), ())| *id).collect();
+        let accounts = self.escrow.due.range(..=(now, last)).map(|(_, id)| *id).collect();
         Due { profiles, accounts }
     }
 }
@@ -577,23 +552,34 @@ impl StateWriter for ShardState {
         }
     }
 
-    fn observe(&mut self, tenant: &TenantId, seen: &Observation) {
+    fn update_tallies(&mut self, tenant: &TenantId, update: &TallyUpdate) {
         let number = self.number_of(tenant);
-        Arc::make_mut(&mut self.tenants[number as usize].evidence).observe(seen);
+        let Tenant { evidence, departed, .. } = &mut self.tenants[number as usize];
+        match update {
+            TallyUpdate::Observation(seen) => Arc::make_mut(evidence).observe(seen),
+            TallyUpdate::Contribution(seen) => Arc::make_mut(evidence).try_out(seen),
+            TallyUpdate::Departure(part) => departed.add(part, self.log_time),
+            TallyUpdate::Upkeep(upkeep) => Arc::make_mut(evidence).keep_up(upkeep, Day::of(self.log_time)),
+        }
     }
+}
 
-    fn try_out(&mut self, tenant: &TenantId, seen: &Contribution) {
-        let number = self.number_of(tenant);
-        Arc::make_mut(&mut self.tenants[number as usize].evidence).try_out(seen);
-    }
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-    fn keep_result(&mut self, tenant: &TenantId, part: &Participation) {
-        let number = self.number_of(tenant);
-        self.tenants[number as usize].departed.add(part, self.log_time);
-    }
-
-    fn keep_up_evidence(&mut self, tenant: &TenantId, upkeep: &Upkeep) {
-        let number = self.number_of(tenant);
-        Arc::make_mut(&mut self.tenants[number as usize].evidence).keep_up(upkeep, Day::of(self.log_time));
+    impl ShardState {
+        /// Returns a profile's memory overhead in bytes, including its table slot. Excludes its id, attributes,
+        /// segments and rows, and the lists inside its interaction history.
+        pub(crate) fn interaction_bytes(&self, id: &ProfileId) -> usize {
+            let Some(profile) = self.profile(id) else { return 0 };
+            let chunk = &self.chunks[chunk_of(hash_of(&id.tenant, &id.customer.0))];
+            let slot = chunk.table.allocation_size().div_ceil(chunk.table.len());
+            // The tenant's number takes a whole word, by alignment; it is part of the id.
+            let given = size_of_val(&profile.attributes) + size_of_val(&profile.segments) + size_of_val(&profile.rows);
+            let fixed = size_of::<Entry>() - given - size_of::<Box<str>>() - size_of::<u64>();
+            let interactions = profile.interactions.as_ref().map_or(0, |interactions| size_of_val(&**interactions));
+            fixed + slot + size_of_val(&*profile.exposures) + interactions
+        }
     }
 }
