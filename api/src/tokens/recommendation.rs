@@ -23,8 +23,8 @@ use sha2::Sha256;
 
 use crate::limits::RECOMMENDATION_ID_BYTES_MAX;
 
+/// The version of the layout. Clients keep ids across upgrades, so each id carries its own version.
 const FORMAT: u8 = 1;
-const HEADER_BYTES: usize = 5;
 const MAC_BYTES: usize = 16;
 
 /// The content of a recommendation id.
@@ -86,12 +86,6 @@ impl From<&Proposition> for TokenProposition {
     }
 }
 
-/// The versioned encoding of a token. Later releases must be able to read an id until it expires.
-#[derive(Encode, Decode)]
-enum Stored {
-    V1(Token),
-}
-
 /// The reason why an id is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refused {
@@ -132,27 +126,19 @@ impl TokenKey {
         hasher.finish128().as_u128()
     }
 
+    fn mac_of(&self, tenant: &str, bytes: &[u8]) -> Hmac<Sha256> {
+        self.mac.clone().chain_update(tenant).chain_update([0]).chain_update(bytes)
+    }
+
     fn sign(&self, tenant: &str, bytes: &[u8]) -> [u8; MAC_BYTES] {
-        let mac = self.mac.clone().chain_update(tenant).chain_update([0]).chain_update(bytes);
-        let whole = mac.finalize().into_bytes();
+        let whole = self.mac_of(tenant, bytes).finalize().into_bytes();
         std::array::from_fn(|index| whole[index])
-    }
-
-    fn verify(&self, tenant: &str, bytes: &[u8], signature: &[u8]) -> bool {
-        let mac = self.mac.clone().chain_update(tenant).chain_update([0]).chain_update(bytes);
-        mac.verify_truncated_left(signature).is_ok()
-    }
-}
-
-impl std::fmt::Debug for TokenKey {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("TokenKey").field("id", &self.id).finish_non_exhaustive()
     }
 }
 
 /// The signing keys: the current key signs, and all keys verify. After a rotation, the old key stays for
 /// `outcomeWindowDays`.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct TokenKeys {
     pub(super) current: TokenKey,
     pub(super) previous: Vec<TokenKey>,
@@ -170,7 +156,7 @@ impl TokenKeys {
         bytes.push(FORMAT);
         bytes.extend(self.current.id.to_be_bytes());
         let customer = self.current.pseudonym(token.customer, token.decision);
-        bytes.extend(codec::encode(&Stored::V1(Token { tenant: TenantId(Default::default()), customer, ..token })));
+        bytes.extend(codec::encode(&Token { tenant: TenantId(Default::default()), customer, ..token }));
         bytes.extend(self.current.sign(&token.tenant.0, &bytes));
         URL_SAFE_NO_PAD.encode(bytes)
     }
@@ -185,11 +171,16 @@ impl TokenKeys {
 
     /// Verifies the output of [`TokenKeys::seal_bytes`], and returns its payload; `None` if it is not authentic.
     pub fn open_bytes<'a>(&self, sealed: &'a [u8]) -> Option<&'a [u8]> {
-        let (signed, signature) = sealed.split_at_checked(sealed.len().checked_sub(MAC_BYTES)?)?;
-        let (key_id, bytes) = signed.split_at_checked(size_of::<u32>())?;
-        let key_id = u32::from_be_bytes(key_id.try_into().ok()?);
-        let mut keys = std::iter::once(&self.current).chain(&self.previous).filter(|key| key.id == key_id);
-        keys.any(|key| key.verify("", signed, signature)).then_some(bytes)
+        self.authenticate("", sealed, 0).map(|(_, payload)| payload)
+    }
+
+    /// Checks the MAC of `sealed`, whose key id starts at byte `offset`. Returns the signing key and the payload.
+    fn authenticate<'a>(&self, tenant: &str, sealed: &'a [u8], offset: usize) -> Option<(&TokenKey, &'a [u8])> {
+        let (signed, signature) = sealed.split_last_chunk::<MAC_BYTES>()?;
+        let (key_id, payload) = signed.get(offset..)?.split_first_chunk()?;
+        let keys = std::iter::once(&self.current).chain(&self.previous);
+        let mut keys = keys.filter(|key| key.id == u32::from_be_bytes(*key_id));
+        Some((keys.find(|key| key.mac_of(tenant, signed).verify_truncated_left(signature).is_ok())?, payload))
     }
 
     /// Decodes `id`, if it was issued here for this customer and has not expired at `now`.
@@ -217,18 +208,9 @@ impl TokenKeys {
         if id.len() > RECOMMENDATION_ID_BYTES_MAX {
             return None;
         }
-        let bytes = URL_SAFE_NO_PAD.decode(id).ok()?;
-        let (signed, signature) = bytes.split_at_checked(bytes.len().checked_sub(MAC_BYTES)?)?;
-        let (header, payload) = signed.split_at_checked(HEADER_BYTES)?;
-        let (format, key_id) = header.split_first()?;
-        let key_id = u32::from_be_bytes(key_id.try_into().ok()?);
-        let keys = std::iter::once(&self.current).chain(&self.previous);
-        let key = keys.filter(|key| key.id == key_id).find(|key| key.verify(&tenant.0, signed, signature))?;
-        if *format != FORMAT {
-            return None;
-        }
-        let Stored::V1(token) = codec::decode("recommendationId", payload).ok()?;
-        Some((key, token))
+        let bytes = URL_SAFE_NO_PAD.decode(id).ok().filter(|bytes| bytes.first() == Some(&FORMAT))?;
+        let (key, payload) = self.authenticate(&tenant.0, &bytes, size_of_val(&FORMAT))?;
+        Some((key, codec::decode("recommendationId", payload).ok()?))
     }
 }
 
@@ -316,7 +298,7 @@ mod tests {
     #[test]
     fn the_bytes_of_an_id_are_golden() {
         let small = Token { propositions: Vec::new(), flow: None, ..token(0) };
-        let golden = "AQAAAAIAAP6gqQ3_J4OgKAf40fs_U7aQ_f___________QAQieA8AwAA_QDYoIhBAwAA_f__________AAEAAABm0u0DZWgPFtuE3IPk25vJ";
+        let golden = "AQAAAAIA_qCpDf8ng6AoB_jR-z9TtpD9___________9ABCJ4DwDAAD9ANigiEEDAAD9__________8AAQAAALNyoU3fMkqfzpygXR-AyK4";
         assert_eq!(keys().seal(small), golden);
     }
 
