@@ -19,7 +19,7 @@ use proffer_engine::profile::command::decision::{
 };
 use proffer_engine::time::Timestamp;
 use proffer_engine::value::Value;
-use serde::ser::{Serialize, SerializeMap, Serializer};
+use serde::ser::{Serialize, Serializer};
 
 use crate::wire::answer::scores::RankingScores;
 use crate::wire::comparison::Compared;
@@ -130,22 +130,14 @@ struct CreativeEntry<'a> {
     content: Content<'a>,
 }
 
-/// Content of a creative.
+/// The content of a creative: as authored, or a copy with its placeholders filled in.
 #[derive(Debug)]
-pub enum Content<'a> {
-    /// The content as it was authored.
-    Authored(&'a Value),
-    /// The content with its placeholders filled in.
-    Filled(Value),
-}
+pub struct Content<'a>(Cow<'a, Value>);
 
 impl Content<'_> {
-    /// Returns the content as it is shown.
+    /// Returns the content as the customer sees it.
     pub fn value(&self) -> &Value {
-        match self {
-            Content::Authored(content) => content,
-            Content::Filled(content) => content,
-        }
+        &self.0
     }
 }
 
@@ -166,11 +158,7 @@ struct Personalization<'a>(Vec<(&'a str, &'a Value)>);
 
 impl Serialize for Personalization<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let mut map = serializer.serialize_map(Some(self.0.len()))?;
-        for (name, value) in &self.0 {
-            map.serialize_entry(name, &Computed(value))?;
-        }
-        map.end()
+        serializer.collect_map(self.0.iter().map(|(name, value)| (name, Computed(value))))
     }
 }
 
@@ -382,7 +370,7 @@ impl<'a> Words<'a> {
     /// A creative's content, with its placeholders filled.
     pub fn content(self, chosen: &'a Proposition, offer: &Offer, creative: &'a Creative) -> Content<'a> {
         if template::placeholders(&creative.content).is_empty() {
-            return Content::Authored(&creative.content);
+            return Content(Cow::Borrowed(&creative.content));
         }
         let computed = self.personalization(chosen);
         let evaluated = chosen.computed.iter().find(|(index, _)| *index == PLACEHOLDERS);
@@ -391,7 +379,7 @@ impl<'a> Words<'a> {
             let found = found.or_else(|| evaluated?.1.as_map()?.get(name).cloned());
             found.or_else(|| offer.custom_fields.get(name).cloned()).unwrap_or_default()
         };
-        Content::Filled(template::fill(&creative.content, Escape::of(&creative.content_type), &value))
+        Content(Cow::Owned(template::fill(&creative.content, Escape::of(&creative.content_type), &value)))
     }
 
     fn personalization(self, chosen: &'a Proposition) -> Personalization<'a> {
@@ -465,7 +453,6 @@ impl<'a> Words<'a> {
 
     /// Renders a removed offer; `None` if the offer was deleted since the decision.
     pub fn removed_entry(self, removed: &Removed) -> Option<RemovedEntry<'a>> {
-        let offer = self.catalog.offers().get(removed.offer)?;
         let (stage, rule_id, detail): (_, Option<&'a str>, Cow<'a, str>) = match removed.reason {
             RemovalReason::Status => ("status", None, "the offer or its category is not active".into()),
             RemovalReason::Schedule => ("schedule", None, "outside its dates, days or hours".into()),
@@ -502,15 +489,9 @@ impl<'a> Words<'a> {
             },
             RemovalReason::Contended => ("contention", None, "others took the last unit first".into()),
         };
-        Some(RemovedEntry {
-            offer_id: &offer.id,
-            offer_name: &offer.body.name,
-            stage,
-            rule_id,
-            detail,
-            compared: Vec::new(),
-            pacing: removed.pacing.map(|paced| PacingEntry::new(self.catalog, removed.offer, paced)),
-        })
+        let entry = self.with_reason(removed.offer, stage, detail)?;
+        let pacing = removed.pacing.map(|paced| PacingEntry::new(self.catalog, removed.offer, paced));
+        Some(RemovedEntry { rule_id, pacing, ..entry })
     }
 
     fn cap(self, offer: OfferKey, cap: proffer_engine::keys::CapKey) -> Cow<'a, str> {

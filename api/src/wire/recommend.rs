@@ -2,8 +2,8 @@
 
 use bincode::{Decode, Encode};
 use proffer_engine::fields::fault::Faults;
-use proffer_engine::fields::record::{Field, read_member, refuse_unknown};
-use proffer_engine::fields::shape::{Declaration, Member, Shape};
+use proffer_engine::fields::record::Field;
+use proffer_engine::fields::shape::Shape;
 use proffer_engine::model::flow::Arbitration;
 use proffer_engine::record;
 use proffer_engine::value::Value;
@@ -20,11 +20,11 @@ record! {
         /// The channel, by id.
         pub channel_id: Option<Name> => "channelId" = None,
         /// A single placement to fill.
-        pub placement: Option<PlacementSlot> => "placement" = None,
+        pub placement: Option<NameOr<PlacementSlot>> => "placement" = None,
         /// The placements to fill, in the order of the response.
-        pub placements: Vec<PlacementSlot> => "placements" = Vec::new(),
+        pub placements: Vec<NameOr<PlacementSlot>> => "placements" = Vec::new(),
         /// The activities to fill, in the order of the response.
-        pub activities: Vec<ActivitySlot> => "activities" = Vec::new(),
+        pub activities: Vec<NameOr<ActivitySlot>> => "activities" = Vec::new(),
         /// Key of the decision flow to use.
         pub decision_flow_key: Option<Name> => "decisionFlowKey" = None,
         /// Maximum number of offers in the response.
@@ -73,77 +73,56 @@ impl Recommend {
     }
 }
 
-/// A slot named by a placement: `"hero"` or `{"placement": "hero", "limit": 2}`.
-#[derive(Clone, Debug, PartialEq, Encode, Decode)]
-pub struct PlacementSlot {
-    /// The placement's key or id.
-    pub name: Name,
-    /// Maximum number of offers in the slot. Defaults to 1.
-    pub limit: Option<Limit>,
-}
-
-/// A slot named by an activity: `"hero"` or `{"activity": "hero", "limit": 2}`.
-#[derive(Clone, Debug, PartialEq, Encode, Decode)]
-pub struct ActivitySlot {
-    /// The activity's key or id.
-    pub name: Name,
-    /// Maximum number of offers in the slot. Defaults to 1.
-    pub limit: Option<Limit>,
-}
-
-fn read_slot(value: &Value, member: &str, faults: &mut Faults) -> Option<(Name, Option<Limit>)> {
-    let Some(members) = value.as_map() else {
-        return Name::read(value, faults).map(|name| (name, None));
-    };
-    let before = faults.count();
-    refuse_unknown(members, &[member, "limit"], faults);
-    let name = read_member::<Name>(members, member, None, faults);
-    let limit = read_member::<Option<Limit>>(members, "limit", Some(|| None), faults);
-    if faults.count() == before { Some((name?, limit?)) } else { None }
-}
-
-fn write_slot(name: &Name, limit: Option<Limit>, member: &str) -> Value {
-    match limit {
-        None => name.write(),
-        Some(limit) => Value::map([(member, name.write()), ("limit", limit.write())]),
+record! {
+    /// A slot to fill, named by a placement.
+    pub struct PlacementSlot {
+        /// The placement's key or id.
+        pub name: Name => "placement",
+        /// Maximum number of offers in the slot. Defaults to 1.
+        pub limit: Option<Limit> => "limit" = None,
     }
 }
 
-fn limit() -> Member {
-    Member { default: Some(Value::Null), ..Member::required("limit", Option::<Limit>::shape()) }
+impl From<Name> for PlacementSlot {
+    fn from(name: Name) -> Self {
+        PlacementSlot { name, limit: None }
+    }
 }
 
-fn slot(long: Declaration) -> Shape {
-    Shape::Either(vec![Name::shape(), Shape::Object(long)])
+record! {
+    /// A slot to fill, named by an activity.
+    pub struct ActivitySlot {
+        /// The activity's key or id.
+        pub name: Name => "activity",
+        /// Maximum number of offers in the slot. Defaults to 1.
+        pub limit: Option<Limit> => "limit" = None,
+    }
 }
 
-impl Field for PlacementSlot {
+impl From<Name> for ActivitySlot {
+    fn from(name: Name) -> Self {
+        ActivitySlot { name, limit: None }
+    }
+}
+
+/// An object that a request may shorten to its name: `"hero"` stands for `{"placement": "hero"}`.
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
+pub struct NameOr<T>(pub T);
+
+impl<T: Field + From<Name>> Field for NameOr<T> {
     fn read(value: &Value, faults: &mut Faults) -> Option<Self> {
-        read_slot(value, "placement", faults).map(|(name, limit)| PlacementSlot { name, limit })
+        match value {
+            Value::Map(_) => T::read(value, faults).map(NameOr),
+            _ => Name::read(value, faults).map(|name| NameOr(name.into())),
+        }
     }
 
     fn write(&self) -> Value {
-        write_slot(&self.name, self.limit, "placement")
+        self.0.write()
     }
 
     fn shape() -> Shape {
-        let members = || vec![Member::required("placement", Name::shape()), limit()];
-        slot(Declaration { path: concat!(module_path!(), "::PlacementSlot"), docs: "", members })
-    }
-}
-
-impl Field for ActivitySlot {
-    fn read(value: &Value, faults: &mut Faults) -> Option<Self> {
-        read_slot(value, "activity", faults).map(|(name, limit)| ActivitySlot { name, limit })
-    }
-
-    fn write(&self) -> Value {
-        write_slot(&self.name, self.limit, "activity")
-    }
-
-    fn shape() -> Shape {
-        let members = || vec![Member::required("activity", Name::shape()), limit()];
-        slot(Declaration { path: concat!(module_path!(), "::ActivitySlot"), docs: "", members })
+        Shape::Either(vec![Name::shape(), T::shape()])
     }
 }
 

@@ -7,7 +7,7 @@ use proffer_engine::catalog::tables::table::{Resolved, Table, TableKey};
 use proffer_engine::catalog::{EntityKind, TenantCatalog};
 use proffer_engine::decide::request::{Duplicates, Explain, Request, SlotRequest, SlotTarget};
 use proffer_engine::fields::fault::Faults;
-use proffer_engine::keys::{ActivityKey, ChannelKey, CreativeKey, CustomerId, OfferKey, PlacementKey};
+use proffer_engine::keys::{ActivityKey, ChannelKey, CustomerId, PlacementKey};
 use proffer_engine::model::Ref;
 use proffer_engine::time::Timestamp;
 use proffer_engine::value::Value;
@@ -15,7 +15,7 @@ use proffer_engine::value::Value;
 use crate::limits::PROPOSITIONS_MAX;
 use crate::problem::Problem;
 use crate::wire::field::{Limit, Name, Names};
-use crate::wire::recommend::Recommend;
+use crate::wire::recommend::{NameOr, Recommend};
 
 /// The kinds of slots that a route accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,7 +34,7 @@ pub enum Slots {
 /// [`Problem::Invalid`] with every unknown name, unsupported slot and exceeded limit.
 pub fn resolve(body: &Recommend, slots: Slots, view: &TenantView) -> Result<Request, Problem> {
     let mut faults = Faults::new();
-    let request = Resolver { catalog: &view.catalog, faults: &mut faults }.request(body, slots, view);
+    let request = request(body, slots, view, &mut faults);
     if !body.assume.0.is_empty() && slots != Slots::Any {
         faults.add_at("assume", "is for simulate and why-not: a real decision reads the stored profile");
     }
@@ -106,180 +106,155 @@ pub fn find<K: TableKey, T>(
     }
 }
 
-struct Resolver<'a> {
-    catalog: &'a TenantCatalog,
-    faults: &'a mut Faults,
-}
-
-impl Resolver<'_> {
-    fn request(mut self, body: &Recommend, slots: Slots, view: &TenantView) -> Request {
-        let channel = channel(self.catalog, body.channel.as_ref(), body.channel_id.as_ref(), self.faults);
-        let targets = self.slots(body, slots, channel);
-        self.check_size(&targets, body.limit);
-        let flow = body.decision_flow_key.as_ref().and_then(|key| {
-            let found =
-                self.catalog.flow_by_key(&key.0).or_else(|| self.catalog.flows().by_name(&key.0)).map(|flow| flow.key);
-            if found.is_none() {
-                self.faults.add_at("decisionFlowKey", format!("decision flow {:?} does not exist", key.0));
-            }
-            found
-        });
-        let explain_limit = self.catalog.settings().explain_limit;
-        Request {
-            tenant: view.tenant.clone(),
-            customer: CustomerId(Arc::clone(&body.customer_id.0)),
-            channel,
-            slots: targets,
-            flow,
-            limit: body.limit.map(|limit| limit.0),
-            attributes: body.attributes.0.clone(),
-            context: context(body),
-            segments: body.segments.0.clone(),
-            exclude_offers: self.offers("excludeOffers", &body.exclude_offers),
-            exclude_creatives: self.creatives("excludeCreatives", &body.exclude_creatives),
-            duplicates: if body.allow_duplicates { Duplicates::Anywhere } else { Duplicates::Never },
-            arbitration: body.arbitration,
-            explain: if body.explain { Explain::Full { limit: explain_limit } } else { Explain::Off },
-            counters: true,
-            hides_profile: false,
-            earlier: Vec::new(),
-            spared_caps: Vec::new(),
-            readable: None,
-        }
-    }
-
-    fn slots(&mut self, body: &Recommend, slots: Slots, channel: Option<ChannelKey>) -> Vec<SlotRequest> {
-        let takes_placements = matches!(slots, Slots::Placements | Slots::Any);
-        let takes_activities = matches!(slots, Slots::Activities | Slots::Any);
-        let mut targets = Vec::new();
-        if let Some(slot) = &body.placement {
-            let target = self.faults_at("placement", |this| this.placement(&slot.name, channel));
-            targets.extend(target.map(|key| slot_request(SlotTarget::Placement(key), slot.limit)));
-        }
-        for (index, slot) in body.placements.iter().enumerate() {
-            let target = self.placement_at(index, &slot.name, channel);
-            targets.extend(target.map(|key| slot_request(SlotTarget::Placement(key), slot.limit)));
-        }
-        for (index, slot) in body.activities.iter().enumerate() {
-            let target = self.activity_at(index, &slot.name);
-            targets.extend(target.map(|key| slot_request(SlotTarget::Activity(key), slot.limit)));
-        }
-        if body.placement.is_some() && !body.placements.is_empty() {
-            self.faults.add_at("placement", "give placement or placements, not both");
-        }
-        if !takes_placements && body.placement.is_some() {
-            self.faults.add_at("placement", "unknown field: this route takes activities");
-        }
-        if !takes_placements && !body.placements.is_empty() {
-            self.faults.add_at("placements", "unknown field: this route takes activities");
-        }
-        if !takes_activities && !body.activities.is_empty() {
-            self.faults.add_at("activities", "unknown field: POST /api/v1/decisions takes activities");
-        }
-        if slots == Slots::Activities && body.activities.is_empty() {
-            self.faults.add_at("activities", "is required");
-        }
-        if slots == Slots::Any
-            && !body.activities.is_empty()
-            && (body.placement.is_some() || !body.placements.is_empty())
-        {
-            self.faults.add_at("activities", "give placements or activities, not both");
-        }
-        targets
-    }
-
-    /// Checks that the requested slots and limits fit into one response.
-    fn check_size(&mut self, targets: &[SlotRequest], limit: Option<Limit>) {
-        let member = match targets.first().map(|slot| slot.target) {
-            Some(SlotTarget::Activity(_)) => "activities",
-            Some(SlotTarget::Placement(_)) | None => "placements",
-        };
-        let most = self.catalog.settings().max_slots as usize;
-        if targets.len() > most {
-            self.faults.add_at(member, format!("must have at most {most} slots"));
-        }
-        let asked: u32 = targets.iter().map(|slot| slot.limit).sum();
-        if limit.is_none() && asked > PROPOSITIONS_MAX {
-            self.faults
-                .add_at(member, format!("ask for {asked} propositions, at most {PROPOSITIONS_MAX} fit an answer"));
-        }
-    }
-
-    fn faults_at<T>(&mut self, member: &str, read: impl FnOnce(&mut Resolver<'_>) -> T) -> T {
-        let catalog = self.catalog;
-        self.faults.within(member, |faults| read(&mut Resolver { catalog, faults }))
-    }
-
-    fn placement_at(&mut self, index: usize, name: &Name, channel: Option<ChannelKey>) -> Option<PlacementKey> {
-        if let Some(found) = self.known_placement(name, channel) {
-            return Some(found);
-        }
-        self.faults_at("placements", |this| this.faults_at(&index.to_string(), |this| this.placement(name, channel)))
-    }
-
-    fn known_placement(&self, name: &Name, channel: Option<ChannelKey>) -> Option<PlacementKey> {
-        self.catalog.placement(channel?, &name.0).map(|placement| placement.key)
-    }
-
-    /// Resolves a placement by key, id or name. With a channel, the placement must belong to that channel.
-    fn placement(&mut self, name: &Name, channel: Option<ChannelKey>) -> Option<PlacementKey> {
-        let found = match channel {
-            Some(_) => self.known_placement(name, channel).ok_or_else(|| {
-                let is_elsewhere = self.catalog.placements().by_id(&name.0).is_some();
-                if is_elsewhere { "belongs to another channel" } else { "does not exist" }
-            }),
-            None => self.placement_in_any_channel(&name.0),
-        };
-        found.map_err(|fault| self.faults.add(format!("placement {:?} {fault}", name.0))).ok()
-    }
-
-    /// Resolves the placement of a call without a channel, by id, else key, else name. O(placements).
-    ///
-    /// Matches in several channels are refused: a new placement could move the call past its channel's opt-outs.
-    fn placement_in_any_channel(&self, reference: &str) -> Result<PlacementKey, &'static str> {
-        let placements = self.catalog.placements();
-        let (mut channel, mut keyed) = (None, None);
-        for placement in placements.iter() {
-            let is_key = placement.body.key.as_deref() == Some(reference);
-            if is_key || placement.id == reference || placement.body.name == reference {
-                if *channel.get_or_insert(&placement.body.channel_id) != &placement.body.channel_id {
-                    return Err("exists in several channels: name the channel");
-                }
-                keyed = keyed.or(is_key.then_some(placement));
-            }
-        }
-        let found = placements.by_id(reference).or(keyed).or_else(|| placements.by_name(reference));
-        found.map(|placement| placement.key).ok_or("does not exist")
-    }
-
-    fn activity_at(&mut self, index: usize, name: &Name) -> Option<ActivityKey> {
-        let found = self.catalog.activity(&name.0).map(|activity| activity.key);
+fn request(body: &Recommend, slots: Slots, view: &TenantView, faults: &mut Faults) -> Request {
+    let catalog = &view.catalog;
+    let channel = channel(catalog, body.channel.as_ref(), body.channel_id.as_ref(), faults);
+    let targets = targets(catalog, body, channel, faults);
+    check_slot_kinds(body, slots, faults);
+    check_size(catalog, &targets, body.limit, faults);
+    let flow = body.decision_flow_key.as_ref().and_then(|key| {
+        let found = catalog.flow_by_key(&key.0).or_else(|| catalog.flows().by_name(&key.0)).map(|flow| flow.key);
         if found.is_none() {
-            self.faults_at("activities", |this| {
-                this.faults.add_at(&index.to_string(), format!("activity {:?} does not exist", name.0));
-            });
+            faults.add_at("decisionFlowKey", format!("decision flow {:?} does not exist", key.0));
         }
         found
+    });
+    Request {
+        channel,
+        slots: targets,
+        flow,
+        limit: body.limit.map(|limit| limit.0),
+        attributes: body.attributes.0.clone(),
+        context: context(body),
+        segments: body.segments.0.clone(),
+        exclude_offers: find_all(catalog.offers(), "excludeOffers", "offer", &body.exclude_offers, faults),
+        exclude_creatives: find_all(
+            catalog.creatives(),
+            "excludeCreatives",
+            "creative",
+            &body.exclude_creatives,
+            faults,
+        ),
+        duplicates: if body.allow_duplicates { Duplicates::Anywhere } else { Duplicates::Never },
+        arbitration: body.arbitration,
+        explain: if body.explain { Explain::Full { limit: catalog.settings().explain_limit } } else { Explain::Off },
+        ..Request::new(view.tenant.clone(), CustomerId(Arc::clone(&body.customer_id.0)))
     }
+}
 
-    fn offers(&mut self, member: &str, names: &Names) -> Vec<OfferKey> {
-        let table = self.catalog.offers();
-        self.all(table, member, "offer", names)
-    }
-
-    fn creatives(&mut self, member: &str, names: &Names) -> Vec<CreativeKey> {
-        let table = self.catalog.creatives();
-        self.all(table, member, "creative", names)
-    }
-
-    fn all<K: TableKey, T>(&mut self, table: &Table<K, T>, member: &str, noun: &str, names: &Names) -> Vec<K> {
-        let mut keys = Vec::with_capacity(names.0.len());
-        for (index, name) in names.0.iter().enumerate() {
-            let name = Name(Arc::clone(name));
-            keys.extend(self.faults_at(member, |this| find(table, &index.to_string(), noun, &name, this.faults)));
+/// Resolves the placements and activities of a request to the slots that the decision fills.
+fn targets(
+    catalog: &TenantCatalog,
+    body: &Recommend,
+    channel: Option<ChannelKey>,
+    faults: &mut Faults,
+) -> Vec<SlotRequest> {
+    let mut targets = Vec::new();
+    if let Some(NameOr(slot)) = &body.placement {
+        match placement(catalog, &slot.name.0, channel) {
+            Ok(key) => targets.push(slot_request(SlotTarget::Placement(key), slot.limit)),
+            Err(fault) => faults.add_at("placement", fault),
         }
-        keys
     }
+    for (index, NameOr(slot)) in body.placements.iter().enumerate() {
+        match placement(catalog, &slot.name.0, channel) {
+            Ok(key) => targets.push(slot_request(SlotTarget::Placement(key), slot.limit)),
+            Err(fault) => faults.within("placements", |faults| faults.add_at(&index.to_string(), fault)),
+        }
+    }
+    for (index, NameOr(slot)) in body.activities.iter().enumerate() {
+        match catalog.activity(&slot.name.0) {
+            Some(activity) => targets.push(slot_request(SlotTarget::Activity(activity.key), slot.limit)),
+            None => faults.within("activities", |faults| {
+                faults.add_at(&index.to_string(), format!("activity {:?} does not exist", slot.name.0));
+            }),
+        }
+    }
+    targets
+}
+
+/// Checks that a request names only the kinds of slots that its route accepts.
+fn check_slot_kinds(body: &Recommend, slots: Slots, faults: &mut Faults) {
+    let takes_placements = matches!(slots, Slots::Placements | Slots::Any);
+    let takes_activities = matches!(slots, Slots::Activities | Slots::Any);
+    if body.placement.is_some() && !body.placements.is_empty() {
+        faults.add_at("placement", "give placement or placements, not both");
+    }
+    if !takes_placements && body.placement.is_some() {
+        faults.add_at("placement", "unknown field: this route takes activities");
+    }
+    if !takes_placements && !body.placements.is_empty() {
+        faults.add_at("placements", "unknown field: this route takes activities");
+    }
+    if !takes_activities && !body.activities.is_empty() {
+        faults.add_at("activities", "unknown field: POST /api/v1/decisions takes activities");
+    }
+    if slots == Slots::Activities && body.activities.is_empty() {
+        faults.add_at("activities", "is required");
+    }
+    if slots == Slots::Any && !body.activities.is_empty() && (body.placement.is_some() || !body.placements.is_empty()) {
+        faults.add_at("activities", "give placements or activities, not both");
+    }
+}
+
+/// Checks that the requested slots and limits fit into one response.
+fn check_size(catalog: &TenantCatalog, targets: &[SlotRequest], limit: Option<Limit>, faults: &mut Faults) {
+    let member = match targets.first().map(|slot| slot.target) {
+        Some(SlotTarget::Activity(_)) => "activities",
+        Some(SlotTarget::Placement(_)) | None => "placements",
+    };
+    let most = catalog.settings().max_slots as usize;
+    if targets.len() > most {
+        faults.add_at(member, format!("must have at most {most} slots"));
+    }
+    let asked: u32 = targets.iter().map(|slot| slot.limit).sum();
+    if limit.is_none() && asked > PROPOSITIONS_MAX {
+        faults.add_at(member, format!("ask for {asked} propositions, at most {PROPOSITIONS_MAX} fit an answer"));
+    }
+}
+
+/// Resolves a placement by key, id or name. With a channel, the placement must belong to that channel.
+fn placement(catalog: &TenantCatalog, name: &str, channel: Option<ChannelKey>) -> Result<PlacementKey, String> {
+    let found = match channel.map(|channel| catalog.placement(channel, name)) {
+        Some(Some(placement)) => Ok(placement.key),
+        Some(None) if catalog.placements().by_id(name).is_some() => Err("belongs to another channel"),
+        Some(None) => Err("does not exist"),
+        None => placement_in_any_channel(catalog, name),
+    };
+    found.map_err(|fault| format!("placement {name:?} {fault}"))
+}
+
+/// Resolves the placement of a call without a channel, by id, else key, else name. O(placements).
+///
+/// Matches in several channels are refused: a new placement could move the call past its channel's opt-outs.
+fn placement_in_any_channel(catalog: &TenantCatalog, reference: &str) -> Result<PlacementKey, &'static str> {
+    let placements = catalog.placements();
+    let (mut channel, mut keyed) = (None, None);
+    for placement in placements.iter() {
+        let is_key = placement.body.key.as_deref() == Some(reference);
+        if is_key || placement.id == reference || placement.body.name == reference {
+            if *channel.get_or_insert(&placement.body.channel_id) != &placement.body.channel_id {
+                return Err("exists in several channels: name the channel");
+            }
+            keyed = keyed.or(is_key.then_some(placement));
+        }
+    }
+    let found = placements.by_id(reference).or(keyed).or_else(|| placements.by_name(reference));
+    found.map(|placement| placement.key).ok_or("does not exist")
+}
+
+/// Resolves the entities that the list `member` of a body names by id or exact name.
+fn find_all<K: TableKey, T>(
+    table: &Table<K, T>,
+    member: &str,
+    noun: &str,
+    names: &Names,
+    faults: &mut Faults,
+) -> Vec<K> {
+    let found = names.0.iter().enumerate().filter_map(|(index, name)| {
+        faults.within(member, |faults| find(table, &index.to_string(), noun, &Name(Arc::clone(name)), faults))
+    });
+    found.collect()
 }
 
 fn slot_request(target: SlotTarget, limit: Option<Limit>) -> SlotRequest {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use proffer_engine::value::{Members, Value};
 use serde::de::{DeserializeSeed, Deserializer, Error as _, MapAccess, SeqAccess, Visitor};
-use serde::ser::{Serialize, SerializeMap, SerializeSeq, Serializer};
+use serde::ser::{Serialize, Serializer};
 
 use crate::limits::JSON_DEPTH_MAX;
 use crate::problem::Problem;
@@ -218,7 +218,7 @@ looks_like! {
 
 impl Serialize for Json<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        write(self.0, |number| number, serializer)
+        Rounded(self.0, |number| number).serialize(serializer)
     }
 }
 
@@ -228,35 +228,23 @@ pub struct Computed<'a>(pub &'a Value);
 
 impl Serialize for Computed<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        write(self.0, round_significant, serializer)
+        Rounded(self.0, round_significant).serialize(serializer)
     }
 }
 
-fn write<S: Serializer>(value: &Value, rounded: fn(f64) -> f64, serializer: S) -> Result<S::Ok, S::Error> {
-    struct Inner<'a>(&'a Value, fn(f64) -> f64);
-    impl Serialize for Inner<'_> {
-        fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-            write(self.0, self.1, serializer)
-        }
-    }
-    match value {
-        Value::Null => serializer.serialize_unit(),
-        Value::Bool(flag) => serializer.serialize_bool(*flag),
-        Value::Number(number) => Number(rounded(*number)).serialize(serializer),
-        Value::Text(text) => serializer.serialize_str(text),
-        Value::List(items) => {
-            let mut list = serializer.serialize_seq(Some(items.len()))?;
-            for item in items.iter() {
-                list.serialize_element(&Inner(item, rounded))?;
-            }
-            list.end()
-        }
-        Value::Map(members) => {
-            let mut map = serializer.serialize_map(Some(members.len()))?;
-            for (name, member) in members.iter() {
-                map.serialize_entry(&**name, &Inner(member, rounded))?;
-            }
-            map.end()
+/// Serializes a [`Value`] as JSON, and passes each of its numbers through a rounding function.
+struct Rounded<'a>(&'a Value, fn(f64) -> f64);
+
+impl Serialize for Rounded<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let Rounded(value, round) = *self;
+        match value {
+            Value::Null => serializer.serialize_unit(),
+            Value::Bool(flag) => serializer.serialize_bool(*flag),
+            Value::Number(number) => Number(round(*number)).serialize(serializer),
+            Value::Text(text) => serializer.serialize_str(text),
+            Value::List(items) => serializer.collect_seq(items.iter().map(|item| Rounded(item, round))),
+            Value::Map(map) => serializer.collect_map(map.iter().map(|(name, item)| (name, Rounded(item, round)))),
         }
     }
 }
