@@ -3,7 +3,7 @@
 
 mod caller;
 
-use std::future::{Future, poll_fn};
+use std::future::Future;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -46,7 +46,7 @@ type PathParams = Option<Vec<(String, String)>>;
 const SINGLE_HEADERS: [&str; 4] = ["X-API-Key", "Authorization", "X-Tenant-Id", "Idempotency-Key"];
 
 /// A builder that collects routes with their handlers.
-#[derive(Debug)]
+#[derive(Default)]
 pub struct Routes {
     router: Router<Arc<App>>,
     /// The served routes, in order.
@@ -58,11 +58,6 @@ pub struct Routes {
 }
 
 impl Routes {
-    /// Creates an empty set of routes.
-    pub fn new() -> Self {
-        Routes { router: Router::new(), declared: Vec::new(), hot: Vec::new(), tag: None }
-    }
-
     /// Puts the routes that follow into a section of the API reference.
     pub fn tag(self, tag: Tag) -> Self {
         Routes { tag: Some(tag), ..self }
@@ -117,21 +112,17 @@ impl Routes {
         let open = move |State(app): State<Arc<App>>, request: Request| {
             let handler = handler.clone();
             async move {
-                let query = QueryParams::read(request.uri());
-                match query.and_then(|query| query.only(route.contract.query).map(|()| query)) {
-                    Ok(mut query) => {
-                        // Reasons name tenants and nodes.
-                        let monitoring = Route { access: MONITOR, works_without_lease: true, ..route };
-                        if query.flag("verbose") == Ok(true)
-                            && !knows_no_keys(&app.handle)
-                            && admit(&app, &monitoring, request.headers()).is_err()
-                        {
-                            query.take("verbose");
-                        }
-                        handler(app, query).await.unwrap_or_else(Problem::into_response)
-                    }
-                    Err(problem) => problem.into_response(),
+                let mut query = QueryParams::read(request.uri())?;
+                query.only(route.contract.query)?;
+                // Reasons name tenants and nodes.
+                let monitoring = Route { access: MONITOR, works_without_lease: true, ..route };
+                if query.flag("verbose") == Ok(true)
+                    && !knows_no_keys(&app.handle)
+                    && admit(&app, &monitoring, request.headers()).is_err()
+                {
+                    query.take("verbose");
                 }
+                handler(app, query).await
             }
         };
         self.router = self.router.route(route.path, on(filter(&route), open));
@@ -156,12 +147,6 @@ pub(crate) struct Gated {
     pub(crate) route: Route,
     pub(crate) index: RouteIndex,
     handler: Box<Handler>,
-}
-
-impl std::fmt::Debug for Gated {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        self.route.fmt(f)
-    }
 }
 
 impl Gated {
@@ -229,9 +214,9 @@ async fn work(ctx: RequestContext, route: &Route, handler: &Handler) -> Result<R
     }
     let meter = ctx.ticket.as_ref().and_then(|ticket| ticket.meter(&ctx.app));
     let ctx = Arc::new(ctx);
-    let mut answer = handler(Arc::clone(&ctx));
+    let answer = handler(Arc::clone(&ctx));
     let mut response = match meter {
-        Some(meter) => poll_fn(|context| meter.charge(|| answer.as_mut().poll(context))).await?,
+        Some(meter) => meter.charge(answer).await?,
         None => answer.await?,
     };
     ctx.name_leader(response.headers_mut());
@@ -351,7 +336,7 @@ async fn pass(
     let identity = if is_fresh { caller } else { admit(app, route, &parts.headers)? };
     let view = tenant_view(app, &identity)?;
     if let Some((_, reference)) = path.iter_mut().find(|(name, _)| name == "id")
-        && let Some(kind) = crate::auth::access::kind_at(route.path)
+        && let Some(kind) = access::kind_at(route.path)
     {
         *reference = resolve::id_of(&view.catalog, kind, reference)?;
     }
@@ -497,7 +482,7 @@ pub(crate) mod tests {
     #[tokio::test]
     async fn a_panic_is_counted_and_answered_with_a_problem() {
         let app = app(Duration::from_secs(2)).await;
-        let routes = Routes::new().on(route("GET", "/api/v1/tags", READ), |_| async { panic!("on purpose") });
+        let routes = Routes::default().on(route("GET", "/api/v1/tags", READ), |_| async { panic!("on purpose") });
         let response = call(&app, routes).await;
         assert_eq!(response.status(), StatusCode::INTERNAL_SERVER_ERROR);
         assert_eq!(response.headers()["content-type"], "application/problem+json");
@@ -508,7 +493,7 @@ pub(crate) mod tests {
     #[tokio::test]
     async fn a_handler_that_takes_too_long_is_answered_with_a_problem() {
         let app = app(Duration::from_millis(20)).await;
-        let routes = Routes::new().on(route("GET", "/api/v1/tags", READ), |_| std::future::pending());
+        let routes = Routes::default().on(route("GET", "/api/v1/tags", READ), |_| std::future::pending());
         let response = call(&app, routes).await;
         assert_eq!(response.status(), StatusCode::SERVICE_UNAVAILABLE);
         assert_eq!(response.headers()["content-type"], "application/problem+json");
@@ -520,7 +505,7 @@ pub(crate) mod tests {
         let app = app(Duration::from_secs(10)).await;
         let ask = async |bytes: usize| {
             let handler = move |_| async move { Ok(vec![0_u8; bytes].into_response()) };
-            call(&app, Routes::new().on(route("GET", "/api/v1/tags", READ), handler)).await
+            call(&app, Routes::default().on(route("GET", "/api/v1/tags", READ), handler)).await
         };
         let large = UNREAD_BYTES_PER_TENANT / 2;
         let (first, second) = (ask(large).await, ask(large).await);
@@ -544,7 +529,7 @@ pub(crate) mod tests {
     async fn bulk_requests_beyond_the_places_are_refused_before_their_body_is_read_and_leave_theirs_when_done() {
         let app = app(Duration::from_secs(3)).await;
         let answer = |length: usize| {
-            let routes = Routes::new().on(bulk("POST", "/api/v1/import", LOAD), |ctx| async move {
+            let routes = Routes::default().on(bulk("POST", "/api/v1/import", LOAD), |ctx| async move {
                 assert!(ctx.ticket.is_some());
                 Ok(StatusCode::NO_CONTENT.into_response())
             });

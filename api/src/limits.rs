@@ -126,8 +126,6 @@ pub const RECOMMENDATION_ID_BYTES_MAX: usize = 8 * 1024;
 pub const IDEMPOTENCY_KEY_BYTES_MAX: usize = 256;
 /// Maximum number of attributes in one request or profile. Context values have the same limit.
 pub const ATTRIBUTES_MAX: usize = 1_000;
-/// Most segments in one request or profile.
-pub const SEGMENTS_MAX: usize = 1_000;
 /// Maximum number of offers that a request may exclude. Creatives have the same limit.
 pub const EXCLUDES_MAX: usize = 1_000;
 /// Longest name of an attribute, segment, session and the like, in bytes.

@@ -174,57 +174,36 @@ impl Problem {
         }
     }
 
-    /// The stable `type` URI, relative to the API's origin.
-    pub fn type_uri(&self) -> &'static str {
+    /// Returns the problem's type, as the last segment of its stable URI, and the title of that type.
+    fn type_and_title(&self) -> (&'static str, &'static str) {
         match self {
-            Problem::Malformed { .. } => "/problems/malformed-json",
-            Problem::Invalid(_) => "/problems/invalid",
-            Problem::InvalidLines { .. } => "/problems/invalid-lines",
-            Problem::Unauthenticated(_) => "/problems/unauthenticated",
-            Problem::Forbidden(_) => "/problems/forbidden",
-            Problem::NotFound(_) => "/problems/not-found",
-            Problem::MethodNotAllowed => "/problems/method-not-allowed",
-            Problem::Conflict { .. } => "/problems/conflict",
-            Problem::QuotaExceeded(_) => "/problems/quota-exceeded",
-            Problem::OverBudget(_) => "/problems/work-budget-exceeded",
-            Problem::KeyReused => "/problems/idempotency-key-reused",
-            Problem::Expired => "/problems/expired",
-            Problem::RevisionMismatch(_) => "/problems/revision-mismatch",
-            Problem::TooLarge { .. } => "/problems/too-large",
-            Problem::UnsupportedMediaType { .. } => "/problems/unsupported-media-type",
-            Problem::Busy { .. } => "/problems/busy",
-            Problem::Unavailable { .. } => "/problems/unavailable",
-            Problem::Partial { .. } => "/problems/partially-applied",
-            Problem::Timeout => "/problems/timeout",
-            Problem::AnswerTooLarge => "/problems/answer-too-large",
-            Problem::Internal => "/problems/internal",
-        }
-    }
-
-    /// Returns the `title`, which is the same for all problems of one type.
-    pub fn title(&self) -> &'static str {
-        match self {
-            Problem::Malformed { .. } => "The body is not well-formed JSON.",
-            Problem::Invalid(_) => "The request is invalid.",
-            Problem::InvalidLines { .. } => "Lines of the body are invalid; nothing was stored.",
-            Problem::Unauthenticated(_) => "A valid API key or token is required.",
-            Problem::Forbidden(_) => "The caller may not do this.",
-            Problem::NotFound(_) => "There is no such thing.",
-            Problem::MethodNotAllowed => "The route does not take this method.",
-            Problem::Conflict { .. } => "The request clashes with what is stored.",
-            Problem::QuotaExceeded(_) => "A quota of the tenant is used up.",
-            Problem::OverBudget(_) => "The request takes more work than it may; nothing was taken.",
-            Problem::KeyReused => "The idempotency key was used for another request.",
-            Problem::Expired => "The recommendation has expired; nothing was recorded.",
-            Problem::RevisionMismatch(_) => "The entity has another revision.",
-            Problem::TooLarge { .. } => "The body is too large.",
-            Problem::UnsupportedMediaType { .. } => "The body is of a type that is not supported.",
-            Problem::Busy { .. } => "Too much is waiting; try again later.",
-            Problem::Unavailable { .. } => "The node cannot do this now; try again later.",
-            Problem::Partial { .. } => "Only a part was applied; repeating the request is harmless.",
-            Problem::Timeout => "The time for the request ran out.",
-            Problem::AnswerTooLarge => "The answer is too large to come from another node.",
-            Problem::Internal => "The server failed; the fault is in its log.",
+            Problem::Malformed { .. } => ("malformed-json", "The body is not well-formed JSON."),
+            Problem::Invalid(_) => ("invalid", "The request is invalid."),
+            Problem::InvalidLines { .. } => ("invalid-lines", "Lines of the body are invalid; nothing was stored."),
+            Problem::Unauthenticated(_) => ("unauthenticated", "A valid API key or token is required."),
+            Problem::Forbidden(_) => ("forbidden", "The caller may not do this."),
+            Problem::NotFound(_) => ("not-found", "There is no such thing."),
+            Problem::MethodNotAllowed => ("method-not-allowed", "The route does not take this method."),
+            Problem::Conflict { .. } => ("conflict", "The request clashes with what is stored."),
+            Problem::QuotaExceeded(_) => ("quota-exceeded", "A quota of the tenant is used up."),
+            Problem::OverBudget(_) => {
+                ("work-budget-exceeded", "The request takes more work than it may; nothing was taken.")
+            }
+            Problem::KeyReused => ("idempotency-key-reused", "The idempotency key was used for another request."),
+            Problem::Expired => ("expired", "The recommendation has expired; nothing was recorded."),
+            Problem::RevisionMismatch(_) => ("revision-mismatch", "The entity has another revision."),
+            Problem::TooLarge { .. } => ("too-large", "The body is too large."),
+            Problem::UnsupportedMediaType { .. } => {
+                ("unsupported-media-type", "The body is of a type that is not supported.")
+            }
+            Problem::Busy { .. } => ("busy", "Too much is waiting; try again later."),
+            Problem::Unavailable { .. } => ("unavailable", "The node cannot do this now; try again later."),
+            Problem::Partial { .. } => {
+                ("partially-applied", "Only a part was applied; repeating the request is harmless.")
+            }
+            Problem::Timeout => ("timeout", "The time for the request ran out."),
+            Problem::AnswerTooLarge => ("answer-too-large", "The answer is too large to come from another node."),
+            Problem::Internal => ("internal", "The server failed; the fault is in its log."),
         }
     }
 
@@ -275,23 +254,9 @@ impl Problem {
             Problem::Unavailable { outcome, .. } => *outcome,
             Problem::Partial { applied: 0, cause, .. } => cause.outcome(),
             Problem::AnswerTooLarge => Outcome::Applied,
-            Problem::Timeout | Problem::Internal | Problem::Partial { .. } => Outcome::Unknown,
-            Problem::Malformed { .. }
-            | Problem::Invalid(_)
-            | Problem::InvalidLines { .. }
-            | Problem::Unauthenticated(_)
-            | Problem::Forbidden(_)
-            | Problem::NotFound(_)
-            | Problem::MethodNotAllowed
-            | Problem::Conflict { .. }
-            | Problem::KeyReused
-            | Problem::QuotaExceeded(_)
-            | Problem::Expired
-            | Problem::OverBudget(_)
-            | Problem::RevisionMismatch(_)
-            | Problem::TooLarge { .. }
-            | Problem::UnsupportedMediaType { .. }
-            | Problem::Busy { .. } => Outcome::NotApplied,
+            Problem::Partial { .. } => Outcome::Unknown,
+            _ if self.status().is_client_error() => Outcome::NotApplied,
+            _ => Outcome::Unknown,
         }
     }
 
@@ -301,23 +266,7 @@ impl Problem {
             Problem::Busy { retry_after_ms, .. } | Problem::Unavailable { retry_after_ms, .. } => Some(*retry_after_ms),
             Problem::Partial { cause, .. } => cause.retry_after_ms(),
             Problem::Timeout => Some(1_000),
-            Problem::Malformed { .. }
-            | Problem::Invalid(_)
-            | Problem::InvalidLines { .. }
-            | Problem::Unauthenticated(_)
-            | Problem::Forbidden(_)
-            | Problem::NotFound(_)
-            | Problem::MethodNotAllowed
-            | Problem::Conflict { .. }
-            | Problem::KeyReused
-            | Problem::QuotaExceeded(_)
-            | Problem::Expired
-            | Problem::OverBudget(_)
-            | Problem::RevisionMismatch(_)
-            | Problem::TooLarge { .. }
-            | Problem::UnsupportedMediaType { .. }
-            | Problem::AnswerTooLarge
-            | Problem::Internal => None,
+            _ => None,
         }
     }
 
@@ -328,9 +277,10 @@ impl Problem {
 
     /// Returns the body of the response.
     pub fn document(&self) -> Document {
+        let (name, title) = self.type_and_title();
         let mut document = Document {
-            type_uri: self.type_uri().into(),
-            title: self.title().into(),
+            type_uri: format!("/problems/{name}"),
+            title: title.into(),
             status: self.status().as_u16(),
             detail: self.detail(),
             retryable: self.retryable(),
@@ -358,22 +308,7 @@ impl Problem {
                 document.applied = Some(*applied);
                 document.lines = lines.clone();
             }
-            Problem::Unauthenticated(_)
-            | Problem::Forbidden(_)
-            | Problem::NotFound(_)
-            | Problem::MethodNotAllowed
-            | Problem::KeyReused
-            | Problem::QuotaExceeded(_)
-            | Problem::Expired
-            | Problem::OverBudget(_)
-            | Problem::RevisionMismatch(_)
-            | Problem::TooLarge { .. }
-            | Problem::UnsupportedMediaType { .. }
-            | Problem::Busy { .. }
-            | Problem::Unavailable { .. }
-            | Problem::Timeout
-            | Problem::AnswerTooLarge
-            | Problem::Internal => {}
+            _ => {}
         }
         document
     }
@@ -384,7 +319,7 @@ impl Problem {
 #[schemars(rename = "Problem")]
 pub struct Document {
     #[serde(rename = "type")]
-    type_uri: Cow<'static, str>,
+    type_uri: String,
     title: Cow<'static, str>,
     status: u16,
     /// A sentence about this occurrence of the problem.
@@ -412,8 +347,7 @@ pub struct Document {
 impl IntoResponse for Problem {
     fn into_response(self) -> Response {
         let body = serde_json::to_vec(&self.document()).expect("a document of strings and numbers can be written");
-        let mut response = Response::new(Body::from(body));
-        *response.status_mut() = self.status();
+        let mut response = (self.status(), Body::from(body)).into_response();
         let headers = response.headers_mut();
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/problem+json"));
         if let Some(ms) = self.retry_after_ms() {

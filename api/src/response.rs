@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use axum::body::Body;
 use axum::http::{HeaderName, HeaderValue, StatusCode, header};
-use axum::response::Response;
+use axum::response::{IntoResponse, Response};
 use proffer_engine::keys::Revision;
 use schemars::generate::SchemaGenerator;
 use schemars::{JsonSchema, Schema};
@@ -30,9 +30,7 @@ pub(crate) fn json(status: StatusCode, body: &impl Serialize) -> Response {
 
 /// Builds an empty response with status 204.
 pub(crate) fn no_content() -> Response {
-    let mut response = Response::new(Body::empty());
-    *response.status_mut() = StatusCode::NO_CONTENT;
-    response
+    StatusCode::NO_CONTENT.into_response()
 }
 
 /// Adds the headers of every response: the request id, and a ban on caching, because two tenants ask for the same URLs.

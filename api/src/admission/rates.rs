@@ -16,6 +16,7 @@ use governor::state::keyed::DashMapStateStore;
 use governor::{Quota, RateLimiter, clock};
 use proffer_cluster::ports::clock::Clock;
 use proffer_cluster::types::metrics::Counter;
+use proffer_engine::choice;
 
 use crate::auth::jwt::{self, Issuer};
 use crate::limits::RATES_FORGET_EVERY;
@@ -56,11 +57,14 @@ pub struct Counted {
     pub refused: Option<Problem>,
 }
 
-/// The property that identifies a client.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum By {
-    Address,
-    Key,
+choice! {
+    /// The property that identifies a client.
+    pub enum By {
+        /// The client's IP address.
+        Address => "address",
+        /// The client's API key or JWT subject.
+        Key => "key",
+    }
 }
 
 struct Limit {
@@ -80,15 +84,6 @@ impl clock::Clock for Boottime {
 
     fn now(&self) -> Duration {
         self.0.boottime()
-    }
-}
-
-impl By {
-    fn word(self) -> &'static str {
-        match self {
-            By::Address => "address",
-            By::Key => "key",
-        }
     }
 }
 
@@ -142,7 +137,7 @@ impl Throttle {
                 refused = Some(problem);
                 0
             });
-            let word = limit.by.word();
+            let word = limit.by.as_str();
             left.push(format!("\"{word}\";r={remaining}"));
             policy.push(format!("\"{word}\";q={};w=1", limit.most));
             if refused.is_some() {
@@ -161,7 +156,7 @@ impl Throttle {
 
     /// Returns the number of rejected calls for each way of identifying clients.
     pub fn refused(&self) -> impl Iterator<Item = (&'static str, u64)> {
-        self.limits.iter().map(|limit| (limit.by.word(), limit.refused.get()))
+        self.limits.iter().map(|limit| (limit.by.as_str(), limit.refused.get()))
     }
 }
 
@@ -176,7 +171,7 @@ impl Limit {
         taken.map(|state| state.remaining_burst_capacity()).map_err(|until| {
             self.refused.add(1);
             let wait = until.wait_time_from(clock::Clock::now(&self.clock));
-            let (most, word) = (self.most, self.by.word());
+            let (most, word) = (self.most, self.by.as_str());
             Problem::Busy {
                 message: format!("too many calls with one {word}: the limit is {most} a second"),
                 retry_after_ms: u64::try_from(wait.as_millis()).unwrap_or(u64::MAX).max(1),

@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use proffer_cluster::types::metrics::Counter;
+use proffer_engine::choice;
 use tokio::time::Instant;
 
 use crate::limits::SITE_RATES_MAX;
@@ -98,66 +99,35 @@ impl SiteRates {
     }
 }
 
-/// The reason why a site's decision returned fewer or worse offers than it could have.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Degraded {
-    /// The caller has used its share of a global cap, so that cap's offer was left out.
-    AddressShare,
-    /// The site's anonymous callers have together used their share of a global cap, so its offer was left out.
-    SiteShare,
-    /// The call exceeded a rate limit, and got the fallback offers.
-    Rate,
-    /// A table or the memory has no room for anonymous callers, so the call got the fallback offers.
-    Room,
-    /// The cluster failed to decide, so the call got the fallback offers.
-    Failure,
-    /// The caller is a bot, so offers with caps were left out and nothing was recorded.
-    Bot,
-}
-
-impl Degraded {
-    /// All reasons, in the order of their numbers.
-    pub const ALL: [Degraded; 6] =
-        [Degraded::AddressShare, Degraded::SiteShare, Degraded::Rate, Degraded::Room, Degraded::Failure, Degraded::Bot];
-
-    /// Returns the reason's name in headers and metrics.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Degraded::AddressShare => "address_share",
-            Degraded::SiteShare => "site_share",
-            Degraded::Rate => "rate",
-            Degraded::Room => "room",
-            Degraded::Failure => "failure",
-            Degraded::Bot => "bot",
-        }
+choice! {
+    /// The reason why a site's decision returned fewer or worse offers than it could have.
+    pub enum Degraded {
+        /// The caller has used its share of a global cap, so that cap's offer was left out.
+        AddressShare => "address_share",
+        /// The site's anonymous callers have together used their share of a global cap, so its offer was left out.
+        SiteShare => "site_share",
+        /// The call exceeded a rate limit, and got the fallback offers.
+        Rate => "rate",
+        /// A table or the memory has no room for anonymous callers, so the call got the fallback offers.
+        Room => "room",
+        /// The cluster failed to decide, so the call got the fallback offers.
+        Failure => "failure",
+        /// The caller is a bot, so offers with caps were left out and nothing was recorded.
+        Bot => "bot",
     }
 }
 
-/// A sign that a page, a site or a proxy is misconfigured. A stranger can also cause each of these faults.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fault {
-    /// A call was answered with an error.
-    Error,
-    /// A page asked for something that no slot matches.
-    UnknownSlot,
-    /// A customer token was not valid.
-    CustomerToken,
-    /// A proxy named no visitor, or is not trusted.
-    Proxy,
-}
-
-impl Fault {
-    /// All faults, in the order of their numbers.
-    pub const ALL: [Fault; 4] = [Fault::Error, Fault::UnknownSlot, Fault::CustomerToken, Fault::Proxy];
-
-    /// Returns the fault's label in metrics.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Fault::Error => "error",
-            Fault::UnknownSlot => "unknown_slot",
-            Fault::CustomerToken => "customer_token",
-            Fault::Proxy => "proxy",
-        }
+choice! {
+    /// A sign that a page, a site or a proxy is misconfigured. A stranger can also cause each of these faults.
+    pub enum Fault {
+        /// A call was answered with an error.
+        Error => "error",
+        /// A page asked for something that no slot matches.
+        UnknownSlot => "unknown_slot",
+        /// A customer token was not valid.
+        CustomerToken => "customer_token",
+        /// A proxy named no visitor, or is not trusted.
+        Proxy => "proxy",
     }
 }
 

@@ -82,14 +82,11 @@ impl Issuer {
 
 /// Returns the signature algorithm of this key; `None` if the key is not used to verify tokens.
 fn algorithm(key: &Jwk) -> Option<Algorithm> {
-    let algorithm = if matches!(key.algorithm, AlgorithmParameters::RSA(_)) {
-        Algorithm::RS256
-    } else if matches!(&key.algorithm, AlgorithmParameters::EllipticCurve(of) if of.curve == EllipticCurve::P256) {
-        Algorithm::ES256
-    } else if matches!(&key.algorithm, AlgorithmParameters::OctetKeyPair(of) if of.curve == EllipticCurve::Ed25519) {
-        Algorithm::EdDSA
-    } else {
-        return None;
+    let algorithm = match &key.algorithm {
+        AlgorithmParameters::RSA(_) => Algorithm::RS256,
+        AlgorithmParameters::EllipticCurve(of) if of.curve == EllipticCurve::P256 => Algorithm::ES256,
+        AlgorithmParameters::OctetKeyPair(of) if of.curve == EllipticCurve::Ed25519 => Algorithm::EdDSA,
+        _ => return None,
     };
     let signs = key.common.public_key_use.as_ref().is_none_or(|what| *what == PublicKeyUse::Signature);
     let is_so = key.common.key_algorithm.is_none_or(|named| named == algorithm.into());
@@ -97,14 +94,13 @@ fn algorithm(key: &Jwk) -> Option<Algorithm> {
 }
 
 fn why(error: &ErrorKind) -> &'static str {
-    let known = [
-        (ErrorKind::InvalidAlgorithm, "the token is signed with another algorithm than its key is for"),
-        (ErrorKind::InvalidSignature, "the token was not signed with the key that it names"),
-        (ErrorKind::InvalidIssuer, "the token is of another issuer (iss)"),
-        (ErrorKind::InvalidAudience, "the token is for another audience (aud)"),
-    ];
-    let found = known.iter().find(|(kind, _)| kind == error);
-    found.map_or("the token must have iss, aud, sub, iat and exp, as RFC 7519 describes them", |(_, why)| why)
+    match error {
+        ErrorKind::InvalidAlgorithm => "the token is signed with another algorithm than its key is for",
+        ErrorKind::InvalidSignature => "the token was not signed with the key that it names",
+        ErrorKind::InvalidIssuer => "the token is of another issuer (iss)",
+        ErrorKind::InvalidAudience => "the token is for another audience (aud)",
+        _ => "the token must have iss, aud, sub, iat and exp, as RFC 7519 describes them",
+    }
 }
 
 impl Claims {

@@ -82,9 +82,3 @@ impl Config {
         }
     }
 }
-
-impl std::fmt::Debug for Config {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Config").field("request_timeout", &self.request_timeout).finish_non_exhaustive()
-    }
-}

@@ -3,7 +3,8 @@
 //! A tenant that is alone may use all of it. While another tenant is active, only a few of its calls run at full
 //! priority. The rest get the processor time that is left, and costly calls are throttled.
 
-use std::future::Future;
+use std::future::{Future, poll_fn};
+use std::pin::Pin;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
@@ -173,12 +174,14 @@ pub struct Meter {
 }
 
 impl Meter {
-    /// Runs `work` and charges its time.
-    pub fn charge<T>(&self, work: impl FnOnce() -> T) -> T {
-        let begun = self.clock.thread_time();
-        let result = work();
-        self.throttle.charge(self.clock.thread_time().saturating_sub(begun));
-        result
+    /// Runs `work`, and charges the processor time of each poll to the tenant.
+    pub fn charge<F: Future + Unpin>(self, mut work: F) -> impl Future<Output = F::Output> {
+        poll_fn(move |context| {
+            let begun = self.clock.thread_time();
+            let polled = Pin::new(&mut work).poll(context);
+            self.throttle.charge(self.clock.thread_time().saturating_sub(begun));
+            polled
+        })
     }
 }
 

@@ -8,14 +8,9 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, MetricEncod
 use prometheus_client::metrics::MetricType;
 
 /// Writes metric families. A family and its help text appear even if it has no samples.
-pub struct MetricsEncoder<'a>(DescriptorEncoder<'a>);
+pub struct MetricsEncoder<'a>(pub DescriptorEncoder<'a>);
 
-impl<'a> MetricsEncoder<'a> {
-    /// Wraps the Prometheus `encoder`.
-    pub fn new(encoder: DescriptorEncoder<'a>) -> Self {
-        MetricsEncoder(encoder)
-    }
-
+impl MetricsEncoder<'_> {
     /// Writes a gauge without labels.
     pub fn gauge(&mut self, name: &str, help: &str, value: u64) -> Result<(), Error> {
         self.0.encode_descriptor(name, help, None, MetricType::Gauge)?.encode_gauge(&value)

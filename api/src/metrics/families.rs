@@ -181,7 +181,7 @@ fn queues(encoder: &mut MetricsEncoder<'_>, app: &App, gauges: &Gauges) -> Resul
 }
 
 fn sites(encoder: &mut MetricsEncoder<'_>, meters: &SiteMeters) -> Result<(), Error> {
-    let degraded = Degraded::ALL.map(|reason| (reason.as_str(), &meters.degraded[reason as usize]));
+    let degraded = Degraded::ALL.iter().map(|&reason| (reason.as_str(), &meters.degraded[reason as usize]));
     let rows = [("none", &meters.decided)].into_iter().chain(degraded);
     let rows = rows.map(|(reason, counter)| ([("degraded", reason)], counter.get()));
     encoder.counters("proffer_site_decisions", "Decisions that the pages of sites asked for.", rows)?;
@@ -194,7 +194,7 @@ fn sites(encoder: &mut MetricsEncoder<'_>, meters: &SiteMeters) -> Result<(), Er
         [("stored", &meters.opt_outs_stored), ("retried", &meters.opt_outs_retried), ("lost", &meters.opt_outs_lost)];
     let rows = rows.into_iter().map(|(result, counter)| ([("result", result)], counter.get()));
     encoder.counters("proffer_site_opt_outs", "Opt-outs that the pages of sites sent.", rows)?;
-    let rows = Fault::ALL.into_iter().map(|fault| ([("kind", fault.as_str())], meters.faults[fault as usize].get()));
+    let rows = Fault::ALL.iter().map(|&fault| ([("kind", fault.as_str())], meters.faults[fault as usize].get()));
     encoder.counters("proffer_site_faults", "Signs that a page, a site or a proxy is set up wrongly.", rows)
 }
 

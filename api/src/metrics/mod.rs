@@ -6,9 +6,8 @@ mod families;
 
 use std::sync::Arc;
 
-use axum::body::Body;
-use axum::http::{HeaderValue, header};
-use axum::response::Response;
+use axum::http::header;
+use axum::response::IntoResponse;
 use proffer_cluster::client::gauges::Gauges;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
@@ -31,7 +30,7 @@ struct Scrape {
 
 impl Collector for Scrape {
     fn encode(&self, encoder: DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {
-        families::write(&mut MetricsEncoder::new(encoder), &self.app, &self.gauges)
+        families::write(&mut MetricsEncoder(encoder), &self.app, &self.gauges)
     }
 }
 
@@ -43,9 +42,7 @@ pub async fn scrape(ctx: Arc<RequestContext>) -> HandlerResult {
     registry.register_collector(Box::new(Scrape { app: Arc::clone(&ctx.app), gauges }));
     let mut text = String::new();
     encode(&mut text, &registry).expect("a string takes everything");
-    let mut response = Response::new(Body::from(text));
-    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(CONTENT_TYPE));
-    Ok(response)
+    Ok(([(header::CONTENT_TYPE, CONTENT_TYPE)], text).into_response())
 }
 
 /// Adds `GET /metrics`.

@@ -28,7 +28,7 @@ use crate::response::{FailedRoute, Pause, add_common_headers};
 use crate::sites;
 
 /// The HTTP interface of a node. Cheap to clone.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct Interface {
     app: Arc<App>,
     router: Router,

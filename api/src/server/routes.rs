@@ -31,7 +31,7 @@ pub(crate) fn all() -> Routes {
         metrics::routes,
         admin::cluster_routes,
     ];
-    parts.into_iter().fold(Routes::new(), |routes, add| add(routes))
+    parts.into_iter().fold(Routes::default(), |routes, add| add(routes))
 }
 
 /// Returns the description of every route.

@@ -27,12 +27,6 @@ pub struct Starting {
     handle: OnceLock<Handle>,
 }
 
-impl std::fmt::Debug for Starting {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Starting").finish_non_exhaustive()
-    }
-}
-
 impl Starting {
     /// Creates the interface of a node that has no cluster yet.
     pub fn new(entropy: Arc<dyn Entropy>) -> Self {

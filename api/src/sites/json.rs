@@ -45,7 +45,7 @@ impl Lenient for Value {
             Value::Number(number) if number.fract() == 0.0 && number.abs() < 2f64.powi(53) => {
                 Some(number.to_string().into())
             }
-            Value::Null | Value::Bool(_) | Value::Number(_) | Value::Text(_) | Value::List(_) | Value::Map(_) => None,
+            _ => None,
         }
     }
 

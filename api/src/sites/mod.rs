@@ -14,7 +14,6 @@ mod shares;
 mod visit;
 mod web;
 
-use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::{Arc, OnceLock};
 
@@ -68,7 +67,7 @@ impl Endpoint {
     fn of<'a>(path: &'a str, query: &'a QueryParams) -> Option<(Self, Option<&'a str>)> {
         match path.split('/').skip(1).collect::<Vec<_>>()[..] {
             ["ee", ref rest @ ..] => Some((Endpoint::Alloy(alloy::Action::of(rest)?), query.get("configId"))),
-            ["web", "v1", site_key, action] => Some((Endpoint::Web(web::Action::of(action)?), Some(site_key))),
+            ["web", "v1", site_key, action] => Some((Endpoint::Web(web::Action::parse(action)?), Some(site_key))),
             ["kevel", site_key, ref rest @ ..] => Some((Endpoint::Kevel(kevel::Action::of(rest)?), Some(site_key))),
             ref all @ ["udb", network, ..] => Some((Endpoint::Kevel(kevel::Action::of(all)?), Some(network))),
             ref all => Some((Endpoint::Kevel(kevel::Action::of(all)?), None)),
@@ -179,7 +178,7 @@ async fn pass(app: &Arc<App>, parts: Parts, body: &mut Body, origin: &mut Option
     };
     check_host(app, &view, &site, &parts.headers)?;
     // A pixel needs no origin: its token is the proof, and mail programs fire it from anywhere.
-    let is_pixel = matches!(&endpoint, Endpoint::Kevel(action) if action.is_pixel());
+    let is_pixel = matches!(endpoint, Endpoint::Kevel(kevel::Action::Pixel(_)));
     let foreign =
         origin.take_if(|origin| !origin.to_str().is_ok_and(|text| site.body.allows_origin(text))).filter(|_| !is_pixel);
     let key = (site.body.kind == SiteKind::Kevel).then(|| kevel::api_key(&parts.headers)).flatten();
@@ -296,10 +295,7 @@ async fn run(endpoint: Endpoint, visit: Visit, parsed: Option<Value>) -> Handler
     let background = app.config.background.as_ref().filter(|_| ticket.is_none_or(|ticket| ticket.is_background));
     let mut response = match (background, ticket.and_then(|ticket| ticket.meter(app))) {
         (Some(runtime), _) => Box::pin(fairness::run_on(runtime, work)).await?,
-        (None, Some(meter)) => {
-            let mut work = pin!(work);
-            poll_fn(|context| meter.charge(|| work.as_mut().poll(context))).await?
-        }
+        (None, Some(meter)) => meter.charge(pin!(work)).await?,
         (None, None) => work.await?,
     };
     if response.size_hint().exact().is_some_and(|bytes| bytes > SMALL_ANSWER_BYTES as u64) {

@@ -23,20 +23,13 @@ use crate::sites::visit::Visit;
 use crate::wire::answer::Content;
 use crate::wire::field::{Limit, Name, is_placeholder};
 
-/// The endpoint that the last segment of the path names.
-#[derive(Clone, Copy)]
-pub(super) enum Action {
-    Decide,
-    Events,
-}
-
-impl Action {
-    pub(super) fn of(word: &str) -> Option<Self> {
-        match word {
-            "decide" => Some(Action::Decide),
-            "events" => Some(Action::Events),
-            _ => None,
-        }
+choice! {
+    /// The endpoint that the last segment of the path names.
+    pub enum Action {
+        /// Returns offers for the slots of a page.
+        Decide => "decide",
+        /// Records impressions, clicks and dismissals.
+        Events => "events",
     }
 }
 

@@ -53,9 +53,7 @@ pub fn call_key(route: &str, key: &str, body: &Value) -> CallKey {
             rest.remove(MEMBER);
             Value::Map(rest.into())
         }
-        Value::Null | Value::Bool(_) | Value::Number(_) | Value::Text(_) | Value::List(_) | Value::Map(_) => {
-            body.clone()
-        }
+        _ => body.clone(),
     };
     let written = serde_json::to_vec(&Json(&canonical)).expect("values can be written");
     CallKey { key: xxh3_128(format!("{route}\0{key}").as_bytes()), body: xxh3_64(&written) }

@@ -256,55 +256,37 @@ const JSON_ITEM: &str = schema!("json-content-item");
 /// Returns an item's schema and data.
 fn data<'a>(item: &Item<'a>, shape: Shape<'a>) -> (&'static str, Data<'a>) {
     let (content, content_type) = (item.content.value(), item.creative.body.content_type.as_str());
+    let as_given = || Body::Content { content: content.clone() };
+    let as_text = |text: String| Body::Content { content: Value::text(text) };
+    let json_offer = |json: &str| (schema!(offer "json"), "application/json", as_text(without_markup(json)));
     let (schema, format, body) = match shape {
-        Shape::Offer => {
-            let as_given = Body::Content { content: content.clone() };
-            match (content.as_text(), Escape::of(content_type)) {
-                _ if item.image_url().is_some() => {
-                    (schema!(offer "imagelink"), content_type, Body::Image { url: content.clone() })
-                }
-                (Some(_), Escape::Html) => (schema!(offer "html"), "text/html", as_given),
-                (Some(text), Escape::Json) => (
-                    schema!(offer "json"),
-                    "application/json",
-                    Body::Content { content: Value::text(without_markup(text)) },
-                ),
-                // Many pages insert every item as HTML, whatever its format.
-                (Some(text), Escape::None) if text.contains('<') => (
-                    schema!(offer "html"),
-                    "text/html",
-                    Body::Content { content: Value::text(Escape::Html.apply(text)) },
-                ),
-                (Some(_), Escape::None) => (schema!(offer "text"), "text/plain", as_given),
-                // Pages of Offer Decisioning parse the JSON themselves.
-                (None, _) => {
-                    let text = serde_json::to_string(&Json(content)).expect("values can be written");
-                    (
-                        schema!(offer "json"),
-                        "application/json",
-                        Body::Content { content: Value::text(without_markup(&text)) },
-                    )
-                }
+        Shape::Offer => match (content.as_text(), Escape::of(content_type)) {
+            _ if item.image_url().is_some() => {
+                (schema!(offer "imagelink"), content_type, Body::Image { url: content.clone() })
             }
-        }
+            (Some(_), Escape::Html) => (schema!(offer "html"), "text/html", as_given()),
+            (Some(text), Escape::Json) => json_offer(text),
+            // Many pages insert every item as HTML, whatever its format.
+            (Some(text), Escape::None) if text.contains('<') => {
+                (schema!(offer "html"), "text/html", as_text(Escape::Html.apply(text)))
+            }
+            (Some(_), Escape::None) => (schema!(offer "text"), "text/plain", as_given()),
+            // Pages of Offer Decisioning parse the JSON themselves.
+            (None, _) => json_offer(&serde_json::to_string(&Json(content)).expect("values can be written")),
+        },
         Shape::Content | Shape::DomAction(_) => match (item.html(), shape) {
             (Some(html), Shape::DomAction(selector)) => (
                 schema!("dom-action"),
                 "text/html",
                 Body::DomAction { r#type: "setHtml", selector, content: Some(html) },
             ),
-            (Some(html), _) => (HTML_ITEM, "text/html", Body::Content { content: Value::text(html) }),
+            (Some(html), _) => (HTML_ITEM, "text/html", as_text(html)),
             (None, _) => {
-                let parsed = content.as_text().and_then(|text| value::read(text.as_bytes()).ok());
-                (
-                    JSON_ITEM,
-                    "application/json",
-                    Body::Content {
-                        content: parsed
-                            .or_else(|| content.as_text().map(|text| Value::text(without_markup(text))))
-                            .unwrap_or_else(|| content.clone()),
-                    },
-                )
+                let parse = |text: &str| match value::read(text.as_bytes()) {
+                    Ok(content) => Body::Content { content },
+                    Err(_) => as_text(without_markup(text)),
+                };
+                (JSON_ITEM, "application/json", content.as_text().map_or_else(as_given, parse))
             }
         },
     };

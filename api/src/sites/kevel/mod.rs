@@ -33,7 +33,7 @@ impl Action {
         match parts {
             ["api", "v2"] => Some(Action::Decide),
             ["udb", _network, call @ ..] => UserCall::of(call).map(Action::User),
-            [name] => Pixel::of(name).map(Action::Pixel),
+            [name] => Pixel::parse(name).map(Action::Pixel),
             _ => None,
         }
     }
@@ -44,10 +44,6 @@ impl Action {
             Action::Pixel(_) => Method::GET,
             Action::User(call) => call.method(),
         }
-    }
-
-    pub(super) fn is_pixel(&self) -> bool {
-        matches!(self, Action::Pixel(_))
     }
 }
 

@@ -3,6 +3,7 @@
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use proffer_engine::catalog::outcomes::{CLICK, IMPRESSION};
+use proffer_engine::choice;
 use proffer_engine::keys::{Micros, OutcomeKey};
 
 use crate::context::request::HandlerResult;
@@ -15,21 +16,12 @@ use crate::sites::visit::Visit;
 const GIF: &[u8] =
     b"GIF89a\x01\0\x01\0\x80\0\0\0\0\0\0\0\0!\xf9\x04\x01\0\0\0\0,\0\0\0\0\x01\0\x01\0\0\x02\x02D\x01\0;";
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(in crate::sites) enum Pixel {
-    Impression,
-    Click,
-    Event,
-}
-
-impl Pixel {
-    pub(super) fn of(name: &str) -> Option<Self> {
-        match name {
-            "i.gif" => Some(Pixel::Impression),
-            "r" => Some(Pixel::Click),
-            "e.gif" => Some(Pixel::Event),
-            _ => None,
-        }
+choice! {
+    /// A tracking URL of an ad, named by the last segment of its path.
+    pub enum Pixel {
+        Impression => "i.gif",
+        Click => "r",
+        Event => "e.gif",
     }
 }
 
