@@ -39,10 +39,10 @@ use crate::wire::value::parsed_bytes;
 /// A handler of any route.
 type Handler = dyn Fn(Arc<RequestContext>) -> BoxFuture<'static, HandlerResult> + Send + Sync;
 
-/// The decoded parameters of a path; `None` if one is not UTF-8.
+/// The decoded parameters of a path; `None` if a parameter is not UTF-8.
 type PathParams = Option<Vec<(String, String)>>;
 
-/// Headers that may appear only once. Given two, a proxy and this node might trust different ones.
+/// Headers that a request may have only once. Otherwise a proxy and this node might trust different values.
 const SINGLE_HEADERS: [&str; 4] = ["X-API-Key", "Authorization", "X-Tenant-Id", "Idempotency-Key"];
 
 /// A builder that collects routes with their handlers.
@@ -51,9 +51,9 @@ pub struct Routes {
     router: Router<Arc<App>>,
     /// The served routes, in order.
     pub declared: Vec<Route>,
-    /// The routes about customers whose path has no parameter. They take most calls, and need no router.
+    /// The customer routes without path parameters. They get most of the traffic, so they bypass the router.
     pub(crate) hot: Vec<Arc<Gated>>,
-    /// The tag of the routes that are added next.
+    /// The API reference section of the routes that are added next.
     tag: Option<Tag>,
 }
 
@@ -68,7 +68,7 @@ impl Routes {
         self.declared.push(route);
     }
 
-    /// Serves `route` behind the gate.
+    /// Adds a route whose calls are authenticated, admitted and time-limited before `handler` runs.
     ///
     /// # Panics
     /// If the route is already served.
@@ -79,7 +79,7 @@ impl Routes {
         self.add_gated(route, Box::new(move |ctx| Box::pin(handler(ctx))))
     }
 
-    /// Adds a route. It is not generic, so the gate is compiled once for all routes.
+    /// Adds a route with a boxed handler. This function is not generic, so the gate is compiled once for all routes.
     fn add_gated(mut self, route: Route, handler: Box<Handler>) -> Self {
         let gated = Arc::new(Gated { route, index: RouteIndex(self.declared.len()), handler });
         self.declare(route);
@@ -95,7 +95,7 @@ impl Routes {
         self
     }
 
-    /// Serves an open route without the gate.
+    /// Adds a route that anybody may call, without authentication or admission checks.
     ///
     /// # Panics
     /// If the route is already served.
@@ -150,7 +150,7 @@ pub(crate) struct Gated {
 }
 
 impl Gated {
-    /// Takes a request through the gate to the handler.
+    /// Authenticates and admits a request, runs the route's handler, and returns the response.
     pub(crate) async fn answer(self: &Arc<Self>, app: &Arc<App>, path: PathParams, request: Request) -> Response {
         let route = &self.route;
         let (parts, mut body) = request.into_parts();
@@ -223,7 +223,7 @@ async fn work(ctx: RequestContext, route: &Route, handler: &Handler) -> Result<R
     Ok(response)
 }
 
-/// Answers a bulk call. It can take minutes, so it ends when its caller loses the right to it.
+/// Runs the handler of a bulk call, which can take minutes. Stops early if the caller's key or token becomes invalid.
 async fn answer_until_revoked(ctx: RequestContext, route: &Route, handler: &Handler) -> Result<Response, Problem> {
     let (app, headers) = (Arc::clone(&ctx.app), ctx.headers.clone());
     let revoked = async {
@@ -246,7 +246,7 @@ async fn answer_until_revoked(ctx: RequestContext, route: &Route, handler: &Hand
     }
 }
 
-/// Renders a problem, and marks a 429 for a pause.
+/// Converts a handler's result to a response. A 429 also gets a [`Pause`], which delays the connection's next call.
 fn finish(route: &Route, answered: Result<Response, Problem>) -> Response {
     let mut response = answered.unwrap_or_else(Problem::into_response);
     if response.status().is_server_error() {
@@ -361,7 +361,7 @@ async fn pass(
     Ok(ctx)
 }
 
-/// Returns true if a write is to be answered when it is in force on every node.
+/// Returns true if the query has `wait=all`: the response must wait until the write is in force on every node.
 fn is_everywhere(query: &mut QueryParams) -> Result<bool, Problem> {
     match query.take("wait").as_deref() {
         None => Ok(false),
@@ -405,8 +405,8 @@ fn least_revision(headers: &HeaderMap) -> Result<Option<Revision>, Problem> {
     revision.map(Some).ok_or_else(fault)
 }
 
-/// Returns true while the node has no catalog, as after a restart without a majority. The node cannot check keys then,
-/// so it shows anybody why it is not ready. Those reasons name no tenant.
+/// Returns true while the node has no catalog, such as after a restart without a quorum. The node cannot check API
+/// keys then, so it shows every caller why it is not ready. These reasons name no tenant.
 pub(crate) fn knows_no_keys(handle: &Handle) -> bool {
     handle.revision().0 == 0
 }

@@ -18,7 +18,7 @@ pub fn entity_id(prefix: &str, now: Timestamp, entropy: &dyn Entropy) -> String 
     prefix.chars().chain(digits).collect()
 }
 
-/// Returns the client's request id if it has 1–128 visible ASCII characters, or else a random one. A counter would show strangers the node's traffic.
+/// Returns the client's request id if it has 1–128 visible ASCII characters, or else a new random id.
 pub fn request_id(headers: &HeaderMap, entropy: &dyn Entropy) -> HeaderValue {
     if let Some(given) = headers.get(REQUEST_ID).filter(|id| is_sane(id.as_bytes())) {
         return given.clone();

@@ -11,13 +11,13 @@ pub const DISCARD_BYTES_MAX: usize = 2 * BULK_BODY_BYTES_MAX;
 pub const DISCARD_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time limit for dropping an unwanted body, including the pauses of [`DISCARD_TIME_PER_MIB`].
 pub const PACED_DISCARD_TIMEOUT: Duration = Duration::from_secs(10);
-/// Pause for each MiB of an unwanted body after the first, while the node serves customers. Such bodies take turns.
+/// Pause after each further MiB that is read and dropped of a refused body, while the node serves customers.
 pub const DISCARD_TIME_PER_MIB: Duration = Duration::from_millis(20);
 /// Maximum nesting depth of a catalog import, which wraps each entity in a list inside an object.
 pub const CATALOG_DEPTH_MAX: usize = JSON_DEPTH_MAX + 2;
-/// Largest body of a bulk request: rows of a schema, an import.
+/// Maximum body size of a bulk request, such as an import or the rows of a schema.
 pub const BULK_BODY_BYTES_MAX: usize = 32 * 1024 * 1024;
-/// One client may hold this many times as many connections as are still free.
+/// Limits one client's connections, as a multiple of the number of connections that are still free.
 pub const CONNECTIONS_OF_ONE: usize = 9;
 /// Number of concurrent customer calls that a node admits, however busy its processors are.
 pub const CALLS_AT_ONCE: usize = 64;
@@ -25,9 +25,9 @@ pub const CALLS_AT_ONCE: usize = 64;
 pub const LOAD_POLL: Duration = Duration::from_millis(5);
 /// Scheduling delay above which calls count as waiting for a processor. The node then admits fewer calls.
 pub const LATE: Duration = Duration::from_millis(15);
-/// The delay must stay above [`LATE`] for this long first, as in CoDel (RFC 8289).
+/// Time for which the scheduling delay must exceed [`LATE`] before fewer calls are admitted, as in CoDel (RFC 8289).
 pub const LATE_FOR: Duration = Duration::from_millis(100);
-/// For this long after an overload, a single delay above [`LATE`] is enough to lower the limit again.
+/// Time after an overload during which a single scheduling delay above [`LATE`] lowers the concurrency limit again.
 pub const OVERLOAD_MEMORY: Duration = Duration::from_millis(1_600);
 /// Suggested retry delay when a node is overloaded.
 pub const BUSY_RETRY_AFTER_MS: u64 = 200;
@@ -46,13 +46,13 @@ pub const UPLOADS_PER_TENANT: usize = 4;
 pub const OPEN_CALLS_PER_TENANT: usize = 4_096;
 /// A request body above this size is handled at low priority, and throttled while other tenants are busy.
 pub const SMALL_BODY_BYTES: usize = 16 * 1024;
-/// Maximum bytes of one tenant's large responses that wait for their clients on a node. The last one may overshoot.
+/// Maximum bytes of one tenant's large responses that a node buffers for slow clients. One response may exceed it.
 pub const UNREAD_BYTES_PER_TENANT: usize = 256 * 1024 * 1024;
-/// A response above this size counts toward [`UNREAD_BYTES_PER_TENANT`]. A stream buffers only one line this large.
+/// Response size above which a response counts toward [`UNREAD_BYTES_PER_TENANT`].
 pub const SMALL_ANSWER_BYTES: usize = 64 * 1024;
 /// Number of a tenant's calls per processor that run at full priority while another tenant is active.
 pub const FOREGROUND_CALLS_PER_PROCESSOR: usize = 16;
-/// Number of a tenant's further calls per processor that run at low priority.
+/// Number of a tenant's calls per processor that run at low priority once its full-priority permits are in use.
 pub const OVERFLOW_CALLS_PER_PROCESSOR: usize = 32;
 /// Maximum number of a tenant's concurrent heavy calls (large, or not about a customer) while another tenant is active.
 pub const HEAVY_CALLS_PER_TENANT: usize = 2;
@@ -66,37 +66,37 @@ pub const PARSED_BYTES_MAX: usize = 128 * 1024 * 1024;
 pub const PARSED_CATALOG_BYTES_MAX: usize = 4 * PARSED_BYTES_MAX;
 /// Number of concurrent decisions of one batch. It is far below a shard's capacity.
 pub const BATCH_IN_FLIGHT: usize = 8;
-/// Number of concurrent decisions of a batch of dry runs or explanations, which copy the data that they read.
+/// Number of concurrent decisions in a batch of dry runs or explanations. It is low because they copy their inputs.
 pub const BATCH_COPIES_IN_FLIGHT: usize = 2;
 /// Number of customers between two progress lines of a batch.
 pub const BATCH_LINES_PROGRESS: u64 = 1_000;
 /// Maximum number of a batch's lines that are buffered for its client.
 pub const BATCH_LINES_WAITING: usize = 64;
-/// A batch ends if its client reads no line for this long.
+/// Time after which a batch is aborted if its client reads no line.
 pub const BATCH_STALLED: Duration = Duration::from_secs(30);
-/// Maximum number of attempts for one customer of a batch while no node answers or accepts more calls.
+/// Maximum number of attempts for one customer of a batch, while the cluster is unavailable or overloaded.
 pub const BATCH_TRIES: u32 = 6;
 /// Delay before a batch's second attempt for a customer. It doubles for each further attempt.
 pub const BATCH_RETRY: Duration = Duration::from_millis(100);
-/// A batch ends after this many consecutive customers for whom all attempts failed.
+/// Number of consecutive customers whose attempts all fail before a batch is aborted.
 pub const BATCH_UNAVAILABLE_MAX: u32 = 16;
 /// Suggested retry delay when a node has no capacity for a bulk request.
 pub const BULK_RETRY_AFTER_MS: u64 = 1_000;
 /// Delay of the next call on a connection whose bulk request was refused.
 pub const BULK_BUSY_PAUSE: Duration = Duration::from_millis(BULK_RETRY_AFTER_MS);
-/// Deepest nesting of lists and objects in a body.
+/// Maximum nesting depth of lists and objects in a request body.
 pub const JSON_DEPTH_MAX: usize = 32;
-/// Time an ordinary request may take, unless configured.
+/// Default time limit of a request that is not a bulk request.
 pub const REQUEST_TIMEOUT: Duration = Duration::from_millis(2_000);
-/// A call whose body arrives within this time, under the same catalog, has its key checked only once.
+/// Time for which a call's API key check stays valid. The key is checked again if the body takes longer to arrive.
 pub const KEY_CHECK_FRESH: Duration = Duration::from_micros(200);
-/// Timeout multiplier for catalog changes. An exclusion waits for the lease of a stopped node, and for an election if that node led the catalog.
+/// Multiplies the request timeout for catalog writes, which may wait for a stopped node's lease and for an election.
 pub const AUTHOR_PATIENCE: u32 = 3;
-/// Time before its deadline at which a write stops waiting for other nodes. This leaves time to report that it is written.
+/// Time before its deadline at which a write stops waiting for other nodes, so that it can still send a response.
 pub const LAST_WORD: Duration = Duration::from_millis(20);
 /// Suggested retry delay for a call that was lost in transit.
 pub const LOST_RETRY_AFTER_MS: u64 = 100;
-/// Time that a profile which has been written may take to be read back for the answer.
+/// Time limit for reading a profile back after a write, to return it in the response.
 pub const READ_BACK_TIMEOUT: Duration = Duration::from_millis(200);
 /// Suggested retry delay when a node is recovering.
 pub const STARTING_RETRY_AFTER_MS: u64 = 1_000;
@@ -114,7 +114,7 @@ pub const IMPORT_TIMEOUT: Duration = Duration::from_secs(600);
 pub const CUSTOMER_ID_BYTES_MAX: usize = 256;
 /// Maximum `limit` of a decision or of one slot.
 pub const PROPOSITIONS_LIMIT_MAX: u32 = 50;
-/// Maximum number of propositions in one answer, over all its slots. More would not fit into a `recommendationId`.
+/// Maximum number of propositions in one response, over all slots. More would not fit into a `recommendationId`.
 pub const PROPOSITIONS_MAX: u32 = 150;
 /// Maximum number of slots in one Adobe request.
 pub const PROPOSITION_REQUESTS_MAX: usize = 30;
@@ -126,9 +126,9 @@ pub const RECOMMENDATION_ID_BYTES_MAX: usize = 8 * 1024;
 pub const IDEMPOTENCY_KEY_BYTES_MAX: usize = 256;
 /// Maximum number of attributes in one request or profile. Context values have the same limit.
 pub const ATTRIBUTES_MAX: usize = 1_000;
-/// Maximum number of offers that a request may exclude. Creatives have the same limit.
+/// Maximum number of offers, and of creatives, that a request may exclude.
 pub const EXCLUDES_MAX: usize = 1_000;
-/// Longest name of an attribute, segment, session and the like, in bytes.
+/// Maximum length in bytes of a name, such as that of an attribute, a segment or a session.
 pub const NAME_BYTES_MAX: usize = 256;
 /// Longest request id taken from a client, in bytes.
 pub const REQUEST_ID_BYTES_MAX: usize = 128;
@@ -142,16 +142,16 @@ pub const BAD_LINES_MAX: usize = 100;
 pub const BULK_LINES_MAX: usize = 500_000;
 /// Maximum time by which the timestamp of an outcome may be ahead of the cluster's clock.
 pub const TIMESTAMP_AHEAD_MS_MAX: i64 = 5 * 60 * 1_000;
-/// Largest `conversionValue`, either side of 0, before and after its conversion to the reporting currency.
+/// Maximum absolute `conversionValue`, both before and after its conversion to the reporting currency.
 pub const CONVERSION_VALUE_MAX: f64 = 1e9;
 
-/// Number of sampled decisions that could have proposed an offer before it is reported as never proposed.
+/// Minimum number of sampled decisions that could have proposed an offer, before a report calls it never proposed.
 pub const NEVER_PROPOSED_SAMPLES_MIN: u32 = 50;
 /// Maximum number of entries in a page of the audit trail.
 pub const AUDIT_PAGE_MAX: u64 = 1_000;
 /// Maximum number of changes in one what-if.
 pub const WHAT_IF_CHANGES_MAX: usize = 100;
-/// Maximum number of offers that a what-if report lists. Caps have the same limit.
+/// Maximum number of offers, and of caps, that a what-if report lists.
 pub const WHAT_IF_OFFERS_MAX: usize = 200;
 /// Default number of customers in a what-if sample.
 pub const WHAT_IF_PROFILES: u32 = 1_000;
@@ -178,13 +178,13 @@ pub const IMPORT_CHANGES_MAX: usize = 1_000;
 
 /// Maximum number of warnings that an import lists for each kind.
 pub const WARNINGS_MAX: usize = 100;
-/// Time that an answer waits for the shards to check names, types and values. A shard that takes longer is left out.
+/// Time that a response waits for the shards' data for its warnings. A shard that takes longer is skipped.
 pub const WARNING_TIMEOUT: Duration = Duration::from_millis(250);
 /// Maximum size of a value that an explanation shows.
 pub const COMPARED_BYTES_MAX: usize = 512;
-/// Maximum number of entities of one write that are checked against a decision's work budget.
+/// Maximum number of entities in one write that are tested for exceeding a decision's work budget.
 pub const STRESSED_MAX: usize = 100;
-/// Node ids whose names are rendered once, for headers. The name of a higher id is rendered for each answer.
+/// Number of node ids whose header values are cached. The name of a higher id is formatted for each response.
 pub const NODE_NAMES_KEPT: u64 = 1_024;
 
 /// Maximum body size of a call to a site. A browser's beacon has at most 64 KiB.
@@ -195,7 +195,7 @@ pub const SITE_EVENTS_MAX: usize = 10;
 pub const IDENTITIES_MAX: usize = 20;
 /// Maximum length of a customer token or an event token.
 pub const SITE_TOKEN_BYTES_MAX: usize = 8 * 1024;
-/// Maximum length of a `Host` header that is repeated in a response's URLs: a domain name and a port.
+/// Maximum length in bytes of a `Host` header that is copied into a response's URLs: a domain name and a port.
 pub const HOST_BYTES_MAX: usize = 253 + 6;
 /// Maximum length of the URL that a click redirects to.
 pub const CLICK_TARGET_BYTES_MAX: usize = 2 * 1024;
@@ -224,9 +224,9 @@ pub const OPT_OUT_RETRY_PAUSE: Duration = Duration::from_secs(1);
 pub const RETRYING_CALLS_PER_TENANT: usize = 4_096;
 /// Maximum number of one tenant's visitors per day that a node counts as learning evidence.
 pub const EVIDENCE_VISITORS_MAX: usize = 900_000;
-/// Maximum number of callers whose rates a node tracks for all sites. Further callers have only their site's limits.
+/// Maximum number of site callers whose rates a node tracks. Further callers are limited only by their site's rate.
 pub const SITE_RATES_MAX: usize = 1 << 20;
-/// Units of a global cap that a caller of a site may take, however small its share is.
+/// Minimum number of a global cap's units that one caller of a site may use, however small its percentage is.
 pub const SHARE_UNITS_MIN: u64 = 5;
-/// Counts of callers' units that a node keeps for one tenant. Beyond that, it forgets the callers who took least.
+/// Maximum number of per-caller cap counters for one tenant on a node. The callers who used least are evicted first.
 pub const SHARE_COUNTS_MAX: usize = 1 << 15;

@@ -29,7 +29,7 @@ pub enum Problem {
     Invalid(Vec<Fault>),
     /// Some lines of a bulk body are invalid, so nothing was stored.
     InvalidLines {
-        /// The first of the invalid lines.
+        /// The first invalid lines, each with its errors.
         lines: Vec<BadLine>,
         /// Total number of invalid lines.
         count: usize,
@@ -38,7 +38,7 @@ pub enum Problem {
     Unauthenticated(&'static str),
     /// The caller's roles do not allow the request.
     Forbidden(String),
-    /// No such route or entity.
+    /// The route or the entity does not exist.
     NotFound(String),
     /// The route exists, but not with this method.
     MethodNotAllowed,
@@ -49,22 +49,22 @@ pub enum Problem {
         /// The members of the body that cause the conflict, if any.
         faults: Vec<Fault>,
     },
-    /// A table of the tenant is full, and waiting makes no room.
+    /// The tenant has reached a storage quota, and retrying later will not help.
     QuotaExceeded(String),
-    /// The call needs more steps than its work budget has.
+    /// The request needs more evaluation steps than its work budget allows.
     OverBudget(String),
-    /// The idempotency key was used for another body.
+    /// The idempotency key was already used with a different request body.
     KeyReused,
     /// The `recommendationId` has expired; nothing was recorded.
     Expired,
     /// The entity's revision differs from the one in `If-Match`.
     RevisionMismatch(String),
-    /// The body is larger than the route takes.
+    /// The body exceeds the route's size limit.
     TooLarge {
         /// The route's maximum body size, in bytes.
         limit: usize,
     },
-    /// The body is of a type the route does not take.
+    /// The route does not accept the body's content type.
     UnsupportedMediaType {
         /// The accepted media types.
         accepted: &'static str,
@@ -82,21 +82,21 @@ pub enum Problem {
         message: String,
         /// Suggested delay before a retry, in milliseconds.
         retry_after_ms: u64,
-        /// Says if the call may have taken effect.
+        /// The effect of the failed call: applied, not applied or unknown.
         outcome: Outcome,
     },
     /// Only a part of a bulk write was applied.
     Partial {
-        /// The cause, which determines status and retryability.
+        /// The error that stopped the write. It determines the status, and whether a retry may succeed.
         cause: Box<Problem>,
         /// Number of items known to be applied.
         applied: usize,
-        /// Number of items requested.
+        /// Number of items in the request.
         asked: usize,
-        /// The first of the lines that were refused.
+        /// The first refused lines, each with its errors.
         lines: Vec<BadLine>,
     },
-    /// The time for the request ran out.
+    /// The request exceeded its time limit.
     Timeout,
     /// The response is too large to be sent from one node to another.
     AnswerTooLarge,
@@ -107,7 +107,7 @@ pub enum Problem {
 /// An invalid line of a bulk body, with its errors.
 #[derive(Clone, Debug, PartialEq, schemars::JsonSchema, Serialize, Deserialize)]
 pub struct BadLine {
-    /// The line's kind, if the body has several kinds.
+    /// The entity kind of the line, if the body contains several kinds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub kind: Option<String>,
     /// The line number, counted from 1.
@@ -119,7 +119,7 @@ pub struct BadLine {
 /// One validation error, with its location in the request.
 #[derive(Clone, Debug, PartialEq, schemars::JsonSchema, Serialize, Deserialize)]
 pub struct FaultDocument {
-    /// JSON pointer (RFC 6901) into the body; for query and headers into `/query` and `/headers`.
+    /// JSON pointer (RFC 6901) to the error in the body. It starts with `/query` or `/headers` for errors there.
     pub pointer: String,
     /// A sentence that describes the error.
     pub detail: String,
@@ -142,7 +142,7 @@ impl Problem {
         Problem::NotFound(format!("{what} does not exist"))
     }
 
-    /// Converts the problem into faults of the line that it concerns.
+    /// Converts the problem to a list of faults, to report it for one line of a bulk body.
     pub fn into_faults(self) -> Vec<Fault> {
         let detail = self.detail();
         if let Problem::Invalid(faults) | Problem::Conflict { faults, .. } = self
@@ -248,7 +248,7 @@ impl Problem {
         }
     }
 
-    /// Returns the request's effect, as far as it is known.
+    /// Returns the effect of the failed request: applied, not applied or unknown.
     pub fn outcome(&self) -> Outcome {
         match self {
             Problem::Unavailable { outcome, .. } => *outcome,
@@ -329,7 +329,7 @@ pub struct Document {
     /// The effect of the request: `applied`, `notApplied` or `unknown`.
     #[schemars(extend("enum" = ["applied", "notApplied", "unknown"]))]
     pub outcome: Cow<'static, str>,
-    /// The faults of the request.
+    /// The validation errors of the request.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub errors: Vec<FaultDocument>,
     /// The refused lines of a bulk body.

@@ -33,20 +33,20 @@ pub(crate) fn no_content() -> Response {
     StatusCode::NO_CONTENT.into_response()
 }
 
-/// Adds the headers of every response: the request id, and a ban on caching, because two tenants ask for the same URLs.
+/// Adds the request id and `Cache-Control: no-store`. Responses must not be cached, because tenants share URLs.
 pub(crate) fn add_common_headers(response: &mut Response, request_id: HeaderValue) {
     let headers = response.headers_mut();
     headers.insert(REQUEST_ID, request_id);
     headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
 }
 
-/// Adds the header with the catalog revision that contains a write.
+/// Sets `X-Catalog-Revision` to the catalog revision that a write created.
 pub(crate) fn at_revision(mut response: Response, revision: Revision) -> Response {
     response.headers_mut().insert(CATALOG_REVISION, HeaderValue::from(revision.0));
     response
 }
 
-/// The header with the catalog revision that a write made, or else the one in force for the response.
+/// The header with the catalog revision that a write created or, for other calls, the revision in force.
 pub const CATALOG_REVISION: HeaderName = HeaderName::from_static("x-catalog-revision");
 
 /// The header that names the leader of the customer's shard. Calling that node saves a hop.
@@ -55,7 +55,7 @@ pub const LEADER: HeaderName = HeaderName::from_static("proffer-leader");
 /// The header that names the answering node. From it, a client learns which of its URLs reaches a [`LEADER`].
 pub const NODE: HeaderName = HeaderName::from_static("proffer-node");
 
-/// A response extension for the owner of the client's connection: the next call on that connection must wait this long.
+/// A response extension that tells the listener to delay the connection's next request by this duration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pause(pub Duration);
 

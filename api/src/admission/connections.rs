@@ -12,13 +12,13 @@ use crate::limits::CONNECTIONS_OF_ONE;
 
 /// The node's connection limit, shared fairly between clients.
 ///
-/// One client may hold [`CONNECTIONS_OF_ONE`] times as many connections as are still free. So a lone proxy gets most of
-/// them, and some always remain for others (Choudhury and Hahne, "Dynamic queue length thresholds", 1998).
+/// One client may hold [`CONNECTIONS_OF_ONE`] times as many connections as are still free. A lone proxy thus gets
+/// most connections, and some remain for others (Choudhury and Hahne, "Dynamic queue length thresholds", 1998).
 #[derive(Debug, Default)]
 pub struct Connections {
     most: usize,
     open: Mutex<Open>,
-    /// Number of connections refused because of the limit.
+    /// Number of connections refused because the node or the client was at its connection limit.
     pub refused: Counter,
 }
 

@@ -12,9 +12,9 @@ use crate::limits::EVIDENCE_VISITORS_MAX;
 /// The daily quota of visitors per IP address whose decisions count as learning evidence.
 #[derive(Debug, Default)]
 pub struct EvidenceQuota {
-    /// The current day, and its visitors by tenant number.
+    /// The current day, and the visitors admitted on that day, by tenant number.
     today: Mutex<(Day, HashMap<u32, Admitted>)>,
-    /// Seeded randomly at startup, so that nobody can force a collision with another caller's entry.
+    /// Hashes addresses and visitors. Its random seed keeps callers from forcing collisions with other entries.
     hasher: RandomState,
 }
 
@@ -22,14 +22,14 @@ pub struct EvidenceQuota {
 struct Admitted {
     /// Hashes of the admitted pairs of address and visitor.
     visitors: HashSet<u64>,
-    /// The number of visitors of each address.
+    /// The number of admitted visitors for each hashed IP address.
     addresses: HashMap<u64, u32>,
 }
 
 impl EvidenceQuota {
-    /// Returns true if `visitor` is among the first `most` of `address` on `day`, over all sites of the tenant. A `most` of 0 is no limit.
+    /// Returns true if `visitor` is among the tenant's first `most` visitors from `address` on `day`. 0 means no limit.
     ///
-    /// A tenant's full table admits no new visitor until the next day. O(1).
+    /// Once a tenant's table is full, no new visitor is admitted until the next day. O(1).
     pub fn admits(&self, tenant: u32, address: impl Hash, visitor: &str, most: u32, day: Day) -> bool {
         if most == 0 {
             return true;

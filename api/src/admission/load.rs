@@ -21,7 +21,7 @@ pub struct Load {
     /// Number of calls that may be open in addition to [`CALLS_AT_ONCE`].
     more: AtomicUsize,
     is_watched: AtomicBool,
-    /// The last time that the limit was lowered.
+    /// The last time that the concurrency limit was lowered.
     lowered_at: Mutex<Option<Instant>>,
     /// Number of calls refused because of overload.
     pub shed: Counter,
@@ -38,7 +38,7 @@ impl Drop for LoadPermit {
 }
 
 impl Load {
-    /// Admits a call.
+    /// Admits a customer call, and returns its concurrency permit.
     ///
     /// # Errors
     /// [`Problem::Busy`] if the node is overloaded.
@@ -56,12 +56,12 @@ impl Load {
         if open < self.most() { Ok(place) } else { Err(self.refuse()) }
     }
 
-    /// Returns true if a call would be refused now.
+    /// Returns true if the node is at its concurrency limit, so that a new call would be refused.
     pub fn is_full(&self) -> bool {
         self.is_watched.load(Ordering::Relaxed) && self.open.load(Ordering::Relaxed) >= self.most()
     }
 
-    /// Counts a shed call and returns the problem to answer it with.
+    /// Counts a call that is refused because of overload, and returns its 429 problem.
     pub fn refuse(&self) -> Problem {
         self.shed.add(1);
         let message = "this node has more to do than it can".to_owned();
@@ -72,7 +72,7 @@ impl Load {
         CALLS_AT_ONCE + self.more.load(Ordering::Relaxed)
     }
 
-    /// Adapts the limit to the scheduling delay `late`, which has been too long for `late_for`. Returns `false` once monitoring can stop.
+    /// Adapts the limit to a scheduling delay of `late` that has lasted `late_for`. Returns false to stop monitoring.
     fn adapt(&self, late: Duration, late_for: Duration) -> bool {
         let (open, more) = (self.open.load(Ordering::Relaxed), self.more.load(Ordering::Relaxed));
         let mut lowered_at = self.lowered_at.lock().unwrap_or_else(PoisonError::into_inner);
@@ -91,7 +91,7 @@ impl Load {
     }
 }
 
-/// Measures how long a due task waits for a processor, as long as many calls are open.
+/// Measures the scheduling delay of tasks while many calls are open, and adapts the concurrency limit to it.
 async fn watch(load: Weak<Load>) {
     let mut late_since = None;
     loop {

@@ -26,9 +26,9 @@ pub fn parse_network(text: &str) -> Result<IpNet, &'static str> {
 /// A sign of a misconfigured proxy. All visitors behind that proxy count as one address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProxyFault {
-    /// A private address that is not trusted sends `X-Forwarded-For`.
+    /// A private address that is not a trusted proxy sends `X-Forwarded-For`.
     Undeclared,
-    /// A public address that is not trusted sends `X-Forwarded-For`. Any stranger can do that.
+    /// A public address that is not a trusted proxy sends `X-Forwarded-For`. Any client can cause this fault.
     Foreign,
     /// A trusted proxy sends no visitor address in `X-Forwarded-For`.
     Silent,
@@ -50,10 +50,10 @@ impl ProxyFault {
     }
 }
 
-/// Returns the address of the visitor whose call came from `peer`. With a fault, that is the address of `peer` itself.
+/// Returns the visitor's IP address for a call from `peer`. If a proxy is misconfigured, returns `peer` and the fault.
 ///
-/// Each proxy appends the address of its caller to `X-Forwarded-For`. So the last entry that is no trusted proxy is the visitor,
-/// and entries before it are the visitor's own claims.
+/// Each proxy appends its caller's address to `X-Forwarded-For`. The last entry that is not a trusted proxy is the
+/// visitor. Earlier entries are ignored, because the visitor can forge them.
 pub fn visitor_address(trusted: &[IpNet], peer: IpAddr, headers: &HeaderMap) -> (IpAddr, Option<ProxyFault>) {
     let peer = peer.to_canonical();
     let is_trusted = |address: &IpAddr| trusted.iter().any(|network| network.contains(address));

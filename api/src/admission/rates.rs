@@ -39,16 +39,16 @@ pub struct Rates {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Client(pub IpAddr);
 
-/// Counts the calls of each client.
+/// Enforces the rate limits of each client, by IP address and by API key.
 pub struct Throttle {
     limits: Vec<Limit>,
-    /// Seeded randomly at startup, so that nobody can choose a key that collides with another client's.
+    /// Hashes client identities. Its random seed keeps callers from choosing a key that collides with another's.
     hasher: RandomState,
-    /// The issuer whose tokens are accepted.
+    /// The identity provider whose JWTs are accepted, if one is configured.
     issuer: Option<Arc<ArcSwap<Issuer>>>,
 }
 
-/// The result of counting a call.
+/// The result of checking a call against its client's rate limits.
 #[derive(Debug, Default)]
 pub struct Counted {
     /// Rate limit headers for the response, if there are any limits.
@@ -87,7 +87,7 @@ impl clock::Clock for Boottime {
     }
 }
 
-/// Length of the IPv6 prefix that counts as one client, because one machine may own all of it.
+/// Length in bits of the IPv6 prefix that counts as one client, because one machine may own a whole /64 network.
 pub(crate) const MACHINE_BITS: u32 = 64;
 
 /// Returns an IPv4 address, or the first `bits` of an IPv6 address.
@@ -154,14 +154,14 @@ impl Throttle {
         Counted { headers, refused }
     }
 
-    /// Returns the number of rejected calls for each way of identifying clients.
+    /// Returns the number of rejected calls for each rate limit: `address` and `key`.
     pub fn refused(&self) -> impl Iterator<Item = (&'static str, u64)> {
         self.limits.iter().map(|limit| (limit.by.as_str(), limit.refused.get()))
     }
 }
 
 impl Limit {
-    /// Counts a call and returns how many more this client may make now. O(1), except for one call in [`RATES_FORGET_EVERY`].
+    /// Counts a call, and returns the number of calls that the client has left. O(1), except for a periodic sweep.
     fn count(&self, client: u64) -> Result<u32, Problem> {
         if self.asked.fetch_add(1, Ordering::Relaxed) % RATES_FORGET_EVERY == RATES_FORGET_EVERY - 1 {
             // Whoever calls with another key each time leaves no more than a second's worth of them.

@@ -20,36 +20,36 @@ use proffer_engine::time::{SECOND_MS, Timestamp};
 use crate::admission::sites::{Rate, SiteRates};
 use crate::limits::{SHARE_COUNTS_MAX, SHARE_UNITS_MIN};
 
-/// A rolling window forgets its units in this many steps.
+/// Number of steps in which the counted units of a rolling window expire.
 const WINDOW_STEPS: i64 = 8;
-/// Time within which a repeated outcome uses no further unit of a share.
+/// Time within which a repeated outcome is not counted again against a caller's share of a cap.
 const REPEAT_WINDOW: Duration = Duration::from_secs(600);
 
-/// The counts of all tenants. Each tenant has a table of its own, so that no tenant can push out another's counts.
+/// The global cap units that the callers of sites have used. Each tenant has its own table, and cannot evict another's.
 #[derive(Debug, Default)]
 pub struct Shares {
     tables: Mutex<BTreeMap<u32, Arc<Mutex<Table>>>>,
-    /// Hashes the callers' addresses for the tables. It is seeded randomly at startup.
+    /// Hashes the callers' addresses into table keys, with a seed that is random for each process.
     hasher: RandomState,
 }
 
 #[derive(Debug, Default)]
 struct Table {
     holders: BTreeMap<u64, Holder>,
-    /// The number of counts that were created since the last sweep.
+    /// The number of counters that were created since expired ones were last removed.
     added: usize,
 }
 
 /// The cap units used by one address, one signed-in customer, or all anonymous callers of one site.
 #[derive(Debug, Default)]
 struct Holder {
-    /// The units taken, in batches that each have an expiry time.
+    /// The cap units that the holder has used, in batches that each have an expiry time.
     counts: BTreeMap<(OfferKey, CapKey, Bound), Vec<(Timestamp, u64)>>,
-    /// The number of decisions in flight.
+    /// The number of the holder's decisions that are still running.
     in_flight: u64,
-    /// For each cap, the number of decisions in flight that may take none of its units.
+    /// For each cap, the number of the holder's running decisions that are barred from using that cap.
     sparing: BTreeMap<CapKey, u64>,
-    /// True for a site. The catalog bounds the number of sites, so they are never evicted.
+    /// True if the holder is a whole site. Sites are never evicted, because the catalog limits their number.
     is_site: bool,
 }
 
@@ -58,7 +58,7 @@ struct Holder {
 enum Bound {
     /// Limits the counted events in the cap's own window.
     Period,
-    /// Limits the counted events in a short stretch of a paced cap's plan.
+    /// Limits bursts: the counted events within a short interval of a paced cap's period.
     Pace,
     /// Limits the open reservations of a strict cap on clicks or conversions.
     Reserved,
@@ -72,7 +72,7 @@ impl Bound {
             .flatten()
     }
 
-    /// Returns true if each outcome uses a unit of this bound, and false if each proposition does.
+    /// Returns true if this limit counts reported outcomes, and false if it counts proposed offers.
     fn counts_outcomes(self, cap: &CapPlan) -> bool {
         self != Bound::Reserved && matches!(cap.count_on, Some(CountEvent::Outcome(_)))
     }
@@ -84,16 +84,16 @@ pub struct Share {
     table: Arc<Mutex<Table>>,
     holder: u64,
     percent: f64,
-    /// True if the holder is a site.
+    /// True if the share belongs to all anonymous callers of a site together.
     pub is_site: bool,
 }
 
-/// A decision in flight. Dropping the claim ends it.
+/// Registers a running decision against a caller's share of the global caps, until it is dropped.
 #[derive(Debug)]
 pub struct Claim {
-    /// The share that the decision draws on.
+    /// The share of the global caps that the decision counts against.
     pub share: Share,
-    /// The caps of which the decision may take nothing, sorted.
+    /// The caps that the decision must not use, because the caller's share of them is used up. Sorted.
     pub spared: Vec<CapKey>,
 }
 
@@ -102,7 +102,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Shares {
-    /// Returns the share of `holder` in the caps of the tenant with this number; `None` if `percent` is 100, which bounds nothing.
+    /// Returns the share of `holder` in a tenant's global caps; `None` if `percent` is 100, which means no limit.
     pub fn of(&self, tenant: u32, holder: impl Hash, percent: f64, is_site: bool) -> Option<Share> {
         (percent < 100.0).then(|| {
             let table = Arc::clone(lock(&self.tables).entry(tenant).or_default());
@@ -112,8 +112,8 @@ impl Shares {
 }
 
 impl Share {
-    /// Registers a decision in flight, and finds the caps that it may not use. O(the holder's counts), or O(global
-    /// caps) with [`SHARE_UNITS_MIN`] of the holder's decisions in flight.
+    /// Registers a running decision, and finds the caps that it must not use. O(the holder's counters), or O(global
+    /// caps) once [`SHARE_UNITS_MIN`] of the holder's decisions are running.
     pub fn claim(self, view: &TenantView, now: Timestamp) -> Claim {
         let mut table = lock(&self.table);
         let holder = table.holder(&self, now);
@@ -140,7 +140,7 @@ impl Share {
         Claim { share: self, spared }
     }
 
-    /// Returns the number of events that the holder may have under `bound`. A budget of money counts in actions.
+    /// Returns the maximum number of events that `bound` allows the holder. A money budget is converted to actions.
     fn units(&self, cap: &CapPlan, bound: Bound) -> u64 {
         let actions = (cap.limit / cap.cost.max(1)) as f64;
         // A burst moves the worth of a unit by its size over 2 √budget. A share of √budget moves it equally little for every budget.
@@ -148,7 +148,7 @@ impl Share {
         ((whole * self.percent / 100.0) as u64).max(SHARE_UNITS_MIN)
     }
 
-    /// Returns the time until which a unit of [`Bound::Period`] or [`Bound::Pace`] that is taken at `now` counts.
+    /// Returns the expiry time of a cap unit that is used at `now`, for [`Bound::Period`] or [`Bound::Pace`].
     fn expiry(&self, view: &TenantView, offer: OfferKey, cap: &CapPlan, bound: Bound, now: Timestamp) -> Timestamp {
         let calendar = view.snapshot.calendar();
         let plan_ms = match (cap_window(cap.per, cap.window, &calendar.frame(now)), bound) {
@@ -169,7 +169,7 @@ impl Share {
     /// Counts an outcome against `caps` of `offer` in all `shares`, which belong to one tenant.
     /// Returns false, and counts nothing, if one share has no unit left.
     ///
-    /// A shard counts a repeated outcome once. So an outcome whose `key` was counted recently passes, and `recent` remembers the keys.
+    /// Shards count a repeated outcome only once, so an outcome whose `key` is still in `recent` always passes.
     pub fn count_outcome(
         shares: &[Share],
         view: &TenantView,
@@ -248,7 +248,7 @@ impl Holder {
         batches.filter(|(until, _)| now < *until).map(|(_, units)| units).sum()
     }
 
-    /// Returns the units of the holder's largest count.
+    /// Returns the number of units in the holder's largest counter. Holders with the fewest are evicted first.
     fn weight(&self) -> u64 {
         self.counts.values().map(|batches| batches.iter().map(|(_, units)| units).sum()).max().unwrap_or(0)
     }
@@ -273,7 +273,7 @@ impl Table {
         self.added += usize::from(is_new);
     }
 
-    /// Forgets expired counts, and then the callers who took least, until half of the table is free. O(counts · log counts).
+    /// Removes expired counters, then the callers who used the fewest units, until the table is half empty. O(n log n).
     fn sweep(&mut self, now: Timestamp) {
         let mut callers = Vec::new();
         for (key, holder) in &mut self.holders {

@@ -32,22 +32,22 @@ impl Rate {
     }
 }
 
-/// Counts uses against rates, by the generic cell rate algorithm.
+/// The rate limiter of sites and their callers. It uses the generic cell rate algorithm (GCRA).
 #[derive(Debug)]
 pub struct SiteRates {
     parts: [Mutex<Part>; PARTS],
-    /// Seeded randomly at startup, so that nobody can force a collision with another caller's entry.
+    /// Hashes callers into table keys. Its random seed keeps callers from forcing collisions with other entries.
     hasher: RandomState,
 }
 
 #[derive(Debug, Default)]
 struct Part {
-    /// The time at which the uses so far fit into their rate. An entry in the past is the same as none.
+    /// For each caller, the time at which its rate limit is fully replenished. A past time equals no entry.
     fits_at: HashMap<u64, Instant>,
     swept_at: Option<Instant>,
 }
 
-/// One use that was counted, and can be given back.
+/// A receipt for one use of a rate limit, with which the use can be refunded.
 #[derive(Clone, Copy, Debug)]
 pub struct Use {
     entry: u64,
@@ -63,7 +63,7 @@ impl Default for SiteRates {
 impl SiteRates {
     /// Counts one use by `user`. Returns `None` if the use exceeds `rate`. O(1), except for a sweep.
     ///
-    /// A full table tracks a new user only if `is_kept` is set. Set it only for users whose number is bounded.
+    /// If the table is full, a new user is tracked only with `is_kept`. Set it only for users of bounded number.
     pub fn take(&self, user: impl Hash, rate: Rate, is_kept: bool) -> Option<Use> {
         if rate.count == 0 {
             return Some(Use { entry: 0, cost: Duration::ZERO });
@@ -85,7 +85,7 @@ impl SiteRates {
         Some(Use { entry, cost })
     }
 
-    /// Gives a counted use back to its rate limit.
+    /// Refunds a use, so that it no longer counts against its rate limit.
     pub fn give_back(&self, Use { entry, cost }: Use) {
         if !cost.is_zero()
             && let Some(fits_at) = self.part(entry).fits_at.get_mut(&entry)
@@ -104,11 +104,11 @@ choice! {
     pub enum Degraded {
         /// The caller has used its share of a global cap, so that cap's offer was left out.
         AddressShare => "address_share",
-        /// The site's anonymous callers have together used their share of a global cap, so its offer was left out.
+        /// The site's anonymous callers have used up their joint share of a global cap, so its offer was left out.
         SiteShare => "site_share",
         /// The call exceeded a rate limit, and got the fallback offers.
         Rate => "rate",
-        /// A table or the memory has no room for anonymous callers, so the call got the fallback offers.
+        /// A storage quota or the node's memory has no room for anonymous callers, so the call got the fallback offers.
         Room => "room",
         /// The cluster failed to decide, so the call got the fallback offers.
         Failure => "failure",
@@ -118,25 +118,25 @@ choice! {
 }
 
 choice! {
-    /// A sign that a page, a site or a proxy is misconfigured. A stranger can also cause each of these faults.
+    /// A sign that a page, a site or a proxy is misconfigured. Any outside caller can also cause each of these faults.
     pub enum Fault {
         /// A call was answered with an error.
         Error => "error",
-        /// A page asked for something that no slot matches.
+        /// A page asked for a slot that its site does not define.
         UnknownSlot => "unknown_slot",
         /// A customer token was not valid.
         CustomerToken => "customer_token",
-        /// A proxy named no visitor, or is not trusted.
+        /// A proxy sent no visitor address in `X-Forwarded-For`, or is not a trusted proxy.
         Proxy => "proxy",
     }
 }
 
-/// Counts writes that are under way. Each write holds a clone.
+/// A counter of unfinished writes. Each write holds a clone until it finishes.
 #[derive(Clone, Debug, Default)]
 pub struct Pending(Arc<()>);
 
 impl Pending {
-    /// Returns the number of writes under way.
+    /// Returns the number of unfinished writes.
     pub fn count(&self) -> usize {
         Arc::strong_count(&self.0) - 1
     }
@@ -151,19 +151,19 @@ pub struct SiteMeters {
     pub degraded: [Counter; Degraded::ALL.len()],
     /// Decisions excluded from learning because their address exceeded its daily quota of visitors.
     pub excess: Counter,
-    /// Outcomes that a shard has stored, now or before.
+    /// Number of reported outcomes that a shard has stored, including repeats.
     pub recorded: Counter,
-    /// Ignored outcome reports: those with a bad token or a forbidden outcome, beyond a cap's share, or from a bot.
+    /// Number of outcomes ignored for a bad token, a forbidden outcome type, a used-up cap share, or a bot caller.
     pub ignored: Counter,
-    /// Valid outcomes that exceeded a rate, or that no shard took in time.
+    /// Number of valid outcomes that were dropped, because of a rate limit or because no shard stored them in time.
     pub lost: Counter,
     /// Outcomes that the node has accepted, and no shard has stored yet.
     pub pending_outcomes: Pending,
-    /// Opt-outs that a shard has stored, now or before.
+    /// Number of opt-outs that a shard has stored, including repeats.
     pub opt_outs_stored: Counter,
     /// Opt-outs that failed at first, and that the node then retried.
     pub opt_outs_retried: Counter,
-    /// Opt-outs that the node gave up on.
+    /// Number of opt-outs that the node could not store, and no longer retries.
     pub opt_outs_lost: Counter,
     /// Opt-outs that the node is retrying.
     pub pending_opt_outs: Pending,

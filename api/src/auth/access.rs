@@ -16,7 +16,7 @@ use crate::response::schema_of;
 pub enum Access {
     /// Anybody may call the route, without a key or a tenant.
     Open,
-    /// The caller needs one of these roles.
+    /// The caller needs at least one of the listed roles.
     Roles(&'static [Role]),
 }
 
@@ -40,13 +40,13 @@ pub struct Contract {
     pub description: &'static str,
     /// Allowed query parameters; any other is rejected.
     pub query: &'static [&'static str],
-    /// The query parameters that are required.
+    /// The query parameters that a request must have.
     pub needs: &'static [&'static str],
     /// True if the route honors the `Idempotency-Key` header.
     pub keyed: bool,
-    /// The request body.
+    /// The format of the request body.
     pub takes: Takes,
-    /// The response body, except for problems.
+    /// The format of a successful response's body.
     pub answers: Content,
     /// The status codes of responses that are not problem documents.
     pub statuses: &'static [u16],
@@ -57,19 +57,19 @@ pub struct Contract {
 pub enum Takes {
     /// The request has no body.
     Nothing,
-    /// A required JSON object of this shape.
+    /// The body is a required JSON object of the given shape.
     Whole(fn() -> Shape),
-    /// An optional JSON object of this shape.
+    /// The body is an optional JSON object of the given shape.
     Options(fn() -> Shape),
-    /// A partial object of this shape, with only the members to change.
+    /// The body is a partial object of the given shape, with only the members to change.
     Members(fn() -> Shape),
-    /// A new entity of this kind, without the members that the server assigns.
+    /// The body is a new entity of the given kind, without the members that the server assigns.
     Entity(EntityKind),
-    /// A partial entity of this kind, with only the members to change.
+    /// The body is a partial entity of the given kind, with only the members to change.
     Changes(EntityKind),
     /// NDJSON: one JSON object per line.
     Lines,
-    /// An object with a list of entities for each kind.
+    /// The body is a whole catalog: an object with a list of entities for each kind.
     Catalog,
 }
 
@@ -78,19 +78,19 @@ pub enum Takes {
 pub enum Content {
     /// The response has no body.
     Nothing,
-    /// One JSON document with this schema.
+    /// The response is one JSON document with the given schema.
     Json(fn(&mut SchemaGenerator) -> Schema),
-    /// NDJSON in which each line has this schema.
+    /// The response is NDJSON in which each line has the given schema.
     Lines(fn(&mut SchemaGenerator) -> Schema),
-    /// One JSON document with the first schema or, for long work, NDJSON with the second.
+    /// The response is JSON with the first schema or, for long-running work, NDJSON with the second schema.
     JsonOrLines(fn(&mut SchemaGenerator) -> Schema, fn(&mut SchemaGenerator) -> Schema),
-    /// An object of a shape that is also valid as a request body.
+    /// The response is an object of the given shape, which is also valid as a request body.
     Read(fn() -> Shape),
-    /// An object of this shape, plus its `revision`.
+    /// The response is an object of the given shape, plus its `revision`.
     Revised(fn() -> Shape),
-    /// An entity of this kind.
+    /// The response is one entity of the given kind.
     Entity(EntityKind),
-    /// A page of entities of this kind.
+    /// The response is a page of entities of the given kind.
     Entities(EntityKind),
     /// A plain text body.
     Text,
@@ -105,7 +105,7 @@ pub enum Content {
 pub struct Route {
     /// The HTTP method, in upper case.
     pub method: &'static str,
-    /// Path pattern, as axum writes it.
+    /// The path pattern in axum's syntax, such as `/api/v1/offers/{id}`.
     pub path: &'static str,
     /// The callers that may use the route.
     pub access: Access,
@@ -117,7 +117,7 @@ pub struct Route {
     pub conditional: bool,
     /// True if each call is about one customer. Such calls count toward the node's load and the tenant's rate.
     pub is_of_customer: bool,
-    /// True if the route is also answered without a catalog lease. Callers are then authenticated against the last known state.
+    /// True if the route works while the node has no catalog lease. Keys are then checked against the last known state.
     pub works_without_lease: bool,
     /// True if the route writes the catalog. It then accepts `?wait=all`, which waits for every node.
     pub writes_catalog: bool,
@@ -126,13 +126,13 @@ pub struct Route {
 }
 
 impl Route {
-    /// Sets the title.
+    /// Sets the route's title in the API reference.
     pub(crate) const fn summary(mut self, summary: &'static str) -> Route {
         self.contract.summary = summary;
         self
     }
 
-    /// Sets the description.
+    /// Sets the route's description in the API reference.
     pub(crate) const fn description(mut self, description: &'static str) -> Route {
         self.contract.description = description;
         self
@@ -166,7 +166,7 @@ impl Route {
         self
     }
 
-    /// Sets the request body.
+    /// Sets the format of the route's request body.
     pub(crate) const fn request(mut self, takes: Takes) -> Route {
         self.contract.takes = takes;
         self
@@ -190,7 +190,7 @@ pub(crate) const CHANNEL: Access = Access::Roles(&[Role::Channel, Role::Admin]);
 pub(crate) const READ: Access = Access::Roles(&[Role::Viewer, Role::Editor, Role::Admin]);
 /// All roles that work with a tenant's data.
 pub(crate) const TENANT: Access = Access::Roles(&[Role::Channel, Role::Viewer, Role::Editor, Role::Admin]);
-/// Roles that may write the catalog. The catalog itself demands more for mandatory offers.
+/// Roles that may write the catalog. Changes to mandatory offers need further rights, which the catalog checks.
 pub(crate) const WRITE: Access = Access::Roles(&[Role::Editor, Role::Admin]);
 /// Roles that may write rows and profiles in bulk.
 pub(crate) const LOAD: Access = Access::Roles(&[Role::Channel, Role::Editor, Role::Admin]);
@@ -205,7 +205,7 @@ pub(crate) const OPERATE: Access = Access::Roles(&[Role::Operator]);
 /// Roles that may read metrics and the cluster's status, which hold no customer data.
 pub(crate) const MONITOR: Access = Access::Roles(&[Role::Monitor, Role::Operator]);
 
-/// Roles of people who manage offers or the cluster. `channel` is left out so that it learns no node addresses.
+/// Roles of people who manage offers or the cluster. `channel` is excluded, so channel keys see no node addresses.
 pub(crate) const STAFF: Access =
     Access::Roles(&[Role::Viewer, Role::Editor, Role::Admin, Role::Operator, Role::Monitor]);
 /// Allows any authenticated caller.
@@ -288,7 +288,7 @@ pub(crate) static KINDS: LazyLock<Vec<(EntityKind, String, String)>> = LazyLock:
         .collect()
 });
 
-/// Returns the kind of entity that `{id}` names in the pattern of a route.
+/// Returns the entity kind that `{id}` refers to in a route's path pattern; `None` for other routes.
 pub(crate) fn kind_at(pattern: &str) -> Option<EntityKind> {
     KINDS.iter().find(|(_, _, one)| pattern.starts_with(one)).map(|(kind, ..)| *kind)
 }

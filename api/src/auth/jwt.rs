@@ -15,14 +15,14 @@ use serde::Deserialize;
 use crate::limits::{JWT_LEEWAY_SECONDS, JWT_SECONDS_MAX, NAME_BYTES_MAX};
 use crate::problem::Problem;
 
-/// The issuer that signs tokens, and the audience that it signs them for.
+/// An identity provider whose JWTs the node accepts, with its public keys and the expected audience.
 #[derive(Debug)]
 pub struct Issuer {
     /// The issuer's public keys by id, each with its validation rules. The key sets the algorithm, never the token.
     keys: BTreeMap<String, (DecodingKey, Validation)>,
 }
 
-/// The claims that are read from a token.
+/// The JWT claims that Proffer reads.
 #[derive(Debug, Deserialize)]
 struct Claims {
     sub: String,

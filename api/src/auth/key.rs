@@ -15,7 +15,7 @@ use crate::ids::{DIGITS, entity_id};
 
 /// The header in which callers present an API key.
 const HEADER: HeaderName = HeaderName::from_static("x-api-key");
-/// The prefix that scanners for leaked secrets look for.
+/// The prefix of every API key. Secret scanners use it to find leaked keys.
 const PREFIX: &str = "pfr_";
 /// Number of base-32 digits in a secret. Each holds five random bits.
 const SECRET_DIGITS: usize = 32;
@@ -25,7 +25,7 @@ const CHECKSUM_DIGITS: usize = 7;
 const PEPPER_CONTEXT: &[u8] = b"proffer api keys v1";
 const DIGEST_CONTEXT: &[u8] = b"proffer idempotency keys v1";
 
-/// A complete API key. It authenticates any caller that has it.
+/// The full text of an API key, including its secret.
 #[derive(Clone, PartialEq, Eq)]
 pub struct KeyText {
     id: String,
@@ -95,7 +95,7 @@ pub fn take_bearer(headers: &mut HeaderMap) {
     }
 }
 
-/// The key for MACs of secrets. It is the same on every node of a cluster and differs between clusters.
+/// The secret key with which API keys are hashed for storage. All nodes of a cluster share it.
 #[derive(Clone)]
 pub struct Pepper {
     mac: Hmac<Sha256>,
@@ -122,7 +122,7 @@ impl Pepper {
         hasher.finish128().as_u128()
     }
 
-    /// Returns the MAC that is stored in place of a secret.
+    /// Returns the MAC of an API key's secret. The cluster stores only this MAC.
     pub fn mac(&self, secret: &[u8]) -> [u8; 32] {
         self.mac.clone().chain_update(secret).finalize().into_bytes().into()
     }

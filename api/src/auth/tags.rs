@@ -34,7 +34,7 @@ pub(crate) const fn entities(kind: EntityKind) -> Tag {
     Tag { name: "{many}", description: "Create, read, update and delete the {many} of your catalog.", kind: Some(kind) }
 }
 
-/// Returns all tags in reading order: an application's calls first, then an author's, then an operator's.
+/// Returns all tags in the order of the API reference: routes for applications, then authors, then operators.
 pub(crate) fn all() -> impl Iterator<Item = Tag> {
     [DECISIONS, OUTCOMES, PROFILES, OPT_OUTS].into_iter().chain(EntityKind::ALL.iter().copied().map(entities)).chain([
         IMPORTS,
@@ -57,7 +57,7 @@ impl Tag {
         name
     }
 
-    /// Returns the sentence below the heading.
+    /// Returns the sentence that introduces the section in the API reference.
     pub(crate) fn description(self) -> String {
         self.fill(self.description)
     }

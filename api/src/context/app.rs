@@ -23,13 +23,13 @@ pub struct App {
     pub(crate) handle: Handle,
     pub(crate) config: Config,
     pub(crate) pepper: Pepper,
-    /// The tenants' shares of this node.
+    /// The limits that divide this node's capacity between tenants.
     pub(crate) fairness: Fairness,
     /// The limit on concurrent calls.
     pub(crate) load: Arc<Load>,
-    /// Recent call rates per client.
+    /// The rate limiter for API clients.
     pub(crate) throttle: Throttle,
-    /// Recent rates of sites and their callers.
+    /// The rate limiter for sites and their callers.
     pub(crate) site_rates: SiteRates,
     /// The units of global caps that the callers of sites have taken.
     pub(crate) shares: Shares,

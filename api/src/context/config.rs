@@ -20,9 +20,9 @@ use crate::tokens::recommendation::TokenKeys;
 /// Unix times in seconds at which the node's certificates expire. 0 stands for a listener without TLS.
 #[derive(Debug, Default)]
 pub struct CertificateExpiries {
-    /// The expiry of the certificate for clients.
+    /// Expiry time of the TLS certificate for client connections, in Unix seconds.
     pub clients: AtomicU64,
-    /// The expiry of the certificate for other nodes.
+    /// Expiry time of the TLS certificate for connections between nodes, in Unix seconds.
     pub peers: AtomicU64,
 }
 
@@ -33,15 +33,15 @@ pub struct Config {
     pub clock: Arc<dyn Clock>,
     /// The source of randomness for entity ids and request ids.
     pub entropy: Arc<dyn Entropy>,
-    /// Runs the long work of bulk requests.
+    /// The thread pool that runs the CPU-heavy work of bulk requests.
     pub offload: Arc<dyn Offload>,
     /// A low-priority runtime for heavy calls. Without it, every call runs on the runtime that received it.
     pub background: Option<tokio::runtime::Handle>,
     /// The keys that sign `recommendationId`s. All nodes need the same keys to accept each other's ids.
     pub token_keys: TokenKeys,
-    /// Time an ordinary request may take.
+    /// Time limit of a request that is not a bulk request.
     pub request_timeout: Duration,
-    /// The open connections.
+    /// The tracker that counts and limits open client connections.
     pub connections: Arc<Connections>,
     /// Rate limits per client.
     pub rates: Rates,
@@ -53,7 +53,7 @@ pub struct Config {
     pub certificate_expiries: Arc<CertificateExpiries>,
     /// Creates distributed tracing spans for calls. `None` turns that off.
     pub spans: Option<Arc<dyn Spans>>,
-    /// The issuer whose tokens are also accepted; the same on every node. The task that tracks its keys swaps in new ones.
+    /// The identity provider whose JWTs are accepted besides API keys. A background task swaps in its new keys.
     pub issuer: Option<Arc<ArcSwap<Issuer>>>,
 }
 

@@ -86,13 +86,13 @@ struct Share {
     overflow: Pool,
     /// Permits for heavy calls, which always run at low priority.
     heavy: Pool,
-    /// Paces catalog writes. Admins have their own, so that they can revoke the key of a flooding editor.
+    /// Permits that pace catalog writes. Admins have a separate permit, so they can revoke a flooding editor's key.
     edits: [Pool; 2],
     unread: Unread,
-    /// Unread response bytes of callers without a key, kept apart so that they cannot crowd out callers with one.
+    /// Unread response bytes of anonymous callers. The separate limit keeps them from crowding out callers with a key.
     unread_by_pages: Unread,
     throttle: OnceLock<Arc<Throttle>>,
-    /// The calls so far fit into `callsPerSecond` at this time (the generic cell rate algorithm).
+    /// The time at which the tenant's `callsPerSecond` quota is fully replenished (generic cell rate algorithm).
     rate_fits_at: Mutex<Instant>,
 }
 
@@ -100,7 +100,7 @@ impl Share {
     /// Counts a call against the quota `callsPerSecond`, which allows a burst of one second's calls. Returns the time
     /// to wait if the call is refused.
     ///
-    /// An anonymous call passes only while half of the burst is unused, so callers with a key come first.
+    /// An anonymous call is admitted only while half of the burst is unused, so callers with a key have priority.
     fn count_against(&self, rate: u32, is_anonymous: bool) -> Result<(), Duration> {
         let (second, now) = (Duration::from_secs(1), Instant::now());
         let mut fits_at = self.rate_fits_at.lock().unwrap_or_else(PoisonError::into_inner);
@@ -125,7 +125,7 @@ pub struct Fairness {
     pub bulk: Pool,
     /// Permits for batches, including those that sample customers for a what-if.
     pub batches: Pool,
-    /// Permits for long calls of operators. No tenant can take these.
+    /// Permits for long-running operator calls, such as backups. Tenants cannot use these permits.
     operators: Pool,
     /// Serializes the reading of large request bodies that are discarded.
     discards: Queue<()>,
@@ -133,15 +133,15 @@ pub struct Fairness {
     pub bulk_shed: Counter,
     /// Number of refused batches.
     pub batches_shed: Counter,
-    /// Number of other calls refused because their tenant exceeded its share.
+    /// Number of ordinary calls refused because their tenant exceeded its share of the node.
     pub tenant_shed: Counter,
 }
 
-/// The permits that one call holds. Work that outlives its caller keeps them.
+/// The concurrency permits of one call. Background work that outlives the call keeps holding them.
 #[derive(Debug)]
 pub struct Ticket {
     share: Arc<Share>,
-    /// The throttle's permit. It is dropped before the others, so that the next call sees the throttle's pause.
+    /// The permit of the tenant's throttle. It is dropped first, so that the next call observes the throttle's pause.
     _permit: Option<Permit>,
     /// The queue lock of a call that had to wait for its turn.
     turn: Option<OwnedMutexGuard<()>>,
@@ -218,7 +218,7 @@ impl Fairness {
         })
     }
 
-    /// Returns a tenant's use of the limits that refuse calls when they are reached.
+    /// Returns a tenant's usage and limits of open calls, uploads, batches and unread response bytes.
     pub fn usage(&self, tenant: &TenantId) -> [TableUse; 4] {
         let share = self.share(tenant);
         let [open, uploads, batches] =
@@ -227,9 +227,9 @@ impl Fairness {
         [open, uploads, batches, share.unread.usage()]
     }
 
-    /// Counts an answer that is wholly in memory until its client has read it. If the tenant has too much unread, a problem replaces the answer.
+    /// Counts a buffered response as unread until it is sent. Returns a 503 instead if the tenant has too many unread.
     ///
-    /// A check before the call would bound nothing: many calls pass it before the first has an answer.
+    /// The limit is checked after the call, because many calls could pass an earlier check before any has a response.
     pub async fn count_unread(&self, caller: &Identity, answer: Response) -> Response {
         let (parts, body) = answer.into_parts();
         let Ok(bytes) = to_bytes(body, usize::MAX).await else { return Problem::Internal.into_response() };
@@ -284,7 +284,7 @@ impl Fairness {
         })
     }
 
-    /// Waits until a call whose body has arrived may work, and sets its priority.
+    /// Waits for the turn of a call whose body has arrived, and sets the call's priority.
     pub async fn schedule(&self, ticket: &mut Ticket, route: &Route, ctx: &RequestContext) -> Result<(), Problem> {
         let (share, activity, is_of_customer) = (&*ticket.share, ctx.handle().activity(), route.is_of_customer);
         if !route.is_of_tenant() {
@@ -338,7 +338,7 @@ impl Fairness {
         Ok(())
     }
 
-    /// Counts one more decision of an admitted call against its tenant's `callsPerSecond`.
+    /// Counts an additional decision of an already admitted call against the tenant's `callsPerSecond` quota.
     pub fn count_further_call(&self, ctx: &RequestContext) -> Result<(), Problem> {
         self.count_call(&self.share(ctx.tenant()), ctx)
     }
@@ -355,7 +355,7 @@ impl Fairness {
         })
     }
 
-    /// Waits before the next MiB of a refused upload is discarded. Uploads take turns, which bounds their total cost.
+    /// Pauses before the next MiB of a refused upload is discarded. Uploads take turns, which limits their cost.
     pub async fn pace_discard(&self) {
         let _turn = self.discards.lock().await;
         sleep(DISCARD_TIME_PER_MIB).await;

@@ -32,16 +32,16 @@ use crate::wire::value;
 /// The result of a handler.
 pub type HandlerResult = Result<Response, Problem>;
 
-/// One admitted request.
+/// A request that has been authenticated and admitted, with everything that its handler needs.
 #[derive(Clone, Debug)]
 pub struct RequestContext {
     /// The state that all handlers share.
     pub app: Arc<App>,
     /// The caller's identity.
     pub identity: Arc<Identity>,
-    /// The caller's catalog, loaded once.
+    /// The catalog of the caller's tenant, loaded once for the whole request.
     pub view: Arc<TenantView>,
-    /// Time when the caller stops waiting.
+    /// The deadline by which the request must be answered.
     pub deadline: Instant,
     /// The decoded path parameters.
     pub path: Vec<(String, String)>,
@@ -53,7 +53,7 @@ pub struct RequestContext {
     pub body: Bytes,
     /// The call's concurrency permits. They are released when the last clone is dropped.
     pub ticket: Option<Arc<Ticket>>,
-    /// The customer that the call names, once its handler has read the id.
+    /// The customer that the request is about. The handler sets it after reading the customer id.
     pub customer: OnceLock<CustomerId>,
 }
 
@@ -133,18 +133,18 @@ impl RequestContext {
         &self.app.handle
     }
 
-    /// The caller's tenant.
+    /// Returns the caller's tenant.
     pub fn tenant(&self) -> &TenantId {
         &self.identity.tenant
     }
 
-    /// Notes the customer that the call names, for [`RequestContext::name_leader`].
+    /// Records the customer that the request is about, for [`RequestContext::name_leader`].
     pub fn note_customer(&self, customer: &CustomerId) {
         self.customer.get_or_init(|| customer.clone());
     }
 
-    /// Adds the headers that name this node and the leader of the noted customer's shard. It follows no merge, so the
-    /// headers reveal nothing about a profile.
+    /// Adds response headers that name this node and the leader of the customer's shard. Profile merges are not
+    /// followed, so the headers reveal nothing about a profile.
     pub fn name_leader(&self, headers: &mut HeaderMap) {
         let Some(customer) = self.customer.get() else { return };
         let own = self.handle().node();
@@ -157,7 +157,7 @@ impl RequestContext {
         headers.insert(LEADER, NodeName(leader).header_value());
     }
 
-    /// Returns the key of an outcome, event or patch. Its hash is keyed, so nobody can aim at another call's entry in the shard's table.
+    /// Returns the stored idempotency key of an outcome, event or patch. A keyed hash prevents forced collisions.
     pub fn table_key_of(&self, named: &CustomerId, key: CallKey) -> CallKey {
         CallKey { key: self.app.pepper.digest(self.tenant(), named, key.key), ..key }
     }
@@ -197,7 +197,7 @@ impl RequestContext {
         Command { tenant: tenant.clone(), actor: self.actor(), at, op }
     }
 
-    /// A command to try on a copy of the view. It names no key: the view can be older than a key that the gate has accepted.
+    /// Builds a command for a dry run on a catalog copy. It omits the API key, which may be newer than that copy.
     pub fn trial_command(&self, op: Op) -> Command {
         let command = self.command(op);
         Command { actor: Actor { key: None, ..command.actor }, ..command }
@@ -222,7 +222,7 @@ impl RequestContext {
     /// Parses the request body as JSON.
     ///
     /// # Errors
-    /// Those of [`RequestContext::bytes`], and 400 for malformed JSON.
+    /// 415 if the content type is not JSON, and 400 if the JSON is malformed.
     pub fn json(&self) -> Result<Value, Problem> {
         value::read(self.bytes(Accepted::Json)?)
     }
@@ -231,7 +231,7 @@ impl RequestContext {
 /// Reads a whole body of at most `limit` bytes.
 ///
 /// # Errors
-/// 413, or 400 if the client broke off.
+/// 413 if the body exceeds the limit, or 400 if the client stopped sending it.
 pub async fn read_body(headers: &HeaderMap, body: &mut Body, limit: usize) -> Result<Bytes, Problem> {
     let declared = headers.get(header::CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
     if declared.is_some_and(|length: u64| length > limit as u64) {
@@ -281,7 +281,7 @@ pub fn typed<T: Field>(value: &Value) -> Result<T, Problem> {
     }
 }
 
-/// Content types that a route takes.
+/// The content type that a route accepts for its request body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Accepted {
     /// One JSON document.

@@ -8,7 +8,7 @@ use proffer_cluster::types::metrics::{Counter, Histogram, Spread};
 
 use crate::auth::access::Route;
 
-/// The statuses that this layer responds with. Any others are counted together.
+/// The HTTP statuses that have their own counter. All other statuses share one counter.
 const STATUSES: [StatusCode; 19] = [
     StatusCode::OK,
     StatusCode::CREATED,
@@ -76,7 +76,7 @@ impl Requests {
     }
 }
 
-/// The metrics that this layer records itself.
+/// The metrics that the HTTP layer records.
 #[derive(Debug)]
 pub struct Meters {
     /// Counts and durations of client requests.
@@ -84,7 +84,7 @@ pub struct Meters {
 
     /// Number of handler panics. `/readyz?verbose` also shows it.
     pub panics: Counter,
-    /// Unix time in seconds at which the node last sent a backup to its end, or 0.
+    /// Unix time in seconds at which the node last finished sending a backup; 0 if it has sent none.
     pub backup_time: AtomicU64,
 }
 

@@ -8,7 +8,7 @@ use proffer_engine::model::settings::quotas::TableUse;
 
 use crate::limits::UNREAD_BYTES_PER_TENANT;
 
-/// The bytes of one tenant's large answers that are not yet written to their connections.
+/// Counts the bytes of one tenant's large responses that are not yet written to their connections.
 #[derive(Debug, Default)]
 pub struct Unread(Arc<AtomicUsize>);
 

@@ -11,7 +11,7 @@ use crate::auth::key::is_damaged;
 use crate::context::app::App;
 use crate::problem::Problem;
 
-/// Returns the caller's identity if the call is allowed.
+/// Authenticates the caller, checks its roles against the route, and returns its identity.
 pub(crate) fn admit(app: &App, route: &Route, headers: &HeaderMap) -> Result<Arc<Identity>, Problem> {
     let identity = authenticate(app, route, headers)?;
     if let Access::Roles(roles) = route.access
@@ -61,7 +61,7 @@ fn holder(app: &App, route: &Route, key: &[u8]) -> Result<Arc<Identity>, Problem
     identity.ok_or(Problem::Unauthenticated("X-API-Key names no key, or one that was revoked or has expired"))
 }
 
-/// Returns the identity that a token names.
+/// Verifies a JWT, and returns the identity of its subject.
 fn named(app: &App, route: &Route, issuer: &Issuer, token: &str) -> Result<Identity, Problem> {
     let now = if route.works_without_lease { app.handle.time()? } else { app.handle.leased_time()? };
     let identity = issuer.identity(token, now)?;

@@ -26,7 +26,7 @@ impl MetricsEncoder<'_> {
         self.family(name, help, MetricType::Gauge, rows, |row, value| row.encode_gauge(&value))
     }
 
-    /// Writes a gauge of seconds, which may be negative. Without a value, the family has no row.
+    /// Writes `milliseconds` as a gauge in seconds, which may be negative. `None` writes a family without samples.
     pub fn offset(&mut self, name: &str, help: &str, milliseconds: Option<i64>) -> Result<(), Error> {
         let mut row = self.0.encode_descriptor(name, help, None, MetricType::Gauge)?;
         milliseconds.map_or(Ok(()), |milliseconds| row.encode_gauge(&(milliseconds as f64 / 1_000.0)))

@@ -47,7 +47,7 @@ impl Interface {
         Interface { app, router, hot }
     }
 
-    /// Waits until the node has stored the outcomes and opt-outs that it accepted from sites. A stopping node calls this last.
+    /// Waits until the outcomes and opt-outs that sites reported are stored. A node calls this last when it shuts down.
     ///
     /// Returns the numbers of outcomes and of opt-outs that are still not stored at `until`.
     pub async fn finish_site_writes(&self, until: Instant) -> [usize; 2] {
@@ -110,7 +110,7 @@ impl Interface {
         response
     }
 
-    /// Answers 429 with a [`Pause`]. Without it, clients that retry at once would leave little time for the others.
+    /// Answers 429 and pauses the connection, so that clients that retry immediately cannot starve other clients.
     async fn shed(&self, route: RouteIndex, request: Request) -> Response {
         let begun = Instant::now();
         let mut response = unwanted(&self.app, request, self.app.load.refuse()).await.into_response();

@@ -56,7 +56,7 @@ impl Starting {
         self.finish(request, response)
     }
 
-    /// Adds the request id and the other common headers to a response that the node's interface did not make.
+    /// Adds the request id and the other common headers to a response that was built outside the router.
     pub fn finish(&self, request: &Request, response: impl IntoResponse) -> Response {
         let mut response = response.into_response();
         add_common_headers(&mut response, request_id(request.headers(), &*self.entropy));

@@ -50,12 +50,12 @@ fn is_bot_word(word: &[u8]) -> bool {
     }
 }
 
-/// Returns true for a prefetch whose answer the browser reuses when the person does click (findings/prefetch-swallows-click.sh).
+/// Returns true for a prefetch whose response the browser reuses on a real click (findings/prefetch-swallows-click.sh).
 pub(super) fn is_speculative_navigation(headers: &HeaderMap) -> bool {
     has_purpose(headers, &["prefetch"]) && headers.get("sec-fetch-mode").is_some_and(|mode| mode == "navigate")
 }
 
-/// Returns true if a header gives one of `purposes`. `Sec-Purpose` is the standard; older browsers and link previews send the others.
+/// Returns true if `Sec-Purpose`, or one of its older equivalents, lists one of `purposes`.
 pub(super) fn has_purpose(headers: &HeaderMap, purposes: &[&str]) -> bool {
     let given = ["sec-purpose", "purpose", "x-purpose", "x-moz"]
         .into_iter()

@@ -24,7 +24,7 @@ impl Visit {
         self.site.body.honor_gpc && self.ctx.headers.get_all("sec-gpc").iter().any(|value| value == "1")
     }
 
-    /// Returns the opt-outs of the channels that the site's slots are on.
+    /// Returns one opt-out for each channel that the site's slots use.
     pub(super) fn opt_outs(&self) -> Vec<OptOut> {
         let catalog = &self.ctx.view.catalog;
         let mut channels: Vec<_> =
@@ -41,7 +41,7 @@ impl Visit {
         stored.any(|opt_out| *opt_out == OptOut::All || self.opt_outs().contains(opt_out))
     }
 
-    /// Records the visit of an opted-out visitor whose call reaches no decision, at most once a day. A failure is left to the next visit.
+    /// Updates an opted-out visitor's time of last visit, at most once a day. Errors are ignored.
     pub(super) async fn renew_opt_out(&self, person: &Person, found: &Found) {
         let (ctx, last_visit) = (&self.ctx, found.profile.as_ref().and_then(|profile| profile.last_visit));
         if last_visit.is_some_and(|at| ctx.now().since_ms(at) >= DAY_MS) && !self.is_bot && self.is_opted_out(found) {
@@ -80,7 +80,7 @@ impl Visit {
         result
     }
 
-    /// Starts a task that retries an opt-out; `None` if the caller or the tenant has too many of them.
+    /// Starts a task that retries storing an opt-out; `None` if the caller or the tenant has reached its retry limit.
     fn retry_opt_out(&self, person: &Person) -> Option<()> {
         let trust = self.trust(person);
         let (app, tenant, person) = (Arc::clone(&self.ctx.app), self.ctx.tenant().clone(), person.clone());

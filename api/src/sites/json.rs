@@ -17,15 +17,15 @@ pub(super) trait Lenient {
     /// Returns the items of a list. Any other value has no items.
     fn items(&self) -> &[Value];
 
-    /// Returns a text that is not empty, or a whole number as text.
+    /// Returns the value as an id, if it is a non-empty string or a whole number.
     fn as_id(&self) -> Option<Arc<str>>;
 
-    /// As [`Lenient::as_id`], for the id of a person. A placeholder such as `undefined` is no id.
+    /// Returns the value as a person's id, like [`Lenient::as_id`]; `None` for a placeholder such as `undefined`.
     fn as_person_id(&self) -> Option<Arc<str>> {
         self.as_id().filter(|id| !is_placeholder(id))
     }
 
-    /// Returns a whole number, also one that is written as text.
+    /// Returns the value as a whole number, even if it is written as a string.
     fn as_whole(&self) -> Option<u32>;
 }
 
@@ -56,7 +56,7 @@ impl Lenient for Value {
 
 /// Returns `context.*` of a decision. Nested members get names with dots, such as `xdm.web.webPageDetails.URL`.
 ///
-/// It keeps only what the catalog reads, within the limits of rules. A page says much about a visitor that no shard or trace needs. O(values).
+/// Only values that the catalog reads and that fit the size limits are kept, so no other visitor data is stored.
 pub(super) fn context<'a>(
     snapshot: &Snapshot,
     named: impl IntoIterator<Item = (&'a str, &'a Value)>,
@@ -91,7 +91,7 @@ pub(super) fn members(value: &Value) -> impl Iterator<Item = (&str, &Value)> {
     value.as_map().into_iter().flatten().map(|(name, value)| (&**name, value))
 }
 
-/// Returns JSON text that means the same, but has no markup. Some pages insert every body as HTML, whatever its type.
+/// Escapes `<` in JSON text, because some pages insert every response body as HTML, whatever its content type.
 pub(super) fn without_markup(json: &str) -> String {
     json.replace('<', "\\u003c")
 }

@@ -44,7 +44,7 @@ use crate::problem::Problem;
 use crate::response::{Pause, no_content};
 use crate::wire::value;
 
-/// The route that site calls count as in their tenant's share of the node. A server's key needs this route's roles.
+/// The route whose limits apply to all site calls. A server's API key must have one of this route's roles.
 const ROUTE: Route = customer("POST", "/api/v1/decisions", CHANNEL);
 
 /// The header that gives the reason why a response is degraded.
@@ -55,7 +55,7 @@ pub(crate) fn is_public(path: &str) -> bool {
     path == "/api/v2" || ["/ee/", "/kevel/", "/udb/", "/web/"].iter().any(|prefix| path.starts_with(prefix))
 }
 
-/// A public route.
+/// An endpoint that browsers call without an API key, by protocol.
 enum Endpoint {
     Alloy(alloy::Action),
     Kevel(kevel::Action),
@@ -63,7 +63,7 @@ enum Endpoint {
 }
 
 impl Endpoint {
-    /// Returns the endpoint, and the `siteKey` if the address holds it.
+    /// Returns the endpoint that a URL names, and the `siteKey` if the URL contains one.
     fn of<'a>(path: &'a str, query: &'a QueryParams) -> Option<(Self, Option<&'a str>)> {
         match path.split('/').skip(1).collect::<Vec<_>>()[..] {
             ["ee", ref rest @ ..] => Some((Endpoint::Alloy(alloy::Action::of(rest)?), query.get("configId"))),
@@ -86,9 +86,9 @@ impl Endpoint {
         if let Endpoint::Kevel(action) = self { action.method() } else { Method::POST }
     }
 
-    /// Returns true if a browser fetches this address in case that its user wants it later.
+    /// Returns true if the request is a browser's prefetch or a link preview, rather than a user's action.
     ///
-    /// A prerendered page never repeats its calls once it is shown. So its decisions and impressions count as usual.
+    /// Decisions and impressions of a prerendered page are exempt, because the page does not repeat them when shown.
     fn is_prefetched(&self, headers: &HeaderMap) -> bool {
         let is_impression = matches!(self, Endpoint::Kevel(kevel::Action::Pixel(kevel::Pixel::Impression)));
         let is_of_page = is_impression || self.method() != Method::GET;
@@ -96,7 +96,7 @@ impl Endpoint {
             && !(is_of_page && bots::has_purpose(headers, &["prerender"]))
     }
 
-    /// Serves the call. `parsed` is its body, if the gate has read that already.
+    /// Runs the endpoint's handler. `parsed` is the JSON body, if it has already been parsed.
     async fn serve(self, visit: Arc<Visit>, parsed: Option<Value>) -> HandlerResult {
         let body = match parsed {
             Some(body) => body,
@@ -132,7 +132,7 @@ pub(crate) async fn answer(app: &Arc<App>, request: Request) -> Response {
     response
 }
 
-/// Lets the pages of `origin` read the response.
+/// Adds the CORS headers that let pages from `origin` read the response.
 pub(crate) fn add_cors(response: &mut Response, origin: Option<HeaderValue>) {
     let headers = response.headers_mut();
     headers.insert(header::VARY, HeaderValue::from_static("Origin"));
@@ -145,7 +145,7 @@ pub(crate) fn add_cors(response: &mut Response, origin: Option<HeaderValue>) {
     }
 }
 
-/// Allows every call. Kevel's preflight does not name its site, so the origin is checked at the call itself.
+/// Answers a CORS preflight, for any origin. Kevel's preflights name no site, so only the actual call is checked.
 fn preflight(asked: &HeaderMap) -> Response {
     let mut response = no_content();
     let headers = response.headers_mut();
@@ -248,7 +248,7 @@ async fn find_site(
     find().ok_or_else(|| Problem::not_found(format!("a site of kind {} with this siteKey", kind.as_str())))
 }
 
-/// Refuses a call under a host that the site does not list. A site without hosts answers under any that no other tenant lists.
+/// Checks the `Host` header against the site's hosts. A site that lists none accepts any host that no other tenant has.
 fn check_host(app: &App, view: &TenantView, site: &SiteRow, headers: &HeaderMap) -> Result<(), Problem> {
     let unknown = || Problem::not_found("a site with this siteKey under this host");
     let authority = headers.get(header::HOST).map(|host| Authority::try_from(host.as_bytes()));
@@ -261,7 +261,7 @@ fn check_host(app: &App, view: &TenantView, site: &SiteRow, headers: &HeaderMap)
     is_allowed.then_some(()).ok_or_else(unknown)
 }
 
-/// Returns the holder of a server's API key.
+/// Returns the identity of a server's API key. The key must belong to the site's tenant.
 async fn key_holder(
     app: &App,
     view: &TenantView,
@@ -279,7 +279,7 @@ async fn key_holder(
     }
 }
 
-/// Takes the call's permits from its tenant's share of the node, as the gate of the other routes does.
+/// Takes the call's concurrency permits from its tenant's share of the node, as for any authenticated route.
 async fn take_share(ctx: &mut RequestContext) -> Result<(), Problem> {
     let mut ticket = ctx.app.fairness.admit(ctx.tenant(), &ROUTE, &ctx.headers)?;
     ctx.app.fairness.schedule(&mut ticket, &ROUTE, ctx).await?;
@@ -287,7 +287,7 @@ async fn take_share(ctx: &mut RequestContext) -> Result<(), Problem> {
     Ok(())
 }
 
-/// Runs the endpoint at the priority, and at the expense, of its tenant.
+/// Runs the endpoint at its tenant's priority, and charges the processor time to the tenant.
 async fn run(endpoint: Endpoint, visit: Visit, parsed: Option<Value>) -> HandlerResult {
     let visit = Arc::new(visit);
     let (app, ticket) = (&visit.ctx.app, visit.ctx.ticket.as_ref());

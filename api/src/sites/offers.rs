@@ -36,21 +36,21 @@ pub(super) struct Question<'a> {
     /// The requested activities, each with its maximum number of offers.
     pub(super) slots: Vec<(ActivityKey, u32)>,
     pub(super) context: Vec<(Arc<str>, Value)>,
-    /// The id that the SDK keeps when it retries.
+    /// The SDK's request id, which stays the same across retries and serves as the idempotency key.
     pub(super) request_id: Option<&'a str>,
     /// The number of earlier decision requests in the same call.
     pub(super) place: usize,
-    /// The answers for other slots of the same page. Their offers are not repeated, and count for contact policies.
+    /// Earlier results for the same page. Their offers are not repeated, and count toward contact policies.
     pub(super) beside: &'a [Offers],
     pub(super) explain: Explain,
     /// Creatives that the page does not want.
     pub(super) blocked: Vec<CreativeKey>,
-    /// False if the person has refused personal offers for this call. They get the fallback offers, and nothing is stored.
+    /// False if the person refuses personal offers in this call. The call gets fallback offers, and stores nothing.
     pub(super) has_consent: bool,
 }
 
 impl<'a> Question<'a> {
-    /// Asks for `slots`, with nothing else set.
+    /// Creates a request for `slots`, with defaults for all other fields.
     pub(super) fn new(person: &'a Person, slots: Vec<(ActivityKey, u32)>) -> Self {
         let (context, blocked) = Default::default();
         Question {
@@ -68,10 +68,10 @@ impl<'a> Question<'a> {
     }
 }
 
-/// The answer to a [`Question`].
+/// The offers that answer a page's [`Question`].
 pub(super) struct Offers {
     view: Arc<TenantView>,
-    /// `None` if no shard has decided.
+    /// The shard's decision; `None` if no decision was made.
     pub(super) decided: Option<Decided>,
     /// The fallback offers that are returned when there is no decision.
     fallbacks: Vec<Proposition>,
@@ -96,14 +96,14 @@ impl Visit {
         self.site.body.slots.iter().filter_map(|slot| Some((slot, &**activities.by_id(&slot.activity_id.0)?)))
     }
 
-    /// Returns the slot that a page calls `name`: by its scope, or else by its activity's key or id.
+    /// Finds the site's slot whose scope is `name`, or else whose activity has `name` as its key or id.
     pub(super) fn slot_named(&self, name: &str) -> Option<(&SiteSlot, &ActivityRow)> {
         let is_of_activity = |activity: &ActivityRow| activity.body.key.as_deref() == Some(name) || activity.id == name;
         let by_scope = self.slots().find(|(slot, _)| slot.scope.as_deref() == Some(name));
         by_scope.or_else(|| self.slots().find(|(_, activity)| is_of_activity(activity)))
     }
 
-    /// Drops the last slots, beyond the tenant's `maxSlots` or the size of an answer.
+    /// Truncates `slots` to the tenant's `maxSlots`, and to the maximum number of offers in a response.
     pub(super) fn fit(&self, slots: &mut Vec<(ActivityKey, u32)>) {
         let mut room = PROPOSITIONS_MAX;
         slots.truncate(self.ctx.view.catalog.settings().max_slots as usize);
@@ -209,7 +209,7 @@ impl Visit {
         }
     }
 
-    /// Returns the idempotency key. It holds the trust level, so a stranger cannot repeat the answer that a customer got.
+    /// Returns the decision's idempotency key. It differs for anonymous callers, who must not get a customer's result.
     fn call_key(&self, question: &Question<'_>) -> Option<CallKey> {
         let request_id = question.request_id?;
         let mut hash = Xxh3::new();
@@ -248,7 +248,7 @@ impl Visit {
         }
     }
 
-    /// Returns the fallback offers without asking a shard. A node without a lease gives none: it may not know of an exclusion.
+    /// Returns the fallback offers without a decision. A node without a lease returns none: it may miss an exclusion.
     async fn fall_back(&self, Question { slots, blocked, .. }: &Question<'_>) -> Offers {
         let (handle, tenant) = (self.ctx.handle(), self.ctx.tenant());
         let is_leased = handle.leased_for(tenant, Instant::now() + LAST_WORD).await.is_ok();
@@ -258,7 +258,7 @@ impl Visit {
         Offers { view, decided: None, fallbacks, allows_active_html: self.site.body.allow_active_html, decision: None }
     }
 
-    /// Returns the event token of `items`.
+    /// Returns the encrypted token with which a page reports the outcomes of `items`.
     pub(super) fn seal(&self, offers: &Offers, items: &[Item<'_>], target: Option<String>) -> String {
         let shown = items.iter().map(|item| (item.rank, item.proposition.into())).collect();
         let mut decision = offers.decision.clone();
@@ -270,7 +270,7 @@ impl Visit {
     }
 }
 
-/// Returns the offers that a decision has chosen. A fallback offer is no choice: it may fill several slots.
+/// Returns the offers that a decision chose, except fallback offers, which may fill several slots.
 fn choices(decided: &Decided) -> impl Iterator<Item = EarlierChoice> {
     let chosen = decided.decision.propositions.iter().filter(|chosen| chosen.kind != PropositionKind::Fallback);
     chosen.map(|&Proposition { offer, creative, channel, placement, kind, .. }| {
@@ -316,12 +316,12 @@ fn fallback(view: &TenantView, activity: ActivityKey, slot: u16, blocked: &[Crea
 }
 
 impl Item<'_> {
-    /// Returns the address of the picture, if the creative is one.
+    /// Returns the image's URL if the creative is an image.
     pub(super) fn image_url(&self) -> Option<&str> {
         self.content.value().as_text().filter(|_| self.creative.body.content_type.starts_with("image"))
     }
 
-    /// Returns the content as markup; `None` if it is JSON. Plain text is escaped: its placeholders may hold what a visitor wrote.
+    /// Returns the content as HTML; `None` if it is JSON. Plain text is escaped, because it may contain visitor input.
     pub(super) fn html(&self) -> Option<String> {
         if let Some(url) = self.image_url() {
             return Some(format!(r#"<img src="{}" alt="">"#, Escape::Html.apply(url)));

@@ -17,14 +17,14 @@ use crate::limits::{OUTCOME_PATIENCE, OUTCOME_RETRY_PAUSE, PROPOSITIONS_MAX};
 use crate::sites::visit::{Limited, Visit};
 use crate::tokens::site::EventToken;
 
-/// A page's report that something happened to the offers of a token.
+/// A page's report of an outcome, such as a click, for the offers in an event token.
 pub(super) struct Notice {
     pub(super) token: EventToken,
     pub(super) outcome: OutcomeKey,
     pub(super) value: Option<Micros>,
 }
 
-/// An outcome on its way to a shard.
+/// An outcome that is waiting to be sent to its shard.
 struct Report {
     request: RespondRequest,
     key: CallKey,
@@ -36,7 +36,7 @@ struct Report {
 }
 
 impl Visit {
-    /// Returns the content of an event token of this site, and counts any other text as ignored.
+    /// Decrypts an event token of this site. An invalid token returns `None`, and is counted as an ignored outcome.
     pub(super) fn open(&self, token: &str) -> Option<EventToken> {
         let opened = self.cipher().open(token);
         if opened.is_none() {
@@ -45,7 +45,7 @@ impl Visit {
         opened
     }
 
-    /// Records what `notices` say, in their order. Returns once that is committed, or at the call's deadline while the retries go on.
+    /// Records the outcomes in order. Returns when they are committed or the call's deadline passes; retries continue.
     ///
     /// Returns false if an outcome is not stored yet, and a retry by the page may help.
     pub(super) async fn record(&self, notices: Vec<Notice>) -> bool {
@@ -75,7 +75,7 @@ impl Visit {
         matches!(timeout_at(ctx.deadline, delivery).await, Ok(Ok(true)))
     }
 
-    /// Returns one report for each offer of a notice that counts.
+    /// Returns one report for each offer in a notice, or none if the outcome must be ignored.
     fn reports(&self, Notice { token, outcome, value }: &Notice) -> Vec<Report> {
         let (ctx, Some(decision)) = (&self.ctx, &token.decision) else { return Vec::new() };
         let is_lost = ctx.handle().lost_time().is_some_and(|lost| lost.contains(decision.at));

@@ -14,7 +14,7 @@ use crate::admission::sites::Degraded;
 use crate::sites::visit::{HOUSEHOLD_BITS, Visit};
 
 impl Visit {
-    /// Returns the shares that a call draws on: the caller's own, and then the site's. A call with a key has none.
+    /// Returns the cap shares that a call counts against: the caller's, then the site's. Empty with an API key.
     ///
     /// The caller's share is the same at all sites of the tenant.
     fn shares(&self, trust: Trust, customer: &CustomerId) -> Vec<Share> {
@@ -32,7 +32,7 @@ impl Visit {
         both.into_iter().flatten().collect()
     }
 
-    /// Decides without the caps of which the caller has used its share. Also returns the reason if that may have cost an offer.
+    /// Decides without offers whose cap share the caller has used up. Also returns the reason if an offer was skipped.
     pub(super) async fn decide_within_shares(
         &self,
         mut request: Request,

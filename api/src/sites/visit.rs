@@ -28,7 +28,7 @@ use crate::tokens::site::{CustomerToken, Sealed, SiteCipher};
 
 /// Maximum length of a visitor id that is used unchanged in the visitor's profile id.
 const VISITOR_ID_BYTES_MAX: usize = CUSTOMER_ID_BYTES_MAX - VISITOR.len() - SITE_KEY_BYTES_MAX - 1;
-/// The prefix of an IPv6 address that providers give one household (RFC 6177).
+/// Length in bits of the IPv6 prefix that providers assign to one household (RFC 6177).
 pub(super) const HOUSEHOLD_BITS: u32 = 56;
 const SECOND: Duration = Duration::from_secs(1);
 pub(super) const MINUTE: Duration = Duration::from_secs(60);
@@ -37,17 +37,17 @@ const HOUR: Duration = Duration::from_secs(3_600);
 /// A site, as the catalog holds it.
 pub(super) type SiteRow = Entity<SiteRowKey, Site>;
 
-/// A call that has passed the gate of the public routes.
+/// A call to a site's public endpoint, after its site and origin have been identified.
 pub(super) struct Visit {
     pub(super) ctx: RequestContext,
     pub(super) site: Arc<SiteRow>,
-    /// The visitor's address, or that of a proxy which hides it; `None` for a call that came over no connection.
+    /// The visitor's IP address, or a proxy's if it hides the visitor; `None` if the call had no network connection.
     pub(super) address: Option<IpAddr>,
-    /// True if no person makes the call: it is a bot's, a prefetch or a `HEAD`. It stores and counts nothing.
+    /// True if the call is from a bot, a prefetch or a `HEAD` request. Such a call stores and counts nothing.
     pub(super) is_bot: bool,
     /// An error if the call exceeds a rate limit of its site, or the tenant's share of the node.
     pub(super) admitted: Result<(), Problem>,
-    /// The first reason why the response is degraded.
+    /// The first reason why the response has fewer or worse offers, for the `Proffer-Degraded` header.
     pub(super) degraded: OnceLock<Degraded>,
 }
 
@@ -60,13 +60,13 @@ pub(super) struct Person {
 }
 
 impl Person {
-    /// Returns true if the profile is that of a browser. Such an id never leads a site to the customer that it was merged into.
+    /// Returns true if the profile is an anonymous visitor's. Sites never follow its merge into a customer's profile.
     pub(super) fn is_visitor(&self) -> bool {
         self.customer.is_visitor()
     }
 }
 
-/// The proof that a caller has given of who the person is.
+/// The proof that a caller has given of the person's identity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Proof {
     /// No proof. The profile belongs to one of the site's anonymous visitors.
@@ -80,7 +80,7 @@ pub(super) enum Proof {
 }
 
 impl Proof {
-    /// Returns true if anybody could have made the call.
+    /// Returns true if the caller has shown neither a customer token nor an API key.
     pub(super) fn is_anonymous(self) -> bool {
         matches!(self, Proof::Visitor | Proof::Claimed)
     }
@@ -130,7 +130,7 @@ impl Visit {
         Call { trust: self.trust(person), ..Call::until(self.ctx.deadline) }
     }
 
-    /// Returns the site's own visitor with this id.
+    /// Returns the anonymous visitor of this site who has the visitor id `id`.
     pub(super) fn visitor(&self, id: &str) -> Person {
         let site_key = &self.site.body.site_key;
         // A token that no longer opens is not stored as it is.
@@ -141,7 +141,7 @@ impl Visit {
         Person { customer: CustomerId::new(&customer), proof: Proof::Visitor }
     }
 
-    /// Returns the customer of a valid token.
+    /// Returns the customer that a customer token identifies; `None` if the token is forged, expired or revoked.
     pub(super) fn signed(&self, token: &str) -> Option<Person> {
         let CustomerToken { customer, expires_at, has_profile_access, issuer, version } = self.cipher().open(token)?;
         let is_revoked = issuer.is_some_and(|key| self.ctx.view.catalog.api_key(&key).is_none());
@@ -149,7 +149,7 @@ impl Visit {
         is_valid.then_some(Person { customer, proof: Proof::Signed { has_profile_access } })
     }
 
-    /// Returns the person that a call names by `id`, or by a token in its place. `None` for a token that is not valid.
+    /// Returns the person that `id` names, where `id` is a plain id or a customer token; `None` for an invalid token.
     pub(super) fn named(&self, id: &str) -> Option<Person> {
         if id.starts_with(CustomerToken::PREFIX) {
             let Some(person) = self.signed(id) else {
@@ -168,7 +168,7 @@ impl Visit {
         Some(Person { customer: CustomerId::new(id), proof: if self.has_key() { Proof::Key } else { Proof::Claimed } })
     }
 
-    /// Returns the random bits of a new visitor's id. A retry with the same `request_id` gets the same, and so is the same visitor.
+    /// Returns 128 bits for a new visitor's id. They derive from `request_id` if given, so a retry is the same visitor.
     pub(super) fn draw_visitor(&self, request_id: Option<&str>) -> u128 {
         request_id.map_or_else(|| random_bits(&*self.ctx.app.config.entropy), |id| self.digest(id))
     }
@@ -177,7 +177,7 @@ impl Visit {
         self.ctx.app.pepper.digest(self.ctx.tenant(), &CustomerId::new(&self.site.id), xxh3_128(text.as_bytes()))
     }
 
-    /// Merges a visitor into the customer who has signed in, if the site says so. A merge that fails leaves both as they are.
+    /// Merges a visitor into the signed-in customer if the site has `mergeOnSignIn`. A failed merge changes nothing.
     pub(super) async fn sign_in(&self, visitor: &str, person: &Person) {
         let may_store = !self.is_bot && !self.has_gpc() && self.admitted.is_ok();
         if !self.site.body.merge_on_sign_in || person.proof.is_anonymous() || !may_store {
@@ -201,10 +201,10 @@ impl Visit {
         }
     }
 
-    /// Returns the person's profile. If it is a visitor's that was merged into a customer, this ends the link first.
+    /// Returns the person's profile. A visitor who was merged into a customer is first unlinked from that customer.
     ///
     /// # Errors
-    /// 429 and 503 as for any call.
+    /// 429 if a rate limit is exceeded, or 503 if the cluster is unavailable.
     pub(super) async fn own_profile(&self, person: &Person) -> Result<Found, Problem> {
         self.admitted.clone()?;
         let (ctx, customer) = (&self.ctx, &person.customer);
@@ -217,13 +217,13 @@ impl Visit {
         }
     }
 
-    /// Returns the person to decide for; `None` if an opt-out that the decision would not see forbids offers.
+    /// Returns the person to decide for; `None` if an opt-out forbids offers and the decision itself would miss it.
     ///
-    /// The opt-out of the visitor `browser` holds whomever the call names. A claimed id that was merged away is a visitor.
-    /// Its alias stays, because a stranger must not be able to part two ids of one customer.
+    /// An opt-out of the visitor `browser` applies whichever person the call names. An unproven id that was merged into
+    /// another profile is treated as a visitor. The merge stays, so that a stranger cannot split a customer's ids.
     ///
     /// # Errors
-    /// 429 and 503 as for any call.
+    /// 429 if a rate limit is exceeded, or 503 if the cluster is unavailable.
     pub(super) async fn recipient(&self, person: &Person, browser: Option<&str>) -> Result<Option<Person>, Problem> {
         let ctx = &self.ctx;
         if let Some(browser) = browser.map(|id| self.visitor(id)).filter(|browser| browser != person) {
@@ -253,9 +253,9 @@ impl Visit {
         Ok(Some(person.clone()))
     }
 
-    /// Counts one use; `None` if the caller or the site has used too much.
+    /// Counts one action against the rate limits of the caller and the site; `None` if either limit is exceeded.
     ///
-    /// A caller that is refused costs the site nothing. A server with a key has no limits here.
+    /// A refused action does not count against the site's limit. A server with an API key is exempt from both limits.
     pub(super) fn take(&self, limited: Limited) -> Option<()> {
         if self.has_key() {
             return Some(());
@@ -293,19 +293,19 @@ impl Visit {
         self.warn(fault.as_str(), message);
     }
 
-    /// Notes that a page asks for something that no slot matches.
+    /// Counts and logs a page's request for a slot that the site does not define.
     pub(super) fn note_unknown_slot(&self, name: &str) {
         let shown = &name[..name.floor_char_boundary(NAME_BYTES_MAX)];
         self.note(Fault::UnknownSlot, format_args!("the site has no slot for {shown:?}"));
     }
 }
 
-/// Returns the 403 of a bot that tries to change a profile.
+/// Returns the 403 problem for a bot that tries to change a profile.
 pub(super) fn bot_is_refused() -> Problem {
     Problem::Forbidden("a bot or a prefetch changes no profile: see the site's filterBots".to_owned())
 }
 
-/// Returns the 429 of a call that has no fallback to answer with.
+/// Returns the 429 problem for a rate-limited call that cannot be answered with fallback offers.
 pub(super) fn too_many_calls() -> Problem {
     Problem::Busy { message: "too many calls from this address, or to this site".to_owned(), retry_after_ms: 1_000 }
 }

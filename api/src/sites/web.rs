@@ -34,13 +34,13 @@ choice! {
 }
 
 record! {
-    /// The body of `decide`.
+    /// The request body of `POST /web/v1/{siteKey}/decide`.
     pub struct Decide {
         /// The slots to fill: names, or objects with a limit.
         pub slots: Vec<AnySlot> => "slots",
         /// The visitor id that an earlier response returned.
         pub visitor: Option<Name> => "visitor" = None,
-        /// A customer token, or an id that the page claims.
+        /// A customer token, or a customer id without proof.
         pub customer: Option<String> => "customer" = None,
         /// Values that rules read as `context.*`.
         pub context: Value => "context" = Value::Null,
@@ -59,7 +59,7 @@ record! {
     }
 }
 
-/// A [`Slot`], or only its name.
+/// A [`Slot`] that a request may shorten to just its name.
 #[derive(Clone, Debug, PartialEq, bincode::Encode, bincode::Decode)]
 pub struct AnySlot(Slot);
 
@@ -81,7 +81,7 @@ impl Field for AnySlot {
 }
 
 record! {
-    /// The body of `events`.
+    /// The request body of `POST /web/v1/{siteKey}/events`.
     pub struct Events {
         /// The outcomes, in the order in which they happened.
         pub events: Vec<Event> => "events",
@@ -91,7 +91,7 @@ record! {
 record! {
     /// An outcome that a page reports for one offer.
     pub struct Event {
-        /// The offer's token.
+        /// The event token that the decision returned with the offer.
         pub token: String => "token",
         /// The type of the outcome.
         pub outcome: Outcome => "outcome",

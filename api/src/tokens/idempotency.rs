@@ -44,8 +44,8 @@ pub fn required(headers: &HeaderMap, member: Option<&Name>) -> Result<String, Pr
     }
 }
 
-/// Hashes an idempotency key with its `route`, so that routes share no keys, and `body` with its members sorted by
-/// name.
+/// Returns two hashes: of `route` and the idempotency key, so that routes share no keys, and of `body` with its members
+/// sorted by name.
 pub fn call_key(route: &str, key: &str, body: &Value) -> CallKey {
     let canonical = match body {
         Value::Map(members) if members.contains_key(MEMBER) => {

@@ -48,9 +48,9 @@ pub struct Token {
     pub arm: TokenArm,
     /// The propositions, in the order of their ranks.
     pub propositions: Vec<TokenProposition>,
-    /// The offers that were withheld.
+    /// The offers that were withheld because the customer is in a holdout group.
     pub ghosts: Vec<Ghost>,
-    /// The customer's feature bins, as online learners and calibrated models saw them.
+    /// The bins of the customer's features at decision time, for training online learners and calibrating models.
     pub feature_bins: Vec<FeatureBins>,
 }
 
@@ -70,13 +70,13 @@ pub enum TokenArm {
 pub struct TokenProposition {
     /// The proposed offer.
     pub offer: OfferKey,
-    /// The offer's creative, or `NONE`.
+    /// The offer's creative; `CreativeKey::NONE` if the offer has none.
     pub creative: CreativeKey,
-    /// The proposition's channel, or `NONE`.
+    /// The proposition's channel; `ChannelKey::NONE` if it has none.
     pub channel: ChannelKey,
-    /// The proposition's placement, or `NONE`.
+    /// The proposition's placement; `PlacementKey::NONE` if it has none.
     pub placement: PlacementKey,
-    /// The way the offer entered the decision.
+    /// The kind of the proposition, such as regular, mandatory or fallback.
     pub kind: PropositionKind,
 }
 
@@ -86,13 +86,13 @@ impl From<&Proposition> for TokenProposition {
     }
 }
 
-/// The reason why an id is rejected.
+/// The reason why a recommendation id is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refused {
     /// The id was altered, or issued by another cluster or for another customer.
     #[error("is not a recommendationId of this customer")]
     Foreign,
-    /// The id has expired.
+    /// The recommendation id has expired.
     #[error("has expired")]
     Expired,
 }
@@ -118,7 +118,7 @@ impl TokenKey {
         TokenKey { id, mac, hasher, cipher: Arc::new(cipher) }
     }
 
-    /// Returns what stands for a customer in an id. It differs from decision to decision, so two ids cannot be linked.
+    /// Returns the customer's pseudonym in a recommendation id. It differs for each decision, so ids cannot be linked.
     fn pseudonym(&self, customer: u128, decision: DecisionId) -> u128 {
         let mut hasher = self.hasher;
         hasher.write(&customer.to_le_bytes());
@@ -183,10 +183,10 @@ impl TokenKeys {
         Some((keys.find(|key| key.mac_of(tenant, signed).verify_truncated_left(signature).is_ok())?, payload))
     }
 
-    /// Decodes `id`, if it was issued here for this customer and has not expired at `now`.
+    /// Decodes a recommendation id, if this cluster issued it for this customer and it has not expired at `now`.
     ///
     /// # Errors
-    /// The id is foreign or expired. The error does not reveal what is wrong with a foreign id.
+    /// The id has expired, or was not issued for this customer. The error gives no further detail.
     pub fn open(&self, id: &str, tenant: &TenantId, customer: &CustomerId, now: Timestamp) -> Result<Token, Refused> {
         let ((key, token), customer) = (self.verified(id, tenant).ok_or(Refused::Foreign)?, customer_hash(customer));
         if token.customer != key.pseudonym(customer, token.decision) {

@@ -20,10 +20,10 @@ use crate::limits::SITE_TOKEN_BYTES_MAX;
 use crate::tokens::recommendation::{TokenKeys, TokenProposition};
 
 const HEADER_BYTES: usize = size_of::<u32>() + NONCE_LEN;
-/// The content is padded to a multiple of this, so a token does not show the exact length of an id.
+/// Block size to which a token's content is padded, so that the token hides the exact length of a customer id.
 const BLOCK_BYTES: usize = 32;
 
-/// The content of a token.
+/// A value that can be encrypted into a token for a site's pages.
 pub trait Sealed: Encode + Decode<()> {
     /// The text that tokens of this kind begin with.
     const PREFIX: &'static str;
@@ -48,14 +48,14 @@ impl Sealed for CustomerToken {
     const PREFIX: &'static str = "pfc_";
 }
 
-/// Everything that an impression or a click needs to know of its offers.
+/// The token with which a page reports impressions and clicks. It holds everything needed to record them.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct EventToken {
-    /// The decision; `None` for a fallback offer that no shard decided on. Such a token counts nothing.
+    /// The decision that proposed the offers; `None` if no shard decided. Outcomes of such a token are not recorded.
     pub decision: Option<TokenDecision>,
     /// The offers, each with its rank in the decision.
     pub offers: Vec<(u16, TokenProposition)>,
-    /// The address that a click leads to.
+    /// The URL that a click redirects to.
     pub target: Option<String>,
 }
 
@@ -82,20 +82,20 @@ pub struct TokenDecision {
     pub expires_at: Timestamp,
     /// The catalog revision that the decision used.
     pub revision: Revision,
-    /// True if the customer was held out.
+    /// True if the customer is in an experiment's holdout group.
     pub is_control: bool,
-    /// The customer's feature bins, as online learners saw them.
+    /// The bins of the customer's features at decision time, for training online learners.
     pub feature_bins: Vec<FeatureBins>,
 }
 
-/// Seals and opens the tokens of one site.
+/// Encrypts and decrypts the tokens of one site.
 #[derive(Clone, Copy)]
 pub struct SiteCipher<'a> {
-    /// The cluster's keys.
+    /// The cluster's token encryption keys.
     pub keys: &'a TokenKeys,
     /// The site's tenant.
     pub tenant: &'a TenantId,
-    /// The site's id. Unlike its `siteKey`, that is never used again.
+    /// The site's id. Unlike a `siteKey`, an id is never reused for another site.
     pub site_id: &'a str,
 }
 
@@ -116,7 +116,7 @@ impl SiteCipher<'_> {
         token
     }
 
-    /// Returns the content of a token of this site, also of an expired one. `None` for any other text.
+    /// Decrypts a token of this site, without checking its expiry. Returns `None` for any other text.
     pub fn open<T: Sealed>(self, token: &str) -> Option<T> {
         let encoded = token.strip_prefix(T::PREFIX).filter(|_| token.len() <= SITE_TOKEN_BYTES_MAX)?;
         let mut bytes = URL_SAFE_NO_PAD.decode(encoded).ok()?;

@@ -18,7 +18,7 @@ record! {
     pub struct AdobeRequest {
         /// The 1 to 30 slots to fill, in the order of the response.
         pub proposition_requests: Vec<PropositionRequest> => "xdm:propositionRequests",
-        /// The profile to decide for: exactly one.
+        /// The customer to decide for. The list must have exactly one item.
         pub profiles: Vec<AdobeProfile> => "xdm:profiles",
         /// Controls where the same offer may appear twice.
         pub allow_duplicates: AllowDuplicates => "xdm:allowDuplicatePropositions" = AllowDuplicates::default(),
@@ -26,7 +26,7 @@ record! {
         pub response_format: ResponseFormat => "xdm:responseFormat" = ResponseFormat::default(),
         /// Simulates the decision: nothing is reserved or recorded.
         pub dry_run: bool => "xdm:dryRun" = false,
-        /// Selects the view of a profile to merge. Proffer has only one view, so the value is accepted and ignored.
+        /// Adobe's merge policy. Proffer keeps one profile for each customer, so the value is accepted and ignored.
         pub merge_policy: Option<Value> => "xdm:mergePolicy" = None,
     }
 }
@@ -60,7 +60,7 @@ record! {
     pub struct Identity {
         /// The customer's id.
         pub id: Customer => "xdm:id",
-        /// Marks the identity to use if there are several.
+        /// True if this is the identity to use when the customer has several.
         pub primary: bool => "xdm:primary" = false,
     }
 }
@@ -68,7 +68,7 @@ record! {
 record! {
     /// A part of the request's context.
     pub struct ContextData {
-        /// The type of the data, for the client's own use.
+        /// A label for the context data. Proffer ignores it.
         pub kind: Option<Name> => "@type" = None,
         /// The context values by name. The prefix `xdm:` is removed from names.
         pub data: Facts => "xdm:data",
@@ -138,7 +138,7 @@ choice! {
 }
 
 bounded! {
-    /// An `xdm:itemCount`: 1 to 30.
+    /// The maximum number of offers in a slot (`xdm:itemCount`), from 1 to 30.
     pub struct ItemCount(u32): 1..=ADOBE_ITEMS_MAX;
 }
 
@@ -175,7 +175,7 @@ impl AdobeRequest {
 }
 
 impl AdobeProfile {
-    /// Returns the customer id: the only primary identity, or else the first one of the alphabetically first namespace.
+    /// Returns the customer id: the primary identity, or else the first identity in the alphabetically first namespace.
     pub fn customer(&self) -> Option<&Customer> {
         let all = || self.identity_map.values().flatten();
         all().find(|identity| identity.primary).or_else(|| all().next()).map(|identity| &identity.id)
@@ -212,15 +212,15 @@ pub struct AdobeAnswer<'a> {
     /// Time of the decision, in milliseconds since 1970.
     #[serde(rename = "ode:createDate")]
     pub created: i64,
-    /// True if a repeated response omits offers that may not be shown now.
+    /// True if this response to a retry omits offers that may no longer be shown.
     #[serde(rename = "proffer:excluded", skip_serializing_if = "std::ops::Not::not")]
     pub excluded: bool,
-    /// The omitted offers, with the reasons.
+    /// The offers that this response to a retry omits, each with its reason.
     #[serde(rename = "proffer:withdrawn", skip_serializing_if = "Vec::is_empty")]
     pub withdrawn: Vec<RemovedEntry<'a>>,
 }
 
-/// The content of one slot: options, or the fallback.
+/// The result for one slot: the chosen offers, or the fallback offer.
 #[derive(Debug, schemars::JsonSchema, Serialize)]
 pub struct AdobeProposition<'a> {
     /// The slot's activity.
@@ -254,7 +254,7 @@ pub struct Thing<'a> {
     pub channel: Option<&'a str>,
 }
 
-/// An offer that was chosen.
+/// An offer that the decision chose for a slot.
 #[derive(Debug, schemars::JsonSchema, Serialize)]
 pub struct Chosen<'a> {
     /// The offer's id and metadata.

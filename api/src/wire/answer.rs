@@ -76,7 +76,7 @@ pub struct CompactEntry<'a> {
     offer_id: &'a str,
     /// Score of the offer.
     pub score: Number,
-    /// Position in the answer, from 1.
+    /// Position of the offer in the response, counted from 1.
     pub rank: usize,
     creative_id: Option<&'a str>,
     placement_id: Option<&'a str>,
@@ -92,7 +92,7 @@ pub struct StandardEntry<'a> {
     pub offer_name: &'a str,
     /// Score of the offer.
     pub score: Number,
-    /// Position in the answer, from 1.
+    /// Position of the offer in the response, counted from 1.
     pub rank: usize,
     priority: u8,
     #[serde(skip_deserializing)]
@@ -186,17 +186,17 @@ pub struct SlotEntry<'a> {
     funnel: Option<FunnelEntry>,
 }
 
-/// Number of offers left after each step.
+/// Number of offers left after each stage of the decision.
 #[derive(Clone, Copy, Debug, schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct FunnelEntry {
-    /// Offers that were considered.
+    /// Number of offers that the decision considered.
     pub total_candidates: u32,
-    /// Offers left after qualification.
+    /// Number of offers left after qualification.
     pub after_qualification: u32,
-    /// Offers left after suppression.
+    /// Number of offers left after suppression.
     pub after_suppression: u32,
-    /// Offers left after contact policies.
+    /// Number of offers left after contact policies.
     pub after_contact_policy: u32,
 }
 
@@ -215,10 +215,10 @@ impl From<Funnel> for FunnelEntry {
 #[derive(Debug, schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Meta<'a> {
-    /// Number of offers left after each step.
+    /// Number of offers left after each stage of the decision.
     #[serde(flatten)]
     pub funnel: FunnelEntry,
-    /// True if a model could not score.
+    /// True if a scoring model failed to score an offer.
     pub degraded_scoring: bool,
     /// The reason why nothing is proposed, for requests that named no slots.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -238,7 +238,7 @@ pub struct Meta<'a> {
     /// True if the response to a retry omits offers that may no longer be shown.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub excluded: bool,
-    /// The omitted offers, with the reasons.
+    /// The offers that this response to a retry omits, each with its reason.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub withdrawn: Vec<RemovedEntry<'a>>,
     /// The decision's trace. Returned with `trace`.
@@ -259,7 +259,7 @@ impl<'a> From<&'a Arm> for Experiment<'a> {
     }
 }
 
-/// The data that makes a decision repeatable: the same catalog, profile, request, instant and seed give the same bytes.
+/// The data for replaying a decision. The same catalog, profile, request, time and seed give the same result.
 #[derive(Debug, schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Trace {
@@ -269,7 +269,7 @@ pub struct Trace {
     pub decided_at: String,
     /// The catalog revision that the decision used.
     pub revision: u64,
-    /// The id for requesting the trace from a node that keeps it.
+    /// The trace's id, for `GET /traces/{id}` on a node that stores the trace.
     pub id: String,
     /// The decision's signed inputs, for `POST /replay`. Null in the response to a retry, or if they are too large.
     pub record: Option<String>,
@@ -300,7 +300,7 @@ pub struct RemovedEntry<'a> {
     pub rule_id: Option<&'a str>,
     /// The name of the responsible rule, policy or cap, or else a short explanation.
     pub detail: Cow<'a, str>,
-    /// The values that were compared, for the first 100 offers.
+    /// The values that the removing rule compared. Returned for the first 100 removed offers.
     #[serde(skip_serializing_if = "Vec::is_empty", skip_deserializing)]
     #[schemars(!skip_deserializing)]
     pub compared: Vec<Compared<'a>>,
@@ -314,7 +314,7 @@ pub struct RemovedEntry<'a> {
 pub struct Words<'a> {
     /// The catalog that the decision used.
     pub catalog: &'a TenantCatalog,
-    /// True if entries have only ids, scores and ranks.
+    /// True if proposed offers are rendered with only their ids, scores and ranks.
     pub compact: bool,
 }
 
@@ -367,7 +367,7 @@ impl<'a> Words<'a> {
         })))
     }
 
-    /// A creative's content, with its placeholders filled.
+    /// Returns a creative's content, with its placeholders filled in.
     pub fn content(self, chosen: &'a Proposition, offer: &Offer, creative: &'a Creative) -> Content<'a> {
         if template::placeholders(&creative.content).is_empty() {
             return Content(Cow::Borrowed(&creative.content));
@@ -425,7 +425,7 @@ impl<'a> Words<'a> {
         entries.collect()
     }
 
-    /// Returns the offers that a repeated answer leaves out.
+    /// Returns the offers that the response to a retry omits, because they may no longer be shown.
     pub fn withdrawn(self, decided: &Decided) -> Vec<RemovedEntry<'a>> {
         let offer = |rank: u16| decided.decision.propositions[usize::from(rank) - 1].offer;
         decided
@@ -437,7 +437,7 @@ impl<'a> Words<'a> {
             .collect()
     }
 
-    /// Returns an entry for an absent offer with a custom reason instead of a stage's; `None` if the offer has since been deleted.
+    /// Renders an offer that was not proposed, with the given stage and detail; `None` if the offer was deleted.
     pub fn with_reason(self, offer: OfferKey, stage: &'static str, detail: Cow<'a, str>) -> Option<RemovedEntry<'a>> {
         let offer = self.catalog.offers().get(offer)?;
         Some(RemovedEntry {
@@ -506,7 +506,7 @@ fn properties(chosen: &Proposition) -> Option<Computed<'_>> {
     set.map(|(_, properties)| Computed(properties))
 }
 
-/// Returns the API's name for the reason why a result is empty.
+/// Returns the API's name for the reason why a slot or a decision has no offers.
 pub fn empty_reason(reason: EmptyReason) -> &'static str {
     match reason {
         EmptyReason::NoCandidate => "no_candidate",

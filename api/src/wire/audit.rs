@@ -33,7 +33,7 @@ record! {
         pub actor: String => "actor",
         /// The id of the author's API key.
         pub key_id: Option<String> => "keyId" = None,
-        /// The action performed.
+        /// The kind of change, such as a creation or an update.
         pub action: Action => "action",
         /// The kind of the changed entity, as it appears in paths.
         pub kind: String => "kind",
@@ -57,13 +57,13 @@ record! {
     pub struct SignedHead {
         /// The tenant that owns the audit trail.
         pub tenant: String => "tenant",
-        /// Number of the last entry; 0 if there is none.
+        /// The sequence number of the newest audit entry; 0 if the trail is empty.
         pub number: u64 => "number",
         /// The hash of the last entry.
         pub hash: Hex<32> => "hash",
-        /// Time of signing.
+        /// The time at which the cluster signed the hash.
         pub at: WrittenTime => "at",
-        /// The cluster's ed25519 key.
+        /// The cluster's Ed25519 public key, which verifies `signature`.
         pub public_key: Hex<32> => "publicKey",
         /// The cluster's signature of `tenant`, `number`, `hash` and `at`, each on its own line.
         pub signature: Hex<64> => "signature",
@@ -154,7 +154,7 @@ impl From<&TrailEntry> for AuditEntry {
 }
 
 impl AuditEntry {
-    /// Converts back to the entry that was sealed; `None` if this cannot have been an entry.
+    /// Converts the exported entry back to its stored form; `None` if an item of `also` is malformed.
     fn sealed(self) -> Option<TrailEntry> {
         let also = self.also.iter().map(|changed| {
             let (kind, id) = changed.split_once('/')?;
@@ -177,7 +177,7 @@ impl AuditEntry {
     }
 }
 
-/// The unbroken part of a trail that was verified.
+/// The range of consecutive audit entries that passed verification.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Verified {
     /// The number of the first verified entry.

@@ -11,7 +11,7 @@ record! {
     pub struct BatchDecisions {
         /// Selects the customers in this segment. If omitted, all customers.
         pub segment: Option<Name> => "segment" = None,
-        /// Also selects the visitors of sites.
+        /// True to also decide for the anonymous visitors of sites.
         pub include_visitors: bool => "includeVisitors" = false,
         /// The request to make for each customer: the body of `recommend` or `decisions` without `customerId`.
         pub request: Value => "request",

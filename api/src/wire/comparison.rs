@@ -14,7 +14,7 @@ use crate::wire::value::Json;
 pub struct Compared<'a> {
     /// The tested condition, such as `customer.age gte 18`.
     condition: String,
-    /// The condition's result; null means unknown.
+    /// The result of the condition; null if it could not be evaluated.
     result: Option<bool>,
     /// The values that the condition read.
     inputs: Vec<ComparedInput<'a>>,
@@ -28,7 +28,7 @@ struct ComparedInput<'a> {
     /// The value's type: text, date, number, boolean, list, object or missing.
     #[serde(rename = "type")]
     of_type: &'static str,
-    /// The value that was read. Omitted if it is large.
+    /// The value that the condition read. Omitted if it is missing or large.
     #[serde(skip_serializing_if = "Option::is_none")]
     value: Option<Json<'a>>,
 }

@@ -9,16 +9,16 @@ use proffer_engine::time::Timestamp;
 #[derive(Debug, schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Erasures {
-    /// Identifies the key of the hashes. A restored cluster keeps it.
+    /// The id of the secret key that hashed the customer ids. A cluster restored from a backup has the same key.
     pub key_id: String,
-    /// The time at which the list was made. It lacks later erasures.
+    /// The time at which the list was made. Later erasures are not included.
     pub listed_at: String,
     items: Vec<ErasedCustomer>,
 }
 
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord, schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 struct ErasedCustomer {
-    /// A hash of tenant and customer id. Only the cluster and its backups have its key.
+    /// A keyed hash of the tenant and the customer id. Only the cluster and its backups have the key.
     digest: String,
     at: String,
 }
@@ -39,7 +39,7 @@ impl Erasures {
         self.items.dedup();
     }
 
-    /// Returns the list; `None` if a hash or a time is malformed.
+    /// Converts the list to the cluster's form; `None` if a hash or a time is malformed.
     pub fn parse(&self) -> Option<ErasureList> {
         let erasures = self.items.iter().map(|item| {
             let at = Timestamp(item.at.parse::<jiff::Timestamp>().ok()?.as_millisecond());

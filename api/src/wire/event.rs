@@ -6,7 +6,7 @@ use proffer_engine::record;
 use crate::wire::field::{Customer, Facts, Name};
 
 record! {
-    /// Something that happened to a customer, for metrics to count.
+    /// A customer event, such as a purchase or a sign-up, that metrics can count.
     pub struct Event {
         /// The customer of the event.
         pub customer_id: Customer => "customerId",
@@ -22,7 +22,7 @@ record! {
         pub channel_id: Option<Name> => "channelId" = None,
         /// Properties of the event, by which metrics can filter and group.
         pub properties: Facts => "properties" = Facts::default(),
-        /// A key under which the event counts only once. The `Idempotency-Key` header is an alternative.
+        /// An idempotency key: retries with the same key count once. The `Idempotency-Key` header is an alternative.
         pub idempotency_key: Option<Name> => "idempotencyKey" = None,
         /// The id of the reported order. An order counts once in each experiment and metric, however often it is
         /// reported.

@@ -69,13 +69,13 @@ const PLACEHOLDER_IDS: [&str; 21] = [
     "00000000000000000000000000000000",
 ];
 
-/// The error message for a placeholder.
+/// The error message for a customer id that is a placeholder, such as `undefined`.
 pub const PLACEHOLDER_ID: &str =
     "is a placeholder for a missing id, which many people would share: give the customer's own id";
 
-/// Returns true if `id` is the text of a missing value, or a template that was not filled in.
+/// Returns true if `id` is a placeholder for a missing value, such as `null`, or an unfilled template like `{{id}}`.
 ///
-/// Case, percent-encoding, and spaces and quotes around it do not matter.
+/// The check ignores case, percent-encoding, and surrounding spaces and quotes.
 pub fn is_placeholder(id: &str) -> bool {
     let decoded = percent_decode_str(id).decode_utf8_lossy();
     let id = decoded.trim_matches(|c: char| c.is_whitespace() || "\"'`“”‘’\u{200b}\u{feff}".contains(c));
@@ -84,7 +84,7 @@ pub fn is_placeholder(id: &str) -> bool {
         || id.ends_with('}') && (id.starts_with("{{") || id.starts_with("${"))
 }
 
-/// A customer's id: 1 to 256 bytes, and no [placeholder](is_placeholder).
+/// A customer id of 1 to 256 bytes that is not a [placeholder](is_placeholder).
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Customer(pub Arc<str>);
 
@@ -153,7 +153,7 @@ fn fits(name: &str) -> bool {
     !name.is_empty() && name.len() <= NAME_BYTES_MAX
 }
 
-/// Named values: the members of an object, in name order, at most 1,000.
+/// The members of a JSON object, sorted by name. At most 1,000 are allowed.
 #[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
 pub struct NamedValues(pub Vec<(Arc<str>, Value)>);
 
@@ -186,7 +186,7 @@ impl Field for NamedValues {
     }
 }
 
-/// Named values that rules read for every offer. Their lists and texts have tighter size limits.
+/// Request values that rules read for every offer. Their lists and strings have tighter limits than [`NamedValues`].
 #[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
 pub struct Facts(pub Vec<(Arc<str>, Value)>);
 

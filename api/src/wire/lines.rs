@@ -7,7 +7,7 @@ use crate::limits::{BAD_LINES_MAX, BULK_LINES_MAX};
 use crate::problem::{BadLine, Problem};
 use crate::wire::value;
 
-/// A line that is a JSON object.
+/// One line of an NDJSON body, parsed as a JSON object.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Line {
     /// The line number, counted from 1.
@@ -32,7 +32,7 @@ pub struct BadLines {
 }
 
 impl BadLines {
-    /// Sets the kind of all lines added from now on.
+    /// Sets the entity kind that is reported with the invalid lines added from now on.
     pub fn of_kind(&mut self, kind: &str) {
         self.kind = Some(kind.to_owned());
     }
@@ -46,7 +46,7 @@ impl BadLines {
         }
     }
 
-    /// Runs `check` on a line and adds it if that found faults.
+    /// Runs `check`, and returns its result. If it finds faults, records the line as invalid and returns `None`.
     pub fn check<T>(&mut self, line: usize, check: impl FnOnce(&mut Faults) -> Option<T>) -> Option<T> {
         let mut faults = Faults::new();
         let result = check(&mut faults);
@@ -73,7 +73,7 @@ impl BadLines {
     }
 }
 
-/// Reads all lines; those that are no JSON objects are added to `bad`. It calls `pace` for each. O(bytes).
+/// Parses an NDJSON body. Lines that are not JSON objects go to `bad`. Calls `pace` before each line. O(bytes).
 pub fn read(body: &[u8], bad: &mut BadLines, pace: &dyn Fn()) -> Vec<Line> {
     let mut lines = Vec::new();
     for (index, text) in body.split(|byte| *byte == b'\n').enumerate() {

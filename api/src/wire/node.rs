@@ -24,7 +24,7 @@ impl NodeName {
         if is_plain { number.parse().ok().map(NodeName) } else { None }
     }
 
-    /// Returns the name as the value of a header. It allocates nothing for the first nodes that a cluster has had.
+    /// Returns the node's name as a header value. Does not allocate for ids below [`NODE_NAMES_KEPT`].
     pub(crate) fn header_value(self) -> HeaderValue {
         static NAMES: LazyLock<Vec<String>> =
             LazyLock::new(|| (0..NODE_NAMES_KEPT).map(|node| NodeName(node).to_string()).collect());

@@ -7,7 +7,7 @@ use proffer_engine::time::Timestamp;
 
 use crate::wire::profile::OptOutScope;
 
-/// One exported opt-out, which is also a line for `POST /import/opt-outs`.
+/// One exported opt-out. `POST /import/opt-outs` accepts the same format.
 #[derive(Debug, schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct ExportedLine {
@@ -24,7 +24,7 @@ pub struct ExportedLine {
 }
 
 impl ExportedLine {
-    /// Returns the opt-out; `None` if no export can have written this line.
+    /// Converts the line to an opt-out; `None` if its scope, id or time is invalid.
     pub fn parse(self) -> Option<ExportedOptOut> {
         let target = match (OptOutScope::parse(&self.scope)?, self.id) {
             (OptOutScope::All, None) => None,
@@ -38,7 +38,7 @@ impl ExportedLine {
     }
 }
 
-/// Reads the value of `exportedAt`.
+/// Parses an ISO 8601 time with an offset, such as the value of `exportedAt`.
 pub(crate) fn parse_time(text: &str) -> Option<Timestamp> {
     text.parse::<jiff::Timestamp>().ok().map(|time| Timestamp(time.as_millisecond()))
 }

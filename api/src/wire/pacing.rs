@@ -14,11 +14,11 @@ const DECIMALS_MAX: usize = 10;
 #[derive(Debug, schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct PacingEntry<'a> {
-    /// The key of the paced cap. Of several, the one whose unit is worth most.
+    /// The key of the paced cap. If the offer has several, this is the cap whose unit is worth most.
     cap: &'a str,
     /// The score before pacing.
     before: Number,
-    /// The worth of one unit of each paced cap, together. Null while the budget is too far ahead of its plan.
+    /// The amount that pacing subtracts from the score. Null while spending is too far ahead of the budget's plan.
     pub unit_worth: Option<Number>,
     /// The effect of pacing in one sentence.
     pub summary: String,

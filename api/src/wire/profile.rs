@@ -11,7 +11,7 @@ record! {
         pub attributes: Option<NamedValues> => "attributes" = None,
         /// The segments that the customer belongs to.
         pub segments: Option<Names> => "segments" = None,
-        /// Optional. If given, it must equal the customer id in the path.
+        /// The customer id. If given, it must equal the customer id in the path.
         pub customer_id: Option<Customer> => "customerId" = None,
     }
 }
@@ -25,17 +25,17 @@ record! {
 }
 
 record! {
-    /// A JSON Merge Patch (RFC 7396) of a profile, with two more members for single segments.
+    /// A JSON Merge Patch (RFC 7396) of a profile. `addSegments` and `removeSegments` change individual segments.
     pub struct PatchProfile {
-        /// Attributes to set. Null removes one.
+        /// Attributes to set. A null value removes the attribute.
         pub attributes: Option<NamedValues> => "attributes" = None,
-        /// Replaces all segments. In an import it adds to them.
+        /// Segments that replace the customer's current ones. An import adds them instead.
         pub segments: Option<Names> => "segments" = None,
         /// Segments to add.
         pub add_segments: Names => "addSegments" = Names::default(),
         /// Segments to remove.
         pub remove_segments: Names => "removeSegments" = Names::default(),
-        /// Optional. If given, it must equal the customer id in the path.
+        /// The customer id. If given, it must equal the customer id in the path.
         pub customer_id: Option<Customer> => "customerId" = None,
     }
 }
@@ -75,9 +75,9 @@ record! {
 record! {
     /// A change to some opt-outs of a customer.
     pub struct PatchPreferences {
-        /// Opt-outs to add. They win over `optIn`.
+        /// Opt-outs to add. An opt-out that is also listed in `optIn` is still added.
         pub opt_out: Vec<Preference> => "optOut" = Vec::new(),
-        /// Opt-outs to lift. Each lifts only the one with the same scope and id.
+        /// Opt-outs to remove. Each item removes only the opt-out with the same scope and id.
         pub opt_in: Vec<Preference> => "optIn" = Vec::new(),
     }
 }
@@ -91,11 +91,11 @@ record! {
         pub scope: OptOutScope => "scope" = OptOutScope::All,
         /// The channel, category or offer, by id or name.
         pub id: Option<Name> => "id" = None,
-        /// False skips the line. An import never lifts an opt-out.
+        /// If false, the line is skipped. An import never removes an opt-out.
         pub opted_out: bool => "optedOut" = true,
-        /// The tenant that an export came from. Only a restore reads it.
+        /// The tenant that the line was exported from. Only a backup restore uses this member.
         pub exported_from: Option<Name> => "exportedFrom" = None,
-        /// The time of an export. The line changes nothing if the customer was erased since.
+        /// The time at which the line was exported. The line is ignored if the customer was erased after that time.
         pub exported_at: Option<String> => "exportedAt" = None,
     }
 }
@@ -105,7 +105,7 @@ record! {
     pub struct NewCustomerToken {
         /// The customer who has signed in.
         pub customer_id: Customer => "customerId",
-        /// The token's life: at most 30 days. Revoking the caller's key ends it earlier.
+        /// The token's lifetime in seconds, up to 30 days. Revoking the caller's API key invalidates the token earlier.
         pub expires_in_seconds: u32 => "expiresInSeconds" = crate::limits::CUSTOMER_TOKEN_SECONDS,
         /// Lets the page read, change and erase the whole profile, through Kevel's UserDB calls.
         pub profile_access: bool => "profileAccess" = false,

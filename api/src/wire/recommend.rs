@@ -39,7 +39,7 @@ record! {
         pub exclude_offers: Names => "excludeOffers" = Names::default(),
         /// Creatives not to show, by id or exact name.
         pub exclude_creatives: Names => "excludeCreatives" = Names::default(),
-        /// The channel's session; becomes `context.sessionId`.
+        /// The id of the customer's session in the channel, which rules read as `context.sessionId`.
         pub session_id: Option<Name> => "sessionId" = None,
         /// The customer's locale, which rules read as `context.locale`.
         pub locale: Option<Name> => "locale" = None,
@@ -51,11 +51,11 @@ record! {
         pub arbitration: Option<Arbitration> => "arbitration" = None,
         /// The `recommendationId` of an earlier decision. The units that it reserved for unshown offers are released.
         pub supersedes: Option<String> => "supersedes" = None,
-        /// Names one page view or visit. For 30 minutes, no two calls of a customer with this key get the same offer.
+        /// Identifies a page view or visit. For 30 minutes, a customer's calls with the same key get different offers.
         pub page_key: Option<Name> => "pageKey" = None,
-        /// For `simulate` only: decide at this instant, ISO 8601 or `tomorrow-09:00`. Without an offset it is in the tenant's time zone.
+        /// For `simulate` only: the decision time, as ISO 8601 or `tomorrow-09:00`. The default zone is the tenant's.
         pub at: Option<Name> => "at" = None,
-        /// For `simulate` only: decide as if the profile had these attributes. Null removes one. The stored profile does not change.
+        /// For `simulate` only: attributes that override the profile's for this call. Null removes an attribute.
         pub assume: NamedValues => "assume" = NamedValues::default(),
         /// Adds the reason why each removed offer was left out.
         pub explain: bool => "explain" = false,
@@ -67,7 +67,7 @@ record! {
 }
 
 impl Recommend {
-    /// Returns the attributes of `assume`.
+    /// Returns the profile attributes that a simulation assumes.
     pub fn assumed(&self) -> Vec<(String, Value)> {
         self.assume.0.iter().map(|(name, value)| (name.to_string(), value.clone())).collect()
     }

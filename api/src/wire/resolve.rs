@@ -49,15 +49,15 @@ pub fn resolve(body: &Recommend, slots: Slots, view: &TenantView) -> Result<Requ
     if faults.is_empty() { Ok(request) } else { Err(Problem::Invalid(faults.into_vec())) }
 }
 
-/// Returns the instant that `at` of the body names.
+/// Returns the time in the request's `at` member; `None` if it is absent or invalid.
 pub fn instant(body: &Recommend, view: &TenantView, now: Timestamp) -> Option<Timestamp> {
     view.snapshot.calendar().parse_relative(&body.at.as_ref()?.0, now)
 }
 
-/// Returns the id of what `reference` names by id, key or name. An unknown one is returned as it is, for the caller's 404.
+/// Returns the id of the entity whose id, key or name is `reference`. An unknown reference is returned unchanged.
 ///
 /// # Errors
-/// Several things have this name.
+/// 400 if several entities have the name `reference`.
 pub fn id_of(catalog: &TenantCatalog, kind: EntityKind, reference: &str) -> Result<String, Problem> {
     match catalog.find(kind, reference) {
         None if catalog.has_name(kind, reference) => {
@@ -224,9 +224,9 @@ fn placement(catalog: &TenantCatalog, name: &str, channel: Option<ChannelKey>) -
     found.map_err(|fault| format!("placement {name:?} {fault}"))
 }
 
-/// Resolves the placement of a call without a channel, by id, else key, else name. O(placements).
+/// Resolves a placement for a request that names no channel: by id, then by key, then by name. O(placements).
 ///
-/// Matches in several channels are refused: a new placement could move the call past its channel's opt-outs.
+/// A reference that matches in several channels is refused, because the wrong channel's opt-outs could apply.
 fn placement_in_any_channel(catalog: &TenantCatalog, reference: &str) -> Result<PlacementKey, &'static str> {
     let placements = catalog.placements();
     let (mut channel, mut keyed) = (None, None);
@@ -274,7 +274,7 @@ fn context(body: &Recommend) -> Vec<(Arc<str>, Value)> {
     context
 }
 
-/// Returns a request for the slots of activities, with nothing else set. Its channel is that of the slots, if they share one.
+/// Returns a default decision request for `slots`. If all slots are on one channel, the request names that channel.
 pub fn for_activities(view: &TenantView, customer: CustomerId, slots: Vec<SlotRequest>) -> Request {
     let mut channels = slots.iter().filter_map(|slot| match slot.target {
         SlotTarget::Activity(activity) => channel_of_activity(&view.catalog, activity),

@@ -21,9 +21,9 @@ record! {
         pub creative_id: Option<Name> => "creativeId" = None,
         /// The key of the outcome, such as `impression`, `click` or `conversion`.
         pub outcome: Name => "outcome",
-        /// A key under which the outcome counts only once. The `Idempotency-Key` header is an alternative.
+        /// An idempotency key: retries with the same key count once. The `Idempotency-Key` header is an alternative.
         pub idempotency_key: Option<Name> => "idempotencyKey" = None,
-        /// Money or value of a conversion. A negative value refunds the order `orderId`.
+        /// The value of a conversion, usually money. A negative value refunds the order `orderId`.
         pub conversion_value: Option<f64> => "conversionValue" = None,
         /// The id of the reported order. An order counts once in each experiment and metric, however often it is
         /// reported.

@@ -12,7 +12,7 @@ use serde::ser::{Serialize, Serializer};
 use crate::limits::JSON_DEPTH_MAX;
 use crate::problem::Problem;
 
-/// Reads one JSON document, the whole of `bytes`. O(bytes).
+/// Parses all of `bytes` as one JSON document. O(bytes).
 ///
 /// # Errors
 /// [`Problem::Malformed`] with line and column.
@@ -20,7 +20,7 @@ pub fn read(bytes: &[u8]) -> Result<Value, Problem> {
     read_nested(bytes, JSON_DEPTH_MAX)
 }
 
-/// As [`read`], with another limit of nesting.
+/// Parses a JSON document like [`read`], but allows up to `levels` levels of nesting.
 ///
 /// # Errors
 /// [`Problem::Malformed`] with line and column.
@@ -33,12 +33,12 @@ pub fn read_nested(bytes: &[u8], levels: usize) -> Result<Value, Problem> {
     read.map_err(|error| malformed(&error))
 }
 
-/// Maximum nesting of an answer, which wraps the documents that clients have sent.
+/// Maximum nesting depth of a response. It exceeds that of a request, because responses wrap stored documents.
 pub const ANSWER_DEPTH_MAX: usize = 128;
 
-/// A part of an answer that a client passes on as JSON, such as an entity of any kind.
+/// A part of a response that a client passes on as untyped JSON, such as an entity of any kind.
 ///
-/// Unlike `serde_json::Value`, it can be read whatever the names of its members are: `serde_json` reserves some.
+/// Unlike `serde_json::Value`, this type also accepts the member names that `serde_json` reserves for itself.
 #[derive(Debug, serde::Deserialize)]
 pub struct Opaque(#[serde(deserialize_with = "read_opaque")] pub serde_json::Value);
 
@@ -48,9 +48,9 @@ pub(crate) fn read_opaque<'de, D: Deserializer<'de>>(deserializer: D) -> Result<
     serde_json::to_value(Json(&value)).map_err(D::Error::custom)
 }
 
-/// Estimates the memory that the values in JSON take once they are parsed, beside their texts. O(bytes), without allocating.
+/// Estimates the bytes of memory that `json` takes once parsed, excluding string contents. O(bytes), no allocation.
 pub fn parsed_bytes(json: &[u8]) -> usize {
-    /// One node of a B-tree, which holds up to 11 members.
+    /// Estimated size of a parsed object: one B-tree node, which holds up to 11 members.
     const OBJECT_BYTES: usize = 512;
     let (mut bytes, mut total) = (json.iter(), 0);
     while let Some(byte) = bytes.next() {
@@ -222,7 +222,7 @@ impl Serialize for Json<'_> {
     }
 }
 
-/// Writes a computed [`Value`]: numbers at 12 significant digits.
+/// Serializes a computed [`Value`] as JSON, with its numbers rounded to 12 significant digits.
 #[derive(Clone, Copy, Debug)]
 pub struct Computed<'a>(pub &'a Value);
 
@@ -273,12 +273,12 @@ pub fn round_score(score: f64) -> f64 {
     if scaled.abs() < WHOLE_MAX { scaled.round() / 1e6 } else { score }
 }
 
-/// Writes a score for people, at two significant digits: `0.35`, `0.0041`, `1200`.
+/// Formats a score for display, with two significant digits: `0.35`, `0.0041`, `1200`.
 pub fn about(score: f64) -> String {
     format!("{score:.1e}").parse::<f64>().unwrap_or(score).to_string()
 }
 
-/// `number` at 12 significant digits.
+/// Rounds `number` to 12 significant digits.
 pub fn round_significant(number: f64) -> f64 {
     if number.fract() == 0.0 && number.abs() < 1e12 {
         return number;

@@ -18,7 +18,7 @@ pub(super) fn is_out(browser: &Browser<'_>) -> bool {
     browser.cookie("consent").as_deref() == Some(OUT)
 }
 
-/// Stores the choice, and returns its cookie. Without that cookie, alloy would hold back every later event.
+/// Stores a visitor's consent choice, and returns the consent cookie. Adobe's Web SDK sends no events without it.
 pub(super) async fn set(visit: &Visit, browser: &Browser<'_>, body: &Value) -> Result<Cookie, Problem> {
     let was_out = is_out(browser);
     let vendor = visit.site.body.tcf_vendor_id;

@@ -15,7 +15,7 @@ use crate::sites::json::{Lenient, members};
 use crate::sites::visit::{Person, Visit};
 use crate::wire::field::is_placeholder;
 
-/// The namespace of the id that a browser keeps in its cookie.
+/// The identity namespace of the Experience Cloud ID (ECID), which a browser keeps in a cookie.
 pub(super) const ECID: &str = "ECID";
 /// The tag of the cookie's first protobuf field, which holds the ECID.
 const ECID_FIELD: u8 = 0x0a;
@@ -24,7 +24,7 @@ const ECID_BYTES_MAX: usize = 127;
 /// Lifetime of the identity cookie: 395 days, as at Adobe.
 const IDENTITY_SECONDS: u32 = 395 * 86_400;
 
-/// A cookie for alloy to write.
+/// A cookie that the response tells Adobe's Web SDK (alloy) to store.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Cookie {
@@ -33,18 +33,18 @@ pub(super) struct Cookie {
     pub(super) max_age: u32,
 }
 
-/// The browser that makes a call.
+/// The browser behind a call of Adobe's Web SDK, identified by its Experience Cloud ID (ECID).
 pub(super) struct Browser<'a> {
     visit: &'a Visit,
     body: &'a Value,
     pub(super) ecid: Arc<str>,
-    /// False if the ECID was generated for this call.
+    /// True if the browser sent its ECID, and false if the ECID was generated for this call.
     pub(super) is_known: bool,
     has_cookie: bool,
 }
 
 impl<'a> Browser<'a> {
-    /// Takes the ECID that Adobe's older libraries pass on, or else the cookie's, or else a new one.
+    /// Identifies the browser by the ECID in the request body or its identity cookie, or else generates a new ECID.
     pub(super) fn of(visit: &'a Visit, body: &'a Value, request_id: Option<&str>) -> Self {
         let stored = cookie(visit, body, "identity")
             .and_then(|cookie| decode_identity(&cookie))
@@ -68,7 +68,7 @@ impl<'a> Browser<'a> {
         cookie(self.visit, self.body, name)
     }
 
-    /// Returns the identity cookie, if the browser lacks it or it `is_needed` anyway.
+    /// Returns the identity cookie to store; `None` if the browser already has it and `is_needed` is false.
     pub(super) fn identity_cookie(&self, is_needed: bool) -> Option<Cookie> {
         (is_needed || !self.has_cookie).then(|| Cookie {
             key: cookie_name(self.visit, "identity"),
@@ -77,7 +77,7 @@ impl<'a> Browser<'a> {
         })
     }
 
-    /// Returns the customer of a token in any namespace; or else the primary identity, the first one, or the browser's own visitor.
+    /// Returns the person to decide for: a token's customer, else the primary or first identity, else the visitor.
     pub(super) fn person(&self, identity_map: &Value) -> Person {
         let all = members(identity_map).filter(|(namespace, _)| *namespace != ECID).flat_map(|(_, ids)| ids.items());
         let current = all.filter(|identity| !is_logged_out(identity) && identity.at("id").as_person_id().is_some());
@@ -93,7 +93,7 @@ impl<'a> Browser<'a> {
     }
 }
 
-/// Returns true if the page says that somebody has signed out.
+/// Returns true if `identity_map` marks an identity as `loggedOut`.
 pub(super) fn has_signed_out(identity_map: &Value) -> bool {
     members(identity_map).flat_map(|(_, ids)| ids.items()).any(is_logged_out)
 }

@@ -24,9 +24,9 @@ use crate::wire::field::is_placeholder;
 /// The Web SDK endpoint that the end of the path names.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Action {
-    /// Receives events, and responds with decisions.
+    /// The SDK sends events, and gets decisions in the response.
     Interact,
-    /// Events of a page that is closing. Nobody reads the answer, so nothing is decided.
+    /// The SDK sends the events of a closing page. Nobody reads the response, so no decision is made.
     Collect,
     /// The SDK's `getIdentity` command.
     Acquire,
@@ -35,7 +35,7 @@ pub(super) enum Action {
 }
 
 impl Action {
-    /// Reads the parts of the path after `ee`. A location hint, such as `or2`, may come first.
+    /// Parses the path segments after `/ee`. They may start with a location hint, such as `or2`.
     pub(super) fn of(parts: &[&str]) -> Option<Self> {
         let (["v1" | "v2", action @ ..] | [_, "v1" | "v2", action @ ..]) = parts else { return None };
         match action {
@@ -117,7 +117,7 @@ pub(super) async fn serve(visit: &Visit, action: Action, body: &Value) -> Handle
     Ok(json(StatusCode::OK, &answer))
 }
 
-/// Records the notifications of each event, and then decides for it. An event without either reaches no shard.
+/// Records each event's outcomes, then makes the decisions that it asks for. Other events reach no shard.
 async fn handle_events<'a>(
     visit: &'a Visit,
     browser: &Browser<'_>,

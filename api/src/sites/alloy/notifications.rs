@@ -34,9 +34,9 @@ pub(super) fn read(visit: &Visit, xdm: &Value) -> Vec<Notice> {
     happened.flat_map(notices).collect()
 }
 
-/// Returns the offers that are meant: those of `propositionAction.tokens`, or else the listed items, or else whole propositions.
+/// Returns the tokens that an event reports on: `propositionAction.tokens`, or else the listed items or propositions.
 ///
-/// A page that names one offer by its token also lists all propositions that it got. Those must not count.
+/// A page that names one offer by its token also lists every proposition that it received. That list is then ignored.
 fn tokens(visit: &Visit, decisioning: &Value) -> Vec<EventToken> {
     let named = decisioning.at("propositionAction").at("tokens").items();
     if !named.is_empty() {

@@ -12,24 +12,24 @@ use crate::sites::offers::{ActivityRow, Item, Offers};
 use crate::sites::visit::Visit;
 use crate::wire::value::{self, Json};
 
-/// The scope that alloy adds to the first event of a page.
+/// The decision scope that Adobe's Web SDK (alloy) adds to the first event of a page.
 const VIEW: &str = "__view__";
 
-/// The slots that one event asks for.
+/// The slots that one event of Adobe's Web SDK requests, matched from its decision scopes.
 #[derive(Default)]
 pub(super) struct Scopes<'a> {
     asked: Vec<Asked<'a>>,
     /// Scopes that no slot matches.
     pub(super) unknown: Vec<&'a str>,
-    /// The schemas of the items that the caller reads; empty if it names none.
+    /// The item schemas that the caller accepts; empty if the caller lists none.
     schemas: &'a [Value],
 }
 
 struct Asked<'a> {
-    /// The scope as the page wrote it.
+    /// The decision scope, exactly as the page sent it.
     scope: &'a str,
     activity: &'a ActivityRow,
-    /// The page's own ids of the activity and its placement, if its scope holds them.
+    /// The activity and placement ids that the page encoded in its scope; null for a plain scope.
     ids: Value,
     limit: u32,
     shape: Shape<'a>,
@@ -47,7 +47,7 @@ enum Shape<'a> {
 }
 
 impl<'a> Scopes<'a> {
-    /// Reads `query.personalization`. An activity is asked for once in each placement, by the first scope that names it.
+    /// Reads `query.personalization`. If several scopes name the same activity and placement, only the first is kept.
     pub(super) fn read(visit: &'a Visit, personalization: &'a Value) -> Self {
         let names = ["decisionScopes", "surfaces"].into_iter().flat_map(|list| personalization.at(list).items());
         let (mut scopes, mut is_view) =
@@ -84,12 +84,12 @@ impl<'a> Scopes<'a> {
         }
     }
 
-    /// Returns the activities with their limits.
+    /// Returns the requested activities, each with its maximum number of offers.
     pub(super) fn slots(&self) -> Vec<(ActivityKey, u32)> {
         self.asked.iter().map(|asked| (asked.activity.key, asked.limit)).collect()
     }
 
-    /// Returns true if the caller reads the item's schema. The other shapes follow from the scope: alloy does not list all of them.
+    /// Returns true if the caller accepts the item's schema. Only items of [`Shape::Content`] are checked.
     fn accepts(&self, item: &Item<'_>, shape: Shape<'_>) -> bool {
         let is_listed = |schema| self.schemas.iter().any(|listed| listed.as_text() == Some(schema));
         let both = [HTML_ITEM, JSON_ITEM];
@@ -134,7 +134,7 @@ impl<'a> Scopes<'a> {
 }
 
 impl<'a> Asked<'a> {
-    /// Matches a plain name, a surface such as `web://shop.example/cart#hero`, or a scope of Offer Decisioning.
+    /// Finds the slot for a scope: a plain name, a surface such as `web://shop.example/cart#hero`, or base64 JSON.
     fn of(visit: &'a Visit, scope: &'a str) -> Option<Self> {
         let by_fragment = || {
             let fragment = &scope[scope.find('#')?..];
@@ -151,7 +151,7 @@ impl<'a> Asked<'a> {
     }
 }
 
-/// Returns true for the surface of a whole page. Alloy adds it by itself.
+/// Returns true if `scope` is the surface of a whole page, which Adobe's Web SDK adds automatically.
 fn is_page(scope: &str) -> bool {
     scope.starts_with("web://") && !scope.contains('#')
 }
@@ -162,11 +162,11 @@ fn member<'a>(ids: &'a Value, name: &str) -> &'a Value {
     members.find(|(key, _)| key.strip_prefix("xdm:").unwrap_or(key) == name).map_or(ids.at(name), |(_, value)| value)
 }
 
-/// The offers of one scope.
+/// The offers for one decision scope, in the response format of Adobe's Web SDK.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Proposition<'a> {
-    /// The event token of all items. Some pages send back nothing else.
+    /// An event token that covers all of the proposition's items. Some pages report outcomes with only this id.
     id: String,
     scope: &'a str,
     scope_details: ScopeDetails<'a>,
@@ -196,8 +196,8 @@ struct Entry<'a> {
 }
 
 impl Entry<'_> {
-    /// Returns an extra item that makes alloy report clicks on this rendered item. Version 2.19 reports none without
-    /// it.
+    /// Returns an extra item that makes Adobe's Web SDK report clicks on this rendered item. SDK version 2.19 reports
+    /// no clicks without the extra item.
     fn click_listener(&self) -> Option<Self> {
         let Body::DomAction { selector, .. } = self.data.body else { return None };
         let data = Data { body: Body::DomAction { r#type: "click", selector, content: None }, ..self.data };

@@ -9,10 +9,10 @@ const DISCLOSURE_REQUIRED_FROM: u64 = 17_723_232_000;
 const VERSION: u64 = 2;
 const DISCLOSED_VENDORS_SEGMENT: u64 = 1;
 const PUBLISHER_SEGMENT: u64 = 3;
-/// The only type of restriction that leaves these purposes allowed: neither may rest on a legitimate interest.
+/// The publisher restriction "require consent". Every other restriction type forbids the [`PURPOSES`].
 const REQUIRE_CONSENT: u64 = 1;
 
-/// Returns true if `text` is a valid TC string that allows personal offers, by `vendor` or else by the publisher. O(n log n).
+/// Returns true if the consent string `text` allows personal offers by `vendor`, or else by the publisher. O(n log n).
 pub(super) fn allows_offers(text: &str, vendor: Option<u32>) -> bool {
     let Some(choices) = Choices::read(text).filter(|choices| has_purposes(choices.purposes)) else { return false };
     let Choices { updated, consented, forbidden, disclosed, publisher, .. } = choices;
@@ -27,12 +27,12 @@ pub(super) fn allows_offers(text: &str, vendor: Option<u32>) -> bool {
     }
 }
 
-/// Returns true if a field of 24 purposes, the first in its highest bit, has all [`PURPOSES`].
+/// Returns true if a 24-bit purpose field grants all [`PURPOSES`]. Purpose 1 is the highest bit.
 fn has_purposes(field: u64) -> bool {
     PURPOSES.iter().all(|purpose| field >> (24 - purpose) & 1 == 1)
 }
 
-/// The parts of a TC string that bear on offers.
+/// The parts of a TCF consent string that determine whether offers are allowed.
 struct Choices {
     /// The time of the string's last update, in deciseconds since 1970.
     updated: u64,
@@ -76,7 +76,7 @@ impl Choices {
     }
 }
 
-/// The first and the last of consecutive vendor ids.
+/// An inclusive range of vendor ids.
 type Range = (u64, u64);
 
 /// A set of vendors, as sorted ranges with gaps between them.
@@ -108,7 +108,7 @@ struct Bits<'a> {
 }
 
 impl Bits<'_> {
-    /// Reads a number of `count` bits; `None` at the end, or at a letter outside the alphabet.
+    /// Reads the next `count` bits as a number; `None` if the segment ends or has an invalid character.
     fn take(&mut self, count: usize) -> Option<u64> {
         self.position += count;
         (self.position - count..self.position).try_fold(0, |number, bit| {

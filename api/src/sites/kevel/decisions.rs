@@ -28,7 +28,7 @@ use crate::wire::value::Json;
 /// Kevel's maximum for a placement's `count`.
 const COUNT_MAX: u32 = 20;
 
-/// Neighboring placements that one decision fills, because the catalog reads the same context in all of them.
+/// Consecutive placements that have the same context values, so that one decision can fill them all.
 struct Group {
     context: Vec<(Arc<str>, Value)>,
     slots: Vec<(ActivityKey, u32)>,
@@ -81,10 +81,10 @@ fn count(placement: &Value) -> Option<u32> {
     placement.at("count").as_whole().map(|count| count.min(COUNT_MAX))
 }
 
-/// Groups the placements, and returns the position of each. One that matches no slot, or does not fit into the answer, has none.
+/// Groups the placements, and returns each placement's position; `None` if it matches no slot or exceeds a limit.
 ///
 /// # Errors
-/// 400 if the placements of an atomic channel are in two groups. Only one decision can fill all of them or none.
+/// 400 if an atomic channel's placements fall into different groups, because one decision must fill them together.
 fn group(visit: &Visit, body: &Value) -> Result<(Vec<Group>, Vec<Option<Position>>), Problem> {
     let (placements, view) = (body.at("placements").items(), &visit.ctx.view);
     let slot = |(index, placement)| Some((index, (activity_of(visit, placement)?, count(placement).unwrap_or(1))));
@@ -119,7 +119,7 @@ fn group(visit: &Visit, body: &Value) -> Result<(Vec<Group>, Vec<Option<Position
 /// The prefix of the user keys that Proffer generates for new users.
 pub(super) const NEW_USER: &str = "pfv_";
 
-/// Returns the activity of the slot that matches most of the placement's numbers. Of equal ones, the first wins.
+/// Returns the activity of the slot that best matches the placement's ad type, zone and site. Ties go to the first.
 fn activity_of(visit: &Visit, placement: &Value) -> Option<ActivityKey> {
     let has = |list: &str, number: u32| placement.at(list).items().iter().any(|item| item.as_whole() == Some(number));
     let matches = |slot: &SiteSlot| {
@@ -136,7 +136,7 @@ fn activity_of(visit: &Visit, placement: &Value) -> Option<ActivityKey> {
     best.map(|(_, activity)| activity.key)
 }
 
-/// Returns the base URL of the site's tracking pixels. A caller that forges its headers misleads only itself.
+/// Returns the base URL of the site's tracking pixels. Forged headers affect only the forging caller's own URLs.
 fn pixel_base(visit: &Visit) -> String {
     let (site, headers) = (&visit.site.body, &visit.ctx.headers);
     let origin = site.public_url.clone().unwrap_or_else(|| {
@@ -187,9 +187,9 @@ fn ad(visit: &Visit, offers: &Offers, item: &Item<'_>, placement: &Value, base: 
     })
 }
 
-/// Returns the address that a click leads to: the placement's `clickUrl`, or else the creative's.
+/// Returns the URL that a click redirects to: the placement's `clickUrl`, or else the creative's.
 ///
-/// Its origin must be one of the site's, or the one that the creative's author wrote. Otherwise anybody could have any address sealed.
+/// Without an API key, the URL's origin must be the site's or the creative's own. This prevents open redirects.
 fn click_target(visit: &Visit, item: &Item<'_>, placement: &Value) -> Option<String> {
     fn link(content: &Value) -> Option<&str> {
         ["clickUrl", "url"].into_iter().find_map(|name| content.at(name).as_text())
@@ -208,11 +208,11 @@ fn click_target(visit: &Visit, item: &Item<'_>, placement: &Value) -> Option<Str
     })
 }
 
-/// Bytes that a `Location` cannot hold, or that browsers read as a slash.
+/// The bytes to percent-encode in a redirect URL: invalid in a `Location` header, or read by browsers as a slash.
 const UNSAFE_IN_URL: &percent_encoding::AsciiSet =
     &percent_encoding::CONTROLS.add(b' ').add(b'"').add(b'<').add(b'>').add(b'\\');
 
-/// Returns the origin of an absolute address. `None` if it names a user, or has a placeholder in its host.
+/// Returns the origin of an absolute URL; `None` if the URL has a user name, or a placeholder in its host.
 fn origin_of(url: &str) -> Option<String> {
     let (scheme, rest) = url.split_once("://")?;
     normal_origin(&[scheme, "://", rest.split(['/', '?', '#']).next()?].concat()).filter(|origin| !origin.contains('*'))

@@ -47,7 +47,7 @@ impl Action {
     }
 }
 
-/// Returns the API key that a server's SDK sends. With `desiredAds`, the header of explanations is a JSON object that holds it.
+/// Returns the API key that Kevel's server SDK sends, either as a plain header value or inside a JSON header value.
 pub(super) fn api_key(headers: &HeaderMap) -> Option<HeaderValue> {
     let names = ["x-adzerk-apikey", "x-kevel-apikey", EXPLAIN];
     let shown = names.into_iter().find_map(|name| headers.get(name).filter(|key| !key.is_empty()))?;
@@ -55,7 +55,7 @@ pub(super) fn api_key(headers: &HeaderMap) -> Option<HeaderValue> {
     inner.or_else(|| Some(shown.clone()))
 }
 
-/// Returns the network of a decision request, which is its site's `siteKey`.
+/// Returns the `networkId` of a Kevel decision request. Proffer uses it as the `siteKey`.
 pub(super) fn network(body: &Value) -> Result<Arc<str>, Problem> {
     let mut networks = body.at("placements").items().iter().filter_map(|placement| placement.at("networkId").as_id());
     let advice = "is required, unless the SDK's host ends with /kevel/{siteKey}";

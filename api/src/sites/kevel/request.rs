@@ -41,7 +41,7 @@ pub(super) fn div_name(index: usize, placement: &Value) -> String {
     placement.at("divName").as_id().map_or_else(|| format!("div{index}"), |name| name.to_string())
 }
 
-/// Checks a request. A server with an API key gets an error for a placeholder as `user.key`, where a page gets a new user.
+/// Validates a Kevel decision request. A placeholder as `user.key` is an error only if the caller has an API key.
 ///
 /// # Errors
 /// 400, with a pointer to each member that Proffer cannot honor.

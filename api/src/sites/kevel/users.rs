@@ -26,7 +26,7 @@ pub(in crate::sites) enum UserCall {
     Custom,
     Forget,
     Interest,
-    /// Adds the segment with this name.
+    /// Kevel's retargeting call, which adds the user to the named segment.
     Retarget(String),
     OptOut,
     Consent,
@@ -60,7 +60,7 @@ impl UserCall {
     }
 }
 
-/// Returns the person with a user key. A key that Proffer made is a visitor's, also when a server shows it.
+/// Returns the person for a Kevel user key. A key that Proffer generated always names a visitor, even from a server.
 pub(super) fn person(visit: &Visit, key: &str) -> Person {
     let named = (!key.starts_with(NEW_USER)).then(|| visit.named(key)).flatten();
     let person = named.unwrap_or_else(|| visit.visitor(key));
@@ -137,7 +137,7 @@ pub(super) async fn serve(visit: &Visit, call: UserCall, body: &Value) -> Handle
     }
 }
 
-/// Admits a call that reads, changes or erases a profile.
+/// Checks that the caller may read, change or erase the person's profile, and is within its rate limits.
 fn admit(visit: &Visit, person: &Person) -> Result<(), Problem> {
     match person.proof {
         Proof::Key | Proof::Signed { has_profile_access: true } => visit.admitted.clone(),

@@ -43,7 +43,7 @@ pub struct RankingScores<'a> {
     pub pacing: Option<PacingEntry<'a>>,
 }
 
-/// The propensity from the champion or challenger model that was not chosen for this customer.
+/// The propensity from the champion or challenger model that ran for comparison only, and did not affect the score.
 #[derive(Debug, schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Shadow<'a> {
