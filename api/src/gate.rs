@@ -3,7 +3,7 @@
 
 mod caller;
 
-use std::future::{Future, poll_fn};
+use std::future::Future;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -39,30 +39,25 @@ use crate::wire::value::parsed_bytes;
 /// A handler of any route.
 type Handler = dyn Fn(Arc<RequestContext>) -> BoxFuture<'static, HandlerResult> + Send + Sync;
 
-/// The decoded parameters of a path; `None` if one is not UTF-8.
+/// The decoded parameters of a path; `None` if a parameter is not UTF-8.
 type PathParams = Option<Vec<(String, String)>>;
 
-/// Headers that may appear only once. Given two, a proxy and this node might trust different ones.
+/// Headers that a request may have only once. Otherwise a proxy and this node might trust different values.
 const SINGLE_HEADERS: [&str; 4] = ["X-API-Key", "Authorization", "X-Tenant-Id", "Idempotency-Key"];
 
 /// A builder that collects routes with their handlers.
-#[derive(Debug)]
+#[derive(Default)]
 pub struct Routes {
     router: Router<Arc<App>>,
     /// The served routes, in order.
     pub declared: Vec<Route>,
-    /// The routes about customers whose path has no parameter. They take most calls, and need no router.
+    /// The customer routes without path parameters. They get most of the traffic, so they bypass the router.
     pub(crate) hot: Vec<Arc<Gated>>,
-    /// The tag of the routes that are added next.
+    /// The API reference section of the routes that are added next.
     tag: Option<Tag>,
 }
 
 impl Routes {
-    /// Creates an empty set of routes.
-    pub fn new() -> Self {
-        Routes { router: Router::new(), declared: Vec::new(), hot: Vec::new(), tag: None }
-    }
-
     /// Puts the routes that follow into a section of the API reference.
     pub fn tag(self, tag: Tag) -> Self {
         Routes { tag: Some(tag), ..self }
@@ -73,7 +68,7 @@ impl Routes {
         self.declared.push(route);
     }
 
-    /// Serves `route` behind the gate.
+    /// Adds a route whose calls are authenticated, admitted and time-limited before `handler` runs.
     ///
     /// # Panics
     /// If the route is already served.
@@ -84,7 +79,7 @@ impl Routes {
         self.add_gated(route, Box::new(move |ctx| Box::pin(handler(ctx))))
     }
 
-    /// Adds a route. It is not generic, so the gate is compiled once for all routes.
+    /// Adds a route with a boxed handler. This function is not generic, so the gate is compiled once for all routes.
     fn add_gated(mut self, route: Route, handler: Box<Handler>) -> Self {
         let gated = Arc::new(Gated { route, index: RouteIndex(self.declared.len()), handler });
         self.declare(route);
@@ -100,7 +95,7 @@ impl Routes {
         self
     }
 
-    /// Serves an open route without the gate.
+    /// Adds a route that anybody may call, without authentication or admission checks.
     ///
     /// # Panics
     /// If the route is already served.
@@ -117,21 +112,17 @@ impl Routes {
         let open = move |State(app): State<Arc<App>>, request: Request| {
             let handler = handler.clone();
             async move {
-                let query = QueryParams::read(request.uri());
-                match query.and_then(|query| query.only(route.contract.query).map(|()| query)) {
-                    Ok(mut query) => {
-                        // Reasons name tenants and nodes.
-                        let monitoring = Route { access: MONITOR, works_without_lease: true, ..route };
-                        if query.flag("verbose") == Ok(true)
-                            && !knows_no_keys(&app.handle)
-                            && admit(&app, &monitoring, request.headers()).is_err()
-                        {
-                            query.take("verbose");
-                        }
-                        handler(app, query).await.unwrap_or_else(Problem::into_response)
-                    }
-                    Err(problem) => problem.into_response(),
+                let mut query = QueryParams::read(request.uri())?;
+                query.only(route.contract.query)?;
+                // Reasons name tenants and nodes.
+                let monitoring = Route { access: MONITOR, works_without_lease: true, ..route };
+                if query.flag("verbose") == Ok(true)
+                    && !knows_no_keys(&app.handle)
+                    && admit(&app, &monitoring, request.headers()).is_err()
+                {
+                    query.take("verbose");
                 }
+                handler(app, query).await
             }
         };
         self.router = self.router.route(route.path, on(filter(&route), open));
@@ -158,14 +149,8 @@ pub(crate) struct Gated {
     handler: Box<Handler>,
 }
 
-impl std::fmt::Debug for Gated {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        self.route.fmt(f)
-    }
-}
-
 impl Gated {
-    /// Takes a request through the gate to the handler.
+    /// Authenticates and admits a request, runs the route's handler, and returns the response.
     pub(crate) async fn answer(self: &Arc<Self>, app: &Arc<App>, path: PathParams, request: Request) -> Response {
         let route = &self.route;
         let (parts, mut body) = request.into_parts();
@@ -229,16 +214,16 @@ async fn work(ctx: RequestContext, route: &Route, handler: &Handler) -> Result<R
     }
     let meter = ctx.ticket.as_ref().and_then(|ticket| ticket.meter(&ctx.app));
     let ctx = Arc::new(ctx);
-    let mut answer = handler(Arc::clone(&ctx));
+    let answer = handler(Arc::clone(&ctx));
     let mut response = match meter {
-        Some(meter) => poll_fn(|context| meter.charge(|| answer.as_mut().poll(context))).await?,
+        Some(meter) => meter.charge(answer).await?,
         None => answer.await?,
     };
     ctx.name_leader(response.headers_mut());
     Ok(response)
 }
 
-/// Answers a bulk call. It can take minutes, so it ends when its caller loses the right to it.
+/// Runs the handler of a bulk call, which can take minutes. Stops early if the caller's key or token becomes invalid.
 async fn answer_until_revoked(ctx: RequestContext, route: &Route, handler: &Handler) -> Result<Response, Problem> {
     let (app, headers) = (Arc::clone(&ctx.app), ctx.headers.clone());
     let revoked = async {
@@ -261,7 +246,7 @@ async fn answer_until_revoked(ctx: RequestContext, route: &Route, handler: &Hand
     }
 }
 
-/// Renders a problem, and marks a 429 for a pause.
+/// Converts a handler's result to a response. A 429 also gets a [`Pause`], which delays the connection's next call.
 fn finish(route: &Route, answered: Result<Response, Problem>) -> Response {
     let mut response = answered.unwrap_or_else(Problem::into_response);
     if response.status().is_server_error() {
@@ -351,7 +336,7 @@ async fn pass(
     let identity = if is_fresh { caller } else { admit(app, route, &parts.headers)? };
     let view = tenant_view(app, &identity)?;
     if let Some((_, reference)) = path.iter_mut().find(|(name, _)| name == "id")
-        && let Some(kind) = crate::auth::access::kind_at(route.path)
+        && let Some(kind) = access::kind_at(route.path)
     {
         *reference = resolve::id_of(&view.catalog, kind, reference)?;
     }
@@ -376,7 +361,7 @@ async fn pass(
     Ok(ctx)
 }
 
-/// Returns true if a write is to be answered when it is in force on every node.
+/// Returns true if the query has `wait=all`: the response must wait until the write is in force on every node.
 fn is_everywhere(query: &mut QueryParams) -> Result<bool, Problem> {
     match query.take("wait").as_deref() {
         None => Ok(false),
@@ -420,8 +405,8 @@ fn least_revision(headers: &HeaderMap) -> Result<Option<Revision>, Problem> {
     revision.map(Some).ok_or_else(fault)
 }
 
-/// Returns true while the node has no catalog, as after a restart without a majority. The node cannot check keys then,
-/// so it shows anybody why it is not ready. Those reasons name no tenant.
+/// Returns true while the node has no catalog, such as after a restart without a quorum. The node cannot check API
+/// keys then, so it shows every caller why it is not ready. These reasons name no tenant.
 pub(crate) fn knows_no_keys(handle: &Handle) -> bool {
     handle.revision().0 == 0
 }
@@ -493,7 +478,7 @@ pub(crate) mod tests {
     #[tokio::test]
     async fn a_panic_is_counted_and_answered_with_a_problem() {
         let app = app(Duration::from_secs(2)).await;
-        let routes = Routes::new().on(route("GET", "/api/v1/tags", READ), |_| async { panic!("on purpose") });
+        let routes = Routes::default().on(route("GET", "/api/v1/tags", READ), |_| async { panic!("on purpose") });
         let response = call(&app, routes).await;
         assert_eq!(response.status(), StatusCode::INTERNAL_SERVER_ERROR);
         assert_eq!(response.headers()["content-type"], "application/problem+json");
@@ -504,7 +489,7 @@ pub(crate) mod tests {
     #[tokio::test]
     async fn a_handler_that_takes_too_long_is_answered_with_a_problem() {
         let app = app(Duration::from_millis(20)).await;
-        let routes = Routes::new().on(route("GET", "/api/v1/tags", READ), |_| std::future::pending());
+        let routes = Routes::default().on(route("GET", "/api/v1/tags", READ), |_| std::future::pending());
         let response = call(&app, routes).await;
         assert_eq!(response.status(), StatusCode::SERVICE_UNAVAILABLE);
         assert_eq!(response.headers()["content-type"], "application/problem+json");
@@ -516,7 +501,7 @@ pub(crate) mod tests {
         let app = app(Duration::from_secs(10)).await;
         let ask = async |bytes: usize| {
             let handler = move |_| async move { Ok(vec![0_u8; bytes].into_response()) };
-            call(&app, Routes::new().on(route("GET", "/api/v1/tags", READ), handler)).await
+            call(&app, Routes::default().on(route("GET", "/api/v1/tags", READ), handler)).await
         };
         let large = UNREAD_BYTES_PER_TENANT / 2;
         let (first, second) = (ask(large).await, ask(large).await);
@@ -540,7 +525,7 @@ pub(crate) mod tests {
     async fn bulk_requests_beyond_the_places_are_refused_before_their_body_is_read_and_leave_theirs_when_done() {
         let app = app(Duration::from_secs(3)).await;
         let answer = |length: usize| {
-            let routes = Routes::new().on(bulk("POST", "/api/v1/import", LOAD), |ctx| async move {
+            let routes = Routes::default().on(bulk("POST", "/api/v1/import", LOAD), |ctx| async move {
                 assert!(ctx.ticket.is_some());
                 Ok(StatusCode::NO_CONTENT.into_response())
             });

@@ -29,7 +29,7 @@ pub enum Problem {
     Invalid(Vec<Fault>),
     /// Some lines of a bulk body are invalid, so nothing was stored.
     InvalidLines {
-        /// The first of the invalid lines.
+        /// The first invalid lines, each with its errors.
         lines: Vec<BadLine>,
         /// Total number of invalid lines.
         count: usize,
@@ -38,7 +38,7 @@ pub enum Problem {
     Unauthenticated(&'static str),
     /// The caller's roles do not allow the request.
     Forbidden(String),
-    /// No such route or entity.
+    /// The route or the entity does not exist.
     NotFound(String),
     /// The route exists, but not with this method.
     MethodNotAllowed,
@@ -49,22 +49,22 @@ pub enum Problem {
         /// The members of the body that cause the conflict, if any.
         faults: Vec<Fault>,
     },
-    /// A table of the tenant is full, and waiting makes no room.
+    /// The tenant has reached a storage quota, and retrying later will not help.
     QuotaExceeded(String),
-    /// The call needs more steps than its work budget has.
+    /// The request needs more evaluation steps than its work budget allows.
     OverBudget(String),
-    /// The idempotency key was used for another body.
+    /// The idempotency key was already used with a different request body.
     KeyReused,
     /// The `recommendationId` has expired; nothing was recorded.
     Expired,
     /// The entity's revision differs from the one in `If-Match`.
     RevisionMismatch(String),
-    /// The body is larger than the route takes.
+    /// The body exceeds the route's size limit.
     TooLarge {
         /// The route's maximum body size, in bytes.
         limit: usize,
     },
-    /// The body is of a type the route does not take.
+    /// The route does not accept the body's content type.
     UnsupportedMediaType {
         /// The accepted media types.
         accepted: &'static str,
@@ -82,21 +82,21 @@ pub enum Problem {
         message: String,
         /// Suggested delay before a retry, in milliseconds.
         retry_after_ms: u64,
-        /// Says if the call may have taken effect.
+        /// The effect of the failed call: applied, not applied or unknown.
         outcome: Outcome,
     },
     /// Only a part of a bulk write was applied.
     Partial {
-        /// The cause, which determines status and retryability.
+        /// The error that stopped the write. It determines the status, and whether a retry may succeed.
         cause: Box<Problem>,
         /// Number of items known to be applied.
         applied: usize,
-        /// Number of items requested.
+        /// Number of items in the request.
         asked: usize,
-        /// The first of the lines that were refused.
+        /// The first refused lines, each with its errors.
         lines: Vec<BadLine>,
     },
-    /// The time for the request ran out.
+    /// The request exceeded its time limit.
     Timeout,
     /// The response is too large to be sent from one node to another.
     AnswerTooLarge,
@@ -107,7 +107,7 @@ pub enum Problem {
 /// An invalid line of a bulk body, with its errors.
 #[derive(Clone, Debug, PartialEq, schemars::JsonSchema, Serialize, Deserialize)]
 pub struct BadLine {
-    /// The line's kind, if the body has several kinds.
+    /// The entity kind of the line, if the body contains several kinds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub kind: Option<String>,
     /// The line number, counted from 1.
@@ -119,7 +119,7 @@ pub struct BadLine {
 /// One validation error, with its location in the request.
 #[derive(Clone, Debug, PartialEq, schemars::JsonSchema, Serialize, Deserialize)]
 pub struct FaultDocument {
-    /// JSON pointer (RFC 6901) into the body; for query and headers into `/query` and `/headers`.
+    /// JSON pointer (RFC 6901) to the error in the body. It starts with `/query` or `/headers` for errors there.
     pub pointer: String,
     /// A sentence that describes the error.
     pub detail: String,
@@ -142,7 +142,7 @@ impl Problem {
         Problem::NotFound(format!("{what} does not exist"))
     }
 
-    /// Converts the problem into faults of the line that it concerns.
+    /// Converts the problem to a list of faults, to report it for one line of a bulk body.
     pub fn into_faults(self) -> Vec<Fault> {
         let detail = self.detail();
         if let Problem::Invalid(faults) | Problem::Conflict { faults, .. } = self
@@ -174,57 +174,36 @@ impl Problem {
         }
     }
 
-    /// The stable `type` URI, relative to the API's origin.
-    pub fn type_uri(&self) -> &'static str {
+    /// Returns the problem's type, as the last segment of its stable URI, and the title of that type.
+    fn type_and_title(&self) -> (&'static str, &'static str) {
         match self {
-            Problem::Malformed { .. } => "/problems/malformed-json",
-            Problem::Invalid(_) => "/problems/invalid",
-            Problem::InvalidLines { .. } => "/problems/invalid-lines",
-            Problem::Unauthenticated(_) => "/problems/unauthenticated",
-            Problem::Forbidden(_) => "/problems/forbidden",
-            Problem::NotFound(_) => "/problems/not-found",
-            Problem::MethodNotAllowed => "/problems/method-not-allowed",
-            Problem::Conflict { .. } => "/problems/conflict",
-            Problem::QuotaExceeded(_) => "/problems/quota-exceeded",
-            Problem::OverBudget(_) => "/problems/work-budget-exceeded",
-            Problem::KeyReused => "/problems/idempotency-key-reused",
-            Problem::Expired => "/problems/expired",
-            Problem::RevisionMismatch(_) => "/problems/revision-mismatch",
-            Problem::TooLarge { .. } => "/problems/too-large",
-            Problem::UnsupportedMediaType { .. } => "/problems/unsupported-media-type",
-            Problem::Busy { .. } => "/problems/busy",
-            Problem::Unavailable { .. } => "/problems/unavailable",
-            Problem::Partial { .. } => "/problems/partially-applied",
-            Problem::Timeout => "/problems/timeout",
-            Problem::AnswerTooLarge => "/problems/answer-too-large",
-            Problem::Internal => "/problems/internal",
-        }
-    }
-
-    /// Returns the `title`, which is the same for all problems of one type.
-    pub fn title(&self) -> &'static str {
-        match self {
-            Problem::Malformed { .. } => "The body is not well-formed JSON.",
-            Problem::Invalid(_) => "The request is invalid.",
-            Problem::InvalidLines { .. } => "Lines of the body are invalid; nothing was stored.",
-            Problem::Unauthenticated(_) => "A valid API key or token is required.",
-            Problem::Forbidden(_) => "The caller may not do this.",
-            Problem::NotFound(_) => "There is no such thing.",
-            Problem::MethodNotAllowed => "The route does not take this method.",
-            Problem::Conflict { .. } => "The request clashes with what is stored.",
-            Problem::QuotaExceeded(_) => "A quota of the tenant is used up.",
-            Problem::OverBudget(_) => "The request takes more work than it may; nothing was taken.",
-            Problem::KeyReused => "The idempotency key was used for another request.",
-            Problem::Expired => "The recommendation has expired; nothing was recorded.",
-            Problem::RevisionMismatch(_) => "The entity has another revision.",
-            Problem::TooLarge { .. } => "The body is too large.",
-            Problem::UnsupportedMediaType { .. } => "The body is of a type that is not supported.",
-            Problem::Busy { .. } => "Too much is waiting; try again later.",
-            Problem::Unavailable { .. } => "The node cannot do this now; try again later.",
-            Problem::Partial { .. } => "Only a part was applied; repeating the request is harmless.",
-            Problem::Timeout => "The time for the request ran out.",
-            Problem::AnswerTooLarge => "The answer is too large to come from another node.",
-            Problem::Internal => "The server failed; the fault is in its log.",
+            Problem::Malformed { .. } => ("malformed-json", "The body is not well-formed JSON."),
+            Problem::Invalid(_) => ("invalid", "The request is invalid."),
+            Problem::InvalidLines { .. } => ("invalid-lines", "Lines of the body are invalid; nothing was stored."),
+            Problem::Unauthenticated(_) => ("unauthenticated", "A valid API key or token is required."),
+            Problem::Forbidden(_) => ("forbidden", "The caller may not do this."),
+            Problem::NotFound(_) => ("not-found", "There is no such thing."),
+            Problem::MethodNotAllowed => ("method-not-allowed", "The route does not take this method."),
+            Problem::Conflict { .. } => ("conflict", "The request clashes with what is stored."),
+            Problem::QuotaExceeded(_) => ("quota-exceeded", "A quota of the tenant is used up."),
+            Problem::OverBudget(_) => {
+                ("work-budget-exceeded", "The request takes more work than it may; nothing was taken.")
+            }
+            Problem::KeyReused => ("idempotency-key-reused", "The idempotency key was used for another request."),
+            Problem::Expired => ("expired", "The recommendation has expired; nothing was recorded."),
+            Problem::RevisionMismatch(_) => ("revision-mismatch", "The entity has another revision."),
+            Problem::TooLarge { .. } => ("too-large", "The body is too large."),
+            Problem::UnsupportedMediaType { .. } => {
+                ("unsupported-media-type", "The body is of a type that is not supported.")
+            }
+            Problem::Busy { .. } => ("busy", "Too much is waiting; try again later."),
+            Problem::Unavailable { .. } => ("unavailable", "The node cannot do this now; try again later."),
+            Problem::Partial { .. } => {
+                ("partially-applied", "Only a part was applied; repeating the request is harmless.")
+            }
+            Problem::Timeout => ("timeout", "The time for the request ran out."),
+            Problem::AnswerTooLarge => ("answer-too-large", "The answer is too large to come from another node."),
+            Problem::Internal => ("internal", "The server failed; the fault is in its log."),
         }
     }
 
@@ -269,29 +248,15 @@ impl Problem {
         }
     }
 
-    /// Returns the request's effect, as far as it is known.
+    /// Returns the effect of the failed request: applied, not applied or unknown.
     pub fn outcome(&self) -> Outcome {
         match self {
             Problem::Unavailable { outcome, .. } => *outcome,
             Problem::Partial { applied: 0, cause, .. } => cause.outcome(),
             Problem::AnswerTooLarge => Outcome::Applied,
-            Problem::Timeout | Problem::Internal | Problem::Partial { .. } => Outcome::Unknown,
-            Problem::Malformed { .. }
-            | Problem::Invalid(_)
-            | Problem::InvalidLines { .. }
-            | Problem::Unauthenticated(_)
-            | Problem::Forbidden(_)
-            | Problem::NotFound(_)
-            | Problem::MethodNotAllowed
-            | Problem::Conflict { .. }
-            | Problem::KeyReused
-            | Problem::QuotaExceeded(_)
-            | Problem::Expired
-            | Problem::OverBudget(_)
-            | Problem::RevisionMismatch(_)
-            | Problem::TooLarge { .. }
-            | Problem::UnsupportedMediaType { .. }
-            | Problem::Busy { .. } => Outcome::NotApplied,
+            Problem::Partial { .. } => Outcome::Unknown,
+            _ if self.status().is_client_error() => Outcome::NotApplied,
+            _ => Outcome::Unknown,
         }
     }
 
@@ -301,23 +266,7 @@ impl Problem {
             Problem::Busy { retry_after_ms, .. } | Problem::Unavailable { retry_after_ms, .. } => Some(*retry_after_ms),
             Problem::Partial { cause, .. } => cause.retry_after_ms(),
             Problem::Timeout => Some(1_000),
-            Problem::Malformed { .. }
-            | Problem::Invalid(_)
-            | Problem::InvalidLines { .. }
-            | Problem::Unauthenticated(_)
-            | Problem::Forbidden(_)
-            | Problem::NotFound(_)
-            | Problem::MethodNotAllowed
-            | Problem::Conflict { .. }
-            | Problem::KeyReused
-            | Problem::QuotaExceeded(_)
-            | Problem::Expired
-            | Problem::OverBudget(_)
-            | Problem::RevisionMismatch(_)
-            | Problem::TooLarge { .. }
-            | Problem::UnsupportedMediaType { .. }
-            | Problem::AnswerTooLarge
-            | Problem::Internal => None,
+            _ => None,
         }
     }
 
@@ -328,9 +277,10 @@ impl Problem {
 
     /// Returns the body of the response.
     pub fn document(&self) -> Document {
+        let (name, title) = self.type_and_title();
         let mut document = Document {
-            type_uri: self.type_uri().into(),
-            title: self.title().into(),
+            type_uri: format!("/problems/{name}"),
+            title: title.into(),
             status: self.status().as_u16(),
             detail: self.detail(),
             retryable: self.retryable(),
@@ -358,22 +308,7 @@ impl Problem {
                 document.applied = Some(*applied);
                 document.lines = lines.clone();
             }
-            Problem::Unauthenticated(_)
-            | Problem::Forbidden(_)
-            | Problem::NotFound(_)
-            | Problem::MethodNotAllowed
-            | Problem::KeyReused
-            | Problem::QuotaExceeded(_)
-            | Problem::Expired
-            | Problem::OverBudget(_)
-            | Problem::RevisionMismatch(_)
-            | Problem::TooLarge { .. }
-            | Problem::UnsupportedMediaType { .. }
-            | Problem::Busy { .. }
-            | Problem::Unavailable { .. }
-            | Problem::Timeout
-            | Problem::AnswerTooLarge
-            | Problem::Internal => {}
+            _ => {}
         }
         document
     }
@@ -384,7 +319,7 @@ impl Problem {
 #[schemars(rename = "Problem")]
 pub struct Document {
     #[serde(rename = "type")]
-    type_uri: Cow<'static, str>,
+    type_uri: String,
     title: Cow<'static, str>,
     status: u16,
     /// A sentence about this occurrence of the problem.
@@ -394,7 +329,7 @@ pub struct Document {
     /// The effect of the request: `applied`, `notApplied` or `unknown`.
     #[schemars(extend("enum" = ["applied", "notApplied", "unknown"]))]
     pub outcome: Cow<'static, str>,
-    /// The faults of the request.
+    /// The validation errors of the request.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub errors: Vec<FaultDocument>,
     /// The refused lines of a bulk body.
@@ -412,8 +347,7 @@ pub struct Document {
 impl IntoResponse for Problem {
     fn into_response(self) -> Response {
         let body = serde_json::to_vec(&self.document()).expect("a document of strings and numbers can be written");
-        let mut response = Response::new(Body::from(body));
-        *response.status_mut() = self.status();
+        let mut response = (self.status(), Body::from(body)).into_response();
         let headers = response.headers_mut();
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/problem+json"));
         if let Some(ms) = self.retry_after_ms() {

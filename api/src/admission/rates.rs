@@ -16,6 +16,7 @@ use governor::state::keyed::DashMapStateStore;
 use governor::{Quota, RateLimiter, clock};
 use proffer_cluster::ports::clock::Clock;
 use proffer_cluster::types::metrics::Counter;
+use proffer_engine::choice;
 
 use crate::auth::jwt::{self, Issuer};
 use crate::limits::RATES_FORGET_EVERY;
@@ -38,16 +39,16 @@ pub struct Rates {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Client(pub IpAddr);
 
-/// Counts the calls of each client.
+/// Enforces the rate limits of each client, by IP address and by API key.
 pub struct Throttle {
     limits: Vec<Limit>,
-    /// Seeded randomly at startup, so that nobody can choose a key that collides with another client's.
+    /// Hashes client identities. Its random seed keeps callers from choosing a key that collides with another's.
     hasher: RandomState,
-    /// The issuer whose tokens are accepted.
+    /// The identity provider whose JWTs are accepted, if one is configured.
     issuer: Option<Arc<ArcSwap<Issuer>>>,
 }
 
-/// The result of counting a call.
+/// The result of checking a call against its client's rate limits.
 #[derive(Debug, Default)]
 pub struct Counted {
     /// Rate limit headers for the response, if there are any limits.
@@ -56,11 +57,14 @@ pub struct Counted {
     pub refused: Option<Problem>,
 }
 
-/// The property that identifies a client.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum By {
-    Address,
-    Key,
+choice! {
+    /// The property that identifies a client.
+    pub enum By {
+        /// The client's IP address.
+        Address => "address",
+        /// The client's API key or JWT subject.
+        Key => "key",
+    }
 }
 
 struct Limit {
@@ -83,16 +87,7 @@ impl clock::Clock for Boottime {
     }
 }
 
-impl By {
-    fn word(self) -> &'static str {
-        match self {
-            By::Address => "address",
-            By::Key => "key",
-        }
-    }
-}
-
-/// Length of the IPv6 prefix that counts as one client, because one machine may own all of it.
+/// Length in bits of the IPv6 prefix that counts as one client, because one machine may own a whole /64 network.
 pub(crate) const MACHINE_BITS: u32 = 64;
 
 /// Returns an IPv4 address, or the first `bits` of an IPv6 address.
@@ -142,7 +137,7 @@ impl Throttle {
                 refused = Some(problem);
                 0
             });
-            let word = limit.by.word();
+            let word = limit.by.as_str();
             left.push(format!("\"{word}\";r={remaining}"));
             policy.push(format!("\"{word}\";q={};w=1", limit.most));
             if refused.is_some() {
@@ -159,14 +154,14 @@ impl Throttle {
         Counted { headers, refused }
     }
 
-    /// Returns the number of rejected calls for each way of identifying clients.
+    /// Returns the number of rejected calls for each rate limit: `address` and `key`.
     pub fn refused(&self) -> impl Iterator<Item = (&'static str, u64)> {
-        self.limits.iter().map(|limit| (limit.by.word(), limit.refused.get()))
+        self.limits.iter().map(|limit| (limit.by.as_str(), limit.refused.get()))
     }
 }
 
 impl Limit {
-    /// Counts a call and returns how many more this client may make now. O(1), except for one call in [`RATES_FORGET_EVERY`].
+    /// Counts a call, and returns the number of calls that the client has left. O(1), except for a periodic sweep.
     fn count(&self, client: u64) -> Result<u32, Problem> {
         if self.asked.fetch_add(1, Ordering::Relaxed) % RATES_FORGET_EVERY == RATES_FORGET_EVERY - 1 {
             // Whoever calls with another key each time leaves no more than a second's worth of them.
@@ -176,7 +171,7 @@ impl Limit {
         taken.map(|state| state.remaining_burst_capacity()).map_err(|until| {
             self.refused.add(1);
             let wait = until.wait_time_from(clock::Clock::now(&self.clock));
-            let (most, word) = (self.most, self.by.word());
+            let (most, word) = (self.most, self.by.as_str());
             Problem::Busy {
                 message: format!("too many calls with one {word}: the limit is {most} a second"),
                 retry_after_ms: u64::try_from(wait.as_millis()).unwrap_or(u64::MAX).max(1),

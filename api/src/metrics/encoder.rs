@@ -8,14 +8,9 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, MetricEncod
 use prometheus_client::metrics::MetricType;
 
 /// Writes metric families. A family and its help text appear even if it has no samples.
-pub struct MetricsEncoder<'a>(DescriptorEncoder<'a>);
+pub struct MetricsEncoder<'a>(pub DescriptorEncoder<'a>);
 
-impl<'a> MetricsEncoder<'a> {
-    /// Wraps the Prometheus `encoder`.
-    pub fn new(encoder: DescriptorEncoder<'a>) -> Self {
-        MetricsEncoder(encoder)
-    }
-
+impl MetricsEncoder<'_> {
     /// Writes a gauge without labels.
     pub fn gauge(&mut self, name: &str, help: &str, value: u64) -> Result<(), Error> {
         self.0.encode_descriptor(name, help, None, MetricType::Gauge)?.encode_gauge(&value)
@@ -31,7 +26,7 @@ impl<'a> MetricsEncoder<'a> {
         self.family(name, help, MetricType::Gauge, rows, |row, value| row.encode_gauge(&value))
     }
 
-    /// Writes a gauge of seconds, which may be negative. Without a value, the family has no row.
+    /// Writes `milliseconds` as a gauge in seconds, which may be negative. `None` writes a family without samples.
     pub fn offset(&mut self, name: &str, help: &str, milliseconds: Option<i64>) -> Result<(), Error> {
         let mut row = self.0.encode_descriptor(name, help, None, MetricType::Gauge)?;
         milliseconds.map_or(Ok(()), |milliseconds| row.encode_gauge(&(milliseconds as f64 / 1_000.0)))

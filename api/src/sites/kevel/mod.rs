@@ -33,7 +33,7 @@ impl Action {
         match parts {
             ["api", "v2"] => Some(Action::Decide),
             ["udb", _network, call @ ..] => UserCall::of(call).map(Action::User),
-            [name] => Pixel::of(name).map(Action::Pixel),
+            [name] => Pixel::parse(name).map(Action::Pixel),
             _ => None,
         }
     }
@@ -45,13 +45,9 @@ impl Action {
             Action::User(call) => call.method(),
         }
     }
-
-    pub(super) fn is_pixel(&self) -> bool {
-        matches!(self, Action::Pixel(_))
-    }
 }
 
-/// Returns the API key that a server's SDK sends. With `desiredAds`, the header of explanations is a JSON object that holds it.
+/// Returns the API key that Kevel's server SDK sends, either as a plain header value or inside a JSON header value.
 pub(super) fn api_key(headers: &HeaderMap) -> Option<HeaderValue> {
     let names = ["x-adzerk-apikey", "x-kevel-apikey", EXPLAIN];
     let shown = names.into_iter().find_map(|name| headers.get(name).filter(|key| !key.is_empty()))?;
@@ -59,7 +55,7 @@ pub(super) fn api_key(headers: &HeaderMap) -> Option<HeaderValue> {
     inner.or_else(|| Some(shown.clone()))
 }
 
-/// Returns the network of a decision request, which is its site's `siteKey`.
+/// Returns the `networkId` of a Kevel decision request. Proffer uses it as the `siteKey`.
 pub(super) fn network(body: &Value) -> Result<Arc<str>, Problem> {
     let mut networks = body.at("placements").items().iter().filter_map(|placement| placement.at("networkId").as_id());
     let advice = "is required, unless the SDK's host ends with /kevel/{siteKey}";
