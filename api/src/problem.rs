@@ -9,7 +9,7 @@ use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use proffer_cluster::{Error, Outcome};
 use proffer_engine::catalog::Refusal;
-use proffer_engine::fields::fault::Fault;
+use proffer_engine::fields::fault::{Fault, Faults};
 use proffer_engine::profile::apply::refunds::OrderError;
 use serde::{Deserialize, Serialize};
 
@@ -135,6 +135,11 @@ impl Problem {
     /// Builds a validation problem with a single fault at `pointer`.
     pub fn invalid(pointer: &str, message: impl Into<String>) -> Self {
         Problem::Invalid(vec![Fault { pointer: pointer.to_owned(), message: message.into() }])
+    }
+
+    /// Succeeds if `faults` is empty.
+    pub(crate) fn check(faults: Faults) -> Result<(), Self> {
+        if faults.is_empty() { Ok(()) } else { Err(Problem::Invalid(faults.into_vec())) }
     }
 
     /// Builds a 404 for a missing entity or route.

@@ -28,6 +28,11 @@ pub(crate) fn json(status: StatusCode, body: &impl Serialize) -> Response {
     response
 }
 
+/// Builds a JSON response with status 200.
+pub(crate) fn json_ok(body: &impl Serialize) -> Response {
+    json(StatusCode::OK, body)
+}
+
 /// Builds an empty response with status 204.
 pub(crate) fn no_content() -> Response {
     let mut response = Response::new(Body::empty());

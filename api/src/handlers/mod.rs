@@ -6,6 +6,7 @@ pub(crate) mod customers;
 pub(crate) mod decisions;
 pub(crate) mod insights;
 mod lines;
+mod lookup;
 pub(crate) mod pages;
 mod pausing;
 mod warnings;

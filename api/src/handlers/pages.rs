@@ -1,11 +1,12 @@
 //! Pagination with `?limit&cursor`. Lists by offer also accept the filter `offerId`.
 
 use proffer_engine::catalog::TenantCatalog;
-use proffer_engine::catalog::tables::table::Resolved;
 use proffer_engine::keys::OfferKey;
-use proffer_engine::model::Ref;
+use proffer_engine::model::Entity;
+use proffer_engine::model::offer::Offer;
 
 use crate::context::request::RequestContext;
+use crate::handlers::lookup::offer_in_query;
 use crate::limits::{PAGE_DEFAULT, PAGE_MAX};
 use crate::problem::Problem;
 
@@ -25,11 +26,15 @@ pub struct PageOf<T> {
 /// # Errors
 /// The limit is not a whole number from 1 to [`PAGE_MAX`].
 pub fn limit(ctx: &RequestContext) -> Result<usize, Problem> {
-    match ctx.query.get("limit").map(str::parse) {
-        None => Ok(PAGE_DEFAULT),
-        Some(Ok(limit)) if (1..=PAGE_MAX).contains(&limit) => Ok(limit),
-        Some(_) => Err(Problem::invalid("/query/limit", format!("must be a whole number from 1 to {PAGE_MAX}"))),
-    }
+    Ok(number_in_query(ctx, "limit", 1, PAGE_MAX as u64)?.map_or(PAGE_DEFAULT, |limit| limit as usize))
+}
+
+/// Returns a query parameter that must be a whole number from `least` to `most`, or `None` if it is absent.
+pub(super) fn number_in_query(ctx: &RequestContext, name: &str, least: u64, most: u64) -> Result<Option<u64>, Problem> {
+    let Some(text) = ctx.query.get(name) else { return Ok(None) };
+    let fault =
+        || Problem::invalid(&format!("/query/{name}"), format!("must be a whole number from {least} to {most}"));
+    text.parse().ok().filter(|number| (least..=most).contains(number)).map(Some).ok_or_else(fault)
 }
 
 /// The page of offers that a request asks for.
@@ -45,30 +50,24 @@ impl Page {
     /// # Errors
     /// A parameter names no offer, or the limit is invalid.
     pub fn read(ctx: &RequestContext) -> Result<Self, Problem> {
-        let offer = |member: &str| {
-            let name = ctx.query.get(member);
-            name.map(|name| offer_of(&ctx.view.catalog, member, name)).transpose()
-        };
-        Ok(Page { only: offer("offerId")?, after: offer("cursor")?, limit: limit(ctx)? })
+        Ok(Page { only: offer_in_query(ctx, "offerId")?, after: offer_in_query(ctx, "cursor")?, limit: limit(ctx)? })
     }
 
-    /// Returns the items of `all` that are on this page, and whether more follow. `all` is ordered by offer.
-    pub fn of<T>(&self, all: impl Iterator<Item = (OfferKey, T)>) -> (Vec<T>, bool) {
-        let is_wanted = |(offer, _): &(OfferKey, T)| {
-            self.only.is_none_or(|only| only == *offer) && self.after.is_none_or(|after| after < *offer)
+    /// Returns this page's offers, each with its `rows`, and true if more pages follow. `rows` must be sorted by offer.
+    pub fn of<'a, T>(
+        &self,
+        catalog: &'a TenantCatalog,
+        rows: &'a [T],
+        offer_of: fn(&T) -> OfferKey,
+    ) -> (Vec<(&'a Entity<OfferKey, Offer>, &'a [T])>, bool) {
+        let is_wanted = |offer: OfferKey| {
+            self.only.is_none_or(|only| only == offer) && self.after.is_none_or(|after| after < offer)
         };
-        let mut found: Vec<T> = all.filter(is_wanted).map(|(_, one)| one).take(self.limit + 1).collect();
+        let by_offer = rows.chunk_by(|one, other| offer_of(one) == offer_of(other));
+        let offers = by_offer.filter_map(|rows| Some((&**catalog.offers().get(offer_of(&rows[0]))?, rows)));
+        let mut found: Vec<_> = offers.filter(|(offer, _)| is_wanted(offer.key)).take(self.limit + 1).collect();
         let has_more = found.len() > self.limit;
         found.truncate(self.limit);
         (found, has_more)
-    }
-}
-
-fn offer_of(catalog: &TenantCatalog, member: &str, name: &str) -> Result<OfferKey, Problem> {
-    match catalog.offers().resolve(&Ref(name.to_owned())) {
-        Resolved::Found(offer) => Ok(offer),
-        Resolved::Unknown | Resolved::Ambiguous => {
-            Err(Problem::invalid(&format!("/query/{member}"), format!("{name:?} does not exist")))
-        }
     }
 }

@@ -17,7 +17,7 @@ use crate::auth::key::KeyText;
 use crate::context::request::{HandlerResult, RequestContext, typed};
 use crate::limits::OVERLAP_SECONDS_MAX;
 use crate::problem::Problem;
-use crate::response::{at_revision, json, no_content};
+use crate::response::{at_revision, json, json_ok, no_content};
 
 record! {
     /// A request to create an API key.
@@ -100,13 +100,13 @@ fn end(until: Timestamp) -> Option<String> {
 /// `GET /api/v1/api-keys`.
 pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
     let catalog = authored(&ctx, ctx.tenant())?;
-    Ok(json(StatusCode::OK, &List { items: catalog.api_keys().map(Listed::from).collect() }))
+    Ok(json_ok(&List { items: catalog.api_keys().map(Listed::from).collect() }))
 }
 
 /// `GET /api/v1/api-keys/{id}`.
 pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
     let catalog = authored(&ctx, ctx.tenant())?;
-    Ok(json(StatusCode::OK, &Listed::from(known(&ctx, &catalog)?)))
+    Ok(json_ok(&Listed::from(known(&ctx, &catalog)?)))
 }
 
 /// `POST /api/v1/api-keys`.

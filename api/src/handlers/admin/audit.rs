@@ -2,34 +2,26 @@
 
 use std::sync::Arc;
 
-use axum::http::StatusCode;
 use proffer_engine::fields::record::Field;
 
 use crate::context::request::{HandlerResult, RequestContext};
 use crate::handlers::admin::api_keys::authored;
+use crate::handlers::pages::number_in_query;
 use crate::limits::AUDIT_PAGE_MAX;
-use crate::problem::Problem;
-use crate::response::json;
+use crate::response::json_ok;
 use crate::wire::audit::{AuditEntry, AuditPage, HeadSigner};
 use crate::wire::value::Json;
 
 /// `GET /api/v1/audit?limit&cursor`: oldest first.
 pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
-    let number = |member: &str, least: u64, most: u64| match ctx.query.get(member).map(str::parse) {
-        None => Ok(None),
-        Some(Ok(number)) if (least..=most).contains(&number) => Ok(Some(number)),
-        Some(_) => {
-            Err(Problem::invalid(&format!("/query/{member}"), format!("must be a whole number from {least} to {most}")))
-        }
-    };
-    let limit = number("limit", 1, AUDIT_PAGE_MAX)?.unwrap_or(AUDIT_PAGE_MAX);
-    let after = number("cursor", 0, u64::MAX)?.unwrap_or(0);
+    let limit = number_in_query(&ctx, "limit", 1, AUDIT_PAGE_MAX)?.unwrap_or(AUDIT_PAGE_MAX);
+    let after = number_in_query(&ctx, "cursor", 0, u64::MAX)?.unwrap_or(0);
     let catalog = authored(&ctx, ctx.tenant())?;
     let entries: Vec<_> = catalog.trail().after(after).take(limit as usize).collect();
     let last = entries.last().map(|entry| entry.number).filter(|last| *last < catalog.trail().head().0);
     let items = entries.into_iter().map(|entry| AuditEntry::from(&*entry)).collect();
     let page = AuditPage { items, next_cursor: last.map(|last| last.to_string()) };
-    Ok(json(StatusCode::OK, &Json(&page.write())))
+    Ok(json_ok(&Json(&page.write())))
 }
 
 /// `GET /api/v1/audit/head`: the last entry, signed.
@@ -37,5 +29,5 @@ pub async fn head(ctx: Arc<RequestContext>) -> HandlerResult {
     let catalog = authored(&ctx, ctx.tenant())?;
     let signer = HeadSigner::of_cluster(&ctx.handle().secret());
     let head = signer.sign(ctx.tenant(), catalog.trail().head(), ctx.handle().time()?);
-    Ok(json(StatusCode::OK, &Json(&head.write())))
+    Ok(json_ok(&Json(&head.write())))
 }

@@ -4,14 +4,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use axum::body::Bytes;
-use axum::http::StatusCode;
 use proffer_cluster::maintenance::backup::Backup;
 use proffer_engine::time::{SECOND_MS, Timestamp};
 
 use crate::context::request::{HandlerResult, RequestContext};
 use crate::handlers::admin::cluster::caller;
 use crate::handlers::lines::{Lines, stream_as};
-use crate::response::json;
+use crate::response::json_ok;
 use crate::wire::erasures::Erasures;
 
 /// `GET /cluster/backup`: streams the backup. `proffer backup verify` checks that the file is complete.
@@ -48,5 +47,5 @@ impl Lines for File {
 pub async fn erasures(ctx: Arc<RequestContext>) -> HandlerResult {
     let listed_at = ctx.handle().time()?;
     let erasures = ctx.handle().erasures(Timestamp(0), ctx.deadline).await?;
-    Ok(json(StatusCode::OK, &Erasures::new(&erasures, listed_at)))
+    Ok(json_ok(&Erasures::new(&erasures, listed_at)))
 }

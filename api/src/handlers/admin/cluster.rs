@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-use axum::http::StatusCode;
 use proffer_cluster::catalog::keyring::Identity;
 use proffer_cluster::catalog::roster::NodeStanding;
 use proffer_cluster::requests::{ClusterReport, GroupReport, NodeReport, Operation, Progress, RecoveryReport};
@@ -16,7 +15,7 @@ use proffer_engine::record;
 
 use crate::context::request::{HandlerResult, RequestContext, typed};
 use crate::problem::Problem;
-use crate::response::json;
+use crate::response::json_ok;
 use crate::wire::node::{NO_NODE, NodeName};
 
 /// The state of the cluster, as one node sees it.
@@ -284,7 +283,7 @@ pub async fn status(ctx: Arc<RequestContext>) -> HandlerResult {
         redundancy: in_words(spare_nodes(&report)),
         nodes: report.nodes.into_iter().map(Node::from).collect(),
     };
-    Ok(json(StatusCode::OK, &answer))
+    Ok(json_ok(&answer))
 }
 
 /// `GET /cluster/shards`.
@@ -293,7 +292,7 @@ pub async fn shards(ctx: Arc<RequestContext>) -> HandlerResult {
     let report = ctx.handle().report();
     let pending = pending(&report, &progress);
     let shards = report.groups.into_iter().map(|group| Shard::new(group, &progress)).collect();
-    Ok(json(StatusCode::OK, &Shards { shards, pending }))
+    Ok(json_ok(&Shards { shards, pending }))
 }
 
 /// `GET /cluster/locate?customerId=`: finds the shard of a customer of the caller's tenant.
@@ -305,7 +304,7 @@ pub async fn locate(ctx: Arc<RequestContext>) -> HandlerResult {
     let leader = groups.into_iter().find(|group| group.shard == Some(shard)).and_then(|group| group.leader);
     let address = nodes.into_iter().find(|node| Some(node.node) == leader).map(|node| node.http_address);
     let location = Location { customer_id, shard: shard.0, leader: leader.map(NodeName), http_address: address };
-    Ok(json(StatusCode::OK, &location))
+    Ok(json_ok(&location))
 }
 
 /// `POST /cluster/nodes/{node}/drain`.
@@ -370,7 +369,7 @@ async fn operate(ctx: &RequestContext, operation: Operation) -> HandlerResult {
 /// Builds a response that says what was done, or why it was not.
 fn operation_response(done: Result<String, String>) -> HandlerResult {
     match done {
-        Ok(message) => Ok(json(StatusCode::OK, &Done { message })),
+        Ok(message) => Ok(json_ok(&Done { message })),
         Err(message) => Err(Problem::Conflict { message, faults: Vec::new() }),
     }
 }

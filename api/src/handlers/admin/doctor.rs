@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use axum::http::StatusCode;
 use proffer_cluster::maintenance::doctor::Comparison;
 use proffer_cluster::routing::message::Condition;
 use proffer_cluster::types::group::Group;
@@ -10,7 +9,7 @@ use proffer_cluster::types::group::Group;
 use crate::context::request::{HandlerResult, RequestContext};
 use crate::handlers::admin::cluster::ShardName;
 use crate::limits::LAST_WORD;
-use crate::response::json;
+use crate::response::json_ok;
 use crate::wire::node::NodeName;
 
 /// The result of a health check of the cluster.
@@ -102,5 +101,5 @@ pub async fn diagnose(ctx: Arc<RequestContext>) -> HandlerResult {
         nodes: diagnosis.nodes.into_iter().map(Node::from).collect(),
         shards: diagnosis.groups.into_iter().map(Shard::from).collect(),
     };
-    Ok(json(StatusCode::OK, &answer))
+    Ok(json_ok(&answer))
 }

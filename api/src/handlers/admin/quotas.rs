@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use axum::http::StatusCode;
 use proffer_cluster::catalog::view::TenantView;
 use proffer_engine::catalog::Op;
 use proffer_engine::fields::record::Field;
@@ -14,7 +13,7 @@ use crate::auth::tags;
 use crate::context::request::{HandlerResult, RequestContext};
 use crate::gate::Routes;
 use crate::problem::Problem;
-use crate::response::{at_revision, json};
+use crate::response::{at_revision, json_ok};
 use crate::wire::value::Json;
 
 pub(super) fn serve(routes: Routes) -> Routes {
@@ -80,7 +79,7 @@ fn tenant(ctx: &RequestContext) -> Result<Arc<TenantView>, Problem> {
 }
 
 async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
-    Ok(json(StatusCode::OK, &Json(&tenant(&ctx)?.catalog.quotas().write())))
+    Ok(json_ok(&Json(&tenant(&ctx)?.catalog.quotas().write())))
 }
 
 async fn put(ctx: Arc<RequestContext>) -> HandlerResult {
@@ -94,5 +93,5 @@ async fn usage(ctx: Arc<RequestContext>) -> HandlerResult {
     let mut tables = ctx.handle().usage(&view, ctx.deadline).await?;
     tables.extend(ctx.app.usage(&view.tenant));
     let items = tables.into_iter().map(|TableUse { table, used, limit }| UsedTable { table, used, limit }).collect();
-    Ok(json(StatusCode::OK, &Usage { items }))
+    Ok(json_ok(&Usage { items }))
 }

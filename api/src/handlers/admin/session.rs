@@ -2,10 +2,8 @@
 
 use std::sync::Arc;
 
-use axum::http::StatusCode;
-
 use crate::context::request::{HandlerResult, RequestContext};
-use crate::response::json;
+use crate::response::json_ok;
 use crate::wire::node::NodeName;
 
 #[derive(schemars::JsonSchema, serde::Serialize)]
@@ -27,7 +25,7 @@ pub async fn whoami(ctx: Arc<RequestContext>) -> HandlerResult {
         roles: ctx.identity.roles.iter().map(|role| role.as_str()).collect(),
         time_zone: &ctx.view.catalog.settings().time_zone,
     };
-    Ok(json(StatusCode::OK, &caller))
+    Ok(json_ok(&caller))
 }
 
 #[derive(schemars::JsonSchema, serde::Serialize)]
@@ -48,5 +46,5 @@ struct Console {
 pub async fn consoles(ctx: Arc<RequestContext>) -> HandlerResult {
     let answers = ctx.handle().consoles(ctx.deadline).await.answers.into_iter();
     let items = answers.filter_map(|(node, url)| Some(Console { node: NodeName(node), url: url? })).collect();
-    Ok(json(StatusCode::OK, &Consoles { node: NodeName(ctx.handle().report().node), items }))
+    Ok(json_ok(&Consoles { node: NodeName(ctx.handle().report().node), items }))
 }

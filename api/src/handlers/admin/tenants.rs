@@ -11,7 +11,7 @@ use proffer_engine::record;
 use crate::context::request::{HandlerResult, RequestContext, typed};
 use crate::handlers::admin::api_keys::{authored, create_for};
 use crate::handlers::admin::cluster::caller;
-use crate::response::{at_revision, json, no_content};
+use crate::response::{at_revision, json, json_ok, no_content};
 
 record! {
     /// A request to create a tenant.
@@ -55,7 +55,7 @@ pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
         created_at: iso(view.catalog.created_at()),
         api_keys: view.catalog.api_keys().count(),
     });
-    Ok(json(StatusCode::OK, &List { items: items.collect() }))
+    Ok(json_ok(&List { items: items.collect() }))
 }
 
 /// `POST /cluster/tenants`.

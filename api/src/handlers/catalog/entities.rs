@@ -20,7 +20,7 @@ use crate::handlers::pages::{PageOf, limit};
 use crate::handlers::warnings;
 use crate::ids::entity_id;
 use crate::problem::Problem;
-use crate::response::{at_revision, json, no_content};
+use crate::response::{at_revision, json, json_ok, no_content};
 use crate::wire::resolve::id_of;
 use crate::wire::value::Json;
 
@@ -179,7 +179,7 @@ pub fn page(ctx: &RequestContext, kind: EntityKind, category: Option<&str>) -> H
     let page = ctx.view.catalog.list(kind, &filter);
     let page = page.map_err(|bad| Problem::invalid("/query/cursor", bad.to_string()))?;
     let answer = PageOf { items: page.items.iter().map(Json).collect(), next_cursor: page.next_cursor };
-    Ok(json(StatusCode::OK, &answer))
+    Ok(json_ok(&answer))
 }
 
 /// Applies a catalog change, and responds with the changed entity.

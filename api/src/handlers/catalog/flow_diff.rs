@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use axum::http::StatusCode;
 use proffer_engine::catalog::{EntityKind, TenantCatalog};
 use proffer_engine::keys::FlowKey;
 use proffer_engine::value::Value;
@@ -11,7 +10,7 @@ use proffer_engine::value::Value;
 use crate::context::request::{HandlerResult, RequestContext};
 use crate::handlers::catalog::entities;
 use crate::problem::Problem;
-use crate::response::json;
+use crate::response::json_ok;
 use crate::wire::value::Json;
 
 /// The differences between two versions of a flow.
@@ -50,7 +49,7 @@ pub async fn diff(ctx: Arc<RequestContext>) -> HandlerResult {
     let (to, after) = side("to")?;
     let mut changes = Vec::new();
     compare(&mut String::new(), Some(before), Some(after), &mut changes);
-    Ok(json(StatusCode::OK, &Diff { from, to, changes }))
+    Ok(json_ok(&Diff { from, to, changes }))
 }
 
 /// Returns the configuration of a flow's published version, or of its draft.

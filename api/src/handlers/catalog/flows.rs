@@ -8,7 +8,7 @@ use proffer_engine::record;
 
 use crate::context::request::{HandlerResult, RequestContext, typed};
 use crate::handlers::catalog::entities;
-use crate::response::json;
+use crate::response::json_ok;
 use crate::wire::field::Name;
 use crate::wire::resolve::id_of;
 use crate::wire::value::Json;
@@ -63,5 +63,5 @@ pub async fn versions(ctx: Arc<RequestContext>) -> HandlerResult {
     let flow = catalog.find(EntityKind::Flow, id);
     let versions = flow.and_then(|id| catalog.versions_value(&id));
     let versions = versions.ok_or_else(|| entities::unknown(EntityKind::Flow, id))?;
-    Ok(json(StatusCode::OK, &Versions { items: Json(&versions), next_cursor: None }))
+    Ok(json_ok(&Versions { items: Json(&versions), next_cursor: None }))
 }

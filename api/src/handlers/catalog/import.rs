@@ -6,7 +6,6 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use axum::http::StatusCode;
 use futures_util::future::join_all;
 use proffer_engine::catalog::write::probes::CustomerReads;
 use proffer_engine::catalog::{Catalog, Command, EntityKind, Op, Role, TenantCatalog, TrailEntry};
@@ -30,7 +29,7 @@ use crate::handlers::warnings;
 use crate::ids::entity_id;
 use crate::limits::{BULK_LINES_MAX, CATALOG_DEPTH_MAX, IMPORT_CHANGES_MAX};
 use crate::problem::Problem;
-use crate::response::{at_revision, json};
+use crate::response::{at_revision, json, json_ok};
 use crate::wire::lines::{self, BadLines, Line};
 use crate::wire::value::{self, Json};
 
@@ -151,7 +150,7 @@ pub async fn import(ctx: Arc<RequestContext>) -> HandlerResult {
     .await?;
     let (mut imported, revision) = plan.carry_out(&ctx).await?;
     let imported = imported.pop().expect("one batch has one result");
-    Ok(at_revision(json(StatusCode::OK, &imported), revision))
+    Ok(at_revision(json_ok(&imported), revision))
 }
 
 /// `POST /api/v1/import?dryRun=`: an object of lists by kind, which may refer to each other.
@@ -165,7 +164,7 @@ pub async fn import_catalog(ctx: Arc<RequestContext>) -> HandlerResult {
     })
     .await?;
     let (kinds, revision) = plan.carry_out(&ctx).await?;
-    Ok(at_revision(json(StatusCode::OK, &ImportedCatalog { dry_run, kinds }), revision))
+    Ok(at_revision(json_ok(&ImportedCatalog { dry_run, kinds }), revision))
 }
 
 fn check_role<'a>(ctx: &RequestContext, kinds: impl IntoIterator<Item = &'a Kind>) -> Result<(), Problem> {
@@ -208,7 +207,7 @@ pub(crate) fn read_catalog(body: &[u8], bad: &mut BadLines) -> Result<Vec<Batch>
         faults.add(format!("must have at most {BULK_LINES_MAX} lines"));
     }
     batches.sort_by_key(|batch| batch.kind.place());
-    if faults.is_empty() { Ok(batches) } else { Err(Problem::Invalid(faults.into_vec())) }
+    Problem::check(faults).map(|()| batches)
 }
 
 fn read_items(items: &[Value], bad: &mut BadLines) -> Vec<Line> {

@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use axum::http::StatusCode;
 use proffer_cluster::requests::CustomerRow;
 use proffer_engine::catalog::{EntityKind, Op, ReferenceRow, Role, TenantCatalog};
 use proffer_engine::fields::fault::Faults;
@@ -23,7 +22,7 @@ use crate::handlers::catalog::writing::part_written;
 use crate::handlers::customers::profiles::TOO_LARGE;
 use crate::handlers::pausing::run_with_pauses;
 use crate::problem::Problem;
-use crate::response::{at_revision, json, no_content};
+use crate::response::{at_revision, json_ok, no_content};
 use crate::wire::field::{PLACEHOLDER_ID, is_placeholder};
 use crate::wire::lines::{self, BadLines, Line};
 use crate::wire::value::Json;
@@ -70,7 +69,7 @@ pub async fn put(ctx: Arc<RequestContext>) -> HandlerResult {
     if !dry_run {
         write(&ctx, rows, None, &lines).await?;
     }
-    Ok(json(StatusCode::OK, &Stored { rows: lines.len(), dry_run }))
+    Ok(json_ok(&Stored { rows: lines.len(), dry_run }))
 }
 
 /// `GET /api/v1/schemas/{id}/rows/{name}`: a reference row by the value of its unique field.
@@ -81,7 +80,7 @@ pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
     let row = catalog.reference_rows(schema.key).and_then(|rows| rows.get(name));
     let row = row.ok_or_else(|| Problem::not_found(format!("row {name:?} of a reference schema {id:?}")))?;
     let columns = schema.body.fields.iter().map(|field| &field.name).zip(row.iter().cloned());
-    Ok(json(StatusCode::OK, &Json(&Value::map(columns))))
+    Ok(json_ok(&Json(&Value::map(columns))))
 }
 
 /// `DELETE /api/v1/schemas/{id}/rows/{name}`. After the response, no decision reads the row.

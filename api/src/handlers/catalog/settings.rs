@@ -9,7 +9,7 @@ use crate::context::request::{HandlerResult, RequestContext};
 use crate::handlers::catalog::entities::{entity_response, if_match};
 use crate::handlers::pages::limit;
 use crate::handlers::warnings;
-use crate::response::{at_revision, json};
+use crate::response::{at_revision, json_ok};
 
 /// `GET /settings`: returns the tenant's settings.
 pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
@@ -48,5 +48,5 @@ pub async fn tags(ctx: Arc<RequestContext>) -> HandlerResult {
     let mut tags = ctx.view.catalog.tags().skip_while(|(name, _)| after.is_some_and(|after| *name <= after));
     let items: Vec<_> = tags.by_ref().take(limit).map(|(name, offers)| Tag { name, offers }).collect();
     let next_cursor = tags.next().and(items.last()).map(|last| last.name);
-    Ok(json(StatusCode::OK, &Tags { items, next_cursor }))
+    Ok(json_ok(&Tags { items, next_cursor }))
 }

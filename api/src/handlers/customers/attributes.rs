@@ -4,11 +4,9 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use axum::http::StatusCode;
-
 use crate::context::request::{HandlerResult, RequestContext};
 use crate::handlers::pages::PageOf;
-use crate::response::json;
+use crate::response::json_ok;
 
 /// A page of the attributes that a tenant's profiles have.
 #[derive(schemars::JsonSchema, serde::Serialize)]
@@ -32,5 +30,5 @@ pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
         name,
         types: types.into_iter().map(|(of_type, count)| (of_type.as_str().into(), count)).collect(),
     });
-    Ok(json(StatusCode::OK, &Attributes(PageOf { items: items.collect(), next_cursor })))
+    Ok(json_ok(&Attributes(PageOf { items: items.collect(), next_cursor })))
 }

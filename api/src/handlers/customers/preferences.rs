@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use axum::http::StatusCode;
 use axum::response::Response;
 use proffer_cluster::requests::{Found, Listing};
 use proffer_engine::calendar::iso;
@@ -23,7 +22,7 @@ use crate::handlers::customers::profiles::{
 use crate::handlers::pages::PageOf;
 use crate::limits::EXCLUDES_MAX;
 use crate::problem::Problem;
-use crate::response::{json, no_content};
+use crate::response::{json_ok, no_content};
 use crate::wire::lines::Line;
 use crate::wire::opt_outs::{ExportedLine, parse_time};
 use crate::wire::profile::{OptOutLine, OptOutScope, PatchPreferences, Preference, PutPreferences};
@@ -46,7 +45,6 @@ pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
     let at = at.ok_or_else(|| Problem::invalid("/query/cursor", "must be the nextCursor of an earlier page"))?;
     let exported_at = iso(handle.time()?);
     let (opt_outs, next) = handle.opt_outs(tenant, at, ctx.deadline).await?;
-    let is_named = |entry: &OptOutEntry<'_>| entry.scope == "all" || entry.id.is_some();
     // An entity without a name here is deleted, or newer than this node's view. Reading a profile waits for its shard's view.
     let view = match opt_outs.iter().find(|(_, opt_out)| !is_named(&describe_opt_out(*opt_out, &ctx.view.catalog))) {
         Some((customer, _)) => handle.find_profile(tenant, customer, ctx.deadline).await?.view,
@@ -62,7 +60,7 @@ pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
             exported_at: exported_at.clone(),
         })
     });
-    Ok(json(StatusCode::OK, &OptOutPage(PageOf { items: items.collect(), next_cursor: next.map(Listing::cursor) })))
+    Ok(json_ok(&OptOutPage(PageOf { items: items.collect(), next_cursor: next.map(Listing::cursor) })))
 }
 
 /// Declares the route of `/profiles/{customerId}/preferences` for `method`.
@@ -105,10 +103,12 @@ fn describe(found: &Found) -> Response {
     let interactions = found.profile.iter().flat_map(|profile| &profile.interactions);
     let stored = interactions.flat_map(|interactions| &interactions.opt_outs);
     let entries = stored.map(|opt_out| describe_opt_out(*opt_out, &found.view.catalog));
-    json(
-        StatusCode::OK,
-        &Preferences { opt_outs: entries.filter(|entry| entry.scope == "all" || entry.id.is_some()).collect() },
-    )
+    json_ok(&Preferences { opt_outs: entries.filter(is_named).collect() })
+}
+
+/// Returns false for an opt-out of an entity that the catalog does not have.
+fn is_named(entry: &OptOutEntry<'_>) -> bool {
+    entry.scope == "all" || entry.id.is_some()
 }
 
 /// Checks the body as a `T`, and resolves its lists `members`. Unknown names are reported together with all other faults.
@@ -127,7 +127,7 @@ fn read_lists<T: Field, const N: usize>(ctx: &RequestContext, members: [&str; N]
             items.iter().enumerate().filter_map(one).collect()
         })
     });
-    if faults.is_empty() { Ok(lists) } else { Err(Problem::Invalid(faults.into_vec())) }
+    Problem::check(faults).map(|()| lists)
 }
 
 fn resolve(catalog: &TenantCatalog, preference: &Preference, faults: &mut Faults) -> Option<OptOut> {

@@ -1,6 +1,5 @@
 //! `/profiles/{customerId}`: reads, writes, merges and deletes profiles.
 
-use axum::http::StatusCode;
 use axum::response::Response;
 use proffer_cluster::Outcome;
 use proffer_cluster::requests::{Call, CallKey, Found, ProfileView, ProfileWrite};
@@ -17,7 +16,7 @@ use proffer_engine::profile::command::{Idempotency, OptOut};
 use proffer_engine::profile::state::metrics;
 use proffer_engine::time::Timestamp;
 use proffer_engine::value::Value;
-use serde::ser::{Serialize, SerializeMap, Serializer};
+use serde::ser::{Serialize, Serializer};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::time::Instant;
@@ -25,7 +24,7 @@ use tokio::time::Instant;
 use crate::context::request::{HandlerResult, RequestContext, typed};
 use crate::limits::{CUSTOMER_ID_BYTES_MAX, LOST_RETRY_AFTER_MS, READ_BACK_TIMEOUT};
 use crate::problem::Problem;
-use crate::response::{json, no_content};
+use crate::response::{json_ok, no_content};
 use crate::tokens::idempotency;
 use crate::wire::field::{Names, PLACEHOLDER_ID, is_placeholder};
 use crate::wire::profile::{MergeProfile, PatchProfile, PutProfile};
@@ -64,7 +63,7 @@ pub async fn put(ctx: Arc<RequestContext>) -> HandlerResult {
     Ok(match ctx.handle().find_profile(ctx.tenant(), &write.customer, patience).await {
         // Nothing is stored of a customer of whom nothing is known, or it has been deleted since.
         Ok(found) => describe(&ctx, Found { profile: found.profile.or_else(|| Some(alone(&write))), ..found }),
-        Err(_) => json(StatusCode::OK, &Given::of(&write)),
+        Err(_) => json_ok(&Given::of(&write)),
     })
 }
 
@@ -115,9 +114,7 @@ fn profile_write(
         given("attributes").then(|| attributes.into_iter().map(|(name, value)| (name.to_string(), value)).collect());
     let segments: Option<Vec<_>> = given("segments").then(|| segments.iter().map(ToString::to_string).collect());
     check_parts(ctx, attributes.as_deref().unwrap_or_default(), segments.as_deref().unwrap_or_default(), &mut faults);
-    if !faults.is_empty() {
-        return Err(Problem::Invalid(faults.into_vec()));
-    }
+    Problem::check(faults)?;
     Ok(ProfileWrite { tenant: ctx.tenant().clone(), customer, attributes, segments })
 }
 
@@ -145,9 +142,7 @@ pub async fn patch(ctx: Arc<RequestContext>) -> HandlerResult {
     if named.is_some_and(|named| *named.0 != *ctx.param("customerId")) {
         faults.add_at("customerId", "differs from the path's");
     }
-    if !faults.is_empty() {
-        return Err(Problem::Invalid(faults.into_vec()));
-    }
+    Problem::check(faults)?;
     Ok(describe(&ctx, patch_and_read(&ctx, &customer, patch).await?))
 }
 
@@ -234,15 +229,11 @@ const _: () = assert!(ATTRIBUTE_BYTES == 64 * 1024, "the sentence above says so"
 
 /// Returns a customer's profile.
 pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
-    read(&ctx).await
-}
-
-async fn read(ctx: &RequestContext) -> HandlerResult {
-    let found = ctx.handle().find_profile(ctx.tenant(), &customer(ctx)?, ctx.deadline).await?;
+    let found = ctx.handle().find_profile(ctx.tenant(), &customer(&ctx)?, ctx.deadline).await?;
     if found.profile.is_none() {
         return Err(Problem::not_found(format!("profile {:?}", found.customer.0)));
     }
-    Ok(describe(ctx, found))
+    Ok(describe(&ctx, found))
 }
 
 /// Deletes a profile with all its data. It is safe to repeat.
@@ -267,7 +258,7 @@ pub async fn merge(ctx: Arc<RequestContext>) -> HandlerResult {
     let customer = written_customer(&ctx)?;
     let body: MergeProfile = typed(&ctx.json()?)?;
     ctx.handle().merge_profiles(ctx.tenant(), &customer, &CustomerId(body.from.0), Call::until(ctx.deadline)).await?;
-    read(&ctx).await
+    get(ctx).await
 }
 
 #[derive(schemars::JsonSchema, serde::Serialize)]
@@ -322,12 +313,9 @@ impl Serialize for Metrics<'_> {
             let groups: Vec<MetricGroup<'_>> = groups
                 .iter()
                 .map(|(group, value)| MetricGroup {
-                    offer_id: group.offer.and_then(|key| catalog.offers().get(key)).map(|row| row.id.as_str()),
-                    category_id: group
-                        .category
-                        .and_then(|key| catalog.categories().get(key))
-                        .map(|row| row.id.as_str()),
-                    channel_id: group.channel.and_then(|key| catalog.channels().get(key)).map(|row| row.id.as_str()),
+                    offer_id: group.offer.and_then(|key| catalog.offers().id_of(key)),
+                    category_id: group.category.and_then(|key| catalog.categories().id_of(key)),
+                    channel_id: group.channel.and_then(|key| catalog.channels().id_of(key)),
                     property: group.property.as_deref(),
                     value: Json(value),
                 })
@@ -357,13 +345,9 @@ pub(super) struct Values<'a>(pub(super) &'a [(Arc<str>, Value)]);
 
 impl Serialize for Values<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let mut named: Vec<_> = self.0.iter().collect();
-        named.sort_by(|(a, _), (b, _)| a.cmp(b));
-        let mut map = serializer.serialize_map(Some(named.len()))?;
-        for (name, value) in named {
-            map.serialize_entry(&**name, &Json(value))?;
-        }
-        map.end()
+        let mut named: Vec<_> = self.0.iter().map(|(name, value)| (name, Json(value))).collect();
+        named.sort_by_key(|(name, _)| *name);
+        serializer.collect_map(named)
     }
 }
 
@@ -401,18 +385,14 @@ fn describe(ctx: &RequestContext, Found { customer, profile, view }: Found) -> R
             now: ctx.now(),
         },
     };
-    json(StatusCode::OK, &described)
+    json_ok(&described)
 }
 
 pub(super) fn describe_opt_out(opt_out: OptOut, catalog: &TenantCatalog) -> OptOutEntry<'_> {
     match opt_out {
-        OptOut::Offer(key) => OptOutEntry { scope: "offer", id: catalog.offers().get(key).map(|offer| &*offer.id) },
-        OptOut::Category(key) => {
-            OptOutEntry { scope: "category", id: catalog.categories().get(key).map(|category| &*category.id) }
-        }
-        OptOut::Channel(key) => {
-            OptOutEntry { scope: "channel", id: catalog.channels().get(key).map(|channel| &*channel.id) }
-        }
+        OptOut::Offer(key) => OptOutEntry { scope: "offer", id: catalog.offers().id_of(key) },
+        OptOut::Category(key) => OptOutEntry { scope: "category", id: catalog.categories().id_of(key) },
+        OptOut::Channel(key) => OptOutEntry { scope: "channel", id: catalog.channels().id_of(key) },
         OptOut::All => OptOutEntry { scope: "all", id: None },
     }
 }

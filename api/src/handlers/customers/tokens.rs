@@ -2,14 +2,13 @@
 
 use std::sync::Arc;
 
-use axum::http::StatusCode;
 use proffer_engine::calendar::iso;
 use proffer_engine::keys::CustomerId;
 
 use crate::context::request::{HandlerResult, RequestContext, typed};
 use crate::limits::CUSTOMER_TOKEN_SECONDS_MAX;
 use crate::problem::Problem;
-use crate::response::json;
+use crate::response::json_ok;
 use crate::tokens::site::CustomerToken;
 use crate::wire::profile::NewCustomerToken;
 
@@ -40,5 +39,5 @@ pub(super) async fn issue(ctx: Arc<RequestContext>) -> HandlerResult {
     };
     ctx.note_customer(&content.customer);
     let token = ctx.site_cipher(&site.id).seal(&content, &*ctx.app.config.entropy);
-    Ok(json(StatusCode::OK, &IssuedCustomerToken { token, expires_at: iso(expires_at) }))
+    Ok(json_ok(&IssuedCustomerToken { token, expires_at: iso(expires_at) }))
 }

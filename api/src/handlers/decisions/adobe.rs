@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use axum::http::{HeaderValue, StatusCode};
+use axum::http::HeaderValue;
 use proffer_cluster::requests::{Call, Decided};
 use proffer_engine::catalog::TenantCatalog;
 use proffer_engine::decide::request::{Request, SlotRequest, SlotTarget};
@@ -17,7 +17,7 @@ use crate::context::request::{HandlerResult, RequestContext};
 use crate::handlers::decisions::recommend::{REPLAYED, seal};
 use crate::limits::PROPOSITIONS_MAX;
 use crate::problem::Problem;
-use crate::response::json;
+use crate::response::json_ok;
 use crate::tokens::idempotency;
 use crate::wire::adobe::{
     ActivityDetail, AdobeAnswer, AdobeProfile, AdobeProposition, AdobeRequest, Chosen, OptionDetail, PlacementDetail,
@@ -56,7 +56,7 @@ pub async fn decisions(ctx: Arc<RequestContext>) -> HandlerResult {
         excluded: !decided.excluded.is_empty(),
         withdrawn: Words { catalog: &decided.view.catalog, compact: false }.withdrawn(&decided),
     };
-    let mut answer = json(StatusCode::OK, &answer);
+    let mut answer = json_ok(&answer);
     if decided.duplicate {
         answer.headers_mut().insert(REPLAYED, HeaderValue::from_static("true"));
     }
@@ -67,9 +67,7 @@ pub async fn decisions(ctx: Arc<RequestContext>) -> HandlerResult {
 fn request(ctx: &RequestContext, body: &AdobeRequest, customer: CustomerId) -> Result<Request, Problem> {
     let mut faults = Faults::new();
     let slots = faults.within("xdm:propositionRequests", |faults| slots(&ctx.view.catalog, body, faults));
-    if !faults.is_empty() {
-        return Err(Problem::Invalid(faults.into_vec()));
-    }
+    Problem::check(faults)?;
     let context = body.profiles.iter().flat_map(|profile| profile.context());
     Ok(Request {
         context: context.map(|(name, value)| (Arc::from(name), value.clone())).collect(),

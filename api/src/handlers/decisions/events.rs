@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use axum::http::StatusCode;
 use proffer_cluster::requests::{Call, Responded};
 use proffer_engine::fields::fault::Faults;
 use proffer_engine::keys::CustomerId;
@@ -13,7 +12,7 @@ use crate::handlers::decisions::orders::{Reported, refuse_null_refund};
 use crate::handlers::decisions::respond::timestamp;
 use crate::handlers::warnings;
 use crate::problem::Problem;
-use crate::response::json;
+use crate::response::json_ok;
 use crate::tokens::idempotency;
 use crate::wire::event::Event;
 use crate::wire::resolve;
@@ -52,7 +51,7 @@ pub async fn event(ctx: Arc<RequestContext>) -> HandlerResult {
         warnings.push("this event has refunded nothing: a refund has a negative value".to_owned());
     }
     let Responded { duplicate, repeat, exceeds_order, .. } = ctx.handle().event(request, call).await?;
-    Ok(json(StatusCode::OK, &EventAnswer { recorded: true, duplicate, repeat, exceeds_order, warnings }))
+    Ok(json_ok(&EventAnswer { recorded: true, duplicate, repeat, exceeds_order, warnings }))
 }
 
 fn read(ctx: &RequestContext, body: Event, key: &str) -> Result<EventRequest, Problem> {
@@ -73,9 +72,7 @@ fn read(ctx: &RequestContext, body: Event, key: &str) -> Result<EventRequest, Pr
     let (value, order) = reported.read(catalog.settings(), key, &mut faults);
     // Events are not kept one by one: there is nothing that it could be kept with.
     timestamp(body.timestamp.as_deref(), None, ctx.now(), &mut faults);
-    if !faults.is_empty() {
-        return Err(Problem::Invalid(faults.into_vec()));
-    }
+    Problem::check(faults)?;
     Ok(EventRequest {
         tenant: ctx.tenant().clone(),
         customer: CustomerId(body.customer_id.0),

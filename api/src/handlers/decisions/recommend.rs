@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use axum::http::{HeaderName, HeaderValue, StatusCode};
+use axum::http::{HeaderName, HeaderValue};
 use axum::response::Response;
 use proffer_cluster::requests::{Call, Decided, Degraded};
 use proffer_engine::calendar::iso;
@@ -19,7 +19,7 @@ use crate::context::request::{HandlerResult, RequestContext, typed};
 use crate::handlers::decisions::respond;
 use crate::handlers::warnings;
 use crate::problem::Problem;
-use crate::response::json;
+use crate::response::json_ok;
 use crate::tokens::recommendation::{Token, TokenArm, TokenProposition, customer_hash};
 use crate::tokens::{idempotency, traces};
 use crate::wire::answer::{Answer, Meta, RemovedList, Trace, Words, empty_reason};
@@ -225,20 +225,17 @@ fn write(
         }),
     };
     let flow = decision.flow.key.and_then(|key| catalog.flows().get(key));
-    json(
-        StatusCode::OK,
-        &Answer {
-            interaction_id: id,
-            recommendation_id: id,
-            customer_id: &body.customer_id.0,
-            decision_flow_key: flow.map(|flow| flow.body.key.as_str()),
-            decision_flow_version: decision.flow.version,
-            channel: channel.and_then(|channel| words.channel(channel)),
-            count: entries.len(),
-            decisions: entries,
-            slots: slot_entries,
-            meta,
-            explanation: removed,
-        },
-    )
+    json_ok(&Answer {
+        interaction_id: id,
+        recommendation_id: id,
+        customer_id: &body.customer_id.0,
+        decision_flow_key: flow.map(|flow| flow.body.key.as_str()),
+        decision_flow_version: decision.flow.version,
+        channel: channel.and_then(|channel| words.channel(channel)),
+        count: entries.len(),
+        decisions: entries,
+        slots: slot_entries,
+        meta,
+        explanation: removed,
+    })
 }

@@ -2,15 +2,13 @@
 
 use std::sync::Arc;
 
-use axum::http::StatusCode;
 use proffer_cluster::requests::{Call, ReleaseRequest, RespondRequest};
 use proffer_cluster::types::limits::REVISION_WAIT;
-use proffer_engine::catalog::TenantCatalog;
 use proffer_engine::catalog::outcomes::{IMPRESSION, OPT_OUT};
-use proffer_engine::catalog::tables::table::Resolved;
+use proffer_engine::catalog::tables::table::TableKey;
+use proffer_engine::catalog::{Table, TenantCatalog};
 use proffer_engine::fields::fault::Faults;
 use proffer_engine::keys::{ChannelKey, CreativeKey, CustomerId, OfferKey, PlacementKey};
-use proffer_engine::model::Ref;
 use proffer_engine::model::settings::Sentiment;
 use proffer_engine::profile::command::decision::PropositionKind;
 use proffer_engine::profile::command::{DecisionId, OptOut};
@@ -20,9 +18,10 @@ use tokio::time::Instant;
 
 use crate::context::request::{HandlerResult, RequestContext, typed};
 use crate::handlers::decisions::orders::{Reported, refuse_null_refund};
+use crate::handlers::lookup::key_named;
 use crate::limits::{CONVERSION_VALUE_MAX, TIMESTAMP_AHEAD_MS_MAX};
 use crate::problem::Problem;
-use crate::response::json;
+use crate::response::json_ok;
 use crate::tokens::idempotency;
 use crate::tokens::recommendation::{Refused, Token, TokenArm};
 use crate::wire::field::Name;
@@ -70,7 +69,7 @@ pub async fn respond(ctx: Arc<RequestContext>) -> HandlerResult {
         over_cap: responded.over_cap,
         exceeds_order: responded.exceeds_order,
     };
-    Ok(json(StatusCode::OK, &answer))
+    Ok(json_ok(&answer))
 }
 
 /// The offer, creative and place that an outcome is about.
@@ -99,7 +98,10 @@ fn outcome(
     if kind.is_none() {
         faults.add_at("outcome", catalog.outcomes().unknown(&body.outcome.0));
     }
-    let named = Named::read(catalog, body, &mut faults);
+    let named = Named {
+        offer: find(catalog.offers(), "offerId", body.offer_id.as_ref(), &mut faults),
+        creative: find(catalog.creatives(), "creativeId", body.creative_id.as_ref(), &mut faults),
+    };
     let shown = match token {
         Some(token) => proposed(token, body.rank, named, &mut faults),
         None => unproposed(catalog, body, named, &mut faults),
@@ -190,30 +192,14 @@ struct Named {
     creative: Option<CreativeKey>,
 }
 
-impl Named {
-    fn read(catalog: &TenantCatalog, body: &Respond, faults: &mut Faults) -> Named {
-        let mut find = |member: &str, name: &Option<Name>| -> Option<u32> {
-            let reference = Ref(name.as_ref()?.0.to_string());
-            let found = match member {
-                "offerId" => number(catalog.offers().resolve(&reference), |key| key.0),
-                _ => number(catalog.creatives().resolve(&reference), |key| key.0),
-            };
-            if found.is_none() {
-                faults.add_at(member, format!("{:?} does not exist", reference.0));
-            }
-            found
-        };
-        let offer = find("offerId", &body.offer_id).map(OfferKey);
-        let creative = find("creativeId", &body.creative_id).map(CreativeKey);
-        Named { offer, creative }
+/// Resolves the id or name in a member of the body. Adds a fault unless it names exactly one entity.
+fn find<K: TableKey, T>(table: &Table<K, T>, member: &str, name: Option<&Name>, faults: &mut Faults) -> Option<K> {
+    let name = &name?.0;
+    let found = key_named(table, name);
+    if found.is_none() {
+        faults.add_at(member, format!("{name:?} does not exist"));
     }
-}
-
-fn number<K>(resolved: Resolved<K>, number: impl FnOnce(K) -> u32) -> Option<u32> {
-    match resolved {
-        Resolved::Found(key) => Some(number(key)),
-        Resolved::Unknown | Resolved::Ambiguous => None,
-    }
+    found
 }
 
 /// Finds the proposition of `token` that the body names by rank, offer or creative. It may be a withheld offer.
@@ -347,10 +333,7 @@ fn opt_out(catalog: &TenantCatalog, body: &Respond, shown: &Shown, faults: &mut 
         Some("category") => {
             let offer = catalog.offers().get(shown.offer);
             let category = offer.and_then(|offer| catalog.categories().key_of(&offer.body.category_id.as_ref()?.0));
-            match category {
-                Some(category) => Some(OptOut::Category(category)),
-                None => fault(faults, "is category, but the offer has none"),
-            }
+            category.map(OptOut::Category).or_else(|| fault(faults, "is category, but the offer has none"))
         }
         Some(_) | None => fault(faults, "must be one of offer category channel all"),
     }
@@ -371,13 +354,11 @@ pub async fn release(ctx: Arc<RequestContext>) -> HandlerResult {
             }
         }
     });
-    if !faults.is_empty() {
-        return Err(Problem::Invalid(faults.into_vec()));
-    }
+    Problem::check(faults)?;
     let request =
         ReleaseRequest { tenant: ctx.tenant().clone(), customer, decision: token.decision, ranks: body.ranks };
     ctx.handle().release(request, Call::until(ctx.deadline)).await?;
-    Ok(json(StatusCode::OK, &Released { released: true }))
+    Ok(json_ok(&Released { released: true }))
 }
 
 #[derive(schemars::JsonSchema, serde::Serialize)]

@@ -3,7 +3,6 @@
 use std::cmp::Reverse;
 use std::sync::Arc;
 
-use axum::http::StatusCode;
 use proffer_cluster::ports::offload::{self, Pool};
 use proffer_cluster::requests::Gathered;
 use proffer_cluster::traces::TraceSummary;
@@ -16,7 +15,7 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use crate::context::request::{HandlerResult, RequestContext, typed};
 use crate::problem::Problem;
-use crate::response::json;
+use crate::response::json_ok;
 use crate::tokens::traces;
 use crate::wire::answer::{Words, empty_reason};
 use crate::wire::node::NodeName;
@@ -97,19 +96,19 @@ pub async fn replay(ctx: Arc<RequestContext>) -> HandlerResult {
     let (trace, again, difference, catalog) = replayed.ok_or_else(gone)?;
     let hash = |decision| format!("{:032x}", xxh3_128(&proffer_engine::codec::encode(decision)));
     let propositions = again.propositions.iter();
-    let offers = propositions.filter_map(|proposed| catalog.offers().get(proposed.offer));
+    let offers = propositions.filter_map(|proposed| catalog.offers().id_of(proposed.offer));
     let answer = Replayed {
         same: difference.is_none(),
         customer_id: &trace.recorded.request.customer.0,
         decided_at: iso(trace.recorded.now),
         seed: format!("{:016x}", trace.recorded.seed),
         revision: revision.0,
-        offers: offers.map(|offer| offer.id.as_str()).collect(),
+        offers: offers.collect(),
         recorded: hash(&trace.recorded.decision),
         replayed: hash(&again),
         difference: difference.map(|at| Difference { path: at.path, recorded: at.recorded, replayed: at.replayed }),
     };
-    Ok(json(StatusCode::OK, &answer))
+    Ok(json_ok(&answer))
 }
 
 /// A trace that a node keeps.
@@ -198,7 +197,7 @@ pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
     all.sort_by_key(|(_, summary)| Reverse(summary.at));
     let newest = all.into_iter().take(LISTED_TRACES_MAX);
     let items = newest.map(|(node, summary)| ListedTrace::new(&ctx.view.catalog, node, summary)).collect();
-    Ok(json(StatusCode::OK, &List { items, unreachable_nodes: unreachable.into_iter().map(NodeName).collect() }))
+    Ok(json_ok(&List { items, unreachable_nodes: unreachable.into_iter().map(NodeName).collect() }))
 }
 
 /// `GET /api/v1/traces/{id}`, from whichever node keeps it.
@@ -214,5 +213,5 @@ pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
         revision: kept.revision.0,
         trace: traces::seal(&ctx.app.config.token_keys, &kept.record),
     };
-    Ok(json(StatusCode::OK, &entry))
+    Ok(json_ok(&entry))
 }

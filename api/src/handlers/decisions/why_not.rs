@@ -3,7 +3,6 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use axum::http::StatusCode;
 use proffer_cluster::requests::{Call, Decided};
 use proffer_engine::catalog::tables::table::Resolved;
 use proffer_engine::catalog::{CapDefinition, TenantCatalog};
@@ -20,7 +19,7 @@ use crate::context::request::{HandlerResult, RequestContext, typed};
 use crate::handlers::decisions::recommend;
 use crate::handlers::warnings;
 use crate::problem::Problem;
-use crate::response::json;
+use crate::response::json_ok;
 use crate::wire::answer::{Entry, FunnelEntry, RemovedEntry, Words};
 use crate::wire::pacing::PacingEntry;
 use crate::wire::recommend::Recommend;
@@ -158,7 +157,7 @@ fn write(decided: &Decided, body: &Recommend, offer: OfferKey, warnings: Vec<Str
     let flow = decision.flow.key.and_then(|key| catalog.flows().get(key));
     let answer = WhyNot {
         customer_id: &body.customer_id.0,
-        offer_id: catalog.offers().get(offer).map_or("", |row| row.id.as_str()),
+        offer_id: catalog.offers().id_of(offer).unwrap_or_default(),
         decision_flow_key: flow.map(|flow| flow.body.key.as_str()),
         decision_flow_version: decision.flow.version,
         proposed: !decisions.is_empty(),
@@ -169,7 +168,7 @@ fn write(decided: &Decided, body: &Recommend, offer: OfferKey, warnings: Vec<Str
         decisions,
         meta: decision.funnel.into(),
     };
-    json(StatusCode::OK, &answer)
+    json_ok(&answer)
 }
 
 /// Returns the reason why an offer is absent although no stage removed it.

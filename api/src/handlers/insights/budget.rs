@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use axum::http::StatusCode;
 use proffer_cluster::requests::{AccountReport, ShardReport};
 use proffer_engine::calendar::iso;
 use proffer_engine::catalog::{CapDefinition, CapOrigin};
@@ -11,8 +10,9 @@ use proffer_engine::time::{Span, Timestamp};
 
 use super::budgets::AccountPacing;
 use crate::context::request::{HandlerResult, RequestContext};
+use crate::handlers::lookup::in_path;
 use crate::problem::Problem;
-use crate::response::json;
+use crate::response::json_ok;
 use crate::wire::value::Number;
 
 /// The value that `consistency` accepts.
@@ -75,8 +75,7 @@ pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
         return Err(Problem::invalid("/query/consistency", format!("must be {LINEARIZABLE}, or left out")));
     }
     let catalog = &ctx.view.catalog;
-    let id = ctx.param("id");
-    let offer = catalog.offers().by_id(id).ok_or_else(|| Problem::not_found(format!("offer {id:?}")))?;
+    let offer = in_path(&ctx, catalog.offers(), "offer")?;
     let report = ctx.handle().budget(ctx.tenant(), offer.key, consistency.is_some(), ctx.deadline).await?;
     let now = ctx.now();
     let global = catalog.caps(offer.key).iter().filter(|cap| cap.scope == CapScope::Global);
@@ -91,7 +90,7 @@ pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
             accounts.push(described);
         }
     }
-    Ok(json(StatusCode::OK, &Budget { offer_id: &offer.id, first, accounts }))
+    Ok(json_ok(&Budget { offer_id: &offer.id, first, accounts }))
 }
 
 fn describe<'a>(cap: &'a CapDefinition, account: &AccountReport, now: Timestamp) -> Account<'a> {

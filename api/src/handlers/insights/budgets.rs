@@ -4,7 +4,6 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use axum::http::StatusCode;
 use proffer_cluster::TenantView;
 use proffer_cluster::delivery::Day;
 use proffer_cluster::requests::Spending;
@@ -17,9 +16,9 @@ use proffer_engine::time::{Period, Timestamp};
 
 use crate::context::request::{HandlerResult, RequestContext};
 use crate::handlers::pages::limit;
-use crate::response::json;
+use crate::response::json_ok;
 use crate::wire::node::NodeName;
-use crate::wire::value::{Number, about, round_score, round_significant};
+use crate::wire::value::{Number, about, round_score};
 
 /// The paced and the exhausted budgets of a tenant.
 #[derive(schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
@@ -198,7 +197,7 @@ pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
     let yesterday = calendar.span_at(Period::Day, calendar.span_at(Period::Day, now).from.plus_ms(-1));
     let yesterday = certify(view, &Day::sum(yesterday, &days.answers), &accounts);
     let unreachable_nodes = days.unreachable.into_iter().map(NodeName).collect();
-    Ok(json(StatusCode::OK, &Budgets { items, total, yesterday, unreachable_nodes }))
+    Ok(json_ok(&Budgets { items, total, yesterday, unreachable_nodes }))
 }
 
 fn entries<'a>(view: &'a TenantView, accounts: &[Spending], now: Timestamp) -> Vec<BudgetEntry<'a>> {
@@ -296,7 +295,7 @@ fn certify(view: &TenantView, day: &Day, accounts: &[Spending]) -> Option<Certif
         100.0 * share * found.plus_minus / found.at_most
     );
     let [earned, at_most, plus_minus, share] =
-        [found.earned, found.at_most, found.plus_minus, share].map(|number| Number(round_significant(number)));
+        [found.earned, found.at_most, found.plus_minus, share].map(super::number);
     Some(Certificate {
         decisions: found.decisions,
         samples: found.samples,

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use axum::http::StatusCode;
 use proffer_cluster::delivery::{Bucket, Count, DeliveryQuery, Fate, Window};
 use proffer_cluster::requests::{AccountReport, Spending};
 use proffer_engine::budget::escrow::units;
@@ -15,11 +14,11 @@ use proffer_engine::time::Timestamp;
 
 use super::forecast::{Forecast, forecasts};
 use crate::context::request::{HandlerResult, RequestContext};
-use crate::problem::Problem;
-use crate::response::json;
+use crate::handlers::lookup::in_path;
+use crate::response::json_ok;
 use crate::wire::answer::Words;
 use crate::wire::node::NodeName;
-use crate::wire::value::{Number, round_significant};
+use crate::wire::value::Number;
 
 #[derive(schemars::JsonSchema, serde::Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -81,8 +80,8 @@ struct DeliveryBucket {
 
 /// `GET /api/v1/offers/{id}/delivery`.
 pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
-    let (catalog, id, now) = (&*ctx.view.catalog, ctx.param("id"), ctx.now());
-    let offer = catalog.offers().by_id(id).ok_or_else(|| Problem::not_found(format!("offer {id:?}")))?;
+    let (catalog, now) = (&*ctx.view.catalog, ctx.now());
+    let offer = in_path(&ctx, catalog.offers(), "offer")?;
     let query = DeliveryQuery { tenant: ctx.tenant().clone(), now, offer: Some(offer.key) };
     let (gathered, budget) = tokio::join!(
         biased;
@@ -106,7 +105,7 @@ pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
         budgets: forecasts(&ctx.view, offer, &accounts, now),
         unreachable_nodes: gathered.unreachable.iter().copied().map(NodeName).collect(),
     };
-    Ok(json(StatusCode::OK, &answer))
+    Ok(json_ok(&answer))
 }
 
 fn spending(account: &AccountReport) -> Spending {
@@ -179,7 +178,7 @@ pub(super) fn reasons(catalog: &TenantCatalog, counts: &[((OfferKey, Fate), Coun
             is_candidate: is_candidate(fate),
             sample: count.samples,
             decisions: count.decisions as u64,
-            share: Number(round_significant(f64::from(count.decisions) / f64::from(total.decisions))),
+            share: super::number(f64::from(count.decisions) / f64::from(total.decisions)),
         })
     };
     let mut reasons: Vec<_> = counts.iter().filter_map(describe).collect();

@@ -3,12 +3,11 @@
 use std::cmp::Reverse;
 use std::sync::Arc;
 
-use axum::http::StatusCode;
 use proffer_engine::profile::tallies::evidence_rules::{FULL_WEIGHT, Source};
 
 use crate::context::request::{HandlerResult, RequestContext};
-use crate::handlers::insights::experiments::offer_of;
-use crate::response::json;
+use crate::handlers::lookup::offer_in_query;
+use crate::response::json_ok;
 use crate::wire::value::Number;
 
 #[derive(schemars::JsonSchema, serde::Serialize)]
@@ -40,8 +39,8 @@ struct EvidencePeriod<'a> {
 /// `GET /api/v1/evidence?offerId`.
 pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
     let catalog = &*ctx.view.catalog;
-    let offer = ctx.query.get("offerId").map(|name| offer_of(catalog, name)).transpose()?;
-    let mut periods = ctx.handle().evidence(ctx.tenant(), offer.map(|offer| offer.key), ctx.deadline).await?;
+    let offer = offer_in_query(&ctx, "offerId")?;
+    let mut periods = ctx.handle().evidence(ctx.tenant(), offer, ctx.deadline).await?;
     periods.sort_by_key(|period| Reverse(period.from));
     let items = periods.iter().map(|period| EvidencePeriod {
         from: period.from.date().to_string(),
@@ -49,11 +48,11 @@ pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
         anonymous: period.source != Source::Known,
         site_id: match period.source {
             Source::Known => None,
-            Source::Site(site) => catalog.sites().get(site).map(|site| site.id.as_str()),
+            Source::Site(site) => catalog.sites().id_of(site),
         },
         weight: Number(f64::from(period.weight) / f64::from(FULL_WEIGHT)),
         shown: period.tally.shown,
         positive: period.tally.positive,
     });
-    Ok(json(StatusCode::OK, &EvidencePeriods { items: items.collect() }))
+    Ok(json_ok(&EvidencePeriods { items: items.collect() }))
 }

@@ -3,30 +3,28 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use axum::http::StatusCode;
 use proffer_cluster::Outcome;
 use proffer_cluster::requests::ExperimentReport;
 use proffer_engine::calendar::iso;
 use proffer_engine::catalog::TenantCatalog;
 use proffer_engine::catalog::outcomes::IMPRESSION;
-use proffer_engine::catalog::tables::table::Resolved;
-use proffer_engine::keys::{OfferKey, OutcomeKey};
+use proffer_engine::keys::OutcomeKey;
 use proffer_engine::learn::statistics::Interval;
 use proffer_engine::learn::{ArmResult, ExperimentResult};
 use proffer_engine::model::algorithm::{ChampionChallenger, ModelConfig};
 use proffer_engine::model::flow::{ControlGroupAction, Experiment, FlowVersion};
-use proffer_engine::model::offer::Offer;
 use proffer_engine::model::settings::GLOBAL_HOLDOUT;
-use proffer_engine::model::{Entity, Ref};
 use proffer_engine::profile::tallies::evidence_rules::Source;
 use proffer_engine::profile::tallies::experiments::{ExperimentId, Slice};
 use proffer_engine::profile::tallies::phases::{Contest, Phase};
 
+use super::number;
 use crate::context::request::{HandlerResult, RequestContext};
+use crate::handlers::lookup::{key_named, offer_in_query};
 use crate::limits::LOST_RETRY_AFTER_MS;
 use crate::problem::Problem;
-use crate::response::json;
-use crate::wire::value::{Number, round_significant};
+use crate::response::{json, json_ok};
+use crate::wire::value::Number;
 
 /// The note that explains the fixed-sample p-value.
 const FIXED_SAMPLE: &str = "p holds for one look at a sample whose size was fixed before; who looks again and again, and stops when it is small, \
@@ -196,10 +194,10 @@ pub async fn results(ctx: Arc<RequestContext>) -> HandlerResult {
     let catalog = &*ctx.view.catalog;
     let key = ctx.param("key");
     let outcome = ctx.query.get("outcome");
-    let offer = ctx.query.get("offerId").map(|name| offer_of(catalog, name)).transpose()?;
+    let offer = offer_in_query(&ctx, "offerId")?;
     let counted = outcome.map(|word| outcome_of(catalog, word)).transpose()?;
     let source = ctx.query.get("source").map(|name| source_of(catalog, name)).transpose()?;
-    let slice = Slice { offer: offer.map(|offer| offer.key), outcome: counted, source };
+    let slice = Slice { offer, outcome: counted, source };
     let (contest, model) = ctx.query.get("model").map(|key| split_by(catalog, key)).transpose()?.unzip();
     let (is_known, flows) = flows_of(catalog, key);
     let id = ExperimentId::of(key);
@@ -219,8 +217,8 @@ pub async fn results(ctx: Arc<RequestContext>) -> HandlerResult {
         Some(split) => [Phase::of(split.percent.0)].into(),
         None => holdouts.map(Phase::of).collect(),
     };
-    let wanted = Wanted { offer: offer.map(|offer| offer.id.as_str()), outcome, model, current };
-    Ok(json(StatusCode::OK, &answer(key, wanted, flows, &report)))
+    let wanted = Wanted { offer: offer.and_then(|offer| catalog.offers().id_of(offer)), outcome, model, current };
+    Ok(json_ok(&answer(key, wanted, flows, &report)))
 }
 
 /// Returns the problem for an experiment that no flow was published with and in which no customer is found.
@@ -239,22 +237,9 @@ fn missing(is_known: bool, key: &str, report: &ExperimentReport) -> Option<Probl
     })
 }
 
-pub(super) fn offer_of<'a>(catalog: &'a TenantCatalog, name: &str) -> Result<&'a Entity<OfferKey, Offer>, Problem> {
-    let found = match catalog.offers().resolve(&Ref(name.to_owned())) {
-        Resolved::Found(offer) => catalog.offers().get(offer).map(Arc::as_ref),
-        Resolved::Unknown | Resolved::Ambiguous => None,
-    };
-    found.ok_or_else(|| Problem::invalid("/query/offerId", format!("{name:?} does not exist")))
-}
-
 fn source_of(catalog: &TenantCatalog, name: &str) -> Result<Source, Problem> {
-    match catalog.sites().resolve(&Ref(name.to_owned())) {
-        _ if name == "known" => Ok(Source::Known),
-        Resolved::Found(site) => Ok(Source::Site(site)),
-        Resolved::Unknown | Resolved::Ambiguous => {
-            Err(Problem::invalid("/query/source", "must be known, or the id or name of a site"))
-        }
-    }
+    let source = if name == "known" { Some(Source::Known) } else { key_named(catalog.sites(), name).map(Source::Site) };
+    source.ok_or_else(|| Problem::invalid("/query/source", "must be known, or the id or name of a site"))
 }
 
 fn outcome_of(catalog: &TenantCatalog, word: &str) -> Result<OutcomeKey, Problem> {
@@ -475,10 +460,6 @@ impl From<Interval> for Ends {
     fn from(Interval { lower, upper }: Interval) -> Self {
         Ends { lower: number(lower), upper: number(upper) }
     }
-}
-
-fn number(number: f64) -> Number {
-    Number(round_significant(number))
 }
 
 #[cfg(test)]

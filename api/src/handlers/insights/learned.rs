@@ -2,20 +2,19 @@
 
 use std::sync::Arc;
 
-use axum::http::StatusCode;
 use proffer_engine::learn::{Regression, shift_log_odds};
 use proffer_engine::limits::RECEPTIONS_PER_TENANT;
-use proffer_engine::model::Ref;
 use proffer_engine::model::algorithm::{ModelConfig, OnlineLearner};
-use proffer_engine::model::offer::Offer;
 use proffer_engine::profile::tallies::evidence::Tally;
 use proffer_engine::profile::tallies::receptions::Reception;
 
+use super::number;
 use crate::context::request::{HandlerResult, RequestContext};
+use crate::handlers::lookup::in_path;
 use crate::handlers::pages::Page;
 use crate::problem::Problem;
-use crate::response::json;
-use crate::wire::value::{Number, round_significant};
+use crate::response::json_ok;
+use crate::wire::value::Number;
 
 #[derive(schemars::JsonSchema, serde::Serialize)]
 #[schemars(rename = "Learned")]
@@ -64,10 +63,6 @@ struct OfGroup {
     propensity: Number,
 }
 
-fn number(number: f64) -> Number {
-    Number(round_significant(number))
-}
-
 fn sum(counted: &[(Reception, Tally)]) -> Tally {
     counted.iter().fold(Tally::default(), |sum, (_, tally)| Tally {
         shown: sum.shown.saturating_add(tally.shown),
@@ -79,28 +74,20 @@ fn sum(counted: &[(Reception, Tally)]) -> Tally {
 pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
     let page = Page::read(&ctx)?;
     let catalog = &*ctx.view.catalog;
-    let id = ctx.param("id");
-    let row = catalog.models().by_id(id).ok_or_else(|| Problem::not_found(format!("algorithm model {id:?}")))?;
+    let row = in_path(&ctx, catalog.models(), "algorithm model")?;
     let version = row.body.calibrated_version();
     let learner = if let Some(ModelConfig::OnlineLearner(model)) = row.body.typed() { Some(model) } else { None };
     if learner.is_none() && version.is_none() {
-        return Err(Problem::not_found(format!("an online_learner or a calibrated model with the id {id:?}")));
+        return Err(Problem::not_found(format!("an online_learner or a calibrated model with the id {:?}", row.id)));
     }
     let learned = ctx.handle().learned(ctx.tenant());
     let mut mine = learned.tallies().receptions_of(row.key).to_vec();
     mine.retain(|(place, _)| place.groups.level().map(|level| level.version) == version);
     let Tally { shown, positive } = sum(&mine);
-    let by_offer = mine.chunk_by(|(one, _), (other, _)| one.offer == other.offer);
-    let (offers, has_more) = page.of(by_offer.filter_map(|counted| {
-        let offer = counted[0].0.offer;
-        Some((offer, (catalog.offers().get(offer)?, counted)))
-    }));
-    let category = |offer: &Offer| {
-        let category: Option<&Ref> = offer.category_id.as_ref();
-        category.and_then(|category| catalog.categories().key_of(&category.0))
-    };
+    let (offers, has_more) = page.of(catalog, &mine, |(place, _)| place.offer);
     let offers = offers.into_iter().filter_map(|(offer, counted)| {
-        let whole = learned.propensity(offer.key, category(&offer.body)).value;
+        let category = offer.body.category_id.as_ref().and_then(|category| catalog.categories().key_of(&category.0));
+        let whole = learned.propensity(offer.key, category).value;
         let (weights, groups) = match &learner {
             Some(model) => of_learner(model, whole, &learned.regressions().regression(row.key, offer.key)?, counted),
             None => {
@@ -128,7 +115,7 @@ pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
         next_cursor: offers.last().filter(|_| has_more).map(|last| last.offer_id),
         offers,
     };
-    Ok(json(StatusCode::OK, &answer))
+    Ok(json_ok(&answer))
 }
 
 /// Returns an online learner's weights and groups for one offer. `whole` is the propensity without the model.

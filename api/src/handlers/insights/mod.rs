@@ -15,6 +15,7 @@ mod uplift;
 use crate::auth::access::{READ, bulk, route};
 use crate::auth::tags;
 use crate::gate::Routes;
+use crate::wire::value::{Number, round_significant};
 
 /// Adds the routes of reports.
 pub(crate) fn routes(routes: Routes) -> Routes {
@@ -104,4 +105,9 @@ pub(crate) fn routes(routes: Routes) -> Routes {
                 .response::<search::FoundOffers<'_>>(),
             search::offers,
         )
+}
+
+/// Rounds a computed number to the 12 significant digits that reports show.
+fn number(number: f64) -> Number {
+    Number(round_significant(number))
 }

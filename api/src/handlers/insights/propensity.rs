@@ -2,15 +2,14 @@
 
 use std::sync::Arc;
 
-use axum::http::StatusCode;
 use proffer_engine::learn::Tallies;
 use proffer_engine::profile::tallies::evidence::Tally;
 
 use crate::context::request::{HandlerResult, RequestContext};
-use crate::problem::Problem;
-use crate::response::json;
+use crate::handlers::lookup::in_path;
+use crate::response::json_ok;
 use crate::wire::answer::scores::word_of;
-use crate::wire::value::{Number, round_significant};
+use crate::wire::value::Number;
 
 #[derive(schemars::JsonSchema, serde::Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -43,25 +42,23 @@ impl From<Tally> for Evidence {
 /// `GET /api/v1/offers/{id}/propensity`.
 pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
     let catalog = &ctx.view.catalog;
-    let id = ctx.param("id");
-    let offer = catalog.offers().by_id(id).ok_or_else(|| Problem::not_found(format!("offer {id:?}")))?;
+    let offer = in_path(&ctx, catalog.offers(), "offer")?;
     let category = offer.body.category_id.as_ref().and_then(|category| catalog.categories().key_of(&category.0));
     let learned = ctx.handle().learned(ctx.tenant());
     let found = learned.propensity(offer.key, category);
     let Tallies { all, offers, categories, .. } = learned.tallies();
-    let own =
-        offers.binary_search_by_key(&offer.key, |(key, _)| *key).map_or(Tally::default(), |place| offers[place].1);
-    let of_category = category.map(|category| {
-        let place = categories.binary_search_by_key(&category, |(key, _)| *key);
-        place.map_or(Tally::default(), |place| categories[place].1)
-    });
     let answer = Estimate {
         offer_id: &offer.id,
-        propensity: Number(round_significant(found.value)),
+        propensity: super::number(found.value),
         propensity_source: word_of(found.source),
-        offer: own.into(),
-        category: of_category.map(Evidence::from),
+        offer: evidence(offers, offer.key),
+        category: category.map(|category| evidence(categories, category)),
         global: (*all).into(),
     };
-    Ok(json(StatusCode::OK, &answer))
+    Ok(json_ok(&answer))
+}
+
+/// Returns the evidence for `key` from `tallies`, which are sorted by key.
+fn evidence<K: Copy + Ord>(tallies: &[(K, Tally)], key: K) -> Evidence {
+    tallies.binary_search_by_key(&key, |(key, _)| *key).map_or(Tally::default(), |place| tallies[place].1).into()
 }

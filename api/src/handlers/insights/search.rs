@@ -2,12 +2,11 @@
 
 use std::sync::Arc;
 
-use axum::http::StatusCode;
 use proffer_engine::model::Status;
 
 use crate::context::request::{HandlerResult, RequestContext};
 use crate::handlers::pages::limit;
-use crate::response::json;
+use crate::response::json_ok;
 
 #[derive(schemars::JsonSchema, serde::Serialize)]
 pub(super) struct FoundOffers<'a> {
@@ -42,5 +41,5 @@ pub async fn offers(ctx: Arc<RequestContext>) -> HandlerResult {
         status: offer.body.status.as_str(),
         emergency_excluded: offer.body.emergency_excluded,
     });
-    Ok(json(StatusCode::OK, &FoundOffers { items: items.collect(), total: found.len() }))
+    Ok(json_ok(&FoundOffers { items: items.collect(), total: found.len() }))
 }

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use axum::http::StatusCode;
 use proffer_cluster::TenantView;
 use proffer_cluster::delivery::{Bucket, Count, DeliveryQuery, DeliveryReport, Fate, Window};
 use proffer_cluster::requests::{Gathered, Spending};
@@ -18,7 +17,7 @@ use super::forecast::{Forecast, Pace, forecasts};
 use crate::context::request::{HandlerResult, RequestContext};
 use crate::handlers::pages::limit;
 use crate::limits::NEVER_PROPOSED_SAMPLES_MIN;
-use crate::response::json;
+use crate::response::json_ok;
 use crate::wire::node::NodeName;
 
 #[derive(schemars::JsonSchema, serde::Serialize)]
@@ -82,7 +81,7 @@ pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
         Trouble { kind, offer_id: &offer.id, offer_name: &offer.body.name, budget, reason }
     });
     let unreachable_nodes = gathered.unreachable.iter().copied().map(NodeName).collect();
-    Ok(json(StatusCode::OK, &Troubles { items: items.collect(), total, unreachable_nodes }))
+    Ok(json_ok(&Troubles { items: items.collect(), total, unreachable_nodes }))
 }
 
 /// Returns the troubles of an active offer. A stopped offer has no others.

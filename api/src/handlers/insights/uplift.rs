@@ -2,17 +2,17 @@
 
 use std::sync::Arc;
 
-use axum::http::StatusCode;
 use proffer_engine::learn::{Bucket, Effect, LEAST, Surfaces};
 use proffer_engine::limits::STRATA_PER_TENANT;
 use proffer_engine::model::algorithm::{Learner, ModelConfig, UpliftModel};
 use proffer_engine::profile::tallies::strata::{Cohort, Cohorts, StratumKey};
 
+use super::number;
 use crate::context::request::{HandlerResult, RequestContext};
+use crate::handlers::lookup::in_path;
 use crate::handlers::pages::Page;
-use crate::problem::Problem;
-use crate::response::json;
-use crate::wire::value::{Number, round_significant};
+use crate::response::json_ok;
+use crate::wire::value::Number;
 
 #[derive(schemars::JsonSchema, serde::Serialize)]
 #[schemars(rename = "Uplift")]
@@ -78,10 +78,6 @@ struct Arm {
     rate: Option<Number>,
 }
 
-fn number(number: f64) -> Number {
-    Number(round_significant(number))
-}
-
 impl From<Cohort> for Arm {
     fn from(cohort: Cohort) -> Self {
         Arm { customers: cohort.customers, converted: cohort.converted, rate: cohort.rate().map(number) }
@@ -135,8 +131,7 @@ fn bins_of(model: &UpliftModel, stratum: u8) -> Vec<Option<usize>> {
 pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
     let page = Page::read(&ctx)?;
     let catalog = &*ctx.view.catalog;
-    let id = ctx.param("id");
-    let row = catalog.models().by_id(id).ok_or_else(|| Problem::not_found(format!("algorithm model {id:?}")))?;
+    let row = in_path(&ctx, catalog.models(), "algorithm model")?;
     // Of a model that says a propensity: what flows learned that name no uplift model.
     let (model, of) = match row.body.typed() {
         Some(ModelConfig::Uplift(model)) => (model, Some(row.key)),
@@ -149,11 +144,7 @@ pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
     let all = sum(mine);
     let mean = all.control.rate();
     let effect = Surfaces::new([all].iter()).map(|surfaces| surfaces.overall());
-    let by_offer = mine.chunk_by(|(one, _), (other, _)| one.offer == other.offer);
-    let (offers, has_more) = page.of(by_offer.filter_map(|counted| {
-        let offer = counted[0].0.offer;
-        Some((offer, (catalog.offers().get(offer)?, counted)))
-    }));
+    let (offers, has_more) = page.of(catalog, mine, |(place, _)| place.offer);
     let offers: Vec<OfOffer<'_>> = offers
         .into_iter()
         .map(|(offer, counted)| OfOffer::new(&offer.id, &offer.body.name, &model, counted, mean))
@@ -168,7 +159,7 @@ pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
         next_cursor: offers.last().filter(|_| has_more).map(|last| last.offer_id),
         offers,
     };
-    Ok(json(StatusCode::OK, &answer))
+    Ok(json_ok(&answer))
 }
 
 impl<'a> OfOffer<'a> {

@@ -113,6 +113,11 @@ impl<K: TableKey, T> Table<K, T> {
         self.ids.get(id).copied()
     }
 
+    /// Returns the id of the row with this key. O(1).
+    pub fn id_of(&self, key: K) -> Option<&str> {
+        Some(&self.get(key)?.id)
+    }
+
     /// Returns the row with exactly this name, if there is exactly one.
     pub fn by_name(&self, name: &str) -> Option<&Arc<Entity<K, T>>> {
         match self.resolve_name(name) {

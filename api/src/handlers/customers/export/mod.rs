@@ -9,11 +9,10 @@ pub(super) use self::document::Export;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use axum::http::StatusCode;
 use proffer_cluster::requests::{Found, ProfileView};
 use proffer_engine::calendar::iso;
 use proffer_engine::catalog::{CapDefinition, CapOrigin, TenantCatalog};
-use proffer_engine::keys::{CapKey, CategoryKey, ChannelKey, CreativeKey, Micros, OfferKey, OutcomeKey, PlacementKey};
+use proffer_engine::keys::{CapKey, ChannelKey, Micros, OfferKey, OutcomeKey};
 use proffer_engine::model::settings::GLOBAL_HOLDOUT;
 use proffer_engine::model::settings::currency::Amount;
 use proffer_engine::primitives::counting::Window;
@@ -32,7 +31,7 @@ use self::document::{
 use crate::context::request::{HandlerResult, RequestContext};
 use crate::handlers::customers::profiles::{Metrics, Values, customer, describe_opt_out, rows};
 use crate::problem::Problem;
-use crate::response::json;
+use crate::response::json_ok;
 use crate::tokens::traces::seal;
 use crate::wire::value::Number;
 
@@ -53,7 +52,7 @@ pub async fn export(ctx: Arc<RequestContext>) -> HandlerResult {
         revision: kept.revision.0,
         trace: (!kept.record.is_empty()).then(|| seal(&ctx.app.config.token_keys, &kept.record)),
     });
-    Ok(json(StatusCode::OK, &describe(&names, &customer.0, &profile, traces.collect(), ctx.now())))
+    Ok(json_ok(&describe(&names, &customer.0, &profile, traces.collect(), ctx.now())))
 }
 
 /// Resolves the keys in a profile to what they stand for.
@@ -92,23 +91,7 @@ impl<'a> Names<'a> {
     }
 
     fn offer(&self, key: OfferKey) -> Option<&'a str> {
-        self.catalog.offers().get(key).map(|row| row.id.as_str())
-    }
-
-    fn creative(&self, key: CreativeKey) -> Option<&'a str> {
-        self.catalog.creatives().get(key).map(|row| row.id.as_str())
-    }
-
-    fn channel(&self, key: ChannelKey) -> Option<&'a str> {
-        self.catalog.channels().get(key).map(|row| row.id.as_str())
-    }
-
-    fn placement(&self, key: PlacementKey) -> Option<&'a str> {
-        self.catalog.placements().get(key).map(|row| row.id.as_str())
-    }
-
-    fn category(&self, key: CategoryKey) -> Option<&'a str> {
-        self.catalog.categories().get(key).map(|row| row.id.as_str())
+        self.catalog.offers().id_of(key)
     }
 
     fn outcome(&self, key: OutcomeKey) -> Option<&'a str> {
@@ -124,10 +107,10 @@ impl<'a> Names<'a> {
     fn exposure(&self, seen: &Exposure, times: u32) -> Shown<'a> {
         let thing = Thing {
             offer_id: self.offer(seen.offer),
-            creative_id: self.creative(seen.creative),
-            channel_id: self.channel(seen.channel),
-            placement_id: self.placement(seen.placement()),
-            category_id: seen.category().and_then(|category| self.category(category)),
+            creative_id: self.catalog.creatives().id_of(seen.creative),
+            channel_id: self.catalog.channels().id_of(seen.channel),
+            placement_id: self.catalog.placements().id_of(seen.placement()),
+            category_id: seen.category().and_then(|category| self.catalog.categories().id_of(category)),
         };
         Shown { at: iso(seen.at()), thing, times }
     }
@@ -136,10 +119,10 @@ impl<'a> Names<'a> {
         match counted {
             Counted::All => Of { scope: "global", id: None },
             Counted::Offer(key) => Of { scope: "offer", id: self.offer(key) },
-            Counted::Creative(key) => Of { scope: "creative", id: self.creative(key) },
-            Counted::Category(key) => Of { scope: "category", id: self.category(key) },
-            Counted::Channel(key) => Of { scope: "channel", id: self.channel(key) },
-            Counted::Placement(key) => Of { scope: "placement", id: self.placement(key) },
+            Counted::Creative(key) => Of { scope: "creative", id: self.catalog.creatives().id_of(key) },
+            Counted::Category(key) => Of { scope: "category", id: self.catalog.categories().id_of(key) },
+            Counted::Channel(key) => Of { scope: "channel", id: self.catalog.channels().id_of(key) },
+            Counted::Placement(key) => Of { scope: "placement", id: self.catalog.placements().id_of(key) },
         }
     }
 
@@ -203,8 +186,8 @@ impl<'a> Names<'a> {
             metric: self.catalog.metrics().get(series.metric).map(|row| row.body.name.as_str()),
             thing: Thing {
                 offer_id: group.offer.and_then(|key| self.offer(key)),
-                channel_id: group.channel.and_then(|key| self.channel(key)),
-                category_id: group.category.and_then(|key| self.category(key)),
+                channel_id: group.channel.and_then(|key| self.catalog.channels().id_of(key)),
+                category_id: group.category.and_then(|key| self.catalog.categories().id_of(key)),
                 ..Thing::default()
             },
             property: group.property.as_deref(),
@@ -224,7 +207,7 @@ impl<'a> Names<'a> {
             times: heard.times,
             conversion_value: money(heard.value),
         };
-        let model = |key| self.catalog.models().get(key).map(|row| row.id.as_str());
+        let model = |key| self.catalog.models().id_of(key);
         let side = |side: &proffer_engine::profile::tallies::phases::Side| document::Side {
             model_id: model(side.contest.model),
             champion_id: model(side.contest.champion),
@@ -374,7 +357,7 @@ fn describe<'a>(
                 outcome: names.outcome(of.outcome),
                 thing: Thing {
                     offer_id: names.offer(of.offer),
-                    category_id: of.category.and_then(|category| names.category(category)),
+                    category_id: of.category.and_then(|category| names.catalog.categories().id_of(category)),
                     ..Thing::default()
                 },
                 conversion_value: of.value.map(|amount| money(amount.value)),

@@ -7,7 +7,6 @@ mod variant;
 
 use std::sync::Arc;
 
-use axum::http::StatusCode;
 use proffer_cluster::ports::offload::{self, Pool};
 use proffer_cluster::types::limits::TRACES_KEPT;
 use proffer_engine::catalog::{EntityKind, Op, TenantCatalog};
@@ -25,7 +24,7 @@ use crate::context::app::App;
 use crate::context::request::{HandlerResult, RequestContext, typed};
 use crate::limits::{WHAT_IF_CHANGES_MAX, WHAT_IF_PROFILES_MAX};
 use crate::problem::Problem;
-use crate::response::json;
+use crate::response::json_ok;
 use crate::tokens::traces;
 use crate::wire::field::Name;
 
@@ -81,7 +80,7 @@ pub async fn what_if(ctx: Arc<RequestContext>) -> HandlerResult {
         variant.compare(&traces, &mut found);
         Ok::<_, Problem>(variant.report(&found))
     });
-    Ok(json(StatusCode::OK, &report.await??))
+    Ok(json_ok(&report.await??))
 }
 
 /// Runs long work off the threads that answer requests.
@@ -111,7 +110,7 @@ fn read_traces(ctx: &RequestContext, texts: &[String]) -> Result<Vec<Trace>, Pro
             }),
         }
     }
-    if faults.is_empty() { Ok(read) } else { Err(Problem::Invalid(faults.into_vec())) }
+    Problem::check(faults).map(|()| read)
 }
 
 fn read_changes(catalog: &TenantCatalog, changes: &[Change]) -> Result<Vec<Op>, Problem> {
@@ -125,7 +124,7 @@ fn read_changes(catalog: &TenantCatalog, changes: &[Change]) -> Result<Vec<Op>, 
             faults.within(&index.to_string(), |faults| read_change(catalog, index, change, &mut ops, faults));
         }
     });
-    if faults.is_empty() { Ok(ops) } else { Err(Problem::Invalid(faults.into_vec())) }
+    Problem::check(faults).map(|()| ops)
 }
 
 fn read_change(catalog: &TenantCatalog, index: usize, change: &Change, ops: &mut Vec<Op>, faults: &mut Faults) {
