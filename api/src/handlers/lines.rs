@@ -5,7 +5,7 @@ use std::future::Future;
 
 use axum::body::{Body, Bytes};
 use axum::http::{HeaderValue, header};
-use axum::response::Response;
+use axum::response::{IntoResponse, Response};
 use futures_util::stream::unfold;
 use http_body_util::BodyExt;
 use proffer_engine::keys::CustomerId;
@@ -15,12 +15,12 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use crate::limits::{BATCH_LINES_WAITING, BATCH_STALLED, SMALL_ANSWER_BYTES};
-use crate::problem::Document;
+use crate::problem::{Document, Problem};
 
-/// A source of the lines of a streamed response.
+/// A source of the lines of a streamed response. Dropping the source cancels its work.
 pub(super) trait Lines: Send + 'static {
-    /// Returns the next line; `None` after the last. Dropping the source cancels its work.
-    fn next(&mut self) -> impl Future<Output = Option<Bytes>> + Send;
+    /// Returns the next line, or `None` after the last. A problem ends the stream with a `brokenOff` line.
+    fn next(&mut self) -> impl Future<Output = Result<Option<Bytes>, Problem>> + Send;
 }
 
 /// Streams `lines` as NDJSON. `place` is held until the client has read the last line or is gone.
@@ -42,13 +42,19 @@ pub(super) fn stream_as(content_type: &'static str, lines: impl Lines, place: im
 }
 
 async fn drive(mut lines: impl Lines, sender: mpsc::Sender<Bytes>) {
-    loop {
-        let line = tokio::select! {
+    let mut is_broken_off = false;
+    while !is_broken_off {
+        let next = tokio::select! {
             biased;
             () = sender.closed() => return,
-            line = lines.next() => line,
+            next = lines.next() => next,
         };
-        let Some(line) = line else { return };
+        is_broken_off = next.is_err();
+        let line = match next {
+            Ok(Some(line)) => line,
+            Ok(None) => return,
+            Err(problem) => line_with("brokenOff", None, "problem", &body_of(problem.into_response()).await),
+        };
         // A large line waits until the queue is empty, so the queue holds at most one.
         let room = if line.len() > SMALL_ANSWER_BYTES { BATCH_LINES_WAITING } else { 1 };
         let Ok(Ok(mut permits)) = timeout(BATCH_STALLED, sender.reserve_many(room)).await else { return };
@@ -106,9 +112,9 @@ mod tests {
     struct Large(Arc<AtomicUsize>);
 
     impl Lines for Large {
-        async fn next(&mut self) -> Option<Bytes> {
+        async fn next(&mut self) -> Result<Option<Bytes>, Problem> {
             self.0.fetch_add(1, Ordering::Relaxed);
-            Some(vec![0; SMALL_ANSWER_BYTES + 1].into())
+            Ok(Some(vec![0; SMALL_ANSWER_BYTES + 1].into()))
         }
     }
 

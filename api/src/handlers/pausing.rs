@@ -38,10 +38,18 @@ pub(super) async fn run_for<T: Send + 'static>(
         let slice_begun = Cell::new(None);
         work(&|| pause(&own, &view, &slice_begun))
     };
-    offload::call(&*app.config.offload, Pool::Background, job).await.map_err(|lost| {
+    offloaded(app, job).await?
+}
+
+/// Runs `work` on a background thread, without pauses. Returns [`Problem::Internal`] if `work` panics.
+pub(super) async fn offloaded<T: Send + 'static>(
+    app: &App,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, Problem> {
+    offload::call(&*app.config.offload, Pool::Background, work).await.map_err(|lost| {
         tracing::error!(%lost, "a long computation failed");
         Problem::Internal
-    })?
+    })
 }
 
 /// Pauses after each slice of processor time. A tenant that is alone reads no processor clock.

@@ -10,6 +10,7 @@ use proffer_engine::time::{SECOND_MS, Timestamp};
 use crate::context::request::{HandlerResult, RequestContext};
 use crate::handlers::admin::cluster::caller;
 use crate::handlers::lines::{Lines, stream_as};
+use crate::problem::Problem;
 use crate::response::json_ok;
 use crate::wire::erasures::Erasures;
 
@@ -27,8 +28,8 @@ struct File {
 }
 
 impl Lines for File {
-    async fn next(&mut self) -> Option<Bytes> {
-        match self.backup.next().await {
+    async fn next(&mut self) -> Result<Option<Bytes>, Problem> {
+        Ok(match self.backup.next().await {
             Ok(Some(bytes)) => Some(bytes.into()),
             Ok(None) => {
                 let now = self.ctx.handle().time().unwrap_or(self.ctx.now());
@@ -39,7 +40,7 @@ impl Lines for File {
                 tracing::error!(%error, "a backup failed: its file is truncated");
                 None
             }
-        }
+        })
     }
 }
 

@@ -4,14 +4,14 @@
 use std::sync::Arc;
 
 use axum::body::Bytes;
-use axum::response::IntoResponse;
 use schemars::{Schema, SchemaGenerator};
 use tokio::time::Instant;
 
 use crate::context::request::{HandlerResult, RequestContext, typed};
 use crate::handlers::decisions::batch_run::{BatchRun, BatchSpec, Progress, Step, Wanted};
-use crate::handlers::lines::{self, Lines, body_of, line, line_with, stream};
+use crate::handlers::lines::{self, Lines, line, line_with, stream};
 use crate::limits::BATCH_LINES_PROGRESS;
+use crate::problem::Problem;
 use crate::tokens::idempotency;
 use crate::wire::batch::{BatchDecisions, Word};
 
@@ -43,24 +43,21 @@ struct Batch {
 }
 
 impl Lines for Batch {
-    async fn next(&mut self) -> Option<Bytes> {
+    async fn next(&mut self) -> Result<Option<Bytes>, Problem> {
         let Some(begun) = self.begun else {
             self.begun = Some(Instant::now());
-            return Some(line(&Word::Begin { batch_id: &self.id }));
+            return Ok(Some(line(&Word::Begin { batch_id: &self.id })));
         };
-        Some(match self.batch_run.next().await? {
+        Ok(self.batch_run.next().await?.map(|step| match step {
             Step::Progress(progress) => line(&Word::from(progress)),
             Step::Decided(customer, answer) => line_with("decision", Some(&customer), "answer", &answer),
             Step::Failed(customer, problem) => line_with("problem", customer.as_ref(), "problem", &problem),
-            Step::BrokenOff(problem) => {
-                line_with("brokenOff", None, "problem", &body_of(problem.into_response()).await)
-            }
             Step::Done(Progress { decided, failed, .. }) => {
                 let (profiles, seconds) = (decided + failed, begun.elapsed().as_secs_f64());
                 let profiles_per_second = if seconds > 0.0 { profiles as f64 / seconds } else { 0.0 };
                 line(&Word::Done { profiles, decided, failed, seconds, profiles_per_second })
             }
-        })
+        }))
     }
 }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use axum::body::Bytes;
 use axum::http::{HeaderValue, StatusCode, header};
-use axum::response::{IntoResponse, Response};
+use axum::response::IntoResponse;
 use proffer_cluster::requests::Listing;
 use proffer_cluster::types::throttle::Work;
 use proffer_engine::fields::fault::Fault;
@@ -142,64 +142,57 @@ impl BatchSpec {
         })
     }
 
-    async fn answer(&self, call: RequestContext) -> Result<Response, Problem> {
+    /// Makes one attempt to decide for a customer.
+    async fn attempt(&self, customer: &CustomerId) -> Fate {
+        let call = match self.call(customer) {
+            Ok(call) => call,
+            Err(problem) => return Fate::Barred(problem),
+        };
         let deadline = call.deadline;
         let answered = recommend::answer(Arc::new(call), self.slots, self.slots == Slots::Any);
-        timeout_at(deadline, answered).await.unwrap_or(Err(Problem::Timeout))
+        let answered = timeout_at(deadline, answered).await.unwrap_or(Err(Problem::Timeout));
+        let response = answered.unwrap_or_else(Problem::into_response);
+        let (status, body) = (response.status(), body_of(response).await);
+        match status {
+            StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE => Fate::Unavailable(body),
+            _ if status.is_success() => Fate::Decided(body),
+            _ => Fate::Failed(body),
+        }
     }
 
     /// Decides for one customer, and retries after temporary failures.
     async fn decide(self: Arc<Self>, customer: CustomerId) -> (CustomerId, Fate) {
         let _permit = self.ctx.handle().throttle(self.ctx.tenant()).acquire(Work::Batch).await;
-        let mut tries = 1;
-        loop {
-            let call = match self.call(&customer) {
-                Ok(call) => call,
-                Err(problem) if problem.retryable() && tries < BATCH_TRIES => {
-                    sleep(BATCH_RETRY * tries).await;
-                    tries += 1;
-                    continue;
-                }
-                Err(problem) => return (customer, Fate::Barred(problem)),
-            };
-            let answered = self.answer(call).await.unwrap_or_else(Problem::into_response);
-            let status = answered.status();
-            let is_later = [StatusCode::TOO_MANY_REQUESTS, StatusCode::SERVICE_UNAVAILABLE].contains(&status);
-            if !is_later || tries == BATCH_TRIES {
-                let body = body_of(answered).await;
-                let fate = match (status.is_success(), is_later) {
-                    (true, _) => Fate::Decided(body),
-                    (false, true) => Fate::Unavailable(body),
-                    (false, false) => Fate::Failed(body),
-                };
-                return (customer, fate);
-            }
-            sleep(BATCH_RETRY * tries).await;
-            tries += 1;
-        }
+        let is_temporary = |fate: &Fate| match fate {
+            Fate::Barred(problem) => problem.retryable(),
+            _ => matches!(fate, Fate::Unavailable(_)),
+        };
+        let fate = with_retries(|| self.attempt(&customer), is_temporary).await;
+        (customer, fate)
     }
 
     /// Returns the next page of customers, and the cursor of the page after it.
     async fn list(&self, at: Listing) -> Result<(Vec<CustomerId>, Option<Listing>), Problem> {
-        let mut tries = 1;
-        loop {
-            let deadline = Instant::now() + self.ctx.app.config.request_timeout;
-            let listed = self.ctx.handle().customers(
-                self.ctx.tenant(),
-                self.segment.as_deref(),
-                self.include_visitors,
-                at,
-                deadline,
-            );
-            match listed.await.map_err(Problem::from) {
-                Err(problem) if problem.retryable() && tries < BATCH_TRIES => {
-                    sleep(BATCH_RETRY * tries).await;
-                    tries += 1;
-                }
-                listed => return listed,
-            }
-        }
+        let (ctx, segment) = (&self.ctx, self.segment.as_deref());
+        let attempt = move || async move {
+            let deadline = Instant::now() + ctx.app.config.request_timeout;
+            let listed = ctx.handle().customers(ctx.tenant(), segment, self.include_visitors, at, deadline).await;
+            listed.map_err(Problem::from)
+        };
+        with_retries(attempt, |listed| listed.as_ref().is_err_and(Problem::retryable)).await
     }
+}
+
+/// Repeats `attempt` with growing pauses while it fails temporarily, at most [`BATCH_TRIES`] times in all.
+async fn with_retries<T, F: Future<Output = T>>(attempt: impl Fn() -> F, is_temporary: fn(&T) -> bool) -> T {
+    for tries in 1..BATCH_TRIES {
+        let result = attempt().await;
+        if !is_temporary(&result) {
+            return result;
+        }
+        sleep(BATCH_RETRY * tries).await;
+    }
+    attempt().await
 }
 
 /// Prefixes the pointers of a nested request's faults with `pointer`.
@@ -241,8 +234,6 @@ pub(super) enum Step {
     Decided(CustomerId, Bytes),
     /// The problem document of a failed decision. The customer is `None` after a panic.
     Failed(Option<CustomerId>, Bytes),
-    /// The last step of a batch that ended early.
-    BrokenOff(Problem),
     /// The last step of a complete batch.
     Done(Progress),
 }
@@ -287,31 +278,27 @@ impl BatchRun {
         }
     }
 
-    /// Returns the next step of the run; `None` after the last.
-    pub(super) async fn next(&mut self) -> Option<Step> {
+    /// Returns the next step, or `None` after the last. An error ends the run early.
+    pub(super) async fn next(&mut self) -> Result<Option<Step>, Problem> {
         if self.is_over {
-            return None;
+            return Ok(None);
         }
         if self.decided + self.failed >= self.reported + self.stride {
             self.reported = self.decided + self.failed;
-            return Some(Step::Progress(self.progress()));
+            return Ok(Some(Step::Progress(self.progress())));
         }
         let most = self.spec.most.unwrap_or(u64::MAX);
         while self.waiting.is_empty()
             && self.begun < most
             && let Some(at) = self.listings.pop_front()
         {
-            match self.spec.list(at).await {
-                Ok((mut customers, next)) => {
-                    if self.spec.most.is_some() {
-                        // Each part of a shard is listed by id: its first ones are the oldest customers, or all of one kind.
-                        customers.sort_by_cached_key(|customer| xxh3_64(customer.0.as_bytes()));
-                    }
-                    self.waiting.extend(customers);
-                    self.listings.extend(next);
-                }
-                Err(problem) => return Some(self.break_off(problem)),
+            let (mut customers, next) = self.spec.list(at).await.map_err(|problem| self.break_off(problem))?;
+            if self.spec.most.is_some() {
+                // Each part of a shard is listed by id: its first ones are the oldest customers, or all of one kind.
+                customers.sort_by_cached_key(|customer| xxh3_64(customer.0.as_bytes()));
             }
+            self.waiting.extend(customers);
+            self.listings.extend(next);
         }
         let ctx = &self.spec.ctx;
         let in_flight = if ctx.handle().activity().is_contended(ctx.view.number) { 1 } else { self.spec.in_flight };
@@ -324,32 +311,32 @@ impl BatchRun {
         }
         let Some(joined) = self.deciding.join_next().await else {
             self.is_over = true;
-            return Some(Step::Done(Progress { share: 1.0, ..self.progress() }));
+            return Ok(Some(Step::Done(Progress { share: 1.0, ..self.progress() })));
         };
         let Ok((customer, fate)) = joined else {
             self.spec.ctx.app.meters.panics.add(1);
             self.failed += 1;
-            return Some(Step::Failed(None, body_of(Problem::Internal.into_response()).await));
+            return Ok(Some(Step::Failed(None, body_of(Problem::Internal.into_response()).await)));
         };
         self.unavailable = if matches!(fate, Fate::Unavailable(_)) { self.unavailable + 1 } else { 0 };
-        Some(match fate {
+        match fate {
             Fate::Decided(answer) => {
                 self.decided += 1;
-                Step::Decided(customer, answer)
+                Ok(Some(Step::Decided(customer, answer)))
             }
-            Fate::Barred(problem) => self.break_off(problem),
-            Fate::Unavailable(_) if self.unavailable == BATCH_UNAVAILABLE_MAX => self.break_off(Problem::Timeout),
+            Fate::Barred(problem) => Err(self.break_off(problem)),
+            Fate::Unavailable(_) if self.unavailable == BATCH_UNAVAILABLE_MAX => Err(self.break_off(Problem::Timeout)),
             Fate::Failed(problem) | Fate::Unavailable(problem) => {
                 self.failed += 1;
-                Step::Failed(Some(customer), problem)
+                Ok(Some(Step::Failed(Some(customer), problem)))
             }
-        })
+        }
     }
 
-    fn break_off(&mut self, problem: Problem) -> Step {
+    fn break_off(&mut self, problem: Problem) -> Problem {
         self.is_over = true;
         self.deciding.abort_all();
-        Step::BrokenOff(problem)
+        problem
     }
 
     fn progress(&self) -> Progress {

@@ -3,7 +3,6 @@
 use std::cmp::Reverse;
 use std::sync::Arc;
 
-use proffer_cluster::ports::offload::{self, Pool};
 use proffer_cluster::requests::Gathered;
 use proffer_cluster::traces::TraceSummary;
 use proffer_cluster::types::limits::LISTED_TRACES_MAX;
@@ -14,6 +13,7 @@ use proffer_engine::record;
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::context::request::{HandlerResult, RequestContext, typed};
+use crate::handlers::pausing::offloaded;
 use crate::problem::Problem;
 use crate::response::json_ok;
 use crate::tokens::traces;
@@ -82,18 +82,13 @@ pub async fn replay(ctx: Arc<RequestContext>) -> HandlerResult {
             ctx.handle().catalog_at(ctx.tenant(), revision).ok_or_else(gone)?
         }
     };
-    let offload = Arc::clone(&ctx.app.config.offload);
-    let working = offload::call(&*offload, Pool::Background, move || {
+    let working = offloaded(&ctx.app, move || {
         let (catalog, snapshot) = then.open()?;
         let again = trace.replay(&snapshot);
         let difference = trace.difference(&again);
         Some((trace, again, difference, catalog))
     });
-    let replayed = working.await.map_err(|lost| {
-        tracing::error!(%lost, "a decision could not be replayed");
-        Problem::Internal
-    })?;
-    let (trace, again, difference, catalog) = replayed.ok_or_else(gone)?;
+    let (trace, again, difference, catalog) = working.await?.ok_or_else(gone)?;
     let hash = |decision| format!("{:032x}", xxh3_128(&proffer_engine::codec::encode(decision)));
     let propositions = again.propositions.iter();
     let offers = propositions.filter_map(|proposed| catalog.offers().id_of(proposed.offer));

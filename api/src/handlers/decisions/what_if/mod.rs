@@ -7,7 +7,6 @@ mod variant;
 
 use std::sync::Arc;
 
-use proffer_cluster::ports::offload::{self, Pool};
 use proffer_cluster::types::limits::TRACES_KEPT;
 use proffer_engine::catalog::{EntityKind, Op, TenantCatalog};
 use proffer_engine::decide::analysis::what_if::Comparison;
@@ -20,8 +19,8 @@ pub(super) use self::report::Report;
 use self::sample::Sample;
 pub(super) use self::sample::line_schema;
 use self::variant::Variant;
-use crate::context::app::App;
 use crate::context::request::{HandlerResult, RequestContext, typed};
+use crate::handlers::pausing::offloaded;
 use crate::limits::{WHAT_IF_CHANGES_MAX, WHAT_IF_PROFILES_MAX};
 use crate::problem::Problem;
 use crate::response::json_ok;
@@ -81,14 +80,6 @@ pub async fn what_if(ctx: Arc<RequestContext>) -> HandlerResult {
         Ok::<_, Problem>(variant.report(&found))
     });
     Ok(json_ok(&report.await??))
-}
-
-/// Runs long work off the threads that answer requests.
-async fn offloaded<T: Send + 'static>(app: &App, work: impl FnOnce() -> T + Send + 'static) -> Result<T, Problem> {
-    offload::call(&*app.config.offload, Pool::Background, work).await.map_err(|lost| {
-        tracing::error!(%lost, "a what-if comparison failed");
-        Problem::Internal
-    })
 }
 
 fn read_traces(ctx: &RequestContext, texts: &[String]) -> Result<Vec<Trace>, Problem> {

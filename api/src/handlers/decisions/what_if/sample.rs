@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use axum::body::Bytes;
-use axum::response::{IntoResponse, Response};
+use axum::response::Response;
 use proffer_engine::decide::analysis::what_if::Comparison;
 use proffer_engine::decide::trace::Trace;
 use proffer_engine::record;
@@ -11,13 +11,13 @@ use proffer_engine::value::Value;
 use schemars::{Schema, SchemaGenerator};
 use serde::{Deserialize, Serialize};
 
-use super::offloaded;
 use super::report::Report;
 use super::variant::Variant;
 use crate::context::app::App;
 use crate::context::request::RequestContext;
 use crate::handlers::decisions::batch_run::{BatchRun, BatchSpec, Step, Wanted};
-use crate::handlers::lines::{self, Lines, body_of, line, line_with, stream};
+use crate::handlers::lines::{self, Lines, line, stream};
+use crate::handlers::pausing::offloaded;
 use crate::limits::{WHAT_IF_PROFILES, WHAT_IF_PROFILES_PROGRESS, WHAT_IF_TRACES_AT_ONCE};
 use crate::problem::Problem;
 use crate::tokens::traces;
@@ -64,7 +64,6 @@ pub(super) fn answer(ctx: &Arc<RequestContext>, spec: BatchSpec, variant: Varian
         batch_run: BatchRun::new(spec, WHAT_IF_PROFILES_PROGRESS),
         waiting: Vec::new(),
         found: Comparison::default(),
-        is_over: false,
     };
     Ok(stream(sampling, place))
 }
@@ -76,7 +75,6 @@ struct Sampling {
     /// Traces of the decisions that are not compared yet.
     waiting: Vec<Trace>,
     found: Comparison,
-    is_over: bool,
 }
 
 /// Returns the schema of the response lines.
@@ -96,35 +94,17 @@ struct Last<'a> {
 }
 
 impl Lines for Sampling {
-    async fn next(&mut self) -> Option<Bytes> {
-        if self.is_over {
-            return None;
-        }
-        match self.go_on().await {
-            Ok(line) => line,
-            Err(problem) => {
-                self.is_over = true;
-                Some(line_with("brokenOff", None, "problem", &body_of(problem.into_response()).await))
-            }
-        }
-    }
-}
-
-impl Sampling {
-    /// Runs the batch until there is a line to send, and returns that line.
-    async fn go_on(&mut self) -> Result<Option<Bytes>, Problem> {
-        while let Some(step) = self.batch_run.next().await {
+    async fn next(&mut self) -> Result<Option<Bytes>, Problem> {
+        while let Some(step) = self.batch_run.next().await? {
             match step {
                 Step::Progress(progress) => return Ok(Some(line(&Word::from(progress)))),
                 Step::Decided(_, answer) => {
-                    self.waiting
-                        .extend(trace_in(&answer).and_then(|text| traces::open(&self.app.config.token_keys, &text)));
+                    self.waiting.extend(trace_in(&self.app, &answer));
                     if self.waiting.len() >= WHAT_IF_TRACES_AT_ONCE {
                         self.compare().await?;
                     }
                 }
                 Step::Failed(..) => {}
-                Step::BrokenOff(problem) => return Err(problem),
                 Step::Done(progress) => {
                     self.compare().await?;
                     let failed = progress.decided + progress.failed - self.found.decisions;
@@ -135,7 +115,9 @@ impl Sampling {
         }
         Ok(None)
     }
+}
 
+impl Sampling {
     /// Decides the waiting traces with and without the changes, and adds the results to the comparison.
     async fn compare(&mut self) -> Result<(), Problem> {
         let (traces, variant) = (std::mem::take(&mut self.waiting), Arc::clone(&self.variant));
@@ -149,8 +131,8 @@ impl Sampling {
     }
 }
 
-/// Extracts the signed trace from the response body of a dry run.
-pub(super) fn trace_in(answer: &[u8]) -> Option<String> {
+/// Returns the trace in the response body of a dry run.
+pub(super) fn trace_in(app: &App, answer: &[u8]) -> Option<Trace> {
     #[derive(Deserialize)]
     struct Answer {
         meta: Meta,
@@ -163,5 +145,5 @@ pub(super) fn trace_in(answer: &[u8]) -> Option<String> {
     struct Record {
         record: Option<String>,
     }
-    serde_json::from_slice::<Answer>(answer).ok()?.meta.trace.record
+    traces::open(&app.config.token_keys, &serde_json::from_slice::<Answer>(answer).ok()?.meta.trace.record?)
 }

@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use axum::body::Bytes;
-use axum::response::IntoResponse;
 use proffer_cluster::TenantView;
 use proffer_cluster::delivery::Day;
 use proffer_cluster::requests::Spending;
@@ -21,18 +20,17 @@ use schemars::{Schema, SchemaGenerator};
 use self::report::ForecastReport;
 use super::sample::{Sample, trace_in};
 use super::variant::Variant;
-use super::{Change, offloaded, read_changes, read_traces};
+use super::{Change, read_changes, read_traces};
 use crate::context::app::App;
 use crate::context::request::{HandlerResult, RequestContext, typed};
 use crate::handlers::decisions::batch_run::{BatchRun, Step};
-use crate::handlers::lines::{self, Lines, body_of, line, line_with, stream};
-use crate::handlers::pausing::run_for;
+use crate::handlers::lines::{self, Lines, line, stream};
+use crate::handlers::pausing::{offloaded, run_for};
 use crate::limits::{
     FORECAST_DAYS_MAX, FORECAST_DECISIONS_MAX, FORECAST_SLICE, FORECAST_SLICE_VISITS, WHAT_IF_PROFILES,
     WHAT_IF_PROFILES_PROGRESS,
 };
 use crate::problem::Problem;
-use crate::tokens::traces;
 use crate::wire::field::Name;
 
 record! {
@@ -210,22 +208,17 @@ struct Forecasting {
 }
 
 impl Lines for Forecasting {
-    async fn next(&mut self) -> Option<Bytes> {
-        let stepped = match std::mem::replace(&mut self.stage, Stage::Over) {
-            Stage::Over => return None,
-            Stage::Sampling(Some(batch_run), traces) => self.sample(batch_run, traces).await,
-            stage @ (Stage::Sampling(..) | Stage::Forecasting(_) | Stage::Checking(_)) => {
+    async fn next(&mut self) -> Result<Option<Bytes>, Problem> {
+        let (stage, line) = match std::mem::replace(&mut self.stage, Stage::Over) {
+            Stage::Over => return Ok(None),
+            Stage::Sampling(Some(batch_run), traces) => self.sample(batch_run, traces).await?,
+            stage => {
                 let (setting, app) = (Arc::clone(&self.setting), Arc::clone(&self.app));
-                run_for(&self.app, &self.view, move |pause| compute(&app, pause, &setting, stage)).await
+                run_for(&self.app, &self.view, move |pause| compute(&app, pause, &setting, stage)).await?
             }
         };
-        Some(match stepped {
-            Ok((stage, line)) => {
-                self.stage = stage;
-                line
-            }
-            Err(problem) => line_with("brokenOff", None, "problem", &body_of(problem.into_response()).await),
-        })
+        self.stage = stage;
+        Ok(Some(line))
     }
 }
 
@@ -236,14 +229,10 @@ fn progress(stage: &'static str, done: usize) -> Bytes {
 impl Forecasting {
     /// Collects dry runs up to the next line of progress.
     async fn sample(&self, mut batch_run: Box<BatchRun>, mut sampled: Vec<Trace>) -> Result<(Stage, Bytes), Problem> {
-        let keys = &self.app.config.token_keys;
         let goes_on = loop {
-            match batch_run.next().await {
-                Some(Step::Decided(_, answer)) => {
-                    sampled.extend(trace_in(&answer).and_then(|text| traces::open(keys, &text)))
-                }
+            match batch_run.next().await? {
+                Some(Step::Decided(_, answer)) => sampled.extend(trace_in(&self.app, &answer)),
                 Some(Step::Failed(..)) => {}
-                Some(Step::BrokenOff(problem)) => return Err(problem),
                 Some(Step::Progress(_)) => break true,
                 Some(Step::Done(_)) | None => break false,
             }
