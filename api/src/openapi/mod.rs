@@ -11,7 +11,7 @@ use axum::response::Response;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use proffer_engine::model::Status;
-use schemars::generate::SchemaSettings;
+use schemars::generate::{SchemaGenerator, SchemaSettings};
 use serde_json::{Map, Value, json};
 use sha2::{Digest, Sha256};
 
@@ -82,7 +82,6 @@ pub async fn serve_page(_: Arc<App>, _: QueryParams) -> Result<Response, Problem
 
 pub(crate) fn page(body: Body, content_type: &'static str) -> Response {
     let mut response = Response::new(body);
-    *response.status_mut() = StatusCode::OK;
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type));
     response.headers_mut().insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     response
@@ -93,24 +92,10 @@ pub(crate) fn describe(routes: &[Route]) -> Value {
     let settings = SchemaSettings::draft2020_12().for_serialize();
     let mut generator = settings.with(|s| s.definitions_path = "/components/schemas".into()).into_generator();
     let problem = generator.subschema_for::<Document>().to_value();
-    let written: Vec<Vec<Value>> = routes
-        .iter()
-        .map(|route| match route.contract.answers {
-            Content::Json(schema_of) | Content::Lines(schema_of) => vec![schema_of(&mut generator).to_value()],
-            Content::JsonOrLines(schema_of, lines) => [schema_of, lines].map(|of| of(&mut generator).to_value()).into(),
-            Content::Nothing
-            | Content::Text
-            | Content::File
-            | Content::Page
-            | Content::Entity(_)
-            | Content::Entities(_)
-            | Content::Read(_)
-            | Content::Revised(_) => Vec::new(),
-        })
-        .collect();
+    let derived: Vec<_> = routes.iter().map(|route| derived_answer(route, &mut generator)).collect();
     let mut shapes = Shapes::beside(generator.take_definitions(true));
     let answers: Vec<Option<Value>> =
-        routes.iter().zip(written).map(|(route, written)| answer(route, written, &mut shapes)).collect();
+        routes.iter().zip(derived).map(|(route, derived)| answer(route, derived, &mut shapes)).collect();
     let mut paths: Map<String, Value> = Map::new();
     for (order, (route, answer)) in routes.iter().zip(answers).enumerate() {
         let item = paths.entry(route.path).or_insert_with(|| json!({}));
@@ -156,20 +141,26 @@ pub(crate) fn describe(routes: &[Route]) -> Value {
     })
 }
 
-/// Describes a route's response by content type.
-fn answer(route: &Route, written: Vec<Value>, shapes: &mut Shapes) -> Option<Value> {
-    let mut written = written.into_iter();
-    let mut written = || written.next().unwrap_or_default();
+/// Describes a route's response by content type, if its schema is derived from a Rust type.
+fn derived_answer(route: &Route, generator: &mut SchemaGenerator) -> Option<Value> {
+    Some(match route.contract.answers {
+        Content::Json(whole) => json_of(whole(generator).to_value()),
+        Content::Lines(line) => json!({"application/x-ndjson": {"schema": line(generator)}}),
+        Content::JsonOrLines(whole, line) => {
+            json!({"application/json": {"schema": whole(generator)}, "application/x-ndjson": {"schema": line(generator)}})
+        }
+        _ => return None,
+    })
+}
+
+/// Describes a route's response by content type. `derived` is the result of [`derived_answer`].
+fn answer(route: &Route, derived: Option<Value>, shapes: &mut Shapes) -> Option<Value> {
     Some(match route.contract.answers {
         Content::Nothing => return None,
+        Content::Json(_) | Content::Lines(_) | Content::JsonOrLines(..) => derived?,
         Content::Text => json!({"text/plain": {"schema": {"type": "string"}}}),
         Content::File => json!({"application/octet-stream": {}}),
-        Content::Json(_) => json_of(written()),
-        Content::Lines(_) => json!({"application/x-ndjson": {"schema": written()}}),
         Content::Page => json!({"text/html": {"schema": {"type": "string"}}}),
-        Content::JsonOrLines(..) => {
-            json!({"application/json": {"schema": written()}, "application/x-ndjson": {"schema": written()}})
-        }
         Content::Revised(shape) => json_of(shapes.revised(&shape())),
         Content::Read(shape) => json_of(shapes.schema(&shape(), Use::Answered)),
         Content::Entity(kind) => json_of(shapes.entity(kind)),

@@ -132,18 +132,18 @@ async fn delete(ctx: Arc<RequestContext>, kind: EntityKind) -> HandlerResult {
 /// Deletes an entity, or with `?dryRun=true` only tries it. Unless an admin forces it, the shards are first asked if customers have a history with it.
 pub async fn delete_one(ctx: &RequestContext, kind: EntityKind, id: String) -> HandlerResult {
     let (force, dry_run, catalog) = (ctx.query.flag("force")?, ctx.query.flag("dryRun")?, &ctx.view.catalog);
-    let scope = [
-        (EntityKind::Offer, catalog.offers().key_of(&id).map(OptOut::Offer)),
-        (EntityKind::Category, catalog.categories().key_of(&id).map(OptOut::Category)),
-        (EntityKind::Channel, catalog.channels().key_of(&id).map(OptOut::Channel)),
-    ];
+    let scope = match kind {
+        EntityKind::Offer => catalog.offers().key_of(&id).map(OptOut::Offer),
+        EntityKind::Category => catalog.categories().key_of(&id).map(OptOut::Category),
+        EntityKind::Channel => catalog.channels().key_of(&id).map(OptOut::Channel),
+        _ => None,
+    };
     let is_forced_by_admin = force && ctx.actor().admin;
-    let has_history =
-        match scope.into_iter().find_map(|(of, scope)| scope.filter(|_| of == kind && !is_forced_by_admin)) {
-            // Anybody who may delete an offer may force that past its outcomes, but not past its opt-outs.
-            Some(scope) => ctx.handle().has_history(ctx.tenant(), scope, !force, ctx.deadline).await?,
-            None => false,
-        };
+    let has_history = match scope.filter(|_| !is_forced_by_admin) {
+        // Anybody who may delete an offer may force that past its outcomes, but not past its opt-outs.
+        Some(scope) => ctx.handle().has_history(ctx.tenant(), scope, !force, ctx.deadline).await?,
+        None => false,
+    };
     let op = Op::Delete { kind, id, force, has_history };
     if dry_run {
         let mut copy = Catalog::of_tenant(ctx.tenant().clone(), TenantCatalog::clone(catalog));
@@ -204,28 +204,21 @@ pub async fn change(ctx: &RequestContext, kind: EntityKind, status: StatusCode, 
 /// Builds the response to a committed change. It holds only `id` and `revision` if the entity was deleted since, or if
 /// this node has not applied the change yet.
 fn describe_changed(changed: &Changed, in_force: Revision, entity: Option<Value>, status: StatusCode) -> Response {
-    let entity = entity.filter(|_| in_force >= changed.revision).unwrap_or_else(|| {
+    let mut entity = entity.filter(|_| in_force >= changed.revision).unwrap_or_else(|| {
         let revision = Value::Number(changed.revision.0 as f64);
         Value::map([("id", Value::text(&changed.id)), ("revision", revision)])
     });
-    let over_by = (changed.over_by > 0).then(|| ("overBy".to_owned(), Value::Number(changed.over_by as f64)));
-    let new_caps = &changed.change.new_caps;
-    let new_caps =
-        (!new_caps.is_empty()).then(|| ("newCaps".to_owned(), Value::list(new_caps.iter().map(Value::text))));
-    let entity = with_news(entity, over_by.into_iter().chain(new_caps));
+    // The amount by which shards still exceed a lowered limit.
+    if changed.over_by > 0 {
+        entity = entity.merge_patch(&Value::map([("overBy", Value::Number(changed.over_by as f64))]));
+    }
+    // The keys of caps that do not count all earlier uses.
+    if !changed.change.new_caps.is_empty() {
+        let keys = Value::list(changed.change.new_caps.iter().map(Value::text));
+        entity = entity.merge_patch(&Value::map([("newCaps", keys)]));
+    }
     let status = if changed.over_by > 0 { StatusCode::ACCEPTED } else { status };
     at_revision(entity_response(status, &entity), changed.revision)
-}
-
-/// Adds the notices of a write to its entity: `overBy`, the amount by which shards still exceed a lowered limit, and
-/// `newCaps`, the keys of caps that do not count all earlier uses.
-fn with_news(entity: Value, news: impl Iterator<Item = (String, Value)>) -> Value {
-    let mut news = news.peekable();
-    if news.peek().is_none() {
-        return entity;
-    }
-    let members = entity.as_map().into_iter().flatten();
-    Value::map(members.map(|(name, value)| (name.to_string(), value.clone())).chain(news))
 }
 
 /// Returns the 404 for an entity that does not exist.

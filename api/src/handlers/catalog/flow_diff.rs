@@ -1,6 +1,6 @@
 //! `GET /decision-flows/{id}/diff`: what differs between two versions of a flow, or a version and the draft.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use proffer_engine::catalog::{EntityKind, TenantCatalog};
@@ -48,7 +48,7 @@ pub async fn diff(ctx: Arc<RequestContext>) -> HandlerResult {
     let (from, before) = side("from")?;
     let (to, after) = side("to")?;
     let mut changes = Vec::new();
-    compare(&mut String::new(), Some(before), Some(after), &mut changes);
+    compare("", Some(before), Some(after), &mut changes);
     Ok(json_ok(&Diff { from, to, changes }))
 }
 
@@ -61,24 +61,18 @@ fn config<'a>(catalog: &'a TenantCatalog, flow: FlowKey, which: &str) -> Option<
     catalog.flow_versions(flow).iter().find(|version| version.number == number).map(|version| &version.source)
 }
 
-fn compare<'a>(at: &mut String, before: Option<&'a Value>, after: Option<&'a Value>, changes: &mut Vec<Change<'a>>) {
+fn compare<'a>(at: &str, before: Option<&'a Value>, after: Option<&'a Value>, changes: &mut Vec<Change<'a>>) {
     if before == after {
         return;
     }
     let parts = before.and_then(parts).zip(after.and_then(parts));
     let Some((old, new)) = parts else {
-        changes.push(Change { pointer: at.clone(), before: before.map(Json), after: after.map(Json) });
+        changes.push(Change { pointer: at.to_owned(), before: before.map(Json), after: after.map(Json) });
         return;
     };
-    let mut names: Vec<&str> = old.keys().chain(new.keys()).copied().collect();
-    names.sort_unstable();
-    names.dedup();
-    for name in names {
-        let length = at.len();
-        at.push('/');
-        at.push_str(&name.replace('~', "~0").replace('/', "~1"));
-        compare(at, old.get(name).copied(), new.get(name).copied(), changes);
-        at.truncate(length);
+    for name in old.keys().chain(new.keys()).collect::<BTreeSet<_>>() {
+        let pointer = format!("{at}/{}", name.replace('~', "~0").replace('/', "~1"));
+        compare(&pointer, old.get(name).copied(), new.get(name).copied(), changes);
     }
 }
 
@@ -87,16 +81,10 @@ fn parts(value: &Value) -> Option<BTreeMap<&str, &Value>> {
     match value {
         Value::Map(members) => Some(members.iter().map(|(name, value)| (&**name, value)).collect()),
         Value::List(items) => {
-            let id = |item: &'_ Value| {
-                item.as_map().and_then(|members| members.get("id")).is_some_and(|id| id.as_text().is_some())
-            };
-            if items.is_empty() || !items.iter().all(id) {
-                return None;
-            }
             let named = items.iter().filter_map(|item| Some((item.as_map()?.get("id")?.as_text()?, item)));
             let named: BTreeMap<&str, &Value> = named.collect();
-            (named.len() == items.len()).then_some(named)
+            (!items.is_empty() && named.len() == items.len()).then_some(named)
         }
-        Value::Null | Value::Bool(_) | Value::Number(_) | Value::Text(_) => None,
+        _ => None,
     }
 }

@@ -8,14 +8,14 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 use proffer_engine::catalog::write::probes::CustomerReads;
-use proffer_engine::catalog::{Catalog, Command, EntityKind, Op, Role, TenantCatalog, TrailEntry};
+use proffer_engine::catalog::{Catalog, Command, EntityKind, Op, TenantCatalog, TrailEntry};
 use proffer_engine::fields::fault::{Fault, Faults};
 use proffer_engine::keys::{CustomerId, Revision};
 use proffer_engine::model::algorithm::ModelType;
 use proffer_engine::profile::command::patch::ProfilePatch;
 use proffer_engine::value::Value;
 
-use crate::auth::access::{Access, allows, check_imports_customers};
+use crate::auth::access::{WRITE, allows, check_imports_customers};
 use crate::context::request::{Accepted, HandlerResult, RequestContext};
 use crate::handlers::catalog::activation::Activation;
 use crate::handlers::catalog::matching::{check_spelling, existing};
@@ -32,8 +32,6 @@ use crate::problem::Problem;
 use crate::response::{at_revision, json, json_ok};
 use crate::wire::lines::{self, BadLines, Line};
 use crate::wire::value::{self, Json};
-
-const AUTHORS: Access = Access::Roles(&[Role::Editor, Role::Admin]);
 
 /// The kind of data in the lines of an import.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -93,6 +91,9 @@ pub struct Imported {
     /// Warnings about lines that are valid, but likely mistakes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
+    /// All warnings of the dry run. The first of them become `warnings`.
+    #[serde(skip)]
+    all_warnings: BTreeSet<String>,
     /// The attributes and segments that the lines read.
     #[serde(skip)]
     reads: CustomerReads,
@@ -114,17 +115,6 @@ pub struct Change {
     /// The new values of the members that would change.
     #[serde(deserialize_with = "crate::wire::value::read_opaque")]
     pub after: serde_json::Value,
-}
-
-/// The result of a dry run of a batch.
-#[derive(Default)]
-struct Tried {
-    created: usize,
-    unchanged: usize,
-    changes: Vec<Change>,
-    warnings: BTreeSet<String>,
-    ids: Vec<String>,
-    reads: CustomerReads,
 }
 
 /// The result of importing several kinds.
@@ -169,7 +159,7 @@ pub async fn import_catalog(ctx: Arc<RequestContext>) -> HandlerResult {
 
 fn check_role<'a>(ctx: &RequestContext, kinds: impl IntoIterator<Item = &'a Kind>) -> Result<(), Problem> {
     for kind in kinds {
-        if matches!(kind, Kind::Entity(_)) && !allows(AUTHORS, &ctx.identity.roles) {
+        if matches!(kind, Kind::Entity(_)) && !allows(WRITE, &ctx.identity.roles) {
             return Err(Problem::Forbidden("importing what is authored needs the role editor or admin".to_owned()));
         }
         if *kind == Kind::Profiles {
@@ -258,9 +248,7 @@ impl Plan {
         dry_run: bool,
         pace: &dyn Fn(),
     ) -> Result<Plan, Problem> {
-        let mut scratch =
-            DryRun::of(ctx, if dry_run { IMPORT_CHANGES_MAX } else { 0 }, ctx.query.flag("replace")?, pace);
-        scratch.publish = ctx.query.flag("publish")?;
+        let mut scratch = DryRun::of(ctx, pace)?;
         let mut plan = Plan { batches: Vec::with_capacity(batches.len()), imported: Vec::new(), naming, dry_run };
         for mut batch in batches {
             if naming == Naming::KindsAndLines {
@@ -269,23 +257,12 @@ impl Plan {
             if batch.kind == Kind::Entity(EntityKind::Model) {
                 batch.lines.sort_by_key(|line| scratch.leaves_scoring(line));
             }
-            let lines = batch.lines.len();
-            let (writes, Tried { created, unchanged, changes, warnings, reads, ids }) =
-                scratch.plan(&mut batch, &mut bad)?;
-            let updated = lines.saturating_sub(created);
-            let kind = batch.name.clone();
-            plan.imported.push(Imported {
-                kind,
-                dry_run,
-                lines,
-                created,
-                updated,
-                unchanged,
-                changes,
-                warnings: warnings::first_of(warnings),
-                reads,
-                ids,
-            });
+            let mut tried =
+                Imported { kind: batch.name.clone(), dry_run, lines: batch.lines.len(), ..Imported::default() };
+            let writes = scratch.plan(&mut batch, &mut tried, &mut bad)?;
+            tried.updated = tried.lines.saturating_sub(tried.created);
+            tried.warnings = warnings::first_of(std::mem::take(&mut tried.all_warnings));
+            plan.imported.push(tried);
             plan.batches.push((batch, writes));
         }
         bad.into_result()?;
@@ -375,8 +352,6 @@ struct DryRun<'a> {
     ctx: &'a RequestContext,
     catalog: Catalog,
     revision: Revision,
-    /// Maximum number of changes reported per kind.
-    changes_listed: usize,
     /// True if the objects in a line replace the stored ones instead of being merged with them.
     replace: bool,
     /// True if the import also publishes the flows that it changes.
@@ -385,10 +360,10 @@ struct DryRun<'a> {
 }
 
 impl<'a> DryRun<'a> {
-    fn of(ctx: &'a RequestContext, changes_listed: usize, replace: bool, pace: &'a dyn Fn()) -> Self {
-        let view = &ctx.view;
+    fn of(ctx: &'a RequestContext, pace: &'a dyn Fn()) -> Result<Self, Problem> {
+        let (view, replace, publish) = (&ctx.view, ctx.query.flag("replace")?, ctx.query.flag("publish")?);
         let catalog = Catalog::of_tenant(view.tenant.clone(), TenantCatalog::clone(&view.catalog));
-        DryRun { ctx, catalog, revision: Revision(view.revision.0 + 1), changes_listed, replace, publish: false, pace }
+        Ok(DryRun { ctx, catalog, revision: Revision(view.revision.0 + 1), replace, publish, pace })
     }
 
     fn tenant(&self) -> &TenantCatalog {
@@ -406,126 +381,138 @@ impl<'a> DryRun<'a> {
         known.is_some_and(|row| row.body.model_type == ModelType::ChampionChallenger)
     }
 
-    /// Plans the writes of a batch. Removes lines that change nothing from the batch.
-    fn plan(&mut self, batch: &mut Batch, bad: &mut BadLines) -> Result<(Writes, Tried), Problem> {
+    /// Plans the writes of a batch, and reports them in `tried`. Removes lines that change nothing from the batch.
+    fn plan(&mut self, batch: &mut Batch, tried: &mut Imported, bad: &mut BadLines) -> Result<Writes, Problem> {
         Ok(match &batch.kind {
             Kind::Entity(kind) => {
-                let (mut commands, mut tried) = self.plan_entities(*kind, &mut batch.lines, bad);
+                let mut commands = self.plan_entities(*kind, &mut batch.lines, tried, bad);
                 if *kind == EntityKind::Flow && self.publish {
-                    commands.extend(self.plan_publishing(&mut batch.lines, &mut tried, bad));
+                    commands.extend(self.plan_publishing(&mut batch.lines, tried, bad));
                 }
-                (Writes::Entities(commands), tried)
+                Writes::Entities(commands)
             }
-            Kind::Profiles => (
-                Writes::Profiles(plan_profiles(self.ctx, &batch.lines, self.replace, bad, self.pace)),
-                Tried::default(),
-            ),
+            Kind::Profiles => Writes::Profiles(self.plan_profiles(&batch.lines, bad)),
             Kind::OptOuts if self.replace => {
                 return Err(Problem::invalid("/query/replace", "is not for opt-outs: an import never lifts one"));
             }
             Kind::OptOuts => {
                 plan_opt_outs(self.tenant(), &batch.lines, bad, self.pace);
-                (Writes::OptOuts, Tried { warnings: preferences::warnings_of(&batch.lines), ..Tried::default() })
+                tried.all_warnings = preferences::warnings_of(&batch.lines);
+                Writes::OptOuts
             }
             Kind::Rows(schema) => {
                 let found = rows::schema(self.ctx, self.tenant(), schema)?;
                 rows::check(self.tenant(), &found, &batch.lines, self.replace, bad, self.pace)?;
-                (Writes::Rows(schema.clone()), Tried::default())
+                Writes::Rows(schema.clone())
             }
         })
     }
 
     /// Publishes the changed flows. Repeats their lines, so that each command has one.
-    fn plan_publishing(&mut self, lines: &mut Vec<Line>, tried: &mut Tried, bad: &mut BadLines) -> Vec<Command> {
+    fn plan_publishing(&mut self, lines: &mut Vec<Line>, tried: &mut Imported, bad: &mut BadLines) -> Vec<Command> {
         let mut commands = Vec::new();
         for (id, line) in tried.ids.iter().zip(&*lines) {
             let warnings = |plan: &Self| plan.tenant().warnings(EntityKind::Flow, id, &Value::Null, plan.ctx.now());
             for unpublished in warnings(self) {
-                tried.warnings.remove(&unpublished);
+                tried.all_warnings.remove(&unpublished);
             }
             let op = Op::PublishFlow { id: id.clone() };
             commands.push(self.ctx.command(op.clone()));
             if let Err(refusal) = self.catalog.apply(self.revision, &self.ctx.trial_command(op)) {
                 bad.add(line.number, Problem::from(refusal).into_faults());
             }
-            tried.warnings.extend(warnings(self));
+            tried.all_warnings.extend(warnings(self));
         }
         lines.extend_from_within(..);
         commands
     }
 
-    /// Plans one command per line: an update if an entity has the line's id or name, and otherwise a creation.
-    fn plan_entities(&mut self, kind: EntityKind, lines: &mut Vec<Line>, bad: &mut BadLines) -> (Vec<Command>, Tried) {
-        let mut commands = Vec::with_capacity(lines.len());
-        let mut tried = Tried::default();
-        let mut seen = BTreeSet::new();
+    /// Plans one command for each line that changes an entity.
+    fn plan_entities(
+        &mut self,
+        kind: EntityKind,
+        lines: &mut Vec<Line>,
+        tried: &mut Imported,
+        bad: &mut BadLines,
+    ) -> Vec<Command> {
+        let (mut commands, mut seen) = (Vec::with_capacity(lines.len()), BTreeSet::new());
         for line in std::mem::take(lines) {
             (self.pace)();
-            let text = |member: &str| line.members().get(member).and_then(|value| value.as_text());
-            let (id, name) = (text("id"), text(if kind == EntityKind::Flow { "key" } else { "name" }));
-            if let Some(identity) = id.or(name)
-                && !seen.insert((id.is_some(), identity.to_owned()))
-            {
-                bad.add(line.number, vec![whole(&format!("{identity:?} appears twice"))]);
-                continue;
-            }
-            let existing = match existing(self.tenant(), kind, id, name) {
-                Ok(existing) => existing,
-                Err(message) => {
-                    bad.add(line.number, vec![whole(&message)]);
-                    continue;
-                }
-            };
-            let new_name = text("name").filter(|_| id.is_none() && existing.is_none() && kind != EntityKind::Flow);
-            let twin = new_name.and_then(|name| check_spelling(self.tenant(), kind, "name", name));
-            let category = || check_spelling(self.tenant(), EntityKind::Category, "category", text("category")?);
-            if let Some(fault) = twin.or_else(category) {
-                bad.add(line.number, vec![fault]);
-                continue;
-            }
-            tried.warnings.extend(text("category").and_then(|name| warnings::of_category(self.tenant(), name)));
-            let op = match existing {
-                Some(id) => Op::Update {
-                    kind,
-                    patch: patch_of(self.tenant(), kind, &id, &line, self.replace),
-                    id,
-                    expected: None,
-                },
-                None => {
-                    tried.created += 1;
-                    let fresh = || entity_id(kind.id_prefix(), self.ctx.now(), &*self.ctx.app.config.entropy);
-                    Op::Create { kind, id: id.map_or_else(fresh, str::to_owned), body: line.value.clone() }
-                }
-            };
-            let command = self.ctx.command(op.clone());
-            match self.catalog.apply(self.revision, &self.ctx.trial_command(op)) {
-                Ok(changed) => {
-                    tried.warnings.extend(self.tenant().warnings(
-                        kind,
-                        &changed.id,
-                        &as_copy(&line.value),
-                        self.ctx.now(),
-                    ));
-                    tried.reads.add(self.tenant(), kind, &changed.id, &line.value);
-                    let change = self.tenant().trail().last().expect("every change leaves an entry");
-                    if !tells_news(&change.before) && !tells_news(&change.after) {
-                        tried.unchanged += 1;
-                        continue;
-                    }
-                    tried.warnings.extend(
-                        name.filter(|_| id.is_none()).and_then(|name| warnings::of_move(kind, name, &change.before)),
-                    );
-                    if tried.changes.len() < self.changes_listed {
-                        tried.changes.push(Change::of(line.number, change));
-                    }
-                    tried.ids.push(changed.id);
+            match self.plan_entity(kind, &line, &mut seen, tried) {
+                Ok(Some(command)) => {
                     commands.push(command);
                     lines.push(line);
                 }
-                Err(refusal) => bad.add(line.number, Problem::from(refusal).into_faults()),
+                Ok(None) => tried.unchanged += 1,
+                Err(faults) => bad.add(line.number, faults),
             }
         }
-        (commands, tried)
+        commands
+    }
+
+    /// Plans an update if an entity has the line's id or name, and otherwise a creation. Returns `None` if the line
+    /// changes nothing. `seen` holds the ids (true) and names (false) of the earlier lines.
+    fn plan_entity(
+        &mut self,
+        kind: EntityKind,
+        line: &Line,
+        seen: &mut BTreeSet<(bool, String)>,
+        tried: &mut Imported,
+    ) -> Result<Option<Command>, Vec<Fault>> {
+        let text = |member: &str| line.members().get(member).and_then(|value| value.as_text());
+        let (id, name) = (text("id"), text(if kind == EntityKind::Flow { "key" } else { "name" }));
+        if let Some(identity) = id.or(name)
+            && !seen.insert((id.is_some(), identity.to_owned()))
+        {
+            return Err(vec![whole(&format!("{identity:?} appears twice"))]);
+        }
+        let existing = existing(self.tenant(), kind, id, name).map_err(|message| vec![whole(&message)])?;
+        let new_name = text("name").filter(|_| id.is_none() && existing.is_none() && kind != EntityKind::Flow);
+        let twin = new_name.and_then(|name| check_spelling(self.tenant(), kind, "name", name));
+        let category = || check_spelling(self.tenant(), EntityKind::Category, "category", text("category")?);
+        if let Some(fault) = twin.or_else(category) {
+            return Err(vec![fault]);
+        }
+        tried.all_warnings.extend(text("category").and_then(|name| warnings::of_category(self.tenant(), name)));
+        let op = match existing {
+            Some(id) => {
+                Op::Update { kind, patch: patch_of(self.tenant(), kind, &id, line, self.replace), id, expected: None }
+            }
+            None => {
+                tried.created += 1;
+                let fresh = || entity_id(kind.id_prefix(), self.ctx.now(), &*self.ctx.app.config.entropy);
+                Op::Create { kind, id: id.map_or_else(fresh, str::to_owned), body: line.value.clone() }
+            }
+        };
+        let command = self.ctx.command(op.clone());
+        let applied = self.catalog.apply(self.revision, &self.ctx.trial_command(op));
+        let changed = applied.map_err(|refusal| Problem::from(refusal).into_faults())?;
+        tried.all_warnings.extend(self.tenant().warnings(kind, &changed.id, &as_copy(&line.value), self.ctx.now()));
+        tried.reads.add(self.tenant(), kind, &changed.id, &line.value);
+        let change = self.tenant().trail().last().expect("every change leaves an entry");
+        if !tells_news(&change.before) && !tells_news(&change.after) {
+            return Ok(None);
+        }
+        let moved = name.filter(|_| id.is_none()).and_then(|name| warnings::of_move(kind, name, &change.before));
+        tried.all_warnings.extend(moved);
+        if tried.dry_run && tried.changes.len() < IMPORT_CHANGES_MAX {
+            tried.changes.push(Change::of(line.number, change));
+        }
+        tried.ids.push(changed.id);
+        Ok(Some(command))
+    }
+
+    fn plan_profiles(&self, lines: &[Line], bad: &mut BadLines) -> Vec<(CustomerId, ProfilePatch)> {
+        let replaces = if self.replace { Replaces::Both } else { Replaces::Nothing };
+        let read = |line: &Line, faults: &mut Faults| {
+            if line.members().get("customerId").is_none_or(Value::is_null) {
+                faults.add_at("customerId", "is required");
+            }
+            let (customer, patch) = profiles::read_patch(self.ctx, &line.value, replaces, faults)?;
+            Some((customer?, patch))
+        };
+        let paced = lines.iter().inspect(|_| (self.pace)());
+        paced.filter_map(|line| bad.check(line.number, |faults| read(line, faults))).collect()
     }
 }
 
@@ -539,24 +526,6 @@ impl Change {
 /// Returns true if `members` has more than `revision` and `updatedAt`, which every write changes.
 fn tells_news(members: &Value) -> bool {
     members.as_map().is_some_and(|members| members.keys().any(|name| !["revision", "updatedAt"].contains(&&**name)))
-}
-
-fn plan_profiles(
-    ctx: &RequestContext,
-    lines: &[Line],
-    replace: bool,
-    bad: &mut BadLines,
-    pace: &dyn Fn(),
-) -> Vec<(CustomerId, ProfilePatch)> {
-    let replaces = if replace { Replaces::Both } else { Replaces::Nothing };
-    let read = |line: &Line, faults: &mut Faults| {
-        if line.members().get("customerId").is_none_or(Value::is_null) {
-            faults.add_at("customerId", "is required");
-        }
-        let (customer, patch) = profiles::read_patch(ctx, &line.value, replaces, faults)?;
-        Some((customer?, patch))
-    };
-    lines.iter().inspect(|_| pace()).filter_map(|line| bad.check(line.number, |faults| read(line, faults))).collect()
 }
 
 pub(super) fn plan_opt_outs(

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use proffer_cluster::requests::CustomerRow;
-use proffer_engine::catalog::{EntityKind, Op, ReferenceRow, Role, TenantCatalog};
+use proffer_engine::catalog::{EntityKind, Op, ReferenceRow, TenantCatalog};
 use proffer_engine::fields::fault::Faults;
 use proffer_engine::keys::{CustomerId, SchemaKey};
 use proffer_engine::model::Entity;
@@ -13,7 +13,7 @@ use proffer_engine::model::schema::{Schema, SchemaEntity};
 use proffer_engine::profile::apply::are_values_storable;
 use proffer_engine::value::{Members, Value};
 
-use crate::auth::access::{Access, allows, check_imports_customers};
+use crate::auth::access::{WRITE, allows, check_imports_customers};
 use crate::context::request::{Accepted, HandlerResult, RequestContext};
 use crate::gate::wait_everywhere;
 use crate::handlers::catalog::entities;
@@ -27,9 +27,6 @@ use crate::wire::field::{PLACEHOLDER_ID, is_placeholder};
 use crate::wire::lines::{self, BadLines, Line};
 use crate::wire::value::Json;
 
-/// Roles that may write reference rows. These rows affect all customers, so they need an author's role.
-const AUTHORS: Access = Access::Roles(&[Role::Editor, Role::Admin]);
-
 #[derive(schemars::JsonSchema, serde::Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Stored {
@@ -42,16 +39,13 @@ pub enum Rows {
     /// Rows of a customer schema, one per customer.
     OfCustomers(SchemaKey, Vec<CustomerRow>),
     /// Rows of a reference schema, which all customers share.
-    Shared(SharedRows),
-}
-
-/// Rows of a reference schema.
-pub struct SharedRows {
-    /// The schema's id.
-    schema: String,
-    /// The names of the schema's fields.
-    columns: Vec<String>,
-    rows: Vec<ReferenceRow>,
+    Shared {
+        /// The schema's id.
+        schema: String,
+        /// The names of the schema's fields.
+        columns: Vec<String>,
+        rows: Vec<ReferenceRow>,
+    },
 }
 
 /// `POST /api/v1/schemas/{id}/rows?dryRun&replace`. Each line changes only the columns that it has. After the response,
@@ -114,11 +108,10 @@ pub fn schema(
     id: &str,
 ) -> Result<Arc<Entity<SchemaKey, Schema>>, Problem> {
     let schema = find(catalog, id)?;
-    if schema.body.entity_type == SchemaEntity::Reference && !allows(AUTHORS, &ctx.identity.roles) {
-        return Err(Problem::Forbidden("rows that all customers share need the role editor or admin".to_owned()));
-    }
     if schema.body.entity_type != SchemaEntity::Reference {
         check_imports_customers(&ctx.identity.roles)?;
+    } else if !allows(WRITE, &ctx.identity.roles) {
+        return Err(Problem::Forbidden("rows that all customers share need the role editor or admin".to_owned()));
     }
     Ok(schema)
 }
@@ -170,7 +163,7 @@ pub fn check(
             let rows: Vec<ReferenceRow> = rows.into_iter().map(values).collect();
             catalog.check_reference_rows(schema.key, &rows)?;
             let columns = schema.body.fields.iter().map(|field| field.name.clone()).collect();
-            Rows::Shared(SharedRows { schema: schema.id.clone(), columns, rows })
+            Rows::Shared { schema: schema.id.clone(), columns, rows }
         }
     })
 }
@@ -203,7 +196,7 @@ pub async fn write(ctx: &RequestContext, rows: Rows, kind: Option<&str>, lines: 
             let written = ctx.handle().put_rows(ctx.tenant(), schema, rows, ctx.deadline).await;
             written.map_err(|error| part_written(error, kind, lines))
         }
-        Rows::Shared(SharedRows { schema, columns, rows }) => {
+        Rows::Shared { schema, columns, rows } => {
             let count = rows.len();
             let command = |op| ctx.command(op);
             let written = ctx.handle().put_reference_rows(command, &schema, &columns, rows, ctx.deadline).await;

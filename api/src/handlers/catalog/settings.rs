@@ -7,7 +7,7 @@ use proffer_engine::catalog::Op;
 
 use crate::context::request::{HandlerResult, RequestContext};
 use crate::handlers::catalog::entities::{entity_response, if_match};
-use crate::handlers::pages::limit;
+use crate::handlers::pages::{PageOf, limit};
 use crate::handlers::warnings;
 use crate::response::{at_revision, json_ok};
 
@@ -28,13 +28,9 @@ pub async fn put(ctx: Arc<RequestContext>) -> HandlerResult {
     Ok(at_revision(entity_response(StatusCode::OK, &settings), changed.revision))
 }
 
+/// A page of the tags that offers have.
 #[derive(schemars::JsonSchema, serde::Serialize)]
-#[serde(rename_all = "camelCase")]
-pub(super) struct Tags<'a> {
-    items: Vec<Tag<'a>>,
-    /// Cursor of the next page; null on the last page.
-    next_cursor: Option<&'a str>,
-}
+pub(super) struct Tags<'a>(PageOf<Tag<'a>>);
 
 #[derive(schemars::JsonSchema, serde::Serialize)]
 struct Tag<'a> {
@@ -47,6 +43,6 @@ pub async fn tags(ctx: Arc<RequestContext>) -> HandlerResult {
     let (limit, after) = (limit(&ctx)?, ctx.query.get("cursor"));
     let mut tags = ctx.view.catalog.tags().skip_while(|(name, _)| after.is_some_and(|after| *name <= after));
     let items: Vec<_> = tags.by_ref().take(limit).map(|(name, offers)| Tag { name, offers }).collect();
-    let next_cursor = tags.next().and(items.last()).map(|last| last.name);
-    Ok(json_ok(&Tags { items, next_cursor }))
+    let next_cursor = tags.next().and(items.last()).map(|last| last.name.to_owned());
+    Ok(json_ok(&Tags(PageOf { items, next_cursor })))
 }

@@ -8,6 +8,7 @@ use proffer_engine::value::Value;
 
 use crate::context::request::{HandlerResult, RequestContext};
 use crate::handlers::catalog::entities::{change, delete_one, entity_response, id_of_write, if_match, page, unknown};
+use crate::handlers::lookup::in_path;
 use crate::ids::entity_id;
 use crate::problem::Problem;
 
@@ -15,11 +16,7 @@ const KIND: EntityKind = EntityKind::SubCategory;
 
 /// Returns the id of the category that the path names.
 fn parent(ctx: &RequestContext) -> Result<String, Problem> {
-    let id = ctx.param("id");
-    match ctx.view.catalog.categories().by_id(id) {
-        Some(category) => Ok(category.id.clone()),
-        None => Err(unknown(EntityKind::Category, id)),
-    }
+    Ok(in_path(ctx, ctx.view.catalog.categories(), EntityKind::Category.noun())?.id.clone())
 }
 
 /// Returns the id of the parent's sub-category that has this id or name.
@@ -55,11 +52,11 @@ pub async fn create(ctx: Arc<RequestContext>) -> HandlerResult {
 pub async fn update(ctx: Arc<RequestContext>) -> HandlerResult {
     let parent = parent(&ctx)?;
     let patch = below(&parent, ctx.json()?)?;
-    let in_path = match ctx.param("subId") {
+    let named = match ctx.param("subId") {
         "" => String::new(),
         reference => child(&ctx, &parent, reference)?,
     };
-    let id = child(&ctx, &parent, &id_of_write(&in_path, &patch)?)?;
+    let id = child(&ctx, &parent, &id_of_write(&named, &patch)?)?;
     let expected = if_match(&ctx.headers)?;
     change(&ctx, KIND, StatusCode::OK, Op::Update { kind: KIND, id, patch, expected }).await
 }

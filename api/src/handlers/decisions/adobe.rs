@@ -125,10 +125,10 @@ fn propositions<'a>(body: &AdobeRequest, decided: &'a Decided, slots: &[SlotRequ
         let channel = catalog.channels().by_id(&placement.body.channel_id.0);
         let says_channel = wanted.placement.contains(&PlacementDetail::Channel);
         Some(AdobeProposition {
-            activity: thing(activity, |body| &body.name, wanted.activity.contains(&ActivityDetail::Name)),
+            activity: thing(activity, &activity.body.name, wanted.activity.contains(&ActivityDetail::Name)),
             placement: Thing {
                 channel: channel.filter(|_| says_channel).map(|channel| channel.body.name.as_str()),
-                ..thing(placement, |body| &body.name, wanted.placement.contains(&PlacementDetail::Name))
+                ..thing(placement, &placement.body.name, wanted.placement.contains(&PlacementDetail::Name))
             },
             options: fallback.is_none().then_some(options),
             fallback,
@@ -137,13 +137,8 @@ fn propositions<'a>(body: &AdobeRequest, decided: &'a Decided, slots: &[SlotRequ
     filled.collect()
 }
 
-fn thing<'a, K, T>(entity: &'a Entity<K, T>, name: impl Fn(&'a T) -> &'a String, says_name: bool) -> Thing<'a> {
-    Thing {
-        id: &entity.id,
-        etag: entity.revision.0,
-        name: says_name.then(|| name(&entity.body).as_str()),
-        channel: None,
-    }
+fn thing<'a, K, T>(entity: &'a Entity<K, T>, name: &'a str, says_name: bool) -> Thing<'a> {
+    Thing { id: &entity.id, etag: entity.revision.0, name: says_name.then_some(name), channel: None }
 }
 
 /// Renders one proposed offer; `None` if the offer was deleted since the decision.
@@ -161,7 +156,7 @@ fn chosen<'a>(
         offer.body.custom_fields.iter().map(|(name, value)| (name.as_str(), Json(value))).collect()
     };
     Some(Chosen {
-        offer: thing(offer, |body| &body.name, wanted.contains(&OptionDetail::Name)),
+        offer: thing(offer, &offer.body.name, wanted.contains(&OptionDetail::Name)),
         content_type: creative.map(|creative| creative.body.content_type.as_str()),
         content: content.map(|creative| words.content(chosen, &offer.body, &creative.body)),
         score: (chosen.kind != PropositionKind::Fallback).then(|| Number(round_score(chosen.score))),

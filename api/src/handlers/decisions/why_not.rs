@@ -38,8 +38,6 @@ pub(super) const ASKED: [&str; 10] = [
     "offerId",
     "activity",
 ];
-/// The query parameters that give place and time, like the members of a request body.
-const WHERE: [&str; 7] = ["at", "channel", "channelId", "placement", "decisionFlowKey", "locale", "currency"];
 
 /// The explanation of why a customer does or does not get an offer.
 #[derive(Debug, schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
@@ -93,7 +91,8 @@ async fn answer(ctx: &RequestContext, request: Result<(Request, Recommend), Prob
 /// Builds the decision request that the query parameters describe.
 fn body(ctx: &RequestContext) -> Result<Recommend, Problem> {
     let given = |name: &'static str| Some((name, Value::text(ctx.query.get(name)?)));
-    let mut members: Vec<(&str, Value)> = WHERE.into_iter().chain(["customerId"]).filter_map(given).collect();
+    let like_members = ASKED.into_iter().filter(|name| !["offerId", "activity"].contains(name));
+    let mut members: Vec<(&str, Value)> = like_members.filter_map(given).collect();
     if let Some(activity) = ctx.query.get("activity") {
         members.push(("activities", Value::list([Value::text(activity)])));
     }
@@ -173,27 +172,21 @@ fn write(decided: &Decided, body: &Recommend, offer: OfferKey, warnings: Vec<Str
 
 /// Returns the reason why an offer is absent although no stage removed it.
 fn otherwise(decision: &Decision, body: Option<&Offer>, offer: OfferKey) -> (&'static str, &'static str) {
+    let Some(body) = body else { return ("status", "the offer is gone") };
     let inactive = Some(EmptyReason::Inactive);
-    match body.map(|body| body.kind) {
-        Some(OfferKind::Fallback) if body.is_some_and(|body| body.emergency_excluded) => {
-            ("emergency_exclusion", "excluded in an emergency")
-        }
-        Some(OfferKind::Fallback) if body.is_some_and(|body| body.status != Status::Active) => {
-            ("status", "the offer is not active")
-        }
-        Some(OfferKind::Fallback) => {
-            ("fallback", "a fallback offer competes for nothing: it fills slots of its activities")
-        }
-        None => ("status", "the offer is gone"),
-        Some(OfferKind::General) if decision.ghosts.iter().any(|ghost| ghost.offer == offer) => {
+    match body.kind {
+        OfferKind::Fallback if body.emergency_excluded => ("emergency_exclusion", "excluded in an emergency"),
+        OfferKind::Fallback if body.status != Status::Active => ("status", "the offer is not active"),
+        OfferKind::Fallback => ("fallback", "a fallback offer competes for nothing: it fills slots of its activities"),
+        OfferKind::General if decision.ghosts.iter().any(|ghost| ghost.offer == offer) => {
             ("holdout", "the customer is held out: it would have been proposed")
         }
-        Some(OfferKind::General)
+        OfferKind::General
             if decision.empty == inactive || decision.slots.iter().any(|slot| slot.empty == inactive) =>
         {
             ("inactive", "the flow, activity, placement or channel is not active")
         }
-        Some(OfferKind::General) => ("none", "nothing keeps it away"),
+        OfferKind::General => ("none", "nothing keeps it away"),
     }
 }
 
@@ -254,15 +247,7 @@ fn because(catalog: &TenantCatalog, key: OfferKey, reason: RemovalReason, detail
              Tied offers share the customers in proportion to their splits. Its split is {}.",
             offer.split
         ),
-        RemovalReason::EmergencyExcluded
-        | RemovalReason::Inventory
-        | RemovalReason::Creative
-        | RemovalReason::Eligibility
-        | RemovalReason::Excluded
-        | RemovalReason::MandatoryPerDay
-        | RemovalReason::ZeroFactor
-        | RemovalReason::Coupled
-        | RemovalReason::Contended => return None,
+        _ => return None,
     })
 }
 

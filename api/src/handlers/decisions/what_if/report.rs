@@ -1,6 +1,6 @@
 //! The report on how decisions would change.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use proffer_engine::catalog::{CapOrigin, TenantCatalog};
 use proffer_engine::decide::analysis::what_if::{Comparison, Totals};
@@ -77,9 +77,7 @@ struct CapMoved {
 impl Report {
     /// Builds the report for `found`, with names from both catalogs. O(offers that are proposed).
     pub(super) fn new(found: &Comparison, before: &TenantCatalog, after: &TenantCatalog) -> Self {
-        let mut keys: Vec<OfferKey> = found.before.offers.keys().chain(found.after.offers.keys()).copied().collect();
-        keys.sort_unstable();
-        keys.dedup();
+        let keys: BTreeSet<OfferKey> = found.before.offers.keys().chain(found.after.offers.keys()).copied().collect();
         let times = |totals: &Totals, key: OfferKey| totals.offers.get(&key).copied().unwrap_or(0);
         let (mut offers, mut caps) = (Vec::new(), Vec::new());
         for key in keys {
