@@ -147,6 +147,12 @@ impl Problem {
         Problem::NotFound(format!("{what} does not exist"))
     }
 
+    /// Replaces the JSON pointer of each fault of a validation problem. Other problems stay as they are.
+    pub(crate) fn map_pointers(self, moved: impl Fn(&str) -> String) -> Self {
+        let Problem::Invalid(faults) = self else { return self };
+        Problem::Invalid(faults.into_iter().map(|fault| Fault { pointer: moved(&fault.pointer), ..fault }).collect())
+    }
+
     /// Converts the problem into faults of the line that it concerns.
     pub fn into_faults(self) -> Vec<Fault> {
         let detail = self.detail();

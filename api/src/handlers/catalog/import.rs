@@ -69,6 +69,8 @@ impl Kind {
 pub(crate) struct Batch {
     pub(crate) name: String,
     kind: Kind,
+    /// True if errors locate a line by kind and number, instead of by number alone.
+    names_kind: bool,
     pub(crate) lines: Vec<Line>,
 }
 
@@ -135,7 +137,7 @@ pub async fn import(ctx: Arc<RequestContext>) -> HandlerResult {
     let plan = run_with_pauses(&ctx, move |ctx, pace| {
         let mut bad = BadLines::default();
         let lines = lines::read(ctx.bytes(Accepted::Lines)?, &mut bad, pace);
-        Plan::of(ctx, vec![Batch { name, kind, lines }], Naming::Lines, bad, dry_run, pace)
+        Plan::of(ctx, vec![Batch { name, kind, names_kind: false, lines }], bad, dry_run, pace)
     })
     .await?;
     let (mut imported, revision) = plan.carry_out(&ctx).await?;
@@ -150,7 +152,7 @@ pub async fn import_catalog(ctx: Arc<RequestContext>) -> HandlerResult {
         let mut bad = BadLines::default();
         let batches = read_catalog(ctx.bytes(Accepted::Json)?, &mut bad)?;
         check_role(ctx, batches.iter().map(|batch| &batch.kind))?;
-        Plan::of(ctx, batches, Naming::KindsAndLines, bad, dry_run, pace)
+        Plan::of(ctx, batches, bad, dry_run, pace)
     })
     .await?;
     let (kinds, revision) = plan.carry_out(&ctx).await?;
@@ -181,7 +183,7 @@ pub(crate) fn read_catalog(body: &[u8], bad: &mut BadLines) -> Result<Vec<Batch>
         match (Kind::parse(name), items) {
             (Some(kind), Value::List(items)) => {
                 bad.of_kind(name);
-                batches.push(Batch { name: name.to_string(), kind, lines: read_items(items, bad) });
+                batches.push(Batch { name: name.to_string(), kind, names_kind: true, lines: read_items(items, bad) });
             }
             (Some(_), other) => faults.add_at(name, format!("must be a list, not {}", other.kind())),
             (None, _) => {
@@ -222,18 +224,10 @@ enum Writes {
     Rows(String),
 }
 
-/// Determines whether errors locate a line by its number alone, or by kind and number.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Naming {
-    Lines,
-    KindsAndLines,
-}
-
 /// The batches that passed the dry run.
 struct Plan {
     batches: Vec<(Batch, Writes)>,
     imported: Vec<Imported>,
-    naming: Naming,
     /// True if the import only reports its changes, and writes nothing.
     dry_run: bool,
 }
@@ -243,15 +237,14 @@ impl Plan {
     fn of(
         ctx: &RequestContext,
         batches: Vec<Batch>,
-        naming: Naming,
         mut bad: BadLines,
         dry_run: bool,
         pace: &dyn Fn(),
     ) -> Result<Plan, Problem> {
         let mut scratch = DryRun::of(ctx, pace)?;
-        let mut plan = Plan { batches: Vec::with_capacity(batches.len()), imported: Vec::new(), naming, dry_run };
+        let mut plan = Plan { batches: Vec::with_capacity(batches.len()), imported: Vec::new(), dry_run };
         for mut batch in batches {
-            if naming == Naming::KindsAndLines {
+            if batch.names_kind {
                 bad.of_kind(&batch.name);
             }
             if batch.kind == Kind::Entity(EntityKind::Model) {
@@ -286,10 +279,8 @@ impl Plan {
             let held = commands.iter_mut().zip(&batch.lines);
             let held = held.filter_map(|(command, line)| Some((activation.hold(command)?, line.clone())));
             let (commands, lines) = held.unzip();
-            last.push((
-                Batch { name: batch.name.clone(), kind: batch.kind.clone(), lines },
-                Writes::Entities(commands),
-            ));
+            let held = Batch { name: batch.name.clone(), kind: batch.kind.clone(), lines, ..*batch };
+            last.push((held, Writes::Entities(commands)));
         }
         self.batches.append(&mut last);
     }
@@ -308,15 +299,15 @@ impl Plan {
     }
 
     async fn write(self, ctx: &RequestContext) -> Result<(Vec<Imported>, Revision), Problem> {
-        let Plan { batches, imported, naming, dry_run } = self;
+        let Plan { batches, imported, dry_run } = self;
         let mut revision = ctx.handle().revision_of(ctx.tenant());
         if dry_run {
             return Ok((imported, revision));
         }
         let asked_for = batches.iter().map(|(batch, _)| batch.lines.len()).sum();
         let mut applied = 0;
-        for (Batch { name, lines, .. }, writes) in batches {
-            let kind = (naming == Naming::KindsAndLines).then_some(name.as_str());
+        for (Batch { name, names_kind, lines, .. }, writes) in batches {
+            let kind = names_kind.then_some(name.as_str());
             let written = match writes {
                 Writes::Entities(commands) => write_entities(ctx, commands, kind, &lines, &mut revision).await,
                 Writes::Profiles(writes) => {

@@ -18,31 +18,19 @@ pub(super) async fn write_entities(
     lines: &[Line],
     revision: &mut Revision,
 ) -> Result<usize, Problem> {
-    let asked_for = commands.len();
-    let mut applied = 0;
-    let (mut refused, mut cause) = (Vec::new(), None);
+    let asked = commands.len();
+    let mut refused = Vec::new();
     for (index, change) in ctx.handle().change_many(commands, ctx.deadline).await?.into_iter().enumerate() {
         match change {
-            Ok(changed) => {
-                applied += 1;
-                *revision = (*revision).max(changed.revision);
-            }
-            Err(error) => {
-                let is_better = |known: &proffer_cluster::Error| !known.retryable() && error.retryable();
-                if cause.as_ref().is_none_or(is_better) {
-                    cause = Some(error.clone());
-                }
-                refused.push((index, error));
-            }
+            Ok(changed) => *revision = (*revision).max(changed.revision),
+            Err(error) => refused.push((index, error)),
         }
     }
-    match cause {
-        None => Ok(applied),
-        Some(cause) => {
-            let error = proffer_cluster::Error::Partial { applied, asked: asked_for, refused, cause: Box::new(cause) };
-            Err(part_written(error, kind, lines))
-        }
-    }
+    let applied = asked - refused.len();
+    // The cause tells the caller to retry if a retry can help any line.
+    let cause = refused.iter().find(|(_, error)| error.retryable()).or(refused.first());
+    let Some(cause) = cause.map(|(_, error)| Box::new(error.clone())) else { return Ok(applied) };
+    Err(part_written(proffer_cluster::Error::Partial { applied, asked, refused, cause }, kind, lines))
 }
 
 pub(super) async fn write_opt_outs(ctx: &RequestContext, kind: Option<&str>, lines: &[Line]) -> Result<usize, Problem> {

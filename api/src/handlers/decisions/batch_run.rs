@@ -9,7 +9,6 @@ use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::IntoResponse;
 use proffer_cluster::requests::Listing;
 use proffer_cluster::types::throttle::Work;
-use proffer_engine::fields::fault::Fault;
 use proffer_engine::keys::CustomerId;
 use proffer_engine::value::{Members, Value};
 use tokio::task::JoinSet;
@@ -105,7 +104,7 @@ impl BatchSpec {
         let value = spec.body_for(&CustomerId::new("-"));
         let readable = recommend::read(&value, slots, &spec.ctx);
         let resolved = readable.and_then(|body| resolve(&body, slots, &spec.ctx.view));
-        resolved.map_err(|problem| within(pointer, problem))?;
+        resolved.map_err(|problem| problem.map_pointers(|inner| format!("{pointer}{inner}")))?;
         Ok(spec)
     }
 
@@ -193,16 +192,6 @@ async fn with_retries<T, F: Future<Output = T>>(attempt: impl Fn() -> F, is_temp
         sleep(BATCH_RETRY * tries).await;
     }
     attempt().await
-}
-
-/// Prefixes the pointers of a nested request's faults with `pointer`.
-fn within(pointer: &str, problem: Problem) -> Problem {
-    if let Problem::Invalid(faults) = problem {
-        let within = |fault: Fault| Fault { pointer: format!("{pointer}{}", fault.pointer), ..fault };
-        Problem::Invalid(faults.into_iter().map(within).collect())
-    } else {
-        problem
-    }
 }
 
 /// The result for one customer, with the response body.

@@ -210,12 +210,11 @@ fn proposed(token: &Token, rank: Option<u16>, named: Named, faults: &mut Faults)
     };
     let found = match rank {
         Some(rank) => {
-            let found = at(rank);
-            if found.is_none() {
+            let Some(found) = at(rank) else {
                 faults.add_at("rank", format!("the answer had {} propositions", token.propositions.len()));
                 return None;
-            }
-            found.filter(|(_, found)| fits(found.offer, found.creative))
+            };
+            Some(found).filter(|(_, found)| fits(found.offer, found.creative))
         }
         None if named.offer.is_none() && named.creative.is_none() => {
             if faults.is_empty() {

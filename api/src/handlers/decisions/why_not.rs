@@ -7,7 +7,6 @@ use proffer_cluster::requests::{Call, Decided};
 use proffer_engine::catalog::tables::table::Resolved;
 use proffer_engine::catalog::{CapDefinition, TenantCatalog};
 use proffer_engine::decide::request::{Explain, Request};
-use proffer_engine::fields::fault::Fault;
 use proffer_engine::keys::OfferKey;
 use proffer_engine::model::offer::{CapPer, Offer, OfferKind, Schedule};
 use proffer_engine::model::{Ref, Status};
@@ -128,15 +127,10 @@ fn both<A, B>(one: Result<A, Problem>, other: Result<B, Problem>) -> Result<(A, 
 
 /// Rewrites the faults of the request that was built from the query, so that they point to query parameters.
 fn of_query(problem: Problem) -> Problem {
-    let Problem::Invalid(faults) = problem else { return problem };
-    let moved = faults.into_iter().map(|fault| Fault {
-        pointer: match fault.pointer.strip_prefix("/activities") {
-            Some(_) => "/query/activity".to_owned(),
-            None => format!("/query{}", fault.pointer),
-        },
-        ..fault
-    });
-    Problem::Invalid(moved.collect())
+    problem.map_pointers(|pointer| match pointer.starts_with("/activities") {
+        true => "/query/activity".to_owned(),
+        false => format!("/query{pointer}"),
+    })
 }
 
 fn write(decided: &Decided, body: &Recommend, offer: OfferKey, warnings: Vec<String>) -> axum::response::Response {
