@@ -23,7 +23,7 @@ pub(super) trait Lines: Send + 'static {
     fn next(&mut self) -> impl Future<Output = Result<Option<Bytes>, Problem>> + Send;
 }
 
-/// Streams `lines` as NDJSON. `place` is held until the client has read the last line or is gone.
+/// Streams `lines` as NDJSON. `place` is a concurrency permit, held until the client has read all or disconnects.
 pub(super) fn stream(lines: impl Lines, place: impl Send + 'static) -> Response {
     stream_as("application/x-ndjson", lines, place)
 }
@@ -79,7 +79,7 @@ pub(super) fn line_with(kind: &str, customer: Option<&CustomerId>, member: &str,
     [head.as_bytes(), written, b"}\n"].concat().into()
 }
 
-/// Returns the schema of streamed lines: one of `own`, or a line that wraps a response written elsewhere.
+/// Returns the schema of a stream's lines: any of `own`, or a line that wraps a decision or a problem document.
 pub(super) fn line_schema(own: &[Schema], generator: &mut SchemaGenerator) -> Schema {
     let with_written = json_schema!({
         "type": "object",
@@ -96,7 +96,7 @@ pub(super) fn line_schema(own: &[Schema], generator: &mut SchemaGenerator) -> Sc
     json_schema!({"anyOf": all})
 }
 
-/// Returns the body of a node's response, which is entirely in memory.
+/// Returns the body of a response that this node built in memory.
 pub(super) async fn body_of(written: Response) -> Bytes {
     written.into_body().collect().await.map(|body| body.to_bytes()).unwrap_or_default()
 }

@@ -12,10 +12,10 @@ use crate::context::request::RequestContext;
 use crate::limits::COMPUTATION_SLICE;
 use crate::problem::Problem;
 
-/// Runs `work` off the threads that answer requests. It gets a function to call after each line, which may block.
+/// Runs `work` on a background thread. `work` must call its second argument regularly, which may pause the thread.
 ///
 /// # Errors
-/// Those of `work`, and [`Problem::Internal`] if it panics.
+/// Returns the error of `work`, or [`Problem::Internal`] if `work` panics.
 pub(super) async fn run_with_pauses<T: Send + 'static>(
     ctx: &Arc<RequestContext>,
     work: impl FnOnce(&RequestContext, &dyn Fn()) -> Result<T, Problem> + Send + 'static,
@@ -27,7 +27,7 @@ pub(super) async fn run_with_pauses<T: Send + 'static>(
 /// Like [`run_with_pauses`], for work that outlasts its request and so must not hold the request's permits.
 ///
 /// # Errors
-/// As [`run_with_pauses`].
+/// The same errors as [`run_with_pauses`].
 pub(super) async fn run_for<T: Send + 'static>(
     app: &Arc<App>,
     view: &Arc<TenantView>,
@@ -52,7 +52,7 @@ pub(super) async fn offloaded<T: Send + 'static>(
     })
 }
 
-/// Pauses after each slice of processor time. A tenant that is alone reads no processor clock.
+/// Pauses the thread after each slice of processor time, but only while other tenants are active.
 fn pause(app: &App, view: &TenantView, slice_begun: &Cell<Option<Duration>>) {
     if !app.handle.activity().is_contended(view.number) {
         return slice_begun.set(None);

@@ -22,7 +22,7 @@ use crate::wire::value::Json;
 /// Maximum number of an attribute's values that a warning lists.
 const VALUES_LISTED: usize = 5;
 
-/// Returns a warning for each of `names` that neither a schema nor a profile has. There is none if a shard is slow to answer.
+/// Returns a warning for each attribute in `names` that no schema or profile has. Returns none if a shard times out.
 pub async fn of_names(ctx: &RequestContext, mut names: BTreeSet<String>) -> Vec<String> {
     let columns = || ctx.view.catalog.schemas().iter().flat_map(|schema| &schema.body.fields);
     names.retain(|name| columns().all(|column| column.name != *name));
@@ -39,15 +39,15 @@ fn of_unknown(attribute: &str) -> String {
     format!("no profile has an attribute {attribute:?}: check its spelling with GET /attributes")
 }
 
-/// Returns the time until which an answer waits for the shards.
+/// Returns the deadline for asking the shards about warnings.
 fn deadline(ctx: &RequestContext) -> Instant {
     let now = Instant::now();
     now + WARNING_TIMEOUT.min(ctx.deadline.saturating_duration_since(now) / 2)
 }
 
-/// Compares what entities read with the stored profiles. Call it after the write, because it waits up to [`WARNING_TIMEOUT`].
+/// Warns of attributes, values and segments that entities read but profiles lack. Waits up to [`WARNING_TIMEOUT`].
 ///
-/// Values and segments are looked for only if the caller may read customers.
+/// Call this after the write. Values and segments are checked only if the caller may read customers.
 pub async fn of_reads(ctx: &RequestContext, reads: &CustomerReads) -> Vec<String> {
     let probes = reads.probes(allows(CUSTOMERS, &ctx.identity.roles));
     if probes.is_empty() {
@@ -128,7 +128,7 @@ pub fn of_event(catalog: &TenantCatalog, event_type: &str) -> Option<String> {
         .then(|| format!("no active metric counts the event type {event_type:?}: check its spelling, or add a metric"))
 }
 
-/// Returns the first [`WARNINGS_MAX`] warnings, and the number of the others.
+/// Returns the first [`WARNINGS_MAX`] warnings, followed by a line that counts the omitted warnings.
 pub fn first_of(warnings: BTreeSet<String>) -> Vec<String> {
     let more = warnings.len().saturating_sub(WARNINGS_MAX);
     warnings.into_iter().take(WARNINGS_MAX).chain((more > 0).then(|| format!("{more} more warnings"))).collect()
@@ -142,7 +142,7 @@ pub async fn of_decision(ctx: &RequestContext, decided: &Decided) -> Vec<String>
     of_names(ctx, names).await
 }
 
-/// Warns of an offer's `category` that does not exist yet. A typing error there would free the offer of the intended category's rules.
+/// Warns if an offer's `category` is new, because a typo would exempt the offer from the intended category's rules.
 pub fn of_category(tenant: &TenantCatalog, name: &str) -> Option<String> {
     let is_new = tenant.categories().by_name(name).is_none();
     is_new

@@ -87,7 +87,7 @@ pub(crate) fn page(body: Body, content_type: &'static str) -> Response {
     response
 }
 
-/// Returns the document that describes `routes`.
+/// Returns the OpenAPI document that describes `routes`.
 pub(crate) fn describe(routes: &[Route]) -> Value {
     let settings = SchemaSettings::draft2020_12().for_serialize();
     let mut generator = settings.with(|s| s.definitions_path = "/components/schemas".into()).into_generator();
@@ -179,7 +179,7 @@ fn json_of(schema: Value) -> Value {
     json!({"application/json": {"schema": schema}})
 }
 
-/// Describes a route. JSON members are sorted by name, so `x-order` keeps the order in which routes are declared.
+/// Returns a route's OpenAPI operation. `x-order` records the order of declaration, because JSON members are sorted.
 fn operation(route: &Route, order: usize, answer: Option<Value>, shapes: &mut Shapes) -> Value {
     let Route { method, path, access, contract, .. } = *route;
     let segments: Vec<&str> = path.split('/').filter(|part| !["", "api", "v1"].contains(part)).collect();

@@ -10,7 +10,7 @@ use serde_json::{Map, Value, json};
 use crate::openapi::capitalized;
 use crate::wire::value::Json;
 
-/// The purpose of a schema. One declaration describes a response, a request body and an update.
+/// The context in which a schema is used. One `record!` declaration yields a different schema for each context.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Use {
     /// A response, in which every member is present.
@@ -21,17 +21,17 @@ pub enum Use {
     Changed,
 }
 
-/// The named schemas of a document.
+/// The named schemas (`components.schemas`) of an OpenAPI document.
 pub struct Shapes {
     schemas: Map<String, Value>,
-    /// Names of declared objects, by path and use.
+    /// The schema name of each record, by the record's Rust path and its use.
     names: BTreeMap<(&'static str, Use), String>,
-    /// The named schemas of records with a tagged config. Each is split by type when the document is complete.
+    /// The schemas of records whose config depends on a type member. Each finally becomes a `oneOf` of its types.
     tagged: Vec<(String, Declaration, Use)>,
 }
 
 impl Shapes {
-    /// Starts from `schemas`, whose names are already taken.
+    /// Creates a collection that starts with `schemas`. Later schemas get other names.
     pub fn beside(schemas: Map<String, Value>) -> Self {
         Shapes { schemas, names: BTreeMap::new(), tagged: Vec::new() }
     }
@@ -283,7 +283,7 @@ fn is_required(member: &Member, of: Use) -> bool {
     }
 }
 
-/// Returns the shape that the document gives a member: that of its payload, if it has one.
+/// Returns the shape to document for a member: the shape of its typed payload if it has one, else its own.
 fn described_shape(member: &Member, of: Use) -> Shape {
     let any_object = Shape::Map(Box::new(Shape::Any));
     match &member.payload {

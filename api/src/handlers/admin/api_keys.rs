@@ -36,7 +36,7 @@ record! {
     pub struct Rotate {
         /// Number of seconds for which the previous secrets remain valid.
         pub overlap_seconds: u32 => "overlapSeconds" = 86_400,
-        /// Expiry time of the new secret. Defaults to that of the previous secret.
+        /// Expiry time of the new secret. Defaults to the previous secret's expiry time.
         pub expires_at: Option<Moment> => "expiresAt" = None,
     }
 }
@@ -89,7 +89,7 @@ pub struct List<'a> {
 #[derive(schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 pub struct IssuedKey<'a> {
     id: &'a str,
-    /// The key with its secret.
+    /// The complete API key, including its secret, to send in the `X-API-Key` header.
     pub key: &'a str,
 }
 
@@ -97,24 +97,24 @@ fn end(until: Timestamp) -> Option<String> {
     (until != Timestamp::FOREVER).then(|| iso(until))
 }
 
-/// `GET /api/v1/api-keys`.
+/// `GET /api/v1/api-keys`: lists the tenant's API keys, without their secrets.
 pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
     let catalog = authored(&ctx, ctx.tenant())?;
     Ok(json_ok(&List { items: catalog.api_keys().map(Listed::from).collect() }))
 }
 
-/// `GET /api/v1/api-keys/{id}`.
+/// `GET /api/v1/api-keys/{id}`: returns one API key, without its secret.
 pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
     let catalog = authored(&ctx, ctx.tenant())?;
     Ok(json_ok(&Listed::from(known(&ctx, &catalog)?)))
 }
 
-/// `POST /api/v1/api-keys`.
+/// `POST /api/v1/api-keys`: creates an API key in the caller's tenant.
 pub async fn create(ctx: Arc<RequestContext>) -> HandlerResult {
     create_for(&ctx, ctx.tenant(), Role::ALL).await
 }
 
-/// Creates an API key for `tenant`. The request may ask only for the given roles.
+/// Creates an API key for `tenant`. Refuses a request for any role that is not in `allowed`.
 pub async fn create_for(ctx: &RequestContext, tenant: &TenantId, allowed: &[Role]) -> HandlerResult {
     let body: Create = typed(&ctx.json()?)?;
     check_rights(ctx, &body.roles)?;
@@ -141,7 +141,7 @@ pub async fn create_for(ctx: &RequestContext, tenant: &TenantId, allowed: &[Role
     Ok(tell(StatusCode::CREATED, &key, changed.revision))
 }
 
-/// `POST /api/v1/api-keys/{id}/rotate`: issues a new secret, and lets the earlier ones expire.
+/// `POST /api/v1/api-keys/{id}/rotate`: issues a new secret, and sets an expiry time for the earlier secrets.
 pub async fn rotate(ctx: Arc<RequestContext>) -> HandlerResult {
     let body = if ctx.body.is_empty() { Value::Map(Arc::default()) } else { ctx.json()? };
     let body: Rotate = typed(&body)?;
@@ -160,15 +160,15 @@ pub async fn rotate(ctx: Arc<RequestContext>) -> HandlerResult {
     Ok(tell(StatusCode::OK, &key, changed.revision))
 }
 
-/// `DELETE /api/v1/api-keys/{id}`: responds once no node accepts the key any more.
+/// `DELETE /api/v1/api-keys/{id}`: revokes an API key, and responds once no node accepts the key.
 pub async fn revoke(ctx: Arc<RequestContext>) -> HandlerResult {
     let op = Op::RevokeApiKey { id: changeable(&ctx)? };
     let changed = ctx.handle().change(ctx.command(op), ctx.deadline).await?;
     Ok(at_revision(no_content(), changed.revision))
 }
 
-/// Returns the tenant's latest authored catalog, which holds its keys. Keys take effect at once, regardless of which catalog is used for
-/// decisions.
+/// Returns the tenant's newest catalog, for reading API keys and the audit trail. Changes to keys take effect at
+/// once, even while decisions still use an older catalog revision.
 pub(super) fn authored(ctx: &RequestContext, tenant: &TenantId) -> Result<Arc<TenantCatalog>, Problem> {
     ctx.handle().authored(tenant).ok_or_else(|| Problem::not_found(format!("tenant {tenant}")))
 }
@@ -179,7 +179,7 @@ fn known<'a>(ctx: &RequestContext, catalog: &'a TenantCatalog) -> Result<&'a Api
     catalog.api_key(id).ok_or_else(|| Problem::not_found(format!("API key {id:?}")))
 }
 
-/// Returns the API key that the path names, if the caller may change it.
+/// Returns the id of the API key in the path. Fails if the caller may not change the key.
 fn changeable(ctx: &RequestContext) -> Result<String, Problem> {
     let catalog = authored(ctx, ctx.tenant())?;
     let key = known(ctx, &catalog)?;
@@ -187,7 +187,7 @@ fn changeable(ctx: &RequestContext) -> Result<String, Problem> {
     Ok(key.id.clone())
 }
 
-/// Checks that the caller may manage a key with these roles. A tenant's admin must not create or change operators.
+/// Checks that the caller may manage a key with `roles`. Only operators may manage operator and monitor keys.
 fn check_rights(ctx: &RequestContext, roles: &[Role]) -> Result<(), Problem> {
     if allows(MONITOR, roles) && !ctx.identity.roles.contains(&Role::Operator) {
         return Err(Problem::Forbidden(

@@ -12,7 +12,7 @@ use crate::response::json_ok;
 use crate::wire::audit::{AuditEntry, AuditPage, HeadSigner};
 use crate::wire::value::Json;
 
-/// `GET /api/v1/audit?limit&cursor`: oldest first.
+/// `GET /api/v1/audit?limit&cursor`: lists a page of audit entries, oldest first.
 pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
     let limit = number_in_query(&ctx, "limit", 1, AUDIT_PAGE_MAX)?.unwrap_or(AUDIT_PAGE_MAX);
     let after = number_in_query(&ctx, "cursor", 0, u64::MAX)?.unwrap_or(0);
@@ -24,7 +24,7 @@ pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
     Ok(json_ok(&Json(&page.write())))
 }
 
-/// `GET /api/v1/audit/head`: the last entry, signed.
+/// `GET /api/v1/audit/head`: returns the signed hash of the newest audit entry.
 pub async fn head(ctx: Arc<RequestContext>) -> HandlerResult {
     let catalog = authored(&ctx, ctx.tenant())?;
     let signer = HeadSigner::of_cluster(&ctx.handle().secret());

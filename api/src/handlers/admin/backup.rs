@@ -44,7 +44,7 @@ impl Lines for File {
     }
 }
 
-/// `GET /cluster/erasures`.
+/// `GET /cluster/erasures`: lists the hashes of erased customers.
 pub async fn erasures(ctx: Arc<RequestContext>) -> HandlerResult {
     let listed_at = ctx.handle().time()?;
     let erasures = ctx.handle().erasures(Timestamp(0), ctx.deadline).await?;

@@ -30,7 +30,7 @@ pub struct Status {
     pub is_ready: bool,
     /// The reasons why this node is not ready.
     pub reasons: Vec<String>,
-    /// A wrong setup that this node has seen in the last ten minutes, such as an undeclared proxy, and its remedy.
+    /// A misconfiguration seen in the last ten minutes, such as an undeclared proxy, with advice on how to fix it.
     notice: Option<String>,
     /// Catalog revision in force on this node.
     pub catalog_revision: u64,
@@ -38,7 +38,7 @@ pub struct Status {
     pub meta_leader: Option<NodeName>,
     /// Number of shards.
     pub shards: u16,
-    /// Number of nodes that the cluster can lose, in words.
+    /// Number of nodes that may fail without an outage, as text: `none`, `one node`, `two nodes` and so on.
     pub redundancy: String,
     /// All nodes of the cluster.
     pub nodes: Vec<Node>,
@@ -50,17 +50,17 @@ pub struct Status {
 pub struct Node {
     /// Name of the node.
     pub node: NodeName,
-    /// Address for other nodes.
+    /// The address at which other nodes reach the node.
     pub peer_address: String,
-    /// Address for clients.
+    /// The address of the node's HTTP API.
     pub http_address: String,
     /// Failure zone of the node.
     pub zone: String,
-    /// `up`, `draining` or `removing`.
+    /// The intended state of the node: `up`, `draining` or `removing`.
     pub standing: Cow<'static, str>,
     /// True if the node is reachable.
     pub is_up: bool,
-    /// False while the node's disk is full. Such a node does not count toward `redundancy`.
+    /// False while the node's disk is full. A node with a full disk does not count toward `redundancy`.
     pub can_write: bool,
     /// Number of Raft groups that the node leads.
     pub leads: usize,
@@ -91,32 +91,32 @@ impl From<NodeReport> for Node {
 /// The Raft groups of the cluster.
 #[derive(schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 pub struct Shards {
-    /// The catalog's group, then each shard's.
+    /// The catalog's Raft group, followed by the Raft group of each shard.
     pub shards: Vec<Shard>,
-    /// The reasons why the cluster has not settled. Empty when every replica has caught up and no move is pending.
+    /// The reasons why the cluster is not stable yet. Empty when all replicas have caught up and none is being moved.
     pub pending: Vec<String>,
 }
 
 /// A Raft group and its members.
 #[derive(schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 pub struct Shard {
-    /// Name of the group.
+    /// Name of the Raft group: a shard number, or `meta` for the catalog.
     pub shard: ShardName,
-    /// The leader, if one is known.
+    /// The node that leads the Raft group; null if no leader is known.
     pub leader: Option<NodeName>,
     /// Current Raft term.
     pub term: u64,
-    /// Nodes that vote.
+    /// The voting members of the Raft group.
     pub voters: Vec<NodeName>,
     /// Nodes that replicate the log without a vote.
     pub learners: Vec<NodeName>,
-    /// Voting nodes whose abandoned replica is being replaced with a new one.
+    /// Voting members that have discarded their replica, and are receiving a new copy.
     renewing: Vec<NodeName>,
-    /// The number of log entries that each replica lacks, by node; null for a replica that does not answer. Empty if the leader does not answer.
+    /// Each replica's lag in log entries, by node; null for an unreachable replica. Empty if the leader is unreachable.
     pub lag: BTreeMap<String, Option<u64>>,
-    /// The target membership, until it is reached.
+    /// The membership that the Raft group is moving to; null if no move is under way.
     pub target: Option<Target>,
-    /// Number of recoveries of the shard and the most recent one, if it was ever recovered.
+    /// The shard's most recent forced recovery. Absent if the shard was never recovered.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub recovered: Option<Recovered>,
 }
@@ -124,7 +124,7 @@ pub struct Shard {
 /// The most recent forced recovery of a shard.
 #[derive(schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 pub struct Recovered {
-    /// Number of recoveries so far.
+    /// Number of forced recoveries of the shard so far.
     pub generation: u64,
     /// The operator who requested the recovery.
     pub by: String,
@@ -138,7 +138,7 @@ pub struct Recovered {
 pub enum ShardName {
     /// A shard's number.
     Number(u16),
-    /// `meta`, the catalog's group.
+    /// The word `meta`, which names the catalog's Raft group.
     Meta(Cow<'static, str>),
 }
 
@@ -154,10 +154,10 @@ impl fmt::Display for ShardName {
 /// The API's name for the Raft group that holds the catalog.
 pub const META: &str = "meta";
 
-/// The membership that a group is moving to.
+/// The membership that a Raft group is moving to.
 #[derive(schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 pub struct Target {
-    /// Nodes that will vote.
+    /// The voting members of the Raft group after the move.
     pub voters: Vec<NodeName>,
     /// Nodes that will replicate the log without a vote.
     pub learners: Vec<NodeName>,
@@ -190,7 +190,7 @@ fn group_of(report: &GroupReport) -> Group {
     report.shard.map_or(Group::Meta, Group::Shard)
 }
 
-/// Returns the reasons why the cluster has not settled: nodes first, then groups.
+/// Returns the reasons why the cluster is not stable yet: first for nodes, then for Raft groups.
 fn pending(report: &ClusterReport, progress: &BTreeMap<Group, Progress>) -> Vec<String> {
     let mut reasons = Vec::new();
     for node in &report.nodes {
@@ -224,7 +224,7 @@ fn names(nodes: Vec<u64>) -> Vec<NodeName> {
     nodes.into_iter().map(NodeName).collect()
 }
 
-/// The place of a customer's profile.
+/// The shard that stores a customer's profile, and the shard's leader.
 #[derive(schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Location<'a> {
@@ -233,7 +233,7 @@ pub struct Location<'a> {
     pub shard: u16,
     /// Leader of the shard, if one is known.
     pub leader: Option<NodeName>,
-    /// The leader's address for clients.
+    /// The address of the shard leader's HTTP API.
     pub http_address: Option<String>,
 }
 
@@ -247,7 +247,7 @@ pub struct Done {
 record! {
     /// Options for removing a node.
     pub struct Remove {
-        /// Allows the removal even if shards then have fewer replicas.
+        /// Allows removing the node even if shards are left with fewer replicas.
         pub reduce_redundancy: bool => "reduceRedundancy" = false,
     }
 }
@@ -268,7 +268,7 @@ record! {
     }
 }
 
-/// `GET /cluster/status`.
+/// `GET /cluster/status`: returns the state of the cluster and of each node.
 pub async fn status(ctx: Arc<RequestContext>) -> HandlerResult {
     let (report, health) = (ctx.handle().report(), ctx.handle().status());
     let answer = Status {
@@ -286,7 +286,7 @@ pub async fn status(ctx: Arc<RequestContext>) -> HandlerResult {
     Ok(json_ok(&answer))
 }
 
-/// `GET /cluster/shards`.
+/// `GET /cluster/shards`: lists the Raft groups with their members and replication lag.
 pub async fn shards(ctx: Arc<RequestContext>) -> HandlerResult {
     let progress = ctx.handle().progress().await;
     let report = ctx.handle().report();
@@ -307,26 +307,26 @@ pub async fn locate(ctx: Arc<RequestContext>) -> HandlerResult {
     Ok(json_ok(&location))
 }
 
-/// `POST /cluster/nodes/{node}/drain`.
+/// `POST /cluster/nodes/{node}/drain`: moves a node's leaderships and replicas to other nodes.
 pub async fn drain(ctx: Arc<RequestContext>) -> HandlerResult {
     let node = node(&ctx)?;
     operate(&ctx, Operation::Drain { node }).await
 }
 
-/// `POST /cluster/nodes/{node}/undrain`.
+/// `POST /cluster/nodes/{node}/undrain`: lets a drained node hold replicas and lead shards again.
 pub async fn undrain(ctx: Arc<RequestContext>) -> HandlerResult {
     let node = node(&ctx)?;
     operate(&ctx, Operation::Undrain { node }).await
 }
 
-/// `POST /cluster/nodes/{node}/remove {"reduceRedundancy": …}`.
+/// `POST /cluster/nodes/{node}/remove`: permanently removes a node from the cluster.
 pub async fn remove(ctx: Arc<RequestContext>) -> HandlerResult {
     let node = node(&ctx)?;
     let reduce_redundancy = !ctx.body.is_empty() && typed::<Remove>(&ctx.json()?)?.reduce_redundancy;
     operate(&ctx, Operation::Remove { node, reduce_redundancy }).await
 }
 
-/// `POST /cluster/shards/{shard}/transfer {"node": "n2"}`.
+/// `POST /cluster/shards/{shard}/transfer`: makes the node in the body the leader of a Raft group.
 pub async fn transfer(ctx: Arc<RequestContext>) -> HandlerResult {
     let name = ctx.param("shard");
     let group = match (name, name.parse()) {
@@ -338,7 +338,7 @@ pub async fn transfer(ctx: Arc<RequestContext>) -> HandlerResult {
     operate(&ctx, Operation::Transfer { group, node: body.node.0 }).await
 }
 
-/// `POST /cluster/shards/{shard}/recover {"acceptLoss": true}`: recovers a shard that has permanently lost its majority.
+/// `POST /cluster/shards/{shard}/recover`: recovers a shard that has permanently lost most of its replicas.
 pub async fn recover(ctx: Arc<RequestContext>) -> HandlerResult {
     let shard = ctx.param("shard").parse().map(ShardId);
     let shard = shard.map_err(|_| Problem::invalid("/path/shard", "must be a shard's number"))?;
@@ -346,7 +346,7 @@ pub async fn recover(ctx: Arc<RequestContext>) -> HandlerResult {
     operation_response(ctx.handle().recover(shard, accept_loss, caller(&ctx), ctx.deadline).await?)
 }
 
-/// `POST /cluster/rebalance`.
+/// `POST /cluster/rebalance`: spreads the leaderships of shards evenly over the nodes.
 pub async fn rebalance(ctx: Arc<RequestContext>) -> HandlerResult {
     operate(&ctx, Operation::Rebalance).await
 }
@@ -366,7 +366,7 @@ async fn operate(ctx: &RequestContext, operation: Operation) -> HandlerResult {
     operation_response(ctx.handle().operate(operation, ctx.deadline).await?)
 }
 
-/// Builds a response that says what was done, or why it was not.
+/// Converts the result of a cluster operation to a response: 200 with a message, or 409 with the refusal.
 fn operation_response(done: Result<String, String>) -> HandlerResult {
     match done {
         Ok(message) => Ok(json_ok(&Done { message })),

@@ -19,7 +19,7 @@ pub struct Diagnosis {
     pub findings: Vec<String>,
     /// The clock and disk of each node.
     pub nodes: Vec<Node>,
-    /// The shards, each with the states of its replicas at one common log entry.
+    /// For each shard, a comparison of its replicas at the same Raft log index.
     pub shards: Vec<Shard>,
 }
 
@@ -33,19 +33,19 @@ pub struct Node {
     answers: bool,
     /// Milliseconds by which the node's clock is ahead of cluster time.
     pub clock_ahead_ms: Option<i64>,
-    /// Free space on the node's disk.
+    /// Free space on the node's disk, in bytes.
     pub disk_free_bytes: Option<u64>,
 }
 
-/// The replicas of a Raft group, compared at one log entry.
+/// A comparison of a Raft group's replicas at the same log index.
 #[derive(schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 #[schemars(rename = "ShardReplicas")]
 pub struct Shard {
-    /// Name of the group.
+    /// Name of the Raft group: a shard number, or `meta` for the catalog.
     pub shard: ShardName,
-    /// Index of the log entry.
+    /// The Raft log index at which the replicas are compared.
     pub entry: Option<u64>,
-    /// The state of each replica after the entry.
+    /// The state of each replica after it applied the compared log entry.
     pub replicas: Vec<Replica>,
 }
 
@@ -57,7 +57,7 @@ pub struct Replica {
     pub node: NodeName,
     /// Hash of the replica's entire state. Null if the replica did not reach the log entry in time.
     pub state_hash: Option<String>,
-    /// True if the replica's state differs from that of most other replicas.
+    /// True if the replica's state hash differs from the hash of most other replicas.
     pub deviates: bool,
 }
 
@@ -92,7 +92,7 @@ impl From<Comparison> for Shard {
     }
 }
 
-/// `GET /cluster/doctor`. It counts as a bulk request, because each node encodes all of its data for the check.
+/// `GET /cluster/doctor`: checks the cluster's health. This is a bulk request, because each node hashes all its data.
 pub async fn diagnose(ctx: Arc<RequestContext>) -> HandlerResult {
     let deadline = ctx.deadline.checked_sub(LAST_WORD).unwrap_or(ctx.deadline);
     let diagnosis = ctx.handle().diagnose(deadline).await;

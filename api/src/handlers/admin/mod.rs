@@ -41,7 +41,7 @@ pub(crate) fn probe_routes(routes: Routes) -> Routes {
         )
 }
 
-/// Adds the routes of the caller, and of a tenant's API keys and audit trail.
+/// Adds the routes for API keys, the audit trail, the caller's identity and console addresses.
 pub(crate) fn tenant_routes(routes: Routes) -> Routes {
     routes
         .tag(tags::ACCESS)
@@ -115,7 +115,7 @@ pub(crate) fn tenant_routes(routes: Routes) -> Routes {
         )
 }
 
-/// Adds the routes for operators, and those of quotas.
+/// Adds the routes that operate the cluster and manage tenants and quotas.
 pub(crate) fn cluster_routes(routes: Routes) -> Routes {
     let done = |path| route("POST", path, OPERATE).response::<cluster::Done>();
     let routes = routes

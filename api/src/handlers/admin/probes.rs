@@ -31,7 +31,7 @@ pub struct Details {
 }
 
 impl Details {
-    /// Returns the details of a node that serves nothing else yet. They list `reason` and, if the node knows its cluster, the cluster's reasons.
+    /// Returns the readiness details of a node that is starting: `reason`, followed by the reasons in `status`.
     pub fn unready(reason: &str, status: Option<Status>) -> Self {
         let (revision, shards) = status.as_ref().map_or((0, 0), |status| (status.revision.0, status.shards));
         let (own, remarks) = status.map_or_else(Default::default, |status| (status.reasons, status.remarks));
@@ -50,7 +50,7 @@ pub fn alive() -> Response {
     health(StatusCode::OK, "live", None)
 }
 
-/// `GET /livez`: always 200.
+/// `GET /livez`: the liveness probe, which always returns 200.
 pub async fn live(_: Arc<App>, _: QueryParams) -> Result<Response, Problem> {
     Ok(alive())
 }

@@ -67,12 +67,12 @@ struct Usage {
 #[derive(schemars::JsonSchema, serde::Serialize)]
 struct UsedTable {
     table: &'static str,
-    /// The amount in use. For a sharded table, it is the use of the fullest shard times the number of shards.
+    /// The amount in use. For a sharded table: the usage of the fullest shard, times the number of shards.
     used: u64,
     limit: u64,
 }
 
-/// Returns the tenant of the path, else the caller's.
+/// Returns the tenant that the path names, or the caller's tenant if the path names none.
 fn tenant(ctx: &RequestContext) -> Result<Arc<TenantView>, Problem> {
     let Some((_, name)) = ctx.path.first() else { return Ok(Arc::clone(&ctx.view)) };
     ctx.handle().tenant(&TenantId::new(name)).ok_or_else(|| Problem::not_found(format!("tenant {name:?}")))

@@ -9,7 +9,7 @@ use crate::wire::node::NodeName;
 #[derive(schemars::JsonSchema, serde::Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Caller<'a> {
-    /// The name of the key, or the subject of the token.
+    /// The name of the caller's API key, or the subject of the caller's JWT.
     name: &'a str,
     tenant: &'a str,
     roles: Vec<&'static str>,
@@ -17,7 +17,7 @@ pub(super) struct Caller<'a> {
     time_zone: &'a str,
 }
 
-/// `GET /api/v1/whoami`.
+/// `GET /api/v1/whoami`: returns the caller's name, tenant and roles.
 pub async fn whoami(ctx: Arc<RequestContext>) -> HandlerResult {
     let caller = Caller {
         name: &ctx.identity.name,
@@ -30,7 +30,7 @@ pub async fn whoami(ctx: Arc<RequestContext>) -> HandlerResult {
 
 #[derive(schemars::JsonSchema, serde::Serialize)]
 pub(super) struct Consoles {
-    /// The node that answers.
+    /// The node that produced this response.
     node: NodeName,
     /// The nodes that can be reached and serve a console.
     items: Vec<Console>,
@@ -42,7 +42,7 @@ struct Console {
     url: String,
 }
 
-/// `GET /api/v1/consoles`.
+/// `GET /api/v1/consoles`: lists the console address of each reachable node.
 pub async fn consoles(ctx: Arc<RequestContext>) -> HandlerResult {
     let answers = ctx.handle().consoles(ctx.deadline).await.answers.into_iter();
     let items = answers.filter_map(|(node, url)| Some(Console { node: NodeName(node), url: url? })).collect();

@@ -47,7 +47,7 @@ pub(super) struct Created<'a> {
     tenant: &'a str,
 }
 
-/// `GET /cluster/tenants`.
+/// `GET /cluster/tenants`: lists all tenants.
 pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
     let views = ctx.handle().tenants().into_iter().filter_map(|tenant| ctx.handle().tenant(&tenant));
     let items = views.map(|view| Listed {
@@ -58,7 +58,7 @@ pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
     Ok(json_ok(&List { items: items.collect() }))
 }
 
-/// `POST /cluster/tenants`.
+/// `POST /cluster/tenants`: creates an empty tenant.
 pub async fn create(ctx: Arc<RequestContext>) -> HandlerResult {
     let Create { tenant } = typed(&ctx.json()?)?;
     let command = ctx.command_for(&TenantId::new(&tenant), Op::CreateTenant);
@@ -75,7 +75,7 @@ pub async fn create_key(ctx: Arc<RequestContext>) -> HandlerResult {
     create_for(&ctx, &tenant, if is_administered { &[Role::Operator, Role::Monitor] } else { Role::ALL }).await
 }
 
-/// `DELETE /cluster/tenants/{tenant}/admin-keys`: the remedy for a stolen admin key. [`create_key`] then lets a new administrator in.
+/// `DELETE /cluster/tenants/{tenant}/admin-keys`: revokes a tenant's admin keys, for example after a theft.
 pub async fn revoke_admin_keys(ctx: Arc<RequestContext>) -> HandlerResult {
     let tenant = TenantId::new(ctx.param("tenant"));
     authored(&ctx, &tenant)?;

@@ -13,7 +13,7 @@ use proffer_engine::value::Value;
 
 use crate::context::request::RequestContext;
 
-/// Compares the catalog before an import with the one after it.
+/// Delays the activation of imported offers until their rules are written.
 pub(super) struct Activation<'a> {
     ctx: &'a RequestContext,
     after: &'a TenantCatalog,
@@ -22,7 +22,7 @@ pub(super) struct Activation<'a> {
 }
 
 impl<'a> Activation<'a> {
-    /// Compares two catalogs, where `after` is the result of the whole import. O(rules + policies).
+    /// Compares the current catalog with `after`, the catalog after the whole import. O(rules + policies).
     pub fn new(ctx: &'a RequestContext, after: &'a TenantCatalog) -> Self {
         let mut rescoped = BTreeSet::new();
         for (one, other) in [(&*ctx.view.catalog, after), (after, &*ctx.view.catalog)] {
@@ -42,7 +42,7 @@ impl<'a> Activation<'a> {
         Activation { ctx, after, rescoped }
     }
 
-    /// If `command` makes an offer live, takes that effect out of it and returns a command that has only that effect.
+    /// If `command` would activate an entity too early, keeps the entity inactive and returns a later activation.
     pub fn hold(&self, command: &mut Command) -> Option<Command> {
         let op = &mut command.op;
         let (Op::Create { kind, id, body } | Op::Update { kind, id, patch: body, .. }) = op else { return None };
@@ -52,7 +52,7 @@ impl<'a> Activation<'a> {
         Some(self.ctx.command(Op::Update { kind: *kind, id: id.clone(), patch, expected: None }))
     }
 
-    /// Returns the status that an entity has until the import ends, or `None` if it need not wait.
+    /// Returns an entity's temporary status during the import, or `None` if its activation needs no delay.
     fn interim_status(&self, kind: EntityKind, id: &str) -> Option<String> {
         use EntityKind::{Category, Channel, Creative, Placement, SubCategory};
         let (before, active) = (&*self.ctx.view.catalog, Status::Active.as_str());
@@ -81,7 +81,7 @@ impl<'a> Activation<'a> {
         }
     }
 
-    /// Returns true if an offer's new dates open it, or if it moves to a category whose rules change.
+    /// Returns true if new dates make the offer run now, or if the offer moves to a category whose rules change.
     fn widens(&self, old: &Offer, new: &Offer) -> bool {
         let moves = |from: &Option<Ref>, to: &Option<Ref>| {
             from != to && to.as_ref().is_some_and(|to| self.rescoped.contains(&to.0))
@@ -91,7 +91,7 @@ impl<'a> Activation<'a> {
             || old.schedule != new.schedule && self.is_open(new) && !self.is_open(old)
     }
 
-    /// Returns true if the present lies between the offer's start and end dates.
+    /// Returns true if the current time is between the offer's start and end dates.
     fn is_open(&self, offer: &Offer) -> bool {
         let (calendar, now) = (Calendar::of(self.after.settings()), self.ctx.now());
         offer.schedule.start_date.as_ref().is_none_or(|start| calendar.resolve(start) <= now)

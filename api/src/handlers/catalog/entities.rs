@@ -129,7 +129,7 @@ async fn delete(ctx: Arc<RequestContext>, kind: EntityKind) -> HandlerResult {
     delete_one(&ctx, kind, id).await
 }
 
-/// Deletes an entity, or with `?dryRun=true` only tries it. Unless an admin forces it, the shards are first asked if customers have a history with it.
+/// Deletes an entity; `?dryRun` only validates. Checks for customer history first, unless an admin forces the deletion.
 pub async fn delete_one(ctx: &RequestContext, kind: EntityKind, id: String) -> HandlerResult {
     let (force, dry_run, catalog) = (ctx.query.flag("force")?, ctx.query.flag("dryRun")?, &ctx.view.catalog);
     let scope = match kind {
@@ -201,8 +201,8 @@ pub async fn change(ctx: &RequestContext, kind: EntityKind, status: StatusCode, 
     Ok(describe_changed(&changed, in_force, entity, status))
 }
 
-/// Builds the response to a committed change. It holds only `id` and `revision` if the entity was deleted since, or if
-/// this node has not applied the change yet.
+/// Builds the response to a committed change. The body has only `id` and `revision` if the entity was since deleted, or
+/// if this node has not applied the change yet.
 fn describe_changed(changed: &Changed, in_force: Revision, entity: Option<Value>, status: StatusCode) -> Response {
     let mut entity = entity.filter(|_| in_force >= changed.revision).unwrap_or_else(|| {
         let revision = Value::Number(changed.revision.0 as f64);

@@ -21,7 +21,7 @@ pub(super) struct Diff<'a> {
     changes: Vec<Change<'a>>,
 }
 
-/// One difference. List items with ids, such as nodes, are matched by id, and the pointer then holds that id.
+/// A difference between two flow versions. For list items with an id, `pointer` holds the id instead of an index.
 #[derive(schemars::JsonSchema, serde::Serialize)]
 #[schemars(rename = "FlowChange")]
 struct Change<'a> {
@@ -32,7 +32,7 @@ struct Change<'a> {
     after: Option<Json<'a>>,
 }
 
-/// `GET /decision-flows/{id}/diff?from&to`. Each parameter is a version number or `draft`.
+/// `GET /decision-flows/{id}/diff?from&to`: compares two flow versions, each given as a number or `draft`.
 pub async fn diff(ctx: Arc<RequestContext>) -> HandlerResult {
     let catalog = &*ctx.view.catalog;
     let id = ctx.param("id");
@@ -76,7 +76,7 @@ fn compare<'a>(at: &str, before: Option<&'a Value>, after: Option<&'a Value>, ch
     }
 }
 
-/// Returns the parts that are compared by name: the members of an object, or the items of a list whose ids are all different.
+/// Returns an object's members by name, or a list's items by id. Returns `None` for a list without unique ids.
 fn parts(value: &Value) -> Option<BTreeMap<&str, &Value>> {
     match value {
         Value::Map(members) => Some(members.iter().map(|(name, value)| (&**name, value)).collect()),

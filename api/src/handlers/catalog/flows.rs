@@ -24,25 +24,25 @@ record! {
 record! {
     /// A request to roll a flow back to an earlier version.
     pub struct RollBack {
-        /// Number of the version to return to.
+        /// Number of the flow version to restore.
         pub version: u32 => "version",
     }
 }
 
-/// `POST /decision-flows/publish {id}`.
+/// `POST /decision-flows/publish`: publishes the draft of the flow that the body names.
 pub async fn publish_named(ctx: Arc<RequestContext>) -> HandlerResult {
     let body: Publish = typed(&ctx.json()?)?;
     let id = id_of(&ctx.view.catalog, EntityKind::Flow, &body.id.0)?;
     entities::change(&ctx, EntityKind::Flow, StatusCode::OK, Op::PublishFlow { id }).await
 }
 
-/// `POST /decision-flows/{id}/publish`.
+/// `POST /decision-flows/{id}/publish`: publishes the flow's draft as its next version.
 pub async fn publish(ctx: Arc<RequestContext>) -> HandlerResult {
     let id = ctx.param("id").to_owned();
     entities::change(&ctx, EntityKind::Flow, StatusCode::OK, Op::PublishFlow { id }).await
 }
 
-/// `POST /decision-flows/{id}/rollback {version}`: appends that version as the newest.
+/// `POST /decision-flows/{id}/rollback`: publishes an earlier version of the flow again, as its newest version.
 pub async fn roll_back(ctx: Arc<RequestContext>) -> HandlerResult {
     let body: RollBack = typed(&ctx.json()?)?;
     let op = Op::RollbackFlow { id: ctx.param("id").to_owned(), version: body.version };
@@ -56,7 +56,7 @@ pub(super) struct Versions<'a> {
     next_cursor: Option<&'a str>,
 }
 
-/// `GET /decision-flows/{id}/versions`: oldest first; by id or key.
+/// `GET /decision-flows/{id}/versions`: lists the flow's published versions, oldest first.
 pub async fn versions(ctx: Arc<RequestContext>) -> HandlerResult {
     let catalog = &*ctx.view.catalog;
     let id = ctx.param("id");

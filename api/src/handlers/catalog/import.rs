@@ -78,33 +78,33 @@ pub(crate) struct Batch {
 #[derive(Debug, Default, schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Imported {
-    /// The kind of the lines.
+    /// The kind of data that was imported, such as `offers` or `profiles`.
     pub kind: String,
     dry_run: bool,
     lines: usize,
     created: usize,
-    /// Number of lines that matched something that already exists.
+    /// Number of lines that did not create a new entity.
     updated: usize,
-    /// Number of the updated lines that change nothing. They are not written.
+    /// Number of lines in `updated` that equal the stored entity, and so are not written.
     unchanged: usize,
-    /// Dry runs only: the changes that the other lines would make. If there are very many, only the first are listed.
+    /// Dry runs only: the changes that the import would make. A very long list is truncated.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub changes: Vec<Change>,
     /// Warnings about lines that are valid, but likely mistakes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
-    /// All warnings of the dry run. The first of them become `warnings`.
+    /// All warnings found while planning. `warnings` is a truncated copy of this set.
     #[serde(skip)]
     all_warnings: BTreeSet<String>,
     /// The attributes and segments that the lines read.
     #[serde(skip)]
     reads: CustomerReads,
-    /// The entities that the lines change.
+    /// Ids of the entities that the import changes.
     #[serde(skip)]
     ids: Vec<String>,
 }
 
-/// The change that a line would make.
+/// The change that one line of an import would make to an entity.
 #[derive(Debug, schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 #[schemars(rename = "ImportedChange")]
 pub struct Change {
@@ -124,11 +124,11 @@ pub struct Change {
 #[serde(rename_all = "camelCase")]
 pub struct ImportedCatalog {
     dry_run: bool,
-    /// The result for each kind.
+    /// The import's result for each kind of data.
     pub kinds: Vec<Imported>,
 }
 
-/// `POST /api/v1/import/{kind}?dryRun=`: NDJSON of one kind.
+/// `POST /api/v1/import/{kind}`: imports one kind of data from NDJSON.
 pub async fn import(ctx: Arc<RequestContext>) -> HandlerResult {
     let dry_run = ctx.query.flag("dryRun")?;
     let name = ctx.param("kind").to_owned();
@@ -145,7 +145,7 @@ pub async fn import(ctx: Arc<RequestContext>) -> HandlerResult {
     Ok(at_revision(json_ok(&imported), revision))
 }
 
-/// `POST /api/v1/import?dryRun=`: an object of lists by kind, which may refer to each other.
+/// `POST /api/v1/import`: imports several kinds of data from one JSON object, which has a list for each kind.
 pub async fn import_catalog(ctx: Arc<RequestContext>) -> HandlerResult {
     let dry_run = ctx.query.flag("dryRun")?;
     let plan = run_with_pauses(&ctx, move |ctx, pace| {
@@ -214,17 +214,17 @@ fn read_items(items: &[Value], bad: &mut BadLines) -> Vec<Line> {
     lines
 }
 
-/// The writes that a batch will make.
+/// The planned writes for one batch of an import.
 enum Writes {
     Entities(Vec<Command>),
     Profiles(Vec<(CustomerId, ProfilePatch)>),
-    /// Opt-outs. Their names are resolved again on write, because the import may just have created those entities.
+    /// Opt-outs. Entity names are resolved again when writing, because the same import may create the entities.
     OptOuts,
-    /// Rows of this schema. They are checked again on write, because the schema may just have been created.
+    /// Rows of the named schema. They are validated again when writing, because the same import may create the schema.
     Rows(String),
 }
 
-/// The batches that passed the dry run.
+/// An import whose batches have passed validation and are ready to be written.
 struct Plan {
     batches: Vec<(Batch, Writes)>,
     imported: Vec<Imported>,
@@ -263,7 +263,7 @@ impl Plan {
         Ok(plan)
     }
 
-    /// Moves the writes that make offers live behind those that may restrict them. `after` is the catalog with all writes.
+    /// Delays the activation of offers until rules and policies are written. `after` is the catalog after the import.
     fn activate_last(&mut self, ctx: &RequestContext, after: &TenantCatalog) {
         use EntityKind::{Flow, Guardrail, Policy, Rule};
         let restricts = |batch: &Batch| match batch.kind {
@@ -338,12 +338,12 @@ pub fn whole(message: &str) -> Fault {
     Fault { pointer: String::new(), message: message.to_owned() }
 }
 
-/// A copy of the tenant's catalog to which each line is applied first, so that later lines can refer to earlier ones.
+/// A scratch copy of the catalog on which an import is validated, so that later lines can refer to earlier lines.
 struct DryRun<'a> {
     ctx: &'a RequestContext,
     catalog: Catalog,
     revision: Revision,
-    /// True if the objects in a line replace the stored ones instead of being merged with them.
+    /// True if a line's nested objects replace the stored objects. By default they are merged.
     replace: bool,
     /// True if the import also publishes the flows that it changes.
     publish: bool,
@@ -399,7 +399,7 @@ impl<'a> DryRun<'a> {
         })
     }
 
-    /// Publishes the changed flows. Repeats their lines, so that each command has one.
+    /// Plans a publish command for each changed flow. Duplicates `lines`, so that lines and commands stay paired.
     fn plan_publishing(&mut self, lines: &mut Vec<Line>, tried: &mut Imported, bad: &mut BadLines) -> Vec<Command> {
         let mut commands = Vec::new();
         for (id, line) in tried.ids.iter().zip(&*lines) {

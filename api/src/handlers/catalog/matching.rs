@@ -5,8 +5,8 @@ use proffer_engine::catalog::{EntityKind, TenantCatalog};
 use proffer_engine::fields::fault::Fault;
 use proffer_engine::model::Ref;
 
-/// Returns a fault if `name`, the value of `member`, is new and known in another spelling.
-/// `wine` beside `Wine` would be a second category, and nobody has opted out of that.
+/// Returns a fault at `member` if `name` differs from an existing entity's name only in case or white space.
+/// Otherwise `wine` would create a second category beside `Wine`, to which existing opt-outs would not apply.
 pub fn check_spelling(catalog: &TenantCatalog, kind: EntityKind, member: &str, name: &str) -> Option<Fault> {
     let known = catalog.other_spelling(kind, name).filter(|_| catalog.find(kind, name).is_none())?;
     let message = format!("{name:?} would make a second {}: write {known:?}, or choose another name", kind.noun());

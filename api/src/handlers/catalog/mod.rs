@@ -38,7 +38,7 @@ pub(crate) fn entity_routes(routes: Routes) -> Routes {
         .on(deleted(write("DELETE", sub, WRITE)), sub_categories::delete)
 }
 
-/// Adds the routes of rows, versions of flows, settings and tags.
+/// Adds the routes for schema rows, flow versions, settings and offer tags.
 pub(crate) fn content_routes(routes: Routes) -> Routes {
     let flow = EntityKind::Flow;
     routes

@@ -6,7 +6,7 @@ use proffer_engine::value::Value;
 
 use crate::wire::lines::Line;
 
-/// Returns the members that a line sets. The objects of an offer, a creative or a contact policy are merged with the stored ones, unless `replace`.
+/// Converts an import line to a patch. Unless `replace`, merges the nested objects of offers, creatives and policies.
 pub(super) fn patch_of(tenant: &TenantCatalog, kind: EntityKind, id: &str, line: &Line, replace: bool) -> Value {
     let offer = tenant.offers().by_id(id).filter(|_| kind == EntityKind::Offer);
     let policy = tenant.policies().by_id(id).filter(|policy| {
@@ -30,7 +30,7 @@ pub(super) fn patch_of(tenant: &TenantCatalog, kind: EntityKind, id: &str, line:
     as_copy(&Value::map(line.members().iter().map(|(name, sent)| (name, value_of(name, sent)))))
 }
 
-/// Marks a patch as a copy of the entity by adding a read-only member. The catalog never lets a copy undo a revocation.
+/// Adds `updatedAt` to a patch, which marks it as a copy of an entity. Writing a copy never undoes a revocation.
 pub(super) fn as_copy(line: &Value) -> Value {
     line.merge_patch(&Value::map([("updatedAt", Value::Bool(true))]))
 }

@@ -48,7 +48,7 @@ pub enum Rows {
     },
 }
 
-/// `POST /api/v1/schemas/{id}/rows?dryRun&replace`. Each line changes only the columns that it has. After the response,
+/// `POST /api/v1/schemas/{id}/rows`: writes rows. By default, a line changes only its own columns. After the response,
 /// decisions on every node read the new values.
 pub async fn put(ctx: Arc<RequestContext>) -> HandlerResult {
     let dry_run = ctx.query.flag("dryRun")?;
@@ -66,7 +66,7 @@ pub async fn put(ctx: Arc<RequestContext>) -> HandlerResult {
     Ok(json_ok(&Stored { rows: lines.len(), dry_run }))
 }
 
-/// `GET /api/v1/schemas/{id}/rows/{name}`: a reference row by the value of its unique field.
+/// `GET /api/v1/schemas/{id}/rows/{name}`: returns the reference row whose unique field has the value `name`.
 pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
     let (id, name) = (ctx.param("id"), ctx.param("name"));
     let catalog = &ctx.view.catalog;
@@ -77,13 +77,13 @@ pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
     Ok(json_ok(&Json(&Value::map(columns))))
 }
 
-/// `DELETE /api/v1/schemas/{id}/rows/{name}`. After the response, no decision reads the row.
+/// `DELETE /api/v1/schemas/{id}/rows/{name}`: deletes a reference row. After the response, no decision reads the row.
 pub async fn delete(ctx: Arc<RequestContext>) -> HandlerResult {
     let name = ctx.param("name").to_owned();
     delete_rows(&ctx, Some(name)).await
 }
 
-/// `DELETE /api/v1/schemas/{id}/rows`: all rows of a reference schema.
+/// `DELETE /api/v1/schemas/{id}/rows`: deletes all rows of a reference schema.
 pub async fn delete_all(ctx: Arc<RequestContext>) -> HandlerResult {
     delete_rows(&ctx, None).await
 }
@@ -168,7 +168,7 @@ pub fn check(
     })
 }
 
-/// Returns a reference row with the columns that its line leaves out: those of `earlier` lines, else the stored ones.
+/// Returns a line's reference row, with omitted columns filled in from `earlier` lines or else from the stored row.
 fn completed<'l>(
     catalog: &TenantCatalog,
     schema: &Entity<SchemaKey, Schema>,

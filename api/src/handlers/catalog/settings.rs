@@ -16,7 +16,7 @@ pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
     Ok(entity_response(StatusCode::OK, &ctx.view.catalog.settings_value()))
 }
 
-/// `PUT /settings`: members given are replaced whole, null resets to the default.
+/// `PUT /settings`: replaces each setting that the body has. Null resets a setting to its default.
 pub async fn put(ctx: Arc<RequestContext>) -> HandlerResult {
     let patch = ctx.json()?;
     let op = Op::UpdateSettings { patch, expected: if_match(&ctx.headers)? };
@@ -38,7 +38,7 @@ struct Tag<'a> {
     offers: usize,
 }
 
-/// `GET /tags?limit&cursor`: the tags that offers carry, by name.
+/// `GET /tags?limit&cursor`: lists a page of the tags that offers have, sorted by name.
 pub async fn tags(ctx: Arc<RequestContext>) -> HandlerResult {
     let (limit, after) = (limit(&ctx)?, ctx.query.get("cursor"));
     let mut tags = ctx.view.catalog.tags().skip_while(|(name, _)| after.is_some_and(|after| *name <= after));

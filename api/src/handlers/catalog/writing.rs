@@ -10,7 +10,7 @@ use crate::problem::Problem;
 use crate::wire::lines::{BadLines, Line};
 use crate::wire::opt_outs::parse_time;
 
-/// Writes the planned entities. A concurrent write may make a line fail; the lines after it are still written.
+/// Writes the planned entities, and returns their number. A failed line does not stop the lines after it.
 pub(super) async fn write_entities(
     ctx: &RequestContext,
     commands: Vec<Command>,

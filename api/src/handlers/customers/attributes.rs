@@ -21,7 +21,7 @@ pub struct Attribute {
     pub types: BTreeMap<Cow<'static, str>, u64>,
 }
 
-/// Lists a page of attributes by name. It reads every profile.
+/// Lists a page of the attributes in use, sorted by name. The call scans every profile of the tenant.
 pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
     let after = ctx.query.get("cursor").unwrap_or_default();
     let (counts, has_more) = ctx.handle().attributes(ctx.tenant(), after, ctx.deadline).await?;

@@ -38,7 +38,7 @@ struct Preferences<'a> {
 #[derive(schemars::JsonSchema, serde::Serialize)]
 pub(super) struct OptOutPage(PageOf<ExportedLine>);
 
-/// `GET /opt-outs`. Leaves out opt-outs of deleted entities, which an import would refuse.
+/// `GET /opt-outs`: lists a page of all opt-outs. Omits opt-outs of deleted entities, which an import would refuse.
 pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
     let (handle, tenant) = (ctx.handle(), ctx.tenant());
     let at = handle.listing_at(ctx.query.get("cursor").unwrap_or("0.0"));
@@ -79,13 +79,13 @@ pub async fn put(ctx: Arc<RequestContext>) -> HandlerResult {
     write(&ctx, SetPatch { clear: true, remove: Vec::new(), add }).await
 }
 
-/// Adds and lifts single opt-outs of a customer.
+/// Adds and removes individual opt-outs of a customer.
 pub async fn patch(ctx: Arc<RequestContext>) -> HandlerResult {
     let [add, remove] = read_lists::<PatchPreferences, 2>(&ctx, ["optOut", "optIn"])?;
     write(&ctx, SetPatch { clear: false, remove, add }).await
 }
 
-/// Lifts all opt-outs of a customer.
+/// Removes all opt-outs of a customer.
 pub async fn clear(ctx: Arc<RequestContext>) -> HandlerResult {
     let patch = ProfilePatch { opt_outs: SetPatch { clear: true, ..SetPatch::default() }, ..ProfilePatch::default() };
     patch_once(&ctx, &written_customer(&ctx)?, patch, || Ok(Value::Null)).await?;
@@ -98,7 +98,7 @@ async fn write(ctx: &RequestContext, opt_outs: SetPatch<OptOut>) -> HandlerResul
     Ok(describe(&found))
 }
 
-/// Responds with a profile's opt-outs. It omits those of deleted entities, so that the body is valid for a `PUT`.
+/// Responds with a profile's opt-outs. Omits opt-outs of deleted entities, so that the body is valid for a `PUT`.
 fn describe(found: &Found) -> Response {
     let interactions = found.profile.iter().flat_map(|profile| &profile.interactions);
     let stored = interactions.flat_map(|interactions| &interactions.opt_outs);
@@ -111,7 +111,7 @@ fn is_named(entry: &OptOutEntry<'_>) -> bool {
     entry.scope == "all" || entry.id.is_some()
 }
 
-/// Checks the body as a `T`, and resolves its lists `members`. Unknown names are reported together with all other faults.
+/// Validates the body as a `T`, and returns the opt-outs in each list named in `members`. Reports all faults at once.
 fn read_lists<T: Field, const N: usize>(ctx: &RequestContext, members: [&str; N]) -> Result<[Vec<OptOut>; N], Problem> {
     let (body, mut faults) = (ctx.json()?, Faults::new());
     T::read(&body, &mut faults);
@@ -148,7 +148,7 @@ fn resolve(catalog: &TenantCatalog, preference: &Preference, faults: &mut Faults
     }
 }
 
-/// Reads one line of an import of opt-outs. A line with `optedOut: false` changes nothing, because the file may be older than an opt-out.
+/// Parses one line of an opt-out import. `optedOut: false` changes nothing, because the file may predate an opt-out.
 pub fn read_line(catalog: &TenantCatalog, line: &Value, faults: &mut Faults) -> Option<(CustomerId, ProfilePatch)> {
     let OptOutLine { customer_id, scope, id, opted_out, exported_at, .. } = Field::read(line, faults)?;
     if exported_at.is_some_and(|text| parse_time(&text).is_none()) {

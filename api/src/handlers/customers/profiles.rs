@@ -48,7 +48,7 @@ pub(super) fn written_customer(ctx: &RequestContext) -> Result<CustomerId, Probl
     if is_placeholder(&customer.0) { Err(Problem::invalid("/path/customerId", PLACEHOLDER_ID)) } else { Ok(customer) }
 }
 
-/// Replaces the parts of a profile that the body has.
+/// Replaces a profile's attributes, segments or both, depending on which the body has.
 pub async fn put(ctx: Arc<RequestContext>) -> HandlerResult {
     let customer = written_customer(&ctx)?;
     let value = ctx.json()?;
@@ -67,7 +67,7 @@ pub async fn put(ctx: Arc<RequestContext>) -> HandlerResult {
     })
 }
 
-/// Builds a profile from a write alone, for when the stored profile cannot be read back.
+/// Builds a profile from only the written data, as a fallback if no stored profile is found after the write.
 fn alone(write: &ProfileWrite) -> ProfileView {
     let attributes = write.attributes.iter().flatten();
     ProfileView {
@@ -77,7 +77,7 @@ fn alone(write: &ProfileWrite) -> ProfileView {
     }
 }
 
-/// The response to a write whose profile cannot be read back: only the parts that the request had.
+/// The response to a profile write if the profile cannot be read afterward. It repeats the request's data.
 #[derive(schemars::JsonSchema, serde::Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Given<'a> {
@@ -118,7 +118,7 @@ fn profile_write(
     Ok(ProfileWrite { tenant: ctx.tenant().clone(), customer, attributes, segments })
 }
 
-/// Checks the sizes of what is written, and the customer's time zone.
+/// Validates the sizes of the attributes and segments, and the customer's time zone attribute.
 fn check_parts(ctx: &RequestContext, attributes: &[(String, Value)], segments: &[String], faults: &mut Faults) {
     if !are_values_storable(attributes) {
         faults.add_at("attributes", TOO_LARGE);
@@ -146,7 +146,7 @@ pub async fn patch(ctx: Arc<RequestContext>) -> HandlerResult {
     Ok(describe(&ctx, patch_and_read(&ctx, &customer, patch).await?))
 }
 
-/// Applies a patch once for each idempotency key. A retry must bring the same `body`.
+/// Applies a profile patch at most once per idempotency key. A retry must have the same `body`.
 pub(super) async fn patch_once(
     ctx: &RequestContext,
     customer: &CustomerId,
@@ -177,18 +177,18 @@ pub(super) async fn patch_and_read(
     })
 }
 
-/// The parts of a profile that a patch replaces whole, if it gives them.
+/// The parts of a profile that a patch replaces entirely instead of merging.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Replaces {
-    /// An import merges both attributes and segments.
+    /// Attributes and segments are both merged, as in a default import.
     Nothing,
-    /// A `PATCH` replaces the segments, because a merge patch replaces lists.
+    /// Only the segments are replaced, as in a `PATCH` request.
     Segments,
-    /// An import with `replace` replaces both attributes and segments.
+    /// Attributes and segments are both replaced, as in an import with `?replace`.
     Both,
 }
 
-/// Reads the body of a `PATCH`, or a line of an import.
+/// Parses a `PATCH` body or an import line. Returns its customer id, if any, and the profile patch.
 pub fn read_patch(
     ctx: &RequestContext,
     value: &Value,
@@ -236,7 +236,7 @@ pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
     Ok(describe(&ctx, found))
 }
 
-/// Deletes a profile with all its data. It is safe to repeat.
+/// Deletes a profile with all its data. The call is idempotent.
 pub async fn delete(ctx: Arc<RequestContext>) -> HandlerResult {
     ctx.handle().delete_profile(ctx.tenant(), &customer(&ctx)?, Call::until(ctx.deadline)).await?;
     Ok(no_content())

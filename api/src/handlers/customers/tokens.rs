@@ -12,7 +12,7 @@ use crate::response::json_ok;
 use crate::tokens::site::CustomerToken;
 use crate::wire::profile::NewCustomerToken;
 
-/// A token, which a page passes in place of the customer's id.
+/// A customer token, which a web page sends instead of the signed-in customer's id.
 #[derive(schemars::JsonSchema, serde::Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct IssuedCustomerToken {

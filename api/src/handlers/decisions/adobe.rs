@@ -27,7 +27,7 @@ use crate::wire::answer::Words;
 use crate::wire::resolve::for_activities;
 use crate::wire::value::{Json, Number, round_score};
 
-/// `POST /api/v1/adobe/decisions`.
+/// `POST /api/v1/adobe/decisions`: makes a decision, with the request and response formats of Adobe's decisioning API.
 pub async fn decisions(ctx: Arc<RequestContext>) -> HandlerResult {
     let value = ctx.json()?;
     let mut faults = Faults::new();

@@ -15,7 +15,7 @@ use crate::problem::Problem;
 use crate::tokens::idempotency;
 use crate::wire::batch::{BatchDecisions, Word};
 
-/// `POST /api/v1/batch-decisions`.
+/// `POST /api/v1/batch-decisions`: decides for many customers, and streams the results as NDJSON.
 pub async fn decide(ctx: Arc<RequestContext>) -> HandlerResult {
     let value = ctx.json()?;
     let place = ctx.app.fairness.admit_batch(ctx.tenant())?;

@@ -28,7 +28,7 @@ use crate::wire::value::Json;
 /// The customers of a batch and the request to make for each.
 pub(super) struct BatchSpec {
     ctx: Arc<RequestContext>,
-    /// The batch's id, which keeps its decisions apart from those of other batches.
+    /// The batch's id, from which the idempotency key of each decision is derived.
     id: String,
     segment: Option<Arc<str>>,
     include_visitors: bool,
@@ -42,7 +42,7 @@ pub(super) struct BatchSpec {
     most: Option<u64>,
 }
 
-/// The request to make for each customer: a member of the batch request's body.
+/// The decision request that a batch makes for each customer.
 pub(super) struct Wanted<'a> {
     /// The body of `recommend` or `decisions`, without `customerId`.
     pub(super) request: &'a Value,
@@ -108,7 +108,7 @@ impl BatchSpec {
         Ok(spec)
     }
 
-    /// Limits the batch to a repeatable, effectively random sample of `most` customers, and traces each decision.
+    /// Limits the batch to a deterministic pseudo-random sample of `most` customers, and traces each decision.
     pub(super) fn sampled(mut self, most: u64) -> Self {
         self.most = Some(most);
         self.request.insert(Arc::from("trace"), Value::Bool(true));
@@ -121,7 +121,7 @@ impl BatchSpec {
         Value::Map(Arc::new(body))
     }
 
-    /// Builds the call for one customer. It checks the caller's rights again, which may have been revoked.
+    /// Builds the request for one customer. Authorizes the caller again, because a key may be revoked during a batch.
     fn call(&self, customer: &CustomerId) -> Result<RequestContext, Problem> {
         let key = xxh3_128(format!("{}\0{}", self.id, customer.0).as_bytes());
         let key = HeaderValue::try_from(format!("batch-{key:032x}")).expect("it is hexadecimal");
@@ -194,11 +194,11 @@ async fn with_retries<T, F: Future<Output = T>>(attempt: impl Fn() -> F, is_temp
     attempt().await
 }
 
-/// The result for one customer, with the response body.
+/// The result of one customer's decision in a batch, with the response body.
 enum Fate {
     Decided(Bytes),
     Failed(Bytes),
-    /// No node answered, or the node accepted no more calls.
+    /// The decision failed temporarily, with status 429 or 503.
     Unavailable(Bytes),
     /// A failure that would repeat for every other customer, so the batch must end.
     Barred(Problem),
@@ -211,7 +211,7 @@ pub(super) struct Progress {
     pub(super) decided: u64,
     /// Number of customers whose decision failed.
     pub(super) failed: u64,
-    /// Fraction of the total work that has been started, from 0 to 1.
+    /// Fraction of the batch's work that has been started, from 0 to 1.
     pub(super) share: f64,
 }
 
@@ -230,7 +230,7 @@ pub(super) enum Step {
 /// A batch run in progress. Dropping it cancels the decisions in flight.
 pub(super) struct BatchRun {
     spec: Arc<BatchSpec>,
-    /// Cursors of the customer listings. Shards are listed in turn, so that none has more load than the others.
+    /// One cursor per shard for listing customers. Shards take turns, which spreads the load evenly.
     listings: VecDeque<Listing>,
     shards: usize,
     waiting: VecDeque<CustomerId>,
@@ -238,7 +238,7 @@ pub(super) struct BatchRun {
     begun: u64,
     decided: u64,
     failed: u64,
-    /// Number of consecutive customers whose decision failed because no node answered.
+    /// Number of consecutive customers whose decision failed with status 429 or 503.
     unavailable: u32,
     /// Number of customers between two progress reports.
     stride: u64,

@@ -22,18 +22,18 @@ use crate::wire::resolve;
 pub(super) struct EventAnswer {
     recorded: bool,
     duplicate: bool,
-    /// Present if a refund was counted before, or if nothing was left of its order.
+    /// True if a refund was already counted, or if its order was already fully refunded. Otherwise absent.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     repeat: bool,
-    /// Present if a refund asked for more than was left of its order. Only the rest counted.
+    /// True if a refund exceeded the order's remaining value, so that only the remainder counted. Otherwise absent.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     exceeds_order: bool,
-    /// Likely mistakes, such as an event type that no metric counts.
+    /// Warnings about likely mistakes, such as an event type that no metric counts.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<String>,
 }
 
-/// `POST /api/v1/events`.
+/// `POST /api/v1/events`: records a customer event for behavioral metrics.
 pub async fn event(ctx: Arc<RequestContext>) -> HandlerResult {
     let value = ctx.json()?;
     let body: Event = typed(&value)?;

@@ -12,20 +12,20 @@ use proffer_engine::value::{Members, Value};
 use crate::problem::Problem;
 use crate::wire::field::Name;
 
-/// The money that a body reports.
+/// The amount, currency, order id and refund id in the body of an outcome or event.
 pub(super) struct Reported<'a> {
-    /// The name of the value's member, the value, and its limit either side of 0.
+    /// The JSON member name of the amount, the amount, and its maximum absolute value.
     pub(super) value: (&'static str, Option<f64>, f64),
     pub(super) currency: Option<Currency>,
     pub(super) order_id: Option<&'a Name>,
     pub(super) refund_id: Option<&'a Name>,
-    /// The name of the body's free-form object, and its members. `orderId`, `refundId` and `currency` may stand there too.
+    /// The name and members of the body's free-form object, which may also hold `orderId`, `refundId` and `currency`.
     pub(super) details: (&'static str, Option<&'a Members>),
     /// True if a negative value is a refund even without an order or a currency.
     pub(super) is_money: bool,
 }
 
-/// Refuses a refund whose value is `null`. A gap in a table becomes `null`, and must not cancel an order as a missing value does.
+/// Refuses a refund with a `null` amount. An empty cell must not refund the whole order, as an omitted amount does.
 pub(super) fn refuse_null_refund(body: &Value, member: &str, order: Option<&OrderReport>) -> Result<(), Problem> {
     let is_null = body.as_map().and_then(|members| members.get(member)).is_some_and(Value::is_null);
     if is_null && order.is_some_and(|order| order.refund.is_some()) {
@@ -38,7 +38,7 @@ pub(super) fn refuse_null_refund(body: &Value, member: &str, order: Option<&Orde
 }
 
 impl Reported<'_> {
-    /// Returns the converted amount and the order. A refund without a `refundId` is identified by `idempotency_key`.
+    /// Returns the amount in the reporting currency, and the order. `idempotency_key` is the default id of a refund.
     pub(super) fn read(
         &self,
         settings: &Settings,

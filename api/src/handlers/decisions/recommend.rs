@@ -26,7 +26,7 @@ use crate::wire::answer::{Answer, Meta, RemovedList, Trace, Words, empty_reason}
 use crate::wire::recommend::Recommend;
 use crate::wire::resolve::{Slots, instant, resolve};
 
-/// The header that marks a response as a replay for its idempotency key. The body must stay identical to the first.
+/// The header that marks a response as a replay for an idempotency key. The body is the same as in the first response.
 pub(super) const REPLAYED: HeaderName = HeaderName::from_static("idempotent-replayed");
 
 /// The route of [`recommend`].
@@ -49,12 +49,12 @@ const fn deciding(route: Route) -> Route {
     route.query(&["explain", "debug", "trace"]).request(Takes::Whole(Recommend::shape)).response::<Answer<'static>>()
 }
 
-/// `POST /api/v1/recommend`.
+/// `POST /api/v1/recommend`: returns the best offers for a customer, and reserves units of their caps.
 pub fn recommend(ctx: Arc<RequestContext>) -> impl Future<Output = HandlerResult> {
     answer(ctx, Slots::Placements, false)
 }
 
-/// `POST /api/v1/decisions`.
+/// `POST /api/v1/decisions`: like [`recommend`], but fills the slots of activities.
 pub fn decisions(ctx: Arc<RequestContext>) -> impl Future<Output = HandlerResult> {
     answer(ctx, Slots::Activities, false)
 }
@@ -64,7 +64,7 @@ pub fn simulate(ctx: Arc<RequestContext>) -> impl Future<Output = HandlerResult>
     answer(ctx, Slots::Any, true)
 }
 
-/// Reads the request, has it decided and renders the answer.
+/// Parses a decision request, makes the decision, and builds the response.
 pub(super) async fn answer(ctx: Arc<RequestContext>, slots: Slots, dry_run: bool) -> HandlerResult {
     let value = ctx.json()?;
     let mut body = read(&value, slots, &ctx)?;
@@ -114,7 +114,7 @@ pub(super) async fn answer(ctx: Arc<RequestContext>, slots: Slots, dry_run: bool
     Ok(answer)
 }
 
-/// Parses the body. On failure it reports all faults, including unknown names in the parts that can be parsed.
+/// Parses a decision request. An error lists all faults, including unknown names in the members that did parse.
 pub(super) fn read(value: &Value, slots: Slots, ctx: &RequestContext) -> Result<Recommend, Problem> {
     let mut faults = match (typed(value), value.as_map()) {
         (Err(Problem::Invalid(faults)), Some(_)) => faults,
@@ -138,7 +138,7 @@ pub(super) fn read(value: &Value, slots: Slots, ctx: &RequestContext) -> Result<
     Err(Problem::Invalid(faults))
 }
 
-/// Returns the funnel of each slot as if it were requested alone, for `debug`.
+/// Returns each slot's funnel (offers left after each stage) for `debug`, from one dry run per slot.
 async fn slot_funnels(
     ctx: &RequestContext,
     body: &Recommend,

@@ -35,12 +35,12 @@ pub(super) struct RespondAnswer {
     late: bool,
     repeat: bool,
     over_cap: bool,
-    /// Present if a refund asked for more than was left of its order. Only the rest counted.
+    /// True if a refund exceeded the order's remaining value, so that only the remainder counted. Otherwise absent.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     exceeds_order: bool,
 }
 
-/// `POST /api/v1/respond`.
+/// `POST /api/v1/respond`: records an outcome of an offer, such as an impression or a click.
 pub async fn respond(ctx: Arc<RequestContext>) -> HandlerResult {
     let value = ctx.json()?;
     let body: Respond = typed(&value)?;
@@ -72,7 +72,7 @@ pub async fn respond(ctx: Arc<RequestContext>) -> HandlerResult {
     Ok(json_ok(&answer))
 }
 
-/// The offer, creative and place that an outcome is about.
+/// The offer, creative, channel and placement that an outcome refers to.
 #[derive(Clone, Copy)]
 struct Shown {
     proposition: Option<(DecisionId, u16)>,
@@ -155,11 +155,11 @@ fn outcome(
     })
 }
 
-/// Decodes a `recommendationId` of this customer. The decision may have been made under the customer id in the call,
-/// the current id, or an id that was merged into the current one.
+/// Verifies and decodes a customer's `recommendationId`. It may have been issued for the customer id in the request,
+/// for the profile's current id, or for any id that was merged into the profile.
 ///
 /// # Errors
-/// The id belongs to another customer, or has expired.
+/// The `recommendationId` belongs to another customer, or has expired.
 pub(super) async fn open(
     ctx: &RequestContext,
     pointer: &str,
@@ -202,7 +202,7 @@ fn find<K: TableKey, T>(table: &Table<K, T>, member: &str, name: Option<&Name>, 
     found
 }
 
-/// Finds the proposition of `token` that the body names by rank, offer or creative. It may be a withheld offer.
+/// Finds the proposed or withheld offer in `token` that the outcome names by rank, offer or creative.
 fn proposed(token: &Token, rank: Option<u16>, named: Named, faults: &mut Faults) -> Option<Shown> {
     let at = |rank: u16| token.propositions.get(usize::from(rank).checked_sub(1)?).map(|found| (rank, *found));
     let fits = |offer: OfferKey, creative: CreativeKey| {
@@ -253,7 +253,7 @@ fn proposed(token: &Token, rank: Option<u16>, named: Named, faults: &mut Faults)
     None
 }
 
-/// Resolves the offer of an outcome without a `recommendationId` from the catalog.
+/// Looks up an outcome's offer and creative in the catalog, for outcomes without a `recommendationId`.
 fn unproposed(catalog: &TenantCatalog, body: &Respond, named: Named, faults: &mut Faults) -> Option<Shown> {
     if body.rank.is_some() {
         faults.add_at("rank", "needs a recommendationId");
@@ -338,7 +338,7 @@ fn opt_out(catalog: &TenantCatalog, body: &Respond, shown: &Shown, faults: &mut 
     }
 }
 
-/// `POST /api/v1/release`.
+/// `POST /api/v1/release`: frees the cap units that a decision reserved for offers that were not shown.
 pub async fn release(ctx: Arc<RequestContext>) -> HandlerResult {
     let body: Release = typed(&ctx.json()?)?;
     let customer = CustomerId(body.customer_id.0.clone());

@@ -32,7 +32,7 @@ record! {
 #[derive(schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Replayed<'a> {
-    /// True if the replay gave the same bytes as the recorded decision.
+    /// True if the replayed decision is byte for byte the same as the recorded decision.
     pub same: bool,
     /// Id of the customer.
     pub customer_id: &'a str,
@@ -44,13 +44,13 @@ pub struct Replayed<'a> {
     offers: Vec<&'a str>,
     /// XXH3-128 hash of the recorded decision.
     pub recorded: String,
-    /// XXH3-128 of the replayed decision's bytes.
+    /// XXH3-128 hash of the replayed decision.
     pub replayed: String,
-    /// The first difference; null if there is none.
+    /// The first difference between the recorded and the replayed decision; null if they are the same.
     pub difference: Option<Difference>,
 }
 
-/// A place where a replayed decision differs from the recorded one.
+/// A value that differs between a replayed decision and the recorded decision.
 #[derive(schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 #[schemars(rename = "ReplayedDifference")]
 pub struct Difference {
@@ -106,7 +106,7 @@ pub async fn replay(ctx: Arc<RequestContext>) -> HandlerResult {
     Ok(json_ok(&answer))
 }
 
-/// A trace that a node keeps.
+/// A decision trace that a node holds in memory.
 #[derive(schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 #[schemars(rename = "KeptTrace")]
 #[serde(rename_all = "camelCase")]
@@ -115,11 +115,11 @@ pub struct Entry<'a> {
     customer_id: &'a str,
     decided_at: String,
     revision: u64,
-    /// The signed record, for `replay` and `what-if`.
+    /// The signed trace, which `POST /replay` and `POST /what-if` accept.
     pub trace: String,
 }
 
-/// A traced decision in brief. Names are those of the current catalog, and null for what was deleted since.
+/// A summary of a traced decision. Names come from the current catalog, and are null for deleted entities.
 #[derive(schemars::JsonSchema, serde::Serialize)]
 #[serde(rename_all = "camelCase")]
 struct ListedTrace<'a> {
@@ -127,7 +127,7 @@ struct ListedTrace<'a> {
     customer_id: &'a str,
     decided_at: String,
     revision: u64,
-    /// The node that decided, and keeps the trace.
+    /// The node that made the decision and holds the trace.
     node: NodeName,
     channel: Option<&'a str>,
     decision_flow_key: Option<&'a str>,
@@ -195,7 +195,7 @@ pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
     Ok(json_ok(&List { items, unreachable_nodes: unreachable.into_iter().map(NodeName).collect() }))
 }
 
-/// `GET /api/v1/traces/{id}`, from whichever node keeps it.
+/// `GET /api/v1/traces/{id}`: returns a trace from the node that holds it.
 pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
     let id = ctx.param("id");
     let answers = ctx.handle().find_trace(ctx.tenant(), id, ctx.deadline).await.answers;

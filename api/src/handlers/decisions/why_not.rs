@@ -53,7 +53,7 @@ pub struct WhyNot<'a> {
     decisions: Vec<Entry<'a>>,
     /// The first reason that keeps the offer from being proposed.
     removed: Option<RemovedEntry<'a>>,
-    /// The instant of the decision, in the tenant's time zone.
+    /// The time of the simulated decision, in the tenant's time zone.
     pub at: String,
     /// The explanation in plain sentences.
     pub summary: Vec<String>,
@@ -63,13 +63,13 @@ pub struct WhyNot<'a> {
     meta: FunnelEntry,
 }
 
-/// `GET /api/v1/why-not?customerId&offerId`.
+/// `GET /api/v1/why-not?customerId&offerId`: explains why a customer does or does not get an offer.
 pub async fn why_not(ctx: Arc<RequestContext>) -> HandlerResult {
     let request = body(&ctx).and_then(|body| Ok((resolve(&body, Slots::Any, &ctx.view).map_err(of_query)?, body)));
     answer(&ctx, request).await
 }
 
-/// `POST /api/v1/why-not?offerId`, with the body of a `simulate`.
+/// `POST /api/v1/why-not?offerId`: explains an offer's result for the `/simulate` request in the body.
 pub async fn why_not_for_body(ctx: Arc<RequestContext>) -> HandlerResult {
     let body = ctx.json().and_then(|value| recommend::read(&value, Slots::Any, &ctx));
     answer(&ctx, body.and_then(|body| Ok((resolve(&body, Slots::Any, &ctx.view)?, body)))).await
@@ -164,7 +164,7 @@ fn write(decided: &Decided, body: &Recommend, offer: OfferKey, warnings: Vec<Str
     json_ok(&answer)
 }
 
-/// Returns the reason why an offer is absent although no stage removed it.
+/// Returns the stage name and reason for an offer that was not proposed although no stage removed it.
 fn otherwise(decision: &Decision, body: Option<&Offer>, offer: OfferKey) -> (&'static str, &'static str) {
     let Some(body) = body else { return ("status", "the offer is gone") };
     let inactive = Some(EmptyReason::Inactive);
@@ -206,7 +206,7 @@ fn summary(decided: &Decided, customer: &str, offer: OfferKey, removed: Option<&
     sentences
 }
 
-/// Returns a reason as a sentence; `None` where `detail` says enough.
+/// Returns a sentence that explains why an offer was removed, or `None` if `detail` is explanation enough.
 fn because(catalog: &TenantCatalog, key: OfferKey, reason: RemovalReason, detail: &str) -> Option<String> {
     let offer = &catalog.offers().get(key)?.body;
     let cap = |cap| catalog.caps(key).iter().find(|known| known.cap == cap).map(describe_cap);

@@ -15,21 +15,21 @@ use crate::problem::Problem;
 use crate::response::json_ok;
 use crate::wire::value::Number;
 
-/// The value that `consistency` accepts.
+/// The only value that the query parameter `consistency` accepts.
 pub const LINEARIZABLE: &str = "linearizable";
 
 #[derive(schemars::JsonSchema, serde::Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Budget<'a> {
     offer_id: &'a str,
-    /// The current account of the first global cap. Absent if there is none.
+    /// The current period of the offer's first global cap. Absent if the offer has no global cap.
     #[serde(flatten)]
     first: Option<Account<'a>>,
-    /// One account for each global cap and open period.
+    /// The balance of each global cap in each open period.
     accounts: Vec<Account<'a>>,
 }
 
-/// One cap in one period: `pool + inFlight + free + reserved + spent = limit`.
+/// The balance of one cap in one period: `pool + inFlight + free + reserved + spent = limit`.
 #[derive(Clone, schemars::JsonSchema, serde::Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Account<'a> {
@@ -61,12 +61,12 @@ struct Shard {
     shard: u16,
     free: Number,
     reserved: Number,
-    /// The shard's spending, net of refunds. Negative if it refunded orders that a merge brought from another shard.
+    /// The shard's spending, net of refunds. It can be negative if a profile merge moved refunded orders to the shard.
     spent: Number,
     as_of: String,
 }
 
-/// `GET /api/v1/offers/{id}/budget?consistency=`.
+/// `GET /api/v1/offers/{id}/budget`: returns the balances of an offer's global caps.
 pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
     // Every shard is asked where it is led: what a read adds up lies between what was spent before it began and when it is answered, and a count that
     // only grows comes by each number on its way. So its `spent` is linearizable; money comes in larger pieces, and a rolling window or a refund lowers it.

@@ -29,8 +29,8 @@ pub struct Budgets<'a> {
     pub items: Vec<BudgetEntry<'a>>,
     /// The number of all paced and exhausted budgets of active offers.
     pub total: usize,
-    /// Yesterday's earnings as a share of the most that the paced budgets could have earned.
-    /// Null without a paced budget or a sampled decision.
+    /// Yesterday's total score, compared with the best total that the paced budgets allowed.
+    /// Null if there is no paced budget or no sampled decision.
     pub yesterday: Option<Certificate>,
     /// Nodes that did not answer. `yesterday` leaves out their decisions.
     pub unreachable_nodes: Vec<NodeName>,
@@ -47,13 +47,13 @@ pub struct BudgetEntry<'a> {
     pub key: &'a str,
     /// The unit of the amounts. Money is in currency units, and everything else is a count.
     unit: &'a str,
-    /// The amount that the period allows.
+    /// The cap's limit for the current period.
     pub limit: Number,
     /// The amount that is reserved or spent.
     pub used: Number,
-    /// The state of spending, compared with the plan.
+    /// The budget's spending, compared with its pacing plan.
     pub state: BudgetState,
-    /// The expected course of the budget. Absent if the budget is not paced.
+    /// The budget's projected spending. Absent if the budget is not paced.
     #[serde(flatten)]
     pub outlook: Option<Outlook>,
     /// The budget's state in one sentence.
@@ -82,26 +82,26 @@ impl BudgetState {
     }
 }
 
-/// The expected course of a paced budget.
+/// The projected spending of a paced budget.
 #[derive(Clone, schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 #[schemars(rename = "BudgetOutlook")]
 #[serde(rename_all = "camelCase")]
 pub struct Outlook {
     /// The pacing mode: `value` or `even`.
     pacing: Cow<'static, str>,
-    /// The amount that the plan allows by now.
+    /// The amount that the pacing plan allows to be spent by now.
     pub planned: Number,
     /// The score that one more unit of the budget would earn. Decisions subtract it from the offer's score.
     unit_worth: Number,
-    /// The time at which the last unit went, or goes at the recent pace. Null if some will be left over.
+    /// The time at which the budget ran out, or will run out at the recent pace. Null if units will be left over.
     lasts_until: Option<String>,
     /// The amount that will be left over at the recent pace.
     left_over: Number,
-    /// The end of the period, or of the offer's last open hour in it.
+    /// The end of the budget's period, or the end of the offer's last scheduled hour in the period.
     ends_at: String,
 }
 
-/// The pacing of one account, with its history.
+/// The pacing state and history of one cap in one period.
 #[derive(Clone, schemars::JsonSchema, serde::Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct AccountPacing {
@@ -110,7 +110,7 @@ pub(super) struct AccountPacing {
     used: Number,
     #[serde(flatten)]
     outlook: Outlook,
-    /// The totals at the start of the plan and after each hour, or each 168th of a period longer than a week. An edit begins the plan anew.
+    /// Used and planned totals since the last edit of the budget: hourly, or 168 steps for a period over a week.
     history: Vec<PacingPoint>,
 }
 
@@ -121,7 +121,7 @@ struct PacingPoint {
     planned: Number,
 }
 
-/// Yesterday's earnings, compared with the best possible use of the paced budgets. Amounts are sums of scores.
+/// Yesterday's total score, compared with the best total that the paced budgets allowed. All amounts are scores.
 #[derive(schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Certificate {
@@ -130,17 +130,17 @@ pub struct Certificate {
     samples: u64,
     earned: Number,
     at_most: Number,
-    /// Half the width of a 95 % interval around `atMost`.
+    /// The margin of error of `atMost`: half the width of its 95 % confidence interval.
     plus_minus: Number,
     /// The share of the best possible earnings that was reached: `earned / atMost`.
     share: Number,
     /// True if `atMost` is a loose bound, so that the true share may be much higher than `share`.
     at_least: bool,
-    /// The comparison in words.
+    /// A sentence that summarizes the comparison.
     pub summary: String,
 }
 
-/// Returns an amount of a cap as it is shown: money in currency units.
+/// Converts a cap's units for display: micro-units of money become currency units, and counts stay unchanged.
 pub(super) fn amount(cap: &CapDefinition, units: u64) -> Number {
     Number(if cap.origin == CapOrigin::BudgetDaily { units as f64 / 1e6 } else { units as f64 })
 }
@@ -165,7 +165,7 @@ impl Outlook {
 }
 
 impl AccountPacing {
-    /// Describes an account's pacing. Returns `None` unless its period has begun and the offer runs in it.
+    /// Describes a cap's pacing. Returns `None` unless the period has begun and the offer is scheduled in it.
     pub(super) fn new(cap: &CapDefinition, pacer: &Pacer, now: Timestamp) -> Option<Self> {
         let point = |(at, used)| PacingPoint {
             at: iso(at),
@@ -182,7 +182,7 @@ impl AccountPacing {
     }
 }
 
-/// `GET /api/v1/budgets?limit=`. O(offers + accounts · log).
+/// `GET /api/v1/budgets`: lists the paced and the exhausted budgets, worst first. O(offers + accounts · log).
 pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
     let (limit, now, view) = (limit(&ctx)?, ctx.now(), &*ctx.view);
     let (days, accounts) = tokio::join!(

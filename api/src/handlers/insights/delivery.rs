@@ -51,7 +51,7 @@ struct DeliveryWindow {
     proposed: u64,
     /// The reasons why the other decisions did not propose the offer, most frequent first.
     reasons: Vec<DeliveryReason>,
-    /// The propositions in each bucket of time, oldest first. The last bucket is not over.
+    /// The number of propositions in each time bucket, oldest first. The last bucket is still incomplete.
     series: Vec<DeliveryBucket>,
 }
 
@@ -78,7 +78,7 @@ struct DeliveryBucket {
     proposed: u64,
 }
 
-/// `GET /api/v1/offers/{id}/delivery`.
+/// `GET /api/v1/offers/{id}/delivery`: reports how often an offer was proposed, and why it was left out.
 pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
     let (catalog, now) = (&*ctx.view.catalog, ctx.now());
     let offer = in_path(&ctx, catalog.offers(), "offer")?;
@@ -144,14 +144,14 @@ fn describe(
     }
 }
 
-/// Adds up the decision counts of the selected results of an offer.
+/// Sums an offer's decision counts over the results (proposed, removed and so on) that `wanted` selects.
 pub(super) fn sum(counts: &[((OfferKey, Fate), Count)], wanted: impl Fn(Fate) -> bool) -> Count {
     let mut sum = Count::default();
     counts.iter().filter(|((_, fate), _)| wanted(*fate)).for_each(|(_, count)| sum += *count);
     sum
 }
 
-/// Returns false if the offer was not active, out of its schedule or excluded.
+/// Returns false if the offer was inactive, outside its schedule, or under an emergency exclusion.
 pub(super) fn is_running(fate: Fate) -> bool {
     !matches!(fate, Fate::Removed(RemovalReason::Status | RemovalReason::Schedule | RemovalReason::EmergencyExcluded))
 }
@@ -161,7 +161,7 @@ fn is_candidate(fate: Fate) -> bool {
     is_running(fate) && !matches!(fate, Fate::Removed(RemovalReason::Inventory | RemovalReason::Creative))
 }
 
-/// Puts one offer's counts into words, most frequent first.
+/// Returns the reasons why an offer was not proposed, with their counts, most frequent first.
 pub(super) fn reasons(catalog: &TenantCatalog, counts: &[((OfferKey, Fate), Count)]) -> Vec<DeliveryReason> {
     let (words, total) = (Words { catalog, compact: false }, sum(counts, |_| true));
     let describe = |&((offer, fate), count): &((OfferKey, Fate), Count)| {

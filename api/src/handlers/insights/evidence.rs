@@ -16,7 +16,7 @@ pub(super) struct EvidencePeriods<'a> {
     items: Vec<EvidencePeriod<'a>>,
 }
 
-/// The evidence of one source on one day. Older days are joined by month.
+/// The impressions and positive outcomes from one source on one day. Older days are combined by month.
 #[derive(schemars::JsonSchema, serde::Serialize)]
 #[serde(rename_all = "camelCase")]
 struct EvidencePeriod<'a> {
@@ -28,15 +28,15 @@ struct EvidencePeriod<'a> {
     anonymous: bool,
     /// The site of anonymous evidence; null if the site was deleted.
     site_id: Option<&'a str>,
-    /// The weight with which the period counts, from 0 to 1. It is 0 for a dropped period.
+    /// The period's weight in learning, from 0 to 1. The weight of a dropped period is 0.
     weight: Number,
-    /// Shown propositions, before weighting.
+    /// Number of shown propositions, before weighting.
     shown: u64,
-    /// Shown propositions with a positive outcome, before weighting.
+    /// Number of shown propositions with a positive outcome, before weighting.
     positive: u64,
 }
 
-/// `GET /api/v1/evidence?offerId`.
+/// `GET /api/v1/evidence?offerId`: lists the impressions and positive outcomes for learning, by source and day.
 pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
     let catalog = &*ctx.view.catalog;
     let offer = offer_in_query(&ctx, "offerId")?;

@@ -46,16 +46,16 @@ const BY_MODEL: &str = "only treated customers are compared, and only those whom
 const BY_MODEL_AND_OFFER: &str = "the models propose different offers: who began with this one are others with each";
 /// Maximum number of phases that the note on a changed holdout share names.
 const PHASES_NAMED: usize = 5;
-/// Number of phases that a response lists. The statistics use all.
+/// Maximum number of phases that a response lists. The statistics use all phases.
 const PHASES_LISTED: usize = 100;
 
 #[derive(schemars::JsonSchema, serde::Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Results<'a> {
     experiment_key: &'a str,
-    /// The flows that run the experiment, or are published with it turned off.
+    /// The flows whose published version has the experiment, enabled or not.
     flows: Vec<Flow<'a>>,
-    /// Limits the results to customers who were enrolled with this offer. Null means any offer.
+    /// The offer filter: only customers who were enrolled with this offer are counted. Null means any offer.
     offer_id: Option<&'a str>,
     /// The outcome that counts as a conversion. Null means any positive outcome.
     outcome: Option<&'a str>,
@@ -67,8 +67,8 @@ pub(super) struct Results<'a> {
     unreachable_shards: Vec<u16>,
     /// The results of both arms. Counts are totals. Rates and averages weight the phases equally in both arms.
     arms: Arms,
-    /// The last 100 phases, oldest first: one for each share under which customers were enrolled. A current share
-    /// without customers comes last.
+    /// The last 100 phases, oldest first. Each holdout or challenger percentage has its own phase. A current
+    /// percentage without enrolled customers comes last.
     phases: Vec<PhaseResult>,
     lift: Lift,
     test: Option<Test>,
@@ -95,13 +95,13 @@ struct Flow<'a> {
 #[schemars(rename = "ExperimentPhase")]
 #[serde(rename_all = "camelCase")]
 struct PhaseResult {
-    /// The holdout's share, or with `model` the challenger's, from 0 to 100.
+    /// The phase's holdout percentage, from 0 to 100. With `model`, the challenger's percentage.
     percent: Number,
     /// The time of the phase's first enrollment. Null if the phase has no customers.
     first_enrolled_at: Option<String>,
     /// The time of the phase's last enrollment. Null if the phase has no customers.
     last_enrolled_at: Option<String>,
-    /// The phase's part in the overall result, from 0 to 1. It is 0 while an arm is empty.
+    /// The phase's weight in the overall result, from 0 to 1. The weight is 0 while an arm has no customers.
     weight: Number,
     arms: Arms,
 }
@@ -179,7 +179,7 @@ struct Difference {
     degrees_of_freedom: Option<Number>,
 }
 
-/// The query's selection of an experiment's results.
+/// The filters that a request applies to an experiment's results.
 #[derive(Default)]
 struct Wanted<'a> {
     offer: Option<&'a str>,
@@ -221,7 +221,7 @@ pub async fn results(ctx: Arc<RequestContext>) -> HandlerResult {
     Ok(json_ok(&answer(key, wanted, flows, &report)))
 }
 
-/// Returns the problem for an experiment that no flow was published with and in which no customer is found.
+/// Returns an error if the experiment is unknown: no flow was published with it, and no customer is enrolled.
 fn missing(is_known: bool, key: &str, report: &ExperimentReport) -> Option<Problem> {
     if is_known || !report.tally.0.is_empty() {
         return None;
@@ -266,7 +266,7 @@ fn split_by<'a>(catalog: &'a TenantCatalog, key: &str) -> Result<(Contest, Split
     Ok((contest, Split { key, challenger, champion, percent: Number(percent) }))
 }
 
-/// Returns true if any version of any flow has the experiment, and the flows whose version in force has it.
+/// Returns a flag that is true if any flow version ever had the experiment, and the flows that have it now.
 fn flows_of<'a>(catalog: &'a TenantCatalog, key: &str) -> (bool, Vec<Flow<'a>>) {
     let (mut is_known, mut found) = (key == GLOBAL_HOLDOUT && catalog.settings().global_holdout.is_some(), Vec::new());
     for row in catalog.flows().iter() {
@@ -343,7 +343,7 @@ fn answer<'a>(
     }
 }
 
-/// Returns the phases in the order of their first enrollment. If there are any, the `current` shares without customers follow.
+/// Returns the phases by time of first enrollment, followed by the `current` phases that have no customers yet.
 fn phases(report: &ExperimentReport, current: &BTreeSet<Phase>, by_model: bool) -> Vec<PhaseResult> {
     let known = &report.tally.0;
     let total: f64 = known.values().map(|tally| tally.arms.weight()).sum();
@@ -363,7 +363,7 @@ fn phases(report: &ExperimentReport, current: &BTreeSet<Phase>, by_model: bool) 
     results.collect()
 }
 
-/// Returns the note that names the latest changes of `share`; `None` if there is only one phase.
+/// Returns a note that lists the latest changes of the holdout or challenger share; `None` if it never changed.
 fn note_on_phases(share: &str, phases: &[PhaseResult]) -> Option<String> {
     let earlier = phases.len().saturating_sub(PHASES_NAMED);
     let named = phases[earlier..].iter().map(|phase| match (&phase.first_enrolled_at, &phase.last_enrolled_at) {

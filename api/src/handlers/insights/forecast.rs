@@ -13,9 +13,9 @@ use proffer_engine::time::{DAY_MS, Span, Timestamp};
 use super::budgets::amount;
 use crate::wire::value::Number;
 
-/// A budget ends early if it lasts for less than this share of its time, and late if less than this share of it is spent by then.
+/// A budget is early if it lasts less than this fraction of its period, and late below this fraction of even spending.
 const ON_PACE: f64 = 0.8;
-/// A budget's pace is judged only after this share of its time or its amount is used.
+/// Minimum fraction of a budget's period or amount that must be used before its pace is judged.
 const EVIDENT: f64 = 0.05;
 /// Minimum number of counted events for predicting when a budget runs out.
 const EVENTS_MIN: u64 = 10;
@@ -25,15 +25,15 @@ const EVENTS_MIN: u64 = 10;
 #[serde(rename_all = "camelCase")]
 pub(super) struct Forecast {
     key: String,
-    /// The event that the cap counts, or `money`.
+    /// The unit of the amounts: `money`, or the event that the cap counts.
     unit: String,
     limit: Number,
     spent: Number,
-    /// The latest of the period's start, the offer's start date and its creation.
+    /// The budget's start: the latest of the period's start, the offer's start date and the offer's creation time.
     from: String,
-    /// The end of the period or of the offer, if there is one.
+    /// The end of the period or the offer's end date, whichever is earlier. Null if there is neither.
     until: Option<String>,
-    /// The time at which the limit is reached at the average pace since `from`. For a paced budget, at the recent pace.
+    /// The predicted time at which the budget runs out: at the recent pace if it is paced, else at the average pace.
     runs_out_at: Option<String>,
     pub(super) pace: Pace,
 }
@@ -103,19 +103,19 @@ pub(super) fn forecasts(
     view.catalog.caps(offer.key).iter().filter_map(forecast).collect()
 }
 
-/// The state of a budget. Amounts are units, or micro-units of money.
+/// The spending progress of a budget. Amounts are counts, or micro-units of money.
 #[derive(Clone, Copy)]
 struct Progress {
     span: Span,
-    /// The offer's last change. It may have been activated, or got this budget, as late as that.
+    /// Time of the offer's last change, which is the latest time at which the budget can have started.
     changed_at: Timestamp,
     /// False if the average pace is misleading, as on the first day of an offer that runs only in the morning.
     has_average: bool,
-    /// True if the budget is meant to be used up. A daily limit that is not reached is no trouble.
+    /// True for a lifetime budget, which is meant to be used up. Not reaching a periodic limit is no problem.
     is_goal: bool,
     limit: u64,
     spent: u64,
-    /// The amount of one event, at least 1.
+    /// The amount that one counted event uses, at least 1.
     cost: u64,
 }
 
@@ -124,7 +124,7 @@ impl Progress {
         self.spent.saturating_add(self.cost) > self.limit
     }
 
-    /// Returns the share of the time from `start` to the end that has passed at `at`. It is about 0 for a budget without an end.
+    /// Returns the fraction of the time from `start` to the budget's end that has passed at `at`; about 0 if endless.
     fn share_of_time(&self, start: Timestamp, at: Timestamp) -> f64 {
         at.since_ms(start) as f64 / self.span.until.since_ms(start) as f64
     }
@@ -137,8 +137,8 @@ impl Progress {
         (is_running && is_predictable).then(|| self.span.from.plus_ms(lasts_ms as i64))
     }
 
-    /// Judges a budget's pace. Its true start lies between `span.from` and `changed_at`, so it is early or late only if
-    /// that holds for every such start.
+    /// Classifies a budget's pace. The budget started between `span.from` and `changed_at`, so it counts as early or
+    /// late only if that is true for every start time in this range.
     fn pace(&self, now: Timestamp) -> Pace {
         let (used, runs_out_at) = (self.spent as f64 / self.limit as f64, self.runs_out_at(now));
         let is_early = |at: Timestamp| match self.span.until {

@@ -21,7 +21,7 @@ use crate::wire::value::Number;
 #[serde(rename_all = "camelCase")]
 pub(super) struct Answer<'a> {
     model_id: &'a str,
-    /// Number of new offer groups that can still be counted, across all of the tenant's learners.
+    /// Number of further combinations of offer and customer group that the tenant's online learners can track.
     room_left: usize,
     /// Number of impressions, summed over all offers.
     shown: u64,
@@ -44,13 +44,13 @@ struct OfOffer<'a> {
     groups: Vec<OfGroup>,
 }
 
-/// The weights that the model adds to the log-odds of the offer's `propensity`. A calibrated model instead adds
-/// `everybody` to the log-odds of its own prediction.
+/// The weights that an online learner adds to the log-odds of the offer's `propensity`. A calibrated model adds only
+/// the weight `everybody`, to the log-odds of its own prediction.
 #[derive(schemars::JsonSchema, serde::Serialize)]
 #[schemars(rename = "LearnedWeights")]
 struct Weights {
     everybody: Number,
-    /// Weights by feature: one for each bin, and a last one for customers in no bin.
+    /// The weights of each feature: one per bin, and a last weight for customers whose value is in no bin.
     features: Vec<Vec<Number>>,
 }
 
@@ -70,7 +70,7 @@ fn sum(counted: &[(Reception, Tally)]) -> Tally {
     })
 }
 
-/// `GET /api/v1/algorithm-models/{id}/learned?offerId&limit&cursor`.
+/// `GET /api/v1/algorithm-models/{id}/learned`: returns a model's learned weights for a page of offers.
 pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
     let page = Page::read(&ctx)?;
     let catalog = &*ctx.view.catalog;

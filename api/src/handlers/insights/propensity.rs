@@ -17,16 +17,16 @@ pub(super) struct Estimate<'a> {
     offer_id: &'a str,
     propensity: Number,
     propensity_source: &'static str,
-    /// The evidence of the offer itself.
+    /// The impressions and positive outcomes of the offer.
     offer: Evidence,
-    /// The evidence of the offer's category, if the offer has one.
+    /// The impressions and positive outcomes of the offer's category. Absent if the offer has no category.
     #[serde(skip_serializing_if = "Option::is_none")]
     category: Option<Evidence>,
-    /// The evidence of all offers together.
+    /// The impressions and positive outcomes of all offers together.
     global: Evidence,
 }
 
-/// The number of propositions that were shown, and the number of those with a positive outcome.
+/// The number of shown propositions, and the number of shown propositions with a positive outcome.
 #[derive(schemars::JsonSchema, serde::Serialize)]
 struct Evidence {
     shown: u64,
@@ -39,7 +39,7 @@ impl From<Tally> for Evidence {
     }
 }
 
-/// `GET /api/v1/offers/{id}/propensity`.
+/// `GET /api/v1/offers/{id}/propensity`: returns an offer's estimated rate of positive outcomes.
 pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
     let catalog = &ctx.view.catalog;
     let offer = in_path(&ctx, catalog.offers(), "offer")?;

@@ -10,9 +10,9 @@ use crate::response::json_ok;
 
 #[derive(schemars::JsonSchema, serde::Serialize)]
 pub(super) struct FoundOffers<'a> {
-    /// The first `limit` matches: those with exactly this id or name, then active offers, then the others, each newest first.
+    /// The first `limit` matches: exact matches, then active offers, then all others. Each group is newest first.
     items: Vec<FoundOffer<'a>>,
-    /// The number of all matches.
+    /// The total number of matching offers.
     total: usize,
 }
 
@@ -25,7 +25,7 @@ struct FoundOffer<'a> {
     emergency_excluded: bool,
 }
 
-/// `GET /api/v1/offer-search?text&excluded&limit`. O(offers · log).
+/// `GET /api/v1/offer-search`: finds offers by id or by a part of their name. O(offers · log).
 pub async fn offers(ctx: Arc<RequestContext>) -> HandlerResult {
     let (limit, only_excluded) = (limit(&ctx)?, ctx.query.flag("excluded")?);
     let text = ctx.query.get("text").unwrap_or_default().trim();

@@ -27,7 +27,7 @@ pub(super) struct Troubles<'a> {
     items: Vec<Trouble<'a>>,
     /// The total number of delivery problems.
     total: usize,
-    /// Nodes that did not answer. While there is one, no offer counts as never proposed.
+    /// Nodes that did not answer. Unless this list is empty, no offer is reported as never proposed.
     unreachable_nodes: Vec<NodeName>,
 }
 
@@ -39,7 +39,7 @@ struct Trouble<'a> {
     offer_name: &'a str,
     /// The affected budget, if the problem concerns one.
     budget: Option<Forecast>,
-    /// The most frequent reason of the last day, for an offer that no decision proposed.
+    /// For an offer that was never proposed: the most frequent reason in the last day.
     reason: Option<DeliveryReason>,
 }
 
@@ -54,7 +54,7 @@ enum TroubleKind {
     NeverChosen,
 }
 
-/// `GET /api/v1/troubles?limit=`. O(offers · log).
+/// `GET /api/v1/troubles`: lists the delivery problems of active offers. O(offers · log).
 pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
     let (limit, now) = (limit(&ctx)?, ctx.now());
     let query = DeliveryQuery { tenant: ctx.tenant().clone(), now, offer: None };
@@ -84,7 +84,7 @@ pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
     Ok(json_ok(&Troubles { items: items.collect(), total, unreachable_nodes }))
 }
 
-/// Returns the troubles of an active offer. A stopped offer has no others.
+/// Returns the delivery problems of an active offer. An offer under an emergency exclusion has only `Stopped`.
 fn troubles_of(
     view: &TenantView,
     offer: &Entity<OfferKey, Offer>,

@@ -23,7 +23,7 @@ pub(super) struct Answer<'a> {
     outcome: &'a str,
     /// Minimum number of customers that each arm of an offer or stratum needs for an estimate.
     least_customers: u64,
-    /// Number of new offer strata that can still be counted, across all of the tenant's models.
+    /// Number of further combinations of offer and customer stratum that the tenant's uplift models can track.
     room_left: usize,
     /// The estimate over all offers. A customer who was proposed several offers counts once for each.
     overall: Estimate,
@@ -73,8 +73,8 @@ struct Ends {
 struct Arm {
     customers: u64,
     converted: u64,
-    /// The arm's conversion rate, weighted so that both arms have the same mix of holdout shares. With only one share,
-    /// it is `converted` / `customers`.
+    /// The arm's conversion rate, weighted so that both arms have the same mix of holdout percentages. If the
+    /// percentage never changed, the rate is `converted` / `customers`.
     rate: Option<Number>,
 }
 
@@ -85,7 +85,7 @@ impl From<Cohort> for Arm {
 }
 
 impl Estimate {
-    /// Creates an estimate. `mean` is the overall rate among customers from whom offers are withheld.
+    /// Creates an uplift estimate. `mean` is the overall conversion rate of the control arm.
     fn new(effect: Option<Effect>, cohorts: Cohorts, mean: Option<f64>) -> Self {
         let control = cohorts.control.rate().or(mean).unwrap_or(0.0);
         Estimate {
@@ -127,7 +127,7 @@ fn bins_of(model: &UpliftModel, stratum: u8) -> Vec<Option<usize>> {
     bins.collect()
 }
 
-/// `GET /api/v1/algorithm-models/{id}/uplift?offerId&limit&cursor`.
+/// `GET /api/v1/algorithm-models/{id}/uplift`: returns a model's uplift estimates for a page of offers.
 pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
     let page = Page::read(&ctx)?;
     let catalog = &*ctx.view.catalog;

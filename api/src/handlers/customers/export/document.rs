@@ -11,14 +11,14 @@ use crate::wire::value::Number;
 pub(in crate::handlers::customers) struct Export<'a> {
     pub(super) customer_id: &'a str,
     pub(super) exported_at: String,
-    /// The last recorded visit of a visitor. A customer has none.
+    /// Time of the last recorded visit of a site's anonymous visitor. Absent for a known customer.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) last_visit_at: Option<String>,
     pub(super) attributes: Values<'a>,
     pub(super) segments: &'a [Arc<str>],
     pub(super) rows: Rows<'a>,
     pub(super) opt_outs: Vec<OptOutEntry<'a>>,
-    /// Lifetime exposure counts, as contact policies use them.
+    /// Lifetime impression counts per channel, per category and overall, as contact policies use them.
     pub(super) contact_counts: Vec<Count<'a>>,
     pub(super) exposures: Vec<Shown<'a>>,
     /// Older exposures, of which only counts are kept.
@@ -34,22 +34,22 @@ pub(in crate::handlers::customers) struct Export<'a> {
     pub(super) idempotency_keys: Vec<Key<'a>>,
     /// Current values of the behavioral metrics.
     pub(super) metrics: Metrics<'a>,
-    /// The series from which the metrics are computed.
+    /// The stored aggregates from which the behavioral metrics are computed.
     pub(super) metric_series: Vec<SeriesEntry<'a>>,
     pub(super) experiments: Vec<Experiment<'a>>,
-    /// Offers that were proposed under a `pageKey`.
+    /// Offers that were proposed in requests with a `pageKey`.
     pub(super) page_offers: Vec<Mark<'a>>,
-    /// The orders that were counted, with their refunds.
+    /// The customer's recorded orders, with their refunds.
     pub(super) orders: Vec<Order>,
     /// The customer's earlier ids that still determine experiment arms and creative variants.
     pub(super) bucketing_ids: Vec<&'a str>,
-    /// Other ids of the same person.
+    /// The customer ids that were merged into this profile.
     pub(super) merged: Vec<Merged<'a>>,
-    /// The traces that this node keeps, newest first.
+    /// The stored traces of the customer's decisions, newest first.
     pub(super) traces: Vec<TraceEntry<'a>>,
 }
 
-/// The ids of the offer, creative and place that an entry is about. Members that do not apply are omitted.
+/// Ids of the offer, creative, channel, placement and category of an exported entry. Unused members are omitted.
 #[derive(Default, schemars::JsonSchema, serde::Serialize)]
 #[schemars(rename = "ExportedThing")]
 #[serde(rename_all = "camelCase")]
@@ -87,7 +87,7 @@ pub(super) struct Count<'a> {
     pub(super) times: u64,
 }
 
-/// The scope and id of what is counted, such as a channel or a category.
+/// The entity whose impressions are counted, such as a channel or a category.
 #[derive(schemars::JsonSchema, serde::Serialize)]
 pub(super) struct Of<'a> {
     pub(super) scope: &'static str,
@@ -99,7 +99,7 @@ pub(super) struct Of<'a> {
 pub(super) struct Earlier<'a> {
     pub(super) until: String,
     pub(super) counts: Vec<Count<'a>>,
-    /// Upper bound of the exposure count of anything that `counts` does not list.
+    /// Upper bound of the exposure count of any entity that `counts` does not list.
     pub(super) others_at_most: u32,
 }
 
@@ -114,7 +114,7 @@ pub(super) struct Outcome<'a> {
     pub(super) thing: Thing<'a>,
     /// The outcome's value in the reporting currency. A refund is negative.
     pub(super) conversion_value: Option<Number>,
-    /// The amount as it was sent, if its currency is known.
+    /// The reported amount before currency conversion. Absent if its currency is unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) original: Option<Original>,
     pub(super) over_cap: bool,
@@ -206,7 +206,7 @@ pub(super) struct Key<'a> {
     /// XXH3-64 hash of the request body.
     pub(super) body_hash: String,
     pub(super) until: String,
-    /// The offers that a retry of the decision is answered with.
+    /// Ids of the offers that a retry with this idempotency key returns.
     pub(super) offer_ids: Vec<Option<&'a str>>,
 }
 
@@ -241,7 +241,7 @@ pub(super) struct Experiment<'a> {
     pub(super) experiment_key: Option<&'a str>,
     pub(super) arm: &'static str,
     pub(super) moved: bool,
-    /// The holdout share at enrollment, from 0 to 100.
+    /// The experiment's holdout percentage when the customer was enrolled, from 0 to 100.
     pub(super) holdout_percent: Number,
     /// The `champion_challenger` models that scored the customer at enrollment.
     pub(super) models: Vec<Side<'a>>,
@@ -260,7 +260,7 @@ pub(super) struct Side<'a> {
     /// The customer's arm: `champion` or `challenger`.
     pub(super) arm: &'static str,
     pub(super) moved: bool,
-    /// The challenger's share at enrollment, from 0 to 100.
+    /// The challenger model's percentage of customers when the customer was enrolled, from 0 to 100.
     pub(super) percent: Number,
 }
 
@@ -294,7 +294,7 @@ pub(super) struct TraceEntry<'a> {
     pub(super) id: &'a str,
     pub(super) decided_at: String,
     pub(super) revision: u64,
-    /// The signed trace. Null if the export has no room for it; use `GET /traces/{id}` then.
+    /// The signed trace. Null if it exceeds the export's size limit; fetch it with `GET /traces/{id}` instead.
     pub(super) trace: Option<String>,
 }
 
@@ -313,11 +313,11 @@ pub(super) struct Order {
     pub(super) hash: String,
     /// The order's value in the reporting currency, before refunds.
     pub(super) value: Option<Number>,
-    /// The amount as it was sent, if its currency is known.
+    /// The reported amount before currency conversion. Absent if its currency is unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) original: Option<Original>,
     pub(super) refunds: Vec<Refund>,
-    /// The end of the time in which the order can be refunded.
+    /// The deadline for refunding the order.
     pub(super) until: String,
 }
 
@@ -327,7 +327,7 @@ pub(super) struct Refund {
     /// A hash of the `refundId`, or of the idempotency key.
     pub(super) hash: String,
     pub(super) at: String,
-    /// The requested amount, in the order's own currency.
+    /// The requested refund amount, in the order's original currency.
     pub(super) amount: Number,
 }
 

@@ -35,7 +35,7 @@ use crate::response::json_ok;
 use crate::tokens::traces::seal;
 use crate::wire::value::Number;
 
-/// `GET /api/v1/profiles/{customerId}/export`.
+/// `GET /api/v1/profiles/{customerId}/export`: returns all stored data about a customer.
 pub async fn export(ctx: Arc<RequestContext>) -> HandlerResult {
     let found = ctx.handle().find_profile(ctx.tenant(), &customer(&ctx)?, ctx.deadline).await?;
     let traces = ctx.handle().traces_of(&found, ctx.deadline).await?;
@@ -55,7 +55,7 @@ pub async fn export(ctx: Arc<RequestContext>) -> HandlerResult {
     Ok(json_ok(&describe(&names, &customer.0, &profile, traces.collect(), ctx.now())))
 }
 
-/// Resolves the keys in a profile to what they stand for.
+/// Resolves the numeric keys in a profile to the ids and names of catalog entities.
 struct Names<'a> {
     catalog: &'a TenantCatalog,
     caps: BTreeMap<CapKey, (&'a str, &'a CapDefinition)>,

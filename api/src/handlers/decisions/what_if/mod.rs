@@ -36,7 +36,7 @@ record! {
         pub profiles: Option<Sample> => "profiles" = None,
         /// The changes to simulate, in this order.
         pub changes: Vec<Change> => "changes" = Vec::new(),
-        /// Key of the flow to use with the changes, whichever flow the original request named.
+        /// Key of the flow that decides under the changes. It overrides the flow of the original requests.
         pub decision_flow_key: Option<Name> => "decisionFlowKey" = None,
     }
 }
@@ -57,7 +57,7 @@ record! {
     }
 }
 
-/// `POST /api/v1/what-if`.
+/// `POST /api/v1/what-if`: compares decisions with and without changes to the catalog.
 pub async fn what_if(ctx: Arc<RequestContext>) -> HandlerResult {
     let body: WhatIf = typed(&ctx.json()?)?;
     let ops = read_changes(&ctx.view.catalog, &body.changes)?;

@@ -63,7 +63,7 @@ struct Moved {
     after: u64,
 }
 
-/// The consumption of a global cap, named as in `GET /offers/{id}/budget`.
+/// The usage of a global cap before and after the changes. `key` is the same as in `GET /offers/{id}/budget`.
 #[derive(schemars::JsonSchema, serde::Serialize)]
 #[serde(rename_all = "camelCase")]
 struct CapMoved {
@@ -75,7 +75,7 @@ struct CapMoved {
 }
 
 impl Report {
-    /// Builds the report for `found`, with names from both catalogs. O(offers that are proposed).
+    /// Builds the report of a comparison, with ids from the catalogs before and after the changes. O(proposed offers).
     pub(super) fn new(found: &Comparison, before: &TenantCatalog, after: &TenantCatalog) -> Self {
         let keys: BTreeSet<OfferKey> = found.before.offers.keys().chain(found.after.offers.keys()).copied().collect();
         let times = |totals: &Totals, key: OfferKey| totals.offers.get(&key).copied().unwrap_or(0);
@@ -107,7 +107,7 @@ impl CapMoved {
     }
 }
 
-/// Returns the offer's global caps that the decisions consume, by their stable keys.
+/// Returns the usage of each of the offer's global caps before and after the changes, matched by cap key.
 fn caps_of(offer: OfferKey, id: &str, sides: [(&TenantCatalog, &Totals); 2]) -> Vec<CapMoved> {
     let mut taken: BTreeMap<&str, (&'static str, [f64; 2])> = BTreeMap::new();
     for (side, (catalog, totals)) in sides.into_iter().enumerate() {

@@ -39,7 +39,7 @@ record! {
 }
 
 impl Sample {
-    /// Validates the sample, whose limit may be at most `most`, and returns the batch that draws it.
+    /// Validates the sample against the maximum size `most`, and returns the batch of dry runs that draws it.
     pub(super) fn spec(&self, ctx: &RequestContext, most: u32) -> Result<BatchSpec, Problem> {
         if !(1..=most).contains(&self.limit) {
             let message = format!("must be from 1 to {most}");
@@ -87,7 +87,7 @@ pub(in crate::handlers::decisions) fn line_schema(generator: &mut SchemaGenerato
 #[derive(schemars::JsonSchema, Serialize)]
 struct Last<'a> {
     r#type: &'static str,
-    /// Number of customers for whom no decision was made, or whose decision read too much data for a response to carry.
+    /// Number of customers whose decision failed, or whose trace was too large for a response.
     failed: u64,
     #[serde(flatten)]
     report: &'a Report,

@@ -14,12 +14,12 @@ use crate::context::request::RequestContext;
 use crate::problem::Problem;
 
 pub(super) struct Variant {
-    /// The catalog in force.
+    /// The current catalog, without the changes.
     view: Arc<TenantView>,
     /// The catalog with the changes applied.
     changed: TenantCatalog,
     snapshot: Snapshot,
-    /// The flow that decides under the changed catalog, whichever flow a request names.
+    /// The flow that decides under the changed catalog. It overrides the flow that a request names.
     flow: Option<FlowKey>,
 }
 
@@ -41,7 +41,7 @@ impl Variant {
         Ok(Variant { view, changed, snapshot, flow })
     }
 
-    /// Returns the catalog in force, and the changed one.
+    /// Returns the current catalog and the changed catalog, in this order.
     pub(super) fn both(&self) -> [Under<'_>; 2] {
         [
             Under { catalog: &self.view.catalog, snapshot: &self.view.snapshot, flow: None },

@@ -44,20 +44,20 @@ record! {
         pub traces: Vec<String> => "traces" = Vec::new(),
         /// A sample of current customers to simulate instead of traces.
         pub profiles: Option<Sample> => "profiles" = None,
-        /// The number of decisions a day. Default: yesterday's.
+        /// Expected number of decisions per day. Defaults to yesterday's number.
         pub decisions_per_day: Option<u64> => "decisionsPerDay" = None,
-        /// The share of a day's customers who came before. Default: the share in the sample who have seen an offer on an earlier day.
+        /// Percentage of each day's customers who are returning. Defaults to the percentage in the sample.
         pub returning_percent: Option<Percent> => "returningPercent" = None,
     }
 }
 
-/// A line about the progress of a forecast.
+/// A progress line in the response stream of a forecast.
 #[derive(schemars::JsonSchema, serde::Serialize)]
 struct ForecastProgress {
     r#type: &'static str,
     /// The current stage: `sampling`, `forecasting` or `checking`.
     stage: &'static str,
-    /// The customers sampled so far, or the number of the day under way.
+    /// While sampling, the number of customers sampled so far. Afterward, the number of the day being simulated.
     done: u64,
 }
 
@@ -67,7 +67,7 @@ pub(in crate::handlers::decisions) fn line_schema(generator: &mut SchemaGenerato
     lines::line_schema(&own, generator)
 }
 
-/// `POST /api/v1/forecast`.
+/// `POST /api/v1/forecast`: predicts the delivery of each offer, and streams progress lines and the report.
 pub async fn forecast(ctx: Arc<RequestContext>) -> HandlerResult {
     let body: ForecastRequest = typed(&ctx.json()?)?;
     let span = read_span(&ctx, &body.until.0)?;
@@ -140,7 +140,7 @@ fn read_sample(ctx: &RequestContext, body: &ForecastRequest) -> Result<(Option<B
     }
 }
 
-/// Everything that a forecast reads, except its sample.
+/// The inputs of a forecast, except for its sample of decisions.
 struct Setting {
     variant: Variant,
     has_changes: bool,
@@ -150,12 +150,12 @@ struct Setting {
     accounts: Vec<Spending>,
     today: Day,
     yesterday: Day,
-    /// The day before yesterday.
+    /// The delivery statistics of the day before yesterday.
     before: Day,
 }
 
 impl Setting {
-    /// Returns the state of each global cap at an instant. `later` holds the days that have passed since.
+    /// Returns each global cap's balance at time `at`, as its current usage minus the usage in the `later` days.
     fn balances(&self, at: Timestamp, later: &[&Day]) -> BTreeMap<CapKey, Balance> {
         let catalog = self.variant.both()[0].catalog;
         let current = self.accounts.iter().filter(|account| account.span.contains(at));
@@ -181,7 +181,7 @@ impl Setting {
         Forecast::new(catalogs, &self.balances(self.span.from, &[]), demand, self.span)
     }
 
-    /// Begins a forecast of yesterday, from the traffic of the day before if that is known.
+    /// Starts a forecast of yesterday, to measure accuracy. Uses the preceding day's traffic, if that is known.
     fn begin_check(&self, demand: &Demand) -> Option<Forecast> {
         let (span, traffic) =
             (self.yesterday.span, if self.before.decisions() > 0 { &self.before } else { &self.yesterday });
@@ -192,10 +192,10 @@ impl Setting {
 }
 
 enum Stage {
-    /// Collects the traces to simulate. It holds the batch that produces them while that runs.
+    /// Collects the traces to simulate. Holds the running batch, if any, and the traces collected so far.
     Sampling(Option<Box<BatchRun>>, Vec<Trace>),
     Forecasting(Box<Forecast>),
-    /// Checks the method by forecasting yesterday. It holds the finished forecast and yesterday's.
+    /// Measures accuracy by forecasting yesterday. Holds the finished forecast and the forecast of yesterday.
     Checking(Box<[Forecast; 2]>),
     Over,
 }
@@ -227,7 +227,7 @@ fn progress(stage: &'static str, done: usize) -> Bytes {
 }
 
 impl Forecasting {
-    /// Collects dry runs up to the next line of progress.
+    /// Collects traces of dry-run decisions until the next progress line is due.
     async fn sample(&self, mut batch_run: Box<BatchRun>, mut sampled: Vec<Trace>) -> Result<(Stage, Bytes), Problem> {
         let goes_on = loop {
             match batch_run.next().await? {
@@ -242,7 +242,7 @@ impl Forecasting {
     }
 }
 
-/// Does one slice of the work. Returns the next stage and a line.
+/// Computes a forecast for one time slice. Returns the next stage and the line to send.
 fn compute(app: &App, pause: &dyn Fn(), setting: &Setting, stage: Stage) -> Result<(Stage, Bytes), Problem> {
     let (clock, catalogs) = (&app.config.clock, setting.variant.both());
     let goes_on = |forecast: &mut Forecast| {

@@ -19,14 +19,14 @@ pub(super) struct ForecastReport {
     r#type: &'static str,
     from: String,
     until: String,
-    /// The dates on the tenant's calendar. The first is today, from now on.
+    /// The forecast's dates, in the tenant's time zone. The first date covers only the rest of today.
     days: Vec<String>,
     assumptions: Assumptions,
     /// The forecast of each offer, sorted by the effect of the changes and then by delivery, largest first.
     offers: Vec<OfferForecast>,
     /// The total number of offers, including those that are not listed.
     total: usize,
-    /// The accuracy of the same method for yesterday. Null unless every node has counted all of yesterday.
+    /// The accuracy of a forecast of yesterday. Null unless every node has statistics for all of yesterday.
     yesterday: Option<Accuracy>,
 }
 
@@ -51,7 +51,7 @@ struct OfferForecast {
     delivered: u64,
     delivered_by_day: Vec<u64>,
     delivered_without_changes: u64,
-    /// The first time that one of the offer's global caps has no unit left.
+    /// The predicted time at which the first of the offer's global caps runs out.
     exhausted_at: Option<String>,
     /// The most frequent reasons why decisions do not propose the offer.
     lost: Vec<Loss>,
