@@ -29,7 +29,7 @@ use crate::handlers::warnings;
 use crate::ids::entity_id;
 use crate::limits::{BULK_LINES_MAX, CATALOG_DEPTH_MAX, IMPORT_CHANGES_MAX};
 use crate::problem::Problem;
-use crate::response::{at_revision, json, json_ok};
+use crate::response::{at_revision, json_ok};
 use crate::wire::lines::{self, BadLines, Line};
 use crate::wire::value::{self, Json};
 
