@@ -142,15 +142,15 @@ impl Problem {
         if faults.is_empty() { Ok(()) } else { Err(Problem::Invalid(faults.into_vec())) }
     }
 
-    /// Builds a 404 for a missing entity or route.
-    pub fn not_found(what: impl std::fmt::Display) -> Self {
-        Problem::NotFound(format!("{what} does not exist"))
-    }
-
     /// Replaces the JSON pointer of each fault of a validation problem. Other problems stay as they are.
     pub(crate) fn map_pointers(self, moved: impl Fn(&str) -> String) -> Self {
         let Problem::Invalid(faults) = self else { return self };
         Problem::Invalid(faults.into_iter().map(|fault| Fault { pointer: moved(&fault.pointer), ..fault }).collect())
+    }
+
+    /// Builds a 404 for a missing entity or route.
+    pub fn not_found(what: impl std::fmt::Display) -> Self {
+        Problem::NotFound(format!("{what} does not exist"))
     }
 
     /// Converts the problem into faults of the line that it concerns.
