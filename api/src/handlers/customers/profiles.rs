@@ -16,7 +16,7 @@ use proffer_engine::profile::command::{Idempotency, OptOut};
 use proffer_engine::profile::state::metrics;
 use proffer_engine::time::Timestamp;
 use proffer_engine::value::Value;
-use serde::ser::{Serialize, Serializer};
+use serde::ser::{Serialize, SerializeMap, Serializer};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::time::Instant;

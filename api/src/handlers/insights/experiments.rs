@@ -23,7 +23,7 @@ use crate::context::request::{HandlerResult, RequestContext};
 use crate::handlers::lookup::{key_named, offer_in_query};
 use crate::limits::LOST_RETRY_AFTER_MS;
 use crate::problem::Problem;
-use crate::response::{json, json_ok};
+use crate::response::json_ok;
 use crate::wire::value::Number;
 
 /// The note that explains the fixed-sample p-value.
