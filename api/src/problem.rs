@@ -9,7 +9,7 @@ use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use proffer_cluster::{Error, Outcome};
 use proffer_engine::catalog::Refusal;
-use proffer_engine::fields::fault::Fault;
+use proffer_engine::fields::fault::{Fault, Faults};
 use proffer_engine::profile::apply::refunds::OrderError;
 use serde::{Deserialize, Serialize};
 
@@ -135,6 +135,17 @@ impl Problem {
     /// Builds a validation problem with a single fault at `pointer`.
     pub fn invalid(pointer: &str, message: impl Into<String>) -> Self {
         Problem::Invalid(vec![Fault { pointer: pointer.to_owned(), message: message.into() }])
+    }
+
+    /// Succeeds if `faults` is empty.
+    pub(crate) fn check(faults: Faults) -> Result<(), Self> {
+        if faults.is_empty() { Ok(()) } else { Err(Problem::Invalid(faults.into_vec())) }
+    }
+
+    /// Replaces the JSON pointer of each fault of a validation problem. Other problems stay as they are.
+    pub(crate) fn map_pointers(self, moved: impl Fn(&str) -> String) -> Self {
+        let Problem::Invalid(faults) = self else { return self };
+        Problem::Invalid(faults.into_iter().map(|fault| Fault { pointer: moved(&fault.pointer), ..fault }).collect())
     }
 
     /// Builds a 404 for a missing entity or route.

@@ -4,14 +4,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use axum::body::Bytes;
-use axum::http::StatusCode;
 use proffer_cluster::maintenance::backup::Backup;
 use proffer_engine::time::{SECOND_MS, Timestamp};
 
 use crate::context::request::{HandlerResult, RequestContext};
 use crate::handlers::admin::cluster::caller;
 use crate::handlers::lines::{Lines, stream_as};
-use crate::response::json;
+use crate::problem::Problem;
+use crate::response::json_ok;
 use crate::wire::erasures::Erasures;
 
 /// `GET /cluster/backup`: streams the backup. `proffer backup verify` checks that the file is complete.
@@ -28,8 +28,8 @@ struct File {
 }
 
 impl Lines for File {
-    async fn next(&mut self) -> Option<Bytes> {
-        match self.backup.next().await {
+    async fn next(&mut self) -> Result<Option<Bytes>, Problem> {
+        Ok(match self.backup.next().await {
             Ok(Some(bytes)) => Some(bytes.into()),
             Ok(None) => {
                 let now = self.ctx.handle().time().unwrap_or(self.ctx.now());
@@ -40,13 +40,13 @@ impl Lines for File {
                 tracing::error!(%error, "a backup failed: its file is truncated");
                 None
             }
-        }
+        })
     }
 }
 
-/// `GET /cluster/erasures`.
+/// `GET /cluster/erasures`: lists the hashes of erased customers.
 pub async fn erasures(ctx: Arc<RequestContext>) -> HandlerResult {
     let listed_at = ctx.handle().time()?;
     let erasures = ctx.handle().erasures(Timestamp(0), ctx.deadline).await?;
-    Ok(json(StatusCode::OK, &Erasures::new(&erasures, listed_at)))
+    Ok(json_ok(&Erasures::new(&erasures, listed_at)))
 }

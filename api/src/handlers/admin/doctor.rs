@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use axum::http::StatusCode;
 use proffer_cluster::maintenance::doctor::Comparison;
 use proffer_cluster::routing::message::Condition;
 use proffer_cluster::types::group::Group;
@@ -10,7 +9,7 @@ use proffer_cluster::types::group::Group;
 use crate::context::request::{HandlerResult, RequestContext};
 use crate::handlers::admin::cluster::ShardName;
 use crate::limits::LAST_WORD;
-use crate::response::json;
+use crate::response::json_ok;
 use crate::wire::node::NodeName;
 
 /// The result of a health check of the cluster.
@@ -20,7 +19,7 @@ pub struct Diagnosis {
     pub findings: Vec<String>,
     /// The clock and disk of each node.
     pub nodes: Vec<Node>,
-    /// The shards, each with the states of its replicas at one common log entry.
+    /// For each shard, a comparison of its replicas at the same Raft log index.
     pub shards: Vec<Shard>,
 }
 
@@ -34,19 +33,19 @@ pub struct Node {
     answers: bool,
     /// Milliseconds by which the node's clock is ahead of cluster time.
     pub clock_ahead_ms: Option<i64>,
-    /// Free space on the node's disk.
+    /// Free space on the node's disk, in bytes.
     pub disk_free_bytes: Option<u64>,
 }
 
-/// The replicas of a Raft group, compared at one log entry.
+/// A comparison of a Raft group's replicas at the same log index.
 #[derive(schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 #[schemars(rename = "ShardReplicas")]
 pub struct Shard {
-    /// Name of the group.
+    /// Name of the Raft group: a shard number, or `meta` for the catalog.
     pub shard: ShardName,
-    /// Index of the log entry.
+    /// The Raft log index at which the replicas are compared.
     pub entry: Option<u64>,
-    /// The state of each replica after the entry.
+    /// The state of each replica after it applied the compared log entry.
     pub replicas: Vec<Replica>,
 }
 
@@ -58,7 +57,7 @@ pub struct Replica {
     pub node: NodeName,
     /// Hash of the replica's entire state. Null if the replica did not reach the log entry in time.
     pub state_hash: Option<String>,
-    /// True if the replica's state differs from that of most other replicas.
+    /// True if the replica's state hash differs from the hash of most other replicas.
     pub deviates: bool,
 }
 
@@ -93,7 +92,7 @@ impl From<Comparison> for Shard {
     }
 }
 
-/// `GET /cluster/doctor`. It counts as a bulk request, because each node encodes all of its data for the check.
+/// `GET /cluster/doctor`: checks the cluster's health. This is a bulk request, because each node hashes all its data.
 pub async fn diagnose(ctx: Arc<RequestContext>) -> HandlerResult {
     let deadline = ctx.deadline.checked_sub(LAST_WORD).unwrap_or(ctx.deadline);
     let diagnosis = ctx.handle().diagnose(deadline).await;
@@ -102,5 +101,5 @@ pub async fn diagnose(ctx: Arc<RequestContext>) -> HandlerResult {
         nodes: diagnosis.nodes.into_iter().map(Node::from).collect(),
         shards: diagnosis.groups.into_iter().map(Shard::from).collect(),
     };
-    Ok(json(StatusCode::OK, &answer))
+    Ok(json_ok(&answer))
 }

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use axum::http::StatusCode;
 use proffer_cluster::catalog::view::TenantView;
 use proffer_engine::catalog::Op;
 use proffer_engine::fields::record::Field;
@@ -14,7 +13,7 @@ use crate::auth::tags;
 use crate::context::request::{HandlerResult, RequestContext};
 use crate::gate::Routes;
 use crate::problem::Problem;
-use crate::response::{at_revision, json};
+use crate::response::{at_revision, json_ok};
 use crate::wire::value::Json;
 
 pub(super) fn serve(routes: Routes) -> Routes {
@@ -68,19 +67,19 @@ struct Usage {
 #[derive(schemars::JsonSchema, serde::Serialize)]
 struct UsedTable {
     table: &'static str,
-    /// The amount in use. For a sharded table, it is the use of the fullest shard times the number of shards.
+    /// The amount in use. For a sharded table: the usage of the fullest shard, times the number of shards.
     used: u64,
     limit: u64,
 }
 
-/// Returns the tenant of the path, else the caller's.
+/// Returns the tenant that the path names, or the caller's tenant if the path names none.
 fn tenant(ctx: &RequestContext) -> Result<Arc<TenantView>, Problem> {
     let Some((_, name)) = ctx.path.first() else { return Ok(Arc::clone(&ctx.view)) };
     ctx.handle().tenant(&TenantId::new(name)).ok_or_else(|| Problem::not_found(format!("tenant {name:?}")))
 }
 
 async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
-    Ok(json(StatusCode::OK, &Json(&tenant(&ctx)?.catalog.quotas().write())))
+    Ok(json_ok(&Json(&tenant(&ctx)?.catalog.quotas().write())))
 }
 
 async fn put(ctx: Arc<RequestContext>) -> HandlerResult {
@@ -94,5 +93,5 @@ async fn usage(ctx: Arc<RequestContext>) -> HandlerResult {
     let mut tables = ctx.handle().usage(&view, ctx.deadline).await?;
     tables.extend(ctx.app.usage(&view.tenant));
     let items = tables.into_iter().map(|TableUse { table, used, limit }| UsedTable { table, used, limit }).collect();
-    Ok(json(StatusCode::OK, &Usage { items }))
+    Ok(json_ok(&Usage { items }))
 }

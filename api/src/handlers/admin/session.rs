@@ -2,16 +2,14 @@
 
 use std::sync::Arc;
 
-use axum::http::StatusCode;
-
 use crate::context::request::{HandlerResult, RequestContext};
-use crate::response::json;
+use crate::response::json_ok;
 use crate::wire::node::NodeName;
 
 #[derive(schemars::JsonSchema, serde::Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Caller<'a> {
-    /// The name of the key, or the subject of the token.
+    /// The name of the caller's API key, or the subject of the caller's JWT.
     name: &'a str,
     tenant: &'a str,
     roles: Vec<&'static str>,
@@ -19,7 +17,7 @@ pub(super) struct Caller<'a> {
     time_zone: &'a str,
 }
 
-/// `GET /api/v1/whoami`.
+/// `GET /api/v1/whoami`: returns the caller's name, tenant and roles.
 pub async fn whoami(ctx: Arc<RequestContext>) -> HandlerResult {
     let caller = Caller {
         name: &ctx.identity.name,
@@ -27,12 +25,12 @@ pub async fn whoami(ctx: Arc<RequestContext>) -> HandlerResult {
         roles: ctx.identity.roles.iter().map(|role| role.as_str()).collect(),
         time_zone: &ctx.view.catalog.settings().time_zone,
     };
-    Ok(json(StatusCode::OK, &caller))
+    Ok(json_ok(&caller))
 }
 
 #[derive(schemars::JsonSchema, serde::Serialize)]
 pub(super) struct Consoles {
-    /// The node that answers.
+    /// The node that produced this response.
     node: NodeName,
     /// The nodes that can be reached and serve a console.
     items: Vec<Console>,
@@ -44,9 +42,9 @@ struct Console {
     url: String,
 }
 
-/// `GET /api/v1/consoles`.
+/// `GET /api/v1/consoles`: lists the console address of each reachable node.
 pub async fn consoles(ctx: Arc<RequestContext>) -> HandlerResult {
     let answers = ctx.handle().consoles(ctx.deadline).await.answers.into_iter();
     let items = answers.filter_map(|(node, url)| Some(Console { node: NodeName(node), url: url? })).collect();
-    Ok(json(StatusCode::OK, &Consoles { node: NodeName(ctx.handle().report().node), items }))
+    Ok(json_ok(&Consoles { node: NodeName(ctx.handle().report().node), items }))
 }

@@ -11,7 +11,7 @@ use proffer_engine::record;
 use crate::context::request::{HandlerResult, RequestContext, typed};
 use crate::handlers::admin::api_keys::{authored, create_for};
 use crate::handlers::admin::cluster::caller;
-use crate::response::{at_revision, json, no_content};
+use crate::response::{at_revision, json, json_ok, no_content};
 
 record! {
     /// A request to create a tenant.
@@ -47,7 +47,7 @@ pub(super) struct Created<'a> {
     tenant: &'a str,
 }
 
-/// `GET /cluster/tenants`.
+/// `GET /cluster/tenants`: lists all tenants.
 pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
     let views = ctx.handle().tenants().into_iter().filter_map(|tenant| ctx.handle().tenant(&tenant));
     let items = views.map(|view| Listed {
@@ -55,10 +55,10 @@ pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
         created_at: iso(view.catalog.created_at()),
         api_keys: view.catalog.api_keys().count(),
     });
-    Ok(json(StatusCode::OK, &List { items: items.collect() }))
+    Ok(json_ok(&List { items: items.collect() }))
 }
 
-/// `POST /cluster/tenants`.
+/// `POST /cluster/tenants`: creates an empty tenant.
 pub async fn create(ctx: Arc<RequestContext>) -> HandlerResult {
     let Create { tenant } = typed(&ctx.json()?)?;
     let command = ctx.command_for(&TenantId::new(&tenant), Op::CreateTenant);
@@ -75,7 +75,7 @@ pub async fn create_key(ctx: Arc<RequestContext>) -> HandlerResult {
     create_for(&ctx, &tenant, if is_administered { &[Role::Operator, Role::Monitor] } else { Role::ALL }).await
 }
 
-/// `DELETE /cluster/tenants/{tenant}/admin-keys`: the remedy for a stolen admin key. [`create_key`] then lets a new administrator in.
+/// `DELETE /cluster/tenants/{tenant}/admin-keys`: revokes a tenant's admin keys, for example after a theft.
 pub async fn revoke_admin_keys(ctx: Arc<RequestContext>) -> HandlerResult {
     let tenant = TenantId::new(ctx.param("tenant"));
     authored(&ctx, &tenant)?;

@@ -1,9 +1,8 @@
 //! `GET /decision-flows/{id}/diff`: what differs between two versions of a flow, or a version and the draft.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use axum::http::StatusCode;
 use proffer_engine::catalog::{EntityKind, TenantCatalog};
 use proffer_engine::keys::FlowKey;
 use proffer_engine::value::Value;
@@ -11,7 +10,7 @@ use proffer_engine::value::Value;
 use crate::context::request::{HandlerResult, RequestContext};
 use crate::handlers::catalog::entities;
 use crate::problem::Problem;
-use crate::response::json;
+use crate::response::json_ok;
 use crate::wire::value::Json;
 
 /// The differences between two versions of a flow.
@@ -22,7 +21,7 @@ pub(super) struct Diff<'a> {
     changes: Vec<Change<'a>>,
 }
 
-/// One difference. List items with ids, such as nodes, are matched by id, and the pointer then holds that id.
+/// A difference between two flow versions. For list items with an id, `pointer` holds the id instead of an index.
 #[derive(schemars::JsonSchema, serde::Serialize)]
 #[schemars(rename = "FlowChange")]
 struct Change<'a> {
@@ -33,7 +32,7 @@ struct Change<'a> {
     after: Option<Json<'a>>,
 }
 
-/// `GET /decision-flows/{id}/diff?from&to`. Each parameter is a version number or `draft`.
+/// `GET /decision-flows/{id}/diff?from&to`: compares two flow versions, each given as a number or `draft`.
 pub async fn diff(ctx: Arc<RequestContext>) -> HandlerResult {
     let catalog = &*ctx.view.catalog;
     let id = ctx.param("id");
@@ -49,8 +48,8 @@ pub async fn diff(ctx: Arc<RequestContext>) -> HandlerResult {
     let (from, before) = side("from")?;
     let (to, after) = side("to")?;
     let mut changes = Vec::new();
-    compare(&mut String::new(), Some(before), Some(after), &mut changes);
-    Ok(json(StatusCode::OK, &Diff { from, to, changes }))
+    compare("", Some(before), Some(after), &mut changes);
+    Ok(json_ok(&Diff { from, to, changes }))
 }
 
 /// Returns the configuration of a flow's published version, or of its draft.
@@ -62,42 +61,30 @@ fn config<'a>(catalog: &'a TenantCatalog, flow: FlowKey, which: &str) -> Option<
     catalog.flow_versions(flow).iter().find(|version| version.number == number).map(|version| &version.source)
 }
 
-fn compare<'a>(at: &mut String, before: Option<&'a Value>, after: Option<&'a Value>, changes: &mut Vec<Change<'a>>) {
+fn compare<'a>(at: &str, before: Option<&'a Value>, after: Option<&'a Value>, changes: &mut Vec<Change<'a>>) {
     if before == after {
         return;
     }
     let parts = before.and_then(parts).zip(after.and_then(parts));
     let Some((old, new)) = parts else {
-        changes.push(Change { pointer: at.clone(), before: before.map(Json), after: after.map(Json) });
+        changes.push(Change { pointer: at.to_owned(), before: before.map(Json), after: after.map(Json) });
         return;
     };
-    let mut names: Vec<&str> = old.keys().chain(new.keys()).copied().collect();
-    names.sort_unstable();
-    names.dedup();
-    for name in names {
-        let length = at.len();
-        at.push('/');
-        at.push_str(&name.replace('~', "~0").replace('/', "~1"));
-        compare(at, old.get(name).copied(), new.get(name).copied(), changes);
-        at.truncate(length);
+    for name in old.keys().chain(new.keys()).collect::<BTreeSet<_>>() {
+        let pointer = format!("{at}/{}", name.replace('~', "~0").replace('/', "~1"));
+        compare(&pointer, old.get(name).copied(), new.get(name).copied(), changes);
     }
 }
 
-/// Returns the parts that are compared by name: the members of an object, or the items of a list whose ids are all different.
+/// Returns an object's members by name, or a list's items by id. Returns `None` for a list without unique ids.
 fn parts(value: &Value) -> Option<BTreeMap<&str, &Value>> {
     match value {
         Value::Map(members) => Some(members.iter().map(|(name, value)| (&**name, value)).collect()),
         Value::List(items) => {
-            let id = |item: &'_ Value| {
-                item.as_map().and_then(|members| members.get("id")).is_some_and(|id| id.as_text().is_some())
-            };
-            if items.is_empty() || !items.iter().all(id) {
-                return None;
-            }
             let named = items.iter().filter_map(|item| Some((item.as_map()?.get("id")?.as_text()?, item)));
             let named: BTreeMap<&str, &Value> = named.collect();
-            (named.len() == items.len()).then_some(named)
+            (!items.is_empty() && named.len() == items.len()).then_some(named)
         }
-        Value::Null | Value::Bool(_) | Value::Number(_) | Value::Text(_) => None,
+        _ => None,
     }
 }

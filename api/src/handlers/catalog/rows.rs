@@ -4,8 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use axum::http::StatusCode;
-use proffer_engine::catalog::{EntityKind, Op, ReferenceRow, Role, Row, TenantCatalog};
+use proffer_engine::catalog::{EntityKind, Op, ReferenceRow, Row, TenantCatalog};
 use proffer_engine::fields::fault::Faults;
 use proffer_engine::keys::{CustomerId, SchemaKey};
 use proffer_engine::model::Entity;
@@ -14,7 +13,7 @@ use proffer_engine::profile::apply::are_values_storable;
 use proffer_engine::profile::command::PutRow;
 use proffer_engine::value::{Members, Value};
 
-use crate::auth::access::{Access, allows, check_imports_customers};
+use crate::auth::access::{WRITE, allows, check_imports_customers};
 use crate::context::request::{Accepted, HandlerResult, RequestContext};
 use crate::gate::wait_everywhere;
 use crate::handlers::catalog::entities;
@@ -23,13 +22,10 @@ use crate::handlers::catalog::writing::part_written;
 use crate::handlers::customers::profiles::TOO_LARGE;
 use crate::handlers::pausing::run_with_pauses;
 use crate::problem::Problem;
-use crate::response::{at_revision, json, no_content};
+use crate::response::{at_revision, json_ok, no_content};
 use crate::wire::field::{PLACEHOLDER_ID, is_placeholder};
 use crate::wire::lines::{self, BadLines, Line};
 use crate::wire::value::Json;
-
-/// Roles that may write reference rows. These rows affect all customers, so they need an author's role.
-const AUTHORS: Access = Access::Roles(&[Role::Editor, Role::Admin]);
 
 #[derive(schemars::JsonSchema, serde::Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -43,19 +39,16 @@ pub enum Rows {
     /// Rows of a customer schema, one per customer.
     OfCustomers { schema: SchemaKey, rows: Vec<Row>, merge: bool },
     /// Rows of a reference schema, which all customers share.
-    Shared(SharedRows),
+    Shared {
+        /// The schema's id.
+        schema: String,
+        /// The names of the schema's fields.
+        columns: Vec<String>,
+        rows: Vec<ReferenceRow>,
+    },
 }
 
-/// Rows of a reference schema.
-pub struct SharedRows {
-    /// The schema's id.
-    schema: String,
-    /// The names of the schema's fields.
-    columns: Vec<String>,
-    rows: Vec<ReferenceRow>,
-}
-
-/// `POST /api/v1/schemas/{id}/rows?dryRun&replace`. Each line changes only the columns that it has. After the response,
+/// `POST /api/v1/schemas/{id}/rows`: writes rows. By default, a line changes only its own columns. After the response,
 /// decisions on every node read the new values.
 pub async fn put(ctx: Arc<RequestContext>) -> HandlerResult {
     let dry_run = ctx.query.flag("dryRun")?;
@@ -70,10 +63,10 @@ pub async fn put(ctx: Arc<RequestContext>) -> HandlerResult {
     if !dry_run {
         write(&ctx, rows, None, &lines).await?;
     }
-    Ok(json(StatusCode::OK, &Stored { rows: lines.len(), dry_run }))
+    Ok(json_ok(&Stored { rows: lines.len(), dry_run }))
 }
 
-/// `GET /api/v1/schemas/{id}/rows/{name}`: a reference row by the value of its unique field.
+/// `GET /api/v1/schemas/{id}/rows/{name}`: returns the reference row whose unique field has the value `name`.
 pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
     let (id, name) = (ctx.param("id"), ctx.param("name"));
     let catalog = &ctx.view.catalog;
@@ -81,16 +74,16 @@ pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
     let row = catalog.reference_rows(schema.key).and_then(|rows| rows.get(name));
     let row = row.ok_or_else(|| Problem::not_found(format!("row {name:?} of a reference schema {id:?}")))?;
     let columns = schema.body.fields.iter().map(|field| &field.name).zip(row.iter().cloned());
-    Ok(json(StatusCode::OK, &Json(&Value::map(columns))))
+    Ok(json_ok(&Json(&Value::map(columns))))
 }
 
-/// `DELETE /api/v1/schemas/{id}/rows/{name}`. After the response, no decision reads the row.
+/// `DELETE /api/v1/schemas/{id}/rows/{name}`: deletes a reference row. After the response, no decision reads the row.
 pub async fn delete(ctx: Arc<RequestContext>) -> HandlerResult {
     let name = ctx.param("name").to_owned();
     delete_rows(&ctx, Some(name)).await
 }
 
-/// `DELETE /api/v1/schemas/{id}/rows`: all rows of a reference schema.
+/// `DELETE /api/v1/schemas/{id}/rows`: deletes all rows of a reference schema.
 pub async fn delete_all(ctx: Arc<RequestContext>) -> HandlerResult {
     delete_rows(&ctx, None).await
 }
@@ -115,11 +108,10 @@ pub fn schema(
     id: &str,
 ) -> Result<Arc<Entity<SchemaKey, Schema>>, Problem> {
     let schema = find(catalog, id)?;
-    if schema.body.entity_type == SchemaEntity::Reference && !allows(AUTHORS, &ctx.identity.roles) {
-        return Err(Problem::Forbidden("rows that all customers share need the role editor or admin".to_owned()));
-    }
     if schema.body.entity_type != SchemaEntity::Reference {
         check_imports_customers(&ctx.identity.roles)?;
+    } else if !allows(WRITE, &ctx.identity.roles) {
+        return Err(Problem::Forbidden("rows that all customers share need the role editor or admin".to_owned()));
     }
     Ok(schema)
 }
@@ -164,12 +156,12 @@ pub fn check(
             let rows: Vec<ReferenceRow> = rows.into_iter().map(values).collect();
             catalog.check_reference_rows(schema.key, &rows)?;
             let columns = schema.body.fields.iter().map(|field| field.name.clone()).collect();
-            Rows::Shared(SharedRows { schema: schema.id.clone(), columns, rows })
+            Rows::Shared { schema: schema.id.clone(), columns, rows }
         }
     })
 }
 
-/// Returns a reference row with the columns that its line leaves out: those of `earlier` lines, else the stored ones.
+/// Returns a line's reference row, with omitted columns filled in from `earlier` lines or else from the stored row.
 fn completed<'l>(
     catalog: &TenantCatalog,
     schema: &Entity<SchemaKey, Schema>,
@@ -204,7 +196,7 @@ pub async fn write(ctx: &RequestContext, rows: Rows, kind: Option<&str>, lines: 
             let written = ctx.handle().put_rows(ctx.tenant(), rows.collect(), ctx.deadline).await;
             written.map_err(|error| part_written(error, kind, lines))
         }
-        Rows::Shared(SharedRows { schema, columns, rows }) => {
+        Rows::Shared { schema, columns, rows } => {
             let count = rows.len();
             let command = |op| ctx.command(op);
             let written = ctx.handle().put_reference_rows(command, &schema, &columns, rows, ctx.deadline).await;

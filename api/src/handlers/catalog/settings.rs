@@ -7,16 +7,16 @@ use proffer_engine::catalog::Op;
 
 use crate::context::request::{HandlerResult, RequestContext};
 use crate::handlers::catalog::entities::{entity_response, if_match};
-use crate::handlers::pages::limit;
+use crate::handlers::pages::{PageOf, limit};
 use crate::handlers::warnings;
-use crate::response::{at_revision, json};
+use crate::response::{at_revision, json_ok};
 
 /// `GET /settings`: returns the tenant's settings.
 pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
     Ok(entity_response(StatusCode::OK, &ctx.view.catalog.settings_value()))
 }
 
-/// `PUT /settings`: members given are replaced whole, null resets to the default.
+/// `PUT /settings`: replaces each setting that the body has. Null resets a setting to its default.
 pub async fn put(ctx: Arc<RequestContext>) -> HandlerResult {
     let patch = ctx.json()?;
     let op = Op::UpdateSettings { patch, expected: if_match(&ctx.headers)? };
@@ -28,13 +28,9 @@ pub async fn put(ctx: Arc<RequestContext>) -> HandlerResult {
     Ok(at_revision(entity_response(StatusCode::OK, &settings), changed.revision))
 }
 
+/// A page of the tags that offers have.
 #[derive(schemars::JsonSchema, serde::Serialize)]
-#[serde(rename_all = "camelCase")]
-pub(super) struct Tags<'a> {
-    items: Vec<Tag<'a>>,
-    /// Cursor of the next page; null on the last page.
-    next_cursor: Option<&'a str>,
-}
+pub(super) struct Tags<'a>(PageOf<Tag<'a>>);
 
 #[derive(schemars::JsonSchema, serde::Serialize)]
 struct Tag<'a> {
@@ -42,11 +38,11 @@ struct Tag<'a> {
     offers: usize,
 }
 
-/// `GET /tags?limit&cursor`: the tags that offers carry, by name.
+/// `GET /tags?limit&cursor`: lists a page of the tags that offers have, sorted by name.
 pub async fn tags(ctx: Arc<RequestContext>) -> HandlerResult {
     let (limit, after) = (limit(&ctx)?, ctx.query.get("cursor"));
     let mut tags = ctx.view.catalog.tags().skip_while(|(name, _)| after.is_some_and(|after| *name <= after));
     let items: Vec<_> = tags.by_ref().take(limit).map(|(name, offers)| Tag { name, offers }).collect();
-    let next_cursor = tags.next().and(items.last()).map(|last| last.name);
-    Ok(json(StatusCode::OK, &Tags { items, next_cursor }))
+    let next_cursor = tags.next().and(items.last()).map(|last| last.name.to_owned());
+    Ok(json_ok(&Tags(PageOf { items, next_cursor })))
 }

@@ -4,11 +4,9 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use axum::http::StatusCode;
-
 use crate::context::request::{HandlerResult, RequestContext};
 use crate::handlers::pages::PageOf;
-use crate::response::json;
+use crate::response::json_ok;
 
 /// A page of the attributes that a tenant's profiles have.
 #[derive(schemars::JsonSchema, serde::Serialize)]
@@ -23,7 +21,7 @@ pub struct Attribute {
     pub types: BTreeMap<Cow<'static, str>, u64>,
 }
 
-/// Lists a page of attributes by name. It reads every profile.
+/// Lists a page of the attributes in use, sorted by name. The call scans every profile of the tenant.
 pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
     let after = ctx.query.get("cursor").unwrap_or_default();
     let (counts, has_more) = ctx.handle().attributes(ctx.tenant(), after, ctx.deadline).await?;
@@ -32,5 +30,5 @@ pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
         name,
         types: types.into_iter().map(|(of_type, count)| (of_type.as_str().into(), count)).collect(),
     });
-    Ok(json(StatusCode::OK, &Attributes(PageOf { items: items.collect(), next_cursor })))
+    Ok(json_ok(&Attributes(PageOf { items: items.collect(), next_cursor })))
 }

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use axum::http::StatusCode;
 use axum::response::Response;
 use proffer_cluster::requests::{Found, Listing};
 use proffer_engine::calendar::iso;
@@ -23,7 +22,7 @@ use crate::handlers::customers::profiles::{
 use crate::handlers::pages::PageOf;
 use crate::limits::EXCLUDES_MAX;
 use crate::problem::Problem;
-use crate::response::{json, no_content};
+use crate::response::{json_ok, no_content};
 use crate::wire::lines::Line;
 use crate::wire::opt_outs::{ExportedLine, parse_time};
 use crate::wire::profile::{OptOutLine, OptOutScope, PatchPreferences, Preference, PutPreferences};
@@ -39,14 +38,13 @@ struct Preferences<'a> {
 #[derive(schemars::JsonSchema, serde::Serialize)]
 pub(super) struct OptOutPage(PageOf<ExportedLine>);
 
-/// `GET /opt-outs`. Leaves out opt-outs of deleted entities, which an import would refuse.
+/// `GET /opt-outs`: lists a page of all opt-outs. Omits opt-outs of deleted entities, which an import would refuse.
 pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
     let (handle, tenant) = (ctx.handle(), ctx.tenant());
     let at = handle.listing_at(ctx.query.get("cursor").unwrap_or("0.0"));
     let at = at.ok_or_else(|| Problem::invalid("/query/cursor", "must be the nextCursor of an earlier page"))?;
     let exported_at = iso(handle.time()?);
     let (opt_outs, next) = handle.opt_outs(tenant, at, ctx.deadline).await?;
-    let is_named = |entry: &OptOutEntry<'_>| entry.scope == "all" || entry.id.is_some();
     // An entity without a name here is deleted, or newer than this node's view. Reading a profile waits for its shard's view.
     let view = match opt_outs.iter().find(|(_, opt_out)| !is_named(&describe_opt_out(*opt_out, &ctx.view.catalog))) {
         Some((customer, _)) => handle.find_profile(tenant, customer, ctx.deadline).await?.view,
@@ -62,7 +60,7 @@ pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
             exported_at: exported_at.clone(),
         })
     });
-    Ok(json(StatusCode::OK, &OptOutPage(PageOf { items: items.collect(), next_cursor: next.map(Listing::cursor) })))
+    Ok(json_ok(&OptOutPage(PageOf { items: items.collect(), next_cursor: next.map(Listing::cursor) })))
 }
 
 /// Declares the route of `/profiles/{customerId}/preferences` for `method`.
@@ -81,13 +79,13 @@ pub async fn put(ctx: Arc<RequestContext>) -> HandlerResult {
     write(&ctx, SetPatch { clear: true, remove: Vec::new(), add }).await
 }
 
-/// Adds and lifts single opt-outs of a customer.
+/// Adds and removes individual opt-outs of a customer.
 pub async fn patch(ctx: Arc<RequestContext>) -> HandlerResult {
     let [add, remove] = read_lists::<PatchPreferences, 2>(&ctx, ["optOut", "optIn"])?;
     write(&ctx, SetPatch { clear: false, remove, add }).await
 }
 
-/// Lifts all opt-outs of a customer.
+/// Removes all opt-outs of a customer.
 pub async fn clear(ctx: Arc<RequestContext>) -> HandlerResult {
     let patch = ProfilePatch { opt_outs: SetPatch { clear: true, ..SetPatch::default() }, ..ProfilePatch::default() };
     patch_once(&ctx, &written_customer(&ctx)?, patch, || Ok(Value::Null)).await?;
@@ -100,18 +98,20 @@ async fn write(ctx: &RequestContext, opt_outs: SetPatch<OptOut>) -> HandlerResul
     Ok(describe(&found))
 }
 
-/// Responds with a profile's opt-outs. It omits those of deleted entities, so that the body is valid for a `PUT`.
+/// Responds with a profile's opt-outs. Omits opt-outs of deleted entities, so that the body is valid for a `PUT`.
 fn describe(found: &Found) -> Response {
     let interactions = found.profile.iter().flat_map(|profile| &profile.interactions);
     let stored = interactions.flat_map(|interactions| &interactions.opt_outs);
     let entries = stored.map(|opt_out| describe_opt_out(*opt_out, &found.view.catalog));
-    json(
-        StatusCode::OK,
-        &Preferences { opt_outs: entries.filter(|entry| entry.scope == "all" || entry.id.is_some()).collect() },
-    )
+    json_ok(&Preferences { opt_outs: entries.filter(is_named).collect() })
 }
 
-/// Checks the body as a `T`, and resolves its lists `members`. Unknown names are reported together with all other faults.
+/// Returns false for an opt-out of an entity that the catalog does not have.
+fn is_named(entry: &OptOutEntry<'_>) -> bool {
+    entry.scope == "all" || entry.id.is_some()
+}
+
+/// Validates the body as a `T`, and returns the opt-outs in each list named in `members`. Reports all faults at once.
 fn read_lists<T: Field, const N: usize>(ctx: &RequestContext, members: [&str; N]) -> Result<[Vec<OptOut>; N], Problem> {
     let (body, mut faults) = (ctx.json()?, Faults::new());
     T::read(&body, &mut faults);
@@ -127,7 +127,7 @@ fn read_lists<T: Field, const N: usize>(ctx: &RequestContext, members: [&str; N]
             items.iter().enumerate().filter_map(one).collect()
         })
     });
-    if faults.is_empty() { Ok(lists) } else { Err(Problem::Invalid(faults.into_vec())) }
+    Problem::check(faults).map(|()| lists)
 }
 
 fn resolve(catalog: &TenantCatalog, preference: &Preference, faults: &mut Faults) -> Option<OptOut> {
@@ -148,7 +148,7 @@ fn resolve(catalog: &TenantCatalog, preference: &Preference, faults: &mut Faults
     }
 }
 
-/// Reads one line of an import of opt-outs. A line with `optedOut: false` changes nothing, because the file may be older than an opt-out.
+/// Parses one line of an opt-out import. `optedOut: false` changes nothing, because the file may predate an opt-out.
 pub fn read_line(catalog: &TenantCatalog, line: &Value, faults: &mut Faults) -> Option<(CustomerId, ProfilePatch)> {
     let OptOutLine { customer_id, scope, id, opted_out, exported_at, .. } = Field::read(line, faults)?;
     if exported_at.is_some_and(|text| parse_time(&text).is_none()) {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use axum::http::{HeaderValue, StatusCode};
+use axum::http::HeaderValue;
 use proffer_cluster::requests::{Call, Decided};
 use proffer_engine::catalog::TenantCatalog;
 use proffer_engine::decide::request::{Request, SlotRequest, SlotTarget};
@@ -17,7 +17,7 @@ use crate::context::request::{HandlerResult, RequestContext};
 use crate::handlers::decisions::recommend::{REPLAYED, seal};
 use crate::limits::PROPOSITIONS_MAX;
 use crate::problem::Problem;
-use crate::response::json;
+use crate::response::json_ok;
 use crate::tokens::idempotency;
 use crate::wire::adobe::{
     ActivityDetail, AdobeAnswer, AdobeProfile, AdobeProposition, AdobeRequest, Chosen, OptionDetail, PlacementDetail,
@@ -27,7 +27,7 @@ use crate::wire::answer::Words;
 use crate::wire::resolve::for_activities;
 use crate::wire::value::{Json, Number, round_score};
 
-/// `POST /api/v1/adobe/decisions`.
+/// `POST /api/v1/adobe/decisions`: makes a decision, with the request and response formats of Adobe's decisioning API.
 pub async fn decisions(ctx: Arc<RequestContext>) -> HandlerResult {
     let value = ctx.json()?;
     let mut faults = Faults::new();
@@ -56,7 +56,7 @@ pub async fn decisions(ctx: Arc<RequestContext>) -> HandlerResult {
         excluded: !decided.excluded.is_empty(),
         withdrawn: Words { catalog: &decided.view.catalog, compact: false }.withdrawn(&decided),
     };
-    let mut answer = json(StatusCode::OK, &answer);
+    let mut answer = json_ok(&answer);
     if decided.duplicate {
         answer.headers_mut().insert(REPLAYED, HeaderValue::from_static("true"));
     }
@@ -67,9 +67,7 @@ pub async fn decisions(ctx: Arc<RequestContext>) -> HandlerResult {
 fn request(ctx: &RequestContext, body: &AdobeRequest, customer: CustomerId) -> Result<Request, Problem> {
     let mut faults = Faults::new();
     let slots = faults.within("xdm:propositionRequests", |faults| slots(&ctx.view.catalog, body, faults));
-    if !faults.is_empty() {
-        return Err(Problem::Invalid(faults.into_vec()));
-    }
+    Problem::check(faults)?;
     let context = body.profiles.iter().flat_map(|profile| profile.context());
     Ok(Request {
         context: context.map(|(name, value)| (Arc::from(name), value.clone())).collect(),
@@ -127,10 +125,10 @@ fn propositions<'a>(body: &AdobeRequest, decided: &'a Decided, slots: &[SlotRequ
         let channel = catalog.channels().by_id(&placement.body.channel_id.0);
         let says_channel = wanted.placement.contains(&PlacementDetail::Channel);
         Some(AdobeProposition {
-            activity: thing(activity, |body| &body.name, wanted.activity.contains(&ActivityDetail::Name)),
+            activity: thing(activity, &activity.body.name, wanted.activity.contains(&ActivityDetail::Name)),
             placement: Thing {
                 channel: channel.filter(|_| says_channel).map(|channel| channel.body.name.as_str()),
-                ..thing(placement, |body| &body.name, wanted.placement.contains(&PlacementDetail::Name))
+                ..thing(placement, &placement.body.name, wanted.placement.contains(&PlacementDetail::Name))
             },
             options: fallback.is_none().then_some(options),
             fallback,
@@ -139,13 +137,8 @@ fn propositions<'a>(body: &AdobeRequest, decided: &'a Decided, slots: &[SlotRequ
     filled.collect()
 }
 
-fn thing<'a, K, T>(entity: &'a Entity<K, T>, name: impl Fn(&'a T) -> &'a String, says_name: bool) -> Thing<'a> {
-    Thing {
-        id: &entity.id,
-        etag: entity.revision.0,
-        name: says_name.then(|| name(&entity.body).as_str()),
-        channel: None,
-    }
+fn thing<'a, K, T>(entity: &'a Entity<K, T>, name: &'a str, says_name: bool) -> Thing<'a> {
+    Thing { id: &entity.id, etag: entity.revision.0, name: says_name.then_some(name), channel: None }
 }
 
 /// Renders one proposed offer; `None` if the offer was deleted since the decision.
@@ -163,7 +156,7 @@ fn chosen<'a>(
         offer.body.custom_fields.iter().map(|(name, value)| (name.as_str(), Json(value))).collect()
     };
     Some(Chosen {
-        offer: thing(offer, |body| &body.name, wanted.contains(&OptionDetail::Name)),
+        offer: thing(offer, &offer.body.name, wanted.contains(&OptionDetail::Name)),
         content_type: creative.map(|creative| creative.body.content_type.as_str()),
         content: content.map(|creative| words.content(chosen, &offer.body, &creative.body)),
         score: (chosen.kind != PropositionKind::Fallback).then(|| Number(round_score(chosen.score))),

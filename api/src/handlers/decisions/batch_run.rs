@@ -6,10 +6,9 @@ use std::sync::Arc;
 
 use axum::body::Bytes;
 use axum::http::{HeaderValue, StatusCode, header};
-use axum::response::{IntoResponse, Response};
+use axum::response::IntoResponse;
 use proffer_cluster::requests::Listing;
 use proffer_cluster::types::throttle::Work;
-use proffer_engine::fields::fault::Fault;
 use proffer_engine::keys::CustomerId;
 use proffer_engine::value::{Members, Value};
 use tokio::task::JoinSet;
@@ -29,7 +28,7 @@ use crate::wire::value::Json;
 /// The customers of a batch and the request to make for each.
 pub(super) struct BatchSpec {
     ctx: Arc<RequestContext>,
-    /// The batch's id, which keeps its decisions apart from those of other batches.
+    /// The batch's id, from which the idempotency key of each decision is derived.
     id: String,
     segment: Option<Arc<str>>,
     include_visitors: bool,
@@ -43,7 +42,7 @@ pub(super) struct BatchSpec {
     most: Option<u64>,
 }
 
-/// The request to make for each customer: a member of the batch request's body.
+/// The decision request that a batch makes for each customer.
 pub(super) struct Wanted<'a> {
     /// The body of `recommend` or `decisions`, without `customerId`.
     pub(super) request: &'a Value,
@@ -105,11 +104,11 @@ impl BatchSpec {
         let value = spec.body_for(&CustomerId::new("-"));
         let readable = recommend::read(&value, slots, &spec.ctx);
         let resolved = readable.and_then(|body| resolve(&body, slots, &spec.ctx.view));
-        resolved.map_err(|problem| within(pointer, problem))?;
+        resolved.map_err(|problem| problem.map_pointers(|inner| format!("{pointer}{inner}")))?;
         Ok(spec)
     }
 
-    /// Limits the batch to a repeatable, effectively random sample of `most` customers, and traces each decision.
+    /// Limits the batch to a deterministic pseudo-random sample of `most` customers, and traces each decision.
     pub(super) fn sampled(mut self, most: u64) -> Self {
         self.most = Some(most);
         self.request.insert(Arc::from("trace"), Value::Bool(true));
@@ -122,7 +121,7 @@ impl BatchSpec {
         Value::Map(Arc::new(body))
     }
 
-    /// Builds the call for one customer. It checks the caller's rights again, which may have been revoked.
+    /// Builds the request for one customer. Authorizes the caller again, because a key may be revoked during a batch.
     fn call(&self, customer: &CustomerId) -> Result<RequestContext, Problem> {
         let key = xxh3_128(format!("{}\0{}", self.id, customer.0).as_bytes());
         let key = HeaderValue::try_from(format!("batch-{key:032x}")).expect("it is hexadecimal");
@@ -142,81 +141,64 @@ impl BatchSpec {
         })
     }
 
-    async fn answer(&self, call: RequestContext) -> Result<Response, Problem> {
+    /// Makes one attempt to decide for a customer.
+    async fn attempt(&self, customer: &CustomerId) -> Fate {
+        let call = match self.call(customer) {
+            Ok(call) => call,
+            Err(problem) => return Fate::Barred(problem),
+        };
         let deadline = call.deadline;
         let answered = recommend::answer(Arc::new(call), self.slots, self.slots == Slots::Any);
-        timeout_at(deadline, answered).await.unwrap_or(Err(Problem::Timeout))
+        let answered = timeout_at(deadline, answered).await.unwrap_or(Err(Problem::Timeout));
+        let response = answered.unwrap_or_else(Problem::into_response);
+        let (status, body) = (response.status(), body_of(response).await);
+        match status {
+            StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE => Fate::Unavailable(body),
+            _ if status.is_success() => Fate::Decided(body),
+            _ => Fate::Failed(body),
+        }
     }
 
     /// Decides for one customer, and retries after temporary failures.
     async fn decide(self: Arc<Self>, customer: CustomerId) -> (CustomerId, Fate) {
         let _permit = self.ctx.handle().throttle(self.ctx.tenant()).acquire(Work::Batch).await;
-        let mut tries = 1;
-        loop {
-            let call = match self.call(&customer) {
-                Ok(call) => call,
-                Err(problem) if problem.retryable() && tries < BATCH_TRIES => {
-                    sleep(BATCH_RETRY * tries).await;
-                    tries += 1;
-                    continue;
-                }
-                Err(problem) => return (customer, Fate::Barred(problem)),
-            };
-            let answered = self.answer(call).await.unwrap_or_else(Problem::into_response);
-            let status = answered.status();
-            let is_later = [StatusCode::TOO_MANY_REQUESTS, StatusCode::SERVICE_UNAVAILABLE].contains(&status);
-            if !is_later || tries == BATCH_TRIES {
-                let body = body_of(answered).await;
-                let fate = match (status.is_success(), is_later) {
-                    (true, _) => Fate::Decided(body),
-                    (false, true) => Fate::Unavailable(body),
-                    (false, false) => Fate::Failed(body),
-                };
-                return (customer, fate);
-            }
-            sleep(BATCH_RETRY * tries).await;
-            tries += 1;
-        }
+        let is_temporary = |fate: &Fate| match fate {
+            Fate::Barred(problem) => problem.retryable(),
+            _ => matches!(fate, Fate::Unavailable(_)),
+        };
+        let fate = with_retries(|| self.attempt(&customer), is_temporary).await;
+        (customer, fate)
     }
 
     /// Returns the next page of customers, and the cursor of the page after it.
     async fn list(&self, at: Listing) -> Result<(Vec<CustomerId>, Option<Listing>), Problem> {
-        let mut tries = 1;
-        loop {
-            let deadline = Instant::now() + self.ctx.app.config.request_timeout;
-            let listed = self.ctx.handle().customers(
-                self.ctx.tenant(),
-                self.segment.as_deref(),
-                self.include_visitors,
-                at,
-                deadline,
-            );
-            match listed.await.map_err(Problem::from) {
-                Err(problem) if problem.retryable() && tries < BATCH_TRIES => {
-                    sleep(BATCH_RETRY * tries).await;
-                    tries += 1;
-                }
-                listed => return listed,
-            }
+        let (ctx, segment) = (&self.ctx, self.segment.as_deref());
+        let attempt = move || async move {
+            let deadline = Instant::now() + ctx.app.config.request_timeout;
+            let listed = ctx.handle().customers(ctx.tenant(), segment, self.include_visitors, at, deadline).await;
+            listed.map_err(Problem::from)
+        };
+        with_retries(attempt, |listed| listed.as_ref().is_err_and(Problem::retryable)).await
+    }
+}
+
+/// Repeats `attempt` with growing pauses while it fails temporarily, at most [`BATCH_TRIES`] times in all.
+async fn with_retries<T, F: Future<Output = T>>(attempt: impl Fn() -> F, is_temporary: fn(&T) -> bool) -> T {
+    for tries in 1..BATCH_TRIES {
+        let result = attempt().await;
+        if !is_temporary(&result) {
+            return result;
         }
+        sleep(BATCH_RETRY * tries).await;
     }
+    attempt().await
 }
 
-/// Prefixes the pointers of a nested request's faults with `pointer`.
-fn within(pointer: &str, problem: Problem) -> Problem {
-    if let Problem::Invalid(faults) = problem {
-        let within = |fault: Fault| Fault { pointer: format!("{pointer}{}", fault.pointer), ..fault };
-        Problem::Invalid(faults.into_iter().map(within).collect())
-    } else {
-        problem
-    }
-}
-
-/// The result for one customer, with the response body.
+/// The result of one customer's decision in a batch, with the response body.
 enum Fate {
     Decided(Bytes),
     Failed(Bytes),
-    /// No node answered, or the node accepted no more calls.
+    /// The decision failed temporarily, with status 429 or 503.
     Unavailable(Bytes),
     /// A failure that would repeat for every other customer, so the batch must end.
     Barred(Problem),
@@ -229,7 +211,7 @@ pub(super) struct Progress {
     pub(super) decided: u64,
     /// Number of customers whose decision failed.
     pub(super) failed: u64,
-    /// Fraction of the total work that has been started, from 0 to 1.
+    /// Fraction of the batch's work that has been started, from 0 to 1.
     pub(super) share: f64,
 }
 
@@ -241,8 +223,6 @@ pub(super) enum Step {
     Decided(CustomerId, Bytes),
     /// The problem document of a failed decision. The customer is `None` after a panic.
     Failed(Option<CustomerId>, Bytes),
-    /// The last step of a batch that ended early.
-    BrokenOff(Problem),
     /// The last step of a complete batch.
     Done(Progress),
 }
@@ -250,7 +230,7 @@ pub(super) enum Step {
 /// A batch run in progress. Dropping it cancels the decisions in flight.
 pub(super) struct BatchRun {
     spec: Arc<BatchSpec>,
-    /// Cursors of the customer listings. Shards are listed in turn, so that none has more load than the others.
+    /// One cursor per shard for listing customers. Shards take turns, which spreads the load evenly.
     listings: VecDeque<Listing>,
     shards: usize,
     waiting: VecDeque<CustomerId>,
@@ -258,7 +238,7 @@ pub(super) struct BatchRun {
     begun: u64,
     decided: u64,
     failed: u64,
-    /// Number of consecutive customers whose decision failed because no node answered.
+    /// Number of consecutive customers whose decision failed with status 429 or 503.
     unavailable: u32,
     /// Number of customers between two progress reports.
     stride: u64,
@@ -287,31 +267,27 @@ impl BatchRun {
         }
     }
 
-    /// Returns the next step of the run; `None` after the last.
-    pub(super) async fn next(&mut self) -> Option<Step> {
+    /// Returns the next step, or `None` after the last. An error ends the run early.
+    pub(super) async fn next(&mut self) -> Result<Option<Step>, Problem> {
         if self.is_over {
-            return None;
+            return Ok(None);
         }
         if self.decided + self.failed >= self.reported + self.stride {
             self.reported = self.decided + self.failed;
-            return Some(Step::Progress(self.progress()));
+            return Ok(Some(Step::Progress(self.progress())));
         }
         let most = self.spec.most.unwrap_or(u64::MAX);
         while self.waiting.is_empty()
             && self.begun < most
             && let Some(at) = self.listings.pop_front()
         {
-            match self.spec.list(at).await {
-                Ok((mut customers, next)) => {
-                    if self.spec.most.is_some() {
-                        // Each part of a shard is listed by id: its first ones are the oldest customers, or all of one kind.
-                        customers.sort_by_cached_key(|customer| xxh3_64(customer.0.as_bytes()));
-                    }
-                    self.waiting.extend(customers);
-                    self.listings.extend(next);
-                }
-                Err(problem) => return Some(self.break_off(problem)),
+            let (mut customers, next) = self.spec.list(at).await.map_err(|problem| self.break_off(problem))?;
+            if self.spec.most.is_some() {
+                // Each part of a shard is listed by id: its first ones are the oldest customers, or all of one kind.
+                customers.sort_by_cached_key(|customer| xxh3_64(customer.0.as_bytes()));
             }
+            self.waiting.extend(customers);
+            self.listings.extend(next);
         }
         let ctx = &self.spec.ctx;
         let in_flight = if ctx.handle().activity().is_contended(ctx.view.number) { 1 } else { self.spec.in_flight };
@@ -324,32 +300,32 @@ impl BatchRun {
         }
         let Some(joined) = self.deciding.join_next().await else {
             self.is_over = true;
-            return Some(Step::Done(Progress { share: 1.0, ..self.progress() }));
+            return Ok(Some(Step::Done(Progress { share: 1.0, ..self.progress() })));
         };
         let Ok((customer, fate)) = joined else {
             self.spec.ctx.app.meters.panics.add(1);
             self.failed += 1;
-            return Some(Step::Failed(None, body_of(Problem::Internal.into_response()).await));
+            return Ok(Some(Step::Failed(None, body_of(Problem::Internal.into_response()).await)));
         };
         self.unavailable = if matches!(fate, Fate::Unavailable(_)) { self.unavailable + 1 } else { 0 };
-        Some(match fate {
+        match fate {
             Fate::Decided(answer) => {
                 self.decided += 1;
-                Step::Decided(customer, answer)
+                Ok(Some(Step::Decided(customer, answer)))
             }
-            Fate::Barred(problem) => self.break_off(problem),
-            Fate::Unavailable(_) if self.unavailable == BATCH_UNAVAILABLE_MAX => self.break_off(Problem::Timeout),
+            Fate::Barred(problem) => Err(self.break_off(problem)),
+            Fate::Unavailable(_) if self.unavailable == BATCH_UNAVAILABLE_MAX => Err(self.break_off(Problem::Timeout)),
             Fate::Failed(problem) | Fate::Unavailable(problem) => {
                 self.failed += 1;
-                Step::Failed(Some(customer), problem)
+                Ok(Some(Step::Failed(Some(customer), problem)))
             }
-        })
+        }
     }
 
-    fn break_off(&mut self, problem: Problem) -> Step {
+    fn break_off(&mut self, problem: Problem) -> Problem {
         self.is_over = true;
         self.deciding.abort_all();
-        Step::BrokenOff(problem)
+        problem
     }
 
     fn progress(&self) -> Progress {

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use axum::http::StatusCode;
 use proffer_cluster::requests::{Call, Responded};
 use proffer_engine::fields::fault::Faults;
 use proffer_engine::keys::CustomerId;
@@ -13,7 +12,7 @@ use crate::handlers::decisions::orders::{Reported, refuse_null_refund};
 use crate::handlers::decisions::respond::timestamp;
 use crate::handlers::warnings;
 use crate::problem::Problem;
-use crate::response::json;
+use crate::response::json_ok;
 use crate::tokens::idempotency;
 use crate::wire::event::Event;
 use crate::wire::resolve;
@@ -23,18 +22,18 @@ use crate::wire::resolve;
 pub(super) struct EventAnswer {
     recorded: bool,
     duplicate: bool,
-    /// Present if a refund was counted before, or if nothing was left of its order.
+    /// True if a refund was already counted, or if its order was already fully refunded. Otherwise absent.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     repeat: bool,
-    /// Present if a refund asked for more than was left of its order. Only the rest counted.
+    /// True if a refund exceeded the order's remaining value, so that only the remainder counted. Otherwise absent.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     exceeds_order: bool,
-    /// Likely mistakes, such as an event type that no metric counts.
+    /// Warnings about likely mistakes, such as an event type that no metric counts.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<String>,
 }
 
-/// `POST /api/v1/events`.
+/// `POST /api/v1/events`: records a customer event for behavioral metrics.
 pub async fn event(ctx: Arc<RequestContext>) -> HandlerResult {
     let value = ctx.json()?;
     let body: Event = typed(&value)?;
@@ -52,7 +51,7 @@ pub async fn event(ctx: Arc<RequestContext>) -> HandlerResult {
         warnings.push("this event has refunded nothing: a refund has a negative value".to_owned());
     }
     let Responded { duplicate, repeat, exceeds_order, .. } = ctx.handle().event(request, call).await?;
-    Ok(json(StatusCode::OK, &EventAnswer { recorded: true, duplicate, repeat, exceeds_order, warnings }))
+    Ok(json_ok(&EventAnswer { recorded: true, duplicate, repeat, exceeds_order, warnings }))
 }
 
 fn read(ctx: &RequestContext, body: Event, key: &str) -> Result<EventRequest, Problem> {
@@ -73,9 +72,7 @@ fn read(ctx: &RequestContext, body: Event, key: &str) -> Result<EventRequest, Pr
     let (value, order) = reported.read(catalog.settings(), key, &mut faults);
     // Events are not kept one by one: there is nothing that it could be kept with.
     timestamp(body.timestamp.as_deref(), None, ctx.now(), &mut faults);
-    if !faults.is_empty() {
-        return Err(Problem::Invalid(faults.into_vec()));
-    }
+    Problem::check(faults)?;
     Ok(EventRequest {
         tenant: ctx.tenant().clone(),
         customer: CustomerId(body.customer_id.0),

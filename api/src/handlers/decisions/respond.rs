@@ -2,15 +2,13 @@
 
 use std::sync::Arc;
 
-use axum::http::StatusCode;
 use proffer_cluster::requests::{Call, RespondRequest};
 use proffer_cluster::types::limits::REVISION_WAIT;
-use proffer_engine::catalog::TenantCatalog;
 use proffer_engine::catalog::outcomes::{IMPRESSION, OPT_OUT};
-use proffer_engine::catalog::tables::table::Resolved;
+use proffer_engine::catalog::tables::table::TableKey;
+use proffer_engine::catalog::{Table, TenantCatalog};
 use proffer_engine::fields::fault::Faults;
 use proffer_engine::keys::{ChannelKey, CreativeKey, CustomerId, OfferKey, PlacementKey};
-use proffer_engine::model::Ref;
 use proffer_engine::model::settings::Sentiment;
 use proffer_engine::profile::command::decision::PropositionKind;
 use proffer_engine::profile::command::{DecisionId, OptOut, Release as ReleaseRequest};
@@ -20,9 +18,10 @@ use tokio::time::Instant;
 
 use crate::context::request::{HandlerResult, RequestContext, typed};
 use crate::handlers::decisions::orders::{Reported, refuse_null_refund};
+use crate::handlers::lookup::key_named;
 use crate::limits::{CONVERSION_VALUE_MAX, TIMESTAMP_AHEAD_MS_MAX};
 use crate::problem::Problem;
-use crate::response::json;
+use crate::response::json_ok;
 use crate::tokens::idempotency;
 use crate::tokens::recommendation::{Refused, Token, TokenArm};
 use crate::wire::field::Name;
@@ -36,12 +35,12 @@ pub(super) struct RespondAnswer {
     late: bool,
     repeat: bool,
     over_cap: bool,
-    /// Present if a refund asked for more than was left of its order. Only the rest counted.
+    /// True if a refund exceeded the order's remaining value, so that only the remainder counted. Otherwise absent.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     exceeds_order: bool,
 }
 
-/// `POST /api/v1/respond`.
+/// `POST /api/v1/respond`: records an outcome of an offer, such as an impression or a click.
 pub async fn respond(ctx: Arc<RequestContext>) -> HandlerResult {
     let value = ctx.json()?;
     let body: Respond = typed(&value)?;
@@ -70,10 +69,10 @@ pub async fn respond(ctx: Arc<RequestContext>) -> HandlerResult {
         over_cap: responded.over_cap,
         exceeds_order: responded.exceeds_order,
     };
-    Ok(json(StatusCode::OK, &answer))
+    Ok(json_ok(&answer))
 }
 
-/// The offer, creative and place that an outcome is about.
+/// The offer, creative, channel and placement that an outcome refers to.
 #[derive(Clone, Copy)]
 struct Shown {
     proposition: Option<(DecisionId, u16)>,
@@ -99,7 +98,10 @@ fn outcome(
     if kind.is_none() {
         faults.add_at("outcome", catalog.outcomes().unknown(&body.outcome.0));
     }
-    let named = Named::read(catalog, body, &mut faults);
+    let named = Named {
+        offer: find(catalog.offers(), "offerId", body.offer_id.as_ref(), &mut faults),
+        creative: find(catalog.creatives(), "creativeId", body.creative_id.as_ref(), &mut faults),
+    };
     let shown = match token {
         Some(token) => proposed(token, body.rank, named, &mut faults),
         None => unproposed(catalog, body, named, &mut faults),
@@ -153,11 +155,11 @@ fn outcome(
     })
 }
 
-/// Decodes a `recommendationId` of this customer. The decision may have been made under the customer id in the call,
-/// the current id, or an id that was merged into the current one.
+/// Verifies and decodes a customer's `recommendationId`. It may have been issued for the customer id in the request,
+/// for the profile's current id, or for any id that was merged into the profile.
 ///
 /// # Errors
-/// The id belongs to another customer, or has expired.
+/// The `recommendationId` belongs to another customer, or has expired.
 pub(super) async fn open(
     ctx: &RequestContext,
     pointer: &str,
@@ -190,33 +192,17 @@ struct Named {
     creative: Option<CreativeKey>,
 }
 
-impl Named {
-    fn read(catalog: &TenantCatalog, body: &Respond, faults: &mut Faults) -> Named {
-        let mut find = |member: &str, name: &Option<Name>| -> Option<u32> {
-            let reference = Ref(name.as_ref()?.0.to_string());
-            let found = match member {
-                "offerId" => number(catalog.offers().resolve(&reference), |key| key.0),
-                _ => number(catalog.creatives().resolve(&reference), |key| key.0),
-            };
-            if found.is_none() {
-                faults.add_at(member, format!("{:?} does not exist", reference.0));
-            }
-            found
-        };
-        let offer = find("offerId", &body.offer_id).map(OfferKey);
-        let creative = find("creativeId", &body.creative_id).map(CreativeKey);
-        Named { offer, creative }
+/// Resolves the id or name in a member of the body. Adds a fault unless it names exactly one entity.
+fn find<K: TableKey, T>(table: &Table<K, T>, member: &str, name: Option<&Name>, faults: &mut Faults) -> Option<K> {
+    let name = &name?.0;
+    let found = key_named(table, name);
+    if found.is_none() {
+        faults.add_at(member, format!("{name:?} does not exist"));
     }
+    found
 }
 
-fn number<K>(resolved: Resolved<K>, number: impl FnOnce(K) -> u32) -> Option<u32> {
-    match resolved {
-        Resolved::Found(key) => Some(number(key)),
-        Resolved::Unknown | Resolved::Ambiguous => None,
-    }
-}
-
-/// Finds the proposition of `token` that the body names by rank, offer or creative. It may be a withheld offer.
+/// Finds the proposed or withheld offer in `token` that the outcome names by rank, offer or creative.
 fn proposed(token: &Token, rank: Option<u16>, named: Named, faults: &mut Faults) -> Option<Shown> {
     let at = |rank: u16| token.propositions.get(usize::from(rank).checked_sub(1)?).map(|found| (rank, *found));
     let fits = |offer: OfferKey, creative: CreativeKey| {
@@ -224,12 +210,11 @@ fn proposed(token: &Token, rank: Option<u16>, named: Named, faults: &mut Faults)
     };
     let found = match rank {
         Some(rank) => {
-            let found = at(rank);
-            if found.is_none() {
+            let Some(found) = at(rank) else {
                 faults.add_at("rank", format!("the answer had {} propositions", token.propositions.len()));
                 return None;
-            }
-            found.filter(|(_, found)| fits(found.offer, found.creative))
+            };
+            Some(found).filter(|(_, found)| fits(found.offer, found.creative))
         }
         None if named.offer.is_none() && named.creative.is_none() => {
             if faults.is_empty() {
@@ -268,7 +253,7 @@ fn proposed(token: &Token, rank: Option<u16>, named: Named, faults: &mut Faults)
     None
 }
 
-/// Resolves the offer of an outcome without a `recommendationId` from the catalog.
+/// Looks up an outcome's offer and creative in the catalog, for outcomes without a `recommendationId`.
 fn unproposed(catalog: &TenantCatalog, body: &Respond, named: Named, faults: &mut Faults) -> Option<Shown> {
     if body.rank.is_some() {
         faults.add_at("rank", "needs a recommendationId");
@@ -347,16 +332,13 @@ fn opt_out(catalog: &TenantCatalog, body: &Respond, shown: &Shown, faults: &mut 
         Some("category") => {
             let offer = catalog.offers().get(shown.offer);
             let category = offer.and_then(|offer| catalog.categories().key_of(&offer.body.category_id.as_ref()?.0));
-            match category {
-                Some(category) => Some(OptOut::Category(category)),
-                None => fault(faults, "is category, but the offer has none"),
-            }
+            category.map(OptOut::Category).or_else(|| fault(faults, "is category, but the offer has none"))
         }
         Some(_) | None => fault(faults, "must be one of offer category channel all"),
     }
 }
 
-/// `POST /api/v1/release`.
+/// `POST /api/v1/release`: frees the cap units that a decision reserved for offers that were not shown.
 pub async fn release(ctx: Arc<RequestContext>) -> HandlerResult {
     let body: Release = typed(&ctx.json()?)?;
     let customer = CustomerId(body.customer_id.0.clone());
@@ -371,13 +353,11 @@ pub async fn release(ctx: Arc<RequestContext>) -> HandlerResult {
             }
         }
     });
-    if !faults.is_empty() {
-        return Err(Problem::Invalid(faults.into_vec()));
-    }
+    Problem::check(faults)?;
     let request =
         ReleaseRequest { tenant: ctx.tenant().clone(), customer, decision: token.decision, ranks: body.ranks };
     ctx.handle().release(request, Call::until(ctx.deadline)).await?;
-    Ok(json(StatusCode::OK, &Released { released: true }))
+    Ok(json_ok(&Released { released: true }))
 }
 
 #[derive(schemars::JsonSchema, serde::Serialize)]

@@ -3,8 +3,6 @@
 use std::cmp::Reverse;
 use std::sync::Arc;
 
-use axum::http::StatusCode;
-use proffer_cluster::ports::offload::{self, Pool};
 use proffer_cluster::requests::Gathered;
 use proffer_cluster::traces::TraceSummary;
 use proffer_cluster::types::limits::LISTED_TRACES_MAX;
@@ -15,8 +13,9 @@ use proffer_engine::record;
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::context::request::{HandlerResult, RequestContext, typed};
+use crate::handlers::pausing::offloaded;
 use crate::problem::Problem;
-use crate::response::json;
+use crate::response::json_ok;
 use crate::tokens::traces;
 use crate::wire::answer::{Words, empty_reason};
 use crate::wire::node::NodeName;
@@ -33,7 +32,7 @@ record! {
 #[derive(schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Replayed<'a> {
-    /// True if the replay gave the same bytes as the recorded decision.
+    /// True if the replayed decision is byte for byte the same as the recorded decision.
     pub same: bool,
     /// Id of the customer.
     pub customer_id: &'a str,
@@ -45,13 +44,13 @@ pub struct Replayed<'a> {
     offers: Vec<&'a str>,
     /// XXH3-128 hash of the recorded decision.
     pub recorded: String,
-    /// XXH3-128 of the replayed decision's bytes.
+    /// XXH3-128 hash of the replayed decision.
     pub replayed: String,
-    /// The first difference; null if there is none.
+    /// The first difference between the recorded and the replayed decision; null if they are the same.
     pub difference: Option<Difference>,
 }
 
-/// A place where a replayed decision differs from the recorded one.
+/// A value that differs between a replayed decision and the recorded decision.
 #[derive(schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 #[schemars(rename = "ReplayedDifference")]
 pub struct Difference {
@@ -83,36 +82,31 @@ pub async fn replay(ctx: Arc<RequestContext>) -> HandlerResult {
             ctx.handle().catalog_at(ctx.tenant(), revision).ok_or_else(gone)?
         }
     };
-    let offload = Arc::clone(&ctx.app.config.offload);
-    let working = offload::call(&*offload, Pool::Background, move || {
+    let working = offloaded(&ctx.app, move || {
         let (catalog, snapshot) = then.open()?;
         let again = trace.replay(&snapshot);
         let difference = trace.difference(&again);
         Some((trace, again, difference, catalog))
     });
-    let replayed = working.await.map_err(|lost| {
-        tracing::error!(%lost, "a decision could not be replayed");
-        Problem::Internal
-    })?;
-    let (trace, again, difference, catalog) = replayed.ok_or_else(gone)?;
+    let (trace, again, difference, catalog) = working.await?.ok_or_else(gone)?;
     let hash = |decision| format!("{:032x}", xxh3_128(&proffer_engine::codec::encode(decision)));
     let propositions = again.propositions.iter();
-    let offers = propositions.filter_map(|proposed| catalog.offers().get(proposed.offer));
+    let offers = propositions.filter_map(|proposed| catalog.offers().id_of(proposed.offer));
     let answer = Replayed {
         same: difference.is_none(),
         customer_id: &trace.recorded.request.customer.0,
         decided_at: iso(trace.recorded.now),
         seed: format!("{:016x}", trace.recorded.seed),
         revision: revision.0,
-        offers: offers.map(|offer| offer.id.as_str()).collect(),
+        offers: offers.collect(),
         recorded: hash(&trace.recorded.decision),
         replayed: hash(&again),
         difference: difference.map(|at| Difference { path: at.path, recorded: at.recorded, replayed: at.replayed }),
     };
-    Ok(json(StatusCode::OK, &answer))
+    Ok(json_ok(&answer))
 }
 
-/// A trace that a node keeps.
+/// A decision trace that a node holds in memory.
 #[derive(schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 #[schemars(rename = "KeptTrace")]
 #[serde(rename_all = "camelCase")]
@@ -121,11 +115,11 @@ pub struct Entry<'a> {
     customer_id: &'a str,
     decided_at: String,
     revision: u64,
-    /// The signed record, for `replay` and `what-if`.
+    /// The signed trace, which `POST /replay` and `POST /what-if` accept.
     pub trace: String,
 }
 
-/// A traced decision in brief. Names are those of the current catalog, and null for what was deleted since.
+/// A summary of a traced decision. Names come from the current catalog, and are null for deleted entities.
 #[derive(schemars::JsonSchema, serde::Serialize)]
 #[serde(rename_all = "camelCase")]
 struct ListedTrace<'a> {
@@ -133,7 +127,7 @@ struct ListedTrace<'a> {
     customer_id: &'a str,
     decided_at: String,
     revision: u64,
-    /// The node that decided, and keeps the trace.
+    /// The node that made the decision and holds the trace.
     node: NodeName,
     channel: Option<&'a str>,
     decision_flow_key: Option<&'a str>,
@@ -198,10 +192,10 @@ pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
     all.sort_by_key(|(_, summary)| Reverse(summary.at));
     let newest = all.into_iter().take(LISTED_TRACES_MAX);
     let items = newest.map(|(node, summary)| ListedTrace::new(&ctx.view.catalog, node, summary)).collect();
-    Ok(json(StatusCode::OK, &List { items, unreachable_nodes: unreachable.into_iter().map(NodeName).collect() }))
+    Ok(json_ok(&List { items, unreachable_nodes: unreachable.into_iter().map(NodeName).collect() }))
 }
 
-/// `GET /api/v1/traces/{id}`, from whichever node keeps it.
+/// `GET /api/v1/traces/{id}`: returns a trace from the node that holds it.
 pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
     let id = ctx.param("id");
     let answers = ctx.handle().find_trace(ctx.tenant(), id, ctx.deadline).await.answers;
@@ -214,5 +208,5 @@ pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
         revision: kept.revision.0,
         trace: traces::seal(&ctx.app.config.token_keys, &kept.record),
     };
-    Ok(json(StatusCode::OK, &entry))
+    Ok(json_ok(&entry))
 }

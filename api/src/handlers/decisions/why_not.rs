@@ -3,12 +3,10 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use axum::http::StatusCode;
 use proffer_cluster::requests::{Call, Decided};
 use proffer_engine::catalog::tables::table::Resolved;
 use proffer_engine::catalog::{CapDefinition, TenantCatalog};
 use proffer_engine::decide::request::{Explain, Request};
-use proffer_engine::fields::fault::Fault;
 use proffer_engine::keys::OfferKey;
 use proffer_engine::model::offer::{CapPer, Offer, OfferKind, Schedule};
 use proffer_engine::model::{Ref, Status};
@@ -20,7 +18,7 @@ use crate::context::request::{HandlerResult, RequestContext, typed};
 use crate::handlers::decisions::recommend;
 use crate::handlers::warnings;
 use crate::problem::Problem;
-use crate::response::json;
+use crate::response::json_ok;
 use crate::wire::answer::{Entry, FunnelEntry, RemovedEntry, Words};
 use crate::wire::pacing::PacingEntry;
 use crate::wire::recommend::Recommend;
@@ -39,8 +37,6 @@ pub(super) const ASKED: [&str; 10] = [
     "offerId",
     "activity",
 ];
-/// The query parameters that give place and time, like the members of a request body.
-const WHERE: [&str; 7] = ["at", "channel", "channelId", "placement", "decisionFlowKey", "locale", "currency"];
 
 /// The explanation of why a customer does or does not get an offer.
 #[derive(Debug, schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
@@ -57,7 +53,7 @@ pub struct WhyNot<'a> {
     decisions: Vec<Entry<'a>>,
     /// The first reason that keeps the offer from being proposed.
     removed: Option<RemovedEntry<'a>>,
-    /// The instant of the decision, in the tenant's time zone.
+    /// The time of the simulated decision, in the tenant's time zone.
     pub at: String,
     /// The explanation in plain sentences.
     pub summary: Vec<String>,
@@ -67,13 +63,13 @@ pub struct WhyNot<'a> {
     meta: FunnelEntry,
 }
 
-/// `GET /api/v1/why-not?customerId&offerId`.
+/// `GET /api/v1/why-not?customerId&offerId`: explains why a customer does or does not get an offer.
 pub async fn why_not(ctx: Arc<RequestContext>) -> HandlerResult {
     let request = body(&ctx).and_then(|body| Ok((resolve(&body, Slots::Any, &ctx.view).map_err(of_query)?, body)));
     answer(&ctx, request).await
 }
 
-/// `POST /api/v1/why-not?offerId`, with the body of a `simulate`.
+/// `POST /api/v1/why-not?offerId`: explains an offer's result for the `/simulate` request in the body.
 pub async fn why_not_for_body(ctx: Arc<RequestContext>) -> HandlerResult {
     let body = ctx.json().and_then(|value| recommend::read(&value, Slots::Any, &ctx));
     answer(&ctx, body.and_then(|body| Ok((resolve(&body, Slots::Any, &ctx.view)?, body)))).await
@@ -94,7 +90,8 @@ async fn answer(ctx: &RequestContext, request: Result<(Request, Recommend), Prob
 /// Builds the decision request that the query parameters describe.
 fn body(ctx: &RequestContext) -> Result<Recommend, Problem> {
     let given = |name: &'static str| Some((name, Value::text(ctx.query.get(name)?)));
-    let mut members: Vec<(&str, Value)> = WHERE.into_iter().chain(["customerId"]).filter_map(given).collect();
+    let like_members = ASKED.into_iter().filter(|name| !["offerId", "activity"].contains(name));
+    let mut members: Vec<(&str, Value)> = like_members.filter_map(given).collect();
     if let Some(activity) = ctx.query.get("activity") {
         members.push(("activities", Value::list([Value::text(activity)])));
     }
@@ -130,15 +127,10 @@ fn both<A, B>(one: Result<A, Problem>, other: Result<B, Problem>) -> Result<(A, 
 
 /// Rewrites the faults of the request that was built from the query, so that they point to query parameters.
 fn of_query(problem: Problem) -> Problem {
-    let Problem::Invalid(faults) = problem else { return problem };
-    let moved = faults.into_iter().map(|fault| Fault {
-        pointer: match fault.pointer.strip_prefix("/activities") {
-            Some(_) => "/query/activity".to_owned(),
-            None => format!("/query{}", fault.pointer),
-        },
-        ..fault
-    });
-    Problem::Invalid(moved.collect())
+    problem.map_pointers(|pointer| match pointer.starts_with("/activities") {
+        true => "/query/activity".to_owned(),
+        false => format!("/query{pointer}"),
+    })
 }
 
 fn write(decided: &Decided, body: &Recommend, offer: OfferKey, warnings: Vec<String>) -> axum::response::Response {
@@ -158,7 +150,7 @@ fn write(decided: &Decided, body: &Recommend, offer: OfferKey, warnings: Vec<Str
     let flow = decision.flow.key.and_then(|key| catalog.flows().get(key));
     let answer = WhyNot {
         customer_id: &body.customer_id.0,
-        offer_id: catalog.offers().get(offer).map_or("", |row| row.id.as_str()),
+        offer_id: catalog.offers().id_of(offer).unwrap_or_default(),
         decision_flow_key: flow.map(|flow| flow.body.key.as_str()),
         decision_flow_version: decision.flow.version,
         proposed: !decisions.is_empty(),
@@ -169,32 +161,26 @@ fn write(decided: &Decided, body: &Recommend, offer: OfferKey, warnings: Vec<Str
         decisions,
         meta: decision.funnel.into(),
     };
-    json(StatusCode::OK, &answer)
+    json_ok(&answer)
 }
 
-/// Returns the reason why an offer is absent although no stage removed it.
+/// Returns the stage name and reason for an offer that was not proposed although no stage removed it.
 fn otherwise(decision: &Decision, body: Option<&Offer>, offer: OfferKey) -> (&'static str, &'static str) {
+    let Some(body) = body else { return ("status", "the offer is gone") };
     let inactive = Some(EmptyReason::Inactive);
-    match body.map(|body| body.kind) {
-        Some(OfferKind::Fallback) if body.is_some_and(|body| body.emergency_excluded) => {
-            ("emergency_exclusion", "excluded in an emergency")
-        }
-        Some(OfferKind::Fallback) if body.is_some_and(|body| body.status != Status::Active) => {
-            ("status", "the offer is not active")
-        }
-        Some(OfferKind::Fallback) => {
-            ("fallback", "a fallback offer competes for nothing: it fills slots of its activities")
-        }
-        None => ("status", "the offer is gone"),
-        Some(OfferKind::General) if decision.ghosts.iter().any(|ghost| ghost.offer == offer) => {
+    match body.kind {
+        OfferKind::Fallback if body.emergency_excluded => ("emergency_exclusion", "excluded in an emergency"),
+        OfferKind::Fallback if body.status != Status::Active => ("status", "the offer is not active"),
+        OfferKind::Fallback => ("fallback", "a fallback offer competes for nothing: it fills slots of its activities"),
+        OfferKind::General if decision.ghosts.iter().any(|ghost| ghost.offer == offer) => {
             ("holdout", "the customer is held out: it would have been proposed")
         }
-        Some(OfferKind::General)
+        OfferKind::General
             if decision.empty == inactive || decision.slots.iter().any(|slot| slot.empty == inactive) =>
         {
             ("inactive", "the flow, activity, placement or channel is not active")
         }
-        Some(OfferKind::General) => ("none", "nothing keeps it away"),
+        OfferKind::General => ("none", "nothing keeps it away"),
     }
 }
 
@@ -220,7 +206,7 @@ fn summary(decided: &Decided, customer: &str, offer: OfferKey, removed: Option<&
     sentences
 }
 
-/// Returns a reason as a sentence; `None` where `detail` says enough.
+/// Returns a sentence that explains why an offer was removed, or `None` if `detail` is explanation enough.
 fn because(catalog: &TenantCatalog, key: OfferKey, reason: RemovalReason, detail: &str) -> Option<String> {
     let offer = &catalog.offers().get(key)?.body;
     let cap = |cap| catalog.caps(key).iter().find(|known| known.cap == cap).map(describe_cap);
@@ -255,15 +241,7 @@ fn because(catalog: &TenantCatalog, key: OfferKey, reason: RemovalReason, detail
              Tied offers share the customers in proportion to their splits. Its split is {}.",
             offer.split
         ),
-        RemovalReason::EmergencyExcluded
-        | RemovalReason::Inventory
-        | RemovalReason::Creative
-        | RemovalReason::Eligibility
-        | RemovalReason::Excluded
-        | RemovalReason::MandatoryPerDay
-        | RemovalReason::ZeroFactor
-        | RemovalReason::Coupled
-        | RemovalReason::Contended => return None,
+        _ => return None,
     })
 }
 

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use axum::http::StatusCode;
 use proffer_cluster::requests::{AccountReport, ShardReport};
 use proffer_engine::calendar::iso;
 use proffer_engine::catalog::{CapDefinition, CapOrigin};
@@ -11,25 +10,26 @@ use proffer_engine::time::{Span, Timestamp};
 
 use super::budgets::AccountPacing;
 use crate::context::request::{HandlerResult, RequestContext};
+use crate::handlers::lookup::in_path;
 use crate::problem::Problem;
-use crate::response::json;
+use crate::response::json_ok;
 use crate::wire::value::Number;
 
-/// The value that `consistency` accepts.
+/// The only value that the query parameter `consistency` accepts.
 pub const LINEARIZABLE: &str = "linearizable";
 
 #[derive(schemars::JsonSchema, serde::Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Budget<'a> {
     offer_id: &'a str,
-    /// The current account of the first global cap. Absent if there is none.
+    /// The current period of the offer's first global cap. Absent if the offer has no global cap.
     #[serde(flatten)]
     first: Option<Account<'a>>,
-    /// One account for each global cap and open period.
+    /// The balance of each global cap in each open period.
     accounts: Vec<Account<'a>>,
 }
 
-/// One cap in one period: `pool + inFlight + free + reserved + spent = limit`.
+/// The balance of one cap in one period: `pool + inFlight + free + reserved + spent = limit`.
 #[derive(Clone, schemars::JsonSchema, serde::Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Account<'a> {
@@ -61,12 +61,12 @@ struct Shard {
     shard: u16,
     free: Number,
     reserved: Number,
-    /// The shard's spending, net of refunds. Negative if it refunded orders that a merge brought from another shard.
+    /// The shard's spending, net of refunds. It can be negative if a profile merge moved refunded orders to the shard.
     spent: Number,
     as_of: String,
 }
 
-/// `GET /api/v1/offers/{id}/budget?consistency=`.
+/// `GET /api/v1/offers/{id}/budget`: returns the balances of an offer's global caps.
 pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
     // Every shard is asked where it is led: what a read adds up lies between what was spent before it began and when it is answered, and a count that
     // only grows comes by each number on its way. So its `spent` is linearizable; money comes in larger pieces, and a rolling window or a refund lowers it.
@@ -75,8 +75,7 @@ pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
         return Err(Problem::invalid("/query/consistency", format!("must be {LINEARIZABLE}, or left out")));
     }
     let catalog = &ctx.view.catalog;
-    let id = ctx.param("id");
-    let offer = catalog.offers().by_id(id).ok_or_else(|| Problem::not_found(format!("offer {id:?}")))?;
+    let offer = in_path(&ctx, catalog.offers(), "offer")?;
     let report = ctx.handle().budget(ctx.tenant(), offer.key, consistency.is_some(), ctx.deadline).await?;
     let now = ctx.now();
     let global = catalog.caps(offer.key).iter().filter(|cap| cap.scope == CapScope::Global);
@@ -91,7 +90,7 @@ pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
             accounts.push(described);
         }
     }
-    Ok(json(StatusCode::OK, &Budget { offer_id: &offer.id, first, accounts }))
+    Ok(json_ok(&Budget { offer_id: &offer.id, first, accounts }))
 }
 
 fn describe<'a>(cap: &'a CapDefinition, account: &AccountReport, now: Timestamp) -> Account<'a> {

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use axum::http::StatusCode;
 use proffer_cluster::delivery::{Bucket, Count, DeliveryQuery, Fate, Window};
 use proffer_cluster::requests::{AccountReport, Spending};
 use proffer_engine::budget::escrow::units;
@@ -15,11 +14,11 @@ use proffer_engine::time::Timestamp;
 
 use super::forecast::{Forecast, forecasts};
 use crate::context::request::{HandlerResult, RequestContext};
-use crate::problem::Problem;
-use crate::response::json;
+use crate::handlers::lookup::in_path;
+use crate::response::json_ok;
 use crate::wire::answer::Words;
 use crate::wire::node::NodeName;
-use crate::wire::value::{Number, round_significant};
+use crate::wire::value::Number;
 
 #[derive(schemars::JsonSchema, serde::Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -52,7 +51,7 @@ struct DeliveryWindow {
     proposed: u64,
     /// The reasons why the other decisions did not propose the offer, most frequent first.
     reasons: Vec<DeliveryReason>,
-    /// The propositions in each bucket of time, oldest first. The last bucket is not over.
+    /// The number of propositions in each time bucket, oldest first. The last bucket is still incomplete.
     series: Vec<DeliveryBucket>,
 }
 
@@ -79,10 +78,10 @@ struct DeliveryBucket {
     proposed: u64,
 }
 
-/// `GET /api/v1/offers/{id}/delivery`.
+/// `GET /api/v1/offers/{id}/delivery`: reports how often an offer was proposed, and why it was left out.
 pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
-    let (catalog, id, now) = (&*ctx.view.catalog, ctx.param("id"), ctx.now());
-    let offer = catalog.offers().by_id(id).ok_or_else(|| Problem::not_found(format!("offer {id:?}")))?;
+    let (catalog, now) = (&*ctx.view.catalog, ctx.now());
+    let offer = in_path(&ctx, catalog.offers(), "offer")?;
     let query = DeliveryQuery { tenant: ctx.tenant().clone(), now, offer: Some(offer.key) };
     let (gathered, budget) = tokio::join!(
         biased;
@@ -106,7 +105,7 @@ pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
         budgets: forecasts(&ctx.view, offer, &accounts, now),
         unreachable_nodes: gathered.unreachable.iter().copied().map(NodeName).collect(),
     };
-    Ok(json(StatusCode::OK, &answer))
+    Ok(json_ok(&answer))
 }
 
 fn spending(account: &AccountReport) -> Spending {
@@ -145,14 +144,14 @@ fn describe(
     }
 }
 
-/// Adds up the decision counts of the selected results of an offer.
+/// Sums an offer's decision counts over the results (proposed, removed and so on) that `wanted` selects.
 pub(super) fn sum(counts: &[((OfferKey, Fate), Count)], wanted: impl Fn(Fate) -> bool) -> Count {
     let mut sum = Count::default();
     counts.iter().filter(|((_, fate), _)| wanted(*fate)).for_each(|(_, count)| sum += *count);
     sum
 }
 
-/// Returns false if the offer was not active, out of its schedule or excluded.
+/// Returns false if the offer was inactive, outside its schedule, or under an emergency exclusion.
 pub(super) fn is_running(fate: Fate) -> bool {
     !matches!(fate, Fate::Removed(RemovalReason::Status | RemovalReason::Schedule | RemovalReason::EmergencyExcluded))
 }
@@ -162,7 +161,7 @@ fn is_candidate(fate: Fate) -> bool {
     is_running(fate) && !matches!(fate, Fate::Removed(RemovalReason::Inventory | RemovalReason::Creative))
 }
 
-/// Puts one offer's counts into words, most frequent first.
+/// Returns the reasons why an offer was not proposed, with their counts, most frequent first.
 pub(super) fn reasons(catalog: &TenantCatalog, counts: &[((OfferKey, Fate), Count)]) -> Vec<DeliveryReason> {
     let (words, total) = (Words { catalog, compact: false }, sum(counts, |_| true));
     let describe = |&((offer, fate), count): &((OfferKey, Fate), Count)| {
@@ -179,7 +178,7 @@ pub(super) fn reasons(catalog: &TenantCatalog, counts: &[((OfferKey, Fate), Coun
             is_candidate: is_candidate(fate),
             sample: count.samples,
             decisions: count.decisions as u64,
-            share: Number(round_significant(f64::from(count.decisions) / f64::from(total.decisions))),
+            share: super::number(f64::from(count.decisions) / f64::from(total.decisions)),
         })
     };
     let mut reasons: Vec<_> = counts.iter().filter_map(describe).collect();

@@ -3,12 +3,11 @@
 use std::cmp::Reverse;
 use std::sync::Arc;
 
-use axum::http::StatusCode;
 use proffer_engine::profile::tallies::evidence_rules::{FULL_WEIGHT, Source};
 
 use crate::context::request::{HandlerResult, RequestContext};
-use crate::handlers::insights::experiments::offer_of;
-use crate::response::json;
+use crate::handlers::lookup::offer_in_query;
+use crate::response::json_ok;
 use crate::wire::value::Number;
 
 #[derive(schemars::JsonSchema, serde::Serialize)]
@@ -17,7 +16,7 @@ pub(super) struct EvidencePeriods<'a> {
     items: Vec<EvidencePeriod<'a>>,
 }
 
-/// The evidence of one source on one day. Older days are joined by month.
+/// The impressions and positive outcomes from one source on one day. Older days are combined by month.
 #[derive(schemars::JsonSchema, serde::Serialize)]
 #[serde(rename_all = "camelCase")]
 struct EvidencePeriod<'a> {
@@ -29,19 +28,19 @@ struct EvidencePeriod<'a> {
     anonymous: bool,
     /// The site of anonymous evidence; null if the site was deleted.
     site_id: Option<&'a str>,
-    /// The weight with which the period counts, from 0 to 1. It is 0 for a dropped period.
+    /// The period's weight in learning, from 0 to 1. The weight of a dropped period is 0.
     weight: Number,
-    /// Shown propositions, before weighting.
+    /// Number of shown propositions, before weighting.
     shown: u64,
-    /// Shown propositions with a positive outcome, before weighting.
+    /// Number of shown propositions with a positive outcome, before weighting.
     positive: u64,
 }
 
-/// `GET /api/v1/evidence?offerId`.
+/// `GET /api/v1/evidence?offerId`: lists the impressions and positive outcomes for learning, by source and day.
 pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
     let catalog = &*ctx.view.catalog;
-    let offer = ctx.query.get("offerId").map(|name| offer_of(catalog, name)).transpose()?;
-    let mut periods = ctx.handle().evidence(ctx.tenant(), offer.map(|offer| offer.key), ctx.deadline).await?;
+    let offer = offer_in_query(&ctx, "offerId")?;
+    let mut periods = ctx.handle().evidence(ctx.tenant(), offer, ctx.deadline).await?;
     periods.sort_by_key(|period| Reverse(period.from));
     let items = periods.iter().map(|period| EvidencePeriod {
         from: period.from.date().to_string(),
@@ -49,11 +48,11 @@ pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
         anonymous: period.source != Source::Known,
         site_id: match period.source {
             Source::Known => None,
-            Source::Site(site) => catalog.sites().get(site).map(|site| site.id.as_str()),
+            Source::Site(site) => catalog.sites().id_of(site),
         },
         weight: Number(f64::from(period.weight) / f64::from(FULL_WEIGHT)),
         shown: period.tally.shown,
         positive: period.tally.positive,
     });
-    Ok(json(StatusCode::OK, &EvidencePeriods { items: items.collect() }))
+    Ok(json_ok(&EvidencePeriods { items: items.collect() }))
 }

@@ -3,30 +3,28 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use axum::http::StatusCode;
 use proffer_cluster::Outcome;
 use proffer_cluster::requests::ExperimentReport;
 use proffer_engine::calendar::iso;
 use proffer_engine::catalog::TenantCatalog;
 use proffer_engine::catalog::outcomes::IMPRESSION;
-use proffer_engine::catalog::tables::table::Resolved;
-use proffer_engine::keys::{OfferKey, OutcomeKey};
+use proffer_engine::keys::OutcomeKey;
 use proffer_engine::learn::statistics::Interval;
 use proffer_engine::learn::{ArmResult, ExperimentResult};
 use proffer_engine::model::algorithm::{ChampionChallenger, ModelConfig};
 use proffer_engine::model::flow::{ControlGroupAction, Experiment, FlowVersion};
-use proffer_engine::model::offer::Offer;
 use proffer_engine::model::settings::GLOBAL_HOLDOUT;
-use proffer_engine::model::{Entity, Ref};
 use proffer_engine::profile::tallies::evidence_rules::Source;
 use proffer_engine::profile::tallies::experiments::{ExperimentId, Slice};
 use proffer_engine::profile::tallies::phases::{Contest, Phase};
 
+use super::number;
 use crate::context::request::{HandlerResult, RequestContext};
+use crate::handlers::lookup::{key_named, offer_in_query};
 use crate::limits::LOST_RETRY_AFTER_MS;
 use crate::problem::Problem;
-use crate::response::json;
-use crate::wire::value::{Number, round_significant};
+use crate::response::json_ok;
+use crate::wire::value::Number;
 
 /// The note that explains the fixed-sample p-value.
 const FIXED_SAMPLE: &str = "p holds for one look at a sample whose size was fixed before; who looks again and again, and stops when it is small, \
@@ -48,16 +46,16 @@ const BY_MODEL: &str = "only treated customers are compared, and only those whom
 const BY_MODEL_AND_OFFER: &str = "the models propose different offers: who began with this one are others with each";
 /// Maximum number of phases that the note on a changed holdout share names.
 const PHASES_NAMED: usize = 5;
-/// Number of phases that a response lists. The statistics use all.
+/// Maximum number of phases that a response lists. The statistics use all phases.
 const PHASES_LISTED: usize = 100;
 
 #[derive(schemars::JsonSchema, serde::Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Results<'a> {
     experiment_key: &'a str,
-    /// The flows that run the experiment, or are published with it turned off.
+    /// The flows whose published version has the experiment, enabled or not.
     flows: Vec<Flow<'a>>,
-    /// Limits the results to customers who were enrolled with this offer. Null means any offer.
+    /// The offer filter: only customers who were enrolled with this offer are counted. Null means any offer.
     offer_id: Option<&'a str>,
     /// The outcome that counts as a conversion. Null means any positive outcome.
     outcome: Option<&'a str>,
@@ -69,8 +67,8 @@ pub(super) struct Results<'a> {
     unreachable_shards: Vec<u16>,
     /// The results of both arms. Counts are totals. Rates and averages weight the phases equally in both arms.
     arms: Arms,
-    /// The last 100 phases, oldest first: one for each share under which customers were enrolled. A current share
-    /// without customers comes last.
+    /// The last 100 phases, oldest first. Each holdout or challenger percentage has its own phase. A current
+    /// percentage without enrolled customers comes last.
     phases: Vec<PhaseResult>,
     lift: Lift,
     test: Option<Test>,
@@ -97,13 +95,13 @@ struct Flow<'a> {
 #[schemars(rename = "ExperimentPhase")]
 #[serde(rename_all = "camelCase")]
 struct PhaseResult {
-    /// The holdout's share, or with `model` the challenger's, from 0 to 100.
+    /// The phase's holdout percentage, from 0 to 100. With `model`, the challenger's percentage.
     percent: Number,
     /// The time of the phase's first enrollment. Null if the phase has no customers.
     first_enrolled_at: Option<String>,
     /// The time of the phase's last enrollment. Null if the phase has no customers.
     last_enrolled_at: Option<String>,
-    /// The phase's part in the overall result, from 0 to 1. It is 0 while an arm is empty.
+    /// The phase's weight in the overall result, from 0 to 1. The weight is 0 while an arm has no customers.
     weight: Number,
     arms: Arms,
 }
@@ -181,7 +179,7 @@ struct Difference {
     degrees_of_freedom: Option<Number>,
 }
 
-/// The query's selection of an experiment's results.
+/// The filters that a request applies to an experiment's results.
 #[derive(Default)]
 struct Wanted<'a> {
     offer: Option<&'a str>,
@@ -196,10 +194,10 @@ pub async fn results(ctx: Arc<RequestContext>) -> HandlerResult {
     let catalog = &*ctx.view.catalog;
     let key = ctx.param("key");
     let outcome = ctx.query.get("outcome");
-    let offer = ctx.query.get("offerId").map(|name| offer_of(catalog, name)).transpose()?;
+    let offer = offer_in_query(&ctx, "offerId")?;
     let counted = outcome.map(|word| outcome_of(catalog, word)).transpose()?;
     let source = ctx.query.get("source").map(|name| source_of(catalog, name)).transpose()?;
-    let slice = Slice { offer: offer.map(|offer| offer.key), outcome: counted, source };
+    let slice = Slice { offer, outcome: counted, source };
     let (contest, model) = ctx.query.get("model").map(|key| split_by(catalog, key)).transpose()?.unzip();
     let (is_known, flows) = flows_of(catalog, key);
     let id = ExperimentId::of(key);
@@ -219,11 +217,11 @@ pub async fn results(ctx: Arc<RequestContext>) -> HandlerResult {
         Some(split) => [Phase::of(split.percent.0)].into(),
         None => holdouts.map(Phase::of).collect(),
     };
-    let wanted = Wanted { offer: offer.map(|offer| offer.id.as_str()), outcome, model, current };
-    Ok(json(StatusCode::OK, &answer(key, wanted, flows, &report)))
+    let wanted = Wanted { offer: offer.and_then(|offer| catalog.offers().id_of(offer)), outcome, model, current };
+    Ok(json_ok(&answer(key, wanted, flows, &report)))
 }
 
-/// Returns the problem for an experiment that no flow was published with and in which no customer is found.
+/// Returns an error if the experiment is unknown: no flow was published with it, and no customer is enrolled.
 fn missing(is_known: bool, key: &str, report: &ExperimentReport) -> Option<Problem> {
     if is_known || !report.tally.0.is_empty() {
         return None;
@@ -239,22 +237,9 @@ fn missing(is_known: bool, key: &str, report: &ExperimentReport) -> Option<Probl
     })
 }
 
-pub(super) fn offer_of<'a>(catalog: &'a TenantCatalog, name: &str) -> Result<&'a Entity<OfferKey, Offer>, Problem> {
-    let found = match catalog.offers().resolve(&Ref(name.to_owned())) {
-        Resolved::Found(offer) => catalog.offers().get(offer).map(Arc::as_ref),
-        Resolved::Unknown | Resolved::Ambiguous => None,
-    };
-    found.ok_or_else(|| Problem::invalid("/query/offerId", format!("{name:?} does not exist")))
-}
-
 fn source_of(catalog: &TenantCatalog, name: &str) -> Result<Source, Problem> {
-    match catalog.sites().resolve(&Ref(name.to_owned())) {
-        _ if name == "known" => Ok(Source::Known),
-        Resolved::Found(site) => Ok(Source::Site(site)),
-        Resolved::Unknown | Resolved::Ambiguous => {
-            Err(Problem::invalid("/query/source", "must be known, or the id or name of a site"))
-        }
-    }
+    let source = if name == "known" { Some(Source::Known) } else { key_named(catalog.sites(), name).map(Source::Site) };
+    source.ok_or_else(|| Problem::invalid("/query/source", "must be known, or the id or name of a site"))
 }
 
 fn outcome_of(catalog: &TenantCatalog, word: &str) -> Result<OutcomeKey, Problem> {
@@ -281,7 +266,7 @@ fn split_by<'a>(catalog: &'a TenantCatalog, key: &str) -> Result<(Contest, Split
     Ok((contest, Split { key, challenger, champion, percent: Number(percent) }))
 }
 
-/// Returns true if any version of any flow has the experiment, and the flows whose version in force has it.
+/// Returns a flag that is true if any flow version ever had the experiment, and the flows that have it now.
 fn flows_of<'a>(catalog: &'a TenantCatalog, key: &str) -> (bool, Vec<Flow<'a>>) {
     let (mut is_known, mut found) = (key == GLOBAL_HOLDOUT && catalog.settings().global_holdout.is_some(), Vec::new());
     for row in catalog.flows().iter() {
@@ -358,7 +343,7 @@ fn answer<'a>(
     }
 }
 
-/// Returns the phases in the order of their first enrollment. If there are any, the `current` shares without customers follow.
+/// Returns the phases by time of first enrollment, followed by the `current` phases that have no customers yet.
 fn phases(report: &ExperimentReport, current: &BTreeSet<Phase>, by_model: bool) -> Vec<PhaseResult> {
     let known = &report.tally.0;
     let total: f64 = known.values().map(|tally| tally.arms.weight()).sum();
@@ -378,7 +363,7 @@ fn phases(report: &ExperimentReport, current: &BTreeSet<Phase>, by_model: bool) 
     results.collect()
 }
 
-/// Returns the note that names the latest changes of `share`; `None` if there is only one phase.
+/// Returns a note that lists the latest changes of the holdout or challenger share; `None` if it never changed.
 fn note_on_phases(share: &str, phases: &[PhaseResult]) -> Option<String> {
     let earlier = phases.len().saturating_sub(PHASES_NAMED);
     let named = phases[earlier..].iter().map(|phase| match (&phase.first_enrolled_at, &phase.last_enrolled_at) {
@@ -475,10 +460,6 @@ impl From<Interval> for Ends {
     fn from(Interval { lower, upper }: Interval) -> Self {
         Ends { lower: number(lower), upper: number(upper) }
     }
-}
-
-fn number(number: f64) -> Number {
-    Number(round_significant(number))
 }
 
 #[cfg(test)]

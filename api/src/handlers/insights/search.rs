@@ -2,18 +2,17 @@
 
 use std::sync::Arc;
 
-use axum::http::StatusCode;
 use proffer_engine::model::Status;
 
 use crate::context::request::{HandlerResult, RequestContext};
 use crate::handlers::pages::limit;
-use crate::response::json;
+use crate::response::json_ok;
 
 #[derive(schemars::JsonSchema, serde::Serialize)]
 pub(super) struct FoundOffers<'a> {
-    /// The first `limit` matches: those with exactly this id or name, then active offers, then the others, each newest first.
+    /// The first `limit` matches: exact matches, then active offers, then all others. Each group is newest first.
     items: Vec<FoundOffer<'a>>,
-    /// The number of all matches.
+    /// The total number of matching offers.
     total: usize,
 }
 
@@ -26,7 +25,7 @@ struct FoundOffer<'a> {
     emergency_excluded: bool,
 }
 
-/// `GET /api/v1/offer-search?text&excluded&limit`. O(offers · log).
+/// `GET /api/v1/offer-search`: finds offers by id or by a part of their name. O(offers · log).
 pub async fn offers(ctx: Arc<RequestContext>) -> HandlerResult {
     let (limit, only_excluded) = (limit(&ctx)?, ctx.query.flag("excluded")?);
     let text = ctx.query.get("text").unwrap_or_default().trim();
@@ -42,5 +41,5 @@ pub async fn offers(ctx: Arc<RequestContext>) -> HandlerResult {
         status: offer.body.status.as_str(),
         emergency_excluded: offer.body.emergency_excluded,
     });
-    Ok(json(StatusCode::OK, &FoundOffers { items: items.collect(), total: found.len() }))
+    Ok(json_ok(&FoundOffers { items: items.collect(), total: found.len() }))
 }

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use axum::http::StatusCode;
 use proffer_cluster::TenantView;
 use proffer_cluster::delivery::{Bucket, Count, DeliveryQuery, DeliveryReport, Fate, Window};
 use proffer_cluster::requests::{Gathered, Spending};
@@ -18,7 +17,7 @@ use super::forecast::{Forecast, Pace, forecasts};
 use crate::context::request::{HandlerResult, RequestContext};
 use crate::handlers::pages::limit;
 use crate::limits::NEVER_PROPOSED_SAMPLES_MIN;
-use crate::response::json;
+use crate::response::json_ok;
 use crate::wire::node::NodeName;
 
 #[derive(schemars::JsonSchema, serde::Serialize)]
@@ -28,7 +27,7 @@ pub(super) struct Troubles<'a> {
     items: Vec<Trouble<'a>>,
     /// The total number of delivery problems.
     total: usize,
-    /// Nodes that did not answer. While there is one, no offer counts as never proposed.
+    /// Nodes that did not answer. Unless this list is empty, no offer is reported as never proposed.
     unreachable_nodes: Vec<NodeName>,
 }
 
@@ -40,7 +39,7 @@ struct Trouble<'a> {
     offer_name: &'a str,
     /// The affected budget, if the problem concerns one.
     budget: Option<Forecast>,
-    /// The most frequent reason of the last day, for an offer that no decision proposed.
+    /// For an offer that was never proposed: the most frequent reason in the last day.
     reason: Option<DeliveryReason>,
 }
 
@@ -55,7 +54,7 @@ enum TroubleKind {
     NeverChosen,
 }
 
-/// `GET /api/v1/troubles?limit=`. O(offers · log).
+/// `GET /api/v1/troubles`: lists the delivery problems of active offers. O(offers · log).
 pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
     let (limit, now) = (limit(&ctx)?, ctx.now());
     let query = DeliveryQuery { tenant: ctx.tenant().clone(), now, offer: None };
@@ -82,10 +81,10 @@ pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
         Trouble { kind, offer_id: &offer.id, offer_name: &offer.body.name, budget, reason }
     });
     let unreachable_nodes = gathered.unreachable.iter().copied().map(NodeName).collect();
-    Ok(json(StatusCode::OK, &Troubles { items: items.collect(), total, unreachable_nodes }))
+    Ok(json_ok(&Troubles { items: items.collect(), total, unreachable_nodes }))
 }
 
-/// Returns the troubles of an active offer. A stopped offer has no others.
+/// Returns the delivery problems of an active offer. An offer under an emergency exclusion has only `Stopped`.
 fn troubles_of(
     view: &TenantView,
     offer: &Entity<OfferKey, Offer>,

@@ -7,8 +7,6 @@ mod variant;
 
 use std::sync::Arc;
 
-use axum::http::StatusCode;
-use proffer_cluster::ports::offload::{self, Pool};
 use proffer_cluster::types::limits::TRACES_KEPT;
 use proffer_engine::catalog::{EntityKind, Op, TenantCatalog};
 use proffer_engine::decide::analysis::what_if::Comparison;
@@ -21,11 +19,11 @@ pub(super) use self::report::Report;
 use self::sample::Sample;
 pub(super) use self::sample::line_schema;
 use self::variant::Variant;
-use crate::context::app::App;
 use crate::context::request::{HandlerResult, RequestContext, typed};
+use crate::handlers::pausing::offloaded;
 use crate::limits::{WHAT_IF_CHANGES_MAX, WHAT_IF_PROFILES_MAX};
 use crate::problem::Problem;
-use crate::response::json;
+use crate::response::json_ok;
 use crate::tokens::traces;
 use crate::wire::field::Name;
 
@@ -38,7 +36,7 @@ record! {
         pub profiles: Option<Sample> => "profiles" = None,
         /// The changes to simulate, in this order.
         pub changes: Vec<Change> => "changes" = Vec::new(),
-        /// Key of the flow to use with the changes, whichever flow the original request named.
+        /// Key of the flow that decides under the changes. It overrides the flow of the original requests.
         pub decision_flow_key: Option<Name> => "decisionFlowKey" = None,
     }
 }
@@ -59,7 +57,7 @@ record! {
     }
 }
 
-/// `POST /api/v1/what-if`.
+/// `POST /api/v1/what-if`: compares decisions with and without changes to the catalog.
 pub async fn what_if(ctx: Arc<RequestContext>) -> HandlerResult {
     let body: WhatIf = typed(&ctx.json()?)?;
     let ops = read_changes(&ctx.view.catalog, &body.changes)?;
@@ -81,15 +79,7 @@ pub async fn what_if(ctx: Arc<RequestContext>) -> HandlerResult {
         variant.compare(&traces, &mut found);
         Ok::<_, Problem>(variant.report(&found))
     });
-    Ok(json(StatusCode::OK, &report.await??))
-}
-
-/// Runs long work off the threads that answer requests.
-async fn offloaded<T: Send + 'static>(app: &App, work: impl FnOnce() -> T + Send + 'static) -> Result<T, Problem> {
-    offload::call(&*app.config.offload, Pool::Background, work).await.map_err(|lost| {
-        tracing::error!(%lost, "a what-if comparison failed");
-        Problem::Internal
-    })
+    Ok(json_ok(&report.await??))
 }
 
 fn read_traces(ctx: &RequestContext, texts: &[String]) -> Result<Vec<Trace>, Problem> {
@@ -111,7 +101,7 @@ fn read_traces(ctx: &RequestContext, texts: &[String]) -> Result<Vec<Trace>, Pro
             }),
         }
     }
-    if faults.is_empty() { Ok(read) } else { Err(Problem::Invalid(faults.into_vec())) }
+    Problem::check(faults).map(|()| read)
 }
 
 fn read_changes(catalog: &TenantCatalog, changes: &[Change]) -> Result<Vec<Op>, Problem> {
@@ -125,7 +115,7 @@ fn read_changes(catalog: &TenantCatalog, changes: &[Change]) -> Result<Vec<Op>, 
             faults.within(&index.to_string(), |faults| read_change(catalog, index, change, &mut ops, faults));
         }
     });
-    if faults.is_empty() { Ok(ops) } else { Err(Problem::Invalid(faults.into_vec())) }
+    Problem::check(faults).map(|()| ops)
 }
 
 fn read_change(catalog: &TenantCatalog, index: usize, change: &Change, ops: &mut Vec<Op>, faults: &mut Faults) {

@@ -1,6 +1,6 @@
 //! The report on how decisions would change.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use proffer_engine::catalog::{CapOrigin, TenantCatalog};
 use proffer_engine::decide::analysis::what_if::{Comparison, Totals};
@@ -63,7 +63,7 @@ struct Moved {
     after: u64,
 }
 
-/// The consumption of a global cap, named as in `GET /offers/{id}/budget`.
+/// The usage of a global cap before and after the changes. `key` is the same as in `GET /offers/{id}/budget`.
 #[derive(schemars::JsonSchema, serde::Serialize)]
 #[serde(rename_all = "camelCase")]
 struct CapMoved {
@@ -75,11 +75,9 @@ struct CapMoved {
 }
 
 impl Report {
-    /// Builds the report for `found`, with names from both catalogs. O(offers that are proposed).
+    /// Builds the report of a comparison, with ids from the catalogs before and after the changes. O(proposed offers).
     pub(super) fn new(found: &Comparison, before: &TenantCatalog, after: &TenantCatalog) -> Self {
-        let mut keys: Vec<OfferKey> = found.before.offers.keys().chain(found.after.offers.keys()).copied().collect();
-        keys.sort_unstable();
-        keys.dedup();
+        let keys: BTreeSet<OfferKey> = found.before.offers.keys().chain(found.after.offers.keys()).copied().collect();
         let times = |totals: &Totals, key: OfferKey| totals.offers.get(&key).copied().unwrap_or(0);
         let (mut offers, mut caps) = (Vec::new(), Vec::new());
         for key in keys {
@@ -109,7 +107,7 @@ impl CapMoved {
     }
 }
 
-/// Returns the offer's global caps that the decisions consume, by their stable keys.
+/// Returns the usage of each of the offer's global caps before and after the changes, matched by cap key.
 fn caps_of(offer: OfferKey, id: &str, sides: [(&TenantCatalog, &Totals); 2]) -> Vec<CapMoved> {
     let mut taken: BTreeMap<&str, (&'static str, [f64; 2])> = BTreeMap::new();
     for (side, (catalog, totals)) in sides.into_iter().enumerate() {
