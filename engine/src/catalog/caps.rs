@@ -4,7 +4,7 @@ use bincode::{Decode, Encode};
 
 use crate::catalog::tables::table::Table;
 use crate::keys::{CapKey, PlacementKey};
-use crate::model::offer::{Cap, CapPer, CapScope, CapWindow, CountOn, Enforcement, Offer, Pacing};
+use crate::model::offer::{Budget, Cap, CapPer, CapScope, CapWindow, CountOn, Enforcement, Offer, Pacing};
 use crate::model::placement::Placement;
 
 /// The place on the offer where a cap is defined.
@@ -156,62 +156,47 @@ fn authored(placements: &Table<PlacementKey, Placement>, offer: &Offer) -> Vec<C
     offer.caps.iter().enumerate().map(define).collect()
 }
 
-fn from_budget(offer: &Offer) -> Vec<CapDefinition> {
-    let budget = &offer.budget;
-    let global = |origin, key: &str, limit, cost, per, count_on: CountOn| CapDefinition {
+/// Returns a strict calendar cap on each profile's impressions, from which every shorthand for a cap starts.
+fn shorthand(origin: CapOrigin, key: &str, limit: u64, per: CapPer) -> CapDefinition {
+    CapDefinition {
         cap: CapKey(0),
         is_backfilled: false,
         origin,
         key: key.to_owned(),
-        scope: CapScope::Global,
+        scope: CapScope::Profile,
         limit,
-        cost,
+        cost: 1,
         per,
         window: CapWindow::Calendar,
+        count_on: CountOn::Impression,
         placement: None,
-        enforcement: count_on.default_enforcement(),
-        count_on,
+        enforcement: Enforcement::Strict,
         reservation_seconds: None,
-        return_on_refund: budget.return_on_refund,
-        pacing: budget.pacing,
-    };
-    let impressions = budget.max_impressions.map(|limit| {
-        let key = "budget.maxImpressions";
-        global(CapOrigin::BudgetImpressions, key, limit, 1, CapPer::Lifetime, CountOn::Impression)
-    });
-    let daily = budget.max_daily_budget.zip(budget.cost_per_action).map(|(limit, cost)| {
-        let (limit, cost) = (limit.0.0.unsigned_abs(), cost.0.0.unsigned_abs());
-        let key = "budget.maxDailyBudget";
-        global(CapOrigin::BudgetDaily, key, limit, cost, CapPer::Day, budget.count_on.clone())
-    });
-    impressions.into_iter().chain(daily).collect()
+        return_on_refund: true,
+        pacing: Pacing::Asap,
+    }
 }
 
-fn from_frequency(offer: &Offer) -> Vec<CapDefinition> {
+fn from_budget(offer: &Offer) -> impl Iterator<Item = CapDefinition> {
+    let Budget { max_impressions, max_daily_budget, cost_per_action, return_on_refund, pacing, .. } = offer.budget;
+    let impressions = max_impressions
+        .map(|limit| shorthand(CapOrigin::BudgetImpressions, "budget.maxImpressions", limit, CapPer::Lifetime));
+    let daily = max_daily_budget.zip(cost_per_action).map(|(limit, cost)| CapDefinition {
+        cost: cost.0.0.unsigned_abs(),
+        count_on: offer.budget.count_on.clone(),
+        enforcement: offer.budget.count_on.default_enforcement(),
+        ..shorthand(CapOrigin::BudgetDaily, "budget.maxDailyBudget", limit.0.0.unsigned_abs(), CapPer::Day)
+    });
+    let caps = impressions.into_iter().chain(daily);
+    caps.map(move |cap| CapDefinition { scope: CapScope::Global, return_on_refund, pacing, ..cap })
+}
+
+fn from_frequency(offer: &Offer) -> impl Iterator<Item = CapDefinition> {
     let limits = &offer.frequency_caps.per_customer;
-    let shorthand = [
+    let caps = [
         (CapOrigin::FrequencyDaily, "frequencyCaps.daily", limits.daily, CapPer::Day),
         (CapOrigin::FrequencyWeekly, "frequencyCaps.weekly", limits.weekly, CapPer::Week),
         (CapOrigin::FrequencyMonthly, "frequencyCaps.monthly", limits.monthly, CapPer::Month),
     ];
-    let define = |(origin, key, limit, per): (CapOrigin, &str, Option<u64>, CapPer)| {
-        Some(CapDefinition {
-            cap: CapKey(0),
-            is_backfilled: false,
-            origin,
-            key: key.to_owned(),
-            scope: CapScope::Profile,
-            limit: limit?,
-            cost: 1,
-            per,
-            window: CapWindow::Calendar,
-            count_on: CountOn::Impression,
-            placement: None,
-            enforcement: Enforcement::Strict,
-            reservation_seconds: None,
-            return_on_refund: true,
-            pacing: Pacing::Asap,
-        })
-    };
-    shorthand.into_iter().filter_map(define).collect()
+    caps.into_iter().filter_map(|(origin, key, limit, per)| Some(shorthand(origin, key, limit?, per)))
 }

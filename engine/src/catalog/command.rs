@@ -6,6 +6,7 @@ use crate::catalog::kinds::EntityKind;
 use crate::catalog::tables::reference::ReferenceRow;
 use crate::fields::record::choice;
 use crate::keys::{Revision, TenantId};
+use crate::model::Entity;
 use crate::time::Timestamp;
 use crate::value::Value;
 
@@ -185,4 +186,12 @@ pub(crate) struct Stamp<'a> {
     pub(crate) actor: &'a Actor,
     pub(crate) at: Timestamp,
     pub(crate) revision: Revision,
+}
+
+impl Stamp<'_> {
+    /// Returns the entity `row` with a new body, and with the time and revision of this change.
+    pub(crate) fn revise<K: Copy, T>(&self, row: &Entity<K, T>, body: T) -> Entity<K, T> {
+        let Entity { key, created_at, .. } = *row;
+        Entity { key, id: row.id.clone(), created_at, updated_at: self.at, revision: self.revision, body }
+    }
 }

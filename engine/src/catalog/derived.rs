@@ -33,7 +33,7 @@ pub(crate) fn put<T: Authored>(
     T::reindex(tenant, key, before, Some(&body));
     T::update_dependents(tenant, key, before, Some(&body));
     if before != Some(&body) {
-        T::touched(tenant, key, before, Some(&body), effect);
+        effect.extend(T::touched(tenant, key, before, Some(&body)));
     }
 }
 

@@ -68,16 +68,10 @@ pub(crate) trait Authored: Stored + Record + bincode::Encode + Clone + PartialEq
     /// Updates state that depends on the entity, such as caps and typed configs.
     fn update_dependents(_tenant: &mut TenantCatalog, _key: Self::Key, _before: Option<&Self>, _after: Option<&Self>) {}
 
-    /// Collects the parts of the snapshot that a change from `before` to `after` makes stale.
-    /// Everything that either body references is in `tenant` during the call.
-    fn touched(
-        _tenant: &TenantCatalog,
-        _key: Self::Key,
-        _before: Option<&Self>,
-        _after: Option<&Self>,
-        effect: &mut Vec<Touched>,
-    ) {
-        effect.push(Touched::Shared);
+    /// Returns the parts of the snapshot that a change from `before` to `after` makes stale.
+    /// Everything that either body references is in the catalog during the call.
+    fn touched(_: &TenantCatalog, _: Self::Key, _before: Option<&Self>, _after: Option<&Self>) -> Vec<Touched> {
+        vec![Touched::Shared]
     }
 
     /// Finds an entity by its authored `key` member, for kinds that have one.
@@ -146,41 +140,35 @@ pub(crate) struct NewCategory {
     pub(crate) name: String,
 }
 
-/// Resolves a reference (id or exact name) to an id and returns its key, or adds a fault at the current pointer.
-pub(crate) fn resolve<T: Authored>(tenant: &TenantCatalog, reference: &mut Ref, faults: &mut Faults) -> Option<T::Key> {
-    let table = T::table(tenant);
-    match table.resolve(reference) {
+/// Replaces a reference (id or exact name) with the entity's id and returns its key, or adds a fault at `member`.
+pub(crate) fn resolve<T: Authored>(
+    tenant: &TenantCatalog,
+    member: &str,
+    reference: &mut Ref,
+    faults: &mut Faults,
+) -> Option<T::Key> {
+    let (table, noun) = (T::table(tenant), T::KIND.noun());
+    let message = match table.resolve(reference) {
         Resolved::Found(key) => {
-            let row = table.get(key).expect("a resolved key has a row");
-            if row.id != reference.0 {
-                reference.0.clone_from(&row.id);
-            }
-            Some(key)
+            reference.0.clone_from(&table.get(key).expect("a resolved key has a row").id);
+            return Some(key);
         }
-        Resolved::Unknown => {
-            faults.add(format!("no {} has the id or name {:?}", T::KIND.noun(), shown(&reference.0)));
-            None
-        }
-        Resolved::Ambiguous => {
-            faults.add(format!("several are named {:?}: give the id of a {}", shown(&reference.0), T::KIND.noun()));
-            None
-        }
-    }
+        Resolved::Unknown => format!("no {noun} has the id or name {:?}", shown(&reference.0)),
+        Resolved::Ambiguous => format!("several are named {:?}: give the id of a {noun}", shown(&reference.0)),
+    };
+    faults.add_at(member, message);
+    None
 }
 
-/// Resolves a list of references to ids, and removes duplicates from the list.
-pub(crate) fn resolve_all<T: Authored>(
-    tenant: &TenantCatalog,
-    references: &mut Vec<Ref>,
-    faults: &mut Faults,
-) -> Vec<T::Key> {
-    let mut keys = Vec::with_capacity(references.len());
-    for (index, reference) in references.iter_mut().enumerate() {
-        keys.extend(faults.within(&index.to_string(), |faults| resolve::<T>(tenant, reference, faults)));
-    }
+/// Resolves the list of references in `member` to ids, and removes duplicates from the list.
+pub(crate) fn resolve_all<T: Authored>(tenant: &TenantCatalog, member: &str, list: &mut Vec<Ref>, faults: &mut Faults) {
+    faults.within(member, |faults| {
+        for (index, reference) in list.iter_mut().enumerate() {
+            resolve::<T>(tenant, &index.to_string(), reference, faults);
+        }
+    });
     let mut seen = BTreeSet::new();
-    references.retain(|reference| seen.insert(reference.0.clone()));
-    keys
+    list.retain(|reference| seen.insert(reference.0.clone()));
 }
 
 /// Returns the entity that a stored reference names.

@@ -134,14 +134,9 @@ impl Touched {
         if effect.contains(&Touched::Everything) || effect.len() > Self::LISTED_OFFERS_MAX {
             return vec![Touched::Everything];
         }
-        let whole: std::collections::BTreeSet<OfferKey> = effect
-            .iter()
-            .filter_map(|part| match part {
-                Touched::Offer(key) => Some(*key),
-                Touched::Overlay(_) | Touched::Shared | Touched::Everything | Touched::Rows => None,
-            })
-            .collect();
-        effect.retain(|part| !matches!(part, Touched::Overlay(key) if whole.contains(key)));
+        let sorted = effect.clone();
+        let is_whole = |key: &OfferKey| sorted.binary_search(&Touched::Offer(*key)).is_ok();
+        effect.retain(|part| !matches!(part, Touched::Overlay(key) if is_whole(key)));
         effect
     }
 }

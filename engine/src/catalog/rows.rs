@@ -2,11 +2,11 @@
 
 use crate::catalog::refusal::shown;
 use crate::catalog::tenant::TenantCatalog;
+use crate::catalog::validate::common::text;
 use crate::fields::fault::{Fault, Faults};
 use crate::fields::moment::Moment;
 use crate::fields::record::{Field, MAX_SAFE_INTEGER};
 use crate::keys::SchemaKey;
-use crate::limits;
 use crate::model::schema::{DataType, Schema, SchemaEntity, SchemaField};
 use crate::value::Value;
 
@@ -69,20 +69,13 @@ pub(crate) fn check_value(schema: &Schema, field: &SchemaField, value: &Value, f
     if !field.is_unique {
         return;
     }
-    match value.as_text() {
-        Some(key) => {
-            if !(1..=KEY_BYTES_MAX).contains(&key.len()) {
-                faults.add(format!("must have 1 to {KEY_BYTES_MAX} bytes"));
-            }
-        }
-        None => {
-            if value.is_null() {
-                faults.add(match schema.entity_type {
-                    SchemaEntity::Customer => "is required: it names the customer",
-                    SchemaEntity::Reference => "is required: it names the row",
-                });
-            }
-        }
+    if value.as_text().is_some_and(|key| !(1..=KEY_BYTES_MAX).contains(&key.len())) {
+        faults.add(format!("must have 1 to {KEY_BYTES_MAX} bytes"));
+    } else if value.is_null() {
+        faults.add(match schema.entity_type {
+            SchemaEntity::Customer => "is required: it names the customer",
+            SchemaEntity::Reference => "is required: it names the row",
+        });
     }
 }
 
@@ -94,13 +87,7 @@ fn check_column(field: &SchemaField, value: &Value, faults: &mut Faults) {
         return;
     }
     match field.data_type {
-        DataType::Varchar | DataType::Text => {
-            if let Some(text) = String::read(value, faults)
-                && text.chars().count() > limits::DESCRIPTION_CHARS_MAX
-            {
-                faults.add(format!("must have at most {} characters", limits::DESCRIPTION_CHARS_MAX));
-            }
-        }
+        DataType::Varchar | DataType::Text => text::check_text(value, faults),
         DataType::Integer | DataType::Bigint => {
             if let Some(number) = f64::read(value, faults)
                 && (number.fract() != 0.0 || number.abs() > MAX_SAFE_INTEGER)
@@ -112,7 +99,7 @@ fn check_column(field: &SchemaField, value: &Value, faults: &mut Faults) {
         DataType::Boolean => drop(bool::read(value, faults)),
         DataType::Date | DataType::Timestamp => drop(Moment::read(value, faults)),
         DataType::Json => {
-            if let Err(refusal) = crate::catalog::validate::common::text::check_body(value) {
+            if let Err(refusal) = text::check_body(value) {
                 faults.add(refusal.to_string());
             }
         }

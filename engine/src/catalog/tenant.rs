@@ -238,28 +238,13 @@ impl TenantCatalog {
         self.index.creatives_of(offer).filter_map(|key| self.creatives.get(key))
     }
 
-    /// Returns the rules that name this offer in a scope, by key.
-    pub fn rules_of(&self, offer: OfferKey) -> impl Iterator<Item = &Arc<Entity<RuleKey, QualificationRule>>> {
-        self.index.rules_of(offer).filter_map(|key| self.rules.get(key))
-    }
-
-    /// Returns the rules that name this creative in a scope, by key.
-    pub fn rules_of_creative(
-        &self,
-        creative: CreativeKey,
-    ) -> impl Iterator<Item = &Arc<Entity<RuleKey, QualificationRule>>> {
-        self.index.rules_of_creative(creative).filter_map(|key| self.rules.get(key))
-    }
-
     /// Visits the creatives and rules that reference each of `offers`, which must be sorted. `visit` gets the offer's
     /// index in `offers`. O(offers · log n + result), or O(catalog) if that is less.
     pub(crate) fn visit_users(&self, offers: &[OfferKey], mut visit: impl FnMut(usize, OfferUser)) {
-        self.index.visit_users(EntityKind::Offer, offers, |place, user| {
-            if user.kind == EntityKind::Creative {
-                visit(place, OfferUser::Creative(user.key()));
-            } else if user.kind == EntityKind::Rule {
-                visit(place, OfferUser::Rule(user.key()));
-            }
+        self.index.visit_users(EntityKind::Offer, offers, |place, user| match user.kind {
+            EntityKind::Creative => visit(place, OfferUser::Creative(user.key())),
+            EntityKind::Rule => visit(place, OfferUser::Rule(user.key())),
+            _ => {}
         });
     }
 

@@ -197,20 +197,7 @@ impl<'a> Unrolling<'a, '_> {
                     }
                     self.enter(called, node.phase)?;
                 }
-                Node::Inventory(_)
-                | Node::MatchCreatives(_)
-                | Node::Enrich(_)
-                | Node::Qualify(_)
-                | Node::ContactPolicy(_)
-                | Node::Filter(_)
-                | Node::Score(_)
-                | Node::Rank(_)
-                | Node::Group(_)
-                | Node::Compute(_)
-                | Node::SetProperties(_)
-                | Node::Optimize(_)
-                | Node::ScoreByExpression(_)
-                | Node::Response(_) => {
+                _ => {
                     let step = Step { flow, id: &node.id, node: &node.node };
                     self.phases[usize::from(node.phase.clamp(1, 3)) - 1].push(step);
                     if self.phases.iter().map(Vec::len).sum::<usize>() > limits::FLOW_STEPS_MAX {

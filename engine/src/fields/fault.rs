@@ -60,6 +60,26 @@ impl Faults {
         }
     }
 
+    /// Returns `found`, and adds a fault at the current position if it is `None`.
+    pub fn require<T>(&mut self, found: Option<T>, message: &str) -> Option<T> {
+        if found.is_none() {
+            self.add(message);
+        }
+        found
+    }
+
+    /// Runs `check` for each item of the list at the current position, with the position moved to that item.
+    pub fn each<T>(&mut self, items: impl IntoIterator<Item = T>, mut check: impl FnMut(T, &mut Self)) {
+        for (index, item) in items.into_iter().enumerate() {
+            self.within(&index.to_string(), |faults| check(item, faults));
+        }
+    }
+
+    /// Like [`Faults::each`], for the list in member `name`.
+    pub fn each_in<T>(&mut self, name: &str, items: impl IntoIterator<Item = T>, check: impl FnMut(T, &mut Self)) {
+        self.within(name, |faults| faults.each(items, check));
+    }
+
     /// Runs `read` with the position moved to the member or list index `name`.
     pub fn within<T>(&mut self, name: &str, read: impl FnOnce(&mut Self) -> T) -> T {
         let length = self.path.len();

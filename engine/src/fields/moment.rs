@@ -19,10 +19,7 @@ impl Field for Moment {
         let known = text.parse::<jiff::Timestamp>().is_ok()
             || text.parse::<jiff::civil::DateTime>().is_ok()
             || text.parse::<jiff::civil::Date>().is_ok();
-        if !known {
-            faults.add("must be an ISO 8601 date or date-time");
-        }
-        known.then_some(Moment(text))
+        faults.require(known.then_some(Moment(text)), "must be an ISO 8601 date or date-time")
     }
 
     fn write(&self) -> Value {
@@ -54,10 +51,7 @@ impl Field for MinuteOfDay {
             let (hours, minutes) = (two_digits(hours)?, two_digits(minutes)?);
             (hours < 24 && minutes < 60).then_some(MinuteOfDay(hours * 60 + minutes))
         });
-        if minute.is_none() {
-            faults.add("must be a time of day HH:mm");
-        }
-        minute
+        faults.require(minute, "must be a time of day HH:mm")
     }
 
     fn write(&self) -> Value {

@@ -57,8 +57,10 @@ pub fn refuse_unknown(members: &Members, known: &[&str], faults: &mut Faults) {
     }
 }
 
-fn wrong_kind(expected: &str, value: &Value, faults: &mut Faults) {
+/// Adds a fault for a value of the wrong JSON type, and returns `None`.
+fn wrong_kind<T>(expected: &str, value: &Value, faults: &mut Faults) -> Option<T> {
     faults.add(format!("must be {expected}, not {}", value.kind()));
+    None
 }
 
 /// Declares a record, one field per row: `pub name: Type => "wireName" [= default],`.
@@ -128,6 +130,19 @@ macro_rules! record {
 }
 pub(crate) use record;
 
+/// Implements `Default` for records by reading `{}`, which gives every member its default.
+macro_rules! default_is_empty {
+    ($($ty:ty),+) => {$(
+        impl Default for $ty {
+            fn default() -> Self {
+                let (empty, mut faults) = ($crate::value::Value::map::<&str>([]), $crate::fields::fault::Faults::new());
+                $crate::fields::record::Field::read(&empty, &mut faults).expect("every member has a default")
+            }
+        }
+    )+};
+}
+pub(crate) use default_is_empty;
+
 /// Declares an enum whose values are words on the wire.
 #[macro_export]
 macro_rules! choice {
@@ -153,11 +168,7 @@ macro_rules! choice {
 
         impl $crate::fields::record::Field for $name {
             fn read(value: &$crate::value::Value, faults: &mut $crate::fields::fault::Faults) -> Option<Self> {
-                let found = value.as_text().and_then($name::parse);
-                if found.is_none() {
-                    faults.add(concat!("must be one of" $(, " ", $wire)+));
-                }
-                found
+                faults.require(value.as_text().and_then($name::parse), concat!("must be one of" $(, " ", $wire)+))
             }
 
             fn write(&self) -> $crate::value::Value {
@@ -218,11 +229,7 @@ impl Field for Value {
 
 impl Field for bool {
     fn read(value: &Value, faults: &mut Faults) -> Option<Self> {
-        if let Value::Bool(flag) = value {
-            return Some(*flag);
-        }
-        wrong_kind("a boolean", value, faults);
-        None
+        if let Value::Bool(flag) = value { Some(*flag) } else { wrong_kind("a boolean", value, faults) }
     }
 
     fn write(&self) -> Value {
@@ -236,11 +243,7 @@ impl Field for bool {
 
 impl Field for f64 {
     fn read(value: &Value, faults: &mut Faults) -> Option<Self> {
-        let number = value.as_number().filter(|number| number.is_finite());
-        if number.is_none() {
-            wrong_kind("a finite number", value, faults);
-        }
-        number
+        value.as_number().filter(|number| number.is_finite()).or_else(|| wrong_kind("a finite number", value, faults))
     }
 
     fn write(&self) -> Value {
@@ -264,7 +267,7 @@ macro_rules! integer {
                 match value.as_number() {
                     Some(number) if number.fract() == 0.0 && number >= least && number <= most => Some(number as $ty),
                     Some(_) => { faults.add(format!("must be a whole number from {least} to {most}")); None }
-                    None => { wrong_kind("a whole number", value, faults); None }
+                    None => wrong_kind("a whole number", value, faults),
                 }
             }
 
@@ -282,11 +285,7 @@ integer!(u8, u16, u32, u64);
 
 impl Field for String {
     fn read(value: &Value, faults: &mut Faults) -> Option<Self> {
-        if let Value::Text(text) = value {
-            return Some(text.to_string());
-        }
-        wrong_kind("a string", value, faults);
-        None
+        value.as_text().map(str::to_owned).or_else(|| wrong_kind("a string", value, faults))
     }
 
     fn write(&self) -> Value {
@@ -328,15 +327,10 @@ impl<T: Field> Field for Box<T> {
 
 impl<T: Field> Field for Vec<T> {
     fn read(value: &Value, faults: &mut Faults) -> Option<Self> {
-        let Value::List(items) = value else {
-            wrong_kind("a list", value, faults);
-            return None;
-        };
+        let Value::List(items) = value else { return wrong_kind("a list", value, faults) };
         let before = faults.count();
         let mut read = Vec::with_capacity(items.len());
-        for (index, item) in items.iter().enumerate() {
-            read.extend(faults.within(&index.to_string(), |faults| T::read(item, faults)));
-        }
+        faults.each(items.iter(), |item, faults| read.extend(T::read(item, faults)));
         (faults.count() == before).then_some(read)
     }
 
@@ -351,10 +345,7 @@ impl<T: Field> Field for Vec<T> {
 
 impl<T: Field> Field for BTreeMap<String, T> {
     fn read(value: &Value, faults: &mut Faults) -> Option<Self> {
-        let Value::Map(members) = value else {
-            wrong_kind("an object", value, faults);
-            return None;
-        };
+        let Value::Map(members) = value else { return wrong_kind("an object", value, faults) };
         let before = faults.count();
         let mut read = BTreeMap::new();
         for (name, item) in members.iter() {

@@ -81,10 +81,7 @@ impl Field for Dimension {
             "channel" => Some(Dimension::Channel),
             _ => word.strip_prefix(PROPERTIES).map(|name| Dimension::Property(name.to_owned())),
         };
-        if found.is_none() {
-            faults.add("must be one of offer category channel, or properties. and a name");
-        }
-        found
+        faults.require(found, "must be one of offer category channel, or properties. and a name")
     }
 
     fn write(&self) -> crate::value::Value {

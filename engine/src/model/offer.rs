@@ -6,7 +6,7 @@ use bincode::{Decode, Encode};
 
 use crate::fields::fault::Faults;
 use crate::fields::moment::{MinuteOfDay, Moment};
-use crate::fields::record::{Field, Record, choice, record, refuse_unknown};
+use crate::fields::record::{Field, choice, default_is_empty, read_member, record, refuse_unknown};
 use crate::fields::shape::{Declaration, Member, Shape};
 use crate::keys::Micros;
 use crate::model::{Percent, Ref, Status};
@@ -235,7 +235,7 @@ impl Field for CapPer {
     fn read(value: &Value, faults: &mut Faults) -> Option<Self> {
         if let Some(members) = value.as_map() {
             refuse_unknown(members, &["hours"], faults);
-            let hours = crate::fields::record::read_member::<u32>(members, "hours", None, faults)?;
+            let hours = read_member::<u32>(members, "hours", None, faults)?;
             if !(1..=8_760).contains(&hours) {
                 faults.add_at("hours", "must be from 1 to 8760");
                 return None;
@@ -249,10 +249,7 @@ impl Field for CapPer {
             Some("month") => Some(CapPer::Month),
             _ => None,
         };
-        if per.is_none() {
-            faults.add("must be lifetime, day, week, month or {\"hours\": n}");
-        }
-        per
+        faults.require(per, "must be lifetime, day, week, month or {\"hours\": n}")
     }
 
     fn write(&self) -> Value {
@@ -350,17 +347,6 @@ record! {
     }
 }
 
-/// Implements `Default` for records by reading `{}`, which gives every member its default.
-macro_rules! default_is_empty {
-    ($($ty:ty),+ $(,)?) => {$(
-        impl Default for $ty {
-            fn default() -> Self {
-                const { assert!(!<$ty as Record>::MEMBERS.is_empty()) };
-                <$ty as Field>::read(&Value::map::<&str>([]), &mut Faults::new()).expect("every member has a default")
-            }
-        }
-    )+};
-}
 default_is_empty!(Eligibility, Budget, Schedule, FrequencyCaps, PerCustomer, FatigueOverride);
 
 /// A non-negative amount of money with at most six decimals, stored in millionths.

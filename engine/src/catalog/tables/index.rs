@@ -33,11 +33,11 @@ impl EntityRef {
 /// One lookup in the index costs about as much as scanning this many entries.
 const WALK_FACTOR: usize = 16;
 
-/// Returns the range of references whose target is of `kind`, with a key from `first` to `last`.
-fn all_of<K: TableKey>(kind: EntityKind, first: K, last: K) -> std::ops::RangeInclusive<(EntityRef, EntityRef)> {
+/// Returns the range of the references whose target is from `first` to `last`.
+fn references_to(first: EntityRef, last: EntityRef) -> std::ops::RangeInclusive<(EntityRef, EntityRef)> {
     let lowest = EntityRef { kind: EntityKind::ALL[0], index: 0 };
     let highest = EntityRef { kind: EntityKind::ALL[EntityKind::ALL.len() - 1], index: u32::MAX };
-    (EntityRef::new(kind, first), lowest)..=(EntityRef::new(kind, last), highest)
+    (first, lowest)..=(last, highest)
 }
 
 /// The margins and revenue values of active general offers, sorted so that the largest is found quickly.
@@ -47,40 +47,26 @@ pub(crate) struct OfferValues {
     revenues: Counted,
 }
 
+/// A multiset of positive numbers, keyed by their bits, which sort as the numbers do.
+type Counted = SharedMap<u64, usize>;
+
 impl OfferValues {
     /// Adds an offer's margin and revenue value.
     pub(crate) fn add(&mut self, margin: f64, revenue: f64) {
-        self.margins.add(margin);
-        self.revenues.add(revenue);
+        add(&mut self.margins, (margin > 0.0).then_some(margin.to_bits()));
+        add(&mut self.revenues, (revenue > 0.0).then_some(revenue.to_bits()));
     }
 
     /// Removes an offer's margin and revenue value.
     pub(crate) fn remove(&mut self, margin: f64, revenue: f64) {
-        self.margins.remove(margin);
-        self.revenues.remove(revenue);
+        remove(&mut self.margins, [&margin.to_bits()]);
+        remove(&mut self.revenues, [&revenue.to_bits()]);
     }
 
     /// Returns the largest margin and revenue value, each at least 0.
     pub(crate) fn largest(&self) -> LargestValues {
-        LargestValues { margin: self.margins.largest(), revenue_value: self.revenues.largest() }
-    }
-}
-
-/// A multiset of positive numbers, keyed by their bits, which sort as the numbers do.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Counted(SharedMap<u64, usize>);
-
-impl Counted {
-    fn add(&mut self, number: f64) {
-        add(&mut self.0, (number > 0.0).then_some(number.to_bits()));
-    }
-
-    fn remove(&mut self, number: f64) {
-        remove(&mut self.0, [&number.to_bits()]);
-    }
-
-    fn largest(&self) -> f64 {
-        self.0.into_iter().next_back().map_or(0.0, |(bits, _)| f64::from_bits(*bits))
+        let largest = |all: &Counted| all.into_iter().next_back().map_or(0.0, |(bits, _)| f64::from_bits(*bits));
+        LargestValues { margin: largest(&self.margins), revenue_value: largest(&self.revenues) }
     }
 }
 
@@ -144,9 +130,7 @@ impl Index {
 
     /// Returns the entities that reference `target`, sorted by kind and key. O(log n + result).
     pub(crate) fn users(&self, target: EntityRef) -> impl Iterator<Item = EntityRef> {
-        let first = EntityRef { kind: EntityKind::ALL[0], index: 0 };
-        let last = EntityRef { kind: EntityKind::ALL[EntityKind::ALL.len() - 1], index: u32::MAX };
-        self.uses.range((target, first)..=(target, last)).map(|(_, user)| *user)
+        self.uses.range(references_to(target, target)).map(|(_, user)| *user)
     }
 
     /// Returns the entities of one kind that reference `target`.
@@ -166,7 +150,9 @@ impl Index {
         // Walking over what lies between costs less than looking up, unless most of it is not wanted.
         if ((last.index() - first.index()) as usize) < targets.len() * WALK_FACTOR {
             let mut wanted = targets.iter().enumerate().peekable();
-            for (target, user) in self.uses.range(all_of(kind, *first, *last)) {
+            for (target, user) in
+                self.uses.range(references_to(EntityRef::new(kind, *first), EntityRef::new(kind, *last)))
+            {
                 while wanted.next_if(|(_, wanted)| wanted.index() < target.index).is_some() {}
                 if let Some((place, _)) = wanted.peek().filter(|(_, wanted)| wanted.index() == target.index) {
                     visit(*place, *user);
@@ -174,7 +160,7 @@ impl Index {
             }
         } else {
             for (place, target) in targets.iter().enumerate() {
-                self.uses.range(all_of(kind, *target, *target)).for_each(|(_, user)| visit(place, *user));
+                self.users(EntityRef::new(kind, *target)).for_each(|user| visit(place, user));
             }
         }
     }
@@ -183,20 +169,12 @@ impl Index {
         self.users_of_kind(EntityRef::new(EntityKind::Offer, offer), EntityKind::Creative).map(EntityRef::key)
     }
 
-    pub(crate) fn rules_of(&self, offer: OfferKey) -> impl Iterator<Item = RuleKey> {
-        self.users_of_kind(EntityRef::new(EntityKind::Offer, offer), EntityKind::Rule).map(EntityRef::key)
-    }
-
-    pub(crate) fn rules_of_creative(&self, creative: CreativeKey) -> impl Iterator<Item = RuleKey> {
-        self.users_of_kind(EntityRef::new(EntityKind::Creative, creative), EntityKind::Rule).map(EntityRef::key)
-    }
-
-    pub(crate) fn add_tags(&mut self, tags: &[String]) {
-        add(&mut self.tags, tags.iter().cloned());
-    }
-
-    pub(crate) fn remove_tags(&mut self, tags: &[String]) {
-        remove(&mut self.tags, tags);
+    /// Replaces the tags of one offer.
+    pub(crate) fn retag(&mut self, before: &[String], after: &[String]) {
+        if before != after {
+            remove(&mut self.tags, before);
+            add(&mut self.tags, after.iter().cloned());
+        }
     }
 
     /// Replaces the names that one rule or category reads.
@@ -242,6 +220,14 @@ impl Index {
             .take_while(move |(of, _)| *of == name)
             .map(|(_, kind)| kind)
     }
+}
+
+/// Moves the entity `key` in an index from its old name to its new name. `None` stands for no entry.
+pub(crate) fn rekey<N: Ord, K>(index: &mut BTreeMap<N, K>, key: K, [before, after]: [Option<N>; 2]) {
+    if let Some(before) = before {
+        index.remove(&before);
+    }
+    index.extend(after.map(|after| (after, key)));
 }
 
 fn add<T: Ord + Clone>(counts: &mut SharedMap<T, usize>, items: impl IntoIterator<Item = T>) {

@@ -71,18 +71,12 @@ impl ReferenceTable {
     pub(crate) fn put(&mut self, row: ReferenceRow) {
         let Some(name) = row.get(self.key).and_then(Value::as_text) else { return };
         self.bytes += codec::decoded_size(&row);
-        let number = self.chunk_of(name);
+        // A row that sorts before all others goes into the first chunk.
+        let number = self.chunk_of(name).unwrap_or(0);
         let chunks = Arc::make_mut(&mut self.chunks);
-        let Some(number) = number else {
-            // Before all others, or the first.
-            match chunks.first_mut() {
-                Some(first) => Arc::make_mut(first).insert(0, row),
-                None => chunks.push(Arc::new(vec![row])),
-            }
-            self.len += 1;
-            part(chunks, 0);
-            return;
-        };
+        if chunks.is_empty() {
+            chunks.push(Arc::default());
+        }
         let chunk = Arc::make_mut(&mut chunks[number]);
         match chunk.binary_search_by(|known| name_of(known, self.key).cmp(name)) {
             Ok(place) => {

@@ -1,6 +1,7 @@
 //! The cross-sell tutorial's bodies, as a client sends them.
 
 use super::{Fixture, json};
+use crate::catalog::tenant::OfferUser;
 use crate::catalog::{EntityKind, Op, Touched};
 use crate::value::Value;
 
@@ -42,7 +43,9 @@ fn the_tutorial_is_accepted_as_written() {
         assert_eq!(changed.effect, [Touched::Offer(offer)]);
     }
     let offer = fixture.tenant().offers().key_of("offer_card").unwrap();
-    assert_eq!(fixture.tenant().rules_of(offer).count(), 4);
+    let mut rules = 0;
+    fixture.tenant().visit_users(&[offer], |_, user| rules += usize::from(matches!(user, OfferUser::Rule(_))));
+    assert_eq!(rules, 4);
     for name in ["email", "in_app", "branch"] {
         let body = format!(r#"{{ "name": "{name}", "status": "active", "couplingMode": "partial" }}"#);
         fixture.create(EntityKind::Channel, &format!("chn_{name}"), json(&body)).unwrap();

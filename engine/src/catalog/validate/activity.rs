@@ -6,11 +6,11 @@ use crate::catalog::entity::{Authored, Context, Findings, resolve, thing_of};
 use crate::catalog::kinds::EntityKind;
 use crate::catalog::refusal::shown;
 use crate::catalog::slug::slug;
-use crate::catalog::tables::index::EntityRef;
+use crate::catalog::tables::index::{EntityRef, rekey};
 use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::validate::common::text;
 use crate::catalog::validate::offer::fallback;
-use crate::catalog::validate::site;
+use crate::catalog::validate::{flow, site};
 use crate::keys::ActivityKey;
 use crate::model::activity::Activity;
 use crate::model::collection::Collection;
@@ -39,29 +39,23 @@ impl Authored for Activity {
         if tenant.index.activity_keys.get(&key).is_some_and(|taken| Some(*taken) != context.key()) {
             findings.conflicts.add_at("key", format!("another activity has the key {:?}", shown(&key)));
         }
-        faults.within("collectionId", |faults| resolve::<Collection>(tenant, &mut self.collection_id, faults));
-        let placement =
-            faults.within("placementId", |faults| resolve::<Placement>(tenant, &mut self.placement_id, faults));
+        resolve::<Collection>(tenant, "collectionId", &mut self.collection_id, faults);
+        let placement = resolve::<Placement>(tenant, "placementId", &mut self.placement_id, faults);
         if let Some(before) = context.before.filter(|before| before.body.placement_id != self.placement_id) {
             findings.forbidden = site::refuse_move(context, [EntityRef::new(EntityKind::Activity, before.key)]);
         }
-        faults.within("fallbackOfferId", |faults| {
-            let Some(offer) = resolve::<Offer>(tenant, &mut self.fallback_offer_id, faults) else { return };
+        if let Some(offer) = resolve::<Offer>(tenant, "fallbackOfferId", &mut self.fallback_offer_id, faults) {
             let row = tenant.offers.get(offer).expect("a resolved key has a row");
             if row.body.kind != OfferKind::Fallback {
-                faults.add("must be an offer of kind fallback");
+                faults.add_at("fallbackOfferId", "must be an offer of kind fallback");
             } else if row.body.status != Status::Active {
-                faults.add("must be an active offer");
+                faults.add_at("fallbackOfferId", "must be an active offer");
             }
             if placement.is_some_and(|placement| !fallback::is_served(tenant, offer, placement)) {
-                faults.add("has no active creative for the placement");
+                faults.add_at("fallbackOfferId", "has no active creative for the placement");
             }
-        });
-        if let Some(flow) = &self.decision_flow_key
-            && tenant.flow_by_key(flow).is_none()
-        {
-            faults.add_at("decisionFlowKey", format!("no decision flow has the key {:?}", shown(flow)));
         }
+        flow::check_named(tenant, "decisionFlowKey", self.decision_flow_key.as_deref(), faults);
     }
 
     fn references(&self, tenant: &TenantCatalog) -> Vec<EntityRef> {
@@ -78,12 +72,7 @@ impl Authored for Activity {
     }
 
     fn reindex(tenant: &mut TenantCatalog, key: ActivityKey, before: Option<&Self>, after: Option<&Self>) {
-        if let Some(word) = before.and_then(|body| body.key.as_ref()) {
-            tenant.index.activity_keys.remove(word);
-        }
-        if let Some(word) = after.and_then(|body| body.key.as_ref()) {
-            tenant.index.activity_keys.insert(word.clone(), key);
-        }
+        rekey(&mut tenant.index.activity_keys, key, [before, after].map(|body| body?.key.clone()));
     }
 
     fn find_by_key<'t>(tenant: &'t TenantCatalog, key: &str) -> Option<&'t Arc<Entity<ActivityKey, Self>>> {

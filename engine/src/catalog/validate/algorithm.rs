@@ -8,6 +8,7 @@ use crate::catalog::entity::{Authored, Context, Deletion, Findings};
 use crate::catalog::outcomes::IMPRESSION;
 use crate::catalog::refusal::shown;
 use crate::catalog::slug::slug;
+use crate::catalog::tables::index::rekey;
 use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::validate::common::{formula, text};
 use crate::expr::compare;
@@ -33,9 +34,8 @@ fn refuse_null_numbers(given: &Value, complete: &Value, faults: &mut Faults) {
     match (given, complete) {
         (Value::Null, Value::Number(_)) => faults.add("must be a number: leave the member out to use its default"),
         (Value::List(given), Value::List(complete)) => {
-            for (index, (given, complete)) in given.iter().zip(complete.iter()).enumerate() {
-                faults.within(&index.to_string(), |faults| refuse_null_numbers(given, complete, faults));
-            }
+            let pairs = given.iter().zip(complete.iter());
+            faults.each(pairs, |(given, complete), faults| refuse_null_numbers(given, complete, faults));
         }
         (Value::Map(given), Value::Map(complete)) => {
             for (name, given) in given.iter() {
@@ -102,12 +102,7 @@ impl Authored for AlgorithmModel {
     fn reindex(tenant: &mut TenantCatalog, key: ModelKey, before: Option<&Self>, after: Option<&Self>) {
         let reads = |body: Option<&Self>| body.and_then(Self::typed).map(|config| names_read(&config));
         tenant.index.reread(&reads(before).unwrap_or_default(), reads(after).unwrap_or_default());
-        if let Some(word) = before.and_then(|body| body.key.as_ref()) {
-            tenant.index.model_keys.remove(word);
-        }
-        if let Some(word) = after.and_then(|body| body.key.as_ref()) {
-            tenant.index.model_keys.insert(word.clone(), key);
-        }
+        rekey(&mut tenant.index.model_keys, key, [before, after].map(|body| body?.key.clone()));
     }
 
     fn find_by_key<'t>(tenant: &'t TenantCatalog, key: &str) -> Option<&'t Arc<Entity<ModelKey, Self>>> {
@@ -178,20 +173,7 @@ fn named_by(config: &FlowConfig) -> Vec<&str> {
             Node::ScoreByExpression(score) => {
                 named.extend([&score.model_key, &score.uplift_model_key].into_iter().filter_map(|key| key.as_deref()));
             }
-            Node::Inventory(_)
-            | Node::MatchCreatives(_)
-            | Node::Enrich(_)
-            | Node::Qualify(_)
-            | Node::ContactPolicy(_)
-            | Node::Filter(_)
-            | Node::Conditional(_)
-            | Node::CallFlow(_)
-            | Node::Optimize(_)
-            | Node::Rank(_)
-            | Node::Group(_)
-            | Node::Compute(_)
-            | Node::SetProperties(_)
-            | Node::Response(_) => {}
+            _ => {}
         }
     }
     named
@@ -326,33 +308,21 @@ fn check_predictor(tenant: &TenantCatalog, one: &Predictor, faults: &mut Faults)
     }
     let bins: Vec<Bin<'_>> = one.bins.iter().map(|bin| Bin::new(bin.from, bin.to, &bin.values)).collect();
     check_bins(&bins, faults);
-    faults.within("bins", |faults| {
-        for (index, bin) in one.bins.iter().enumerate() {
-            faults.within(&index.to_string(), |faults| {
-                check_likelihood("positive", bin.positive, faults);
-                check_likelihood("negative", bin.negative, faults);
-            });
-        }
-    });
+    let check = |positive, negative, faults: &mut Faults| {
+        check_likelihood("positive", positive, faults);
+        check_likelihood("negative", negative, faults);
+    };
+    faults.each_in("bins", &one.bins, |bin, faults| check(bin.positive, bin.negative, faults));
     if let Some(otherwise) = &one.otherwise {
-        faults.within("otherwise", |faults| {
-            check_likelihood("positive", otherwise.positive, faults);
-            check_likelihood("negative", otherwise.negative, faults);
-        });
+        faults.within("otherwise", |faults| check(otherwise.positive, otherwise.negative, faults));
     }
 }
 
 /// Checks that a list of features is neither empty nor too long, and checks each item.
 fn each<T>(member: &str, items: &[T], faults: &mut Faults, check: impl Fn(&T, &mut Faults)) {
     text::check_count(member, items, limits::MODEL_FEATURES_MAX, faults);
-    faults.within(member, |faults| {
-        if items.is_empty() {
-            faults.add("must not be empty");
-        }
-        for (index, item) in items.iter().enumerate().take(limits::MODEL_FEATURES_MAX) {
-            faults.within(&index.to_string(), |faults| check(item, faults));
-        }
-    });
+    text::check_not_empty(member, items, faults);
+    faults.each_in(member, items.iter().take(limits::MODEL_FEATURES_MAX), check);
 }
 
 /// Checks that a likelihood is a probability above 0, so that its logarithm exists.
@@ -390,31 +360,24 @@ impl<'a> Bin<'a> {
 /// Checks that no bin of a feature is empty, and that no two bins overlap.
 fn check_bins(bins: &[Bin<'_>], faults: &mut Faults) {
     text::check_count("bins", bins, limits::MODEL_BINS_MAX, faults);
-    faults.within("bins", |faults| {
-        if bins.is_empty() {
-            faults.add("must not be empty");
+    text::check_not_empty("bins", bins, faults);
+    if bins.iter().map(|bin| bin.values.len()).sum::<usize>() > limits::MODEL_VALUES_MAX {
+        return faults.add_at("bins", format!("must list at most {} values", limits::MODEL_VALUES_MAX));
+    }
+    faults.each_in("bins", bins.iter().enumerate().take(limits::MODEL_BINS_MAX), |(index, bin), faults| {
+        if bin.from >= bin.to && bin.values.is_empty() {
+            faults.add("must have values, or from below to");
+        } else if bin.from > bin.to {
+            faults.add_at("to", "must be above from");
         }
-        if bins.iter().map(|bin| bin.values.len()).sum::<usize>() > limits::MODEL_VALUES_MAX {
-            faults.add(format!("must list at most {} values", limits::MODEL_VALUES_MAX));
-            return;
-        }
-        for (index, bin) in bins.iter().enumerate().take(limits::MODEL_BINS_MAX) {
-            faults.within(&index.to_string(), |faults| {
-                if bin.from >= bin.to && bin.values.is_empty() {
-                    faults.add("must have values, or from below to");
-                } else if bin.from > bin.to {
-                    faults.add_at("to", "must be above from");
-                }
-                let is_plain = |value: &Value| matches!(value, Value::Number(_) | Value::Bool(_) | Value::Text(_));
-                if let Some(place) = bin.values.iter().position(|value| !is_plain(value)) {
-                    faults.within("values", |faults| {
-                        faults.add_at(&place.to_string(), "must be a number, boolean or text");
-                    });
-                }
-                if let Some(other) = bins[..index].iter().position(|other| bin.meets(other)) {
-                    faults.add(format!("holds values that bin {other} holds too"));
-                }
+        let is_plain = |value: &Value| matches!(value, Value::Number(_) | Value::Bool(_) | Value::Text(_));
+        if let Some(place) = bin.values.iter().position(|value| !is_plain(value)) {
+            faults.within("values", |faults| {
+                faults.add_at(&place.to_string(), "must be a number, boolean or text");
             });
+        }
+        if let Some(other) = bins[..index].iter().position(|other| bin.meets(other)) {
+            faults.add(format!("holds values that bin {other} holds too"));
         }
     });
 }

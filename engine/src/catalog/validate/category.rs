@@ -48,17 +48,9 @@ impl Authored for Category {
         tenant.index.reschema(&fields(before), fields(after));
     }
 
-    fn touched(
-        _tenant: &TenantCatalog,
-        _key: CategoryKey,
-        before: Option<&Self>,
-        after: Option<&Self>,
-        effect: &mut Vec<Touched>,
-    ) {
+    fn touched(_: &TenantCatalog, _: CategoryKey, before: Option<&Self>, after: Option<&Self>) -> Vec<Touched> {
         let read = |body: &Self| (body.name.clone(), body.status, body.custom_fields.clone());
-        if before.map(read) != after.map(read) {
-            effect.push(Touched::Shared);
-        }
+        if before.map(read) == after.map(read) { Vec::new() } else { vec![Touched::Shared] }
     }
 
     fn computed_members(row: &Entity<CategoryKey, Self>, tenant: &TenantCatalog) -> Vec<(&'static str, Value)> {
@@ -81,8 +73,7 @@ impl Authored for SubCategory {
         let tenant = context.tenant;
         text::check_name("name", &self.name, &mut findings.faults);
         text::check_description(&self.description, &mut findings.faults);
-        let category =
-            findings.faults.within("categoryId", |faults| resolve::<Category>(tenant, &mut self.category_id, faults));
+        let category = resolve::<Category>(tenant, "categoryId", &mut self.category_id, &mut findings.faults);
         let Some(category) = category else { return };
         let namesake = tenant.index.sub_category_names.get(&(category, self.name.clone()));
         if namesake.is_some_and(|key| Some(*key) != context.key()) {
@@ -114,17 +105,9 @@ impl Authored for SubCategory {
         }
     }
 
-    fn touched(
-        _tenant: &TenantCatalog,
-        _key: SubCategoryKey,
-        before: Option<&Self>,
-        after: Option<&Self>,
-        effect: &mut Vec<Touched>,
-    ) {
+    fn touched(_: &TenantCatalog, _: SubCategoryKey, before: Option<&Self>, after: Option<&Self>) -> Vec<Touched> {
         let read = |body: &Self| (body.name.clone(), body.status);
-        if before.map(read) != after.map(read) {
-            effect.push(Touched::Shared);
-        }
+        if before.map(read) == after.map(read) { Vec::new() } else { vec![Touched::Shared] }
     }
 }
 

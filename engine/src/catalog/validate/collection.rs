@@ -26,9 +26,7 @@ impl Authored for Collection {
         }
         text::check_count("offerIds", &self.offer_ids, limits::COLLECTION_OFFERS_MAX, faults);
         if self.offer_ids.len() <= limits::COLLECTION_OFFERS_MAX {
-            faults.within("offerIds", |faults| {
-                resolve_all::<Offer>(context.tenant, &mut self.offer_ids, faults);
-            });
+            resolve_all::<Offer>(context.tenant, "offerIds", &mut self.offer_ids, faults);
         }
     }
 

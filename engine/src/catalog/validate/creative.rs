@@ -43,10 +43,10 @@ impl Authored for Creative {
         text::check_name("contentType", &self.content_type, faults);
         text::check_range("split", self.split, 0.0, limits::SPLIT_MAX, faults);
         text::check_words("personalization", &self.personalization, limits::LIST_ITEMS_MAX, faults);
-        let offer = faults.within("offerId", |faults| resolve::<Offer>(tenant, &mut self.offer_id, faults));
-        let channel = faults.within("channelId", |faults| resolve::<Channel>(tenant, &mut self.channel_id, faults));
+        let offer = resolve::<Offer>(tenant, "offerId", &mut self.offer_id, faults);
+        let channel = resolve::<Channel>(tenant, "channelId", &mut self.channel_id, faults);
         if let Some(reference) = &mut self.placement_id {
-            let placement = faults.within("placementId", |faults| resolve::<Placement>(tenant, reference, faults));
+            let placement = resolve::<Placement>(tenant, "placementId", reference, faults);
             if let Some(slot) = placement.and_then(|key| tenant.placements.get(key)) {
                 if channel.is_some() && slot.body.channel_id != self.channel_id {
                     faults.add_at("placementId", "is a placement of another channel");
@@ -93,15 +93,9 @@ impl Authored for Creative {
         tenant.index.reread(&reads(before), reads(after));
     }
 
-    fn touched(
-        tenant: &TenantCatalog,
-        _key: CreativeKey,
-        before: Option<&Self>,
-        after: Option<&Self>,
-        effect: &mut Vec<Touched>,
-    ) {
+    fn touched(tenant: &TenantCatalog, _: CreativeKey, before: Option<&Self>, after: Option<&Self>) -> Vec<Touched> {
         let offers = [before, after].into_iter().flatten().filter_map(|body| tenant.offers.key_of(&body.offer_id.0));
-        effect.extend(offers.map(Touched::Offer));
+        offers.map(Touched::Offer).collect()
     }
 
     fn check_deletion(row: &Entity<CreativeKey, Self>, deletion: &Deletion<'_>, findings: &mut Findings) {
@@ -124,11 +118,7 @@ fn check_template(lookups: &Lookups<'_>, content: &Value, fields: &BTreeSet<&str
                 }
             }
         },
-        Value::List(items) => {
-            for (index, item) in items.iter().enumerate() {
-                faults.within(&index.to_string(), |faults| check_template(lookups, item, fields, faults));
-            }
-        }
+        Value::List(items) => faults.each(items.iter(), |item, faults| check_template(lookups, item, fields, faults)),
         Value::Map(members) => {
             for (name, item) in members.iter() {
                 faults.within(name, |faults| check_template(lookups, item, fields, faults));
@@ -167,12 +157,9 @@ impl Creative {
             return;
         }
         let fields = custom_fields(tenant, offer);
-        findings.faults.within("personalization", |faults| {
-            for (index, name) in self.personalization.iter().enumerate() {
-                if !fields.contains(name.as_str()) {
-                    let message = format!("the offer's category has no custom field {:?}", shown(name));
-                    faults.add_at(&index.to_string(), message);
-                }
+        findings.faults.each_in("personalization", &self.personalization, |name, faults| {
+            if !fields.contains(name.as_str()) {
+                faults.add(format!("the offer's category has no custom field {:?}", shown(name)));
             }
         });
     }

@@ -2,16 +2,14 @@
 
 use crate::catalog::entity::{Authored, Context, Deletion, Findings};
 use crate::catalog::tenant::TenantCatalog;
-use crate::catalog::validate::common::{condition, text};
+use crate::catalog::validate::common::{filter, text};
 use crate::catalog::validate::flow;
 use crate::catalog::value_kind::Kind;
-use crate::expr::operator::Operator;
 use crate::fields::fault::Faults;
 use crate::keys::MetricKey;
 use crate::limits;
-use crate::model::filter::{FilterGroup, FilterOperator, FilterTerm};
+use crate::model::filter::{FilterCondition, FilterOperator};
 use crate::model::metric::{Aggregation, BehavioralMetric, Dimension, PROPERTIES, VALUE};
-use crate::model::offer::{CapPer, CapWindow};
 use crate::model::policy::PolicyConfig;
 use crate::model::{Entity, Status};
 use crate::value::Value;
@@ -49,15 +47,10 @@ impl Authored for BehavioralMetric {
             faults.add("must name outcomes or events");
         }
         check_field(self, faults);
-        match (self.per, self.window) {
-            (CapPer::Hours(_), Some(CapWindow::Calendar)) => faults.add_at("window", "hours are always rolling"),
-            (CapPer::Lifetime, Some(CapWindow::Rolling)) => faults.add_at("window", "a lifetime does not roll"),
-            (CapPer::Lifetime, None | Some(CapWindow::Calendar))
-            | (CapPer::Hours(_), None | Some(CapWindow::Rolling))
-            | (CapPer::Day | CapPer::Week | CapPer::Month, _) => {}
-        }
+        text::check_window(self.per, self.window, faults);
         if let Some(filters) = &self.filters {
-            faults.within("filters", |faults| check_filters(filters, faults));
+            let most = limits::METRIC_CONDITIONS_MAX;
+            faults.within("filters", |faults| filter::check_group(filters, most, &check_condition, faults));
         }
         check_dimensions(&self.group_by, faults);
         let Some(before) = context.before.map(|row| &row.body) else { return };
@@ -102,56 +95,29 @@ fn check_field(metric: &BehavioralMetric, faults: &mut Faults) {
 
 fn check_dimensions(group_by: &[Dimension], faults: &mut Faults) {
     text::check_distinct("groupBy", group_by, faults);
-    faults.within("groupBy", |faults| {
-        let mut properties = 0;
-        for (index, by) in group_by.iter().enumerate() {
-            let Dimension::Property(name) = by else { continue };
-            properties += 1;
-            if !text::is_column_name(name) {
-                faults.add_at(&index.to_string(), "must be properties. and letters, digits and _");
-            } else if properties > 1 {
-                faults.add_at(&index.to_string(), "only one property can be named where a metric is read");
-            }
+    let mut properties = 0;
+    faults.each_in("groupBy", group_by, |by, faults| {
+        let Dimension::Property(name) = by else { return };
+        properties += 1;
+        if !text::is_column_name(name) {
+            faults.add("must be properties. and letters, digits and _");
+        } else if properties > 1 {
+            faults.add("only one property can be named where a metric is read");
         }
     });
 }
 
-fn check_filters(filters: &FilterGroup, faults: &mut Faults) {
-    if filters.conditions().len() > limits::METRIC_CONDITIONS_MAX {
-        faults.add_at("conditions", format!("must have at most {} conditions", limits::METRIC_CONDITIONS_MAX));
-        return;
+fn check_condition(condition: &FilterCondition, faults: &mut Faults) {
+    let fact = FACTS.iter().find(|(name, _)| *name == condition.field).map(|(_, kind)| *kind);
+    let property = condition.field.strip_prefix(PROPERTIES).filter(|name| text::is_column_name(name));
+    let Some(kind) = fact.or(property.map(|_| Kind::Any)) else {
+        let facts = FACTS.map(|(name, _)| name).join(", ");
+        return faults.add_at("field", format!("must be one of {facts}, or properties. and a name"));
+    };
+    match condition.operator {
+        FilterOperator::Compare(_) => filter::check_comparison(condition, kind, faults),
+        FilterOperator::Regex => faults.add_at("operator", "filters of metrics know no regular expressions"),
     }
-    faults.within("conditions", |faults| {
-        if filters.conditions.is_empty() {
-            faults.add("must not be empty");
-        }
-        for (index, term) in filters.conditions.iter().enumerate() {
-            faults.within(&index.to_string(), |faults| match term {
-                FilterTerm::Group(group) => check_filters(group, faults),
-                FilterTerm::Condition(condition) => {
-                    let fact = FACTS.iter().find(|(name, _)| *name == condition.field).map(|(_, kind)| *kind);
-                    let property = condition.field.strip_prefix(PROPERTIES).filter(|name| text::is_column_name(name));
-                    let Some(kind) = fact.or(property.map(|_| Kind::Any)) else {
-                        let facts = FACTS.map(|(name, _)| name).join(", ");
-                        faults.add_at("field", format!("must be one of {facts}, or properties. and a name"));
-                        return;
-                    };
-                    match condition.operator {
-                        FilterOperator::Compare(Operator::Exists | Operator::NotExists) => {
-                            if !condition.value.is_null() {
-                                let word = condition.operator.as_str();
-                                faults.add_at("value", format!("{word} takes no value"));
-                            }
-                        }
-                        FilterOperator::Compare(operator) => condition::check(operator, &condition.value, kind, faults),
-                        FilterOperator::Regex => {
-                            faults.add_at("operator", "filters of metrics know no regular expressions")
-                        }
-                    }
-                }
-            });
-        }
-    });
 }
 
 /// Returns true if anything that is stored, or a flow in force, reads the metric. O(policies + flows).
@@ -161,17 +127,7 @@ fn is_read(tenant: &TenantCatalog, metric: &BehavioralMetric) -> bool {
     let reads = |name: &str| name == exact || name.starts_with(&group);
     let policies = tenant.policy_configs.values().any(|config| match config.as_ref() {
         PolicyConfig::MetricCondition(config) => config.metric == metric.name,
-        PolicyConfig::FrequencyCap(_)
-        | PolicyConfig::Cooldown(_)
-        | PolicyConfig::BudgetExhausted(_)
-        | PolicyConfig::OutcomeBased(_)
-        | PolicyConfig::SegmentExclusion(_)
-        | PolicyConfig::TimeWindow(_)
-        | PolicyConfig::MutualExclusion(_)
-        | PolicyConfig::CrossChannelCap(_)
-        | PolicyConfig::CustomerTotalCap(_)
-        | PolicyConfig::AllowOverride(_)
-        | PolicyConfig::CategorySuppression(_) => false,
+        _ => false,
     });
     let versions = tenant.flows.iter().filter_map(|row| tenant.current_version(row.key));
     policies

@@ -6,7 +6,7 @@ use crate::catalog::entity::{Authored, Context, Deletion, Findings, resolve, thi
 use crate::catalog::kinds::EntityKind;
 use crate::catalog::refusal::shown;
 use crate::catalog::slug::slug;
-use crate::catalog::tables::index::EntityRef;
+use crate::catalog::tables::index::{EntityRef, rekey};
 use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::validate::common::text;
 use crate::catalog::validate::offer::fallback::Supply;
@@ -34,8 +34,7 @@ impl Authored for Placement {
         text::check_words("contentTypes", &self.content_types, limits::LIST_ITEMS_MAX, faults);
         let key = self.key.get_or_insert_with(|| slug(&self.name, '-')).clone();
         text::check_key("key", &key, faults);
-        let channel =
-            faults.within("channelId", |faults| resolve::<Channel>(context.tenant, &mut self.channel_id, faults));
+        let channel = resolve::<Channel>(context.tenant, "channelId", &mut self.channel_id, faults);
         let Some(channel) = channel else { return };
         let taken = context.tenant.index.placement_keys.get(&(channel, key.clone()));
         if taken.is_some_and(|taken| Some(*taken) != context.key()) {
@@ -57,13 +56,7 @@ impl Authored for Placement {
 
     fn reindex(tenant: &mut TenantCatalog, key: PlacementKey, before: Option<&Self>, after: Option<&Self>) {
         let place = |body: &Self| Some((tenant.channels.key_of(&body.channel_id.0)?, body.key.clone()?));
-        let (before, after) = (before.and_then(place), after.and_then(place));
-        if let Some(before) = before {
-            tenant.index.placement_keys.remove(&before);
-        }
-        if let Some(after) = after {
-            tenant.index.placement_keys.insert(after, key);
-        }
+        rekey(&mut tenant.index.placement_keys, key, [before, after].map(|body| body.and_then(place)));
     }
 
     fn check_deletion(row: &Entity<PlacementKey, Self>, deletion: &Deletion<'_>, findings: &mut Findings) {

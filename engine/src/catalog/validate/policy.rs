@@ -12,7 +12,7 @@ use crate::catalog::value_kind::Kind;
 use crate::fields::fault::Faults;
 use crate::fields::record::Field;
 use crate::keys::PolicyKey;
-use crate::limits;
+use crate::limits::{self, ROLLING_TIMES};
 use crate::model::offer::{Enforcement, Offer};
 use crate::model::policy::{ContactPolicy, PolicyConfig, PolicyType};
 use crate::model::rule::{Scope, ScopeKind};
@@ -118,7 +118,7 @@ fn check_config(config: &mut PolicyConfig, tenant: &TenantCatalog, faults: &mut 
                 faults.add("must hold at least one of maxPerDay, maxPerWeek, maxPerMonth, maxTotal");
             }
             for (member, limit) in limits {
-                check_limit(member, limit.unwrap_or(0), faults);
+                text::check_limit(member, limit, ROLLING_TIMES, faults);
             }
         }
         PolicyConfig::Cooldown(config) => {
@@ -132,10 +132,8 @@ fn check_config(config: &mut PolicyConfig, tenant: &TenantCatalog, faults: &mut 
         PolicyConfig::OutcomeBased(config) => {
             check_days("lookbackDays", config.lookback_days, faults);
             text::check_count("outcomes", &config.outcomes, limits::LIST_ITEMS_MAX, faults);
+            text::check_not_empty("outcomes", &config.outcomes, faults);
             faults.within("outcomes", |faults| {
-                if config.outcomes.is_empty() {
-                    faults.add("must not be empty");
-                }
                 for (index, word) in config.outcomes.iter().enumerate() {
                     match tenant.outcomes().get(word) {
                         None => faults.add_at_with(&index.to_string(), || tenant.outcomes().unknown(word)),
@@ -149,9 +147,7 @@ fn check_config(config: &mut PolicyConfig, tenant: &TenantCatalog, faults: &mut 
         }
         PolicyConfig::SegmentExclusion(config) => {
             text::check_words("excludeSegments", &config.exclude_segments, limits::LIST_ITEMS_MAX, faults);
-            if config.exclude_segments.is_empty() {
-                faults.add_at("excludeSegments", "must not be empty");
-            }
+            text::check_not_empty("excludeSegments", &config.exclude_segments, faults);
         }
         PolicyConfig::TimeWindow(config) => {
             text::check_weekdays("allowedDays", &config.allowed_days, faults);
@@ -173,21 +169,20 @@ fn check_config(config: &mut PolicyConfig, tenant: &TenantCatalog, faults: &mut 
         PolicyConfig::MutualExclusion(config) => {
             check_days("lookbackDays", config.lookback_days, faults);
             text::check_count("offerIds", &config.offer_ids, limits::LIST_ITEMS_MAX, faults);
-            faults.within("offerIds", |faults| {
-                let given = config.offer_ids.len();
-                if given <= limits::LIST_ITEMS_MAX {
-                    resolve_all::<Offer>(tenant, &mut config.offer_ids, faults);
-                }
-                if config.offer_ids.len() < 2 {
-                    faults.add("must name at least two offers");
-                }
-            });
+            if config.offer_ids.len() <= limits::LIST_ITEMS_MAX {
+                resolve_all::<Offer>(tenant, "offerIds", &mut config.offer_ids, faults);
+            }
+            if config.offer_ids.len() < 2 {
+                faults.add_at("offerIds", "must name at least two offers");
+            }
         }
         PolicyConfig::CrossChannelCap(config) => {
-            check_limit("maxTotal", config.max_total, faults);
+            text::check_limit("maxTotal", Some(config.max_total), ROLLING_TIMES, faults);
             check_days("periodDays", config.period_days, faults);
         }
-        PolicyConfig::CustomerTotalCap(config) => check_limit("maxTotal", config.max_total, faults),
+        PolicyConfig::CustomerTotalCap(config) => {
+            text::check_limit("maxTotal", Some(config.max_total), ROLLING_TIMES, faults)
+        }
         PolicyConfig::AllowOverride(config) => {
             text::check_words("requiredSegments", &config.required_segments, limits::LIST_ITEMS_MAX, faults);
         }
@@ -222,11 +217,4 @@ fn check_strictness(config: &PolicyConfig, scopes: &[Scope], faults: &mut Faults
 
 fn check_days(member: &str, days: f64, faults: &mut Faults) {
     text::check_positive(member, days, limits::LOOKBACK_DAYS_MAX, faults);
-}
-
-/// Checks that a contact limit fits within the history that a profile keeps.
-fn check_limit(member: &str, limit: u64, faults: &mut Faults) {
-    if limit > limits::ROLLING_TIMES {
-        faults.add_at(member, format!("must be at most {}", limits::ROLLING_TIMES));
-    }
 }

@@ -86,16 +86,9 @@ impl Authored for QualificationRule {
         }
     }
 
-    fn touched(
-        tenant: &TenantCatalog,
-        _key: RuleKey,
-        before: Option<&Self>,
-        after: Option<&Self>,
-        effect: &mut Vec<Touched>,
-    ) {
-        for rule in [before, after].into_iter().flatten() {
-            scope::touched(tenant, &rule.all_scopes(), effect);
-        }
+    fn touched(tenant: &TenantCatalog, _: RuleKey, before: Option<&Self>, after: Option<&Self>) -> Vec<Touched> {
+        let scopes = [before, after].into_iter().flatten().flat_map(Self::all_scopes);
+        scopes.filter_map(|one| scope::touched(tenant, &one)).collect()
     }
 
     fn is_only_about(&self, tenant: &TenantCatalog, deleted: &BTreeSet<EntityRef>) -> bool {
@@ -124,9 +117,7 @@ pub(crate) fn names_read(config: &RuleConfig) -> BTreeSet<String> {
         RuleConfig::AttributeCondition(config) => BTreeSet::from([config.condition().0.to_string()]),
         RuleConfig::OfferAttribute(config) => BTreeSet::from([config.condition().0.to_string()]),
         RuleConfig::Expression(config) => formula::names_read(&config.expression).into_iter().collect(),
-        RuleConfig::MetricCondition(config) => {
-            BTreeSet::from([format!("metric.{}", metric::path_of(&config.metric, config.group.as_deref()))])
-        }
+        RuleConfig::MetricCondition(config) => BTreeSet::from([format!("metric.{}", config.condition().0.path)]),
         RuleConfig::SegmentRequired(_) | RuleConfig::PropensityThreshold(_) | RuleConfig::RecencyCheck(_) => {
             BTreeSet::new()
         }
@@ -137,10 +128,7 @@ fn check_config(config: &RuleConfig, tenant: &TenantCatalog, faults: &mut Faults
     match config {
         RuleConfig::SegmentRequired(config) => {
             text::check_words("requiredSegments", &config.required_segments, limits::LIST_ITEMS_MAX, faults);
-            if config.required_segments.is_empty() {
-                faults.add_at("requiredSegments", "must not be empty");
-            }
-            check_factors(config.multiplier, config.boost, faults);
+            text::check_not_empty("requiredSegments", &config.required_segments, faults);
         }
         RuleConfig::AttributeCondition(config) => {
             check_attribute("attribute", &config.attribute, faults);
@@ -153,24 +141,19 @@ fn check_config(config: &RuleConfig, tenant: &TenantCatalog, faults: &mut Faults
             }
             let kind = Lookups::new(tenant).kind_of_attribute(&config.attribute);
             condition::check(config.operator, &config.value, kind, faults);
-            check_factors(config.multiplier, config.boost, faults);
         }
         RuleConfig::Expression(config) => {
             formula::check_condition(tenant, "expression", &config.expression, faults);
-            check_factors(config.multiplier, config.boost, faults);
         }
         RuleConfig::PropensityThreshold(config) => {
             text::check_range("minPropensity", config.min_propensity, 0.0, 1.0, faults);
-            check_factors(config.multiplier, config.boost, faults);
         }
         RuleConfig::RecencyCheck(config) => {
             text::check_range("minDays", config.min_days, 0.0, limits::LOOKBACK_DAYS_MAX, faults);
-            check_factors(config.multiplier, config.boost, faults);
         }
         RuleConfig::MetricCondition(config) => {
             metric::check_named(tenant, &config.metric, config.group.as_deref(), faults);
             condition::check(config.operator, &config.value, Kind::Number, faults);
-            check_factors(config.multiplier, config.boost, faults);
         }
         RuleConfig::OfferAttribute(config) => {
             check_attribute("field", &config.field, faults);
@@ -179,9 +162,10 @@ fn check_config(config: &RuleConfig, tenant: &TenantCatalog, faults: &mut Faults
                 Some(kind) => condition::check(config.operator, &config.value, kind, faults),
                 None => faults.add_at("field", format!("no offer has a field {:?}", shown(name))),
             }
-            check_factors(config.multiplier, config.boost, faults);
         }
     }
+    text::check_range("multiplier", config.multiplier(), 0.1, 1.0, faults);
+    text::check_range("boost", config.boost(), 0.0, 10.0, faults);
 }
 
 /// Checks a name: `age`, `customer.age`, `Postal Code` or `customer["Postal Code"]`.
@@ -190,14 +174,5 @@ pub(crate) fn check_attribute(member: &str, name: &str, faults: &mut Faults) {
     let is_plain = |part: &str| text::is_column_name(part) && !part.contains(['[', ']', '"']);
     if !is_quoted && (name.len() > limits::WORD_CHARS_MAX || !name.split('.').all(is_plain)) {
         faults.add_at(member, r#"must be a name such as age, customer.age or customer["Postal Code"]"#);
-    }
-}
-
-fn check_factors(multiplier: Option<f64>, boost: Option<f64>, faults: &mut Faults) {
-    if let Some(multiplier) = multiplier {
-        text::check_range("multiplier", multiplier, 0.1, 1.0, faults);
-    }
-    if let Some(boost) = boost {
-        text::check_range("boost", boost, 0.0, 10.0, faults);
     }
 }

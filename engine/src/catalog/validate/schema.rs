@@ -31,27 +31,23 @@ impl Authored for Schema {
         text::check_description(&self.description, faults);
         text::check_length("displayName", &self.display_name, limits::NAME_CHARS_MAX, faults);
         text::check_count("fields", &self.fields, limits::SCHEMA_FIELDS_MAX, faults);
-        faults.within("fields", |faults| {
-            let mut seen = BTreeSet::new();
-            for (index, field) in self.fields.iter().enumerate() {
-                faults.within(&index.to_string(), |faults| {
-                    if !text::is_column_name(&field.name) {
-                        faults.add_at(
-                            "name",
-                            format!("must have 1 to {} bytes, and no space at its ends", limits::WORD_CHARS_MAX),
-                        );
-                    } else if !seen.insert(&field.name) {
-                        faults.add_at("name", "is given twice");
-                    }
-                    if field.is_unique && !matches!(field.data_type, DataType::Varchar | DataType::Text) {
-                        faults.add_at("dataType", "the unique field names a customer or a row: varchar or text");
-                    }
-                });
+        let mut seen = BTreeSet::new();
+        faults.each_in("fields", &self.fields, |field, faults| {
+            if !text::is_column_name(&field.name) {
+                faults.add_at(
+                    "name",
+                    format!("must have 1 to {} bytes, and no space at its ends", limits::WORD_CHARS_MAX),
+                );
+            } else if !seen.insert(&field.name) {
+                faults.add_at("name", "is given twice");
             }
-            if self.fields.iter().filter(|field| field.is_unique).count() != 1 {
-                faults.add("exactly one field must be unique");
+            if field.is_unique && !matches!(field.data_type, DataType::Varchar | DataType::Text) {
+                faults.add_at("dataType", "the unique field names a customer or a row: varchar or text");
             }
         });
+        if self.fields.iter().filter(|field| field.is_unique).count() != 1 {
+            faults.add_at("fields", "exactly one field must be unique");
+        }
         self.check_rows(context, findings);
         self.check_enrichments(context, findings);
     }
@@ -92,32 +88,13 @@ impl Schema {
 
     /// Refuses the removal of a column that a published flow loads. O(fields + size of the flows that use the schema).
     fn check_enrichments(&self, context: &Context<'_, Self>, findings: &mut Findings) {
-        use crate::model::flow::Node;
         let Some(before) = context.before else { return };
         let tenant = context.tenant;
         let names: BTreeSet<&String> = self.fields.iter().map(|field| &field.name).collect();
         let unique_field = self.unique_field();
         for user in tenant.index.users_of_kind(EntityRef::new(EntityKind::Schema, before.key), EntityKind::Flow) {
             let Some(version) = tenant.current_version(user.key()) else { continue };
-            let sources = version.config.all_nodes().into_iter().filter_map(|node| match &node.node {
-                Node::Enrich(enrich) => Some(&enrich.sources),
-                Node::Inventory(_)
-                | Node::MatchCreatives(_)
-                | Node::Qualify(_)
-                | Node::ContactPolicy(_)
-                | Node::Filter(_)
-                | Node::Score(_)
-                | Node::Rank(_)
-                | Node::Group(_)
-                | Node::Conditional(_)
-                | Node::CallFlow(_)
-                | Node::Compute(_)
-                | Node::SetProperties(_)
-                | Node::Optimize(_)
-                | Node::ScoreByExpression(_)
-                | Node::Response(_) => None,
-            });
-            for source in sources.flatten().filter(|source| source.schema_id.0 == before.id) {
+            for source in version.config.enrich_sources().filter(|source| source.schema_id.0 == before.id) {
                 let unique = before.body.entity_type == SchemaEntity::Reference
                     || unique_field.is_some_and(|field| field.name == source.lookup_key);
                 let gone = source.fields.iter().find(|name| !names.contains(name));

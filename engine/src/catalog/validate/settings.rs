@@ -8,7 +8,7 @@ use crate::catalog::outcomes;
 use crate::catalog::refusal::shown;
 use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::validate::common::text;
-use crate::catalog::validate::rule;
+use crate::catalog::validate::{flow, rule};
 use crate::expr::{Name, Namespace};
 use crate::fields::fault::Faults;
 use crate::limits;
@@ -43,9 +43,7 @@ pub(crate) fn check(settings: &mut Settings, tenant: &TenantCatalog, faults: &mu
     text::check_range("explainLimit", f64::from(settings.explain_limit), 0.0, f64::from(limits::EXPLAIN_MAX), faults);
     text::check_positive("fatigueHalfLifeHours", settings.fatigue_half_life_hours, limits::HALF_LIFE_HOURS_MAX, faults);
     text::check_range("fatigueStrength", settings.fatigue_strength, 0.0, limits::FATIGUE_STRENGTH_MAX, faults);
-    if let Some(flow) = &settings.default_flow_key {
-        check_flow("defaultFlowKey", flow, tenant, faults);
-    }
+    flow::check_named(tenant, "defaultFlowKey", settings.default_flow_key.as_deref(), faults);
     let most = f64::from(limits::EVIDENCE_DAYS_MAX);
     text::check_range("evidenceDays", f64::from(settings.evidence_days), 1.0, most, faults);
     check_dropped_evidence(&settings.dropped_evidence, faults);
@@ -62,12 +60,6 @@ pub(crate) fn check_dropped_evidence(ranges: &[DayRange], faults: &mut Faults) {
             faults.within(&index.to_string(), |faults| faults.add_at("to", "must not be before from"));
         }
     });
-}
-
-fn check_flow(member: &str, key: &str, tenant: &TenantCatalog, faults: &mut Faults) {
-    if tenant.flow_by_key(key).is_none() {
-        faults.add_at(member, format!("no decision flow has the key {:?}", shown(key)));
-    }
 }
 
 fn check_currencies(settings: &Settings, tenant: &TenantCatalog, faults: &mut Faults) {
@@ -100,24 +92,20 @@ fn check_currencies(settings: &Settings, tenant: &TenantCatalog, faults: &mut Fa
 fn check_routes(settings: &mut Settings, tenant: &TenantCatalog, faults: &mut Faults) {
     text::check_count("routes", &settings.routes, limits::LIST_ITEMS_MAX, faults);
     let mut seen = BTreeSet::new();
-    faults.within("routes", |faults| {
-        for (index, route) in settings.routes.iter_mut().enumerate().take(limits::LIST_ITEMS_MAX) {
-            faults.within(&index.to_string(), |faults| {
-                let channel =
-                    faults.within("channelId", |faults| resolve::<Channel>(tenant, &mut route.channel_id, faults));
-                let placement = route.placement_id.as_mut().and_then(|reference| {
-                    faults.within("placementId", |faults| resolve::<Placement>(tenant, reference, faults))
-                });
-                if let (Some(channel), Some(placement)) = (channel, placement)
-                    && tenant.channel_of(placement) != Some(channel)
-                {
-                    faults.add_at("placementId", "is a placement of another channel");
-                }
-                check_flow("decisionFlowKey", &route.decision_flow_key, tenant, faults);
-                if !seen.insert((route.channel_id.clone(), route.placement_id.clone())) {
-                    faults.add("is a second route for the same channel and placement");
-                }
-            });
+    faults.each_in("routes", settings.routes.iter_mut().take(limits::LIST_ITEMS_MAX), |route, faults| {
+        let channel = resolve::<Channel>(tenant, "channelId", &mut route.channel_id, faults);
+        let placement = route
+            .placement_id
+            .as_mut()
+            .and_then(|reference| resolve::<Placement>(tenant, "placementId", reference, faults));
+        if let (Some(channel), Some(placement)) = (channel, placement)
+            && tenant.channel_of(placement) != Some(channel)
+        {
+            faults.add_at("placementId", "is a placement of another channel");
+        }
+        flow::check_named(tenant, "decisionFlowKey", Some(&route.decision_flow_key), faults);
+        if !seen.insert((route.channel_id.clone(), route.placement_id.clone())) {
+            faults.add("is a second route for the same channel and placement");
         }
     });
 }
@@ -125,20 +113,16 @@ fn check_routes(settings: &mut Settings, tenant: &TenantCatalog, faults: &mut Fa
 fn check_outcomes(settings: &Settings, tenant: &TenantCatalog, faults: &mut Faults) {
     let mut seen = BTreeSet::new();
     let fresh = settings.outcomes.iter().filter(|outcome| tenant.outcomes().is_new(&outcome.key)).count();
-    faults.within("outcomes", |faults| {
-        if fresh + tenant.outcomes().custom_count() > limits::CUSTOM_OUTCOMES_MAX {
-            faults.add(format!("a tenant has at most {} outcomes in its life", limits::CUSTOM_OUTCOMES_MAX));
-            return;
-        }
-        for (index, outcome) in settings.outcomes.iter().enumerate() {
-            faults.within(&index.to_string(), |faults| {
-                text::check_key("key", &outcome.key, faults);
-                if outcomes::BUILT_IN.iter().any(|(word, _)| *word == outcome.key) || outcome.key == "decision" {
-                    faults.add_at("key", format!("{:?} is built in", outcome.key));
-                } else if !seen.insert(&outcome.key) {
-                    faults.add_at("key", "is given twice");
-                }
-            });
+    let most = limits::CUSTOM_OUTCOMES_MAX;
+    if fresh + tenant.outcomes().custom_count() > most {
+        return faults.add_at("outcomes", format!("a tenant has at most {most} outcomes in its life"));
+    }
+    faults.each_in("outcomes", &settings.outcomes, |outcome, faults| {
+        text::check_key("key", &outcome.key, faults);
+        if outcomes::BUILT_IN.iter().any(|(word, _)| *word == outcome.key) || outcome.key == "decision" {
+            faults.add_at("key", format!("{:?} is built in", outcome.key));
+        } else if !seen.insert(&outcome.key) {
+            faults.add_at("key", "is given twice");
         }
     });
 }

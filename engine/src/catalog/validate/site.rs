@@ -79,17 +79,13 @@ impl Authored for Site {
         check_events(self, tenant, faults);
         text::check_count("slots", &self.slots, SITE_ITEMS_MAX, faults);
         let mut names = Vec::new();
-        for (index, slot) in self.slots.iter_mut().enumerate().take(SITE_ITEMS_MAX) {
-            faults.within("slots", |faults| {
-                faults.within(&index.to_string(), |faults| {
-                    let Some(name) = check_slot(self.kind, slot, tenant, faults) else { return };
-                    if names.contains(&name) {
-                        faults.add("is asked for in the same way as an earlier slot");
-                    }
-                    names.push(name);
-                });
-            });
-        }
+        faults.each_in("slots", self.slots.iter_mut().take(SITE_ITEMS_MAX), |slot, faults| {
+            let Some(name) = check_slot(self.kind, slot, tenant, faults) else { return };
+            if names.contains(&name) {
+                faults.add("is asked for in the same way as an earlier slot");
+            }
+            names.push(name);
+        });
     }
 
     fn references(&self, tenant: &TenantCatalog) -> Vec<EntityRef> {
@@ -131,15 +127,11 @@ fn taken(site_key: &str) -> String {
 fn check_origins(site: &mut Site, faults: &mut Faults) {
     text::check_count("allowedOrigins", &site.allowed_origins, SITE_ITEMS_MAX, faults);
     let normal = |text: &String| normal_origin(text).filter(|origin| origin.len() <= SITE_TEXT_CHARS_MAX);
-    for (index, origin) in site.allowed_origins.iter_mut().enumerate() {
-        match normal(origin) {
-            Some(normal) => *origin = normal,
-            None => faults.within("allowedOrigins", |faults| {
-                let example = "https://www.shop.example or https://*.shop.example";
-                faults.add_at(&index.to_string(), format!("must be an origin without a path, such as {example}"));
-            }),
-        }
-    }
+    let example = "https://www.shop.example or https://*.shop.example";
+    faults.each_in("allowedOrigins", &mut site.allowed_origins, |origin, faults| match normal(origin) {
+        Some(normal) => *origin = normal,
+        None => faults.add(format!("must be an origin without a path, such as {example}")),
+    });
     if let Some(url) = &mut site.public_url {
         match normal(url).filter(|origin| !origin.contains('*')) {
             Some(normal) => *url = normal,
@@ -151,17 +143,14 @@ fn check_origins(site: &mut Site, faults: &mut Faults) {
 /// Checks the hosts. Proffer cannot tell who owns a host, so an operator must trust a tenant before it lists a new one.
 fn check_hosts(site: &Site, context: &Context<'_, Site>, faults: &mut Faults) {
     text::check_count("hosts", &site.hosts, SITE_ITEMS_MAX, faults);
-    for (index, host) in site.hosts.iter().enumerate() {
+    faults.each_in("hosts", &site.hosts, |host, faults| {
         let is_new = context.before.is_none_or(|row| !row.body.hosts.contains(host));
-        let fault = if !is_host_name(host) || host.len() > SITE_TEXT_CHARS_MAX {
-            "must be a host name in lower case and without a port, such as offers.shop.example"
+        if !is_host_name(host) || host.len() > SITE_TEXT_CHARS_MAX {
+            faults.add("must be a host name in lower case and without a port, such as offers.shop.example");
         } else if is_new && !context.tenant.quotas().may_claim_hosts {
-            "shuts other tenants out of this host: ask an operator to set the quota mayClaimHosts"
-        } else {
-            continue;
-        };
-        faults.within("hosts", |faults| faults.add_at(&index.to_string(), fault));
-    }
+            faults.add("shuts other tenants out of this host: ask an operator to set the quota mayClaimHosts");
+        }
+    });
 }
 
 /// Refuses each `(member, is given, kind that reads it)` that a site of `kind` would ignore.
@@ -174,17 +163,14 @@ fn check_kind<const N: usize>(kind: SiteKind, members: [(&str, bool, SiteKind); 
 fn check_events(site: &Site, tenant: &TenantCatalog, faults: &mut Faults) {
     text::check_count("events", &site.events, SITE_ITEMS_MAX, faults);
     text::check_distinct("events", &site.events.iter().map(|event| event.id).collect::<Vec<_>>(), faults);
-    for (index, event) in site.events.iter().enumerate() {
-        let check = |faults: &mut Faults| {
-            text::check_range("maxValue", event.max_value, 0.0, 1e9, faults);
-            match tenant.outcomes().get(&event.outcome).map(|outcome| outcome.key) {
-                None => faults.add_at("outcome", tenant.outcomes().unknown(&event.outcome)),
-                Some(OPT_OUT) => faults.add_at("outcome", "must not be opt_out: use Kevel's optOut call"),
-                Some(_) => {}
-            }
-        };
-        faults.within("events", |faults| faults.within(&index.to_string(), check));
-    }
+    faults.each_in("events", &site.events, |event, faults| {
+        text::check_range("maxValue", event.max_value, 0.0, 1e9, faults);
+        match tenant.outcomes().get(&event.outcome).map(|outcome| outcome.key) {
+            None => faults.add_at("outcome", tenant.outcomes().unknown(&event.outcome)),
+            Some(OPT_OUT) => faults.add_at("outcome", "must not be opt_out: use Kevel's optOut call"),
+            Some(_) => {}
+        }
+    });
 }
 
 /// Checks a slot. Returns the name and the numbers by which a page asks for it.
@@ -198,7 +184,7 @@ fn check_slot(
     if let Some(activity) = tenant.activity(&slot.activity_id.0) {
         slot.activity_id.0.clone_from(&activity.id);
     }
-    let activity = faults.within("activityId", |faults| resolve::<Activity>(tenant, &mut slot.activity_id, faults));
+    let activity = resolve::<Activity>(tenant, "activityId", &mut slot.activity_id, faults);
     for (member, given) in [("scope", &slot.scope), ("selector", &slot.selector)] {
         if given.as_ref().is_some_and(|text| !(1..=SITE_TEXT_CHARS_MAX).contains(&text.chars().count())) {
             faults.add_at(member, format!("must have 1 to {SITE_TEXT_CHARS_MAX} characters"));

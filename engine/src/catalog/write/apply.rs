@@ -48,46 +48,33 @@ impl Catalog {
         if actor.admin {
             site::check_names_are_free(self, tenant_id, op)?;
         }
+        if matches!(op, Op::CreateTenant) {
+            self.create_tenant(tenant_id, &stamp)?;
+        }
+        let tenant = self.tenant_mut(tenant_id)?;
         let changed = match op {
-            Op::CreateTenant => {
-                let changed = self.create_tenant(tenant_id, &stamp)?;
-                self.tenant_mut(tenant_id)?.note(op, seen, &changed, &stamp);
-                return Ok(changed);
-            }
-            Op::CreateApiKey(new) => self.tenant_mut(tenant_id)?.state.api_keys.create(new, *at)?,
+            Op::CreateTenant => Changed::plain(&tenant_id.0, vec![Touched::Everything]),
+            Op::CreateApiKey(new) => tenant.state.api_keys.create(new, *at)?,
             Op::RotateApiKey { id, mac, expires_at, earlier_until } => {
-                let keys = &mut self.tenant_mut(tenant_id)?.state.api_keys;
-                keys.rotate(id, *mac, *expires_at, *earlier_until, *at)?
+                tenant.state.api_keys.rotate(id, *mac, *expires_at, *earlier_until, *at)?
             }
-            Op::RevokeApiKey { id } => self.tenant_mut(tenant_id)?.state.api_keys.revoke(id, *at)?,
-            Op::RevokeAdminKeys => self.tenant_mut(tenant_id)?.state.api_keys.revoke_admins()?,
-            Op::Create { kind, id, body } => {
-                let tenant = self.tenant_mut(tenant_id)?;
-                for_kind!(*kind, Body => create::<Body>(tenant, id, body, &stamp))?
-            }
+            Op::RevokeApiKey { id } => tenant.state.api_keys.revoke(id, *at)?,
+            Op::RevokeAdminKeys => tenant.state.api_keys.revoke_admins()?,
+            Op::Create { kind, id, body } => for_kind!(*kind, Body => create::<Body>(tenant, id, body, &stamp))?,
             Op::Update { kind, id, patch, expected } => {
-                let tenant = self.tenant_mut(tenant_id)?;
                 for_kind!(*kind, Body => update::<Body>(tenant, id, patch, *expected, &stamp))?
             }
             Op::Delete { kind, id, force, has_history } => {
-                let tenant = self.tenant_mut(tenant_id)?;
                 let wish = delete::Wish { force: *force, has_history: *has_history };
                 for_kind!(*kind, Body => delete::delete::<Body>(tenant, id, wish, &stamp))?
             }
-            Op::PublishFlow { id } => publish::publish(self.tenant_mut(tenant_id)?, id, &stamp)?,
-            Op::RollbackFlow { id, version } => publish::roll_back(self.tenant_mut(tenant_id)?, id, *version, &stamp)?,
-            Op::UpdateSettings { patch, expected } => {
-                tenancy::update_settings(self.tenant_mut(tenant_id)?, patch, *expected, &stamp)?
-            }
-            Op::UpdateQuotas { patch } => self.tenant_mut(tenant_id)?.update_quotas(patch)?,
-            Op::PutRows { schema, columns, rows } => {
-                reference::put_rows(self.tenant_mut(tenant_id)?, schema, columns, rows)?
-            }
-            Op::DeleteRows { schema, name } => {
-                reference::delete_rows(self.tenant_mut(tenant_id)?, schema, name.as_deref())?
-            }
+            Op::PublishFlow { id } => publish::publish(tenant, id, &stamp)?,
+            Op::RollbackFlow { id, version } => publish::roll_back(tenant, id, *version, &stamp)?,
+            Op::UpdateSettings { patch, expected } => tenancy::update_settings(tenant, patch, *expected, &stamp)?,
+            Op::UpdateQuotas { patch } => tenant.update_quotas(patch)?,
+            Op::PutRows { schema, columns, rows } => reference::put_rows(tenant, schema, columns, rows)?,
+            Op::DeleteRows { schema, name } => reference::delete_rows(tenant, schema, name.as_deref())?,
         };
-        let tenant = self.tenant_mut(tenant_id)?;
         tenant.state.revision = revision;
         tenant.history.close(before);
         tenant.note(op, seen, &changed, &stamp);
@@ -171,14 +158,7 @@ fn update<T: Authored>(
     if body.bindings() > before.body.bindings() {
         tenant.check_cells(T::KIND)?;
     }
-    let row = Entity {
-        key: before.key,
-        id: before.id.clone(),
-        created_at: before.created_at,
-        updated_at: stamp.at,
-        revision: stamp.revision,
-        body,
-    };
+    let row = stamp.revise(&before, body);
     let offer = tenant.offers.key_of(id).filter(|_| T::KIND == EntityKind::Offer);
     let caps = |tenant: &TenantCatalog| offer.map_or(Vec::new(), |offer| tenant.caps(offer).to_vec());
     let old = caps(tenant);

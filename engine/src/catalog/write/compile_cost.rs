@@ -112,9 +112,7 @@ impl Counter {
         if let Node::Score(score) = node
             && number == next
         {
-            let channels: BTreeSet<_> =
-                score.overrides.iter().filter_map(|one| Some(&one.channel.as_ref()?.0)).collect();
-            self.cost.columns += channels.len() as u64;
+            self.cost.columns += score.overridden_channels() as u64;
         }
         let bytes = decoded_size(node) as u64 + NODE_BYTES * (1 + conditions.len() as u64);
         self.nodes.insert(node, (number, bytes));

@@ -37,7 +37,7 @@ pub(crate) fn delete<T: Authored>(
     let target = EntityRef::new(T::KIND, row.key);
     let conflicts = check_target(tenant, &row, wish, stamp)?;
     let cascade = plan(tenant, target, wish, conflicts)?;
-    let mut done = Done { also: Vec::new(), effect: Vec::new() };
+    let mut done = Changed { kind: Some(T::KIND), ..Changed::plain(id, Vec::new()) };
     // What refers goes before what it refers to, so that every reference still resolves: kinds are declared in that order.
     for (user, targets) in &cascade.unlinked {
         for_kind!(user.kind, Body => unlink::<Body>(tenant, *user, targets, stamp, &mut done));
@@ -47,8 +47,7 @@ pub(crate) fn delete<T: Authored>(
     }
     remove::<T>(tenant, target, &mut done);
     done.also.retain(|(kind, other)| (*kind, other.as_str()) != (T::KIND, id));
-    let (also, effect) = (done.also, Touched::normalize(done.effect));
-    Ok(Changed { id: id.to_owned(), kind: Some(T::KIND), also, new_caps: Vec::new(), effect })
+    Ok(Changed { effect: Touched::normalize(done.effect), ..done })
 }
 
 /// The dependents that a deletion also affects.
@@ -58,11 +57,6 @@ struct Cascade {
     gone: BTreeSet<EntityRef>,
     /// The entities that stay, each with the deleted entities that it must stop referencing.
     unlinked: std::collections::BTreeMap<EntityRef, BTreeSet<EntityRef>>,
-}
-
-struct Done {
-    also: Vec<(EntityKind, String)>,
-    effect: Vec<Touched>,
 }
 
 /// The effect of a deletion on an entity that uses the deleted one.
@@ -190,7 +184,7 @@ fn id_of(tenant: &TenantCatalog, thing: EntityRef) -> String {
 }
 
 /// Removes a row and everything derived from it.
-fn remove<T: Authored>(tenant: &mut TenantCatalog, thing: EntityRef, done: &mut Done) {
+fn remove<T: Authored>(tenant: &mut TenantCatalog, thing: EntityRef, done: &mut Changed) {
     let key: T::Key = thing.key();
     let Some(row) = T::table(tenant).get(key).cloned() else { return };
     if T::KIND == EntityKind::Flow {
@@ -204,7 +198,7 @@ fn remove<T: Authored>(tenant: &mut TenantCatalog, thing: EntityRef, done: &mut 
     tenant.index.bytes -= decoded_size(&row.body);
     tenant.index.bindings -= row.body.bindings();
     // While everything is still in place: references resolve.
-    T::touched(tenant, key, Some(&row.body), None, &mut done.effect);
+    done.effect.extend(T::touched(tenant, key, Some(&row.body), None));
     let references = row.body.references(tenant);
     T::reindex(tenant, key, Some(&row.body), None);
     T::update_dependents(tenant, key, Some(&row.body), None);
@@ -226,10 +220,10 @@ fn unlink<T: Authored>(
     user: EntityRef,
     deleted: &BTreeSet<EntityRef>,
     stamp: &Stamp<'_>,
-    done: &mut Done,
+    done: &mut Changed,
 ) {
     let Some(row) = T::table(tenant).get(user.key()).cloned() else { return };
-    let mut changed = Entity { updated_at: stamp.at, revision: stamp.revision, ..Entity::clone(&row) };
+    let mut changed = stamp.revise(&row, row.body.clone());
     changed.body.unlink(tenant, deleted);
     put(tenant, changed, Some(&row.body), &mut done.effect);
     done.also.push((T::KIND, row.id.clone()));

@@ -22,9 +22,7 @@ use crate::keys::FlowKey;
 use crate::limits;
 use crate::model::flow::objective::Objectives;
 use crate::model::flow::scoring::{ExpressionScore, Score};
-use crate::model::flow::{
-    DecisionFlow, EnrichSource, Experiment, FlowConfig, FlowNode, FlowSettings, FlowVersion, Node, RawNode,
-};
+use crate::model::flow::{DecisionFlow, Experiment, FlowConfig, FlowNode, FlowSettings, FlowVersion, Node, RawNode};
 use crate::model::schema::SchemaEntity;
 use crate::model::{Entity, Status};
 use crate::value::Value;
@@ -33,9 +31,7 @@ use crate::value::Value;
 pub(crate) fn publish(tenant: &mut TenantCatalog, id: &str, stamp: &Stamp<'_>) -> Result<Changed, Refusal> {
     let row = find(tenant, id)?;
     let source = row.body.draft_config.clone();
-    let mut faults = Faults::new();
-    let config = faults.within("draftConfig", |faults| check_for(tenant, row.key, &source, faults));
-    append(tenant, &row, config, source, faults, stamp)
+    append(tenant, &row, source, stamp)
 }
 
 /// Appends an earlier version as the newest, if its references are still valid.
@@ -51,9 +47,7 @@ pub(crate) fn roll_back(
         return Err(Refusal::NotFound(format!("version {number} of decision flow {:?}", row.id)));
     };
     let source = with_ids(&version.source, &version.config.write());
-    let mut faults = Faults::new();
-    let config = faults.within("draftConfig", |faults| check_for(tenant, row.key, &source, faults));
-    append(tenant, &row, config, source, faults, stamp)
+    append(tenant, &row, source, stamp)
 }
 
 /// Checks a draft, and what it adds to the other flows in force.
@@ -133,14 +127,11 @@ fn check_sum(tenant: &TenantCatalog, flow: FlowKey, config: &FlowConfig, faults:
     let others = others.filter_map(|row| tenant.current_version(row.key)).map(|version| &version.config);
     let (mut prefixes, mut names) = (BTreeSet::new(), BTreeSet::new());
     for config in others.chain([config]) {
-        for node in config.all_nodes() {
-            if let Node::Enrich(enrich) = &node.node {
-                prefixes.extend(enrich.sources.iter().map(|source| source.prefix.as_str()));
-                let is_shared = |source: &&EnrichSource| {
-                    let schema = tenant.schemas.by_id(&source.schema_id.0);
-                    schema.is_some_and(|schema| schema.body.entity_type == SchemaEntity::Reference)
-                };
-                names.extend(enrich.sources.iter().filter(is_shared).map(|source| source.key_name().to_string()));
+        for source in config.enrich_sources() {
+            prefixes.insert(source.prefix.as_str());
+            let schema = tenant.schemas.by_id(&source.schema_id.0);
+            if schema.is_some_and(|schema| schema.body.entity_type == SchemaEntity::Reference) {
+                names.insert(source.key_name().to_string());
             }
         }
         names.extend(flow::names_read(config));
@@ -164,9 +155,6 @@ enum Scoring<'a> {
 /// Limits the number of distinct scorings in a tenant's flows: each needs a column over all offers. O(flows · paths).
 fn check_plans(tenant: &TenantCatalog, flow: FlowKey, config: &FlowConfig, faults: &mut Faults) {
     let flows = InForce::with(tenant, flow, config);
-    let channels = |score: &Score| -> BTreeSet<String> {
-        score.overrides.iter().filter_map(|one| one.channel.as_ref()).map(|channel| channel.0.clone()).collect()
-    };
     let (mut plans, mut known) = (0, Vec::<(Scoring<'_>, Option<&Objectives>)>::new());
     for row in tenant.flows.iter().filter(|row| flows.config(row.key).is_some()) {
         let counted = flows.visit_unrollings(row.key, |way| {
@@ -187,7 +175,7 @@ fn check_plans(tenant: &TenantCatalog, flow: FlowKey, config: &FlowConfig, fault
             if plan != (Scoring::Default, None) && plans <= limits::PLANS_MAX && !known.contains(&plan) {
                 known.push(plan);
                 plans += match score {
-                    Scoring::Method(score) => 1 + channels(score).len(),
+                    Scoring::Method(score) => 1 + score.overridden_channels(),
                     Scoring::Default | Scoring::Expression(_) => 1,
                 };
             }
@@ -232,14 +220,15 @@ fn with_ids(draft: &Value, read: &Value) -> Value {
     }
 }
 
+/// Checks the draft `source` and stores it as the newest version of the flow `row`.
 fn append(
     tenant: &mut TenantCatalog,
     row: &Entity<FlowKey, DecisionFlow>,
-    config: Option<FlowConfig>,
     source: Value,
-    faults: Faults,
     stamp: &Stamp<'_>,
 ) -> Result<Changed, Refusal> {
+    let mut faults = Faults::new();
+    let config = faults.within("draftConfig", |faults| check_for(tenant, row.key, &source, faults));
     Refusal::from_findings(faults, Faults::new())?;
     let config = config.expect("a draft without faults was read");
     if row.body.status == Status::Archived {
@@ -266,18 +255,8 @@ fn append(
     tenant.recount_flows();
     tenant.index.repoint(EntityRef::new(EntityKind::Flow, row.key), &before, &after);
     body.status = Status::Active;
-    let name = body.name.clone();
-    let updated = Entity {
-        key: row.key,
-        id: row.id.clone(),
-        created_at: row.created_at,
-        updated_at: stamp.at,
-        revision: stamp.revision,
-        body,
-    };
-    tenant.flows.put(updated, &name, Some(&name));
-    let effect = vec![Touched::Shared];
-    Ok(Changed { id: row.id.clone(), kind: Some(EntityKind::Flow), also: Vec::new(), new_caps: Vec::new(), effect })
+    tenant.flows.put(stamp.revise(row, body), &row.body.name, Some(&row.body.name));
+    Ok(Changed { kind: Some(EntityKind::Flow), ..Changed::plain(&row.id, vec![Touched::Shared]) })
 }
 
 /// Drops the oldest version of a flow that has too many. The results of an experiment are found through a version that
@@ -338,9 +317,7 @@ fn check(tenant: &TenantCatalog, draft: &Value, faults: &mut Faults) -> Option<F
         check_structure(nodes, &mut BTreeSet::new(), false, faults);
         let lookups = &Lookups::new(tenant);
         let mut read = Vec::with_capacity(nodes.len());
-        for (index, node) in nodes.iter().enumerate() {
-            read.extend(faults.within(&index.to_string(), |faults| read_node(lookups, node, faults)));
-        }
+        faults.each(nodes, |node, faults| read.extend(read_node(lookups, node, faults)));
         read.sort_by_key(|node| node.position);
         Some(read)
     });

@@ -32,9 +32,7 @@ impl TenantCatalog {
         check_shared(schema)?;
         let key = schema.body.fields.iter().position(|field| field.is_unique).expect("every schema has a unique field");
         let mut faults = Faults::new();
-        for (index, row) in rows.iter().enumerate() {
-            faults.within(&index.to_string(), |faults| check(&schema.body, row, faults));
-        }
+        faults.each(rows, |row, faults| check(&schema.body, row, faults));
         Refusal::from_findings(faults, Faults::new())?;
         let mut table = self.reference.get(&schema.key).cloned().unwrap_or_else(|| ReferenceTable::new(key));
         let others: usize = self.reference.values().map(ReferenceTable::bytes).sum::<usize>() - table.bytes();
@@ -81,13 +79,7 @@ fn schema_of<'t>(tenant: &'t TenantCatalog, id: &str) -> Result<&'t Entity<Schem
 }
 
 fn changed(id: &str) -> Changed {
-    Changed {
-        id: id.to_owned(),
-        kind: Some(EntityKind::Schema),
-        also: Vec::new(),
-        new_caps: Vec::new(),
-        effect: vec![Touched::Rows],
-    }
+    Changed { kind: Some(EntityKind::Schema), ..Changed::plain(id, vec![Touched::Rows]) }
 }
 
 /// Inserts or replaces rows atomically. Their values are in the order of `columns`.

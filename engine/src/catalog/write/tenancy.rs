@@ -19,7 +19,7 @@ impl Catalog {
         self.tenants.get_mut(id).ok_or_else(|| Refusal::NotFound(format!("tenant {:?}", shown(&id.0))))
     }
 
-    pub(crate) fn create_tenant(&mut self, id: &TenantId, stamp: &Stamp<'_>) -> Result<Changed, Refusal> {
+    pub(crate) fn create_tenant(&mut self, id: &TenantId, stamp: &Stamp<'_>) -> Result<(), Refusal> {
         let fits = (1..=limits::TENANT_ID_BYTES_MAX).contains(&id.0.len())
             && id.0.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"-_".contains(&byte));
         if !fits {
@@ -41,7 +41,7 @@ impl Catalog {
             ..TenantState::default()
         };
         self.tenants.insert(id.clone(), TenantCatalog { state, ..TenantCatalog::default() });
-        Ok(Changed::plain(&id.0, vec![Touched::Everything]))
+        Ok(())
     }
 }
 

@@ -1,7 +1,7 @@
 //! Nodes that run other nodes: conditionals and calls of flows.
 
 use crate::fields::record::record;
-use crate::model::flow::{FlowConfig, FlowNode, Node};
+use crate::model::flow::{EnrichSource, FlowConfig, FlowNode, Node};
 
 record! {
     /// The settings of a `conditional` node.
@@ -57,6 +57,14 @@ impl FlowConfig {
     /// Returns the index of the node `id` in [`Self::all_nodes`], or `u16::MAX` if there is no such node.
     pub fn place_of(&self, id: &str) -> u16 {
         self.all_nodes().iter().zip(0..).find(|(node, _)| node.id == id).map_or(u16::MAX, |(_, place)| place)
+    }
+
+    /// Returns the sources of all `enrich` nodes.
+    pub(crate) fn enrich_sources(&self) -> impl Iterator<Item = &EnrichSource> {
+        self.all_nodes().into_iter().flat_map(|node| match &node.node {
+            Node::Enrich(enrich) => enrich.sources.as_slice(),
+            _ => &[],
+        })
     }
 
     /// Returns the keys of the flows that this flow calls directly.

@@ -328,16 +328,7 @@ impl EnrichSource {
     /// Returns the attribute whose value identifies the row of a reference schema. A name without a prefix is a
     /// customer attribute, as in rule conditions.
     pub fn key_name(&self) -> Name {
-        let name = Name::from(self.lookup_key.as_str());
-        match name.namespace {
-            Namespace::Bare => Name { namespace: Namespace::Customer, ..name },
-            Namespace::Offer
-            | Namespace::Customer
-            | Namespace::Attributes
-            | Namespace::Context
-            | Namespace::Metric
-            | Namespace::Other(_) => name,
-        }
+        Name::from(self.lookup_key.as_str()).or_in(Namespace::Customer)
     }
 }
 

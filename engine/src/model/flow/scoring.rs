@@ -1,7 +1,7 @@
 //! The configuration of a flow's score node: a built-in method, or an expression.
 
 use crate::expr::{self, Namespace};
-use crate::fields::record::{choice, record};
+use crate::fields::record::{choice, default_is_empty, record};
 use crate::model::Ref;
 
 record! {
@@ -17,7 +17,7 @@ record! {
         /// With the method `formula`, the weight of each factor.
         pub formula: Option<FormulaWeights> => "formula" = None,
         /// The signals that make up an offer's relevance. Without signals, the relevance is 1.
-        pub relevance: Relevance => "relevance" = Relevance { channel_match: None, freshness: None, segment_match: None, half_life_days: 7.0 },
+        pub relevance: Relevance => "relevance" = Relevance::default(),
         /// The blend of business value, margin and revenue that makes up an offer's impact. Default: business value
         /// alone.
         pub impact: Option<ImpactBlend> => "impact" = None,
@@ -32,6 +32,11 @@ impl Score {
     pub fn model_keys(&self) -> impl Iterator<Item = &str> {
         let overriding = self.overrides.iter().map(|one| &one.model_key);
         std::iter::once(&self.model_key).chain(overriding).filter_map(|key| key.as_deref())
+    }
+
+    /// Returns the number of different channels that the overrides name.
+    pub(crate) fn overridden_channels(&self) -> usize {
+        self.overrides.iter().filter_map(|one| one.channel.as_ref()).collect::<std::collections::BTreeSet<_>>().len()
     }
 }
 
@@ -79,6 +84,8 @@ record! {
     }
 }
 
+default_is_empty!(Relevance);
+
 record! {
     /// The weights of the parts of an offer's impact. They must sum to 1.
     pub struct ImpactBlend {
@@ -122,7 +129,7 @@ record! {
         /// The key of the model that estimates uplift. Without one, an offer has the same uplift for all customers.
         pub uplift_model_key: Option<String> => "upliftModelKey" = None,
         /// The signals that make up an offer's relevance. Without signals, the relevance is 1.
-        pub relevance: Relevance => "relevance" = Relevance { channel_match: None, freshness: None, segment_match: None, half_life_days: 7.0 },
+        pub relevance: Relevance => "relevance" = Relevance::default(),
         /// The blend of business value, margin and revenue that makes up an offer's impact. Default: business value
         /// alone.
         pub impact: Option<ImpactBlend> => "impact" = None,

@@ -31,10 +31,7 @@ impl fmt::Display for Currency {
 impl Field for Currency {
     fn read(value: &Value, faults: &mut Faults) -> Option<Self> {
         let currency = value.as_text().and_then(Currency::parse);
-        if currency.is_none() {
-            faults.add("must be a currency code of three letters, such as EUR");
-        }
-        currency
+        faults.require(currency, "must be a currency code of three letters, such as EUR")
     }
 
     fn write(&self) -> Value {

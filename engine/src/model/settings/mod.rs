@@ -10,7 +10,7 @@ use bincode::{Decode, Encode};
 use crate::calendar::{Calendar, WeekStart};
 use crate::expr::{Name, Namespace};
 use crate::fields::fault::Faults;
-use crate::fields::record::{Field, choice, record};
+use crate::fields::record::{Field, choice, default_is_empty, record};
 use crate::fields::shape::Shape;
 use crate::limits::EVIDENCE_DAYS_DEFAULT;
 use crate::model::settings::currency::Currency;
@@ -85,10 +85,7 @@ record! {
 impl Field for Day {
     fn read(value: &Value, faults: &mut Faults) -> Option<Self> {
         let day = value.as_text().and_then(Day::parse);
-        if day.is_none() {
-            faults.add("must be a date from 1970-01-01 to 2149-06-06, such as 2026-06-01");
-        }
-        day
+        faults.require(day, "must be a date from 1970-01-01 to 2149-06-06, such as 2026-06-01")
     }
 
     fn write(&self) -> Value {
@@ -123,14 +120,8 @@ pub struct TracePercent(pub f64);
 
 impl Field for TracePercent {
     fn read(value: &Value, faults: &mut Faults) -> Option<Self> {
-        match f64::read(value, faults) {
-            Some(percent) if (0.0..=100.0).contains(&percent) => Some(TracePercent(percent)),
-            Some(_) => {
-                faults.add("must be from 0 to 100");
-                None
-            }
-            None => None,
-        }
+        let percent = f64::read(value, faults)?;
+        faults.require((0.0..=100.0).contains(&percent).then_some(TracePercent(percent)), "must be from 0 to 100")
     }
 
     fn write(&self) -> Value {
@@ -142,12 +133,7 @@ impl Field for TracePercent {
     }
 }
 
-impl Default for Settings {
-    fn default() -> Self {
-        Field::read(&Value::map::<&str>([]), &mut crate::fields::fault::Faults::new())
-            .expect("every member has a default")
-    }
-}
+default_is_empty!(Settings);
 
 record! {
     /// Sends requests on a channel (and placement) to a flow.

@@ -1,10 +1,9 @@
 //! The share of a cluster that one tenant may use (docs/reference/limits.md).
 
 use crate::fields::fault::Faults;
-use crate::fields::record::{Field, choice, record};
+use crate::fields::record::{choice, default_is_empty, record};
 use crate::limits::{DECISION_STEPS_MAX, NAMES_PER_TENANT, RETENTION_MS};
 use crate::time::{DAY_MS, SECOND_MS};
-use crate::value::Value;
 
 record! {
     /// The quotas of a tenant. Operators set them.
@@ -127,11 +126,7 @@ pub struct TableUse {
     pub limit: u64,
 }
 
-impl Default for Quotas {
-    fn default() -> Self {
-        Field::read(&Value::map::<&str>([]), &mut Faults::new()).expect("every member has a default")
-    }
-}
+default_is_empty!(Quotas);
 
 impl Quotas {
     /// Returns the quota of a table, for all shards together.

@@ -23,18 +23,14 @@ pub(crate) fn columns(tenant: &TenantCatalog) -> impl Iterator<Item = (&str, Kin
 
 /// Returns the kind of an offer's field: a built-in field, or else a custom field of any category.
 pub(crate) fn kind_of_offer_field(tenant: &TenantCatalog, field: &str) -> Option<Kind> {
-    let built_in = match field {
+    match field {
         "id" | "name" | "description" | "status" | "kind" | "categoryId" | "category" | "subCategoryId"
         | "productType" | "shortDesc" => Some(Kind::Text),
         "priority" | "businessValue" | "margin" | "revenueValue" => Some(Kind::Number),
         "mandatory" => Some(Kind::Boolean),
         "tags" | "preferredSegments" => Some(Kind::Texts),
-        _ => None,
-    };
-    if built_in.is_some() {
-        return built_in;
+        _ => tenant.index.kinds_of_field(field).reduce(Kind::join),
     }
-    tenant.index.kinds_of_field(field).reduce(Kind::join)
 }
 
 /// Checks that `value` is what `operator` takes, and of the attribute's kind: nothing is coerced when deciding.
@@ -85,17 +81,12 @@ fn check_ordered(operator: Operator, kind: Kind, faults: &mut Faults) {
 }
 
 fn check_scalar(value: &Value, kind: Kind, faults: &mut Faults) {
-    match value {
-        Value::Null | Value::List(_) | Value::Map(_) => {
-            faults.add(format!("must be a string, number or boolean, not {}", value.kind()));
-        }
-        Value::Bool(_) | Value::Number(_) | Value::Text(_) => {
-            if !kind.admits(value) {
-                faults.add(format!("must be {}: nothing is converted", kind.word()));
-            } else if value.as_text().is_some_and(|text| text.chars().count() > limits::TEXT_CHARS_MAX) {
-                faults.add(format!("must have at most {} characters", limits::TEXT_CHARS_MAX));
-            }
-        }
+    if !matches!(value, Value::Bool(_) | Value::Number(_) | Value::Text(_)) {
+        faults.add(format!("must be a string, number or boolean, not {}", value.kind()));
+    } else if !kind.admits(value) {
+        faults.add(format!("must be {}: nothing is converted", kind.word()));
+    } else if value.as_text().is_some_and(|text| text.chars().count() > limits::TEXT_CHARS_MAX) {
+        faults.add(format!("must have at most {} characters", limits::TEXT_CHARS_MAX));
     }
 }
 
@@ -125,9 +116,7 @@ fn check_members(value: &Value, kind: Kind, faults: &mut Faults) {
         faults.add(format!("must have at most {} items", limits::LIST_ITEMS_MAX));
         return;
     }
-    for (index, item) in items.iter().enumerate() {
-        faults.within(&index.to_string(), |faults| check_scalar(item, kind, faults));
-    }
+    faults.each(items, |item, faults| check_scalar(item, kind, faults));
 }
 
 fn check_interval(value: &Value, kind: Kind, faults: &mut Faults) {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::catalog::refusal::shown;
 use crate::catalog::validate::common::lookups::Lookups;
-use crate::catalog::validate::common::{condition, metric};
+use crate::catalog::validate::common::{condition, metric, text};
 use crate::catalog::validate::rule;
 use crate::catalog::value_kind::Kind;
 use crate::expr::Namespace;
@@ -13,26 +13,26 @@ use crate::fields::fault::Faults;
 use crate::limits;
 use crate::model::filter::{FilterCondition, FilterGroup, FilterOperator, FilterTerm};
 
-/// Checks a filter with all its groups.
+/// Checks the filter of a flow with all its groups.
 pub(crate) fn check(lookups: &Lookups<'_>, filter: &FilterGroup, faults: &mut Faults) {
-    if filter.conditions().len() > limits::FILTER_CONDITIONS_MAX {
-        faults.add_at("conditions", format!("must have at most {} conditions", limits::FILTER_CONDITIONS_MAX));
-        return;
-    }
-    check_group(lookups, filter, faults);
+    let check = |condition: &FilterCondition, faults: &mut Faults| check_condition(lookups, condition, faults);
+    check_group(filter, limits::FILTER_CONDITIONS_MAX, &check, faults);
 }
 
-fn check_group(lookups: &Lookups<'_>, group: &FilterGroup, faults: &mut Faults) {
-    faults.within("conditions", |faults| {
-        if group.conditions.is_empty() {
-            faults.add("must not be empty");
-        }
-        for (index, term) in group.conditions.iter().enumerate() {
-            faults.within(&index.to_string(), |faults| match term {
-                FilterTerm::Condition(condition) => check_condition(lookups, condition, faults),
-                FilterTerm::Group(group) => check_group(lookups, group, faults),
-            });
-        }
+/// Checks that a group has at most `most` conditions and no empty group, and runs `check` for each condition.
+pub(crate) fn check_group(
+    group: &FilterGroup,
+    most: usize,
+    check: &dyn Fn(&FilterCondition, &mut Faults),
+    faults: &mut Faults,
+) {
+    if group.conditions().len() > most {
+        return faults.add_at("conditions", format!("must have at most {most} conditions"));
+    }
+    text::check_not_empty("conditions", &group.conditions, faults);
+    faults.each_in("conditions", &group.conditions, |term, faults| match term {
+        FilterTerm::Condition(condition) => check(condition, faults),
+        FilterTerm::Group(group) => check_group(group, most, check, faults),
     });
 }
 
@@ -42,22 +42,19 @@ fn check_condition(lookups: &Lookups<'_>, condition: &FilterCondition, faults: &
     let kind = match &name.namespace {
         Namespace::Offer | Namespace::Bare => match condition::kind_of_offer_field(tenant, &name.path) {
             Some(kind) => kind,
-            None => {
-                faults.add_at("field", format!("no offer has a field {:?}", shown(&name.path)));
-                return;
-            }
+            None => return faults.add_at("field", format!("no offer has a field {:?}", shown(&name.path))),
         },
         Namespace::Metric => match metric::misread(tenant, &name.path) {
-            Some(why) => {
-                faults.add_at("field", why);
-                return;
-            }
+            Some(why) => return faults.add_at("field", why),
             None => Kind::Number,
         },
-        Namespace::Customer | Namespace::Attributes | Namespace::Context | Namespace::Other(_) => {
-            lookups.kind_of_attribute(&name.to_string())
-        }
+        _ => lookups.kind_of_attribute(&name.to_string()),
     };
+    check_comparison(condition, kind, faults);
+}
+
+/// Checks that the operator and the value of a condition suit a field of the given kind.
+pub(crate) fn check_comparison(condition: &FilterCondition, kind: Kind, faults: &mut Faults) {
     match condition.operator {
         FilterOperator::Compare(Operator::Exists | Operator::NotExists) => {
             if !condition.value.is_null() {

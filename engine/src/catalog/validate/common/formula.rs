@@ -21,35 +21,31 @@ pub(crate) fn check_fields(tenant: &TenantCatalog, fields: &[CustomField], fault
     let known = |name: &Name| match name.namespace {
         Namespace::Offer if is_built_in(&name.path) => Type::Any,
         Namespace::Bare | Namespace::Offer => types.get(name.path.as_str()).copied().unwrap_or(Type::Any),
-        Namespace::Customer | Namespace::Attributes | Namespace::Context | Namespace::Metric | Namespace::Other(_) => {
-            Type::Any
-        }
+        _ => Type::Any,
     };
     let mut reads: Reads<'_> = BTreeMap::new();
-    for (index, field) in fields.iter().enumerate() {
-        let Some(formula) = field.formula.as_ref().filter(|formula| !formula.trim().is_empty()) else { continue };
-        if field.field_type != CustomFieldType::Computed {
-            continue;
-        }
-        faults.within(&index.to_string(), |faults| {
-            faults.within("formula", |faults| {
-                let Some((ast, yields)) = read(formula, &known, faults) else { return };
-                let wanted = field.output_type.map_or(Type::Any, output);
-                if !yields.fits(wanted) {
-                    faults.add(format!("yields a {yields}, not a {wanted}"));
+    faults.each(fields, |field, faults| {
+        let is_computed = field.field_type == CustomFieldType::Computed;
+        let Some(formula) = field.formula.as_ref().filter(|text| is_computed && !text.trim().is_empty()) else {
+            return;
+        };
+        faults.within("formula", |faults| {
+            let Some((ast, yields)) = read(formula, &known, faults) else { return };
+            let wanted = field.output_type.map_or(Type::Any, output);
+            if !yields.fits(wanted) {
+                faults.add(format!("yields a {yields}, not a {wanted}"));
+            }
+            for name in ast.names() {
+                let unknown = name.namespace == Namespace::Bare && !types.contains_key(name.path.as_str());
+                if unknown {
+                    faults.add(format!("the category has no custom field {:?}", name.path));
                 }
-                for name in ast.names() {
-                    let unknown = name.namespace == Namespace::Bare && !types.contains_key(name.path.as_str());
-                    if unknown {
-                        faults.add(format!("the category has no custom field {:?}", name.path));
-                    }
-                }
-                metric::check_read(tenant, &ast, faults);
-                let custom = fields_read(&ast).filter(|name| !is_built_in_of(name)).map(|name| name.path.clone());
-                reads.insert(&field.name, custom.collect());
-            });
+            }
+            metric::check_read(tenant, &ast, faults);
+            let custom = fields_read(&ast).filter(|name| !is_built_in_of(name)).map(|name| name.path.clone());
+            reads.insert(&field.name, custom.collect());
         });
-    }
+    });
     let mut refuse = |name: &str, why: String| {
         let place = fields.iter().position(|field| field.name == name).unwrap_or(0);
         faults.within(&place.to_string(), |faults| faults.add_at("formula", why));
@@ -85,23 +81,12 @@ fn depths<'f>(reads: &Reads<'f>, order: &[&'f str]) -> BTreeMap<&'f str, usize> 
 
 /// Checks a rule's expression: it must be able to be true.
 pub(crate) fn check_condition(tenant: &TenantCatalog, member: &str, source: &str, faults: &mut Faults) {
-    faults.within(member, |faults| {
-        let anything = |_: &Name| Type::Any;
-        let Some((ast, yields)) = read(source, &anything, faults) else { return };
-        if !yields.fits(Type::Bool) {
-            faults.add(format!("yields a {yields}, not a boolean"));
-        }
-        check_names(tenant, &ast, &[], faults);
-    });
+    check_expression(tenant, member, source, (&[Type::Bool], "a boolean"), &[], faults);
 }
 
 /// Checks an expression that may yield anything.
 pub(crate) fn check_value(tenant: &TenantCatalog, member: &str, source: &str, faults: &mut Faults) {
-    faults.within(member, |faults| {
-        if let Some((ast, _)) = read(source, &|_: &Name| Type::Any, faults) {
-            check_names(tenant, &ast, &[], faults);
-        }
-    });
+    check_expression(tenant, member, source, (&[Type::Any], "a value"), &[], faults);
 }
 
 /// Checks the expression of a placeholder. `fields` name the custom fields of the creative's offer. O(source · log n).
@@ -120,11 +105,7 @@ pub(crate) fn check_placeholder(lookups: &Lookups<'_>, source: &str, fields: &BT
                 Namespace::Other(prefix) if !lookups.is_loaded(prefix) => {
                     found.add(format!("{prefix:?} is none of customer, offer, attributes, context and metric, and no published flow loads it"));
                 }
-                Namespace::Customer
-                | Namespace::Attributes
-                | Namespace::Context
-                | Namespace::Metric
-                | Namespace::Other(_) => {}
+                _ => {}
             }
         }
         metric::check_read(lookups.tenant, &ast, &mut found);
@@ -136,26 +117,38 @@ pub(crate) fn check_placeholder(lookups: &Lookups<'_>, source: &str, fields: &BT
 
 /// Checks a formula that scores: it must be able to yield a number.
 pub(crate) fn check_number(tenant: &TenantCatalog, member: &str, source: &str, faults: &mut Faults) {
-    faults.within(member, |faults| {
-        let Some((ast, yields)) = read(source, &|_: &Name| Type::Any, faults) else { return };
-        if !yields.fits(Type::Number) {
-            faults.add(format!("yields a {yields}, not a number"));
-        }
-        check_names(tenant, &ast, &FACTOR_NAMES, faults);
-    });
+    check_expression(tenant, member, source, (&[Type::Number], "a number"), &FACTOR_NAMES, faults);
 }
 
 /// Checks the feature of a model: it must be able to yield a number, or a boolean that counts as one; with `bins`, any
 /// one value.
 pub(crate) fn check_feature(tenant: &TenantCatalog, member: &str, source: &str, bins: bool, faults: &mut Faults) {
+    let wanted: Wanted = match bins {
+        true => (&[Type::Number, Type::Bool, Type::Text], "a number, boolean or text"),
+        false => (&[Type::Number, Type::Bool], "a number or boolean"),
+    };
+    check_expression(tenant, member, source, wanted, &[], faults);
+}
+
+/// The types that an expression may yield, and their description for an error message.
+type Wanted = (&'static [Type], &'static str);
+
+/// Checks the syntax, the result type and the names of an expression. The bare names in `words` are allowed.
+fn check_expression(
+    tenant: &TenantCatalog,
+    member: &str,
+    source: &str,
+    wanted: Wanted,
+    words: &[&str],
+    faults: &mut Faults,
+) {
     faults.within(member, |faults| {
         let Some((ast, yields)) = read(source, &|_: &Name| Type::Any, faults) else { return };
-        let fits = yields.fits(Type::Number) || yields.fits(Type::Bool) || bins && yields.fits(Type::Text);
-        if !fits {
-            let wanted = if bins { "a number, boolean or text" } else { "a number or boolean" };
-            faults.add(format!("yields a {yields}, not {wanted}"));
+        let (types, description) = wanted;
+        if !types.iter().any(|wanted| yields.fits(*wanted)) {
+            faults.add(format!("yields a {yields}, not {description}"));
         }
-        check_names(tenant, &ast, &[], faults);
+        check_names(tenant, &ast, words, faults);
     });
 }
 
@@ -236,22 +229,10 @@ fn is_built_in_of(name: &Name) -> bool {
 }
 
 fn read(source: &str, types: &dyn Fn(&Name) -> Type, faults: &mut Faults) -> Option<(Ast, Type)> {
-    let ast = match expr::parse(source) {
-        Ok(ast) => ast,
-        Err(error) => {
-            faults.add(error.to_string());
-            return None;
-        }
-    };
-    match expr::check(&ast, types) {
-        Ok(yields) => Some((ast, yields)),
-        Err(errors) => {
-            for error in errors {
-                faults.add(error.to_string());
-            }
-            None
-        }
-    }
+    let ast = expr::parse(source).map_err(|error| faults.add(error.to_string())).ok()?;
+    let yields =
+        expr::check(&ast, types).map_err(|errors| errors.iter().for_each(|error| faults.add(error.to_string())));
+    Some((ast, yields.ok()?))
 }
 
 fn output(output: OutputType) -> Type {

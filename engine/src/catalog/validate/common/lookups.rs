@@ -9,7 +9,6 @@ use crate::catalog::value_kind::Kind;
 use crate::expr::{Name, Namespace};
 use crate::keys::SchemaKey;
 use crate::model::category::CustomFieldType;
-use crate::model::flow::Node;
 
 /// A tenant's catalog with lazily built lookup sets. After the first use, each lookup costs O(log n).
 pub(crate) struct Lookups<'a> {
@@ -74,13 +73,7 @@ impl<'a> Lookups<'a> {
         let prefixes = self.prefixes.get_or_init(|| {
             let tenant = self.tenant;
             let versions = tenant.flows().iter().filter_map(|flow| tenant.current_version(flow.key));
-            let mut prefixes = BTreeSet::new();
-            for node in versions.flat_map(|version| version.config.all_nodes()) {
-                if let Node::Enrich(enrich) = &node.node {
-                    prefixes.extend(enrich.sources.iter().map(|source| source.prefix.as_str()));
-                }
-            }
-            prefixes
+            versions.flat_map(|version| version.config.enrich_sources()).map(|source| source.prefix.as_str()).collect()
         });
         prefixes.contains(prefix)
     }

@@ -2,24 +2,22 @@
 
 use crate::catalog::refusal::shown;
 use crate::catalog::tenant::TenantCatalog;
-use crate::expr::{Ast, Namespace};
+use crate::expr::{Ast, Name, Namespace};
 use crate::fields::fault::Faults;
-use crate::keys::MetricKey;
-use crate::model::metric::PROPERTIES;
+use crate::model::metric::{BehavioralMetric, PROPERTIES};
 
 /// Returns the metric and group that `path` names. `path` is the text after `metric.`.
-fn named<'p>(tenant: &TenantCatalog, path: &'p str) -> Option<(MetricKey, Option<&'p str>)> {
+fn named<'a>(tenant: &'a TenantCatalog, path: &'a str) -> Option<(&'a BehavioralMetric, Option<&'a str>)> {
     let (name, group) = path.split_once('.').map_or((path, None), |(name, group)| (name, Some(group)));
-    tenant.metrics.by_name(name).map(|row| (row.key, group))
+    tenant.metrics.by_name(name).map(|row| (&row.body, group))
 }
 
 /// Returns the problem with reading `path`, if there is one.
 pub(crate) fn misread(tenant: &TenantCatalog, path: &str) -> Option<String> {
-    let Some((key, group)) = named(tenant, path) else {
+    let Some((metric, group)) = named(tenant, path) else {
         return Some(format!("no behavioral metric is named {:?}", shown(path)));
     };
-    let property = tenant.metrics.get(key)?.body.property();
-    match (property, group) {
+    match (metric.property(), group) {
         (Some(property), None) => {
             Some(format!("the metric counts apart by {PROPERTIES}{property}: name one of its groups"))
         }
@@ -39,7 +37,7 @@ pub(crate) fn check_read(tenant: &TenantCatalog, ast: &Ast, faults: &mut Faults)
 
 /// Checks the metric, and its group, that a condition of a rule or policy names.
 pub(crate) fn check_named(tenant: &TenantCatalog, metric: &str, group: Option<&str>, faults: &mut Faults) {
-    let path = path_of(metric, group);
+    let path = Name::of_metric(metric, group).path;
     if metric.contains('.') {
         faults.add_at("metric", format!("no behavioral metric is named {:?}", shown(metric)));
     } else if let Some(why) = misread(tenant, &path) {
@@ -48,13 +46,7 @@ pub(crate) fn check_named(tenant: &TenantCatalog, metric: &str, group: Option<&s
     }
 }
 
-/// Returns the path after `metric.` that reads a group of a metric.
-pub(crate) fn path_of(metric: &str, group: Option<&str>) -> String {
-    group.map_or_else(|| metric.to_owned(), |group| format!("{metric}.{group}"))
-}
-
 /// Returns true if a metric's value depends on the candidate offer; false if the metric does not exist.
 pub(crate) fn is_by_candidate(tenant: &TenantCatalog, path: &str) -> bool {
-    let row = named(tenant, path).and_then(|(key, _)| tenant.metrics.get(key));
-    row.is_some_and(|row| row.body.is_by_candidate())
+    named(tenant, path).is_some_and(|(metric, _)| metric.is_by_candidate())
 }

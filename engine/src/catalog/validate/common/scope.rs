@@ -32,10 +32,8 @@ pub(crate) fn check(
         check_one(tenant, scope.unwrap_or(ScopeKind::Global), scope_id, faults);
     }
     text::check_count("scopes", scopes, limits::SCOPES_MAX, faults);
-    faults.within("scopes", |faults| {
-        for (index, one) in scopes.iter_mut().enumerate().take(limits::SCOPES_MAX) {
-            faults.within(&index.to_string(), |faults| check_one(tenant, one.scope, &mut one.scope_id, faults));
-        }
+    faults.each_in("scopes", scopes.iter_mut().take(limits::SCOPES_MAX), |one, faults| {
+        check_one(tenant, one.scope, &mut one.scope_id, faults);
     });
 }
 
@@ -53,20 +51,20 @@ fn check_one(tenant: &TenantCatalog, kind: ScopeKind, id: &mut Option<Ref>, faul
         }
         return;
     };
-    faults.within("scopeId", |faults| match kind {
-        ScopeKind::Global => faults.add("the global scope has no id"),
+    match kind {
+        ScopeKind::Global => faults.add_at("scopeId", "the global scope has no id"),
         ScopeKind::Segment => {
             if reference.0.trim().is_empty() || reference.0.chars().count() > limits::WORD_CHARS_MAX {
-                faults.add("must be the name of a segment");
+                faults.add_at("scopeId", "must be the name of a segment");
             }
         }
-        ScopeKind::Channel => drop(resolve::<Channel>(tenant, reference, faults)),
-        ScopeKind::Category => drop(resolve::<Category>(tenant, reference, faults)),
-        ScopeKind::Subcategory => drop(resolve::<SubCategory>(tenant, reference, faults)),
-        ScopeKind::Offer => drop(resolve::<Offer>(tenant, reference, faults)),
-        ScopeKind::Creative => drop(resolve::<Creative>(tenant, reference, faults)),
-        ScopeKind::Placement => drop(resolve::<Placement>(tenant, reference, faults)),
-    });
+        ScopeKind::Channel => drop(resolve::<Channel>(tenant, "scopeId", reference, faults)),
+        ScopeKind::Category => drop(resolve::<Category>(tenant, "scopeId", reference, faults)),
+        ScopeKind::Subcategory => drop(resolve::<SubCategory>(tenant, "scopeId", reference, faults)),
+        ScopeKind::Offer => drop(resolve::<Offer>(tenant, "scopeId", reference, faults)),
+        ScopeKind::Creative => drop(resolve::<Creative>(tenant, "scopeId", reference, faults)),
+        ScopeKind::Placement => drop(resolve::<Placement>(tenant, "scopeId", reference, faults)),
+    }
 }
 
 /// Returns the entities that stored scopes name.
@@ -90,41 +88,17 @@ pub(crate) fn target(tenant: &TenantCatalog, scope: &Scope) -> Option<EntityRef>
 
 /// Returns true if a scope of this kind is wider than one offer or creative.
 pub(crate) fn is_wide(kind: ScopeKind) -> bool {
-    match kind {
-        ScopeKind::Offer | ScopeKind::Creative => false,
-        ScopeKind::Global
-        | ScopeKind::Segment
-        | ScopeKind::Channel
-        | ScopeKind::Category
-        | ScopeKind::Subcategory
-        | ScopeKind::Placement => true,
-    }
+    !matches!(kind, ScopeKind::Offer | ScopeKind::Creative)
 }
 
-/// Collects what a change of a rule with these scopes makes stale: the offers that it names, and the parts that belong
-/// to no offer.
-pub(crate) fn touched(tenant: &TenantCatalog, scopes: &[Scope], effect: &mut Vec<Touched>) {
-    for scope in scopes {
-        let id = scope.scope_id.as_ref();
-        let offer = match scope.scope {
-            ScopeKind::Offer => id.and_then(|id| tenant.offers.key_of(&id.0)),
-            ScopeKind::Creative => {
-                let creative = id.and_then(|id| tenant.creatives.by_id(&id.0));
-                creative.and_then(|row| tenant.offers.key_of(&row.body.offer_id.0))
-            }
-            ScopeKind::Global
-            | ScopeKind::Segment
-            | ScopeKind::Channel
-            | ScopeKind::Category
-            | ScopeKind::Subcategory
-            | ScopeKind::Placement => None,
-        };
-        effect.push(match offer {
-            Some(offer) => Touched::Offer(offer),
-            None if is_wide(scope.scope) => Touched::Shared,
-            None => continue,
-        });
-    }
+/// Returns the part of the snapshot that a change of a rule with this scope makes stale.
+pub(crate) fn touched(tenant: &TenantCatalog, scope: &Scope) -> Option<Touched> {
+    let offer = match scope.scope {
+        ScopeKind::Offer => scope.scope_id.as_ref()?,
+        ScopeKind::Creative => &tenant.creatives.by_id(&scope.scope_id.as_ref()?.0)?.body.offer_id,
+        _ => return Some(Touched::Shared),
+    };
+    tenant.offers.key_of(&offer.0).map(Touched::Offer)
 }
 
 /// Returns true if a stored scope names one of `entities`.

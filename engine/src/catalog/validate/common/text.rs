@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 
 use crate::catalog::refusal::Refusal;
 use crate::fields::fault::Faults;
+use crate::fields::record::Field;
 use crate::limits;
+use crate::model::offer::{CapPer, CapWindow};
 use crate::model::settings::GLOBAL_HOLDOUT;
 use crate::value::Value;
 
@@ -38,10 +40,24 @@ pub(crate) fn check_description(text: &str, faults: &mut Faults) {
     check_length("description", text, limits::DESCRIPTION_CHARS_MAX, faults);
 }
 
+/// Checks that the value of a column or custom field is a string, and no longer than a description may be.
+pub(crate) fn check_text(value: &Value, faults: &mut Faults) {
+    if String::read(value, faults).is_some_and(|text| text.chars().count() > limits::DESCRIPTION_CHARS_MAX) {
+        faults.add(format!("must have at most {} characters", limits::DESCRIPTION_CHARS_MAX));
+    }
+}
+
 /// Checks that a list has at most `most` items.
 pub(crate) fn check_count<T>(member: &str, items: &[T], most: usize, faults: &mut Faults) {
     if items.len() > most {
         faults.add_at(member, format!("must have at most {most} items"));
+    }
+}
+
+/// Checks that a list has at least one item.
+pub(crate) fn check_not_empty<T>(member: &str, items: &[T], faults: &mut Faults) {
+    if items.is_empty() {
+        faults.add_at(member, "must not be empty");
     }
 }
 
@@ -61,11 +77,9 @@ pub(crate) fn check_words(member: &str, words: &[String], most: usize, faults: &
 /// Checks that a list has no duplicates.
 pub(crate) fn check_distinct<T: Ord>(member: &str, items: &[T], faults: &mut Faults) {
     let mut seen = BTreeSet::new();
-    faults.within(member, |faults| {
-        for (index, item) in items.iter().enumerate() {
-            if !seen.insert(item) {
-                faults.add_at(&index.to_string(), "is given twice");
-            }
+    faults.each_in(member, items, |item, faults| {
+        if !seen.insert(item) {
+            faults.add("is given twice");
         }
     });
 }
@@ -84,6 +98,22 @@ pub(crate) fn check_positive(member: &str, number: f64, most: f64, faults: &mut 
     }
 }
 
+/// Checks that a limit, if there is one, is at most `most`.
+pub(crate) fn check_limit(member: &str, limit: Option<u64>, most: u64, faults: &mut Faults) {
+    if limit.is_some_and(|limit| limit > most) {
+        faults.add_at(member, format!("must be at most {most}"));
+    }
+}
+
+/// Checks that the `window` of a cap or metric suits its period.
+pub(crate) fn check_window(per: CapPer, window: Option<CapWindow>, faults: &mut Faults) {
+    match (per, window) {
+        (CapPer::Hours(_), Some(CapWindow::Calendar)) => faults.add_at("window", "hours are always rolling"),
+        (CapPer::Lifetime, Some(CapWindow::Rolling)) => faults.add_at("window", "a lifetime does not roll"),
+        _ => {}
+    }
+}
+
 /// Checks that the duration of a reservation is in range.
 pub(crate) fn check_reservation_seconds(seconds: Option<u32>, faults: &mut Faults) {
     if let Some(seconds) = seconds {
@@ -94,11 +124,9 @@ pub(crate) fn check_reservation_seconds(seconds: Option<u32>, faults: &mut Fault
 /// Checks a list of weekdays: each from 0 to 6, without duplicates.
 pub(crate) fn check_weekdays(member: &str, days: &[u8], faults: &mut Faults) {
     check_distinct(member, days, faults);
-    faults.within(member, |faults| {
-        for (index, day) in days.iter().enumerate() {
-            if *day > 6 {
-                faults.add_at(&index.to_string(), "must be a weekday from 0 (Sunday) to 6");
-            }
+    faults.each_in(member, days, |day, faults| {
+        if *day > 6 {
+            faults.add("must be a weekday from 0 (Sunday) to 6");
         }
     });
 }

@@ -9,10 +9,11 @@ use crate::calendar::iso;
 use crate::catalog::entity::{Authored, Context, Deletion, Findings, thing_of};
 use crate::catalog::kinds::EntityKind;
 use crate::catalog::refusal::{Touched, shown};
-use crate::catalog::tables::index::EntityRef;
+use crate::catalog::tables::index::{EntityRef, rekey};
 use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::validate::algorithm;
 use crate::catalog::validate::common::{filter, formula, text};
+use crate::fields::fault::Faults;
 use crate::keys::FlowKey;
 use crate::model::category::{Category, SubCategory};
 use crate::model::channel::Channel;
@@ -72,12 +73,7 @@ impl Authored for DecisionFlow {
     }
 
     fn reindex(tenant: &mut TenantCatalog, key: FlowKey, before: Option<&Self>, after: Option<&Self>) {
-        if let Some(body) = before {
-            tenant.index.flow_keys.remove(&body.key);
-        }
-        if let Some(body) = after {
-            tenant.index.flow_keys.insert(body.key.clone(), key);
-        }
+        rekey(&mut tenant.index.flow_keys, key, [before, after].map(|body| Some(body?.key.clone())));
     }
 
     fn update_dependents(tenant: &mut TenantCatalog, key: FlowKey, _before: Option<&Self>, after: Option<&Self>) {
@@ -86,17 +82,10 @@ impl Authored for DecisionFlow {
         }
     }
 
-    fn touched(
-        tenant: &TenantCatalog,
-        key: FlowKey,
-        before: Option<&Self>,
-        after: Option<&Self>,
-        effect: &mut Vec<Touched>,
-    ) {
+    fn touched(tenant: &TenantCatalog, key: FlowKey, before: Option<&Self>, after: Option<&Self>) -> Vec<Touched> {
         let status = |body: &Self| body.status;
-        if before.map(status) != after.map(status) && !tenant.flow_versions(key).is_empty() {
-            effect.push(Touched::Shared);
-        }
+        let is_stale = before.map(status) != after.map(status) && !tenant.flow_versions(key).is_empty();
+        if is_stale { vec![Touched::Shared] } else { Vec::new() }
     }
 
     fn find_by_key<'t>(tenant: &'t TenantCatalog, key: &str) -> Option<&'t Arc<Entity<FlowKey, Self>>> {
@@ -117,6 +106,13 @@ impl Authored for DecisionFlow {
         if is_routed || settings.default_flow_key.as_ref() == Some(&row.body.key) {
             findings.conflicts.add("the settings refer to it");
         }
+    }
+}
+
+/// Checks that the flow named by `member` exists.
+pub(crate) fn check_named(tenant: &TenantCatalog, member: &str, key: Option<&str>, faults: &mut Faults) {
+    if let Some(key) = key.filter(|key| tenant.flow_by_key(key).is_none()) {
+        faults.add_at(member, format!("no decision flow has the key {:?}", shown(key)));
     }
 }
 

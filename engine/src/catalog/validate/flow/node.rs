@@ -5,7 +5,7 @@ use crate::catalog::refusal::shown;
 use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::validate::common::lookups::Lookups;
 use crate::catalog::validate::common::{filter, formula, text};
-use crate::catalog::validate::{algorithm, rule};
+use crate::catalog::validate::{algorithm, flow, rule};
 use crate::expr::Namespace;
 use crate::fields::fault::Faults;
 use crate::limits;
@@ -44,11 +44,7 @@ pub(crate) fn check(lookups: &Lookups<'_>, node: &mut FlowNode, faults: &mut Fau
         Node::Rank(config) => check_rank(config, faults),
         Node::Compute(config) => check_compute(lookups, &config.fields, faults),
         Node::Conditional(config) => check_conditional(lookups, config, faults),
-        Node::CallFlow(config) => {
-            if tenant.flow_by_key(&config.flow_key).is_none() {
-                faults.add_at("flowKey", format!("no decision flow has the key {:?}", shown(&config.flow_key)));
-            }
-        }
+        Node::CallFlow(config) => flow::check_named(tenant, "flowKey", Some(&config.flow_key), faults),
         Node::ScoreByExpression(config) => check_expression_score(tenant, config, faults),
         Node::SetProperties(config) => check_properties(tenant, config, faults),
         Node::Optimize(config) => {
@@ -59,38 +55,25 @@ pub(crate) fn check(lookups: &Lookups<'_>, node: &mut FlowNode, faults: &mut Fau
 }
 
 fn check_conditional(lookups: &Lookups<'_>, config: &mut Conditional, faults: &mut Faults) {
-    let check_all = |nodes: &mut [FlowNode], faults: &mut Faults| {
-        for (index, node) in nodes.iter_mut().enumerate() {
-            faults.within(&index.to_string(), |faults| check(lookups, node, faults));
-        }
-    };
     let always = config.branches.iter().position(|branch| formula::is_literal(&branch.when, &[Value::Bool(true)]));
     let never_taken = |always: usize| {
         format!("is never taken, because branch {always} always is: remove it, or give branch {always} a condition")
     };
-    faults.within("branches", |faults| {
-        if config.branches.is_empty() {
-            faults.add("must not be empty");
+    text::check_not_empty("branches", &config.branches, faults);
+    faults.each_in("branches", config.branches.iter_mut().enumerate(), |(index, branch), faults| {
+        formula::check_branch(lookups.tenant, "when", &branch.when, faults);
+        if formula::is_literal(&branch.when, &[Value::Bool(false), Value::Null]) {
+            faults.add_at("when", "is never true: remove the branch, or say when it is taken");
         }
-        for (index, branch) in config.branches.iter_mut().enumerate() {
-            faults.within(&index.to_string(), |faults| {
-                formula::check_branch(lookups.tenant, "when", &branch.when, faults);
-                if formula::is_literal(&branch.when, &[Value::Bool(false), Value::Null]) {
-                    faults.add_at("when", "is never true: remove the branch, or say when it is taken");
-                }
-                if let Some(always) = always.filter(|always| *always < index) {
-                    faults.add(never_taken(always));
-                }
-                faults.within("nodes", |faults| check_all(&mut branch.nodes, faults));
-            });
-        }
-    });
-    faults.within("else", |faults| {
-        if let Some(always) = always.filter(|_| !config.otherwise.is_empty()) {
+        if let Some(always) = always.filter(|always| *always < index) {
             faults.add(never_taken(always));
         }
-        check_all(&mut config.otherwise, faults);
+        faults.each_in("nodes", &mut branch.nodes, |node, faults| check(lookups, node, faults));
     });
+    if let Some(always) = always.filter(|_| !config.otherwise.is_empty()) {
+        faults.add_at("else", never_taken(always));
+    }
+    faults.each_in("else", &mut config.otherwise, |node, faults| check(lookups, node, faults));
 }
 
 fn check_inventory(tenant: &TenantCatalog, config: &mut Inventory, faults: &mut Faults) {
@@ -107,10 +90,8 @@ fn check_inventory(tenant: &TenantCatalog, config: &mut Inventory, faults: &mut 
             faults.add_at(member, format!("must have at most {} items", limits::COLLECTION_OFFERS_MAX));
         }
     }
-    let (_, categories, _) = lists[0];
-    let (_, sub_categories, _) = lists[1];
     match config.scope {
-        InventoryScope::Category if categories + sub_categories == 0 => {
+        InventoryScope::Category if config.category_ids.is_empty() && config.sub_category_ids.is_empty() => {
             faults.add_at("categoryIds", "scope category needs categoryIds or subCategoryIds");
         }
         InventoryScope::Manual if config.offer_ids.is_empty() => {
@@ -118,15 +99,9 @@ fn check_inventory(tenant: &TenantCatalog, config: &mut Inventory, faults: &mut 
         }
         InventoryScope::All | InventoryScope::Category | InventoryScope::Manual => {}
     }
-    faults.within("categoryIds", |faults| {
-        resolve_all::<Category>(tenant, &mut config.category_ids, faults);
-    });
-    faults.within("subCategoryIds", |faults| {
-        resolve_all::<SubCategory>(tenant, &mut config.sub_category_ids, faults);
-    });
-    faults.within("offerIds", |faults| {
-        resolve_all::<Offer>(tenant, &mut config.offer_ids, faults);
-    });
+    resolve_all::<Category>(tenant, "categoryIds", &mut config.category_ids, faults);
+    resolve_all::<SubCategory>(tenant, "subCategoryIds", &mut config.sub_category_ids, faults);
+    resolve_all::<Offer>(tenant, "offerIds", &mut config.offer_ids, faults);
     if config.include_statuses != [Status::Active] {
         faults.add_at("includeStatuses", "must be [\"active\"]: only active offers are decided on");
     }
@@ -134,14 +109,9 @@ fn check_inventory(tenant: &TenantCatalog, config: &mut Inventory, faults: &mut 
 
 fn check_enrich(lookups: &Lookups<'_>, config: &mut Enrich, faults: &mut Faults) {
     text::check_count("sources", &config.sources, limits::SCOPES_MAX, faults);
-    faults.within("sources", |faults| {
-        if config.sources.is_empty() {
-            faults.add("must not be empty");
-        }
-        for (index, source) in config.sources.iter_mut().enumerate().take(limits::SCOPES_MAX) {
-            faults.within(&index.to_string(), |faults| check_source(lookups, source, faults));
-        }
-    });
+    text::check_not_empty("sources", &config.sources, faults);
+    let sources = config.sources.iter_mut().take(limits::SCOPES_MAX);
+    faults.each_in("sources", sources, |source, faults| check_source(lookups, source, faults));
 }
 
 fn check_source(lookups: &Lookups<'_>, source: &mut EnrichSource, faults: &mut Faults) {
@@ -151,7 +121,7 @@ fn check_source(lookups: &Lookups<'_>, source: &mut EnrichSource, faults: &mut F
     } else if ["offer", "attributes", "context", "metric"].contains(&source.prefix.as_str()) {
         faults.add_at("prefix", format!("{:?} means something else", source.prefix));
     }
-    let schema = faults.within("schemaId", |faults| resolve::<Schema>(tenant, &mut source.schema_id, faults));
+    let schema = resolve::<Schema>(tenant, "schemaId", &mut source.schema_id, faults);
     let Some(schema) = schema.and_then(|key| tenant.schemas.get(key)) else { return };
     match schema.body.entity_type {
         SchemaEntity::Reference => {
@@ -168,25 +138,21 @@ fn check_source(lookups: &Lookups<'_>, source: &mut EnrichSource, faults: &mut F
         }
     }
     text::check_count("fields", &source.fields, limits::SCHEMA_FIELDS_MAX, faults);
-    faults.within("fields", |faults| {
-        for (index, name) in source.fields.iter().enumerate() {
-            if !lookups.has_column(schema.key, name) {
-                faults.add_at(&index.to_string(), format!("the schema has no field {:?}", shown(name)));
-            }
+    faults.each_in("fields", &source.fields, |name, faults| {
+        if !lookups.has_column(schema.key, name) {
+            faults.add(format!("the schema has no field {:?}", shown(name)));
         }
     });
 }
 
 fn check_selection<T: Authored>(tenant: &TenantCatalog, config: &mut Selection, faults: &mut Faults) {
     text::check_count("ids", &config.ids, limits::COLLECTION_OFFERS_MAX, faults);
-    faults.within("ids", |faults| {
-        match config.mode {
-            SelectionMode::All if !config.ids.is_empty() => faults.add("needs mode selected"),
-            SelectionMode::Selected if config.ids.is_empty() => faults.add("mode selected needs ids"),
-            SelectionMode::All | SelectionMode::Selected => {}
-        }
-        resolve_all::<T>(tenant, &mut config.ids, faults);
-    });
+    match config.mode {
+        SelectionMode::All if !config.ids.is_empty() => faults.add_at("ids", "needs mode selected"),
+        SelectionMode::Selected if config.ids.is_empty() => faults.add_at("ids", "mode selected needs ids"),
+        SelectionMode::All | SelectionMode::Selected => {}
+    }
+    resolve_all::<T>(tenant, "ids", &mut config.ids, faults);
 }
 
 fn check_score(tenant: &TenantCatalog, config: &mut Score, faults: &mut Faults) {
@@ -203,26 +169,22 @@ fn check_score(tenant: &TenantCatalog, config: &mut Score, faults: &mut Faults) 
     algorithm::check_uplift(tenant, config.uplift_model_key.as_deref(), faults);
     text::check_count("overrides", &config.overrides, limits::SCOPES_MAX, faults);
     let has_weights = config.formula.is_some();
-    faults.within("overrides", |faults| {
-        for (index, one) in config.overrides.iter_mut().enumerate().take(limits::SCOPES_MAX) {
-            faults.within(&index.to_string(), |faults| {
-                if let Some(channel) = &mut one.channel {
-                    faults.within("channel", |faults| resolve::<Channel>(tenant, channel, faults));
-                }
-                if let Some(category) = &mut one.category {
-                    faults.within("category", |faults| resolve::<Category>(tenant, category, faults));
-                }
-                if one.channel.is_none() && one.category.is_none() && one.product_type.is_none() {
-                    faults.add("must name a channel, category or productType");
-                }
-                if let Some(weights) = &one.formula {
-                    faults.within("formula", |faults| check_weights(weights, faults));
-                } else if one.method == Some(ScoreMethod::Formula) && !has_weights {
-                    faults.add_at("formula", "method formula needs weights");
-                }
-                algorithm::check_named(tenant, "modelKey", one.model_key.as_deref(), faults);
-            });
+    faults.each_in("overrides", config.overrides.iter_mut().take(limits::SCOPES_MAX), |one, faults| {
+        if let Some(channel) = &mut one.channel {
+            resolve::<Channel>(tenant, "channel", channel, faults);
         }
+        if let Some(category) = &mut one.category {
+            resolve::<Category>(tenant, "category", category, faults);
+        }
+        if one.channel.is_none() && one.category.is_none() && one.product_type.is_none() {
+            faults.add("must name a channel, category or productType");
+        }
+        if let Some(weights) = &one.formula {
+            faults.within("formula", |faults| check_weights(weights, faults));
+        } else if one.method == Some(ScoreMethod::Formula) && !has_weights {
+            faults.add_at("formula", "method formula needs weights");
+        }
+        algorithm::check_named(tenant, "modelKey", one.model_key.as_deref(), faults);
     });
 }
 
@@ -304,11 +266,9 @@ fn check_properties(tenant: &TenantCatalog, config: &SetProperties, faults: &mut
 
 fn check_compute(lookups: &Lookups<'_>, fields: &[String], faults: &mut Faults) {
     text::check_count("fields", fields, limits::CUSTOM_FIELDS_MAX, faults);
-    faults.within("fields", |faults| {
-        for (index, name) in fields.iter().enumerate() {
-            if !lookups.is_computed(name) {
-                faults.add_at(&index.to_string(), format!("no category has a computed field {:?}", shown(name)));
-            }
+    faults.each_in("fields", fields, |name, faults| {
+        if !lookups.is_computed(name) {
+            faults.add(format!("no category has a computed field {:?}", shown(name)));
         }
     });
 }

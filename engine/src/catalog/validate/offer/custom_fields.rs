@@ -25,41 +25,30 @@ pub(crate) fn check_schema(tenant: &TenantCatalog, fields: &[CustomField], fault
             return;
         }
         let mut seen = BTreeSet::new();
-        for (index, field) in fields.iter().enumerate() {
-            faults.within(&index.to_string(), |faults| {
-                if !text::is_identifier(&field.name) {
-                    faults.add_at("name", "must be letters, digits and _, not starting with a digit");
-                } else if RESERVED.contains(&field.name.as_str()) {
-                    faults.add_at("name", format!("{:?} is a word of the expression language", field.name));
-                } else if !seen.insert(&field.name) {
-                    faults.add_at("name", "is given twice");
-                }
-                text::check_length("label", &field.label, limits::NAME_CHARS_MAX, faults);
-                check_type(field, faults);
-            });
-        }
+        faults.each(fields, |field, faults| {
+            if !text::is_identifier(&field.name) {
+                faults.add_at("name", "must be letters, digits and _, not starting with a digit");
+            } else if RESERVED.contains(&field.name.as_str()) {
+                faults.add_at("name", format!("{:?} is a word of the expression language", field.name));
+            } else if !seen.insert(&field.name) {
+                faults.add_at("name", "is given twice");
+            }
+            text::check_length("label", &field.label, limits::NAME_CHARS_MAX, faults);
+            check_type(field, faults);
+        });
         formula::check_fields(tenant, fields, faults);
     });
 }
 
 fn check_type(field: &CustomField, faults: &mut Faults) {
-    match field.field_type {
-        CustomFieldType::Select => {
-            text::check_words("options", &field.options, limits::LIST_ITEMS_MAX, faults);
-            text::check_distinct("options", &field.options, faults);
-            if field.options.is_empty() {
-                faults.add_at("options", "a select field needs options");
-            }
+    if field.field_type == CustomFieldType::Select {
+        text::check_words("options", &field.options, limits::LIST_ITEMS_MAX, faults);
+        text::check_distinct("options", &field.options, faults);
+        if field.options.is_empty() {
+            faults.add_at("options", "a select field needs options");
         }
-        CustomFieldType::Text
-        | CustomFieldType::Number
-        | CustomFieldType::Boolean
-        | CustomFieldType::Date
-        | CustomFieldType::Computed => {
-            if !field.options.is_empty() {
-                faults.add_at("options", "only a select field has options");
-            }
-        }
+    } else if !field.options.is_empty() {
+        faults.add_at("options", "only a select field has options");
     }
     let computed = field.field_type == CustomFieldType::Computed;
     if computed {
@@ -117,31 +106,13 @@ pub(crate) fn check_values<K>(
 }
 
 fn check_value(field: &CustomField, value: &Value, faults: &mut Faults) {
-    if field.field_type == CustomFieldType::Computed {
-        faults.add("is computed and cannot be set");
-        return;
-    }
-    if value.is_null() {
-        return;
-    }
     match field.field_type {
-        CustomFieldType::Computed => {}
-        CustomFieldType::Text => {
-            if let Some(text) = String::read(value, faults)
-                && text.chars().count() > limits::DESCRIPTION_CHARS_MAX
-            {
-                faults.add(format!("must have at most {} characters", limits::DESCRIPTION_CHARS_MAX));
-            }
-        }
-        CustomFieldType::Number => {
-            f64::read(value, faults);
-        }
-        CustomFieldType::Boolean => {
-            bool::read(value, faults);
-        }
-        CustomFieldType::Date => {
-            Moment::read(value, faults);
-        }
+        CustomFieldType::Computed => faults.add("is computed and cannot be set"),
+        _ if value.is_null() => {}
+        CustomFieldType::Text => text::check_text(value, faults),
+        CustomFieldType::Number => _ = f64::read(value, faults),
+        CustomFieldType::Boolean => _ = bool::read(value, faults),
+        CustomFieldType::Date => _ = Moment::read(value, faults),
         CustomFieldType::Select => {
             let chosen = value.as_text();
             if !chosen.is_some_and(|chosen| field.options.iter().any(|option| option == chosen)) {

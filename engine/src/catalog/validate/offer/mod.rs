@@ -22,7 +22,7 @@ use crate::keys::OfferKey;
 use crate::limits;
 use crate::model::category::{Category, SubCategory};
 use crate::model::offer::{
-    Budget, Cap, CapPer, CapScope, CapWindow, CountOn, Eligibility, FrequencyCaps, Offer, OfferKind, Schedule,
+    Budget, Cap, CapScope, CapWindow, CountOn, Eligibility, FrequencyCaps, Offer, OfferKind, Schedule,
 };
 use crate::model::placement::Placement;
 use crate::model::{Entity, Ref, Status};
@@ -98,11 +98,7 @@ impl Authored for Offer {
         if let Some(body) = after.filter(competes) {
             tenant.index.worths.add(body.margin, body.revenue_value);
         }
-        if before.map(|body| &body.tags) == after.map(|body| &body.tags) {
-            return;
-        }
-        tenant.index.remove_tags(before.map_or(&[], |body| &body.tags));
-        tenant.index.add_tags(after.map_or(&[], |body| &body.tags));
+        tenant.index.retag(before.map_or(&[], |body| &body.tags), after.map_or(&[], |body| &body.tags));
     }
 
     fn update_dependents(tenant: &mut TenantCatalog, key: OfferKey, before: Option<&Self>, after: Option<&Self>) {
@@ -120,21 +116,10 @@ impl Authored for Offer {
         }
     }
 
-    fn touched(
-        _tenant: &TenantCatalog,
-        key: OfferKey,
-        before: Option<&Self>,
-        after: Option<&Self>,
-        effect: &mut Vec<Touched>,
-    ) {
-        let (Some(before), Some(after)) = (before, after) else {
-            effect.push(Touched::Offer(key));
-            return;
-        };
-        let mut as_before = after.clone();
-        as_before.status = before.status;
-        as_before.emergency_excluded = before.emergency_excluded;
-        effect.push(if as_before == *before { Touched::Overlay(key) } else { Touched::Offer(key) });
+    fn touched(_: &TenantCatalog, key: OfferKey, before: Option<&Self>, after: Option<&Self>) -> Vec<Touched> {
+        let (Some(before), Some(after)) = (before, after) else { return vec![Touched::Offer(key)] };
+        let as_before = Offer { status: before.status, emergency_excluded: before.emergency_excluded, ..after.clone() };
+        vec![if as_before == *before { Touched::Overlay(key) } else { Touched::Offer(key) }]
     }
 
     fn computed_members(row: &Entity<OfferKey, Self>, tenant: &TenantCatalog) -> Vec<(&'static str, Value)> {
@@ -231,14 +216,10 @@ impl Offer {
     fn check_caps(&mut self, tenant: &TenantCatalog, faults: &mut Faults) {
         text::check_count("caps", &self.caps, limits::CAPS_MAX, faults);
         let mut keys = BTreeSet::new();
-        faults.within("caps", |faults| {
-            for (index, cap) in self.caps.iter_mut().enumerate().take(limits::CAPS_MAX) {
-                faults.within(&index.to_string(), |faults| {
-                    check_cap(cap, tenant, faults);
-                    if !keys.insert(caps::effective_key(cap)) {
-                        faults.add_at("key", "is the key of another cap of this offer");
-                    }
-                });
+        faults.each_in("caps", self.caps.iter_mut().take(limits::CAPS_MAX), |cap, faults| {
+            check_cap(cap, tenant, faults);
+            if !keys.insert(caps::effective_key(cap)) {
+                faults.add_at("key", "is the key of another cap of this offer");
             }
         });
     }
@@ -277,7 +258,7 @@ impl Offer {
         let mut is_known = true;
         let mut category = None;
         if let Some(reference) = &mut self.category_id {
-            category = faults.within("categoryId", |faults| resolve::<Category>(tenant, reference, faults));
+            category = resolve::<Category>(tenant, "categoryId", reference, faults);
             is_known = category.is_some();
         }
         if let Some(name) = self.category.take() {
@@ -309,15 +290,13 @@ impl Offer {
                 }
             }
         }
-        if let Some(reference) = &mut self.sub_category_id {
-            faults.within("subCategoryId", |faults| {
-                let Some(sub_category) = resolve::<SubCategory>(tenant, reference, faults) else { return };
-                let parent =
-                    &tenant.sub_categories.get(sub_category).expect("a resolved key has a row").body.category_id;
-                if is_known && self.category_id.as_ref() != Some(parent) {
-                    faults.add("is a sub-category of another category");
-                }
-            });
+        if let Some(reference) = &mut self.sub_category_id
+            && let Some(sub_category) = resolve::<SubCategory>(tenant, "subCategoryId", reference, faults)
+        {
+            let parent = &tenant.sub_categories.get(sub_category).expect("a resolved key has a row").body.category_id;
+            if is_known && self.category_id.as_ref() != Some(parent) {
+                faults.add_at("subCategoryId", "is a sub-category of another category");
+            }
         }
         if is_known {
             let made = findings.new_category.is_some();
@@ -362,9 +341,7 @@ fn check_schedule(schedule: &Schedule, tenant: &TenantCatalog, faults: &mut Faul
 
 fn check_budget(budget: &Budget, tenant: &TenantCatalog, faults: &mut Faults) {
     faults.within("budget", |faults| {
-        if budget.max_impressions.is_some_and(|limit| limit > limits::CAP_LIMIT_MAX) {
-            faults.add_at("maxImpressions", format!("must be at most {}", limits::CAP_LIMIT_MAX));
-        }
+        text::check_limit("maxImpressions", budget.max_impressions, limits::CAP_LIMIT_MAX, faults);
         let cost = budget.cost_per_action.map(|cost| cost.0.0);
         if cost == Some(0) || (budget.max_daily_budget.is_some() && cost.is_none()) {
             faults.add_at("costPerAction", "must be greater than 0 for a daily budget");
@@ -378,9 +355,7 @@ fn check_frequency(frequency: &FrequencyCaps, faults: &mut Faults) {
     faults.within("frequencyCaps", |faults| {
         faults.within("perCustomer", |faults| {
             for (member, limit) in [("daily", limits.daily), ("weekly", limits.weekly), ("monthly", limits.monthly)] {
-                if limit.is_some_and(|limit| limit > limits::CAP_LIMIT_MAX) {
-                    faults.add_at(member, format!("must be at most {}", limits::CAP_LIMIT_MAX));
-                }
+                text::check_limit(member, limit, limits::CAP_LIMIT_MAX, faults);
             }
         });
     });
@@ -391,20 +366,12 @@ fn check_cap(cap: &mut Cap, tenant: &TenantCatalog, faults: &mut Faults) {
         text::check_key("key", key, faults);
     }
     if let Some(placement) = &mut cap.placement_id {
-        faults.within("placementId", |faults| resolve::<Placement>(tenant, placement, faults));
+        resolve::<Placement>(tenant, "placementId", placement, faults);
     }
     let rolling = caps::effective_window(cap.per, cap.window) == CapWindow::Rolling;
     let most = if rolling && cap.scope == CapScope::Profile { limits::ROLLING_TIMES } else { limits::CAP_LIMIT_MAX };
-    if cap.limit > most {
-        faults.add_at("limit", format!("must be at most {most}"));
-    }
-    match (cap.per, cap.window) {
-        (CapPer::Hours(_), Some(CapWindow::Calendar)) => faults.add_at("window", "hours are always rolling"),
-        (CapPer::Lifetime, Some(CapWindow::Rolling)) => faults.add_at("window", "a lifetime does not roll"),
-        (CapPer::Lifetime, None | Some(CapWindow::Calendar))
-        | (CapPer::Hours(_), None | Some(CapWindow::Rolling))
-        | (CapPer::Day | CapPer::Week | CapPer::Month, _) => {}
-    }
+    text::check_limit("limit", Some(cap.limit), most, faults);
+    text::check_window(cap.per, cap.window, faults);
     text::check_reservation_seconds(cap.reservation_seconds, faults);
     check_counted(&cap.count_on, tenant, faults);
 }
