@@ -21,7 +21,7 @@ pub struct ApiKey {
     pub id: String,
     /// Display name.
     pub name: String,
-    /// The key's roles. They never change, because they determine who may rotate its secret.
+    /// The key's roles. Roles never change, because they determine who may rotate the key's secret.
     pub roles: Vec<Role>,
     /// Time when the key was created.
     pub created_at: Timestamp,
@@ -65,7 +65,7 @@ impl ApiKey {
 #[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
 pub(crate) struct ApiKeys {
     by_id: BTreeMap<String, ApiKey>,
-    /// Ids of all keys ever loaded from files, including revoked ones. Each is created only once.
+    /// Ids of all keys ever loaded from files, so that a revoked key is not created again at the next start.
     from_files: BTreeSet<String>,
 }
 
@@ -116,7 +116,7 @@ impl ApiKeys {
         Ok(Changed::plain(&new.id, Vec::new()))
     }
 
-    /// Gives a key another secret. The earlier ones work until `earlier_until` at most.
+    /// Replaces the secret of an API key. Previous secrets expire at `earlier_until` at the latest.
     pub(crate) fn rotate(
         &mut self,
         id: &str,

@@ -10,24 +10,24 @@ use crate::model::placement::Placement;
 /// The place on the offer where a cap is defined.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub enum CapOrigin {
-    /// `caps[i]`.
+    /// The item at this index of the offer's `caps`.
     Caps(u16),
-    /// `budget.maxImpressions`.
+    /// The offer's `budget.maxImpressions`.
     BudgetImpressions,
-    /// `budget.maxDailyBudget`.
+    /// The offer's `budget.maxDailyBudget`.
     BudgetDaily,
-    /// `frequencyCaps.perCustomer.daily`.
+    /// The offer's `frequencyCaps.perCustomer.daily`.
     FrequencyDaily,
-    /// `frequencyCaps.perCustomer.weekly`.
+    /// The offer's `frequencyCaps.perCustomer.weekly`.
     FrequencyWeekly,
-    /// `frequencyCaps.perCustomer.monthly`.
+    /// The offer's `frequencyCaps.perCustomer.monthly`.
     FrequencyMonthly,
 }
 
 /// One cap of one offer, with every default filled in.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct CapDefinition {
-    /// The `capId`. It survives edits that keep `key`, scope, per, window, countOn and placement.
+    /// The cap's id. An edit keeps the id unless it changes the key, scope, period, window, event or placement.
     pub cap: CapKey,
     /// The place on the offer where the cap is defined.
     pub origin: CapOrigin,
@@ -35,9 +35,9 @@ pub struct CapDefinition {
     pub key: String,
     /// The cap's scope: each profile separately, or all profiles together.
     pub scope: CapScope,
-    /// Maximum number of units; micro-units for money.
+    /// The maximum number of units per period. For a budget, a unit is one millionth of the currency unit.
     pub limit: u64,
-    /// Units one counted event takes: 1, or `costPerAction` in micro-units.
+    /// The number of units that one counted event uses: 1, or `costPerAction` in millionths for a budget.
     pub cost: u64,
     /// The period that the limit applies to.
     pub per: CapPer,
@@ -82,7 +82,7 @@ impl CapDefinition {
     }
 }
 
-/// Returns a cap's window: calendar for lifetime, rolling for hours, otherwise the authored one or calendar.
+/// Returns a cap's window. Lifetime caps use `Calendar`, hourly caps use `Rolling`, and others default to `Calendar`.
 pub fn effective_window(per: CapPer, authored: Option<CapWindow>) -> CapWindow {
     match per {
         CapPer::Lifetime => CapWindow::Calendar,
@@ -91,7 +91,7 @@ pub fn effective_window(per: CapPer, authored: Option<CapWindow>) -> CapWindow {
     }
 }
 
-/// Returns the key of an authored cap: the one given, else `scope-per-countOn-placementId`.
+/// Returns a cap's `key`, or the default `scope-per-countOn-placementId` if the cap has none.
 pub fn effective_key(cap: &Cap) -> String {
     cap.key.clone().unwrap_or_else(|| {
         let scope = cap.scope.as_str();
@@ -111,8 +111,8 @@ pub fn effective_key(cap: &Cap) -> String {
     })
 }
 
-/// Returns the normalized caps of `offer`. Caps that match one in `before` keep its key; others take keys from `next`.
-/// A new offer has no `before`.
+/// Returns the normalized caps of `offer`. `before` holds its previous caps, or is `None` for a new offer.
+/// A cap that matches a previous cap keeps that cap's id. Other caps get new ids from the counter `next`.
 pub(crate) fn define(
     placements: &Table<PlacementKey, Placement>,
     offer: &Offer,

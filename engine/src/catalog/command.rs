@@ -10,7 +10,7 @@ use crate::model::Entity;
 use crate::time::Timestamp;
 use crate::value::Value;
 
-/// One write by one actor to one tenant. Time and ids were chosen by the proposer: `apply` invents nothing.
+/// A write to one tenant's catalog. It carries its time and ids, so every replica applies it identically.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct Command {
     /// The tenant whose catalog the command addresses.
@@ -59,11 +59,11 @@ pub enum Op {
         kind: EntityKind,
         /// The new entity's id, never used before. Categories ignore it: their id is `cat_` and a slug of the name.
         id: String,
-        /// The body as sent.
+        /// The entity's JSON body, as the client sent it.
         body: Value,
     },
-    /// Changes an entity. Members given replace the stored ones, except [`EntityKind::merged_members`]. Null resets to
-    /// the default.
+    /// Updates an entity. Each member of the patch replaces the stored member, and null restores its default.
+    /// The members in [`EntityKind::merged_members`] are merged instead.
     Update {
         /// The kind of the entity.
         kind: EntityKind,
@@ -98,7 +98,7 @@ pub enum Op {
         /// Number of the version to return to.
         version: u32,
     },
-    /// Changes tenant settings, like an update.
+    /// Updates the tenant's settings.
     UpdateSettings {
         /// The members to replace.
         patch: Value,
@@ -121,7 +121,7 @@ pub enum Op {
         /// Name of the row to delete; `None`: all rows.
         name: Option<String>,
     },
-    /// Gives an API key another secret.
+    /// Replaces the secret of an API key.
     RotateApiKey {
         /// Public id of the key.
         id: String,
@@ -134,7 +134,7 @@ pub enum Op {
     },
     /// Changes the quotas.
     UpdateQuotas {
-        /// A JSON Merge Patch.
+        /// The changes to the quotas, as a JSON Merge Patch (RFC 7396).
         patch: Value,
     },
     /// Revokes all admin keys of a tenant in one command, so that a thief cannot create keys faster than they are
@@ -145,7 +145,7 @@ pub enum Op {
 /// The properties of a new API key.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct NewApiKey {
-    /// Public id, never used before.
+    /// The key's public id. It must not have been used before.
     pub id: String,
     /// Display name.
     pub name: String,
@@ -163,19 +163,19 @@ pub struct NewApiKey {
 choice! {
     /// A role, which determines what an API key may do.
     pub enum Role {
-        /// Call recommend, respond and release, and use profiles.
+        /// May call `recommend`, `respond` and `release`, and use customer profiles.
         Channel => "channel",
-        /// Read everything authored.
+        /// May read the whole catalog.
         Viewer => "viewer",
-        /// Write everything authored but mandatory offers.
+        /// May edit the catalog, except for the parts that need an admin, such as mandatory offers.
         Editor => "editor",
-        /// Write everything of the tenant.
+        /// May change all of the tenant's data.
         Admin => "admin",
-        /// Operate the cluster.
+        /// May operate the cluster.
         Operator => "operator",
-        /// Read metrics and the status of the cluster.
+        /// May read metrics and the status of the cluster.
         Monitor => "monitor",
-        /// Read customers. With `viewer` or `editor`, also run dry-run decisions for them.
+        /// May read customer profiles. Together with `viewer` or `editor`, may also run dry-run decisions.
         CustomerReader => "customer-reader",
     }
 }

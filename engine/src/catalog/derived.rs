@@ -40,7 +40,7 @@ pub(crate) fn put<T: Authored>(
 /// Rebuilds the typed configs and the index from the tenant's tables.
 ///
 /// # Errors
-/// Says what cannot be read.
+/// Fails if the config of a model, rule or policy is unreadable.
 pub(crate) fn derive(tenant: &mut TenantCatalog) -> Result<(), String> {
     (tenant.rule_configs, tenant.policy_configs) = Default::default();
     if let Some(model) = tenant.models.iter().find(|model| !algorithm::is_usable(tenant, &model.body)) {

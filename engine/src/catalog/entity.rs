@@ -29,15 +29,15 @@ pub(crate) trait Authored: Stored + Record + bincode::Encode + Clone + PartialEq
     /// of the list `a` are checked only if all of them are readable.
     const DEPENDENT: &'static [(&'static str, &'static str)] = &[];
 
-    /// Returns a valid value for each required member. It replaces an unreadable one, so that the rest can be checked.
+    /// Returns a valid substitute for each required member, so that a body with unreadable members can be checked.
     fn stand_in() -> Value {
         Value::map([("name", Value::text("-"))])
     }
 
-    /// Removes the stored members that a patch makes obsolete.
+    /// Removes the stored members that a patch makes obsolete, before the two are merged.
     fn forget(_stored: &mut Members, _patch: &Members) {}
 
-    /// Turns a stored body and a patch into the body to read. `patch` holds no read-only members.
+    /// Returns the members of `stored` with `patch` applied. `patch` must hold no read-only members.
     fn merge(stored: &Self, patch: &Members) -> Members {
         let Value::Map(stored) = stored.write() else { unreachable!("records write maps") };
         let mut merged = Arc::unwrap_or_clone(stored);
@@ -87,7 +87,7 @@ pub(crate) trait Authored: Stored + Record + bincode::Encode + Clone + PartialEq
     /// Reports reasons not to delete the entity, other than stored references to it.
     fn check_deletion(_row: &Entity<Self::Key, Self>, _deletion: &Deletion<'_>, _findings: &mut Findings) {}
 
-    /// Returns true if the entity has no purpose once `deleted` are gone. It is then deleted with them.
+    /// Returns true if the entity applies only to the entities in `deleted`, and must be deleted with them.
     fn is_only_about(&self, _tenant: &TenantCatalog, _deleted: &BTreeSet<EntityRef>) -> bool {
         false
     }
@@ -104,7 +104,7 @@ pub(crate) struct Deletion<'a> {
     pub(crate) force: bool,
 }
 
-/// The data available to a check.
+/// The data available to [`Authored::check`].
 pub(crate) struct Context<'a, T: Authored> {
     pub(crate) tenant: &'a TenantCatalog,
     pub(crate) actor: &'a Actor,
@@ -119,7 +119,7 @@ impl<T: Authored> Context<'_, T> {
     }
 }
 
-/// The problems that checks found.
+/// The errors and side effects that the validation of an entity found.
 #[derive(Debug, Default)]
 pub(crate) struct Findings {
     /// Invalid input (400).

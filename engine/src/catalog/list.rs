@@ -96,7 +96,7 @@ impl TenantCatalog {
     /// Returns a page of the entities that pass `filter`, oldest first. A filter may scan the whole table.
     ///
     /// # Errors
-    /// If the cursor is not one of ours.
+    /// Fails if the page cursor is malformed.
     pub fn list(&self, kind: EntityKind, filter: &Filter) -> Result<Page, BadCursor> {
         for_kind!(kind, Body => self.list_of::<Body>(filter))
     }

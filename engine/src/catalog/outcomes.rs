@@ -38,11 +38,11 @@ pub const DISMISS: OutcomeKey = OutcomeKey(6);
 pub struct OutcomeType {
     /// The number that identifies the outcome type in profiles and in the log.
     pub key: OutcomeKey,
-    /// Determines how the outcome counts as evidence and for fatigue.
+    /// Classifies the outcome as positive, neutral or negative, for learning and fatigue.
     pub sentiment: Sentiment,
 }
 
-/// A tenant's outcome types. A removed custom outcome keeps its key: the same word added again is the same outcome.
+/// A tenant's outcome types. A custom type that is removed and later added again gets its old key back.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Outcomes {
     custom: BTreeMap<String, (OutcomeType, bool)>,
@@ -91,7 +91,7 @@ impl Outcomes {
         self.custom.len()
     }
 
-    /// Returns true if `word` would need a new key.
+    /// Returns true if no custom outcome type has ever had the name `word`.
     pub(crate) fn is_new(&self, word: &str) -> bool {
         !self.custom.contains_key(word)
     }

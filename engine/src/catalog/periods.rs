@@ -37,13 +37,13 @@ pub fn terms_of(cap: &CapDefinition, span: Span) -> Terms {
     Terms { limit: cap.limit, span, unit: cap.cost, cooling_ms, soft }
 }
 
-/// Samples of the offer's opening hours in each slice of a timetable: one every 5 minutes of a day or week.
+/// Number of times that an offer's schedule is sampled in each time slice of a pacing timetable.
 const LOOKS_PER_SLICE: usize = 12;
-/// Longest period whose timetable respects weekdays and hours. Beyond it, samples would be too far apart.
+/// Longest period in which pacing follows an offer's weekdays and hours. Longer periods are sampled too coarsely.
 const HOURS_KNOWN_MS: i64 = 42 * DAY_MS;
 
-/// Returns the timetable of a cap's account that lasts for `span`; `None` if the cap is not paced. O(slices).
-/// A lifetime is planned from the day on which its pacing begins. `pacer` knows that day, if there is one already.
+/// Returns the pacing timetable of the cap's account for `span`, or `None` if the cap is not paced. O(slices).
+/// A lifetime cap is planned from the day on which pacing began, which is taken from `pacer` if there is one.
 pub fn timetable_of(
     calendar: &Calendar,
     offer: &Entity<OfferKey, Offer>,
@@ -78,7 +78,7 @@ pub fn timetable_of(
     Some(Timetable { period, open, open_percent, learns, is_even: cap.pacing == Pacing::Even })
 }
 
-/// Returns [`Timetable::open`] and [`Timetable::open_percent`].
+/// Samples an offer's scheduled hours, and returns [`Timetable::open`] and [`Timetable::open_percent`].
 fn look_at_hours(calendar: &Calendar, hours: &OpenHours, period: Span, dates: Span, slices: usize) -> (Span, Vec<u8>) {
     let looks = slices * LOOKS_PER_SLICE;
     let at = |look: usize| period.from.plus_ms(period.until.since_ms(period.from) * look as i64 / looks as i64);
@@ -97,7 +97,7 @@ fn look_at_hours(calendar: &Calendar, hours: &OpenHours, period: Span, dates: Sp
     (Span { from: at(first), until: at(last + 1).min(dates.until) }, (0..slices).map(percent).collect())
 }
 
-/// The account to open next.
+/// The position and time span of a cap's account, which counts the cap's units for one period.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Opening {
     /// The account's position among the cap's accounts, from 0.

@@ -9,13 +9,13 @@ use crate::keys::{OfferKey, Revision};
 /// The reason why a command changed nothing. It is encodable because the proposer may be on another node.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, thiserror::Error)]
 pub enum Refusal {
-    /// The input is wrong: every fault found, with pointers into the body (400).
+    /// The input is invalid (400). Holds every fault found, each with a JSON pointer into the body.
     #[error("invalid: {}", sentence(.0))]
     Invalid(Vec<Fault>),
-    /// The actor may not do this (403).
+    /// The actor lacks permission for the command (403).
     #[error("forbidden: {0}")]
     Forbidden(String),
-    /// No such tenant or entity (404).
+    /// The tenant or entity does not exist (404).
     #[error("{0} not found")]
     NotFound(String),
     /// The input is well formed, but clashes with what is stored: duplicates, lifecycle, dependents (409).
@@ -26,7 +26,7 @@ pub enum Refusal {
         /// All conflicts, each with a JSON pointer to the member that caused it, if any.
         faults: Vec<Fault>,
     },
-    /// The entity has another revision than the one expected (412).
+    /// The entity's revision differs from the revision that the caller expected (412).
     #[error("revision is {actual}, not {expected}")]
     RevisionMismatch {
         /// The revision that the caller expected.
@@ -77,7 +77,7 @@ pub struct Changed {
     pub id: String,
     /// The kind of the written entity; `None` for tenants, API keys and settings.
     pub kind: Option<EntityKind>,
-    /// Other entities made, changed or deleted by the same command: the auto-created category, cascades.
+    /// Other entities that the command created, changed or deleted, such as a new offer's category.
     pub also: Vec<(EntityKind, String)>,
     /// Keys of the edited offer's caps whose counts restart at 0.
     pub new_caps: Vec<String>,
@@ -86,7 +86,7 @@ pub struct Changed {
 }
 
 impl Changed {
-    /// Returns the result of a write to something that is not an entity.
+    /// Returns a result that has only an id and an effect, as for a write to settings or API keys.
     pub(crate) fn plain(id: &str, effect: Vec<Touched>) -> Self {
         Changed { id: id.to_owned(), kind: None, also: Vec::new(), new_caps: Vec::new(), effect }
     }
@@ -105,17 +105,17 @@ impl Changed {
 /// | reference rows | `Rows` |
 /// | flow draft, API keys | nothing |
 ///
-/// A deletion touches what it takes along too. Icons, and descriptions of anything but offers, touch nothing. An
-/// `Overlay` may still change the largest margin or revenue of active offers, and columns of the two fields if a rule
-/// or formula reads them: whoever compiles knows.
+/// A deletion also touches the dependents that it removes or changes. A category's icon and description touch nothing.
+/// An `Overlay` can change the largest margin or revenue value of active offers, and the columns of its two fields if
+/// a rule or formula reads them. The snapshot compiler detects both cases.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub enum Touched {
     /// Only the status or emergency exclusion of an offer changed.
     Overlay(OfferKey),
     /// The columns of one offer, with its creatives, caps and scoped rules. The offer may have been deleted.
     Offer(OfferKey),
-    /// Everything that belongs to no single offer: wide rules, policies, slots, collections, categories, flows,
-    /// settings. Offer columns that depend on these are found by comparison.
+    /// The parts that offers share: rules not scoped to offers, policies, slots, collections, categories, flows and
+    /// settings. The compiler compares old and new parts to find the offer columns that depend on them.
     Shared,
     /// The whole snapshot: too many offers changed to list them, or the tenant is new.
     Everything,

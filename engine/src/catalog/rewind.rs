@@ -38,7 +38,7 @@ impl TenantCatalog {
         self.history.replace(Replaced::Settings(Box::new(past)));
     }
 
-    /// Returns true if [`TenantCatalog::at`] can go back to this revision. O(log revisions).
+    /// Returns true if [`TenantCatalog::at`] can reconstruct the catalog at `revision`. O(log revisions).
     pub fn knows(&self, revision: Revision) -> bool {
         revision == self.revision() || self.history.position(revision).is_some()
     }

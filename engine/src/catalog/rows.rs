@@ -15,7 +15,7 @@ use crate::value::Value;
 pub struct Row {
     /// The value of the unique column: a customer id, or the lookup key of a reference row.
     pub key: String,
-    /// All columns of the schema in its order; null where none was given.
+    /// The name and value of each column, in the schema's order. Omitted values are null.
     pub columns: Vec<(String, Value)>,
 }
 
@@ -23,10 +23,10 @@ pub struct Row {
 const KEY_BYTES_MAX: usize = 256;
 
 impl TenantCatalog {
-    /// Checks one row `{column: value}`. O(columns · log).
+    /// Validates a row, given as `{column: value}`, against its schema. O(columns · log columns).
     ///
     /// # Errors
-    /// Every fault, with pointers into the row.
+    /// Returns every fault found, each with a JSON pointer into the row.
     pub fn check_row(&self, schema: SchemaKey, row: &Value) -> Result<Row, Vec<Fault>> {
         let mut faults = Faults::new();
         let Some(schema) = self.schemas().get(schema) else {

@@ -3,7 +3,7 @@
 /// Maximum length of a slug, in bytes.
 const MAX_SLUG: usize = 64;
 
-/// Returns `name` in lower-case ASCII letters and digits, with one `separator` for each other run. Never empty.
+/// Returns a non-empty, lower-case slug of `name`. Each run of characters outside `[A-Za-z0-9]` becomes `separator`.
 pub(crate) fn slug(name: &str, separator: char) -> String {
     let mut slug = String::new();
     for character in name.chars() {

@@ -59,7 +59,7 @@ impl Catalog {
     /// Decodes a catalog from the output of [`Catalog::records`].
     ///
     /// # Errors
-    /// If the records are not ones that a catalog wrote, in their order. Never panics on corrupt bytes.
+    /// Fails if a record is corrupt, missing or out of order. Never panics on corrupt bytes.
     pub fn from_records<B: AsRef<[u8]>>(records: impl IntoIterator<Item = B>) -> Result<Self, DecodeError> {
         let mut builder = Builder::default();
         for bytes in records {
@@ -69,7 +69,7 @@ impl Catalog {
         builder.finish().map_err(broken)
     }
 
-    /// Returns a hash of the whole catalog. Replicas at the same revision agree on it. O(size).
+    /// Returns a hash of the whole catalog. Replicas at the same revision have the same hash. O(size).
     pub fn hash(&self) -> u64 {
         let mut hash = xxhash_rust::xxh3::Xxh3::new();
         for record in self.records() {

@@ -38,7 +38,7 @@ use crate::time::Timestamp;
 pub(crate) enum OfferUser {
     /// A creative of the offer.
     Creative(CreativeKey),
-    /// A rule with the offer in a scope.
+    /// A rule that is scoped to the offer.
     Rule(RuleKey),
 }
 

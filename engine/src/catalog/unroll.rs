@@ -13,7 +13,7 @@ use crate::model::flow::{FlowConfig, FlowNode, Node};
 #[derive(Clone, Copy)]
 pub(crate) struct InForce<'a> {
     tenant: &'a TenantCatalog,
-    /// A flow and its configuration that is about to come into force.
+    /// The flow that is about to be published, with its new configuration.
     next: Option<(FlowKey, &'a FlowConfig)>,
 }
 
@@ -65,7 +65,7 @@ impl<'a> InForce<'a> {
         InForce { tenant, next: Some((flow, config)) }
     }
 
-    /// Returns the flow's configuration in force.
+    /// Returns the flow's published configuration, or its new configuration if it is about to be published.
     pub(crate) fn config(&self, flow: FlowKey) -> Option<&'a FlowConfig> {
         match self.next {
             Some((next, config)) if next == flow => Some(config),
@@ -81,13 +81,13 @@ impl<'a> InForce<'a> {
         self.tenant.flows().get(flow).map(|row| row.body.key.clone()).unwrap_or_default()
     }
 
-    /// Finds cycles and calls that go too deep below any of `flows`, and returns the first flow that has one. O(calls).
+    /// Checks the calls of `flows` for cycles and excessive depth. The error names the first failing flow. O(calls).
     pub(crate) fn check_calls(&self, flows: &[FlowKey]) -> Result<(), (FlowKey, UnrollError)> {
         let mut fine = std::collections::BTreeMap::new();
         flows.iter().try_for_each(|flow| self.check_below(&mut vec![*flow], &mut fine).map_err(|error| (*flow, error)))
     }
 
-    /// Checks the calls below one flow. `fine` holds the depth at which each flow has already passed.
+    /// Checks the calls of the last flow in `path`. `fine` holds the call depth at which each flow passed the check.
     fn check_below(
         &self,
         path: &mut Vec<FlowKey>,

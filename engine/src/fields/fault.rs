@@ -4,10 +4,10 @@ use std::fmt;
 
 use bincode::{Decode, Encode};
 
-/// One fault of an input: an RFC 6901 JSON pointer into it and a sentence.
+/// A validation error in an input, with its location as a JSON pointer (RFC 6901) and a message.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub struct Fault {
-    /// Location of the fault: `""` is the whole document, `/caps/0/limit` a member.
+    /// JSON pointer to the invalid value, such as `/caps/0/limit`. An empty pointer means the whole document.
     pub pointer: String,
     /// Description of the fault, as a lower-case sentence without a full stop.
     pub message: String,

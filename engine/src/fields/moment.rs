@@ -9,7 +9,7 @@ use crate::fields::record::Field;
 use crate::fields::shape::Shape;
 use crate::value::Value;
 
-/// An ISO 8601 date or date-time as written, with or without offset. Without one it means the tenant's zone.
+/// An ISO 8601 date or date-time, stored as written. A value without a UTC offset is in the tenant's time zone.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Moment(pub String);
 

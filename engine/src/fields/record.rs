@@ -12,13 +12,13 @@ use crate::value::{Members, Value};
 
 /// A type that can be read from and written to a [`Value`].
 pub trait Field: Sized {
-    /// Reads `value`, adding every fault found; `None` if there was any.
+    /// Parses `value` and adds each error to `faults`. Returns `None` if the value cannot be read.
     fn read(value: &Value, faults: &mut Faults) -> Option<Self>;
 
-    /// Returns the value that reads back as `self`.
+    /// Converts `self` to a [`Value`] that [`Field::read`] accepts.
     fn write(&self) -> Value;
 
-    /// Returns the shape of the values that can be read.
+    /// Describes the JSON values that [`Field::read`] accepts.
     fn shape() -> Shape;
 }
 

@@ -83,7 +83,7 @@ pub struct Member {
     pub shape: Shape,
     /// The value used if the member is absent; `None`: the member is required.
     pub default: Option<Value>,
-    /// The structure that a later check requires, if the member is first read as a plain value.
+    /// For a member that is kept as raw JSON, the structure that the catalog validates it against.
     pub payload: Option<Payload>,
 }
 
@@ -94,14 +94,14 @@ impl Member {
     }
 }
 
-/// The structure of a member that its record keeps as a plain value, and that the catalog reads later.
+/// The expected structure of a member that is kept as raw JSON and validated later by the catalog.
 #[derive(Clone, Debug)]
 pub enum Payload {
     /// A config whose fields depend on a type word in the same record.
     Tagged {
         /// Name of the member that holds the type word.
         tag: &'static str,
-        /// The config of each type.
+        /// The possible types, each with the shape of its config.
         variants: Vec<Variant>,
     },
     /// Any object, stored as written. It must have this shape to be published.

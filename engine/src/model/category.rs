@@ -39,7 +39,7 @@ record! {
         pub options: Vec<String> => "options" = Vec::new(),
         /// For a `computed` field, the expression that gives its value.
         pub formula: Option<String> => "formula" = None,
-        /// The formula's result type, for `computed`.
+        /// For a `computed` field, the type of the formula's result.
         pub output_type: Option<OutputType> => "outputType" = None,
     }
 }
@@ -51,13 +51,13 @@ choice! {
         Text => "text",
         /// Any finite number.
         Number => "number",
-        /// One of `options`.
+        /// One of the values listed in the field's `options`.
         Select => "select",
         /// true or false.
         Boolean => "boolean",
         /// ISO 8601 date or date-time.
         Date => "date",
-        /// Evaluated per customer at decision time.
+        /// A value that a formula computes for each customer at decision time.
         Computed => "computed",
     }
 }
@@ -83,7 +83,7 @@ record! {
         pub category_id: Ref => "categoryId",
         /// Offers are proposed only while their sub-category is active.
         pub status: Status => "status" = Status::Active,
-        /// Display order within the parent.
+        /// The sub-category's display order within its category.
         pub ordinal: u32 => "ordinal" = 0,
     }
 }

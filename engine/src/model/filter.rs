@@ -32,24 +32,24 @@ choice! {
     }
 }
 
-/// One of the conditions that a filter joins, or a group of them.
+/// An item of a filter: a single condition, or a nested group of conditions.
 #[derive(Clone, Debug, PartialEq, bincode::Encode)]
 pub enum FilterTerm {
-    /// `{field, operator, value}`.
+    /// A single condition, written as `{field, operator, value}`.
     Condition(FilterCondition),
-    /// `{combinator, conditions}`.
+    /// A nested group, written as `{combinator, conditions}`.
     Group(FilterGroup),
 }
 
 record! {
-    /// `field operator value`. A missing field fails every operator but `is_null`.
+    /// A comparison of a field with a value. A missing field fails every operator except `is_null`.
     pub struct FilterCondition {
         /// The field to test, such as `priority` or `customer.age`. In a flow, a name without a prefix is an offer
         /// field.
         pub field: String => "field",
         /// The comparison operator.
         pub operator: FilterOperator => "operator",
-        /// With what; a list for in and not_in; absent for is_null and is_not_null.
+        /// The value to compare with. `in` and `not_in` take a list. Omit it for `is_null` and `is_not_null`.
         pub value: Value => "value" = Value::Null,
         /// Compares text without regard to upper and lower case.
         pub ignore_case: bool => "ignoreCase" = false,
@@ -61,7 +61,7 @@ record! {
 pub enum FilterOperator {
     /// An operator of rules. Filters spell `not_exists` as `is_null`, and `exists` as `is_not_null`.
     Compare(Operator),
-    /// A regular expression matches somewhere in a string.
+    /// Tests if a regular expression matches any part of a string.
     Regex,
 }
 
@@ -101,12 +101,12 @@ impl Field for FilterOperator {
 }
 
 impl FilterCondition {
-    /// The name it reads: a bare one is a field of the offer.
+    /// Returns the name of the tested field. A name without a prefix is an offer field.
     pub fn name(&self) -> Name {
         Name::from(self.field.as_str()).or_in(Namespace::Offer)
     }
 
-    /// Returns the condition on that name; `None` for `regex`.
+    /// Returns the comparison as a [`Condition`], or `None` if the operator is `regex`.
     pub fn condition(&self) -> Option<Condition> {
         let FilterOperator::Compare(operator) = self.operator else { return None };
         Some(Condition { ignore_case: self.ignore_case, ..Condition::new(operator, &self.value) })
@@ -115,7 +115,7 @@ impl FilterCondition {
     /// Compiles the value of a `regex` condition.
     ///
     /// # Errors
-    /// The value is no pattern, or too large a one.
+    /// Fails if the value is not a valid regular expression, or is too large.
     pub fn pattern(&self) -> Result<Pattern, String> {
         Pattern::new(&self.pattern_text())
     }

@@ -68,7 +68,7 @@ pub enum Dimension {
     Category,
     /// One value per channel. A decision reads the value of the request's channel.
     Channel,
-    /// One value per value of this event property. The condition that reads the metric names the group.
+    /// Groups by the named event property. A condition that reads the metric must say which group it tests.
     Property(String),
 }
 
@@ -112,7 +112,7 @@ impl BehavioralMetric {
         })
     }
 
-    /// Returns true if `other` counts the same things in the same way.
+    /// Returns true if both metrics are equal apart from their description and generation.
     pub fn means_the_same(&self, other: &BehavioralMetric) -> bool {
         let meaning =
             |of: &BehavioralMetric| BehavioralMetric { description: String::new(), generation: 0, ..of.clone() };

@@ -27,7 +27,7 @@ record! {
         pub category_id: Option<Ref> => "categoryId" = None,
         /// The name of the offer's category, instead of `categoryId`. The category is created if it does not exist.
         pub category: Option<String> => "category" = None,
-        /// Sub-category within the category.
+        /// The offer's sub-category, by id or name. It must belong to the offer's category.
         pub sub_category_id: Option<Ref> => "subCategoryId" = None,
         /// The type of product. Score overrides and `offer_attribute` rules can test it.
         pub product_type: String => "productType" = String::new(),
@@ -77,7 +77,7 @@ record! {
 }
 
 choice! {
-    /// The kind of an offer, which decides if it competes.
+    /// The kind of an offer: a general offer competes with others, and a fallback offer does not.
     pub enum OfferKind {
         /// Competes with other offers, subject to rules, policies and caps.
         General => "general",
@@ -129,7 +129,7 @@ record! {
         pub end_date: Option<Moment> => "endDate" = None,
         /// The allowed weekdays, from 0 (Sunday) to 6 (Saturday). Leave it empty for every day.
         pub days_of_week: Vec<u8> => "daysOfWeek" = Vec::new(),
-        /// Allowed time of day.
+        /// The time of day at which the offer may be proposed.
         pub time_window: Option<TimeWindow> => "timeWindow" = None,
     }
 }
@@ -181,13 +181,13 @@ choice! {
         Asap => "asap",
         /// Gives the units to the customers for whom the offer scores highest.
         Value => "value",
-        /// Spreads the units evenly over the offer's scheduled hours, and within each by score.
+        /// Spreads the units evenly over the offer's scheduled hours. Within each hour, the highest scores get them.
         Even => "even",
     }
 }
 
 choice! {
-    /// The profiles whose propositions a cap counts.
+    /// The scope of a cap: each customer separately, or all customers together.
     pub enum CapScope {
         /// Counts for each profile separately.
         Profile => "profile",
@@ -207,9 +207,9 @@ choice! {
 }
 
 choice! {
-    /// The strength of a limit: it is guaranteed, or it only steers.
+    /// The enforcement of a limit: guaranteed (`strict`) or best effort (`soft`).
     pub enum Enforcement {
-        /// Never exceeded: units are reserved at the decision.
+        /// The limit is never exceeded, because each decision reserves its units.
         Strict => "strict",
         /// Counts reported outcomes only, so the limit can be exceeded.
         Soft => "soft",
@@ -272,11 +272,11 @@ impl Field for CapPer {
 /// The event that a cap or budget counts: `decision`, `impression`, or an outcome key.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub enum CountOn {
-    /// Each proposition.
+    /// Counts each time that the offer is proposed.
     Decision,
-    /// Each confirmed impression.
+    /// Counts each confirmed impression.
     Impression,
-    /// Each outcome with this key (`click`, `conversion`, a custom one …).
+    /// Counts each outcome with this key, such as `click` or `conversion`.
     Outcome(String),
 }
 
@@ -320,7 +320,7 @@ impl Field for CountOn {
 record! {
     /// A shorthand for an offer's daily, weekly and monthly caps per customer.
     pub struct FrequencyCaps {
-        /// Limits for each profile.
+        /// The impression limits that apply to each customer.
         pub per_customer: PerCustomer => "perCustomer" = PerCustomer::default(),
     }
 }

@@ -116,11 +116,11 @@ record! {
 choice! {
     /// The offers that an outcome-based policy suppresses after the outcome.
     pub enum OutcomeAction {
-        /// The offer that had the outcome.
+        /// Suppresses only the offer that had the outcome.
         SuppressOffer => "suppress_offer",
-        /// All offers in the category of the offer that had the outcome.
+        /// Suppresses all offers in the category of the offer that had the outcome.
         SuppressCategory => "suppress_category",
-        /// Everything in the policy's scope.
+        /// Suppresses every offer in the policy's scope.
         SuppressAll => "suppress_all",
     }
 }

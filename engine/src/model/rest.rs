@@ -8,11 +8,11 @@ use crate::fields::fault::{Fault, Faults};
 use crate::fields::record::Field;
 use crate::value::{Members, Value};
 
-/// The readable rest of a body.
+/// The members of a request body that remain after its unreadable parts are removed.
 #[derive(Debug)]
 pub struct Rest {
     members: Members,
-    /// Members whose further faults are not reported.
+    /// Members for which no more faults are reported, because an earlier fault may have caused them.
     suspect: BTreeSet<String>,
     /// For each list that lost items, the original indexes of the remaining items.
     kept: BTreeMap<String, Vec<usize>>,

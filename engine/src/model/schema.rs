@@ -24,13 +24,13 @@ record! {
 record! {
     /// A column of a schema.
     pub struct SchemaField {
-        /// Name, unique in the schema.
+        /// The column's name, unique in the schema.
         pub name: String => "name",
         /// The column's data type.
         pub data_type: DataType => "dataType",
         /// Marks the column whose value identifies a row.
         pub is_unique: bool => "isUnique" = false,
-        /// True if null is allowed.
+        /// Allows null values in the column.
         pub is_nullable: bool => "isNullable" = true,
     }
 }
@@ -64,7 +64,7 @@ choice! {
 choice! {
     /// The kind of entity that a schema's rows describe.
     pub enum SchemaEntity {
-        /// One row per customer, in the customer's shard.
+        /// The table has one row per customer, stored with the customer's profile.
         Customer => "customer",
         /// Up to 100,000 rows that all customers share, kept on every node.
         Reference => "reference",

@@ -30,25 +30,26 @@ record! {
         pub slots: Vec<SiteSlot> => "slots" = Vec::new(),
         /// The outcomes that Kevel's event ids stand for.
         pub events: Vec<SiteEvent> => "events" = Vec::new(),
-        /// Takes a customer's id from a page without proof, for decisions, impressions and clicks.
+        /// Accepts a customer id that a page sends without a token, for decisions, impressions and clicks.
         pub trust_claimed_ids: bool => "trustClaimedIds" = false,
-        /// The attributes and row columns that rules may read for a claimed id. Anybody can find out their values.
+        /// The attributes and columns that rules may read for an unverified customer id. Treat their values as public.
         pub claimed_attributes: Vec<String> => "claimedAttributes" = Vec::new(),
-        /// The segments that rules may read for a claimed id. Anybody can find out their members.
+        /// The segments that rules may read for an unverified customer id. Treat their membership as public.
         pub claimed_segments: Vec<String> => "claimedSegments" = Vec::new(),
-        /// Serves creatives whose HTML can run code, such as scripts and event handlers. Editors can then act as the site's pages.
+        /// Serves creatives whose HTML has scripts or event handlers. Editors can then run code on the site's pages.
         pub allow_active_html: bool => "allowActiveHtml" = false,
-        /// Merges a visitor into the customer whose token the page shows.
+        /// Merges a visitor's profile into the customer's profile when the page sends a customer token.
         pub merge_on_sign_in: bool => "mergeOnSignIn" = false,
         /// Ignores outcomes from crawlers, link scanners and prefetched links, and gives bots no offer that has a cap.
         pub filter_bots: bool => "filterBots" = true,
         /// A call with `Sec-GPC: 1` gets the fallback offers, reads no profile and stores nothing but a choice about consent.
         pub honor_gpc: bool => "honorGpc" = false,
-        /// Alloy: the id in IAB Europe's vendor list that a TC string must allow. Default: the site is the publisher's own.
+        /// Alloy: the IAB Europe vendor id that a TCF consent string must allow. Omit it for a publisher's own site.
         pub tcf_vendor_id: Option<u32> => "tcfVendorId" = None,
         /// Raise this number to revoke all customer tokens issued so far. It cannot be lowered.
         pub token_version: u32 => "tokenVersion" = 0,
-        /// The weight of anonymous callers' evidence for learning, past evidence included: 0 to 1, in steps of 0.01. With 0, experiments leave them out too.
+        /// The weight of anonymous callers' past and future outcomes in learning, from 0 to 1 in steps of 0.01.
+        /// With 0, experiments exclude these callers too.
         pub evidence_weight: f64 => "evidenceWeight" = 1.0,
         /// The number of anonymous visitors per IP address, day and node whose outcomes count for learning. Further
         /// visitors get offers as usual. 0 is no limit.
@@ -106,13 +107,13 @@ record! {
         pub id: u32 => "id",
         /// The key of the outcome that the event records.
         pub outcome: String => "outcome",
-        /// The largest value that a browser may report. With a larger or a negative one, the outcome counts without a value.
+        /// The largest value that a browser may report. A larger or negative value is dropped; the outcome counts.
         pub max_value: f64 => "maxValue" = 10_000.0,
     }
 }
 
 impl Site {
-    /// Returns true if `origin`, as a browser writes it, is one of the site's. O(origins).
+    /// Returns true if the site allows `origin`, the value of a request's `Origin` header. O(origins).
     pub fn allows_origin(&self, origin: &str) -> bool {
         self.allowed_origins.iter().any(|allowed| match allowed.split_once('*') {
             None => allowed == origin,

@@ -8,7 +8,7 @@ use crate::catalog::tables::table::TableKey;
 /// Number of slots in one chunk.
 const CHUNK: usize = 1_024;
 
-/// A map ordered by key. A removed key leaves an empty slot. Clones share the chunks that neither has written to.
+/// A map ordered by key, stored in copy-on-write chunks that clones share. A removed key leaves an empty slot.
 #[derive(Clone, Debug)]
 pub(crate) struct ByKey<K, V> {
     chunks: Vec<Arc<Vec<Option<V>>>>,
@@ -34,7 +34,7 @@ impl<K: TableKey, V: Clone> ByKey<K, V> {
         self.chunks.get(index / CHUNK)?.get(index % CHUNK)?.as_ref()
     }
 
-    /// Sets the value of `key`, and returns the one it had. O(1) amortized for the next key.
+    /// Sets the value of `key` and returns the previous value. Appending the next key takes amortized O(1).
     pub(crate) fn insert(&mut self, key: K, value: V) -> Option<V> {
         let old = self.place_mut(key).replace(value);
         self.len += usize::from(old.is_none());

@@ -12,7 +12,7 @@ use crate::keys::{
 };
 use crate::primitives::score::LargestValues;
 
-/// Any entity of a tenant: its kind and the number of its key.
+/// Identifies an entity of any kind within a tenant, by its kind and key number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct EntityRef {
     pub(crate) kind: EntityKind,
@@ -81,7 +81,7 @@ pub(crate) struct FlowCost {
     pub(crate) selections: u64,
 }
 
-/// Returns true if a name can differ from offer to offer.
+/// Returns true if the value that an expression reads under `name` can differ between offers.
 pub(crate) fn is_offer_name(name: &str) -> bool {
     matches!(Name::from(name).namespace, Namespace::Bare | Namespace::Offer | Namespace::Metric)
 }
@@ -102,23 +102,23 @@ pub(crate) struct Index {
     pub(crate) mandatory: BTreeSet<OfferKey>,
     /// Stored bytes of all bodies and flow versions.
     pub(crate) bytes: usize,
-    /// The sum of `Authored::bindings`.
+    /// The total number of predicate index entries that all entities add. See `Authored::bindings`.
     pub(crate) bindings: usize,
     pub(crate) placement_keys: BTreeMap<(ChannelKey, String), PlacementKey>,
     pub(crate) activity_keys: BTreeMap<String, ActivityKey>,
     pub(crate) flow_keys: BTreeMap<String, FlowKey>,
     pub(crate) model_keys: BTreeMap<String, ModelKey>,
     pub(crate) sub_category_names: SharedMap<(CategoryKey, String), SubCategoryKey>,
-    /// Custom fields by name and kind of value, with the number of categories that have one.
+    /// For each name and value type of a custom field, the number of categories that have such a field.
     field_kinds: SharedMap<(String, Kind), usize>,
-    /// Names that rules and formulas read, with the number of rules and categories that do.
+    /// For each name that rules and formulas read, the number of entities that read it.
     reads: SharedMap<String, usize>,
     /// The names in `reads` whose value can differ from offer to offer.
     fields_read: SharedMap<String, usize>,
 }
 
 impl Index {
-    /// Replaces what `user` references.
+    /// Changes the entities that `user` references from `before` to `after`.
     pub(crate) fn repoint(&mut self, user: EntityRef, before: &[EntityRef], after: &[EntityRef]) {
         for target in before {
             self.uses.remove_cow(&(*target, user));
@@ -139,7 +139,7 @@ impl Index {
         self.uses.range((target, first)..=(target, last)).map(|(_, user)| *user)
     }
 
-    /// Visits each entity that references one of `targets`, which are sorted keys of `kind`, with the target's index.
+    /// Calls `visit` with the target's index and the referring entity for each reference to the sorted `targets`.
     pub(crate) fn visit_users<K: TableKey>(
         &self,
         kind: EntityKind,

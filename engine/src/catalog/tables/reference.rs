@@ -5,14 +5,14 @@ use std::sync::Arc;
 use crate::codec;
 use crate::value::Value;
 
-/// Values of the schema's columns, in its order. Columns that were added to the schema later are missing at the end.
+/// A row's values, in the schema's column order. A row lacks the columns that were added after it was written.
 pub type ReferenceRow = Arc<[Value]>;
 
 /// Maximum number of rows in a chunk before it is split.
 const CHUNK_ROWS_MAX: usize = 256;
 
 /// The rows of a reference schema.
-/// A clone costs a pointer; a change after it copies the list of chunks and the chunks that it changes, no row.
+/// Cloning takes O(1). The next write copies the list of chunks and the changed chunks, but never a row.
 #[derive(Clone, Debug, Default)]
 pub struct ReferenceTable {
     /// Index of the column that holds each row's key.
@@ -45,7 +45,7 @@ impl ReferenceTable {
         self.len == 0
     }
 
-    /// Returns the size of the rows, counted as when they are decoded from bytes. O(1).
+    /// Returns the decoded size of all rows, in bytes. O(1).
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }

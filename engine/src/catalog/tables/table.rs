@@ -138,7 +138,7 @@ impl<K: TableKey, T> Table<K, T> {
         }
     }
 
-    /// Returns true if another row than `except` has this name.
+    /// Returns true if a row other than `except` has this name.
     pub(crate) fn is_name_taken(&self, name: &str, except: Option<K>) -> bool {
         self.names.range((name.to_owned(), K::FIRST)..=(name.to_owned(), K::LAST)).any(|(_, key)| Some(*key) != except)
     }
@@ -165,7 +165,7 @@ impl<K: TableKey, T> Table<K, T> {
         self.ids.get(id).is_some() || self.retired.contains(id)
     }
 
-    /// Returns true if a row had this key. A key of a later revision is unknown here, but not deleted.
+    /// Returns true if the row with this key was deleted. Returns false for a key that has not been assigned yet.
     pub(crate) fn was_deleted(&self, key: K) -> bool {
         self.get(key).is_none() && self.next_key().is_none_or(|next| key < next)
     }
@@ -175,7 +175,7 @@ impl<K: TableKey, T> Table<K, T> {
         K::from_index(self.next)
     }
 
-    /// Adds or replaces a row; `name` is what it can be referenced by. Returns the row it replaced.
+    /// Inserts a row and indexes it under `name`. Returns the previous row with the same key, if any.
     pub(crate) fn put(&mut self, row: Entity<K, T>, name: &str, old_name: Option<&str>) -> Option<Arc<Entity<K, T>>> {
         let key = row.key;
         self.next = self.next.max(key.index() + 1);
@@ -229,7 +229,7 @@ impl<K: TableKey, T> Table<K, T> {
     /// Builds a table from decoded rows.
     ///
     /// # Errors
-    /// Says which row contradicts another one.
+    /// Fails if a key or id is used twice, or if `next` does not match the number of rows and retired ids.
     pub(crate) fn rebuild(
         rows: Vec<Arc<Entity<K, T>>>,
         next: u32,

@@ -28,12 +28,12 @@ choice! {
         Publish => "publish",
         /// An earlier version of a flow became its newest.
         Rollback => "rollback",
-        /// An API key got another secret.
+        /// The secret of an API key was replaced.
         Rotate => "rotate",
     }
 }
 
-/// One accepted change.
+/// An entry of the audit trail, which records one accepted change to a catalog.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct TrailEntry {
     /// The entry's sequence number, from 1 and without gaps.
@@ -52,13 +52,13 @@ pub struct TrailEntry {
     pub kind: String,
     /// The subject's id.
     pub id: String,
-    /// Kind and id of each other entity that changed with it. If there are very many, only the first ones are listed.
+    /// The kind and id of each other entity that the same command changed. Long lists are truncated.
     pub also: Vec<(EntityKind, String)>,
     /// The old values of the members that changed.
     pub before: Value,
     /// The new values of the members that changed.
     pub after: Value,
-    /// Hash of the entry before; zeros for the first.
+    /// The hash of the previous entry. All zeros for the first entry.
     pub previous: [u8; 32],
 }
 
@@ -80,7 +80,7 @@ impl TrailEntry {
 pub struct Trail {
     pub(crate) count: u64,
     pub(crate) head: [u8; 32],
-    /// Each entry's number and bytes. Decoded, the same entries take about fifteen times the memory.
+    /// The number and encoded bytes of each retained entry. Decoded entries would take about 15 times the memory.
     entries: VecDeque<(u64, Arc<[u8]>)>,
     last: Option<Arc<TrailEntry>>,
     bytes: usize,

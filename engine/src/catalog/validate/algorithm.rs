@@ -28,8 +28,8 @@ const USERS_SHOWN: usize = 10;
 /// Upper bound of scales, deviations and odds in a model's config.
 const LARGEST: f64 = 1e12;
 
-/// Adds a fault for each null in `given` that stands for a number in `complete`. JSON writers turn NaN into null, and a
-/// default would hide that.
+/// Adds a fault for each null in `given` where `complete` has a number. JSON writers turn NaN into null, so using
+/// the default would hide a broken parameter.
 fn refuse_null_numbers(given: &Value, complete: &Value, faults: &mut Faults) {
     match (given, complete) {
         (Value::Null, Value::Number(_)) => faults.add("must be a number: leave the member out to use its default"),
@@ -179,7 +179,7 @@ fn named_by(config: &FlowConfig) -> Vec<&str> {
     named
 }
 
-/// Returns the first model that a flow scores with but that was deleted while the flow was archived.
+/// Returns the key of the first model that a flow uses but that no longer exists.
 pub(crate) fn missing<'a>(tenant: &TenantCatalog, config: &'a FlowConfig) -> Option<&'a str> {
     named_by(config).into_iter().find(|key| tenant.model_by_key(key).is_none())
 }

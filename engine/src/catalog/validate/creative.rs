@@ -105,7 +105,7 @@ impl Authored for Creative {
     }
 }
 
-/// Checks the placeholders in every text of `content`. `fields` are those of the offer's category.
+/// Checks the placeholders in every text of `content`. `fields` names the custom fields of the offer's category.
 fn check_template(lookups: &Lookups<'_>, content: &Value, fields: &BTreeSet<&str>, faults: &mut Faults) {
     match content {
         Value::Text(text) => match template::pieces(text) {

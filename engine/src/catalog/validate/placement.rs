@@ -65,13 +65,13 @@ impl Authored for Placement {
 }
 
 impl Placement {
-    /// Returns true if content of this type fits.
+    /// Returns true if the placement allows creatives with this content type.
     pub(crate) fn admits(&self, content_type: &str) -> bool {
         self.content_types.is_empty() || self.content_types.iter().any(|fits| fits == content_type)
     }
 
-    /// Checks that the contents of a placement still fit after it changes. O(users + creatives of their fallback
-    /// offers), and O(content types) for each different content type and fallback offer.
+    /// Checks that a changed placement still suits its creatives and the fallback offers of its activities.
+    /// O(users + creatives of fallback offers), plus O(content types) per distinct content type and fallback offer.
     fn check_users(&self, key: PlacementKey, before: &Placement, context: &Context<'_, Self>, findings: &mut Findings) {
         let tenant = context.tenant;
         let this = EntityRef::new(EntityKind::Placement, key);

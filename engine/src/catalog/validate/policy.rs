@@ -194,7 +194,7 @@ fn check_config(config: &mut PolicyConfig, tenant: &TenantCatalog, faults: &mut 
     }
 }
 
-/// A shard holds units of what it counts, and that is not sub-categories: offers move between them.
+/// Refuses a strict policy that counts by sub-category. Shards reserve no units per sub-category, as offers can move.
 fn check_strictness(config: &PolicyConfig, scopes: &[Scope], faults: &mut Faults) {
     let counts_by_scope = match config {
         PolicyConfig::FrequencyCap(config) => config.enforcement == Enforcement::Strict,

@@ -60,7 +60,7 @@ impl Authored for Schema {
 }
 
 impl Schema {
-    /// Returns the field that names the row, or its customer.
+    /// Returns the unique column, whose value identifies a reference row or a customer.
     pub fn unique_field(&self) -> Option<&SchemaField> {
         self.fields.iter().find(|field| field.is_unique)
     }

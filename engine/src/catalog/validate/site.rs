@@ -20,7 +20,7 @@ use crate::model::activity::Activity;
 use crate::model::site::{Site, SiteKind, SiteSlot, is_host_name, normal_origin};
 use crate::value::Value;
 
-/// The reason why an editor is refused.
+/// The error message for a write to a site by an actor without the admin role.
 const ADMINS_ONLY: &str = "only an admin may write a site: it lets callers in without a key";
 
 impl Authored for Site {
@@ -153,7 +153,7 @@ fn check_hosts(site: &Site, context: &Context<'_, Site>, faults: &mut Faults) {
     });
 }
 
-/// Refuses each `(member, is given, kind that reads it)` that a site of `kind` would ignore.
+/// Refuses members meant for another kind of site. Each item is `(name, is set, kind of site that uses the member)`.
 fn check_kind<const N: usize>(kind: SiteKind, members: [(&str, bool, SiteKind); N], faults: &mut Faults) {
     for (member, _, reader) in members.into_iter().filter(|(_, is_given, reader)| *is_given && *reader != kind) {
         faults.add_at(member, format!("is only for sites of kind {}", reader.as_str()));

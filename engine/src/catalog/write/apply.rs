@@ -27,7 +27,7 @@ impl Catalog {
     /// Applies one command at `revision`, its log index. O(log n + size of the affected entities).
     ///
     /// # Errors
-    /// A refusal says why, with every fault found, and has changed nothing.
+    /// Returns a [`Refusal`] with every fault found if the command is rejected. The catalog is then unchanged.
     pub fn apply(&mut self, revision: Revision, command: &Command) -> Result<Changed, Refusal> {
         let Command { tenant: tenant_id, actor, at, op } = command;
         if let Some((home, id)) = &actor.key
@@ -82,7 +82,7 @@ impl Catalog {
     }
 }
 
-/// Members that answers add to an entity and writes ignore.
+/// Read-only members that responses add to an entity. Writes ignore them.
 const READ_ONLY: [&str; 7] = ["id", "createdAt", "updatedAt", "revision", "warnings", "newCaps", "overBy"];
 
 /// Returns the members of a write, without the read-only ones.
@@ -168,7 +168,7 @@ fn update<T: Authored>(
     Ok(changed)
 }
 
-/// Reads and checks a whole body. Members that cannot be read do not hide what is wrong with the others.
+/// Parses and validates a whole body. If some members are unreadable, the others are still validated.
 fn check<T: Authored>(
     tenant: &TenantCatalog,
     before: Option<&Entity<T::Key, T>>,
@@ -269,8 +269,8 @@ fn count_slug(tenant: &mut TenantCatalog, slug: String) {
     *tenant.state.category_slugs.entry(slug).or_insert(0) += 1;
 }
 
-/// Returns true if a call's channel follows from this kind. No id of such a kind may be another's name:
-/// a reference matches an id first, so the call would move to another channel, and escape its opt-outs.
+/// Returns true for the entity kinds that determine a request's channel. Their ids must not equal another entity's
+/// name: ids match first, so requests would move to another channel and bypass the original channel's opt-outs.
 fn selects_channel(kind: EntityKind) -> bool {
     matches!(kind, EntityKind::Channel | EntityKind::Placement)
 }

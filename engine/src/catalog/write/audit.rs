@@ -15,7 +15,7 @@ use crate::limits::TRAIL_ALSO_MAX;
 use crate::time::Timestamp;
 use crate::value::{Members, Value};
 
-/// Returns the current value of what a command is about to change.
+/// Returns the current value of the entity, key or settings that a command will change, for the audit entry.
 pub(crate) fn current_value(tenant: &TenantCatalog, op: &Op) -> Value {
     match op {
         Op::Create { .. } | Op::CreateTenant | Op::CreateApiKey(_) => Value::Null,

@@ -22,7 +22,7 @@ const WAY_BYTES: u64 = 256;
 const NODE_BYTES: u64 = 64;
 /// Bytes charged for a regular expression. It is compiled once, however many paths use it.
 const PATTERN_BYTES: u64 = 32 * 1_024;
-/// A collection takes one bit for each offer, so this many count as one column.
+/// Number of collections that count as one column. A collection needs only one bit per offer.
 const COLLECTIONS_PER_COLUMN: u64 = 16;
 
 /// The reason why the cost of flows cannot be computed.
@@ -30,27 +30,27 @@ const COLLECTIONS_PER_COLUMN: u64 = 16;
 pub(crate) enum CostError {
     /// This flow cannot be unrolled.
     Unroll(FlowKey, UnrollError),
-    /// The flows exceed the limit. Counting stopped there.
+    /// The flows exceed the byte limit, so counting stopped early.
     TooLarge,
 }
 
-/// Sums up a [`FlowCost`].
+/// Accumulates the [`FlowCost`] of a tenant's flows.
 #[derive(Default)]
 struct Counter {
     cost: FlowCost,
-    /// A number for each different node, by its encoding.
+    /// Assigns a number to each distinct node, keyed by the node's encoded bytes.
     numbers: BTreeMap<Vec<u8>, usize>,
-    /// The number and the bytes of each node, by its address.
+    /// Caches each node's number and size in bytes, keyed by the node's memory address.
     nodes: BTreeMap<*const Node, (usize, u64)>,
     fields: BTreeSet<String>,
     patterns: BTreeSet<String>,
-    /// The different sequences of nodes that make an inventory or a way to score.
+    /// The distinct sequences of inventory nodes and of scoring nodes, as node numbers.
     variants: BTreeSet<Vec<usize>>,
     selections: BTreeSet<Vec<usize>>,
 }
 
 impl FlowCost {
-    /// Counts the cost of `flows`, and stops soon after it passes `bytes_max`. O(that many bytes + one flow).
+    /// Computes the cost of `flows`. Fails soon after the cost exceeds `bytes_max`. O(`bytes_max` + one flow).
     pub(crate) fn of(tenant: &TenantCatalog, flows: InForce<'_>, bytes_max: u64) -> Result<Self, CostError> {
         let mut counter = Counter::default();
         for (flow, config) in tenant.flows.iter().filter_map(|row| Some((row.key, flows.config(row.key)?))) {
@@ -121,12 +121,12 @@ impl Counter {
 }
 
 impl TenantCatalog {
-    /// Returns the use of `compiledCells`. O(1).
+    /// Returns the tenant's usage of the quota `compiledCells`. O(1).
     pub(crate) fn compiled_cells(&self) -> u64 {
         self.cells_with(&self.index.flows, 0)
     }
 
-    /// Returns the use of `compiledCells` with other flows, and with more columns.
+    /// Returns the usage of the quota `compiledCells` if the flows cost `flows` and `more_columns` were added.
     pub(crate) fn cells_with(&self, flows: &FlowCost, more_columns: usize) -> u64 {
         let columns = self.index.field_count()
             + self.index.offer_rules.len()
@@ -139,7 +139,7 @@ impl TenantCatalog {
         self.offers.len() as u64 * columns + ruled * flows.selections + self.index.bindings as u64
     }
 
-    /// Counts the cost of the flows in force again, after one of them changed.
+    /// Recomputes the cost of the published flows. Call this after a flow is published or deleted.
     pub(crate) fn recount_flows(&mut self) {
         // All flows in force can be unrolled: that was checked when they were published.
         self.index.flows = FlowCost::of(self, InForce::now(self), u64::MAX).unwrap_or_default();

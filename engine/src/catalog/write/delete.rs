@@ -141,7 +141,7 @@ fn plan(tenant: &TenantCatalog, target: EntityRef, wish: Wish, mut conflicts: Fa
     Ok(cascade)
 }
 
-/// Refuses a cascade whose entities are too large together: each is rewritten whole. O(the limit + one entity).
+/// Refuses a deletion whose dependents are too large in total to rewrite. O(`CASCADE_BYTES_MAX` + one entity).
 fn check_size(tenant: &TenantCatalog, cascade: &Cascade) -> Result<(), Refusal> {
     let mut bytes = 0;
     for user in cascade.gone.iter().chain(cascade.unlinked.keys()) {
@@ -207,7 +207,7 @@ fn remove<T: Authored>(tenant: &mut TenantCatalog, thing: EntityRef, done: &mut 
     done.also.push((T::KIND, row.id.clone()));
 }
 
-/// Returns true if nothing is left of `user` once `deleted` are gone.
+/// Returns true if `user` applies only to the entities in `deleted`, and must be deleted with them.
 fn is_only_about(tenant: &TenantCatalog, user: EntityRef, deleted: &BTreeSet<EntityRef>) -> bool {
     for_kind!(user.kind, Body => {
         Body::table(tenant).get(user.key()).is_some_and(|row| row.body.is_only_about(tenant, deleted))

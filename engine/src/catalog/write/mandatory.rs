@@ -23,8 +23,8 @@ use crate::model::rule::{Scope, ScopeKind};
 use crate::model::{Entity, Ref, Status};
 use crate::value::Value;
 
-/// Kinds whose remaining writes change no mandatory offer. A kind that is neither here nor in `Reach::add_write` counts
-/// as changing all of them, so a new kind needs an admin until somebody has classified it.
+/// Entity kinds that affect no mandatory offer, apart from the cases in `Reach::add_write`. A kind listed in neither
+/// place is assumed to affect every mandatory offer, so a new kind needs an admin until it is classified.
 const HARMLESS_KINDS: [EntityKind; 7] = [
     EntityKind::Schema,
     EntityKind::Metric,
@@ -38,10 +38,10 @@ const HARMLESS_KINDS: [EntityKind; 7] = [
 /// Members that no decision reads.
 const COSMETIC: [&str; 5] = ["description", "icon", "color", "ordinal", "draftConfig"];
 
-/// A mandatory offer that has not expired and is not archived. Drafts count: nobody may plant content in one.
+/// A mandatory offer that is neither expired nor archived. Drafts are included, so editors cannot add content to them.
 type Protected = Entity<OfferKey, Offer>;
 
-/// Refuses a write by an editor that reaches a mandatory offer. `None` stands for no entity.
+/// Refuses an editor's write that affects a mandatory offer. `before` is `None` on creation, and `after` on deletion.
 /// O(bodies + catalog), but see [`Reach::add_activities`].
 pub(crate) fn check_write<T: Authored>(
     tenant: &TenantCatalog,
@@ -84,8 +84,8 @@ fn aliases_taken(id: &str, bodies: &[Option<Value>; 2]) -> Vec<String> {
     if old == new { Vec::new() } else { new }
 }
 
-/// Returns the other entities whose id, key or name a write takes. O(entities of the kind), and only if an alias
-/// changes.
+/// Returns the other entities whose id, key or name equals one that the write gives the written entity.
+/// O(entities of the kind), and only if the write changes a key or name.
 fn shadowed<'a, T: Authored>(
     tenant: &'a TenantCatalog,
     id: &str,
@@ -117,7 +117,7 @@ fn read<T: Field>(bodies: &[Option<Value>; 2]) -> [Option<T>; 2] {
     bodies.each_ref().map(|body| T::read(body.as_ref()?, &mut Faults::new()))
 }
 
-/// The ids of the entities that a command affects. It reaches an offer if any one of these sets names it.
+/// The ids of the entities that a command affects. An offer is affected if it belongs to any of these entities.
 struct Reach<'a> {
     tenant: &'a TenantCatalog,
     /// The protected offers, sorted by key. A refusal names the first one that is affected.
@@ -240,7 +240,7 @@ impl<'a> Reach<'a> {
         }
     }
 
-    /// Adds the offers that obey a policy. O(scopes).
+    /// Adds the offers in a policy's scopes, unless mandatory offers bypass the policy. O(scopes).
     fn add_policy(&mut self, policy: &ContactPolicy) {
         if policy.is_bypassable() && policy.rule_type != PolicyType::AllowOverride {
             return;
@@ -259,8 +259,8 @@ impl<'a> Reach<'a> {
         }
     }
 
-    /// Adds the offers into whose answer placeholders, computed fields or a flow's properties bring values. O(fields +
-    /// nodes of flows).
+    /// Adds the offers whose responses contain values from placeholders, computed fields or a flow's properties.
+    /// O(fields + nodes of flows).
     fn add_personalized(&mut self) {
         let tenant = self.tenant;
         self.has_placeholders = true;
@@ -307,7 +307,7 @@ impl<'a> Reach<'a> {
 /// The tags of each protected offer, by its id.
 type Tags<'a> = BTreeMap<&'a str, BTreeSet<&'a String>>;
 
-/// Returns the ids of those `offers` that a collection holds. O(collection), plus O(tags of the offers) if it selects
+/// Returns the ids of the `offers` that are in a collection. O(collection), plus O(tags of the offers) if it selects
 /// by tags.
 fn members<'a>(collection: &Collection, offers: &Tags<'a>) -> BTreeSet<&'a str> {
     if collection.status != Status::Active {

@@ -27,17 +27,17 @@ const TEXT_BYTES_MAX: usize = 256;
 /// An attribute, segment or value to look for in stored profiles.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub enum Probe {
-    /// An attribute, or a column of a customer's row, with its types.
+    /// Looks for an attribute or a column of a customer's row, and for the types of its values.
     Attribute(String),
-    /// A segment. Its name ignores case.
+    /// Looks for a segment with this name, ignoring case.
     Segment(String),
-    /// One value of an attribute.
+    /// Looks for a particular value of an attribute.
     Value {
         /// The attribute's name, without `customer.`.
         attribute: String,
-        /// `eq`, `contains`, `starts_with` or `ends_with`.
+        /// The comparison to use: `eq`, `contains`, `starts_with` or `ends_with`.
         operator: Operator,
-        /// A text, number or boolean.
+        /// The text, number or boolean to look for.
         value: Value,
         /// True if texts that differ by case alone are equal.
         ignore_case: bool,
@@ -58,8 +58,8 @@ impl CustomerReads {
         &self.conditions
     }
 
-    /// Returns the things to look for. Values and segments are included only `with_data`, because the result reveals
-    /// customers' data.
+    /// Returns the probes to run against stored profiles. Values and segments are included only if `with_data` is true,
+    /// because their results reveal customer data.
     pub fn probes(&self, with_data: bool) -> Vec<Probe> {
         let mut probes: Vec<_> = self.attributes.iter().cloned().map(Probe::Attribute).collect();
         if with_data {
@@ -70,10 +70,10 @@ impl CustomerReads {
         probes
     }
 
-    /// Adds what an entity reads. `sent` is the body of its write: a flow is judged by the draft in it, else by its
-    /// published version.
+    /// Adds the customer data that an entity reads. For a flow, uses the draft in the request body `sent`, or the
+    /// published version if the body has no draft.
     ///
-    /// An entity that is paused, archived or excluded reads nothing, so the answer to a stop waits for no shard.
+    /// Skips paused, archived and excluded entities, so that stopping an entity never waits for a shard.
     pub fn add(&mut self, tenant: &TenantCatalog, kind: EntityKind, id: &str, sent: &Value) {
         if matches!(tenant.status(kind, id), Some(Status::Draft | Status::Active)) {
             self.add_entity(tenant, kind, id, sent);
@@ -205,7 +205,7 @@ fn comparison(operator: BinaryOperator, is_name_left: bool) -> Option<Operator> 
     }
 }
 
-/// Returns the value of a literal, a negative number or a list of those. `None` for null.
+/// Returns the value of a literal, a negated number or a list of such values. Returns `None` for null and other nodes.
 fn literal(ast: &Ast, id: NodeId) -> Option<Value> {
     match &ast.node(id).kind {
         NodeKind::Literal(value) => Some(value.clone()).filter(|value| !value.is_missing()),

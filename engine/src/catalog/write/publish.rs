@@ -50,7 +50,7 @@ pub(crate) fn roll_back(
     append(tenant, &row, source, stamp)
 }
 
-/// Checks a draft, and what it adds to the other flows in force.
+/// Validates a draft, and checks that all published flows together would stay within their limits.
 fn check_for(tenant: &TenantCatalog, flow: FlowKey, draft: &Value, faults: &mut Faults) -> Option<FlowConfig> {
     let config = check(tenant, draft, faults)?;
     faults.within("nodes", |faults| {
@@ -85,8 +85,8 @@ fn check_calls(tenant: &TenantCatalog, flow: FlowKey, config: &FlowConfig, fault
     false
 }
 
-/// Checks the ways through all flows, and what compiling them costs. Flows that cost no more than now always pass.
-/// Returns true if they can be unrolled within `flowBytes`.
+/// Checks the cost of compiling all flows if `config` were published. A cost that does not grow always passes.
+/// Returns true if the flows can be unrolled within the quota `flowBytes`.
 fn check_cost(tenant: &TenantCatalog, flow: FlowKey, config: &FlowConfig, faults: &mut Faults) -> bool {
     let quota = tenant.quotas().flow_bytes;
     let cost = FlowCost::of(tenant, InForce::with(tenant, flow, config), quota.max(tenant.index.flows.bytes));
@@ -102,7 +102,7 @@ fn check_cost(tenant: &TenantCatalog, flow: FlowKey, config: &FlowConfig, faults
     cost.is_ok()
 }
 
-/// Describes an error in `caller`, which is the published `flow` or calls it.
+/// Returns the message for an error in `caller`, which is either the `flow` being published or one of its callers.
 fn blame(tenant: &TenantCatalog, flow: FlowKey, caller: FlowKey, error: &UnrollError) -> String {
     let other = tenant.flows.get(caller).filter(|_| caller != flow);
     let whose = other.map(|row| format!("of the flow {:?}, which calls this one: ", row.body.key));
@@ -259,9 +259,9 @@ fn append(
     Ok(Changed { kind: Some(EntityKind::Flow), ..Changed::plain(&row.id, vec![Touched::Shared]) })
 }
 
-/// Drops the oldest version of a flow that has too many. The results of an experiment are found through a version that
-/// names it, so the last version of each experiment stays while the older half has another version to drop. O(versions
-/// · log versions).
+/// Drops one old version if a flow has too many. An experiment's results are found through a version that names the
+/// experiment, so each experiment's last version is kept if the older half of the versions has another one to drop.
+/// O(versions · log versions).
 fn drop_old_version(tenant: &mut TenantCatalog, flow: FlowKey) {
     let Some(versions) = tenant.flow_versions.get_mut(&flow).filter(|all| all.len() > limits::FLOW_VERSIONS_MAX) else {
         return;

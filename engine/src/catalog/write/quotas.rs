@@ -26,7 +26,7 @@ impl TenantCatalog {
         (i64::from(self.settings().outcome_window_days) * DAY_MS).min(self.quotas().history_ms())
     }
 
-    /// Returns the use of each table of the catalog.
+    /// Returns the tenant's usage and limit for each table of the catalog.
     pub fn usage(&self) -> Vec<TableUse> {
         let fixed = |table, used: usize, limit: usize| TableUse { table, used: used as u64, limit: limit as u64 };
         let mut all = vec![
@@ -74,7 +74,7 @@ impl TenantCatalog {
         self.check_growth(self.cells_with(&self.index.flows, more), faults);
     }
 
-    /// Adds a fault if `cells` are more than now, and more than `compiledCells` allows.
+    /// Adds a fault if `cells` exceeds both the current usage and the quota `compiledCells`.
     pub(crate) fn check_growth(&self, cells: u64, faults: &mut Faults) {
         let quota = self.quotas().compiled_cells;
         if cells > quota.max(self.compiled_cells()) {

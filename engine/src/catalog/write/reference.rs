@@ -21,7 +21,7 @@ impl TenantCatalog {
     /// n).
     ///
     /// # Errors
-    /// What is wrong with the rows, or that there would be too many.
+    /// Fails if a row is invalid, or if the rows would exceed the limit on their number or size.
     pub fn check_reference_rows(&self, schema: SchemaKey, rows: &[ReferenceRow]) -> Result<(), Refusal> {
         self.with_rows(schema, rows).map(drop)
     }

@@ -4,17 +4,17 @@ use crate::catalog::kinds::EntityKind;
 use crate::catalog::tenant::TenantCatalog;
 use crate::value::{Members, Value};
 
-/// A member that an update leaves as it is.
+/// A member whose new value an update ignores, because the value would undo a revocation.
 pub(crate) struct Kept {
     pub(crate) member: &'static str,
-    /// The stored state and the way to change it, as the end of a sentence about the entity.
+    /// The end of the warning: says which value stays, and how to change it.
     pub(crate) reason: String,
 }
 
 impl TenantCatalog {
     /// Returns the members of an update that would undo a revocation.
     ///
-    /// A counter never goes down. A switch is turned back only by an update that has no other member than `id`.
+    /// `tokenVersion` never decreases. A safety flag can be reversed only by an update with no other member but `id`.
     pub(crate) fn kept(&self, kind: EntityKind, id: &str, patch: &Members) -> Vec<Kept> {
         let offer = self.offers().by_id(id).filter(|_| kind == EntityKind::Offer);
         let site = self.sites().by_id(id).filter(|_| kind == EntityKind::Site);

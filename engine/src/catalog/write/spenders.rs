@@ -7,7 +7,7 @@ use crate::catalog::tenant::TenantCatalog;
 use crate::expr::Spender;
 
 impl TenantCatalog {
-    /// Returns the spender of a rule, guardrail, flow or model; `None` for other kinds.
+    /// Returns the [`Spender`] that a rule, guardrail, flow or model charges its work to; `None` for other kinds.
     pub fn spender(&self, kind: EntityKind, id: &str) -> Option<Spender> {
         #[expect(clippy::wildcard_enum_match_arm, reason = "the other kinds are not evaluated for every offer")]
         match kind {
@@ -19,7 +19,7 @@ impl TenantCatalog {
         }
     }
 
-    /// Returns a spender's id, and words such as `the guardrail "Seen"`.
+    /// Returns the id of the entity behind a [`Spender`], and a description such as `the guardrail "Seen"`.
     pub fn describe_spender(&self, spender: Spender) -> (String, String) {
         fn row<T: Authored>(table: &Table<T::Key, T>, key: T::Key) -> Option<(String, String)> {
             table.get(key).map(|row| (row.id.clone(), format!("the {} {:?}", T::KIND.noun(), row.body.name())))

@@ -45,7 +45,7 @@ impl Catalog {
     }
 }
 
-/// Replaces the members of the settings that `patch` gives.
+/// Updates the tenant's settings with the members of `patch`.
 pub(crate) fn update_settings(
     tenant: &mut TenantCatalog,
     patch: &Value,

@@ -10,8 +10,8 @@ use crate::time::Timestamp;
 use crate::value::Value;
 
 impl TenantCatalog {
-    /// Returns a sentence for each way in which an entity will not act as its author may think. `sent` is the body that
-    /// was just written.
+    /// Returns warnings about an entity that is valid but may not behave as intended, such as a draft that is not live.
+    /// `sent` is the request body that was just written.
     pub fn warnings(&self, kind: EntityKind, id: &str, sent: &Value, now: Timestamp) -> Vec<String> {
         let found =
             for_kind!(kind, Body => Body::table(self).by_id(id).map(|row| (row.body.name(), row.body.status())));
@@ -56,8 +56,8 @@ impl TenantCatalog {
         warnings
     }
 
-    /// Returns the name of a site that has a slot on the channel with this id, and serves no active HTML. O(slots of
-    /// all sites).
+    /// Returns the name of a site that has a slot on `channel` and does not allow HTML that can run code.
+    /// O(slots of all sites).
     fn site_refusing_active_html(&self, channel: &str) -> Option<&str> {
         let is_on_channel = |slot: &SiteSlot| {
             let activity = self.activities().by_id(&slot.activity_id.0);

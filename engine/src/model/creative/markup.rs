@@ -7,9 +7,9 @@ use crate::model::creative::Creative;
 use crate::model::creative::template::{Escape, Piece, pieces};
 use crate::value::Value;
 
-/// Stands for a placeholder in the scanned text.
+/// The character that replaces each placeholder in the scanned text.
 const SLOT: char = '\u{1}';
-/// Follows [`SLOT`] if the placeholder's fallback text could end an attribute.
+/// The character added after [`SLOT`] if the placeholder's fallback text could end an HTML attribute.
 const QUOTING: char = '\u{2}';
 
 /// Elements that cannot run code, submit data or change the rest of the page.
@@ -28,9 +28,9 @@ const MEDIA_ELEMENTS: &str = "audio img source track video";
 /// The result of inspecting a creative's content.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Inspection {
-    /// The first place that has a placeholder although escaping does not protect it, with a remedy.
+    /// Describes the first placeholder position that escaping cannot make safe, and how to fix it.
     pub unprotected: Option<&'static str>,
-    /// The first piece of active HTML, such as `the attribute onerror`.
+    /// Describes the first HTML that can run code, such as `the attribute onerror`.
     pub active: Option<String>,
 }
 
@@ -88,7 +88,7 @@ impl Inspection {
         }
     }
 
-    /// Scans a start or end tag that begins after its `<`. Returns the text after the tag, or after the code that it holds.
+    /// Scans one HTML tag, given without its `<`. Returns the text after the tag, skipping any script or style body.
     fn scan_tag<'a>(&mut self, tag: &'a str) -> &'a str {
         let is_gap = |letter: char| letter.is_ascii_whitespace() || letter == '/';
         let (element, mut rest) =
@@ -165,7 +165,7 @@ impl Inspection {
         }
     }
 
-    /// Notes `place` if `text` has a placeholder.
+    /// Records `place` as an unsafe position if `text` contains a placeholder.
     fn forbid(&mut self, text: &str, place: &'static str) {
         if text.contains(SLOT) {
             self.unprotected.get_or_insert(place);
@@ -190,7 +190,7 @@ fn is_among(word: &str, words: &str) -> bool {
     words.split(' ').any(|known| known == word)
 }
 
-/// Splits `text` before the first letter that `ends` a word. The word has at least the first letter, whatever that is.
+/// Splits `text` before the first character for which `ends` is true. The first character is never tested.
 fn split_word(text: &str, ends: impl Fn(char) -> bool) -> (&str, &str) {
     let end = text.char_indices().skip(1).find(|(_, letter)| ends(*letter));
     text.split_at(end.map_or(text.len(), |(index, _)| index))

@@ -13,7 +13,7 @@ pub enum Piece<'a> {
     Text(&'a str),
     /// A placeholder for a value.
     Slot {
-        /// The expression, often just a name.
+        /// The placeholder's expression, such as `customer.firstName`.
         name: &'a str,
         /// The text used when the value is missing; empty unless given.
         fallback: &'a str,
@@ -23,7 +23,7 @@ pub enum Piece<'a> {
 /// Splits a template into literal text and placeholders.
 ///
 /// # Errors
-/// A placeholder is not closed, or is empty.
+/// Fails if a placeholder is empty or not closed.
 pub fn pieces(text: &str) -> Result<Vec<Piece<'_>>, String> {
     let (mut pieces, mut rest) = (Vec::new(), text);
     while let Some((before, after)) = rest.split_once("{{") {
@@ -45,7 +45,7 @@ pub fn pieces(text: &str) -> Result<Vec<Piece<'_>>, String> {
     Ok(pieces)
 }
 
-/// Finds the first `}}` or single `|` outside of quotes, else the end of `text`.
+/// Returns the offset of the first `}}` or single `|` outside quotes, or the length of `text` if there is none.
 fn expression_end(text: &str) -> usize {
     let mut rest = text;
     while let Some(first) = rest.chars().next() {
@@ -76,13 +76,13 @@ pub fn is_field(source: &str) -> bool {
     source.chars().all(unicode_ident::is_xid_continue)
 }
 
-/// Returns true if a reader would see nothing of `text`.
+/// Returns true if `text` has only white space and invisible characters.
 fn is_blank(text: &str) -> bool {
     let has_no_width = |letter| matches!(letter, '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{2060}' | '\u{feff}');
     text.chars().all(|letter| letter.is_whitespace() || letter.is_control() || has_no_width(letter))
 }
 
-/// The escaping applied to values inserted into content, so that they remain data there.
+/// The escaping that keeps values inserted into content from being read as markup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Escape {
     /// Inserts values unchanged.

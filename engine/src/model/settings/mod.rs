@@ -25,7 +25,7 @@ record! {
         /// The attribute that holds a customer's own IANA time zone. Quiet hours, profile caps and contact policies
         /// then use that zone.
         pub customer_time_zone_attribute: Option<String> => "customerTimeZoneAttribute" = None,
-        /// Customers who are held out of every flow. Its results are those of the experiment `global-holdout`.
+        /// A control group that is held out of every flow. Results are reported as the experiment `global-holdout`.
         pub global_holdout: Option<GlobalHoldout> => "globalHoldout" = None,
         /// First day of the week.
         pub week_start: WeekStart => "weekStart" = WeekStart::Monday,
@@ -55,7 +55,7 @@ record! {
         pub outcomes: Vec<CustomOutcome> => "outcomes" = Vec::new(),
         /// Days for which evidence for learning is kept, today included, 1–800. Older evidence is deleted.
         pub evidence_days: u32 => "evidenceDays" = EVIDENCE_DAYS_DEFAULT,
-        /// Days whose evidence counts neither for learning nor in experiments, whoever gave it. Remove a range to count it again.
+        /// Date ranges whose evidence is excluded from learning and experiments. Remove a range to include it again.
         pub dropped_evidence: Vec<DayRange> => "droppedEvidence" = Vec::new(),
         /// Percentage of decisions that are traced without being requested, 0–100.
         pub trace_percent: TracePercent => "tracePercent" = TracePercent(0.0),
@@ -65,7 +65,7 @@ record! {
 record! {
     /// A control group across all flows.
     pub struct GlobalHoldout {
-        /// Share of customers who are held out, 0–100.
+        /// The percentage of customers who are held out, from 0 to 100.
         pub percent: f64 => "percent",
         /// Days in which outcomes count after an offer was first proposed or withheld, 1–365.
         pub window_days: u32 => "windowDays" = 30,
@@ -77,7 +77,7 @@ record! {
     pub struct DayRange {
         /// The first day, such as `2026-06-01`.
         pub from: Day => "from",
-        /// The last day.
+        /// The last day of the range.
         pub to: Day => "to",
     }
 }

@@ -70,7 +70,7 @@ choice! {
         ProfileBytes => "profileBytes",
         /// Names of attributes, columns and segments.
         Names => "names",
-        /// Bytes of answers for retries.
+        /// Bytes of responses that are kept for retries of decisions.
         DecisionKeyBytes => "decisionKeyBytes",
         /// Idempotency keys of outcomes.
         OutcomeKeys => "outcomeKeys",
@@ -80,13 +80,13 @@ choice! {
         Erasures => "erasures",
         /// Profiles of site visitors.
         Visitors => "visitors",
-        /// Bytes of visitors.
+        /// Bytes of the profiles of site visitors.
         VisitorBytes => "visitorBytes",
         /// Visitors with opt-outs.
         VisitorOptOuts => "visitorOptOuts",
         /// Erased visitors.
         VisitorErasures => "visitorErasures",
-        /// Keys of outcomes that came without an API key.
+        /// Idempotency keys of outcomes that were reported without an API key.
         SiteOutcomeKeys => "siteOutcomeKeys",
     }
 }
@@ -115,7 +115,7 @@ impl ShardTable {
     }
 }
 
-/// The use of one table by one tenant.
+/// A tenant's current usage of one table, and the table's limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TableUse {
     /// The table's name in docs/reference/limits.md.

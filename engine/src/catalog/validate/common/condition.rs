@@ -33,7 +33,7 @@ pub(crate) fn kind_of_offer_field(tenant: &TenantCatalog, field: &str) -> Option
     }
 }
 
-/// Checks that `value` is what `operator` takes, and of the attribute's kind: nothing is coerced when deciding.
+/// Checks that `value` suits `operator` and the attribute's type `kind`. Decisions never convert between types.
 pub(crate) fn check(operator: Operator, value: &Value, kind: Kind, faults: &mut Faults) {
     if operator == Operator::Eq && value.as_text() == Some("") {
         faults.add_at("value", "an empty text counts as missing: use not_exists, or is_null in a filter");
@@ -90,7 +90,7 @@ fn check_scalar(value: &Value, kind: Kind, faults: &mut Faults) {
     }
 }
 
-/// Accepts the values that can be ordered: numbers and ISO dates.
+/// Checks that the bound of a comparison is a number or an ISO 8601 date.
 fn check_bound(value: &Value, kind: Kind, faults: &mut Faults) {
     match kind {
         Kind::Number | Kind::Moment => check_scalar(value, kind, faults),

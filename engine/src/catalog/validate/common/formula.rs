@@ -79,12 +79,12 @@ fn depths<'f>(reads: &Reads<'f>, order: &[&'f str]) -> BTreeMap<&'f str, usize> 
     depths
 }
 
-/// Checks a rule's expression: it must be able to be true.
+/// Checks an expression that is used as a condition. Its result must be a boolean.
 pub(crate) fn check_condition(tenant: &TenantCatalog, member: &str, source: &str, faults: &mut Faults) {
     check_expression(tenant, member, source, (&[Type::Bool], "a boolean"), &[], faults);
 }
 
-/// Checks an expression that may yield anything.
+/// Checks an expression whose result may have any type.
 pub(crate) fn check_value(tenant: &TenantCatalog, member: &str, source: &str, faults: &mut Faults) {
     check_expression(tenant, member, source, (&[Type::Any], "a value"), &[], faults);
 }
@@ -115,13 +115,13 @@ pub(crate) fn check_placeholder(lookups: &Lookups<'_>, source: &str, fields: &BT
     }
 }
 
-/// Checks a formula that scores: it must be able to yield a number.
+/// Checks a scoring formula. Its result must be a number.
 pub(crate) fn check_number(tenant: &TenantCatalog, member: &str, source: &str, faults: &mut Faults) {
     check_expression(tenant, member, source, (&[Type::Number], "a number"), &FACTOR_NAMES, faults);
 }
 
-/// Checks the feature of a model: it must be able to yield a number, or a boolean that counts as one; with `bins`, any
-/// one value.
+/// Checks the expression of a model's feature. Its result must be a number or a boolean.
+/// If the feature has `bins`, text is allowed too.
 pub(crate) fn check_feature(tenant: &TenantCatalog, member: &str, source: &str, bins: bool, faults: &mut Faults) {
     let wanted: Wanted = match bins {
         true => (&[Type::Number, Type::Bool, Type::Text], "a number, boolean or text"),
@@ -152,8 +152,8 @@ fn check_expression(
     });
 }
 
-/// Returns true if what an expression yields may differ from offer to offer: it reads a field of the offer, or a metric
-/// that counts apart by offer or category. One that does not parse reads nothing.
+/// Returns true if an expression reads an offer field, or a metric grouped by offer or category, so that its result
+/// can differ between offers. Returns false for an expression that does not parse.
 pub(crate) fn is_of_offer(tenant: &TenantCatalog, source: &str) -> bool {
     let Ok(ast) = expr::parse(source) else { return false };
     ast.names().any(|name| match name.namespace {
@@ -179,7 +179,7 @@ pub(crate) fn check_branch(tenant: &TenantCatalog, member: &str, source: &str, f
     }
 }
 
-/// Returns true if an expression is nothing but one of these values.
+/// Returns true if an expression is a single literal that equals one of `values`.
 pub(crate) fn is_literal(source: &str, values: &[Value]) -> bool {
     let Ok(ast) = expr::parse(source) else { return false };
     matches!(&ast.node(ast.root()).kind, NodeKind::Literal(value) if values.contains(value))
@@ -219,7 +219,7 @@ fn fields_read(ast: &Ast) -> impl Iterator<Item = &Name> {
     ast.names().filter(|name| matches!(name.namespace, Namespace::Bare | Namespace::Offer))
 }
 
-/// Returns true if `offer.x` is a field that every offer has, before any custom one.
+/// Returns true if `name` is a built-in offer field. A built-in field hides a custom field of the same name.
 fn is_built_in(name: &str) -> bool {
     name == "id" || Offer::MEMBERS.contains(&name)
 }
@@ -254,7 +254,7 @@ fn type_of(field: &CustomField) -> Type {
 /// Sorts computed fields so that each comes after the fields that it reads.
 ///
 /// # Errors
-/// The first cycle, as the names along it with the first one again at its end.
+/// Returns the field names along the first cycle found. The first name is repeated at the end.
 fn order<'f>(reads: &Reads<'f>) -> Result<Vec<&'f str>, Vec<String>> {
     let (mut order, mut done) = (Vec::new(), BTreeSet::new());
     for start in reads.keys() {

@@ -51,9 +51,9 @@ impl<'a> Lookups<'a> {
         columns.contains(&(schema, name))
     }
 
-    /// Returns the kind that the tenant's customer schemas give an attribute, named as in a condition; bare names are
-    /// `customer.x`. The kind stays open if columns of that name differ in type. It also stays open if a reference
-    /// schema has such a column, because that schema may be loaded under any prefix.
+    /// Returns the type that the tenant's customer schemas declare for an attribute such as `age` or `customer.age`.
+    /// Returns `Kind::Any` if columns of that name differ in type, or if a reference schema has such a column,
+    /// because a reference schema may be loaded under any prefix.
     pub(crate) fn kind_of_attribute(&self, attribute: &str) -> Kind {
         let Name { namespace: Namespace::Bare | Namespace::Customer, path: column } = Name::from(attribute) else {
             return Kind::Any;

@@ -12,7 +12,7 @@ fn named<'a>(tenant: &'a TenantCatalog, path: &'a str) -> Option<(&'a Behavioral
     tenant.metrics.by_name(name).map(|row| (&row.body, group))
 }
 
-/// Returns the problem with reading `path`, if there is one.
+/// Returns an error message if `path` names no metric, or if its group does not suit the metric.
 pub(crate) fn misread(tenant: &TenantCatalog, path: &str) -> Option<String> {
     let Some((metric, group)) = named(tenant, path) else {
         return Some(format!("no behavioral metric is named {:?}", shown(path)));

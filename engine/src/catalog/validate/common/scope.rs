@@ -37,7 +37,7 @@ pub(crate) fn check(
     });
 }
 
-/// Refuses an edit that makes a rule or policy global only because its last scope was taken off.
+/// Refuses an edit that would make a rule or policy global by removing its last scope.
 pub(crate) fn check_not_emptied(before: &[Scope], scope: Option<ScopeKind>, scopes: &[Scope], faults: &mut Faults) {
     if !before.is_empty() && scopes.is_empty() && scope.is_none() {
         faults.add_at("scopes", r#"must not become empty: to apply it to everything, set "scope": "global" too"#);

@@ -21,8 +21,8 @@ pub(crate) fn check_name(member: &str, text: &str, faults: &mut Faults) {
     }
 }
 
-/// Returns true for a character that can hide or reorder other text in a terminal. Spreadsheets put tabs and line feeds
-/// into cells.
+/// Returns true for a character that can hide or reorder other text in a terminal. Tabs and line feeds are allowed,
+/// because spreadsheet cells contain them.
 fn steers_display(letter: char) -> bool {
     letter.is_control() && !matches!(letter, '\t' | '\n') || matches!(letter, '\u{202d}' | '\u{202e}')
 }

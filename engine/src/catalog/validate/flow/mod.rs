@@ -65,7 +65,7 @@ impl Authored for DecisionFlow {
         }
     }
 
-    /// Returns the references of the version in force. References in drafts may dangle.
+    /// Returns the entities that the flow's published version references. Drafts are not tracked.
     fn references(&self, tenant: &TenantCatalog) -> Vec<EntityRef> {
         let key = tenant.index.flow_keys.get(&self.key);
         let version = key.and_then(|key| tenant.current_version(*key));

@@ -14,7 +14,7 @@ use crate::model::offer::Offer;
 use crate::model::{Entity, Status};
 use crate::value::Value;
 
-/// Words that expressions read as something else than a field.
+/// Reserved words of the expression language, which cannot name a custom field.
 const RESERVED: [&str; 9] = ["customer", "attributes", "context", "metric", "offer", "true", "false", "null", "in"];
 
 /// Checks a category's schema: names, types, formulas, cycles.
@@ -71,8 +71,8 @@ fn check_type(field: &CustomField, faults: &mut Faults) {
     }
 }
 
-/// Checks an offer's values against its category's schema. Without a category there is no schema: values left from a
-/// deleted category may stay as they are, new ones are refused.
+/// Checks an offer's custom field values against its category's fields. An offer without a category may keep the
+/// values from a deleted category, but may not add or change any.
 pub(crate) fn check_values<K>(
     offer: &Offer,
     schema: Option<&[CustomField]>,

@@ -29,7 +29,7 @@ impl<'a> Target<'a> {
     }
 }
 
-/// The content types that some creatives supply, prepared for many placements to be tried with them.
+/// The content types of a set of active creatives, indexed by the placement or channel that they target.
 pub(crate) struct Supply<'a>(BTreeMap<Target<'a>, BTreeSet<&'a str>>);
 
 impl<'a> Supply<'a> {
@@ -43,12 +43,12 @@ impl<'a> Supply<'a> {
         Supply(types)
     }
 
-    /// Returns the supply of all creatives of an offer. O(its creatives).
+    /// Indexes the content types of an offer's active creatives. O(creatives).
     pub(crate) fn of_offer(tenant: &'a TenantCatalog, offer: OfferKey) -> Self {
         Supply::of(tenant, tenant.creatives_of(offer).map(|row| &row.body))
     }
 
-    /// Returns true if one of the creatives fits the placement. O(its content types).
+    /// Returns true if one of the creatives fits the placement. O(content types of the placement).
     pub(crate) fn serves(&self, key: PlacementKey, body: &'a Placement) -> bool {
         let wanted = &body.content_types;
         [Target::Placement(key), Target::Channel(&body.channel_id)]
@@ -72,7 +72,7 @@ pub(crate) fn activities_of(tenant: &TenantCatalog, offer: OfferKey) -> impl Ite
         .map(|row| (row.id.as_str(), &row.body))
 }
 
-/// Returns the first activity whose fallback offer has no content if the creative becomes `after` (`None`: deleted).
+/// Returns the first activity that loses its fallback content if the creative changes to `after` (`None`: deleted).
 /// O(activities + content types of their placements + creatives of the offer).
 pub(crate) fn activity_unserved<'a>(
     tenant: &'a TenantCatalog,

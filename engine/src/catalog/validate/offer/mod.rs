@@ -307,7 +307,7 @@ impl Offer {
     }
 }
 
-/// Checks the offer's eligibility. `known` is the model that the stored offer names; it is accepted even if it is gone.
+/// Checks an offer's eligibility. `known` is the stored offer's model key, which stays valid if the model is deleted.
 fn check_eligibility(tenant: &TenantCatalog, eligibility: &Eligibility, known: Option<&str>, faults: &mut Faults) {
     faults.within("eligibility", |faults| {
         if let Some(threshold) = eligibility.propensity_threshold {
