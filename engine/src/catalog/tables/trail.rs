@@ -62,16 +62,10 @@ pub struct TrailEntry {
     pub previous: [u8; 32],
 }
 
-/// The hashed content, by version. A later version keeps the hashes of the earlier ones.
-#[derive(Encode)]
-enum Sealed<'a> {
-    V1(&'a TrailEntry),
-}
-
 impl TrailEntry {
     /// Returns the SHA-256 hash of the entry, which includes the hash of the previous entry.
     pub fn hash(&self) -> [u8; 32] {
-        Sha256::digest(codec::encode(&Sealed::V1(self))).into()
+        Sha256::digest(codec::encode(self)).into()
     }
 }
 
