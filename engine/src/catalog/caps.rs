@@ -4,30 +4,30 @@ use bincode::{Decode, Encode};
 
 use crate::catalog::tables::table::Table;
 use crate::keys::{CapKey, PlacementKey};
-use crate::model::offer::{Cap, CapPer, CapScope, CapWindow, CountOn, Enforcement, Offer, Pacing};
+use crate::model::offer::{Budget, Cap, CapPer, CapScope, CapWindow, CountOn, Enforcement, Offer, Pacing};
 use crate::model::placement::Placement;
 
 /// The place on the offer where a cap is defined.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub enum CapOrigin {
-    /// `caps[i]`.
+    /// The item at this index of the offer's `caps`.
     Caps(u16),
-    /// `budget.maxImpressions`.
+    /// The offer's `budget.maxImpressions`.
     BudgetImpressions,
-    /// `budget.maxDailyBudget`.
+    /// The offer's `budget.maxDailyBudget`.
     BudgetDaily,
-    /// `frequencyCaps.perCustomer.daily`.
+    /// The offer's `frequencyCaps.perCustomer.daily`.
     FrequencyDaily,
-    /// `frequencyCaps.perCustomer.weekly`.
+    /// The offer's `frequencyCaps.perCustomer.weekly`.
     FrequencyWeekly,
-    /// `frequencyCaps.perCustomer.monthly`.
+    /// The offer's `frequencyCaps.perCustomer.monthly`.
     FrequencyMonthly,
 }
 
 /// One cap of one offer, with every default filled in.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct CapDefinition {
-    /// The `capId`. It survives edits that keep `key`, scope, per, window, countOn and placement.
+    /// The cap's id. An edit keeps the id unless it changes the key, scope, period, window, event or placement.
     pub cap: CapKey,
     /// The place on the offer where the cap is defined.
     pub origin: CapOrigin,
@@ -35,9 +35,9 @@ pub struct CapDefinition {
     pub key: String,
     /// The cap's scope: each profile separately, or all profiles together.
     pub scope: CapScope,
-    /// Maximum number of units; micro-units for money.
+    /// The maximum number of units per period. For a budget, a unit is one millionth of the currency unit.
     pub limit: u64,
-    /// Units one counted event takes: 1, or `costPerAction` in micro-units.
+    /// The number of units that one counted event uses: 1, or `costPerAction` in millionths for a budget.
     pub cost: u64,
     /// The period that the limit applies to.
     pub per: CapPer,
@@ -82,7 +82,7 @@ impl CapDefinition {
     }
 }
 
-/// Returns a cap's window: calendar for lifetime, rolling for hours, otherwise the authored one or calendar.
+/// Returns a cap's window. Lifetime caps use `Calendar`, hourly caps use `Rolling`, and others default to `Calendar`.
 pub fn effective_window(per: CapPer, authored: Option<CapWindow>) -> CapWindow {
     match per {
         CapPer::Lifetime => CapWindow::Calendar,
@@ -91,7 +91,7 @@ pub fn effective_window(per: CapPer, authored: Option<CapWindow>) -> CapWindow {
     }
 }
 
-/// Returns the key of an authored cap: the one given, else `scope-per-countOn-placementId`.
+/// Returns a cap's `key`, or the default `scope-per-countOn-placementId` if the cap has none.
 pub fn effective_key(cap: &Cap) -> String {
     cap.key.clone().unwrap_or_else(|| {
         let scope = cap.scope.as_str();
@@ -111,8 +111,8 @@ pub fn effective_key(cap: &Cap) -> String {
     })
 }
 
-/// Returns the normalized caps of `offer`. Caps that match one in `before` keep its key; others take keys from `next`.
-/// A new offer has no `before`.
+/// Returns the normalized caps of `offer`. `before` holds its previous caps, or is `None` for a new offer.
+/// A cap that matches a previous cap keeps that cap's id. Other caps get new ids from the counter `next`.
 pub(crate) fn define(
     placements: &Table<PlacementKey, Placement>,
     offer: &Offer,
@@ -156,62 +156,47 @@ fn authored(placements: &Table<PlacementKey, Placement>, offer: &Offer) -> Vec<C
     offer.caps.iter().enumerate().map(define).collect()
 }
 
-fn from_budget(offer: &Offer) -> Vec<CapDefinition> {
-    let budget = &offer.budget;
-    let global = |origin, key: &str, limit, cost, per, count_on: CountOn| CapDefinition {
+/// Returns a strict calendar cap on each profile's impressions, from which every shorthand for a cap starts.
+fn shorthand(origin: CapOrigin, key: &str, limit: u64, per: CapPer) -> CapDefinition {
+    CapDefinition {
         cap: CapKey(0),
         is_backfilled: false,
         origin,
         key: key.to_owned(),
-        scope: CapScope::Global,
+        scope: CapScope::Profile,
         limit,
-        cost,
+        cost: 1,
         per,
         window: CapWindow::Calendar,
+        count_on: CountOn::Impression,
         placement: None,
-        enforcement: count_on.default_enforcement(),
-        count_on,
+        enforcement: Enforcement::Strict,
         reservation_seconds: None,
-        return_on_refund: budget.return_on_refund,
-        pacing: budget.pacing,
-    };
-    let impressions = budget.max_impressions.map(|limit| {
-        let key = "budget.maxImpressions";
-        global(CapOrigin::BudgetImpressions, key, limit, 1, CapPer::Lifetime, CountOn::Impression)
-    });
-    let daily = budget.max_daily_budget.zip(budget.cost_per_action).map(|(limit, cost)| {
-        let (limit, cost) = (limit.0.0.unsigned_abs(), cost.0.0.unsigned_abs());
-        let key = "budget.maxDailyBudget";
-        global(CapOrigin::BudgetDaily, key, limit, cost, CapPer::Day, budget.count_on.clone())
-    });
-    impressions.into_iter().chain(daily).collect()
+        return_on_refund: true,
+        pacing: Pacing::Asap,
+    }
 }
 
-fn from_frequency(offer: &Offer) -> Vec<CapDefinition> {
+fn from_budget(offer: &Offer) -> impl Iterator<Item = CapDefinition> {
+    let Budget { max_impressions, max_daily_budget, cost_per_action, return_on_refund, pacing, .. } = offer.budget;
+    let impressions = max_impressions
+        .map(|limit| shorthand(CapOrigin::BudgetImpressions, "budget.maxImpressions", limit, CapPer::Lifetime));
+    let daily = max_daily_budget.zip(cost_per_action).map(|(limit, cost)| CapDefinition {
+        cost: cost.0.0.unsigned_abs(),
+        count_on: offer.budget.count_on.clone(),
+        enforcement: offer.budget.count_on.default_enforcement(),
+        ..shorthand(CapOrigin::BudgetDaily, "budget.maxDailyBudget", limit.0.0.unsigned_abs(), CapPer::Day)
+    });
+    let caps = impressions.into_iter().chain(daily);
+    caps.map(move |cap| CapDefinition { scope: CapScope::Global, return_on_refund, pacing, ..cap })
+}
+
+fn from_frequency(offer: &Offer) -> impl Iterator<Item = CapDefinition> {
     let limits = &offer.frequency_caps.per_customer;
-    let shorthand = [
+    let caps = [
         (CapOrigin::FrequencyDaily, "frequencyCaps.daily", limits.daily, CapPer::Day),
         (CapOrigin::FrequencyWeekly, "frequencyCaps.weekly", limits.weekly, CapPer::Week),
         (CapOrigin::FrequencyMonthly, "frequencyCaps.monthly", limits.monthly, CapPer::Month),
     ];
-    let define = |(origin, key, limit, per): (CapOrigin, &str, Option<u64>, CapPer)| {
-        Some(CapDefinition {
-            cap: CapKey(0),
-            is_backfilled: false,
-            origin,
-            key: key.to_owned(),
-            scope: CapScope::Profile,
-            limit: limit?,
-            cost: 1,
-            per,
-            window: CapWindow::Calendar,
-            count_on: CountOn::Impression,
-            placement: None,
-            enforcement: Enforcement::Strict,
-            reservation_seconds: None,
-            return_on_refund: true,
-            pacing: Pacing::Asap,
-        })
-    };
-    shorthand.into_iter().filter_map(define).collect()
+    caps.into_iter().filter_map(|(origin, key, limit, per)| Some(shorthand(origin, key, limit?, per)))
 }

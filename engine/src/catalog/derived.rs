@@ -33,14 +33,14 @@ pub(crate) fn put<T: Authored>(
     T::reindex(tenant, key, before, Some(&body));
     T::update_dependents(tenant, key, before, Some(&body));
     if before != Some(&body) {
-        T::touched(tenant, key, before, Some(&body), effect);
+        effect.extend(T::touched(tenant, key, before, Some(&body)));
     }
 }
 
 /// Rebuilds the typed configs and the index from the tenant's tables.
 ///
 /// # Errors
-/// Says what cannot be read.
+/// Fails if the config of a model, rule or policy is unreadable.
 pub(crate) fn derive(tenant: &mut TenantCatalog) -> Result<(), String> {
     (tenant.rule_configs, tenant.policy_configs) = Default::default();
     if let Some(model) = tenant.models.iter().find(|model| !algorithm::is_usable(tenant, &model.body)) {

@@ -29,15 +29,15 @@ pub(crate) trait Authored: Stored + Record + bincode::Encode + Clone + PartialEq
     /// of the list `a` are checked only if all of them are readable.
     const DEPENDENT: &'static [(&'static str, &'static str)] = &[];
 
-    /// Returns a valid value for each required member. It replaces an unreadable one, so that the rest can be checked.
+    /// Returns a valid substitute for each required member, so that a body with unreadable members can be checked.
     fn stand_in() -> Value {
         Value::map([("name", Value::text("-"))])
     }
 
-    /// Removes the stored members that a patch makes obsolete.
+    /// Removes the stored members that a patch makes obsolete, before the two are merged.
     fn forget(_stored: &mut Members, _patch: &Members) {}
 
-    /// Turns a stored body and a patch into the body to read. `patch` holds no read-only members.
+    /// Returns the members of `stored` with `patch` applied. `patch` must hold no read-only members.
     fn merge(stored: &Self, patch: &Members) -> Members {
         let Value::Map(stored) = stored.write() else { unreachable!("records write maps") };
         let mut merged = Arc::unwrap_or_clone(stored);
@@ -68,16 +68,10 @@ pub(crate) trait Authored: Stored + Record + bincode::Encode + Clone + PartialEq
     /// Updates state that depends on the entity, such as caps and typed configs.
     fn update_dependents(_tenant: &mut TenantCatalog, _key: Self::Key, _before: Option<&Self>, _after: Option<&Self>) {}
 
-    /// Collects the parts of the snapshot that a change from `before` to `after` makes stale.
-    /// Everything that either body references is in `tenant` during the call.
-    fn touched(
-        _tenant: &TenantCatalog,
-        _key: Self::Key,
-        _before: Option<&Self>,
-        _after: Option<&Self>,
-        effect: &mut Vec<Touched>,
-    ) {
-        effect.push(Touched::Shared);
+    /// Returns the parts of the snapshot that a change from `before` to `after` makes stale.
+    /// Everything that either body references is in the catalog during the call.
+    fn touched(_: &TenantCatalog, _: Self::Key, _before: Option<&Self>, _after: Option<&Self>) -> Vec<Touched> {
+        vec![Touched::Shared]
     }
 
     /// Finds an entity by its authored `key` member, for kinds that have one.
@@ -93,7 +87,7 @@ pub(crate) trait Authored: Stored + Record + bincode::Encode + Clone + PartialEq
     /// Reports reasons not to delete the entity, other than stored references to it.
     fn check_deletion(_row: &Entity<Self::Key, Self>, _deletion: &Deletion<'_>, _findings: &mut Findings) {}
 
-    /// Returns true if the entity has no purpose once `deleted` are gone. It is then deleted with them.
+    /// Returns true if the entity applies only to the entities in `deleted`, and must be deleted with them.
     fn is_only_about(&self, _tenant: &TenantCatalog, _deleted: &BTreeSet<EntityRef>) -> bool {
         false
     }
@@ -110,7 +104,7 @@ pub(crate) struct Deletion<'a> {
     pub(crate) force: bool,
 }
 
-/// The data available to a check.
+/// The data available to [`Authored::check`].
 pub(crate) struct Context<'a, T: Authored> {
     pub(crate) tenant: &'a TenantCatalog,
     pub(crate) actor: &'a Actor,
@@ -125,7 +119,7 @@ impl<T: Authored> Context<'_, T> {
     }
 }
 
-/// The problems that checks found.
+/// The errors and side effects that the validation of an entity found.
 #[derive(Debug, Default)]
 pub(crate) struct Findings {
     /// Invalid input (400).
@@ -146,41 +140,35 @@ pub(crate) struct NewCategory {
     pub(crate) name: String,
 }
 
-/// Resolves a reference (id or exact name) to an id and returns its key, or adds a fault at the current pointer.
-pub(crate) fn resolve<T: Authored>(tenant: &TenantCatalog, reference: &mut Ref, faults: &mut Faults) -> Option<T::Key> {
-    let table = T::table(tenant);
-    match table.resolve(reference) {
+/// Replaces a reference (id or exact name) with the entity's id and returns its key, or adds a fault at `member`.
+pub(crate) fn resolve<T: Authored>(
+    tenant: &TenantCatalog,
+    member: &str,
+    reference: &mut Ref,
+    faults: &mut Faults,
+) -> Option<T::Key> {
+    let (table, noun) = (T::table(tenant), T::KIND.noun());
+    let message = match table.resolve(reference) {
         Resolved::Found(key) => {
-            let row = table.get(key).expect("a resolved key has a row");
-            if row.id != reference.0 {
-                reference.0.clone_from(&row.id);
-            }
-            Some(key)
+            reference.0.clone_from(&table.get(key).expect("a resolved key has a row").id);
+            return Some(key);
         }
-        Resolved::Unknown => {
-            faults.add(format!("no {} has the id or name {:?}", T::KIND.noun(), shown(&reference.0)));
-            None
-        }
-        Resolved::Ambiguous => {
-            faults.add(format!("several are named {:?}: give the id of a {}", shown(&reference.0), T::KIND.noun()));
-            None
-        }
-    }
+        Resolved::Unknown => format!("no {noun} has the id or name {:?}", shown(&reference.0)),
+        Resolved::Ambiguous => format!("several are named {:?}: give the id of a {noun}", shown(&reference.0)),
+    };
+    faults.add_at(member, message);
+    None
 }
 
-/// Resolves a list of references to ids, and removes duplicates from the list.
-pub(crate) fn resolve_all<T: Authored>(
-    tenant: &TenantCatalog,
-    references: &mut Vec<Ref>,
-    faults: &mut Faults,
-) -> Vec<T::Key> {
-    let mut keys = Vec::with_capacity(references.len());
-    for (index, reference) in references.iter_mut().enumerate() {
-        keys.extend(faults.within(&index.to_string(), |faults| resolve::<T>(tenant, reference, faults)));
-    }
+/// Resolves the list of references in `member` to ids, and removes duplicates from the list.
+pub(crate) fn resolve_all<T: Authored>(tenant: &TenantCatalog, member: &str, list: &mut Vec<Ref>, faults: &mut Faults) {
+    faults.within(member, |faults| {
+        for (index, reference) in list.iter_mut().enumerate() {
+            resolve::<T>(tenant, &index.to_string(), reference, faults);
+        }
+    });
     let mut seen = BTreeSet::new();
-    references.retain(|reference| seen.insert(reference.0.clone()));
-    keys
+    list.retain(|reference| seen.insert(reference.0.clone()));
 }
 
 /// Returns the entity that a stored reference names.

@@ -2,11 +2,11 @@
 
 use crate::catalog::refusal::shown;
 use crate::catalog::tenant::TenantCatalog;
+use crate::catalog::validate::common::text;
 use crate::fields::fault::{Fault, Faults};
 use crate::fields::moment::Moment;
 use crate::fields::record::{Field, MAX_SAFE_INTEGER};
 use crate::keys::SchemaKey;
-use crate::limits;
 use crate::model::schema::{DataType, Schema, SchemaEntity, SchemaField};
 use crate::value::Value;
 
@@ -15,7 +15,7 @@ use crate::value::Value;
 pub struct Row {
     /// The value of the unique column: a customer id, or the lookup key of a reference row.
     pub key: String,
-    /// All columns of the schema in its order; null where none was given.
+    /// The name and value of each column, in the schema's order. Omitted values are null.
     pub columns: Vec<(String, Value)>,
 }
 
@@ -23,10 +23,10 @@ pub struct Row {
 const KEY_BYTES_MAX: usize = 256;
 
 impl TenantCatalog {
-    /// Checks one row `{column: value}`. O(columns · log).
+    /// Validates a row, given as `{column: value}`, against its schema. O(columns · log columns).
     ///
     /// # Errors
-    /// Every fault, with pointers into the row.
+    /// Returns every fault found, each with a JSON pointer into the row.
     pub fn check_row(&self, schema: SchemaKey, row: &Value) -> Result<Row, Vec<Fault>> {
         let mut faults = Faults::new();
         let Some(schema) = self.schemas().get(schema) else {
@@ -69,20 +69,13 @@ pub(crate) fn check_value(schema: &Schema, field: &SchemaField, value: &Value, f
     if !field.is_unique {
         return;
     }
-    match value.as_text() {
-        Some(key) => {
-            if !(1..=KEY_BYTES_MAX).contains(&key.len()) {
-                faults.add(format!("must have 1 to {KEY_BYTES_MAX} bytes"));
-            }
-        }
-        None => {
-            if value.is_null() {
-                faults.add(match schema.entity_type {
-                    SchemaEntity::Customer => "is required: it names the customer",
-                    SchemaEntity::Reference => "is required: it names the row",
-                });
-            }
-        }
+    if value.as_text().is_some_and(|key| !(1..=KEY_BYTES_MAX).contains(&key.len())) {
+        faults.add(format!("must have 1 to {KEY_BYTES_MAX} bytes"));
+    } else if value.is_null() {
+        faults.add(match schema.entity_type {
+            SchemaEntity::Customer => "is required: it names the customer",
+            SchemaEntity::Reference => "is required: it names the row",
+        });
     }
 }
 
@@ -94,13 +87,7 @@ fn check_column(field: &SchemaField, value: &Value, faults: &mut Faults) {
         return;
     }
     match field.data_type {
-        DataType::Varchar | DataType::Text => {
-            if let Some(text) = String::read(value, faults)
-                && text.chars().count() > limits::DESCRIPTION_CHARS_MAX
-            {
-                faults.add(format!("must have at most {} characters", limits::DESCRIPTION_CHARS_MAX));
-            }
-        }
+        DataType::Varchar | DataType::Text => text::check_text(value, faults),
         DataType::Integer | DataType::Bigint => {
             if let Some(number) = f64::read(value, faults)
                 && (number.fract() != 0.0 || number.abs() > MAX_SAFE_INTEGER)
@@ -112,7 +99,7 @@ fn check_column(field: &SchemaField, value: &Value, faults: &mut Faults) {
         DataType::Boolean => drop(bool::read(value, faults)),
         DataType::Date | DataType::Timestamp => drop(Moment::read(value, faults)),
         DataType::Json => {
-            if let Err(refusal) = crate::catalog::validate::common::text::check_body(value) {
+            if let Err(refusal) = text::check_body(value) {
                 faults.add(refusal.to_string());
             }
         }

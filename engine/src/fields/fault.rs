@@ -4,10 +4,10 @@ use std::fmt;
 
 use bincode::{Decode, Encode};
 
-/// One fault of an input: an RFC 6901 JSON pointer into it and a sentence.
+/// A validation error in an input, with its location as a JSON pointer (RFC 6901) and a message.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub struct Fault {
-    /// Location of the fault: `""` is the whole document, `/caps/0/limit` a member.
+    /// JSON pointer to the invalid value, such as `/caps/0/limit`. An empty pointer means the whole document.
     pub pointer: String,
     /// Description of the fault, as a lower-case sentence without a full stop.
     pub message: String,
@@ -58,6 +58,26 @@ impl Faults {
         if !self.is_full() {
             self.add_at(name, message());
         }
+    }
+
+    /// Returns `found`, and adds a fault at the current position if it is `None`.
+    pub fn require<T>(&mut self, found: Option<T>, message: &str) -> Option<T> {
+        if found.is_none() {
+            self.add(message);
+        }
+        found
+    }
+
+    /// Runs `check` for each item of the list at the current position, with the position moved to that item.
+    pub fn each<T>(&mut self, items: impl IntoIterator<Item = T>, mut check: impl FnMut(T, &mut Self)) {
+        for (index, item) in items.into_iter().enumerate() {
+            self.within(&index.to_string(), |faults| check(item, faults));
+        }
+    }
+
+    /// Like [`Faults::each`], for the list in member `name`.
+    pub fn each_in<T>(&mut self, name: &str, items: impl IntoIterator<Item = T>, check: impl FnMut(T, &mut Self)) {
+        self.within(name, |faults| faults.each(items, check));
     }
 
     /// Runs `read` with the position moved to the member or list index `name`.

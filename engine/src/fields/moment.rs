@@ -9,7 +9,7 @@ use crate::fields::record::Field;
 use crate::fields::shape::Shape;
 use crate::value::Value;
 
-/// An ISO 8601 date or date-time as written, with or without offset. Without one it means the tenant's zone.
+/// An ISO 8601 date or date-time, stored as written. A value without a UTC offset is in the tenant's time zone.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Moment(pub String);
 
@@ -19,10 +19,7 @@ impl Field for Moment {
         let known = text.parse::<jiff::Timestamp>().is_ok()
             || text.parse::<jiff::civil::DateTime>().is_ok()
             || text.parse::<jiff::civil::Date>().is_ok();
-        if !known {
-            faults.add("must be an ISO 8601 date or date-time");
-        }
-        known.then_some(Moment(text))
+        faults.require(known.then_some(Moment(text)), "must be an ISO 8601 date or date-time")
     }
 
     fn write(&self) -> Value {
@@ -54,10 +51,7 @@ impl Field for MinuteOfDay {
             let (hours, minutes) = (two_digits(hours)?, two_digits(minutes)?);
             (hours < 24 && minutes < 60).then_some(MinuteOfDay(hours * 60 + minutes))
         });
-        if minute.is_none() {
-            faults.add("must be a time of day HH:mm");
-        }
-        minute
+        faults.require(minute, "must be a time of day HH:mm")
     }
 
     fn write(&self) -> Value {

@@ -5,14 +5,14 @@ use std::sync::Arc;
 use crate::codec;
 use crate::value::Value;
 
-/// Values of the schema's columns, in its order. Columns that were added to the schema later are missing at the end.
+/// A row's values, in the schema's column order. A row lacks the columns that were added after it was written.
 pub type ReferenceRow = Arc<[Value]>;
 
 /// Maximum number of rows in a chunk before it is split.
 const CHUNK_ROWS_MAX: usize = 256;
 
 /// The rows of a reference schema.
-/// A clone costs a pointer; a change after it copies the list of chunks and the chunks that it changes, no row.
+/// Cloning takes O(1). The next write copies the list of chunks and the changed chunks, but never a row.
 #[derive(Clone, Debug, Default)]
 pub struct ReferenceTable {
     /// Index of the column that holds each row's key.
@@ -45,7 +45,7 @@ impl ReferenceTable {
         self.len == 0
     }
 
-    /// Returns the size of the rows, counted as when they are decoded from bytes. O(1).
+    /// Returns the decoded size of all rows, in bytes. O(1).
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
@@ -71,18 +71,12 @@ impl ReferenceTable {
     pub(crate) fn put(&mut self, row: ReferenceRow) {
         let Some(name) = row.get(self.key).and_then(Value::as_text) else { return };
         self.bytes += codec::decoded_size(&row);
-        let number = self.chunk_of(name);
+        // A row that sorts before all others goes into the first chunk.
+        let number = self.chunk_of(name).unwrap_or(0);
         let chunks = Arc::make_mut(&mut self.chunks);
-        let Some(number) = number else {
-            // Before all others, or the first.
-            match chunks.first_mut() {
-                Some(first) => Arc::make_mut(first).insert(0, row),
-                None => chunks.push(Arc::new(vec![row])),
-            }
-            self.len += 1;
-            part(chunks, 0);
-            return;
-        };
+        if chunks.is_empty() {
+            chunks.push(Arc::default());
+        }
         let chunk = Arc::make_mut(&mut chunks[number]);
         match chunk.binary_search_by(|known| name_of(known, self.key).cmp(name)) {
             Ok(place) => {

@@ -27,7 +27,7 @@ impl Catalog {
     /// Applies one command at `revision`, its log index. O(log n + size of the affected entities).
     ///
     /// # Errors
-    /// A refusal says why, with every fault found, and has changed nothing.
+    /// Returns a [`Refusal`] with every fault found if the command is rejected. The catalog is then unchanged.
     pub fn apply(&mut self, revision: Revision, command: &Command) -> Result<Changed, Refusal> {
         let Command { tenant: tenant_id, actor, at, op } = command;
         if let Some((home, id)) = &actor.key
@@ -48,46 +48,33 @@ impl Catalog {
         if actor.admin {
             site::check_names_are_free(self, tenant_id, op)?;
         }
+        if matches!(op, Op::CreateTenant) {
+            self.create_tenant(tenant_id, &stamp)?;
+        }
+        let tenant = self.tenant_mut(tenant_id)?;
         let changed = match op {
-            Op::CreateTenant => {
-                let changed = self.create_tenant(tenant_id, &stamp)?;
-                self.tenant_mut(tenant_id)?.note(op, seen, &changed, &stamp);
-                return Ok(changed);
-            }
-            Op::CreateApiKey(new) => self.tenant_mut(tenant_id)?.state.api_keys.create(new, *at)?,
+            Op::CreateTenant => Changed::plain(&tenant_id.0, vec![Touched::Everything]),
+            Op::CreateApiKey(new) => tenant.state.api_keys.create(new, *at)?,
             Op::RotateApiKey { id, mac, expires_at, earlier_until } => {
-                let keys = &mut self.tenant_mut(tenant_id)?.state.api_keys;
-                keys.rotate(id, *mac, *expires_at, *earlier_until, *at)?
+                tenant.state.api_keys.rotate(id, *mac, *expires_at, *earlier_until, *at)?
             }
-            Op::RevokeApiKey { id } => self.tenant_mut(tenant_id)?.state.api_keys.revoke(id, *at)?,
-            Op::RevokeAdminKeys => self.tenant_mut(tenant_id)?.state.api_keys.revoke_admins()?,
-            Op::Create { kind, id, body } => {
-                let tenant = self.tenant_mut(tenant_id)?;
-                for_kind!(*kind, Body => create::<Body>(tenant, id, body, &stamp))?
-            }
+            Op::RevokeApiKey { id } => tenant.state.api_keys.revoke(id, *at)?,
+            Op::RevokeAdminKeys => tenant.state.api_keys.revoke_admins()?,
+            Op::Create { kind, id, body } => for_kind!(*kind, Body => create::<Body>(tenant, id, body, &stamp))?,
             Op::Update { kind, id, patch, expected } => {
-                let tenant = self.tenant_mut(tenant_id)?;
                 for_kind!(*kind, Body => update::<Body>(tenant, id, patch, *expected, &stamp))?
             }
             Op::Delete { kind, id, force, has_history } => {
-                let tenant = self.tenant_mut(tenant_id)?;
                 let wish = delete::Wish { force: *force, has_history: *has_history };
                 for_kind!(*kind, Body => delete::delete::<Body>(tenant, id, wish, &stamp))?
             }
-            Op::PublishFlow { id } => publish::publish(self.tenant_mut(tenant_id)?, id, &stamp)?,
-            Op::RollbackFlow { id, version } => publish::roll_back(self.tenant_mut(tenant_id)?, id, *version, &stamp)?,
-            Op::UpdateSettings { patch, expected } => {
-                tenancy::update_settings(self.tenant_mut(tenant_id)?, patch, *expected, &stamp)?
-            }
-            Op::UpdateQuotas { patch } => self.tenant_mut(tenant_id)?.update_quotas(patch)?,
-            Op::PutRows { schema, columns, rows } => {
-                reference::put_rows(self.tenant_mut(tenant_id)?, schema, columns, rows)?
-            }
-            Op::DeleteRows { schema, name } => {
-                reference::delete_rows(self.tenant_mut(tenant_id)?, schema, name.as_deref())?
-            }
+            Op::PublishFlow { id } => publish::publish(tenant, id, &stamp)?,
+            Op::RollbackFlow { id, version } => publish::roll_back(tenant, id, *version, &stamp)?,
+            Op::UpdateSettings { patch, expected } => tenancy::update_settings(tenant, patch, *expected, &stamp)?,
+            Op::UpdateQuotas { patch } => tenant.update_quotas(patch)?,
+            Op::PutRows { schema, columns, rows } => reference::put_rows(tenant, schema, columns, rows)?,
+            Op::DeleteRows { schema, name } => reference::delete_rows(tenant, schema, name.as_deref())?,
         };
-        let tenant = self.tenant_mut(tenant_id)?;
         tenant.state.revision = revision;
         tenant.history.close(before);
         tenant.note(op, seen, &changed, &stamp);
@@ -95,7 +82,7 @@ impl Catalog {
     }
 }
 
-/// Members that answers add to an entity and writes ignore.
+/// Read-only members that responses add to an entity. Writes ignore them.
 const READ_ONLY: [&str; 7] = ["id", "createdAt", "updatedAt", "revision", "warnings", "newCaps", "overBy"];
 
 /// Returns the members of a write, without the read-only ones.
@@ -171,14 +158,7 @@ fn update<T: Authored>(
     if body.bindings() > before.body.bindings() {
         tenant.check_cells(T::KIND)?;
     }
-    let row = Entity {
-        key: before.key,
-        id: before.id.clone(),
-        created_at: before.created_at,
-        updated_at: stamp.at,
-        revision: stamp.revision,
-        body,
-    };
+    let row = stamp.revise(&before, body);
     let offer = tenant.offers.key_of(id).filter(|_| T::KIND == EntityKind::Offer);
     let caps = |tenant: &TenantCatalog| offer.map_or(Vec::new(), |offer| tenant.caps(offer).to_vec());
     let old = caps(tenant);
@@ -188,7 +168,7 @@ fn update<T: Authored>(
     Ok(changed)
 }
 
-/// Reads and checks a whole body. Members that cannot be read do not hide what is wrong with the others.
+/// Parses and validates a whole body. If some members are unreadable, the others are still validated.
 fn check<T: Authored>(
     tenant: &TenantCatalog,
     before: Option<&Entity<T::Key, T>>,
@@ -289,8 +269,8 @@ fn count_slug(tenant: &mut TenantCatalog, slug: String) {
     *tenant.state.category_slugs.entry(slug).or_insert(0) += 1;
 }
 
-/// Returns true if a call's channel follows from this kind. No id of such a kind may be another's name:
-/// a reference matches an id first, so the call would move to another channel, and escape its opt-outs.
+/// Returns true for the entity kinds that determine a request's channel. Their ids must not equal another entity's
+/// name: ids match first, so requests would move to another channel and bypass the original channel's opt-outs.
 fn selects_channel(kind: EntityKind) -> bool {
     matches!(kind, EntityKind::Channel | EntityKind::Placement)
 }

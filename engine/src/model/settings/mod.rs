@@ -10,7 +10,7 @@ use bincode::{Decode, Encode};
 use crate::calendar::{Calendar, WeekStart};
 use crate::expr::{Name, Namespace};
 use crate::fields::fault::Faults;
-use crate::fields::record::{Field, choice, record};
+use crate::fields::record::{Field, choice, default_is_empty, record};
 use crate::fields::shape::Shape;
 use crate::limits::EVIDENCE_DAYS_DEFAULT;
 use crate::model::settings::currency::Currency;
@@ -25,7 +25,7 @@ record! {
         /// The attribute that holds a customer's own IANA time zone. Quiet hours, profile caps and contact policies
         /// then use that zone.
         pub customer_time_zone_attribute: Option<String> => "customerTimeZoneAttribute" = None,
-        /// Customers who are held out of every flow. Its results are those of the experiment `global-holdout`.
+        /// A control group that is held out of every flow. Results are reported as the experiment `global-holdout`.
         pub global_holdout: Option<GlobalHoldout> => "globalHoldout" = None,
         /// First day of the week.
         pub week_start: WeekStart => "weekStart" = WeekStart::Monday,
@@ -55,7 +55,7 @@ record! {
         pub outcomes: Vec<CustomOutcome> => "outcomes" = Vec::new(),
         /// Days for which evidence for learning is kept, today included, 1–800. Older evidence is deleted.
         pub evidence_days: u32 => "evidenceDays" = EVIDENCE_DAYS_DEFAULT,
-        /// Days whose evidence counts neither for learning nor in experiments, whoever gave it. Remove a range to count it again.
+        /// Date ranges whose evidence is excluded from learning and experiments. Remove a range to include it again.
         pub dropped_evidence: Vec<DayRange> => "droppedEvidence" = Vec::new(),
         /// Percentage of decisions that are traced without being requested, 0–100.
         pub trace_percent: TracePercent => "tracePercent" = TracePercent(0.0),
@@ -65,7 +65,7 @@ record! {
 record! {
     /// A control group across all flows.
     pub struct GlobalHoldout {
-        /// Share of customers who are held out, 0–100.
+        /// The percentage of customers who are held out, from 0 to 100.
         pub percent: f64 => "percent",
         /// Days in which outcomes count after an offer was first proposed or withheld, 1–365.
         pub window_days: u32 => "windowDays" = 30,
@@ -77,7 +77,7 @@ record! {
     pub struct DayRange {
         /// The first day, such as `2026-06-01`.
         pub from: Day => "from",
-        /// The last day.
+        /// The last day of the range.
         pub to: Day => "to",
     }
 }
@@ -85,10 +85,7 @@ record! {
 impl Field for Day {
     fn read(value: &Value, faults: &mut Faults) -> Option<Self> {
         let day = value.as_text().and_then(Day::parse);
-        if day.is_none() {
-            faults.add("must be a date from 1970-01-01 to 2149-06-06, such as 2026-06-01");
-        }
-        day
+        faults.require(day, "must be a date from 1970-01-01 to 2149-06-06, such as 2026-06-01")
     }
 
     fn write(&self) -> Value {
@@ -123,14 +120,8 @@ pub struct TracePercent(pub f64);
 
 impl Field for TracePercent {
     fn read(value: &Value, faults: &mut Faults) -> Option<Self> {
-        match f64::read(value, faults) {
-            Some(percent) if (0.0..=100.0).contains(&percent) => Some(TracePercent(percent)),
-            Some(_) => {
-                faults.add("must be from 0 to 100");
-                None
-            }
-            None => None,
-        }
+        let percent = f64::read(value, faults)?;
+        faults.require((0.0..=100.0).contains(&percent).then_some(TracePercent(percent)), "must be from 0 to 100")
     }
 
     fn write(&self) -> Value {
@@ -142,12 +133,7 @@ impl Field for TracePercent {
     }
 }
 
-impl Default for Settings {
-    fn default() -> Self {
-        Field::read(&Value::map::<&str>([]), &mut crate::fields::fault::Faults::new())
-            .expect("every member has a default")
-    }
-}
+default_is_empty!(Settings);
 
 record! {
     /// Sends requests on a channel (and placement) to a flow.

@@ -1,10 +1,9 @@
 //! The share of a cluster that one tenant may use (docs/reference/limits.md).
 
 use crate::fields::fault::Faults;
-use crate::fields::record::{Field, choice, record};
+use crate::fields::record::{choice, default_is_empty, record};
 use crate::limits::{DECISION_STEPS_MAX, NAMES_PER_TENANT, RETENTION_MS};
 use crate::time::{DAY_MS, SECOND_MS};
-use crate::value::Value;
 
 record! {
     /// The quotas of a tenant. Operators set them.
@@ -71,7 +70,7 @@ choice! {
         ProfileBytes => "profileBytes",
         /// Names of attributes, columns and segments.
         Names => "names",
-        /// Bytes of answers for retries.
+        /// Bytes of responses that are kept for retries of decisions.
         DecisionKeyBytes => "decisionKeyBytes",
         /// Idempotency keys of outcomes.
         OutcomeKeys => "outcomeKeys",
@@ -81,13 +80,13 @@ choice! {
         Erasures => "erasures",
         /// Profiles of site visitors.
         Visitors => "visitors",
-        /// Bytes of visitors.
+        /// Bytes of the profiles of site visitors.
         VisitorBytes => "visitorBytes",
         /// Visitors with opt-outs.
         VisitorOptOuts => "visitorOptOuts",
         /// Erased visitors.
         VisitorErasures => "visitorErasures",
-        /// Keys of outcomes that came without an API key.
+        /// Idempotency keys of outcomes that were reported without an API key.
         SiteOutcomeKeys => "siteOutcomeKeys",
     }
 }
@@ -116,7 +115,7 @@ impl ShardTable {
     }
 }
 
-/// The use of one table by one tenant.
+/// A tenant's current usage of one table, and the table's limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TableUse {
     /// The table's name in docs/reference/limits.md.
@@ -127,11 +126,7 @@ pub struct TableUse {
     pub limit: u64,
 }
 
-impl Default for Quotas {
-    fn default() -> Self {
-        Field::read(&Value::map::<&str>([]), &mut Faults::new()).expect("every member has a default")
-    }
-}
+default_is_empty!(Quotas);
 
 impl Quotas {
     /// Returns the quota of a table, for all shards together.
