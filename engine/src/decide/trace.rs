@@ -59,16 +59,8 @@ impl Contention {
     }
 }
 
-/// The versioned storage format of a trace, which later releases must be able to read.
-#[derive(Debug, Encode, Decode)]
-enum Stored {
-    /// A trace without learned statistics: every offer had propensity 0.5 and uplift 0.
-    V1(Recorded),
-    /// A trace with the tallies from which propensity and uplift were derived.
-    V2(Recorded, Tallies),
-    /// A trace with tallies and the reference rows that the decision read.
-    V3(Recorded, Tallies, Vec<(SchemaKey, ReferenceRow)>),
-}
+/// The first byte of an encoded trace. Users keep traces, so raise this number whenever the encoding changes.
+const VERSION: u8 = 2;
 
 /// The inputs and the result of one decision, from which it can be replayed.
 #[derive(Clone, Debug, PartialEq)]
@@ -284,14 +276,10 @@ impl Trace {
 
     /// Serializes the trace. O(profile + offers + strata that were read).
     pub fn encode(&self) -> Vec<u8> {
-        let recorded = self.recorded.clone();
         let tallies = self.tallies();
         let is_neutral = self.learned.is_neutral() && tallies.strata.is_empty() && tallies.receptions.is_empty();
-        codec::encode(&match (self.rows.is_empty(), is_neutral) {
-            (true, true) => Stored::V1(recorded),
-            (true, false) => Stored::V2(recorded, tallies),
-            (false, _) => Stored::V3(recorded, tallies, self.rows.clone()),
-        })
+        let tallies = if is_neutral { Tallies::default() } else { tallies };
+        codec::encode(&(VERSION, &self.recorded, tallies, &self.rows))
     }
 
     /// Returns the tallies on which the decision was based. Strata are numerous, so only those that it read are included.
@@ -314,13 +302,12 @@ impl Trace {
     /// Deserializes a trace.
     ///
     /// # Errors
-    /// The bytes are not a trace of a known version. The content is not validated, so the source must be trusted.
+    /// Fails if the bytes are corrupt or have another version. The content is not validated, so trust the source.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
-        let (recorded, tallies, rows) = match codec::decode("a trace", bytes)? {
-            Stored::V1(recorded) => (recorded, Tallies::default(), Vec::new()),
-            Stored::V2(recorded, tallies) => (recorded, tallies, Vec::new()),
-            Stored::V3(recorded, tallies, rows) => (recorded, tallies, rows),
+        let [VERSION, body @ ..] = bytes else {
+            return Err(DecodeError::new("a trace", format!("this build reads only version {VERSION}")));
         };
+        let (recorded, tallies, rows): (Recorded, Tallies, _) = codec::decode("a trace", body)?;
         let tau = tallies.strata.first().map_or(TauRead::None, |(place, _)| TauRead::Of(place.model));
         let mut learners: Vec<_> = tallies.receptions.iter().map(|(place, _)| place.model).collect();
         learners.dedup();
@@ -433,6 +420,12 @@ mod tests {
         Trace::new(subject, &request, read, &decision())
     }
 
+    /// Returns the encoded tallies and rows of a trace, in hexadecimal. The bytes before them must match [`trace`].
+    fn tail_of(bytes: &[u8]) -> String {
+        let head = codec::encode(&(VERSION, trace().recorded));
+        bytes.strip_prefix(&head[..]).unwrap().iter().map(|byte| format!("{byte:02x}")).collect()
+    }
+
     #[test]
     fn a_trace_keeps_its_bytes_and_names_only_what_the_profile_has() {
         let trace = trace();
@@ -442,19 +435,21 @@ mod tests {
         let hex: Vec<String> = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
         insta::assert_snapshot!(hex.concat());
         let mut unknown = bytes;
-        unknown[0] = 3;
-        assert!(Trace::decode(&unknown).is_err());
+        for version in [0, VERSION - 1, VERSION + 1] {
+            unknown[0] = version;
+            let refusal = Trace::decode(&unknown).unwrap_err().to_string();
+            assert_eq!(refusal, "cannot decode a trace: this build reads only version 2");
+        }
+        assert!(Trace::decode(&[]).is_err());
     }
 
     #[test]
     fn a_trace_has_the_reference_rows_that_were_read() {
         let row: ReferenceRow = Arc::from([Value::text("gold"), Value::Bool(true)]);
-        let (plain, trace) = (trace().encode(), trace_with(Tallies::default(), vec![(SchemaKey(3), row)]));
+        let trace = trace_with(Tallies::default(), vec![(SchemaKey(3), row)]);
         let bytes = trace.encode();
         assert_eq!(Trace::decode(&bytes).unwrap(), trace);
-        assert_eq!((bytes[0], &bytes[1..plain.len()]), (2, &plain[1..]), "the rest is what it was");
-        let tail: Vec<String> = bytes[plain.len()..].iter().map(|byte| format!("{byte:02x}")).collect();
-        assert_eq!(tail.concat(), "0000000000000103020304676f6c640101");
+        assert_eq!(tail_of(&bytes), "0000000000000103020304676f6c640101");
     }
 
     #[test]
@@ -470,10 +465,8 @@ mod tests {
         let bytes = trace.encode();
         let read = Trace::decode(&bytes).unwrap();
         assert_eq!((&read, read.learned.tallies()), (&trace, &tallies));
-        assert_eq!((bytes[0], &bytes[1..plain.len()]), (1, &plain[1..]), "the rest is what it was");
-        let tail: Vec<String> = bytes[plain.len()..].iter().map(|byte| format!("{byte:02x}")).collect();
-        assert_eq!(tail.concat(), "1e0301461e03010214010000");
-        // Too little to change any P is left out, and so is a byte for it.
+        assert_eq!(tail_of(&bytes), "1e0301461e0301021401000000");
+        // Too little to change any P is left out.
         let few = Tallies { all: tally(9, 9), ..Tallies::default() };
         assert_eq!(trace_of(few).encode(), plain);
     }
