@@ -110,7 +110,7 @@ fn expressions_yield_what_the_table_says() {
 fn every_function_is_in_the_table() {
     let rows = rows(include_str!("golden/expressions.tsv"));
     for function in expr::Function::ALL {
-        let call = format!("{}(", function.name());
+        let call = format!("{}(", function.as_str());
         assert!(rows.iter().any(|row| row[2].contains(&call)), "{call}) has no case");
     }
 }

@@ -237,7 +237,7 @@ impl Ast {
                 self.write(*otherwise, CONDITIONAL, out)?;
             }
             NodeKind::Call(function, arguments) => {
-                write!(out, "{}(", function.name())?;
+                write!(out, "{}(", function.as_str())?;
                 self.write_separated(arguments, out)?;
                 out.write_char(')')?;
             }

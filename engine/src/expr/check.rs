@@ -169,7 +169,7 @@ impl Checker<'_> {
 
     fn infer_call(&mut self, function: Function, arguments: &[NodeId]) -> Type {
         for (index, argument) in arguments.iter().enumerate() {
-            self.require(*argument, function.accepts(index), function.name());
+            self.require(*argument, function.accepts(index), function.as_str());
         }
         if let (Function::Contains, [whole, part]) = (function, arguments)
             && self.known(*whole) == Type::Text

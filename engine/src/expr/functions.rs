@@ -11,68 +11,70 @@ use super::formatting;
 use super::limits::TEXT_BYTES_MAX;
 use super::numbers;
 use crate::calendar::{Calendar, IsoDate};
+use crate::fields::record::choice;
 use crate::time::{DAY_MS, Timestamp};
 use crate::value::Value;
 
-/// A function that expressions can call.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Function {
-    /// `min(a, …)`: the smallest number.
-    Min,
-    /// `max(a, …)`: the largest number.
-    Max,
-    /// `round(x[, digits])`: rounds half away from zero.
-    Round,
-    /// `floor(x)`: rounds down to an integer.
-    Floor,
-    /// `ceil(x)`: rounds up to an integer.
-    Ceil,
-    /// `abs(x)`: the absolute value.
-    Abs,
-    /// `coalesce(a, …)`: the first argument that is not null.
-    Coalesce,
-    /// `concat(a, …)`: joins strings, numbers and booleans into one string, and skips nulls.
-    Concat,
-    /// `lower(text)`: the text in lower case.
-    Lower,
-    /// `upper(text)`: the text in upper case.
-    Upper,
-    /// `contains(text, part)` or `contains(list, item)`: tests for a substring or a list member.
-    Contains,
-    /// `startsWith(text, prefix)`: true if the text begins with the prefix.
-    StartsWith,
-    /// `endsWith(text, suffix)`: true if the text ends with the suffix.
-    EndsWith,
-    /// `size(x)`: the number of characters in a text, or of items in a list.
-    Size,
-    /// `isNull(x)`: true if the value is null.
-    IsNull,
-    /// `exists(x)`: true if the value is not null.
-    Exists,
-    /// `daysSince(date)`: whole days from the date to now.
-    DaysSince,
-    /// `pow(base, exponent)`: the base raised to the exponent.
-    Pow,
-    /// `ln(x)`: the natural logarithm.
-    Ln,
-    /// `exp(x)`: e raised to the power x.
-    Exp,
-    /// `trim(text)`: the text without leading and trailing white space.
-    Trim,
-    /// `titleCase(text)`: `ANN-MARIE o'neil` gives `Ann-Marie O'Neil`.
-    TitleCase,
-    /// `urlEncode(x)`: percent-encoded, for a path segment or a query value.
-    UrlEncode,
-    /// `formatNumber(x, decimals[, locale])`: `formatNumber(1234.5, 2, "de")` gives `1.234,50`.
-    FormatNumber,
-    /// `today()`: the date in the tenant's zone.
-    Today,
-    /// `day(date)`: the day of the month, 1 to 31.
-    Day,
-    /// `month(date)`: the month, 1 to 12.
-    Month,
-    /// `year(date)`: the year of the date.
-    Year,
+choice! {
+    /// A function that expressions can call.
+    pub enum Function {
+        /// `min(a, …)`: the smallest number.
+        Min => "min",
+        /// `max(a, …)`: the largest number.
+        Max => "max",
+        /// `round(x[, digits])`: rounds half away from zero.
+        Round => "round",
+        /// `floor(x)`: rounds down to an integer.
+        Floor => "floor",
+        /// `ceil(x)`: rounds up to an integer.
+        Ceil => "ceil",
+        /// `abs(x)`: the absolute value.
+        Abs => "abs",
+        /// `coalesce(a, …)`: the first argument that is not null.
+        Coalesce => "coalesce",
+        /// `concat(a, …)`: joins strings, numbers and booleans into one string, and skips nulls.
+        Concat => "concat",
+        /// `lower(text)`: the text in lower case.
+        Lower => "lower",
+        /// `upper(text)`: the text in upper case.
+        Upper => "upper",
+        /// `contains(text, part)` or `contains(list, item)`: tests for a substring or a list member.
+        Contains => "contains",
+        /// `startsWith(text, prefix)`: true if the text begins with the prefix.
+        StartsWith => "startsWith",
+        /// `endsWith(text, suffix)`: true if the text ends with the suffix.
+        EndsWith => "endsWith",
+        /// `size(x)`: the number of characters in a text, or of items in a list.
+        Size => "size",
+        /// `isNull(x)`: true if the value is null.
+        IsNull => "isNull",
+        /// `exists(x)`: true if the value is not null.
+        Exists => "exists",
+        /// `daysSince(date)`: whole days from the date to now.
+        DaysSince => "daysSince",
+        /// `pow(base, exponent)`: the base raised to the exponent.
+        Pow => "pow",
+        /// `ln(x)`: the natural logarithm.
+        Ln => "ln",
+        /// `exp(x)`: e raised to the power x.
+        Exp => "exp",
+        /// `trim(text)`: the text without leading and trailing white space.
+        Trim => "trim",
+        /// `titleCase(text)`: `ANN-MARIE o'neil` gives `Ann-Marie O'Neil`.
+        TitleCase => "titleCase",
+        /// `urlEncode(x)`: percent-encoded, for a path segment or a query value.
+        UrlEncode => "urlEncode",
+        /// `formatNumber(x, decimals[, locale])`: `formatNumber(1234.5, 2, "de")` gives `1.234,50`.
+        FormatNumber => "formatNumber",
+        /// `today()`: the date in the tenant's zone.
+        Today => "today",
+        /// `day(date)`: the day of the month, 1 to 31.
+        Day => "day",
+        /// `month(date)`: the month, 1 to 12.
+        Month => "month",
+        /// `year(date)`: the year of the date.
+        Year => "year",
+    }
 }
 
 /// The types that one argument accepts.
@@ -85,166 +87,44 @@ const SCALAR: Accepts = &[Type::Text, Type::Number, Type::Bool];
 const SIZED: Accepts = &[Type::Text, Type::List];
 
 impl Function {
-    /// All functions of the expression language.
-    pub const ALL: [Function; 28] = [
-        Function::Min,
-        Function::Max,
-        Function::Round,
-        Function::Floor,
-        Function::Ceil,
-        Function::Abs,
-        Function::Coalesce,
-        Function::Concat,
-        Function::Lower,
-        Function::Upper,
-        Function::Contains,
-        Function::StartsWith,
-        Function::EndsWith,
-        Function::Size,
-        Function::IsNull,
-        Function::Exists,
-        Function::DaysSince,
-        Function::Pow,
-        Function::Ln,
-        Function::Exp,
-        Function::Trim,
-        Function::TitleCase,
-        Function::UrlEncode,
-        Function::FormatNumber,
-        Function::Today,
-        Function::Day,
-        Function::Month,
-        Function::Year,
-    ];
-
-    /// Returns the function called `name`, if there is one.
-    pub fn named(name: &str) -> Option<Self> {
-        Function::ALL.into_iter().find(|function| function.name() == name)
-    }
-
-    /// Returns the function's name in source text.
-    pub fn name(self) -> &'static str {
+    /// Returns the allowed number of arguments, the types that they accept, and the type of the result.
+    /// The last entry of the accepted types also applies to all further arguments.
+    fn signature(self) -> (RangeInclusive<usize>, &'static [Accepts], Option<Type>) {
         match self {
-            Function::Min => "min",
-            Function::Max => "max",
-            Function::Round => "round",
-            Function::Floor => "floor",
-            Function::Ceil => "ceil",
-            Function::Abs => "abs",
-            Function::Coalesce => "coalesce",
-            Function::Concat => "concat",
-            Function::Lower => "lower",
-            Function::Upper => "upper",
-            Function::Contains => "contains",
-            Function::StartsWith => "startsWith",
-            Function::EndsWith => "endsWith",
-            Function::Size => "size",
-            Function::IsNull => "isNull",
-            Function::Exists => "exists",
-            Function::DaysSince => "daysSince",
-            Function::Pow => "pow",
-            Function::Ln => "ln",
-            Function::Exp => "exp",
-            Function::Trim => "trim",
-            Function::TitleCase => "titleCase",
-            Function::UrlEncode => "urlEncode",
-            Function::FormatNumber => "formatNumber",
-            Function::Today => "today",
-            Function::Day => "day",
-            Function::Month => "month",
-            Function::Year => "year",
+            Self::Min | Self::Max => (1..=usize::MAX, &[NUMBER], Some(Type::Number)),
+            Self::Round => (1..=2, &[NUMBER], Some(Type::Number)),
+            Self::Floor | Self::Ceil | Self::Abs | Self::Ln | Self::Exp => (1..=1, &[NUMBER], Some(Type::Number)),
+            Self::Pow => (2..=2, &[NUMBER], Some(Type::Number)),
+            Self::Coalesce => (1..=usize::MAX, &[ANYTHING], None),
+            Self::Concat => (1..=usize::MAX, &[SCALAR], Some(Type::Text)),
+            Self::Lower | Self::Upper | Self::Trim | Self::TitleCase => (1..=1, &[TEXT], Some(Type::Text)),
+            Self::Contains => (2..=2, &[SIZED, ANYTHING], Some(Type::Bool)),
+            Self::StartsWith | Self::EndsWith => (2..=2, &[TEXT], Some(Type::Bool)),
+            Self::Size => (1..=1, &[SIZED], Some(Type::Number)),
+            Self::IsNull | Self::Exists => (1..=1, &[ANYTHING], Some(Type::Bool)),
+            Self::DaysSince | Self::Day | Self::Month | Self::Year => (1..=1, &[TEXT], Some(Type::Number)),
+            Self::UrlEncode => (1..=1, &[SCALAR], Some(Type::Text)),
+            Self::FormatNumber => (2..=3, &[NUMBER, NUMBER, TEXT], Some(Type::Text)),
+            Self::Today => (0..=0, &[ANYTHING], Some(Type::Text)),
         }
     }
 
     /// Returns the allowed number of arguments.
     pub fn arity(self) -> RangeInclusive<usize> {
-        match self {
-            Function::Min | Function::Max | Function::Coalesce | Function::Concat => 1..=usize::MAX,
-            Function::Round => 1..=2,
-            Function::Contains | Function::StartsWith | Function::EndsWith | Function::Pow => 2..=2,
-            Function::Floor
-            | Function::Ceil
-            | Function::Abs
-            | Function::Lower
-            | Function::Upper
-            | Function::Size
-            | Function::IsNull
-            | Function::Exists
-            | Function::DaysSince
-            | Function::Ln
-            | Function::Exp
-            | Function::Trim
-            | Function::TitleCase
-            | Function::Day
-            | Function::Month
-            | Function::Year
-            | Function::UrlEncode => 1..=1,
-            Function::Today => 0..=0,
-            Function::FormatNumber => 2..=3,
-        }
+        let (arity, _, _) = self.signature();
+        arity
     }
 
     /// Returns the types that argument `index` accepts. Null is always accepted.
     pub(super) fn accepts(self, index: usize) -> Accepts {
-        match self {
-            Function::Min
-            | Function::Max
-            | Function::Round
-            | Function::Floor
-            | Function::Ceil
-            | Function::Abs
-            | Function::Pow
-            | Function::Ln
-            | Function::Exp => NUMBER,
-            Function::FormatNumber if index < 2 => NUMBER,
-            Function::Lower
-            | Function::Upper
-            | Function::StartsWith
-            | Function::EndsWith
-            | Function::DaysSince
-            | Function::Trim
-            | Function::TitleCase
-            | Function::Day
-            | Function::Month
-            | Function::Year
-            | Function::FormatNumber => TEXT,
-            Function::Concat | Function::UrlEncode => SCALAR,
-            Function::Size => SIZED,
-            Function::Contains if index == 0 => SIZED,
-            Function::Contains | Function::Coalesce | Function::IsNull | Function::Exists | Function::Today => ANYTHING,
-        }
+        let (_, arguments, _) = self.signature();
+        arguments[index.min(arguments.len() - 1)]
     }
 
-    /// Returns the type of the result, which may also be null. Returns `None` for coalesce, whose result has the type of its arguments.
+    /// Returns the type of the result, which may also be null. `None` for `coalesce`, which has its arguments' type.
     pub(super) fn yields(self) -> Option<Type> {
-        Some(match self {
-            Function::Min
-            | Function::Max
-            | Function::Round
-            | Function::Floor
-            | Function::Ceil
-            | Function::Abs
-            | Function::Size
-            | Function::DaysSince
-            | Function::Pow
-            | Function::Ln
-            | Function::Exp
-            | Function::Day
-            | Function::Month
-            | Function::Year => Type::Number,
-            Function::Concat
-            | Function::Lower
-            | Function::Upper
-            | Function::Trim
-            | Function::TitleCase
-            | Function::UrlEncode
-            | Function::FormatNumber
-            | Function::Today => Type::Text,
-            Function::Contains | Function::StartsWith | Function::EndsWith | Function::IsNull | Function::Exists => {
-                Type::Bool
-            }
-            Function::Coalesce => return None,
-        })
+        let (_, _, result) = self.signature();
+        result
     }
 
     /// Returns true if the function reads the time of the decision, so that equal arguments may give different results.

@@ -163,7 +163,7 @@ impl<'t, 's> Parser<'t, 's> {
 
     /// Parses the rest of a function call, after its opening parenthesis.
     fn call(&mut self, name: &str, position: Position) -> Parsed {
-        let Some(function) = Function::named(name) else {
+        let Some(function) = Function::parse(name) else {
             return Err(SyntaxError::at(position, format!("unknown function {name}")));
         };
         self.nested(position, |parser| {

@@ -27,11 +27,11 @@ const OPERATIONS: [&str; 5] = ["x + 1", "x * 2", "!x", "x && true", "x ? 1 : 2"]
 #[tokio::test]
 async fn the_reference_shows_what_every_function_gives() {
     let shop = Shop::open().await;
-    let calls = Function::ALL.map(|function| {
-        let start = format!("{}(", function.name());
+    let calls = Function::ALL.iter().map(|function| {
+        let start = format!("{}(", function.as_str());
         CALLS.iter().find(|call| call.starts_with(&start)).map_or(format!("{start}x)"), ToString::to_string)
     });
-    let calls = [calls.into(), row(&OPERATIONS)].concat();
+    let calls = [calls.collect(), row(&OPERATIONS)].concat();
     let set = calls.iter().enumerate().map(|(place, call)| {
         let (function, rest) = call.split_at(call.find('(').unwrap_or(0));
         (format!("p{place}"), format!("{function}{}", rest.replace('x', "customer.x")))

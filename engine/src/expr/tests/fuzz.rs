@@ -193,8 +193,8 @@ fn write_expression(choices: &mut Choices<'_>, out: &mut String, depth: usize) {
             out.push(']');
         }
         _ => {
-            let function = *choices.pick(&Function::ALL);
-            out.push_str(function.name());
+            let function = *choices.pick(Function::ALL);
+            out.push_str(function.as_str());
             out.push('(');
             let arity = function.arity();
             let most = (*arity.end()).min(*arity.start() + 3);

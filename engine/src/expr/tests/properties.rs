@@ -118,7 +118,7 @@ fn sources() -> impl Strategy<Value = String> {
                 let arity = function.arity();
                 let count = arguments.len().clamp(*arity.start(), *arity.end());
                 arguments.resize(count, "null".to_owned());
-                format!("{}({})", function.name(), arguments.join(","))
+                format!("{}({})", function.as_str(), arguments.join(","))
             }),
         ]
     })
