@@ -123,12 +123,13 @@ fn faults_are_found_where_the_table_says() {
         let (given, source) = (Given::read(&group[0][0]), group[0][1].replace("\\n", "\n"));
         let types = given.types();
         let found: Vec<String> = match expr::parse(&source) {
-            Err(error) => vec![format!("{}:{} {}", error.line, error.column, error.message)],
+            Err(error) => vec![format!("{}:{} {}", error.position.line, error.position.column, error.message)],
             Ok(ast) => match expr::check(&ast, &|name| types.get(&name.to_string()).copied().unwrap_or(Type::Any)) {
                 Ok(known) => vec![format!("accepted as {known}")],
-                Err(errors) => {
-                    errors.iter().map(|error| format!("{}:{} {}", error.line, error.column, error.message)).collect()
-                }
+                Err(errors) => errors
+                    .iter()
+                    .map(|error| format!("{}:{} {}", error.position.line, error.position.column, error.message))
+                    .collect(),
             },
         };
         let as_expected = found.len() == group.len()

@@ -23,6 +23,22 @@ impl fmt::Display for Position {
     }
 }
 
+/// A syntax error or a type error in an expression's source text.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{position}: {message}")]
+pub struct SourceError {
+    /// The position at which the error begins.
+    pub position: Position,
+    /// Description of the error, as a lower-case sentence without a full stop.
+    pub message: String,
+}
+
+impl SourceError {
+    pub(super) fn at(position: Position, message: impl Into<String>) -> Self {
+        SourceError { position, message: message.into() }
+    }
+}
+
 /// Index of a node in its tree.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct NodeId(u16);

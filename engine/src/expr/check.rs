@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use super::ast::{Ast, BinaryOperator, Node, NodeId, NodeKind, Position, UnaryOperator};
+use super::ast::{Ast, BinaryOperator, Node, NodeId, NodeKind, Position, SourceError, UnaryOperator};
 use super::formatting;
 use super::functions::Function;
 use super::names::Name;
@@ -66,23 +66,11 @@ impl fmt::Display for Type {
     }
 }
 
-/// An operation whose operands have types that it never accepts.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("line {line}, column {column}: {message}")]
-pub struct TypeError {
-    /// The line of the error, starting at 1.
-    pub line: u32,
-    /// The column of the error in characters, starting at 1.
-    pub column: u32,
-    /// Description of the error, as a lower-case sentence without a full stop.
-    pub message: String,
-}
-
 /// Returns the type of `ast`, given the types of its names. Takes linear time.
 ///
 /// # Errors
 /// Lists every operation that could only yield null, in source order.
-pub fn check(ast: &Ast, types: &dyn Fn(&Name) -> Type) -> Result<Type, Vec<TypeError>> {
+pub fn check(ast: &Ast, types: &dyn Fn(&Name) -> Type) -> Result<Type, Vec<SourceError>> {
     let mut checker = Checker { ast, known: Vec::with_capacity(ast.nodes().len()), errors: Vec::new() };
     for node in ast.nodes() {
         let found = checker.infer(node, types);
@@ -95,7 +83,7 @@ struct Checker<'a> {
     ast: &'a Ast,
     /// The types of the nodes checked so far, children before their parents.
     known: Vec<Type>,
-    errors: Vec<TypeError>,
+    errors: Vec<SourceError>,
 }
 
 impl Checker<'_> {
@@ -223,7 +211,7 @@ impl Checker<'_> {
     }
 
     fn note(&mut self, position: Position, message: String) {
-        self.errors.push(TypeError { line: position.line, column: position.column, message });
+        self.errors.push(SourceError::at(position, message));
     }
 }
 

@@ -2,8 +2,7 @@
 
 use unicode_ident::{is_xid_continue, is_xid_start};
 
-use super::ast::Position;
-use super::parser::SyntaxError;
+use super::ast::{BinaryOperator, Position, SourceError};
 
 /// A token of the expression language.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -14,10 +13,11 @@ pub(super) enum Token<'s> {
     Text(&'s str),
     /// A dotted name. Parts after the first may start with a digit.
     Name(&'s str),
+    /// A binary operator. Before an operand, the parser reads `-` as negation.
+    Binary(BinaryOperator),
     True,
     False,
     Null,
-    In,
     ParenOpen,
     ParenClose,
     BracketOpen,
@@ -25,30 +25,17 @@ pub(super) enum Token<'s> {
     Comma,
     Question,
     Colon,
-    Or,
-    And,
     Not,
-    Equal,
-    NotEqual,
-    Less,
-    LessOrEqual,
-    Greater,
-    GreaterOrEqual,
-    Plus,
-    Minus,
-    Star,
-    Slash,
-    Percent,
 }
 
 /// Operators and punctuation. The longer ones come first, so that `<=` is not read as `<`.
 const SYMBOLS: [(&str, Token<'static>); 21] = [
-    ("||", Token::Or),
-    ("&&", Token::And),
-    ("==", Token::Equal),
-    ("!=", Token::NotEqual),
-    ("<=", Token::LessOrEqual),
-    (">=", Token::GreaterOrEqual),
+    ("||", Token::Binary(BinaryOperator::Or)),
+    ("&&", Token::Binary(BinaryOperator::And)),
+    ("==", Token::Binary(BinaryOperator::Equal)),
+    ("!=", Token::Binary(BinaryOperator::NotEqual)),
+    ("<=", Token::Binary(BinaryOperator::LessOrEqual)),
+    (">=", Token::Binary(BinaryOperator::GreaterOrEqual)),
     ("(", Token::ParenOpen),
     (")", Token::ParenClose),
     ("[", Token::BracketOpen),
@@ -57,13 +44,13 @@ const SYMBOLS: [(&str, Token<'static>); 21] = [
     ("?", Token::Question),
     (":", Token::Colon),
     ("!", Token::Not),
-    ("<", Token::Less),
-    (">", Token::Greater),
-    ("+", Token::Plus),
-    ("-", Token::Minus),
-    ("*", Token::Star),
-    ("/", Token::Slash),
-    ("%", Token::Percent),
+    ("<", Token::Binary(BinaryOperator::Less)),
+    (">", Token::Binary(BinaryOperator::Greater)),
+    ("+", Token::Binary(BinaryOperator::Add)),
+    ("-", Token::Binary(BinaryOperator::Subtract)),
+    ("*", Token::Binary(BinaryOperator::Multiply)),
+    ("/", Token::Binary(BinaryOperator::Divide)),
+    ("%", Token::Binary(BinaryOperator::Remainder)),
 ];
 
 /// A token with its source text and position.
@@ -75,13 +62,13 @@ pub(super) struct Lexeme<'s> {
 }
 
 /// Returns all tokens of `source`, and the position after the last character.
-pub(super) fn tokenize(source: &str) -> Result<(Vec<Lexeme<'_>>, Position), SyntaxError> {
+pub(super) fn tokenize(source: &str) -> Result<(Vec<Lexeme<'_>>, Position), SourceError> {
     let mut rest = source.trim_ascii_start();
     let mut lexemes = Vec::new();
     let mut cursor = Cursor { offset: 0, position: Position { line: 1, column: 1 } };
     while !rest.is_empty() {
         let position = cursor.advance(source, source.len() - rest.len());
-        let (text, token) = first_token(rest).ok_or_else(|| SyntaxError::at(position, explain(rest)))?;
+        let (text, token) = first_token(rest).ok_or_else(|| SourceError::at(position, explain(rest)))?;
         lexemes.push(Lexeme { token, text, position });
         rest = rest[text.len()..].trim_ascii_start();
     }
@@ -104,7 +91,7 @@ fn word(text: &str) -> Token<'_> {
         "true" => Token::True,
         "false" => Token::False,
         "null" => Token::Null,
-        "in" => Token::In,
+        "in" => Token::Binary(BinaryOperator::In),
         _ => Token::Name(text),
     }
 }

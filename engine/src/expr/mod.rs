@@ -25,8 +25,8 @@ mod pattern;
 #[cfg(test)]
 mod tests;
 
-pub use ast::{Ast, BinaryOperator, Node, NodeId, NodeKind, Position, UnaryOperator};
-pub use check::{Type, TypeError, check};
+pub use ast::{Ast, BinaryOperator, Node, NodeId, NodeKind, Position, SourceError, UnaryOperator};
+pub use check::{Type, check};
 pub use compile::{Program, Resolver, Source, compile};
 pub use condition::Condition;
 pub use eval::Environment;
@@ -35,5 +35,5 @@ pub(crate) use lexer::skip_string;
 pub use meter::{Meter, Spender};
 pub use names::{Name, Namespace};
 pub use numbers::readable;
-pub use parser::{SyntaxError, parse};
+pub use parser::parse;
 pub use pattern::Pattern;

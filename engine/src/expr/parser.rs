@@ -4,39 +4,21 @@
 use std::ops::RangeInclusive;
 use std::str::Chars;
 
-use super::ast::{Ast, BinaryOperator, LOOSEST, Node, NodeId, NodeKind, Position, UnaryOperator};
+use super::ast::{Ast, BinaryOperator, LOOSEST, Node, NodeId, NodeKind, Position, SourceError, UnaryOperator};
 use super::functions::Function;
 use super::lexer::{Lexeme, Token, tokenize};
 use super::limits::{DEPTH_MAX, NODES_MAX, SOURCE_BYTES_MAX, TEXT_BYTES_MAX};
 use super::names::Name;
 use crate::value::Value;
 
-/// The reason why a text is not an expression.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("line {line}, column {column}: {message}")]
-pub struct SyntaxError {
-    /// The line of the first invalid character, starting at 1.
-    pub line: u32,
-    /// The column of the first invalid character, starting at 1.
-    pub column: u32,
-    /// Description of the error, as a lower-case sentence without a full stop.
-    pub message: String,
-}
-
-impl SyntaxError {
-    pub(super) fn at(position: Position, message: impl Into<String>) -> Self {
-        SyntaxError { line: position.line, column: position.column, message: message.into() }
-    }
-}
-
 /// Parses one expression, in time and space linear in the source.
 ///
 /// # Errors
 /// Returns the first error: bad syntax, an exceeded [limit](super::limits), an unknown function, or a call with the
 /// wrong number of arguments.
-pub fn parse(source: &str) -> Result<Ast, SyntaxError> {
+pub fn parse(source: &str) -> Result<Ast, SourceError> {
     if source.len() > SOURCE_BYTES_MAX {
-        return Err(SyntaxError::at(START, format!("longer than {SOURCE_BYTES_MAX} bytes")));
+        return Err(SourceError::at(START, format!("longer than {SOURCE_BYTES_MAX} bytes")));
     }
     let (lexemes, end) = tokenize(source)?;
     let mut parser = Parser { lexemes: &lexemes, end, nodes: Vec::new(), depth: 0 };
@@ -49,7 +31,7 @@ pub fn parse(source: &str) -> Result<Ast, SyntaxError> {
 
 const START: Position = Position { line: 1, column: 1 };
 
-type Parsed<T = NodeId> = Result<T, SyntaxError>;
+type Parsed<T = NodeId> = Result<T, SourceError>;
 
 struct Parser<'t, 's> {
     /// The lexemes that remain to be read.
@@ -77,29 +59,28 @@ impl<'t, 's> Parser<'t, 's> {
     /// Parses operands joined by operators whose precedence is at least `least`.
     fn operation(&mut self, least: u8) -> Parsed {
         let mut left = self.operand()?;
-        while let Some(lexeme) = self.lexemes.first() {
-            let Some(operator) = binary_operator(lexeme.token).filter(|found| found.precedence() >= least) else {
-                break;
-            };
+        while let Some(&Lexeme { token: Token::Binary(operator), position, .. }) = self.lexemes.first()
+            && operator.precedence() >= least
+        {
             self.advance();
             let right = self.operation(operator.precedence() + 1)?;
-            left = self.push(NodeKind::Binary(operator, left, right), lexeme.position)?;
+            left = self.push(NodeKind::Binary(operator, left, right), position)?;
         }
         Ok(left)
     }
 
     fn operand(&mut self) -> Parsed {
         let Some(lexeme) = self.advance() else {
-            return Err(SyntaxError::at(self.end, "the expression ends where a value should follow"));
+            return Err(SourceError::at(self.end, "the expression ends where a value should follow"));
         };
         let position = lexeme.position;
         match lexeme.token {
             Token::Number(digits) => match digits.parse::<f64>() {
                 Ok(number) if number.is_finite() => self.push(NodeKind::Literal(Value::Number(number)), position),
-                Ok(_) | Err(_) => Err(SyntaxError::at(position, "the number is too large")),
+                Ok(_) | Err(_) => Err(SourceError::at(position, "the number is too large")),
             },
             Token::Text(quoted) => {
-                let text = unescape(quoted).map_err(|message| SyntaxError::at(position, message))?;
+                let text = unescape(quoted).map_err(|message| SourceError::at(position, message))?;
                 self.push(NodeKind::Literal(Value::text(text)), position)
             }
             Token::True => self.push(NodeKind::Literal(Value::Bool(true)), position),
@@ -110,7 +91,7 @@ impl<'t, 's> Parser<'t, 's> {
                 Some(_) => self.call(name, position),
             },
             Token::Not => self.unary(UnaryOperator::Not, position),
-            Token::Minus => self.unary(UnaryOperator::Negate, position),
+            Token::Binary(BinaryOperator::Subtract) => self.unary(UnaryOperator::Negate, position),
             Token::ParenOpen => self.nested(position, |parser| {
                 let inner = parser.expression()?;
                 parser.expect(Token::ParenClose, "')'")?;
@@ -120,24 +101,7 @@ impl<'t, 's> Parser<'t, 's> {
                 let items = parser.separated(Token::BracketClose, "',' or ']'")?;
                 parser.push(NodeKind::List(items), position)
             }),
-            Token::In
-            | Token::ParenClose
-            | Token::BracketClose
-            | Token::Comma
-            | Token::Question
-            | Token::Colon
-            | Token::Or
-            | Token::And
-            | Token::Equal
-            | Token::NotEqual
-            | Token::Less
-            | Token::LessOrEqual
-            | Token::Greater
-            | Token::GreaterOrEqual
-            | Token::Plus
-            | Token::Star
-            | Token::Slash
-            | Token::Percent => Err(unexpected(lexeme)),
+            _ => Err(unexpected(lexeme)),
         }
     }
 
@@ -147,9 +111,9 @@ impl<'t, 's> Parser<'t, 's> {
             return self.push(NodeKind::Name(Name::split(start)), position);
         };
         let Some(Token::Text(quoted)) = self.advance().map(|lexeme| lexeme.token) else {
-            return Err(SyntaxError::at(bracket.position, "expected a name in quotes after '['"));
+            return Err(SourceError::at(bracket.position, "expected a name in quotes after '['"));
         };
-        let last = unescape(quoted).map_err(|message| SyntaxError::at(bracket.position, message))?;
+        let last = unescape(quoted).map_err(|message| SourceError::at(bracket.position, message))?;
         self.expect(Token::BracketClose, "']'")?;
         self.push(NodeKind::Name(Name::split(&format!("{start}.{last}"))), position)
     }
@@ -164,14 +128,14 @@ impl<'t, 's> Parser<'t, 's> {
     /// Parses the rest of a function call, after its opening parenthesis.
     fn call(&mut self, name: &str, position: Position) -> Parsed {
         let Some(function) = Function::parse(name) else {
-            return Err(SyntaxError::at(position, format!("unknown function {name}")));
+            return Err(SourceError::at(position, format!("unknown function {name}")));
         };
         self.nested(position, |parser| {
             let arguments = parser.separated(Token::ParenClose, "',' or ')'")?;
             let arity = function.arity();
             if !arity.contains(&arguments.len()) {
                 let message = format!("{name} takes {}, not {}", describe(&arity), arguments.len());
-                return Err(SyntaxError::at(position, message));
+                return Err(SourceError::at(position, message));
             }
             parser.push(NodeKind::Call(function, arguments), position)
         })
@@ -194,7 +158,7 @@ impl<'t, 's> Parser<'t, 's> {
 
     fn nested<T>(&mut self, position: Position, inner: impl FnOnce(&mut Self) -> Parsed<T>) -> Parsed<T> {
         if self.depth == DEPTH_MAX {
-            return Err(SyntaxError::at(position, format!("nested more than {DEPTH_MAX} deep")));
+            return Err(SourceError::at(position, format!("nested more than {DEPTH_MAX} deep")));
         }
         self.depth += 1;
         let parsed = inner(self);
@@ -204,7 +168,7 @@ impl<'t, 's> Parser<'t, 's> {
 
     fn push(&mut self, kind: NodeKind, position: Position) -> Parsed {
         if self.nodes.len() == NODES_MAX {
-            return Err(SyntaxError::at(position, format!("more than {NODES_MAX} values and operations")));
+            return Err(SourceError::at(position, format!("more than {NODES_MAX} values and operations")));
         }
         self.nodes.push(Node { kind, position });
         Ok(NodeId::new(self.nodes.len() - 1))
@@ -228,48 +192,15 @@ impl<'t, 's> Parser<'t, 's> {
             }
             Some(lexeme) => {
                 let message = format!("expected {expected}, not '{}'", lexeme.text);
-                Err(SyntaxError::at(lexeme.position, message))
+                Err(SourceError::at(lexeme.position, message))
             }
-            None => Err(SyntaxError::at(self.end, format!("the expression ends where {expected} should follow"))),
+            None => Err(SourceError::at(self.end, format!("the expression ends where {expected} should follow"))),
         }
     }
 }
 
-fn binary_operator(token: Token<'_>) -> Option<BinaryOperator> {
-    Some(match token {
-        Token::Or => BinaryOperator::Or,
-        Token::And => BinaryOperator::And,
-        Token::Equal => BinaryOperator::Equal,
-        Token::NotEqual => BinaryOperator::NotEqual,
-        Token::Less => BinaryOperator::Less,
-        Token::LessOrEqual => BinaryOperator::LessOrEqual,
-        Token::Greater => BinaryOperator::Greater,
-        Token::GreaterOrEqual => BinaryOperator::GreaterOrEqual,
-        Token::In => BinaryOperator::In,
-        Token::Plus => BinaryOperator::Add,
-        Token::Minus => BinaryOperator::Subtract,
-        Token::Star => BinaryOperator::Multiply,
-        Token::Slash => BinaryOperator::Divide,
-        Token::Percent => BinaryOperator::Remainder,
-        Token::Number(_)
-        | Token::Text(_)
-        | Token::Name(_)
-        | Token::True
-        | Token::False
-        | Token::Null
-        | Token::ParenOpen
-        | Token::ParenClose
-        | Token::BracketOpen
-        | Token::BracketClose
-        | Token::Comma
-        | Token::Question
-        | Token::Colon
-        | Token::Not => return None,
-    })
-}
-
-fn unexpected(lexeme: &Lexeme<'_>) -> SyntaxError {
-    SyntaxError::at(lexeme.position, format!("unexpected '{}'", lexeme.text))
+fn unexpected(lexeme: &Lexeme<'_>) -> SourceError {
+    SourceError::at(lexeme.position, format!("unexpected '{}'", lexeme.text))
 }
 
 fn describe(arity: &RangeInclusive<usize>) -> String {

@@ -88,8 +88,9 @@ fn examine(source: &str, variables: &Variables) {
     let ast = match parse(source) {
         Ok(ast) => ast,
         Err(error) => {
-            let line = source.split('\n').nth(error.line as usize - 1).expect("a fault lies in a line of the source");
-            assert!((1..=line.chars().count() + 1).contains(&(error.column as usize)), "{error}");
+            let line =
+                source.split('\n').nth(error.position.line as usize - 1).expect("a fault lies in a line of the source");
+            assert!((1..=line.chars().count() + 1).contains(&(error.position.column as usize)), "{error}");
             return;
         }
     };

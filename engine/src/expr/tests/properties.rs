@@ -148,8 +148,8 @@ proptest! {
     fn faults_lie_inside_the_source(source in "[a-c(+'\\n é1]{0,40}") {
         if let Err(error) = parse(&source) {
             let lines: Vec<&str> = source.split('\n').collect();
-            let line = lines[error.line as usize - 1];
-            prop_assert!((1..=line.chars().count() + 1).contains(&(error.column as usize)), "{}", error);
+            let line = lines[error.position.line as usize - 1];
+            prop_assert!((1..=line.chars().count() + 1).contains(&(error.position.column as usize)), "{}", error);
         }
     }
 
