@@ -261,11 +261,7 @@ impl DecisionContext<'_> {
                 Ok(index) => u64::from(seen[index].times),
                 Err(_) => 0,
             },
-            Counted::All
-            | Counted::Creative(_)
-            | Counted::Category(_)
-            | Counted::Channel(_)
-            | Counted::Placement(_) => *past,
+            _ => *past,
         };
         !complete || most + choices >= limit.most
     }
@@ -357,15 +353,8 @@ pub(crate) fn recent_history(snapshot: &Snapshot, profile: Option<&Profile>) -> 
         complete = profile.is_history_whole();
         let held = interactions.policy_holds.iter().map(|hold| hold.counted);
         for counted in held.chain(interactions.older.iter().map(|(counted, _)| *counted)) {
-            match counted {
-                Counted::Offer(offer) => {
-                    seen.push(Seen { offer, offer_index: None, last: None, category: None, times: 0 });
-                }
-                Counted::All
-                | Counted::Creative(_)
-                | Counted::Category(_)
-                | Counted::Channel(_)
-                | Counted::Placement(_) => {}
+            if let Counted::Offer(offer) = counted {
+                seen.push(Seen { offer, offer_index: None, last: None, category: None, times: 0 });
             }
         }
     }

@@ -221,9 +221,7 @@ impl Ast {
         let binds = match kind {
             NodeKind::Conditional(..) => CONDITIONAL,
             NodeKind::Binary(operator, ..) => operator.precedence(),
-            NodeKind::Literal(_) | NodeKind::Name(_) | NodeKind::List(_) | NodeKind::Unary(..) | NodeKind::Call(..) => {
-                UNARY
-            }
+            _ => UNARY,
         };
         if binds < least {
             out.write_char('(')?;

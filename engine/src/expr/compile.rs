@@ -58,8 +58,8 @@ pub(super) enum Instruction {
 /// A compiled expression. Equal programs have equal values in equal environments.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Program {
-    code: Vec<Instruction>,
-    constants: Vec<Value>,
+    pub(super) code: Vec<Instruction>,
+    pub(super) constants: Vec<Value>,
     facts: Vec<Slot>,
     offer_fields: Vec<u16>,
     reads_time: bool,
@@ -93,14 +93,6 @@ impl Program {
             _ => None,
         }
     }
-
-    pub(super) fn code(&self) -> &[Instruction] {
-        &self.code
-    }
-
-    pub(super) fn constants(&self) -> &[Value] {
-        &self.constants
-    }
 }
 
 /// Compiles `ast`. This cannot fail: operations that [`check`](super::check()) would reject yield null.
@@ -126,11 +118,7 @@ pub(super) fn compile_with(ast: &Ast, resolver: &mut dyn Resolver, folding: Fold
                 Source::Fact(slot) => Part::Read(Instruction::Fact(slot)),
                 Source::Offer(field) => Part::Read(Instruction::Offer(field)),
             },
-            operation @ (NodeKind::List(_)
-            | NodeKind::Unary(..)
-            | NodeKind::Binary(..)
-            | NodeKind::Conditional(..)
-            | NodeKind::Call(..)) => match folding {
+            operation => match folding {
                 Folding::On => fold(operation, &parts).map_or(Part::Computed, Part::Known),
                 Folding::Off => Part::Computed,
             },
@@ -195,18 +183,8 @@ fn absorb(operator: BinaryOperator, operand: &Value) -> Option<Value> {
     let decides = match operator {
         BinaryOperator::Or => *operand == Value::Bool(true),
         BinaryOperator::And => *operand == Value::Bool(false),
-        BinaryOperator::Equal
-        | BinaryOperator::NotEqual
-        | BinaryOperator::Less
-        | BinaryOperator::LessOrEqual
-        | BinaryOperator::Greater
-        | BinaryOperator::GreaterOrEqual
-        | BinaryOperator::In
-        | BinaryOperator::Add
-        | BinaryOperator::Subtract
-        | BinaryOperator::Multiply
-        | BinaryOperator::Divide
-        | BinaryOperator::Remainder => operand.is_null(),
+        // Every other operator yields null for a null operand.
+        _ => operand.is_null(),
     };
     decides.then(|| operand.clone())
 }
@@ -256,18 +234,7 @@ impl Emitter<'_> {
                 let decisive = match operator {
                     BinaryOperator::Or => Some(self.reserve(|target| Instruction::KeepIf(true, target))),
                     BinaryOperator::And => Some(self.reserve(|target| Instruction::KeepIf(false, target))),
-                    BinaryOperator::Equal
-                    | BinaryOperator::NotEqual
-                    | BinaryOperator::Less
-                    | BinaryOperator::LessOrEqual
-                    | BinaryOperator::Greater
-                    | BinaryOperator::GreaterOrEqual
-                    | BinaryOperator::In
-                    | BinaryOperator::Add
-                    | BinaryOperator::Subtract
-                    | BinaryOperator::Multiply
-                    | BinaryOperator::Divide
-                    | BinaryOperator::Remainder => None,
+                    _ => None,
                 };
                 self.emit(*right);
                 self.code.push(Instruction::Binary(*operator));
@@ -332,14 +299,7 @@ impl Emitter<'_> {
                 Instruction::Fact(slot) => facts.push(slot),
                 Instruction::Offer(field) => offer_fields.push(field),
                 Instruction::Call(function, _) => reads_time |= function.reads_time(),
-                Instruction::Constant(_)
-                | Instruction::Unary(_)
-                | Instruction::Binary(_)
-                | Instruction::List(_)
-                | Instruction::KeepIf(..)
-                | Instruction::KeepIfPresent(_)
-                | Instruction::JumpUnlessTrue(_)
-                | Instruction::Jump(_) => {}
+                _ => {}
             }
         }
         Program {

@@ -166,18 +166,7 @@ impl<'a> Machine<'a> {
         let result = match operator {
             BinaryOperator::Or => either(true, left.truth(), right.truth()),
             BinaryOperator::And => either(false, left.truth(), right.truth()),
-            BinaryOperator::Equal
-            | BinaryOperator::NotEqual
-            | BinaryOperator::Less
-            | BinaryOperator::LessOrEqual
-            | BinaryOperator::Greater
-            | BinaryOperator::GreaterOrEqual
-            | BinaryOperator::In
-            | BinaryOperator::Add
-            | BinaryOperator::Subtract
-            | BinaryOperator::Multiply
-            | BinaryOperator::Divide
-            | BinaryOperator::Remainder => self.paid_binary(operator, &self.value(left), &self.value(right), calendar),
+            _ => self.paid_binary(operator, &self.value(left), &self.value(right), calendar),
         };
         self.push(result);
     }
@@ -218,15 +207,15 @@ impl Program {
     /// Evaluates the expression in time linear in its code. Allocates only to build a text or a list.
     pub fn eval<E: Environment + ?Sized>(&self, environment: &E) -> Value {
         let mut machine = Machine { stack: SmallVec::new(), kept: SmallVec::new(), meter: environment.meter() };
-        if !machine.pay(|| self.code().len() as u64) {
+        if !machine.pay(|| self.code.len() as u64) {
             return Value::Null;
         }
         let mut next = 0;
-        while let Some(instruction) = self.code().get(next) {
+        while let Some(instruction) = self.code.get(next) {
             next += 1;
             match *instruction {
                 Instruction::Constant(index) => {
-                    machine.stack.push(Operand::lent(&self.constants()[usize::from(index)]));
+                    machine.stack.push(Operand::lent(&self.constants[usize::from(index)]));
                 }
                 Instruction::Fact(slot) => machine.stack.push(Operand::lent(environment.fact(slot))),
                 Instruction::Offer(field) => machine.push(environment.offer(field)),

@@ -73,14 +73,9 @@ enum Set {
 
 impl Set {
     fn of(list: &[Value]) -> Set {
-        let text = |item: &Value| {
-            if let Value::Text(text) = item
-                && IsoDate::parse(text).is_none()
-            {
-                Some(Arc::clone(text))
-            } else {
-                None
-            }
+        let text = |item: &Value| match item {
+            Value::Text(text) if IsoDate::parse(text).is_none() => Some(Arc::clone(text)),
+            _ => None,
         };
         let numbers = || list.iter().map(|item| item.as_number().map(bits)).collect::<Option<_>>().map(Set::Numbers);
         list.iter().map(text).collect::<Option<_>>().map(Set::Texts).or_else(numbers).unwrap_or(Set::Mixed)

@@ -24,6 +24,11 @@ const NAMED_CLASSES_MAX: usize = 24;
 /// A character range this wide counts as a named class, because ignoring case adds a range for each letter.
 const NARROW_RANGE_MAX: u32 = 64;
 
+/// Returns the distance from a range's first character to its last, in code points.
+fn width(range: &ast::ClassSetRange) -> u32 {
+    u32::from(range.end.c).saturating_sub(range.start.c.into())
+}
+
 /// Counts the named classes of a pattern, before any is built.
 #[derive(Default)]
 struct NamedClasses(usize);
@@ -53,28 +58,21 @@ impl ast::Visitor for NamedClasses {
     }
 
     fn visit_pre(&mut self, node: &Ast) -> Result<(), String> {
-        if let Ast::ClassUnicode(class) = node {
-            self.add(Some(class))?;
-        } else if let Ast::ClassPerl(_) = node {
-            self.add(None)?;
+        match node {
+            Ast::ClassUnicode(class) => self.add(Some(class)),
+            Ast::ClassPerl(_) => self.add(None),
+            _ => Ok(()),
         }
-        Ok(())
     }
 
     fn visit_class_set_item_pre(&mut self, item: &ClassSetItem) -> Result<(), String> {
-        if let ClassSetItem::Unicode(class) = item {
-            self.add(Some(class))?;
-        } else if let ClassSetItem::Perl(_) = item {
-            self.add(None)?;
-        } else if let ClassSetItem::Bracketed(_) = item {
+        match item {
+            ClassSetItem::Unicode(class) => self.add(Some(class)),
             // Each level of brackets copies all that it holds.
-            self.add(None)?;
-        } else if let ClassSetItem::Range(range) = item
-            && u32::from(range.end.c).saturating_sub(range.start.c.into()) >= NARROW_RANGE_MAX
-        {
-            self.add(None)?;
+            ClassSetItem::Perl(_) | ClassSetItem::Bracketed(_) => self.add(None),
+            ClassSetItem::Range(range) if width(range) >= NARROW_RANGE_MAX => self.add(None),
+            _ => Ok(()),
         }
-        Ok(())
     }
 
     fn visit_class_set_binary_op_pre(&mut self, _: &ast::ClassSetBinaryOp) -> Result<(), String> {
@@ -139,10 +137,7 @@ impl ast::Visitor for Folding<'_> {
     fn visit_class_set_item_pre(&mut self, item: &ClassSetItem) -> Result<(), Self::Err> {
         match item {
             ClassSetItem::Empty(_) | ClassSetItem::Literal(_) | ClassSetItem::Union(_) => {}
-            ClassSetItem::Range(range) => {
-                let span = u32::from(range.end.c).saturating_sub(range.start.c.into());
-                self.characters = self.characters.saturating_add(span);
-            }
+            ClassSetItem::Range(range) => self.characters = self.characters.saturating_add(width(range)),
             ClassSetItem::Unicode(class) => self.add_unicode(class),
             ClassSetItem::Ascii(_) | ClassSetItem::Perl(_) | ClassSetItem::Bracketed(_) => self.add(item.span()),
         }

@@ -55,12 +55,7 @@ fn newly_blocks(
         PolicyCheck::Category { .. } => {
             category.is_some() && chosen.iter().any(|other| other.category == category && !same_offer(other))
         }
-        PolicyCheck::Mutual { .. } => true,
-        PolicyCheck::Outcomes { .. }
-        | PolicyCheck::Segments(_)
-        | PolicyCheck::Hours(_)
-        | PolicyCheck::Override(_)
-        | PolicyCheck::Predicate(_) => false,
+        _ => true,
     };
     concerned && blocks(ctx, evaluation, policy, candidate, chosen)
 }

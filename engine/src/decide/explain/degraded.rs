@@ -104,25 +104,7 @@ fn is_emptied_by_silence<'a>(
                 RemovalReason::Eligibility => {
                     by_own && !evaluation.is_eligible(ctx, offer_index, Predicate::looks_at_offers)
                 }
-                RemovalReason::Status
-                | RemovalReason::Schedule
-                | RemovalReason::EmergencyExcluded
-                | RemovalReason::Inventory
-                | RemovalReason::Creative
-                | RemovalReason::Filter { .. }
-                | RemovalReason::Guardrail(_)
-                | RemovalReason::OptOut
-                | RemovalReason::Excluded
-                | RemovalReason::ProfileCap(_)
-                | RemovalReason::GlobalCap(_)
-                | RemovalReason::MandatoryPerDay
-                | RemovalReason::Policy(_)
-                | RemovalReason::ZeroFactor
-                | RemovalReason::Outscored
-                | RemovalReason::LostTie
-                | RemovalReason::Paced(_)
-                | RemovalReason::Coupled
-                | RemovalReason::Contended => false,
+                _ => false,
             }
         })
     })

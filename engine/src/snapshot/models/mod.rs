@@ -109,13 +109,7 @@ pub(crate) fn compile(catalog: &TenantCatalog, names: &mut Names) -> Box<[Model]
 fn members(models: &[Model], model: ModelKey) -> SmallVec<[&Model; 2]> {
     let Ok(place) = models.binary_search_by_key(&model, |model| model.key) else { return SmallVec::new() };
     match &models[place].kind {
-        ModelKind::Versus { champion, challenger, .. } => {
-            smallvec![&models[*champion], &models[*challenger]]
-        }
-        ModelKind::Estimator(_)
-        | ModelKind::Thompson { .. }
-        | ModelKind::EpsilonGreedy { .. }
-        | ModelKind::Learner(_)
-        | ModelKind::Uplift(_) => smallvec![&models[place]],
+        ModelKind::Versus { champion, challenger, .. } => smallvec![&models[*champion], &models[*challenger]],
+        _ => smallvec![&models[place]],
     }
 }

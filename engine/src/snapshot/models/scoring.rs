@@ -55,10 +55,6 @@ impl OfferFacts<'_, '_> {
         let Some(model) = found.filter(|model| model.active) else { return self.expected_by(None) };
         let (offer, category) = self.who();
         match model.kind {
-            // One that is in force has left it to another, and none is asked for P that says none.
-            ModelKind::Estimator(_) | ModelKind::Versus { .. } | ModelKind::Learner(_) | ModelKind::Uplift(_) => {
-                self.expected_by(Some(model.key))
-            }
             ModelKind::Thompson { prior_weight } => {
                 modeled(self.facts.learned.draw(prior_weight, offer, category, models.seed))
             }
@@ -70,6 +66,7 @@ impl OfferFacts<'_, '_> {
                     false => self.expected_by(None),
                 }
             }
+            _ => self.expected_by(Some(model.key)),
         }
     }
 

@@ -126,9 +126,7 @@ impl Thresholds {
         let value = match value {
             Value::Number(number) => *number,
             _ if self.missing_passes && value.is_missing() => return Failing::default(),
-            Value::Null | Value::Bool(_) | Value::Text(_) | Value::List(_) | Value::Map(_) => {
-                return Failing { row: &self.all.0, ..Failing::default() };
-            }
+            _ => return Failing { row: &self.all.0, ..Failing::default() },
         };
         let number = self.last_keys.partition_point(|key| *key <= value);
         let row = &self.rows[number * self.words..(number + 1) * self.words];
