@@ -135,21 +135,17 @@ impl<'a, 'b> SlotContext<'a, 'b> {
                 bitset::and(into, &fits);
                 continue;
             }
-            match (on_channel, at_placement, self.evaluation.flow.mode) {
-                (Some(on_channel), _, _) if any_on_channel => bitset::and(into, &on_channel.any.0),
-                (None, _, _) if any_on_channel => into.fill(0),
-                (_, Some(at_placement), PlacementMatchMode::Exact) => bitset::and(into, &at_placement.0),
-                (_, None, PlacementMatchMode::Exact) => into.fill(0),
-                (Some(on_channel), Some(at_placement), PlacementMatchMode::Any | PlacementMatchMode::None) => {
-                    bitset::and_either(into, &on_channel.open.0, &at_placement.0);
-                }
-                (Some(on_channel), None, PlacementMatchMode::Any | PlacementMatchMode::None) => {
-                    bitset::and(into, &on_channel.open.0);
-                }
-                (None, Some(at_placement), PlacementMatchMode::Any | PlacementMatchMode::None) => {
-                    bitset::and(into, &at_placement.0);
-                }
-                (None, None, PlacementMatchMode::Any | PlacementMatchMode::None) => into.fill(0),
+            let (channel_wide, exact) = if any_on_channel {
+                (on_channel.map(|content| &content.any), None)
+            } else if self.evaluation.flow.mode == PlacementMatchMode::Exact {
+                (None, at_placement)
+            } else {
+                (on_channel.map(|content| &content.open), at_placement)
+            };
+            match (channel_wide, exact) {
+                (Some(channel_wide), Some(exact)) => bitset::and_either(into, &channel_wide.0, &exact.0),
+                (Some(only), None) | (None, Some(only)) => bitset::and(into, &only.0),
+                (None, None) => into.fill(0),
             }
         }
     }
@@ -165,10 +161,7 @@ impl<'a, 'b> SlotContext<'a, 'b> {
         let SlotScope { channel, placement } = self.slot_scope;
         let (part, position) = self.ctx.locate(offer_index);
         let block = &part.block;
-        let stays = |place: usize| {
-            let numbers = block.rules_of_content.of(place as u32);
-            !numbers.iter().any(|number| rules.iter().any(|rule| rule.key == block.rules[*number as usize].key))
-        };
+        let stays = |place| !block.creative_rules(place).any(|own| rules.iter().any(|rule| rule.key == own.key));
         let mut on_channel = block
             .contents
             .range(position)
@@ -264,14 +257,12 @@ impl<'a, 'b> SlotContext<'a, 'b> {
             let block = &self.ctx.snapshot.parts[part].block;
             let is_late =
                 |rule: &&Rule| rule.effect == Effect::Hard && !matches!(rule.predicate, Predicate::Request(_));
-            let late = &block.rule_columns[rules].late_creatives;
-            let numbers = if late.is_empty() { &[][..] } else { block.rules_of_content.of(place) };
-            numbers
-                .iter()
-                .map(|number| &block.rules[*number as usize])
-                .filter(is_late)
-                .filter(|rule| self.evaluation.selects(self.ctx, rule.key))
-                .any(|rule| !self.evaluation.passes(self.ctx, rule, offer_index))
+            !block.rule_columns[rules].late_creatives.is_empty()
+                && block
+                    .creative_rules(place as usize)
+                    .filter(is_late)
+                    .filter(|rule| self.evaluation.selects(self.ctx, rule.key))
+                    .any(|rule| !self.evaluation.passes(self.ctx, rule, offer_index))
         }
     }
 }

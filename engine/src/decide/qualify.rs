@@ -76,14 +76,9 @@ impl<'a> FlowEvaluation<'a> {
         if self.by_priority { ctx.shared.priority_plan } else { self.flow.plan_on(slot_scope.channel) }
     }
 
-    /// Returns the flow's rule selector, or `None` if the flow applies no rules.
-    pub(crate) fn selector<'b>(&self, ctx: &'b DecisionContext<'_>) -> Option<&'b Selector<RuleKey>> {
-        self.flow.rules.map(|rules| &ctx.shared.parts.rules.values()[rules])
-    }
-
     /// Returns true if the flow uses this rule.
     pub(crate) fn selects(&self, ctx: &DecisionContext<'_>, rule: RuleKey) -> bool {
-        self.selector(ctx).is_some_and(|selector| selector.selects(&rule))
+        self.flow.rules.is_some_and(|rules| ctx.shared.parts.rules.values()[rules].selects(&rule))
     }
 
     /// Returns true if `scopes` cover every offer for this customer: globally, or through one of their segments.

@@ -233,10 +233,6 @@ fn counts(
             && reached(Counted::Creative(candidate.creative), &|other| other.creative == candidate.creative)
 }
 
-fn is_reached(ctx: &DecisionContext<'_>, limit: &Limit, counted: Counted) -> bool {
-    is_reached_after(ctx, limit, counted, 0)
-}
-
 /// Returns true if a limit is reached once `choices` of the same answer count too.
 fn is_reached_after(ctx: &DecisionContext<'_>, limit: &Limit, counted: Counted, choices: u64) -> bool {
     ctx.could_reach(limit, counted, choices)
@@ -244,7 +240,7 @@ fn is_reached_after(ctx: &DecisionContext<'_>, limit: &Limit, counted: Counted, 
 }
 
 fn is_any_reached(ctx: &DecisionContext<'_>, limits: &[Limit], counted: Counted) -> bool {
-    limits.iter().any(|limit| is_reached(ctx, limit, counted))
+    limits.iter().any(|limit| is_reached_after(ctx, limit, counted, 0))
 }
 
 fn recent_outcomes<'b>(

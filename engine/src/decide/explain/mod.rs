@@ -137,21 +137,17 @@ pub(crate) fn reason(slot: &SlotContext<'_, '_>, available: &[u64], offer_index:
     if suppress::is_opted_out(ctx, offer_index, slot_scope) {
         return RemovalReason::OptOut;
     }
-    let show = slot.show(offer_index);
-    let lost = match show {
-        Show::Creative(_) | Show::Nothing => false,
-        Show::LostToRule | Show::LostToRequest => true,
+    let creative = match slot.show(offer_index) {
+        Show::Creative(content) => content.key,
+        Show::Nothing => CreativeKey::NONE,
+        Show::LostToRule | Show::LostToRequest => return RemovalReason::Excluded,
     };
-    if lost || ctx.request.exclude_offers.contains(&ctx.offer(offer_index)) {
+    if ctx.request.exclude_offers.contains(&ctx.offer(offer_index)) {
         return RemovalReason::Excluded;
     }
     if let Some(reason) = suppress::cap_reached(ctx, offer_index, slot_scope, &[]) {
         return reason;
     }
-    let creative = match show {
-        Show::Creative(content) => content.key,
-        Show::Nothing | Show::LostToRule | Show::LostToRequest => CreativeKey::NONE,
-    };
     let candidate = Candidate { offer_index, offer: ctx.offer(offer_index), creative, slot_scope };
     contact::blocker(ctx, evaluation, &candidate, &[], false).map_or(RemovalReason::ZeroFactor, RemovalReason::Policy)
 }
@@ -161,7 +157,6 @@ fn failing_rule(slot: &SlotContext<'_, '_>, offer_index: u32) -> Option<RuleKey>
     let (ctx, evaluation) = (slot.ctx, slot.evaluation);
     let (part, position) = ctx.locate(offer_index);
     let block = &part.block;
-    let numbered = |number: &u32| &block.rules[*number as usize];
     let wide = ctx.shared.wide_rules.iter().filter(|(_, scopes)| {
         evaluation.binds(ctx, scopes, offer_index, slot.slot_scope) || covers_slot(scopes, slot.slot_scope)
     });
@@ -172,13 +167,8 @@ fn failing_rule(slot: &SlotContext<'_, '_>, offer_index: u32) -> Option<RuleKey>
     let own = block.own_rules(position).find(is_failing);
     let wide = wide.map(|(rule, _)| rule).filter(is_failing).min_by_key(|rule| rule.order());
     // Creatives fall in rule order until none is left that fits.
-    let mut of_contents: Vec<&Rule> = block
-        .contents
-        .range(position)
-        .flat_map(|place| block.rules_of_content.of(place as u32))
-        .map(numbered)
-        .filter(is_failing)
-        .collect();
+    let mut of_contents: Vec<&Rule> =
+        block.contents.range(position).flat_map(|place| block.creative_rules(place)).filter(is_failing).collect();
     of_contents.sort_by_key(|rule| rule.order());
     of_contents.dedup_by_key(|rule| rule.key);
     let emptying = (1..=of_contents.len()).find_map(|count| {

@@ -152,16 +152,7 @@ impl<'a, 'b> Filling<'a, 'b> {
                 match mandatory::admit(&slot, &self.pools.available, *offer_index, &self.chosen) {
                     Ok(creative) => {
                         self.choose(lane.slot_scope, *offer_index, creative, true);
-                        let factors = self.unscored(&slot, *offer_index);
-                        let kind = PropositionKind::Mandatory;
-                        filled.picks.push(Pick {
-                            offer_index: *offer_index,
-                            creative,
-                            kind,
-                            score: 1.0,
-                            ranked: None,
-                            factors,
-                        });
+                        filled.picks.push(self.unscored(&slot, *offer_index, creative, PropositionKind::Mandatory));
                         break;
                     }
                     Err(reason) => self.note(*offer_index, reason),
@@ -196,8 +187,17 @@ impl<'a, 'b> Filling<'a, 'b> {
         self.filled += 1;
     }
 
-    fn unscored(&self, slot: &SlotContext<'a, 'b>, offer_index: u32) -> Option<Box<Factors>> {
-        self.reasons.as_ref().map(|_| Box::new(explain::unscored(&self.scorer(slot), offer_index)))
+    /// Builds the pick of a mandatory or fallback offer, which has a fixed score and no rank.
+    fn unscored(
+        &self,
+        slot: &SlotContext<'a, 'b>,
+        offer_index: u32,
+        creative: CreativeKey,
+        kind: PropositionKind,
+    ) -> Pick {
+        let score = if kind == PropositionKind::Mandatory { 1.0 } else { 0.0 };
+        let factors = self.reasons.as_ref().map(|_| Box::new(explain::unscored(&self.scorer(slot), offer_index)));
+        Pick { offer_index, creative, kind, score, ranked: None, factors }
     }
 
     pub(super) fn scorer<'c>(&'c self, slot: &'c SlotContext<'a, 'b>) -> Scorer<'a, 'b, 'c> {
@@ -214,9 +214,8 @@ impl<'a, 'b> Filling<'a, 'b> {
         };
         let had_room = self.filled < self.most;
         let slot = self.slot_context(lane);
-        if let Some(mut reasons) = self.reasons.take() {
-            explain::explain_slot(&slot, &self.pools.available, &self.mandatory, &left, &mut reasons);
-            self.reasons = Some(reasons);
+        if let Some(reasons) = &mut self.reasons {
+            explain::explain_slot(&slot, &self.pools.available, &self.mandatory, &left, reasons);
         }
         if !bitset::is_empty(&left) {
             self.pick(lane, &slot, &mut left, filled, scratch);
@@ -369,15 +368,7 @@ impl<'a, 'b> Filling<'a, 'b> {
             filled.empty = Some(EmptyReason::FallbackUnavailable);
             return;
         };
-        let factors = self.unscored(slot, offer_index);
-        filled.picks.push(Pick {
-            offer_index,
-            creative,
-            kind: PropositionKind::Fallback,
-            score: 0.0,
-            ranked: None,
-            factors,
-        });
+        filled.picks.push(self.unscored(slot, offer_index, creative, PropositionKind::Fallback));
         self.filled += 1;
     }
 }

@@ -369,14 +369,13 @@ impl Scorer<'_, '_, '_> {
         let Some(selection) = evaluation.flow.rules else { return rules };
         if block.rule_columns[selection].soft.has(position) {
             let is_soft = |rule: &&Rule| rule.effect != Effect::Hard && evaluation.selects(ctx, rule.key);
-            let numbered = |number: &u32| &block.rules[*number as usize];
             rules.extend(block.own_rules(position).filter(is_soft));
             let range = block.contents.range(position);
             if range.clone().any(|place| !block.rules_of_content.of(place as u32).is_empty()) {
                 let creative = creative.unwrap_or_else(|| self.slot.creative(offer_index));
-                let shown = range.into_iter().find(|place| block.contents.items()[*place].key == creative);
-                let numbers = shown.map_or(&[][..], |place| block.rules_of_content.of(place as u32));
-                rules.extend(numbers.iter().map(numbered).filter(is_soft));
+                if let Some(shown) = range.into_iter().find(|place| block.contents.items()[*place].key == creative) {
+                    rules.extend(block.creative_rules(shown).filter(is_soft));
+                }
             }
         }
         for number in &evaluation.soft {

@@ -382,6 +382,12 @@ impl OfferBlock {
         self.rules_of.of(position).iter().map(|number| &self.rules[*number as usize])
     }
 
+    /// Returns the rules that name the creative at index `place` of `contents`, in order of application.
+    #[inline]
+    pub(crate) fn creative_rules(&self, place: usize) -> impl Iterator<Item = &Rule> {
+        self.rules_of_content.of(place as u32).iter().map(|number| &self.rules[*number as usize])
+    }
+
     /// Returns true if the offer at `position` has an active creative on `channel`.
     pub(crate) fn is_on_channel(&self, position: u32, channel: ChannelKey) -> bool {
         self.on_channel.get(&channel).is_some_and(|content| content.any.has(position))

@@ -260,8 +260,7 @@ fn index_creatives(
         let mut best = 0.0f64;
         for place in block.contents.range(position) {
             let mut raised = 0.0;
-            for number in block.rules_of_content.of(place as u32) {
-                let rule = &block.rules[*number as usize];
+            for rule in block.creative_rules(place) {
                 match (&rule.predicate, rule.effect) {
                     _ if !selector.selects(&rule.key) => {}
                     (Predicate::Request(check), Effect::Hard) => index.require(check, place as u32),
