@@ -250,7 +250,7 @@ fn policy_takes(
 ) -> Vec<PolicyTake> {
     let (snapshot, request, at) = (ctx.snapshot, ctx.request, ctx.at);
     let mut found = Vec::new();
-    let policies = &snapshot.policies.policies;
+    let policies = &snapshot.policies[..];
     let selected = |flow: &Flow| {
         let selector = flow.policies.map(|number| &snapshot.shared.parts.policies.values()[number]);
         policies.iter().filter(move |policy| selector.is_some_and(|selector| selector.selects(&policy.key)))

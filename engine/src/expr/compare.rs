@@ -79,7 +79,7 @@ pub(super) fn any_value(value: &Value, test: impl Fn(&Value) -> Option<bool>) ->
 }
 
 /// Three-valued or.
-fn any(results: impl Iterator<Item = Option<bool>>) -> Option<bool> {
+pub(crate) fn any(results: impl Iterator<Item = Option<bool>>) -> Option<bool> {
     let mut found = Some(false);
     for result in results {
         match result {
@@ -92,7 +92,7 @@ fn any(results: impl Iterator<Item = Option<bool>>) -> Option<bool> {
 }
 
 /// Three-valued and.
-pub(super) fn all(results: impl Iterator<Item = Option<bool>>) -> Option<bool> {
+pub(crate) fn all(results: impl Iterator<Item = Option<bool>>) -> Option<bool> {
     not(any(results.map(not)))
 }
 

@@ -256,11 +256,7 @@ impl Plan {
             relevance: score.relevance.clone(),
             impact: score.impact.clone(),
             uplift: find_model(catalog, score.uplift_model_key.as_deref()),
-            formula: None,
-            formula_reads_propensity: false,
-            formula_reads_uplift: false,
-            objectives: None,
-            priority_only: false,
+            ..Plan::priority_weighted()
         }
     }
 }
@@ -290,25 +286,19 @@ pub struct Parts {
 }
 
 impl Flow {
-    /// Builds the base flow, which decides when no other flow applies.
-    pub(crate) fn base(catalog: &TenantCatalog, parts: &mut Parts) -> Self {
-        let schemas = catalog
-            .schemas()
-            .iter()
-            .filter(|schema| schema.body.status == Status::Active && schema.body.entity_type == SchemaEntity::Customer);
+    /// Builds an inactive flow with the settings that apply where no node sets them.
+    fn empty(parts: &mut Parts) -> Self {
         Flow {
             key: None,
             version: 0,
-            active: true,
+            active: false,
             compact: false,
             inventory: parts.inventories.number(CompiledInventory::All),
             require_creative: false,
             mode: PlacementMatchMode::Any,
-            enrich: schemas
-                .map(|schema| Loading::Own { schema: schema.key, namespace: CUSTOMER, fields: Vec::new() })
-                .collect(),
-            rules: Some(parts.rules.number(Selector::All)),
-            policies: Some(parts.policies.number(Selector::All)),
+            enrich: Vec::new(),
+            rules: None,
+            policies: None,
             screens: Vec::new(),
             plan: parts.plans.number(Plan::priority_weighted()),
             channel_plans: BTreeMap::new(),
@@ -319,6 +309,23 @@ impl Flow {
             learners: Vec::new(),
             experiment: None,
             fork: None,
+        }
+    }
+
+    /// Builds the base flow, which decides when no other flow applies.
+    pub(crate) fn base(catalog: &TenantCatalog, parts: &mut Parts) -> Self {
+        let schemas = catalog
+            .schemas()
+            .iter()
+            .filter(|schema| schema.body.status == Status::Active && schema.body.entity_type == SchemaEntity::Customer);
+        Flow {
+            active: true,
+            enrich: schemas
+                .map(|schema| Loading::Own { schema: schema.key, namespace: CUSTOMER, fields: Vec::new() })
+                .collect(),
+            rules: Some(parts.rules.number(Selector::All)),
+            policies: Some(parts.policies.number(Selector::All)),
+            ..Flow::empty(parts)
         }
     }
 
@@ -407,29 +414,13 @@ impl Compiler<'_> {
         Flow {
             key: Some(authored.key),
             version: published.map_or(0, |version| version.number),
-            active: false,
-            compact: false,
-            inventory: self.parts.inventories.number(CompiledInventory::All),
-            require_creative: false,
-            mode: PlacementMatchMode::Any,
-            enrich: Vec::new(),
-            rules: None,
-            policies: None,
-            screens: Vec::new(),
-            plan: self.parts.plans.number(Plan::priority_weighted()),
-            channel_plans: BTreeMap::new(),
-            most: 50,
-            arbitration: Arbitration::Greedy,
-            computed: Vec::new(),
-            properties: BTreeMap::new(),
-            learners: Vec::new(),
             experiment: experiment.filter(|experiment| experiment.enabled).map(|experiment| CompiledExperiment {
                 key: experiment.key.clone().unwrap_or_else(|| authored.body.key.clone()),
                 percent: experiment.holdout_percent,
                 action: experiment.control_group_action,
                 window_days: experiment.window_days,
             }),
-            fork: None,
+            ..Flow::empty(self.parts)
         }
     }
 

@@ -38,7 +38,7 @@ pub use binding::Binding;
 pub use offers::block::CapPlan;
 
 use flows::Plan;
-use logic::policies::PolicyTable;
+use logic::policies::{self, Policy};
 use offers::block::OfferBlock;
 use references::References;
 use shared::Shared;
@@ -90,7 +90,7 @@ pub struct Snapshot {
     pub(crate) revision: Revision,
     pub(crate) names: Arc<Names>,
     pub(crate) shared: Arc<Shared>,
-    pub(crate) policies: Arc<PolicyTable>,
+    pub(crate) policies: Arc<[Policy]>,
     pub(crate) references: References,
     /// The base block, followed by the delta block if there is one.
     pub(crate) parts: Vec<Part>,
@@ -122,7 +122,7 @@ impl Snapshot {
     pub fn compile(tenant: &TenantId, catalog: &TenantCatalog, revision: Revision) -> Self {
         let mut names = Names::new();
         let shared = Shared::new(catalog, &mut names);
-        let policies = PolicyTable::new(catalog, &mut names);
+        let policies = policies::compile(catalog, &mut names);
         let rows: Vec<_> = catalog.offers().iter().cloned().collect();
         let base = offers::compile::compile(catalog, &shared, &mut names, &rows);
         let order = shared.default_plan().clone();
@@ -133,7 +133,7 @@ impl Snapshot {
             revision,
             references: References::new(catalog, &names, &shared.parts.references),
             names: Arc::new(names),
-            policies: Arc::new(policies),
+            policies,
             parts: vec![Part::new(Arc::new(base), 0)],
             compiled: Arc::new(compiled),
             shared: Arc::new(shared),

@@ -53,7 +53,7 @@ pub const CONTEXT: u16 = 2;
 #[derive(Clone, Debug)]
 pub struct Names(Arc<Known>);
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 struct Known {
     /// Each namespace's prefix and the slots of its facts, indexed by namespace number.
     namespaces: Vec<(String, HashMap<Box<str>, Slot>)>,
@@ -78,12 +78,7 @@ impl Names {
     pub fn new() -> Self {
         Names(Arc::new(Known {
             namespaces: ["customer", "attributes", "context"].map(|name| (name.to_owned(), HashMap::new())).into(),
-            fact_count: 0,
-            segments: HashMap::new(),
-            fields: Vec::new(),
-            field_numbers: HashMap::new(),
-            metrics: BTreeMap::new(),
-            measured: Vec::new(),
+            ..Known::default()
         }))
     }
 

@@ -10,7 +10,7 @@ use super::slots::{FACTS_MAX, Names};
 use super::{Compiled, Part, Snapshot};
 use crate::catalog::{TenantCatalog, Touched};
 use crate::keys::{OfferKey, Revision};
-use crate::snapshot::logic::policies::PolicyTable;
+use crate::snapshot::logic::policies;
 use crate::snapshot::offers::compile::{self, is_live};
 
 /// A rebuild is due when the delta holds more than `1 / REBUILD_SHARE` of all offers.
@@ -53,7 +53,7 @@ impl Snapshot {
             if names.namespace_count() != self.names.namespace_count() || shared.calendar != self.shared.calendar {
                 return Snapshot::compile(&self.tenant, catalog, revision);
             }
-            next.policies = Arc::new(PolicyTable::new(catalog, &mut names));
+            next.policies = policies::compile(catalog, &mut names);
             next.follow(catalog, &names, shared);
         } else if catalog.largest_values() != self.shared.largest {
             // Shares of the largest margin are part of every score that blends them.

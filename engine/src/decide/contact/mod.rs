@@ -69,7 +69,7 @@ pub(crate) fn evaluate_policies<'a>(
     let bitset = |scratch: &mut Scratch| LazyBitset::new(scratch, words);
     let mut contact = Contact { blocked: bitset(scratch), lifted: bitset(scratch), ..Contact::default() };
     let mut set = bitset(scratch);
-    for policy in ctx.snapshot.policies.policies.iter().filter(|policy| selector.selects(&policy.key)) {
+    for policy in ctx.snapshot.policies.iter().filter(|policy| selector.selects(&policy.key)) {
         // Most limits are far from what a history holds: their policies need no further look.
         if !ctx.history.may_hold(policy.least, most as u64) {
             continue;

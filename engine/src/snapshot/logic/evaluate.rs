@@ -2,7 +2,7 @@
 
 use super::facts::{OfferFacts, RequestFacts};
 use super::predicate::{Check, Predicate, is_true};
-use crate::expr::Environment;
+use crate::expr::{Environment, compare};
 use crate::keys::OfferKey;
 use crate::limits::CELL_STEPS_MAX;
 use crate::time::{DAY_MS, Timestamp};
@@ -67,22 +67,9 @@ impl Predicate {
                 program.facts().is_empty() && !program.reads_time() && program.offer_fields().iter().all(is_stored)
             }
             Self::Field { field, .. } | Self::Matches { field, .. } => is_stored(field),
-            Self::All(parts) => return combine_answers(parts.iter().map(answer), false),
-            Self::Any(parts) => return combine_answers(parts.iter().map(answer), true),
+            Self::All(parts) => return compare::all(parts.iter().map(answer)),
+            Self::Any(parts) => return compare::any(parts.iter().map(answer)),
         };
         settled.then(|| at.facts.meter.lend(CELL_STEPS_MAX, || self.holds(at, NEVER_SHOWN)))?
     }
-}
-
-/// Combines the results of parts. A single part that equals `decisive` determines the result.
-fn combine_answers(parts: impl Iterator<Item = Option<bool>>, decisive: bool) -> Option<bool> {
-    let mut answer = Some(!decisive);
-    for part in parts {
-        match part {
-            Some(part) if part == decisive => return Some(decisive),
-            Some(_) => {}
-            None => answer = None,
-        }
-    }
-    answer
 }

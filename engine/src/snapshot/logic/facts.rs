@@ -13,7 +13,7 @@ use crate::limits::CELL_STEPS_MAX;
 use crate::model::category::OutputType;
 use crate::snapshot::flows::Plan;
 use crate::snapshot::models::Models;
-use crate::snapshot::offers::block::OfferBlock;
+use crate::snapshot::offers::block::{Cell, OfferBlock};
 use crate::snapshot::shared::{ComputedField, Shared};
 use crate::time::Timestamp;
 use crate::value::Value;
@@ -183,13 +183,9 @@ impl Environment for OfferFacts<'_, '_> {
 
     fn offer(&self, field: u16) -> Value {
         match &self.block.fields[usize::from(field)].cells[self.position as usize] {
-            crate::snapshot::offers::block::Cell::Stored(value) => value.clone(),
-            crate::snapshot::offers::block::Cell::Computed(index) => self.computed(*index),
-            crate::snapshot::offers::block::Cell::Metric(reading) => {
-                let position = self.position as usize;
-                let candidate = (self.block.keys[position], self.block.categories[position]);
-                self.facts.measures.value(reading, Some(candidate))
-            }
+            Cell::Stored(value) => value.clone(),
+            Cell::Computed(index) => self.computed(*index),
+            Cell::Metric(reading) => self.facts.measures.value(reading, Some(self.who())),
         }
     }
 

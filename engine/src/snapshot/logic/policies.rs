@@ -1,5 +1,7 @@
 //! Contact policies, compiled.
 
+use std::sync::Arc;
+
 use super::lower::{ALWAYS, lower_comparison};
 use super::predicate::Predicate;
 use super::rules::Scopes;
@@ -170,21 +172,12 @@ impl Policy {
     }
 }
 
-/// All active policies of a tenant.
-#[derive(Clone, Debug, Default)]
-pub struct PolicyTable {
-    /// The policies, sorted by priority (highest first), then key.
-    pub(crate) policies: Box<[Policy]>,
-}
-
-impl PolicyTable {
-    /// Compiles the policies of `catalog`.
-    pub(crate) fn new(catalog: &TenantCatalog, names: &mut Names) -> Self {
-        let active = catalog.policies().iter().filter(|policy| policy.body.status == Status::Active);
-        let mut policies: Vec<_> = active.filter_map(|policy| Policy::new(catalog, names, policy)).collect();
-        policies.sort_by_key(|policy| (std::cmp::Reverse(policy.priority), policy.key));
-        PolicyTable { policies: policies.into() }
-    }
+/// Compiles the active policies of `catalog`, sorted by priority (highest first), then key.
+pub(crate) fn compile(catalog: &TenantCatalog, names: &mut Names) -> Arc<[Policy]> {
+    let active = catalog.policies().iter().filter(|policy| policy.body.status == Status::Active);
+    let mut policies: Vec<_> = active.filter_map(|policy| Policy::new(catalog, names, policy)).collect();
+    policies.sort_by_key(|policy| (std::cmp::Reverse(policy.priority), policy.key));
+    policies.into()
 }
 
 fn enforcement(config: &PolicyConfig) -> Enforcement {

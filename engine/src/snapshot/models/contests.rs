@@ -5,7 +5,7 @@ use crate::keys::{CustomerId, ModelKey, TenantId};
 use crate::primitives::challenge::is_challenged;
 use crate::profile::tallies::experiments::Participation;
 use crate::profile::tallies::phases::{Contest, Phase, Side};
-use crate::snapshot::flows::{BranchTarget, Flow, Fork};
+use crate::snapshot::flows::{BranchTarget, Flow, Fork, Plan};
 use crate::snapshot::shared::Shared;
 
 impl Shared {
@@ -41,8 +41,8 @@ impl Shared {
     fn scores_by(&self, flow: &Flow, model: ModelKey) -> bool {
         let plans = [&flow.plan].into_iter().chain(flow.channel_plans.values());
         let plans = plans.map(|number| &self.parts.plans.values()[*number]);
-        let mut sets = plans.flat_map(|plan| plan.overrides.iter().map(|(_, _, set)| set).chain([&plan.base]));
-        sets.any(|set| set.model == Some(model)) || flow.fork.iter().any(|fork| self.branch_scores_by(fork, model))
+        plans.flat_map(Plan::models).any(|named| named == model)
+            || flow.fork.iter().any(|fork| self.branch_scores_by(fork, model))
     }
 
     fn branch_scores_by(&self, fork: &Fork, model: ModelKey) -> bool {

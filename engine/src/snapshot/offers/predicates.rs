@@ -277,7 +277,7 @@ impl PredicateIndex {
 }
 
 /// Collects tests with the positions that carry them.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Builder {
     len: usize,
     thresholds: BTreeMap<ThresholdKey, Vec<Bound>>,
@@ -301,16 +301,7 @@ struct MembershipDraft {
 impl Builder {
     /// Creates a builder for an index over `len` positions.
     pub fn new(len: usize) -> Self {
-        Builder {
-            len,
-            thresholds: BTreeMap::new(),
-            memberships: BTreeMap::new(),
-            layers: BTreeMap::new(),
-            segments: Vec::new(),
-            segment_layers: HashMap::new(),
-            others: BTreeMap::new(),
-            failing: None,
-        }
+        Builder { len, ..Builder::default() }
     }
 
     /// Records that `position` must pass `test`.
