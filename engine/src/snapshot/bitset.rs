@@ -35,14 +35,6 @@ pub fn put(words: &mut [u64], bit: u32, on: bool) {
     if on { set(words, bit) } else { clear(words, bit) }
 }
 
-/// Sets bit `bit` if `on`.
-#[inline]
-pub fn put_if(words: &mut [u64], bit: u32, on: bool) {
-    if on {
-        set(words, bit);
-    }
-}
-
 /// `into |= from`.
 #[multiversion(targets("x86_64+avx2+popcnt"))]
 pub fn or(into: &mut [u64], from: &[u64]) {
@@ -260,14 +252,6 @@ impl Members {
             Members::Many(bits) => and_not(from, &bits.0),
         }
     }
-
-    /// Returns true if the set contains `position`.
-    pub fn has(&self, position: u32) -> bool {
-        match self {
-            Members::Few(positions) => positions.binary_search(&position).is_ok(),
-            Members::Many(bits) => bits.has(position),
-        }
-    }
 }
 
 #[cfg(test)]
@@ -291,7 +275,6 @@ mod tests {
             prop_assert_eq!(count(&bits.0) as usize, expected.len());
             members.clear_from(&mut bits.0);
             prop_assert!(ones(&bits.0).all(|bit| !positions.contains(&bit)));
-            prop_assert!((0..len as u32).all(|bit| members.has(bit) == positions.contains(&bit)));
         }
 
         #[test]

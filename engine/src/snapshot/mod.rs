@@ -14,8 +14,6 @@ use crate::calendar::Calendar;
 use crate::catalog::{ReferenceRow, TenantCatalog};
 use crate::keys::{CategoryKey, ChannelKey, CreativeKey, OfferKey, PlacementKey, Revision, SchemaKey, TenantId};
 use crate::model::Entity;
-use crate::model::category::Category;
-use crate::model::creative::Creative;
 use crate::model::offer::{CapScope, Offer};
 use crate::profile::state::view::{Instant, Subject};
 use crate::time::Timestamp;
@@ -150,11 +148,6 @@ impl Snapshot {
         self.revision
     }
 
-    /// Returns the tenant that owns the catalog.
-    pub fn tenant(&self) -> &TenantId {
-        &self.tenant
-    }
-
     /// The tenant's calendar: [`Calendar::frame`] gives the frame of a decision's instant.
     pub fn calendar(&self) -> &Calendar {
         &self.shared.calendar
@@ -234,20 +227,6 @@ impl Snapshot {
     /// Returns true if an offer is emergency-excluded.
     pub fn is_excluded(&self, key: OfferKey) -> bool {
         self.place(key).is_some_and(|place| self.parts[place.part].excluded.has(place.position))
-    }
-
-    /// Returns an active creative as authored. O(log n).
-    pub fn creative(&self, key: CreativeKey) -> Option<&Arc<Entity<CreativeKey, Creative>>> {
-        let found = self.parts.iter().find_map(|part| {
-            let (position, content) = part.block.content(key)?;
-            part.present.has(position).then_some(content)
-        });
-        found.map(|content| &content.entity)
-    }
-
-    /// Returns a category as authored.
-    pub fn category(&self, key: CategoryKey) -> Option<&Arc<Entity<CategoryKey, Category>>> {
-        self.shared.categories.get(&key)
     }
 
     /// Returns the channel of a placement.

@@ -11,6 +11,7 @@ use super::stages::{Standing, depth};
 use proffer_engine::decide::filling::assignment::{CHOSEN_MAX, Candidate, RankedSlot, assign};
 use proffer_engine::decide::holdout::is_held_out;
 use proffer_engine::decide::request::{Duplicates, Explain};
+use proffer_engine::expr::Meter;
 use proffer_engine::keys::{CreativeKey, OfferKey};
 use proffer_engine::model::creative::template;
 use proffer_engine::model::flow::{Arbitration, ControlGroupAction};
@@ -326,7 +327,7 @@ fn share(choosing: &mut Choosing<'_, '_>, fillings: &mut [Filling]) {
             .collect(),
     });
     let places: Vec<RankedSlot> = places.collect();
-    let assigned = assign(&places, most);
+    let assigned = assign(&places, most, &Meter::new(u32::MAX));
     for ((filling, ranking), assigned) in fillings.iter_mut().zip(&rankings).zip(&assigned) {
         for index in assigned {
             choosing.consider(filling, ranking[*index].clone());

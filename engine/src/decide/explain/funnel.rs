@@ -51,8 +51,8 @@ impl Counters {
                 counts.iter_mut().zip(reaches).for_each(|(count, reaches)| *count += u32::from(reaches));
             }
             Counters::Several(reached) => {
-                let steps = reached.iter_mut().zip(reaches);
-                steps.for_each(|(reached, reaches)| bitset::put_if(reached, offer_index, reaches));
+                let steps = reached.iter_mut().zip(reaches).filter(|(_, reaches)| *reaches);
+                steps.for_each(|(reached, _)| bitset::set(reached, offer_index));
             }
         }
     }

@@ -50,12 +50,8 @@ pub struct RankedSlot {
 /// Assigns at most `most` candidates to slots, each item once and within each slot's room. Maximizes the total score,
 /// then the number of candidates, then their ranks. Returns the indexes of each slot's chosen candidates,
 /// ascending. O(most · slots · candidates · path).
-pub fn assign(places: &[RankedSlot], most: usize) -> Vec<Vec<usize>> {
-    assign_within(places, most, &Meter::new(u32::MAX))
-}
-
-/// Like [`assign`], but charges the work to `meter` and stops choosing once the budget is exceeded.
-pub(crate) fn assign_within(places: &[RankedSlot], most: usize, meter: &Meter) -> Vec<Vec<usize>> {
+/// Charges the work to `meter`, and stops choosing once the work budget is exceeded.
+pub fn assign(places: &[RankedSlot], most: usize, meter: &Meter) -> Vec<Vec<usize>> {
     let most = most.min(CHOSEN_MAX);
     let mut solving = Solver::new(places, most);
     for _ in 0..most {
@@ -189,6 +185,10 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+
+    fn assign(places: &[RankedSlot], most: usize) -> Vec<Vec<usize>> {
+        super::assign(places, most, &Meter::new(u32::MAX))
+    }
 
     fn place(slot: u16, room: usize, candidates: &[(u32, f64)]) -> RankedSlot {
         let mut candidates: Vec<Candidate> =

@@ -50,7 +50,7 @@ impl Filling<'_, '_> {
             ranked.push(best);
         }
         let meter = &self.evaluation.facts.meter;
-        let assigned = meter.charge(Spender::Arbitration, || assignment::assign_within(&places, most, meter));
+        let assigned = meter.charge(Spender::Arbitration, || assignment::assign(&places, most, meter));
 
         for (number, lane) in lanes.iter().enumerate() {
             let Some(left) = &mut lefts[number] else { continue };
