@@ -183,8 +183,18 @@ fn absorb(operator: BinaryOperator, operand: &Value) -> Option<Value> {
     let decides = match operator {
         BinaryOperator::Or => *operand == Value::Bool(true),
         BinaryOperator::And => *operand == Value::Bool(false),
-        // Every other operator yields null for a null operand.
-        _ => operand.is_null(),
+        BinaryOperator::Equal
+        | BinaryOperator::NotEqual
+        | BinaryOperator::Less
+        | BinaryOperator::LessOrEqual
+        | BinaryOperator::Greater
+        | BinaryOperator::GreaterOrEqual
+        | BinaryOperator::In
+        | BinaryOperator::Add
+        | BinaryOperator::Subtract
+        | BinaryOperator::Multiply
+        | BinaryOperator::Divide
+        | BinaryOperator::Remainder => operand.is_null(),
     };
     decides.then(|| operand.clone())
 }
@@ -299,7 +309,14 @@ impl Emitter<'_> {
                 Instruction::Fact(slot) => facts.push(slot),
                 Instruction::Offer(field) => offer_fields.push(field),
                 Instruction::Call(function, _) => reads_time |= function.reads_time(),
-                _ => {}
+                Instruction::Constant(_)
+                | Instruction::Unary(_)
+                | Instruction::Binary(_)
+                | Instruction::List(_)
+                | Instruction::KeepIf(..)
+                | Instruction::KeepIfPresent(_)
+                | Instruction::JumpUnlessTrue(_)
+                | Instruction::Jump(_) => {}
             }
         }
         Program {
