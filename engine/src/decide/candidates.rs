@@ -10,23 +10,23 @@ use crate::snapshot::logic::predicate::Predicate;
 use crate::snapshot::logic::rules::{Effect, Rule};
 use crate::snapshot::offers::block::Content;
 
-/// A slot's channel and placement, and the rules for content there.
+/// The context for finding one slot's candidates: its channel, its placement and the content types that it accepts.
 pub(crate) struct SlotContext<'a, 'b> {
     pub(crate) ctx: &'b DecisionContext<'a>,
     pub(crate) evaluation: &'b FlowEvaluation<'a>,
     pub(crate) slot_scope: SlotScope,
-    /// The offers that compete.
+    /// The offers that may compete for the slot.
     pub(crate) candidate_set: CandidateSet,
     /// The content types that the placement accepts; `None` accepts all.
     types: Option<&'b [Box<str>]>,
 }
 
-/// The set of offers that a slot is for.
+/// The set of offers that may compete for a slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CandidateSet {
     /// Every offer competes.
     All,
-    /// The offers of the collection with this number.
+    /// Only the offers of the collection with this index compete.
     Collection(usize),
     /// No offer competes, because the slot's collection no longer exists.
     None,
@@ -107,7 +107,7 @@ impl<'a, 'b> SlotContext<'a, 'b> {
         }
     }
 
-    /// Returns true if the slot is for the offer at `offer_index`.
+    /// Returns true if the offer at `offer_index` is in the slot's candidate set.
     pub(crate) fn admits(&self, offer_index: u32) -> bool {
         let (part, position) = self.ctx.locate(offer_index);
         match self.candidate_set {
@@ -184,7 +184,7 @@ impl<'a, 'b> SlotContext<'a, 'b> {
         self.show_by(offer_index, true)
     }
 
-    /// Returns the content that a fallback offer shows in this slot. Rules and the flow's matching mode do not apply to it.
+    /// Returns the content that a fallback offer shows in this slot. Rules and the flow's match mode are ignored.
     pub(crate) fn show_fallback(&self, offer_index: u32) -> Show<'b> {
         self.show_with(offer_index, false, PlacementMatchMode::Any)
     }

@@ -30,13 +30,13 @@ pub struct Scratch {
     free: Vec<Vec<u64>>,
     pub(crate) rows: Vec<(SchemaKey, ReferenceRow)>,
     pub(crate) strata: StrataRead,
-    /// A work budget in place of the tenant's, in steps.
+    /// A work budget, in steps, that overrides the tenant's quota.
     pub steps: Option<u32>,
-    /// True if an empty slot of an atomic channel leaves the others filled. Only the certificate asks for that.
+    /// True if an empty slot does not empty the other slots of an atomic channel. Only pacing certificates set this.
     pub(crate) ignores_coupling: bool,
 }
 
-/// The per-stratum evidence that a decision read, where a stratum is a group of similar customers. A trace holds no other such evidence.
+/// Identifies the strata (groups of similar customers) whose statistics a decision read, for its trace.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StrataRead {
     /// The strata read for uplift (τ).
@@ -45,13 +45,13 @@ pub struct StrataRead {
     pub learners: Vec<ModelKey>,
 }
 
-/// Identifies the strata from which a decision read τ.
+/// Identifies the strata (customer groups) from which a decision read uplift (τ).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum TauRead {
     /// The decision did not read uplift (τ).
     #[default]
     None,
-    /// The strata of this uplift model; without a model, the strata of flows that name none.
+    /// The decision read the strata of this uplift model; `None` stands for flows without an uplift model.
     Of(Option<ModelKey>),
 }
 
@@ -73,7 +73,7 @@ impl Scratch {
         rows
     }
 
-    /// Returns the strata that the last decision read. Its trace holds no others.
+    /// Returns the strata (customer groups) whose statistics the last decision read, for its trace.
     pub fn strata(&self) -> StrataRead {
         self.strata.clone()
     }
@@ -105,7 +105,7 @@ impl Scratch {
     }
 }
 
-/// A bitset over the snapshot that is made when first written: most policy checks bar nothing.
+/// A bitset of offers that is zeroed only on the first write, because most policy checks block nothing.
 #[derive(Debug, Default)]
 pub(crate) struct LazyBitset {
     words: Vec<u64>,
@@ -146,7 +146,7 @@ impl LazyBitset {
         self.words.clear();
     }
 
-    /// Returns the written words: either none or all of them.
+    /// Returns the bitset's words, or an empty slice if nothing was written.
     pub(crate) fn read(&self) -> &[u64] {
         &self.words
     }
@@ -178,9 +178,9 @@ pub(crate) struct DecisionContext<'a> {
     pub(crate) profile: Option<&'a Profile>,
     pub(crate) escrow: &'a dyn EscrowView,
     pub(crate) request: &'a Request,
-    /// The instant, on the customer's calendar.
+    /// The time of the decision, on the customer's calendar.
     pub(crate) at: &'a Instant,
-    /// The tenant's calendar at that instant, for schedules.
+    /// The tenant's calendar at the time of the decision. Offer schedules use this calendar.
     pub(crate) tenant_frame: &'a CalendarFrame,
     pub(crate) history: History,
     /// Learned statistics of how customers respond to offers.
@@ -196,9 +196,9 @@ pub(crate) struct DecisionContext<'a> {
 /// A summary of a profile's impressions, built for one decision.
 #[derive(Debug, Default)]
 pub(crate) struct History {
-    /// Distinct offers, by key.
+    /// The distinct offers in the history, sorted by key.
     pub(crate) seen: SmallVec<[Seen; HISTORY]>,
-    /// Number of impressions kept.
+    /// The number of impressions that the profile still stores.
     past: u64,
     /// True if the counts are exact: no impression has left the history, and no policy has a hold.
     complete: bool,
@@ -217,7 +217,7 @@ impl History {
 }
 
 impl<'a> DecisionContext<'a> {
-    /// Returns the id that the customer's creatives and models are drawn by.
+    /// Returns the customer id that is hashed to assign creative variants and models.
     pub(crate) fn bucketing_id(&self) -> &'a CustomerId {
         self.profile.and_then(Profile::bucketing_id).unwrap_or(&self.request.customer)
     }
@@ -252,8 +252,8 @@ pub(crate) fn measured(
 }
 
 impl DecisionContext<'_> {
-    /// Returns true if a limit may be reached once `choices` of the same answer count too: no window holds more than the whole
-    /// history, so most limits are out of reach before anything is counted.
+    /// Returns false if `limit` is out of reach even with the whole history plus `choices` offers of this response.
+    /// This quick test rules out most limits before any impressions are counted by time window.
     pub(crate) fn could_reach(&self, limit: &Limit, counted: Counted, choices: u64) -> bool {
         let History { seen, past, complete } = &self.history;
         let most = match counted {
@@ -266,12 +266,12 @@ impl DecisionContext<'_> {
         !complete || most + choices >= limit.most
     }
 
-    /// Impressions (and strict holds) of `counted` in `window`.
+    /// Returns the number of impressions of `counted` in `window`, including the holds of strict policies.
     pub(crate) fn impressions(&self, counted: Counted, window: Window) -> u64 {
         self.profile.map_or(0, |profile| profile.impressions(counted, window, self.at.now))
     }
 
-    /// Impressions in `window` of offers that are in a sub-category now.
+    /// Returns the number of impressions in `window` of the offers that are currently in `sub_category`.
     pub(crate) fn impressions_in_sub_category(&self, sub_category: SubCategoryKey, window: Window) -> u64 {
         let inside = |seen: &&Seen| {
             seen.offer_index.is_some_and(|offer_index| self.sub_category(offer_index) == Some(sub_category))

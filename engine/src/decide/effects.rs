@@ -29,7 +29,7 @@ use crate::snapshot::flows::Flow;
 use crate::snapshot::logic::policies::{Policy, PolicyCheck, Tally};
 use crate::snapshot::{Binding, CapPlan, Snapshot};
 
-/// Returns the units that a proposition of the offer at `offer_index` takes: one of each strict cap that counts in this slot.
+/// Returns the cap units that proposing an offer reserves: one for each strict cap that counts in this slot.
 pub(crate) fn takes(ctx: &DecisionContext<'_>, offer_index: u32, slot_scope: SlotScope) -> Vec<CapTake> {
     units(ctx, offer_index, slot_scope, |cap| cap.strict)
 }
@@ -298,8 +298,8 @@ fn policy_takes(
     found
 }
 
-/// Returns what a policy counts when it applies to a candidate. Nothing is counted by sub-category: strict policies that would need this are refused
-/// when they are written.
+/// Returns the counters that a proposition of `candidate` adds to under `policy`. Sub-categories have no counter:
+/// the catalog refuses strict policies that would need one.
 fn counted_by(
     ctx: &DecisionContext<'_>,
     evaluation: &FlowEvaluation<'_>,
@@ -328,7 +328,7 @@ fn counted_by(
     if contact::is_bound(ctx, evaluation, scopes, candidate) { vec![one] } else { Vec::new() }
 }
 
-/// Returns the metrics of impressions that a retry of `decision` may read.
+/// Returns the current values of the impression metrics that a retry of `decision` may read.
 fn impression_metrics(ctx: &DecisionContext<'_>, decision: &Decision) -> Vec<Series> {
     let was_given = |offer| decision.propositions.iter().any(|proposition| proposition.offer == offer);
     let is_read = |series: &Series| {

@@ -31,8 +31,8 @@ use crate::snapshot::flows::{CompiledExperiment, Flow, Plan};
 use crate::snapshot::logic::facts::{OfferFacts, RequestFacts};
 use crate::snapshot::{Binding, Part, Snapshot};
 
-/// Decides `request` for `subject` at `at`. Deterministic: the same arguments give the same bytes. `binding` belongs to the
-/// shard and tenant, `scratch` to the thread; both only save work. `seed` is what random draws of models derive from.
+/// Decides `request` for `subject` at `at`. The same arguments give the same result, and `seed` drives random draws.
+/// `binding` (one per shard and tenant) and `scratch` (one per thread) are caches that do not affect the result.
 #[expect(
     clippy::too_many_arguments,
     reason = "each is another thing, and a struct for one function would only rename them"
@@ -247,7 +247,7 @@ fn explain(
     Box::new(Explanation { factors, removed: reasons.removed(ctx, answered, limit) })
 }
 
-/// Copies the profile without the policy holds and implied impressions of `earlier`. Those would count each choice twice.
+/// Copies the profile without the policy holds and implied impressions of `earlier`, so that no choice counts twice.
 #[cold]
 fn before_answer(snapshot: &Snapshot, profile: &Profile, earlier: &[EarlierChoice]) -> Box<Profile> {
     let (mut before, mut exposures) = (Box::new(profile.clone()), profile.exposures.to_vec());
@@ -265,7 +265,7 @@ fn before_answer(snapshot: &Snapshot, profile: &Profile, earlier: &[EarlierChoic
     before
 }
 
-/// Returns the feature bins that outcomes count in: the customer's per online learner, then calibrated picks' bins.
+/// Returns the groups that outcomes are counted in: the customer's for each online learner, and calibration groups.
 fn feature_bins(
     ctx: &DecisionContext<'_>,
     evaluation: &FlowEvaluation<'_>,
@@ -290,7 +290,7 @@ fn feature_bins(
     all
 }
 
-/// Empties a decision whose rules were not all evaluated.
+/// Removes the offers from a decision that exceeded its work budget, and records the top spender.
 #[cold]
 fn discard(decision: &mut Decision, evaluation: &FlowEvaluation<'_>) {
     (decision.propositions, decision.ghosts, decision.explanation) = Default::default();

@@ -165,7 +165,7 @@ impl<'a, 'b> Pools<'a, 'b> {
         self.spare(&ctx.shared.parts.plans.values()[number], left);
     }
 
-    /// Clears the offers of a part that have no unit of a global cap, and notes those that are paced. Returns true if it cleared none.
+    /// Removes a part's offers whose global cap has no unit left, and lists paced offers. Returns true if all remain.
     #[inline(never)]
     fn check_units(&mut self, number: usize, slot_scope: SlotScope, left: &mut [u64]) -> bool {
         let part = &self.ctx.snapshot.parts[number];

@@ -86,7 +86,7 @@ impl<'a> FlowEvaluation<'a> {
         scopes.global || scopes.segments.iter().any(|segment| self.facts.is_in(*segment))
     }
 
-    /// Returns true if `scopes` bind the offer at `offer_index` in `slot_scope` (creatives aside).
+    /// Returns true if `scopes` cover the offer at `offer_index` in `slot_scope`. Creative scopes are ignored.
     pub(crate) fn binds(
         &self,
         ctx: &DecisionContext<'_>,
@@ -102,7 +102,7 @@ impl<'a> FlowEvaluation<'a> {
             || scopes.offers.binary_search(&ctx.offer(offer_index)).is_ok()
     }
 
-    /// Returns the top spender if the work budget is exceeded.
+    /// Returns the rule, flow or other item that used most of the work budget, if the budget is exceeded.
     pub(crate) fn over_budget(&self) -> Option<Spender> {
         let meter = &self.facts.meter;
         meter.is_exceeded().then(|| meter.top_spender().unwrap_or(Spender::Flow(self.flow.key)))
@@ -113,7 +113,7 @@ impl<'a> FlowEvaluation<'a> {
         self.holds(ctx, Spender::Rule(rule.key), &rule.predicate, offer_index)
     }
 
-    /// Answers a predicate for the offer at `offer_index`.
+    /// Evaluates a predicate for the offer at `offer_index`, and charges the work to `spender`.
     pub(crate) fn holds(
         &self,
         ctx: &DecisionContext<'_>,
@@ -141,7 +141,7 @@ impl<'a> FlowEvaluation<'a> {
         })
     }
 
-    /// Returns true if the offer at `offer_index` fails a rule that is evaluated offer by offer, wherever it would go.
+    /// Returns true if the offer at `offer_index` fails a rule that is evaluated per offer and applies in every slot.
     pub(crate) fn fails_late(&self, ctx: &DecisionContext<'_>, offer_index: u32) -> bool {
         let Some(rules) = self.flow.rules else { return false };
         // Passing over a rule takes a fraction of a step.
@@ -390,7 +390,7 @@ fn bar(ctx: &DecisionContext<'_>, evaluation: &mut FlowEvaluation<'_>, scopes: &
     evaluation.barred_placements.extend(&scopes.placements);
 }
 
-/// Bars recently shown offers that a wide recency rule binds.
+/// Removes the recently shown offers that fail a recency rule whose scope is wider than single offers.
 fn bar_recent(
     ctx: &DecisionContext<'_>,
     evaluation: &mut FlowEvaluation<'_>,

@@ -37,25 +37,25 @@ pub struct Request {
     pub exclude_offers: Vec<OfferKey>,
     /// Creatives not to show.
     pub exclude_creatives: Vec<CreativeKey>,
-    /// The rule for one offer in several slots.
+    /// The rule that says if one offer may appear in several slots.
     pub duplicates: Duplicates,
-    /// The way slots share offers; `None`: the flow's setting.
+    /// The method that distributes offers among slots; `None` uses the flow's setting.
     pub arbitration: Option<Arbitration>,
     /// The level of detail of the explanation.
     pub explain: Explain,
     /// True if the funnel's counters must be exact (they may be left at zero otherwise).
     pub counters: bool,
-    /// True if placeholders, computed fields and properties read an empty profile. The caller has not proved who the customer is.
+    /// True if placeholders, computed fields and properties must not read the profile, as for an unverified customer.
     pub hides_profile: bool,
-    /// Offers that earlier decisions chose for the same answer. Contact policies count them like this decision's own choices.
+    /// Offers that earlier decisions chose for the same answer. Contact policies count them as already chosen.
     pub earlier: Vec<EarlierChoice>,
-    /// Global caps that count as used up for this request, sorted. The caller has had its share of them.
+    /// The sorted global caps that count as exhausted for this request, because the caller has used up its share.
     pub spared_caps: Vec<CapKey>,
     /// The only parts of the profile that rules, flows, policies and models may read; `None`: all.
     pub readable: Option<Box<Readable>>,
 }
 
-/// The parts of a profile that a decision for a claimed id reads. Of the metrics, it reads only those that count impressions.
+/// The parts of a profile that a decision may read for an unverified customer id, besides impression metrics.
 ///
 /// Opt-outs, the time zone and the history of impressions and outcomes always apply.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
@@ -138,13 +138,13 @@ impl Duplicates {
 /// One slot that a request asks to fill.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct SlotRequest {
-    /// The target that identifies the slot.
+    /// The placement or activity to fill.
     pub target: SlotTarget,
     /// The maximum number of propositions in the slot; at least 1.
     pub limit: u32,
 }
 
-/// The target that identifies a slot.
+/// The placement or activity that a slot stands for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub enum SlotTarget {
     /// A placement: every general offer competes.

@@ -28,11 +28,11 @@ impl EscrowView for PrepaidEscrow {
 }
 
 impl Situation<'_> {
-    /// Returns the rank (from 1) of each proposition of `first` that may not be shown now, with the reason. `first` is the answer of the
-    /// decision `id`, made at `decided_at`. O(profile + one qualification).
+    /// Returns the rank (from 1) and removal reason of each proposition in `first` that may no longer be shown.
+    /// `first` is the answer of decision `id`, made at `decided_at`. O(profile + one qualification).
     ///
     /// # Errors
-    /// The work budget is exceeded.
+    /// Fails if the work budget is exceeded. The error names the top spender.
     pub fn withdrawn(
         &self,
         (id, decided_at): (DecisionId, Timestamp),
@@ -76,7 +76,7 @@ impl Situation<'_> {
         Ok((1..).zip(reasons).filter_map(|(rank, reason)| Some((rank, reason?))).collect())
     }
 
-    /// Copies the profile without what the first answer added to it, and without counters of caps.
+    /// Copies the profile without the first answer's impressions and policy holds, and without any cap counters.
     fn before(&self, profile: &Profile, first: &FirstAnswer, (id, decided_at): (DecisionId, Timestamp)) -> Profile {
         let mut before = profile.clone();
         let interactions = before.interactions.get_or_insert_default();
@@ -111,7 +111,7 @@ impl Situation<'_> {
     }
 }
 
-/// Returns a cap whose reservation lapsed or was released before the proposition was shown. Others may take that unit at any time.
+/// Returns a cap as the removal reason if the proposition's reservation ended before the offer was shown.
 fn lost_unit(ctx: &DecisionContext<'_>, proposition: &Proposition, which: (DecisionId, u16)) -> Option<RemovalReason> {
     let interactions = ctx.profile?.interactions.as_ref()?;
     if interactions.answers.iter().any(|answer| (answer.decision, answer.rank) == which) {
@@ -129,7 +129,7 @@ fn lost_unit(ctx: &DecisionContext<'_>, proposition: &Proposition, which: (Decis
     })
 }
 
-/// Returns the first stage that removes the proposition from its slot.
+/// Returns the reason why a proposition may no longer be shown in its slot, or `None` if it may.
 fn objection(slot: &SlotContext<'_, '_>, available: &[u64], proposition: &Proposition) -> Option<RemovalReason> {
     let ctx = slot.ctx;
     let Some(offer_index) = ctx.snapshot.offer_index(proposition.offer) else { return Some(RemovalReason::Status) };

@@ -48,7 +48,7 @@ pub(crate) fn screen_late(ctx: &DecisionContext<'_>, evaluation: &FlowEvaluation
     }
 }
 
-/// The first filter or guardrail that the offer at `offer_index` fails.
+/// Returns the removal reason of the first filter or guardrail that the offer at `offer_index` fails.
 pub(crate) fn failing(
     ctx: &DecisionContext<'_>,
     evaluation: &FlowEvaluation<'_>,

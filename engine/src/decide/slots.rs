@@ -26,9 +26,9 @@ pub(crate) struct OpenSlot {
     pub(crate) fallback: Option<OfferKey>,
 }
 
-/// The flow that decides: named by the request, else by the first slot's activity, else by the route of the first slot's
-/// channel and placement, else of its channel, else the tenant's default, else the base flow. `None`: a named flow that
-/// does not exist.
+/// Returns the flow for a request. In order of precedence: the request's flow, the first slot's activity's flow,
+/// the route for that slot's channel and placement, the route for its channel, the tenant's default, the base flow.
+/// Returns `None` if the request names a flow that does not exist.
 pub(crate) fn choose_flow<'a>(shared: &'a Shared, request: &Request) -> Option<&'a Flow> {
     if let Some(key) = request.flow {
         return shared.flow_numbers.get(&key).map(|number| &shared.flows[*number]);

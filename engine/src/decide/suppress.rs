@@ -69,7 +69,7 @@ fn may_go_to(slot_scope: SlotScope, channel: ChannelKey) -> bool {
     slot_scope.channel == channel || slot_scope.channel == ChannelKey::NONE
 }
 
-/// Finds what opt-outs, excludes and profile caps suppress.
+/// Finds the offers that opt-outs, the request's exclusions and profile caps suppress.
 pub(crate) fn find_suppressed(ctx: &DecisionContext<'_>, scratch: &mut Scratch) -> Suppression {
     let mut found = Suppression { everywhere: LazyBitset::new(scratch, ctx.snapshot.words()), single: SmallVec::new() };
     let single = &mut found.single;
@@ -129,7 +129,7 @@ fn reached_by_history(ctx: &DecisionContext<'_>, profile: &Profile) -> Vec<(Opti
     reached.filter_map(|cap| Some((cap.placement, ctx.snapshot.offer_index(cap.backfill?)?))).collect()
 }
 
-/// Returns the uses and reservations from before a profile cap was added.
+/// Returns the number of uses and reservations that count toward a profile cap but predate the cap.
 #[inline]
 pub(crate) fn backfill(ctx: &DecisionContext<'_>, cap: &CapPlan, window: Window) -> u64 {
     let (Some(offer), Some(count_on), Some(profile)) = (cap.backfill, cap.count_on, ctx.profile) else { return 0 };
@@ -144,7 +144,7 @@ pub(crate) fn used(ctx: &DecisionContext<'_>, cap: &CapPlan) -> u64 {
     ctx.profile.map_or(0, |profile| profile.cap_used(cap.cap, window, ctx.at.now)) + backfill(ctx, cap, window)
 }
 
-/// The global cap of the offer at `offer_index` that has no free unit for one more proposition here.
+/// Returns the offer's first global cap that has no unit left for one more proposition in this slot.
 pub(crate) fn exhausted(
     ctx: &DecisionContext<'_>,
     offer_index: u32,
@@ -164,8 +164,8 @@ pub(crate) fn exhausted(
     found.map(|cap| cap.cap)
 }
 
-/// Looks up each global cap of an offer once, before any choice. Returns `None` if one has no unit for a proposition.
-/// The flag is true if the result holds in every slot for the rest of the minute, while the escrow's stamp stays.
+/// Returns the worth of one unit of all of an offer's global caps, or `None` if any cap has no unit left.
+/// The flag is true if the result can be cached for all slots, until the minute ends or the escrow changes.
 pub(crate) fn units(ctx: &DecisionContext<'_>, caps: &[CapPlan], slot_scope: SlotScope) -> Option<(Stocked, bool)> {
     let (mut sum, mut dearest, mut lasts) = (Worth::ZERO, None::<(CapKey, Worth)>, true);
     for cap in caps.iter().filter(|cap| cap.scope == CapScope::Global) {
@@ -191,8 +191,8 @@ pub(crate) fn units(ctx: &DecisionContext<'_>, caps: &[CapPlan], slot_scope: Slo
     Some(((dearest.map_or(CapKey(0), |(cap, _)| cap), sum), lasts))
 }
 
-/// Returns true if the shard's account of a strict global cap cannot pay for one more proposition beside those `taken`,
-/// or a soft cap is known to be used up. A reservation in `slot_scope` may need a unit of the next period too.
+/// Returns true if a global cap cannot cover one more proposition after `taken` earlier ones. A strict cap needs
+/// units in the shard's account, possibly in the next period too. A soft cap is short only if known to be used up.
 #[inline]
 fn is_short(ctx: &DecisionContext<'_>, cap: &CapPlan, free: Option<&Free>, slot_scope: SlotScope, taken: u64) -> bool {
     if ctx.request.spared_caps.binary_search(&cap.cap).is_ok() {
@@ -216,7 +216,7 @@ fn taken(cap: &CapPlan, offer: OfferKey, chosen: &[Chosen]) -> u64 {
     chosen.iter().filter(same).count() as u64
 }
 
-/// The profile cap of the offer at `offer_index` that has no unit left for one more proposition here.
+/// Returns the offer's first profile cap that has no unit left for one more proposition in this slot.
 pub(crate) fn capped(
     ctx: &DecisionContext<'_>,
     offer_index: u32,
@@ -255,7 +255,7 @@ pub(crate) fn cap_reached(
         .or_else(|| exhausted(ctx, offer_index, slot_scope, chosen).map(RemovalReason::GlobalCap))
 }
 
-/// Returns the next period's account and its free units, if a reservation made now may end there.
+/// Returns the next period's account and free units, if a reservation made now would last into that period.
 #[inline]
 pub(crate) fn next_period(
     ctx: &DecisionContext<'_>,

@@ -21,13 +21,13 @@ use crate::profile::store::symbols::Symbols;
 use crate::snapshot::{Binding, Snapshot};
 use crate::time::{CalendarFrame, Timestamp};
 
-/// The part of a decision that remains after other requests have repeatedly taken its units.
+/// The propositions that a decision keeps when concurrent requests repeatedly take the cap units that it needs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub enum Contention {
     /// There was no contention, so the whole decision remains.
     #[default]
     None,
-    /// Only offers that take no unit remain.
+    /// Only the offers that need no cap unit remain.
     Units,
     /// Only fallback offers remain, because they cannot be refused.
     Everything,
@@ -69,7 +69,7 @@ pub struct Trace {
     pub recorded: Recorded,
     /// The shared reference rows that the decision read.
     rows: Vec<(SchemaKey, ReferenceRow)>,
-    /// The learned statistics behind P and τ, shared with all decisions that used them.
+    /// The learned statistics behind propensity (P) and uplift (τ), shared with all decisions that used them.
     learned: Arc<Learned>,
     /// The strata that the decision read. Only these strata are stored.
     strata: StrataRead,
@@ -80,17 +80,17 @@ pub struct Trace {
 pub struct Recorded {
     /// The catalog revision that the decision used.
     pub revision: Revision,
-    /// The request. Its excluded offers include those that `apply` refused.
+    /// The request. Its `exclude_offers` include the offers in `refused`.
     pub request: Request,
-    /// Offers that `apply` refused: others had taken their last units.
+    /// Offers that the shard refused to reserve, because concurrent requests had taken their last cap units.
     pub refused: Vec<OfferKey>,
-    /// Log time of the decision.
+    /// The time of the decision, by the clock of the shard's log.
     pub now: Timestamp,
     /// The tenant's calendar at the time of the decision.
     pub frame: CalendarFrame,
     /// The seed of random draws.
     pub seed: u64,
-    /// Names of the profile's symbols, which are counted from 0 here.
+    /// The names of the profile's symbols, which the trace renumbers from 0.
     names: Vec<Arc<str>>,
     /// The profile, without idempotency keys, experiments and merges; `None` for an unknown customer.
     profile: Option<Profile>,
@@ -168,7 +168,7 @@ pub struct Read {
     pub seed: u64,
     /// The escrow lookups that the decision made. See [`Noting::into_seen`].
     pub escrow: Vec<(CapKey, Option<Free>)>,
-    /// Offers that `apply` refused before.
+    /// Offers that the shard refused to reserve in earlier attempts at this decision.
     pub refused: Vec<OfferKey>,
     /// The part of the decision that remained after contention.
     pub contention: Contention,
@@ -181,7 +181,7 @@ pub struct Read {
 }
 
 impl Trace {
-    /// The trace of `decision`, which was made of `request` for `subject`. O(profile).
+    /// Creates the trace of `decision`, which answered `request` for `subject`. O(profile).
     pub fn new(subject: Subject<'_>, request: &Request, read: Read, decision: &Decision) -> Self {
         let Read { at, seed, escrow, refused, contention, learned, rows, strata } = read;
         let mut names = Vec::new();
@@ -241,7 +241,7 @@ impl Trace {
         decide(snapshot, subject, &mut binding, &escrow, &self.learned, request, &at, *seed, &mut scratch)
     }
 
-    /// Returns the customer as the decision found them, and the names of their symbols.
+    /// Returns the customer's profile at the time of the decision, and the names of its symbols.
     pub(super) fn customer(&self) -> (Option<Profile>, Symbols) {
         let Recorded { names, profile, .. } = &self.recorded;
         let mut symbols = Symbols::default();
@@ -256,7 +256,7 @@ impl Trace {
         &self.learned
     }
 
-    /// Returns where `decision` differs from the traced decision, if their bytes differ.
+    /// Returns the first difference between `decision` and the traced decision, or `None` if they are identical.
     pub fn difference(&self, decision: &Decision) -> Option<Difference> {
         if codec::encode(&self.recorded.decision) == codec::encode(decision) {
             return None;
@@ -282,7 +282,7 @@ impl Trace {
         codec::encode(&(VERSION, &self.recorded, tallies, &self.rows))
     }
 
-    /// Returns the tallies on which the decision was based. Strata are numerous, so only those that it read are included.
+    /// Returns the learned counts that the decision used. Strata (customer groups) that it did not read are left out.
     fn tallies(&self) -> Tallies {
         let learned = self.learned.tallies();
         let strata = match self.strata.tau {

@@ -3,10 +3,10 @@
 use crate::keys::{CustomerId, TenantId};
 use crate::primitives::stable_hash::draw;
 
-/// Returns the index of the customer's variant among `(creative id, split)`; `None` for an empty list. If all splits are 0 it is the first.
+/// Picks the customer's variant from `(creative id, split)` pairs. Returns its index, 0 if all splits are 0.
 ///
-/// Weighted rendezvous hashing (Schindelhauer and Schomaker, 2005): the smallest `-ln(draw) / split` wins. Each variant gets its share,
-/// and a change to one moves customers only to or from that one. O(variants).
+/// Uses weighted rendezvous hashing (Schindelhauer and Schomaker, 2005): the smallest `-ln(draw) / split` wins.
+/// Changing a variant moves customers only to or from that variant. Returns `None` for an empty list. O(variants).
 pub fn choose<'a>(
     tenant: &TenantId,
     customer: &CustomerId,

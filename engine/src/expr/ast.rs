@@ -62,7 +62,7 @@ pub struct Node {
     pub position: Position,
 }
 
-/// The kind of a node.
+/// The kind of a syntax tree node, with its operands.
 #[derive(Clone, Debug, PartialEq)]
 pub enum NodeKind {
     /// A literal number, string, boolean or null.

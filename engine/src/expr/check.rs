@@ -177,7 +177,7 @@ impl Checker<'_> {
         })
     }
 
-    /// Notes an error if `argument` is a literal that is not valid.
+    /// Records an error if `argument` is a literal that `is_valid` rejects.
     fn require_literal(&mut self, argument: Option<&NodeId>, is_valid: fn(&Value) -> bool, expected: &str) {
         if let Some(Node { kind: NodeKind::Literal(value), position }) = argument.map(|id| self.ast.node(*id))
             && !is_valid(value)

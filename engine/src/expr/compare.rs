@@ -42,7 +42,7 @@ pub fn order(left: &Value, right: &Value, calendar: &Calendar) -> Option<Orderin
     }
 }
 
-/// A date without a time equals every time of that day.
+/// Orders two dates. A date without a time equals every time on that day.
 fn order_dates(left: IsoDate, right: IsoDate, calendar: &Calendar) -> Ordering {
     match (left, right) {
         (IsoDate::Day(_), _) | (_, IsoDate::Day(_)) => calendar.day_of(left).cmp(&calendar.day_of(right)),
@@ -55,7 +55,7 @@ pub fn has_member(list: &[Value], item: &Value, calendar: &Calendar) -> Option<b
     any(list.iter().filter(|member| !member.is_null()).map(|member| equal(member, item, calendar)))
 }
 
-/// Tests that `value`, or any member of it, is in `list`. O(members · list).
+/// Tests if `value` is in `list`. If `value` is itself a list, any of its members may match. O(members · list).
 pub(super) fn is_listed(value: &Value, list: &[Value], calendar: &Calendar) -> Option<bool> {
     any_value(value, |item| has_member(list, item, calendar))
 }
@@ -69,7 +69,7 @@ pub(super) fn contains(whole: &Value, part: &Value, calendar: &Calendar) -> Opti
     }
 }
 
-/// Tests one value, or the members of a list until one passes. Null members are skipped.
+/// Applies `test` to `value`, or to each non-null member of a list until one passes.
 #[inline]
 pub(super) fn any_value(value: &Value, test: impl Fn(&Value) -> Option<bool>) -> Option<bool> {
     match value.as_list() {
@@ -78,7 +78,7 @@ pub(super) fn any_value(value: &Value, test: impl Fn(&Value) -> Option<bool>) ->
     }
 }
 
-/// Three-valued or.
+/// Three-valued OR: true if any result is true, otherwise unknown (`None`) if any is unknown, otherwise false.
 pub(crate) fn any(results: impl Iterator<Item = Option<bool>>) -> Option<bool> {
     let mut found = Some(false);
     for result in results {
@@ -91,17 +91,17 @@ pub(crate) fn any(results: impl Iterator<Item = Option<bool>>) -> Option<bool> {
     found
 }
 
-/// Three-valued and.
+/// Three-valued AND: false if any result is false, otherwise unknown (`None`) if any is unknown, otherwise true.
 pub(crate) fn all(results: impl Iterator<Item = Option<bool>>) -> Option<bool> {
     not(any(results.map(not)))
 }
 
-/// Three-valued not.
+/// Three-valued NOT: negates a known result, and leaves unknown (`None`) unchanged.
 pub(super) fn not(result: Option<bool>) -> Option<bool> {
     result.map(|holds| !holds)
 }
 
-/// Returns a text that is equal for texts that differ by case alone: `Straße` and `STRASSE` give `strasse`.
+/// Returns the case-folded form of `text`, for comparisons: `Straße` and `STRASSE` both give `strasse`.
 pub fn fold_case(text: &str) -> Cow<'_, str> {
     if text.bytes().all(|byte| byte.is_ascii() && !byte.is_ascii_uppercase()) {
         return Cow::Borrowed(text);

@@ -28,7 +28,7 @@ pub trait Resolver {
     fn resolve(&mut self, name: &Name) -> Source;
 }
 
-/// One step of a program. Jumps go forward only, so a program always ends.
+/// One instruction of a compiled expression. Jumps only go forward, so every program terminates.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Instruction {
     /// Pushes a constant onto the stack.

@@ -31,7 +31,7 @@ pub(super) fn title_case(text: &str) -> String {
     titled
 }
 
-/// Formats `[number, decimals, locale?]`. `None` if an argument is out of range.
+/// Implements `formatNumber(number, decimals, locale?)`. Returns `None` if an argument is invalid.
 pub(super) fn format_number(arguments: &[Cow<'_, Value>]) -> Option<String> {
     let decimals = decimals(arguments.get(1)?)?;
     let locale = arguments.get(2).map_or(Some(Locale::en), |tag| locale(tag))?;
@@ -43,7 +43,7 @@ pub(super) fn format_number(arguments: &[Cow<'_, Value>]) -> Option<String> {
     Some(format!("{sign}{}{point}{fraction}", whole.parse::<u64>().ok()?.to_formatted_string(&locale)))
 }
 
-/// Reads a count of decimals, 0 to 10.
+/// Returns `count` as a number of decimal places, or `None` unless it is an integer from 0 to 10.
 pub(super) fn decimals(count: &Value) -> Option<u8> {
     (0..=10).find(|known| count.as_number() == Some(f64::from(*known)))
 }

@@ -251,7 +251,7 @@ fn short(text: String) -> Value {
     if text.len() > TEXT_BYTES_MAX { Value::Null } else { Value::text(text) }
 }
 
-/// Counts calendar days since a date, and whole periods of 24 hours since a time.
+/// Returns the calendar days since a date, or the whole 24-hour periods since a date with a time.
 fn days_since(date: IsoDate, now: Timestamp, calendar: &Calendar) -> i64 {
     match date {
         IsoDate::Day(day) => calendar.day_of(IsoDate::Instant(now)).duration_since(day).as_hours() / 24,

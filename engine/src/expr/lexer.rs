@@ -96,7 +96,7 @@ fn word(text: &str) -> Token<'_> {
     }
 }
 
-/// Skips one or more characters of a class. Like the other `skip_` functions it returns the rest, or `None` without a match.
+/// Skips one or more characters that match `class`. Returns the remaining text, or `None` if none matches.
 fn skip_run(source: &str, class: fn(char) -> bool) -> Option<&str> {
     Some(source.strip_prefix(class)?.trim_start_matches(class))
 }

@@ -40,7 +40,7 @@ pub enum Spender {
     Offer(OfferKey),
     /// A behavioral metric's filters.
     Metric(MetricKey),
-    /// The search for the best way to share offers between slots.
+    /// The search for the best assignment of offers to slots.
     Arbitration,
 }
 
@@ -49,7 +49,7 @@ pub enum Spender {
 pub struct Meter {
     /// The remaining steps. Negative once the budget is exceeded.
     left: Cell<i64>,
-    /// The likely top spender and its lead, by a weighted majority vote (Boyer and Moore, "MJRTY", 1981).
+    /// The spender that probably used the most steps, and its lead in a majority vote (Boyer and Moore, "MJRTY", 1981).
     top: Cell<Option<(Spender, i64)>>,
     /// The long lists searched so far, by memory address. The first search scans a list; the second builds a hash set.
     #[expect(clippy::box_collection, reason = "most decisions have none, and then drop one pointer")]
@@ -97,7 +97,7 @@ pub(crate) fn weight(value: &Value) -> u64 {
     }
 }
 
-/// Returns the steps needed to compare two values. Different types cost one step, and two texts cost the shorter one.
+/// Returns the steps needed to compare two values: one for different types, the shorter text's weight for texts.
 pub(super) fn comparison_steps(left: &Value, right: &Value) -> u64 {
     match (left, right) {
         (Value::Text(_), Value::Text(_)) => weight(left).min(weight(right)),
@@ -123,7 +123,7 @@ impl Meter {
         Meter { left: Cell::new(steps.into()), top: Cell::new(None), lists: RefCell::new(None) }
     }
 
-    /// Pays for `steps`. Returns false if the budget is exceeded.
+    /// Deducts `steps` from the budget. Returns false if the budget is exceeded.
     #[inline]
     pub(crate) fn spend(&self, steps: u64) -> bool {
         let left = self.left.get().saturating_sub_unsigned(steps);
@@ -137,14 +137,14 @@ impl Meter {
         self.left.get() < 0
     }
 
-    /// Runs `work` with a fresh budget. Returns `None` if it needs more.
+    /// Runs `work` with a separate budget of `steps`. Returns `None` if the work exceeds that budget.
     pub(crate) fn within<T>(&self, steps: u32, work: impl FnOnce() -> T) -> Option<T> {
         let before = self.left.replace(steps.into());
         let result = work();
         (self.left.replace(before) >= 0).then_some(result)
     }
 
-    /// Runs `work` with at most `steps` of this budget. Returns `None` if it needs more.
+    /// Runs `work` with at most `steps` of the remaining budget. Returns `None` if the work needs more steps.
     pub(crate) fn lend<T>(&self, steps: u32, work: impl FnOnce() -> T) -> Option<T> {
         let before = self.left.get();
         if before <= 0 {
@@ -158,7 +158,7 @@ impl Meter {
         (unused >= 0).then_some(result)
     }
 
-    /// Runs `work`, and counts its steps for `spender`.
+    /// Runs `work`, and attributes the steps that it uses to `spender`.
     #[inline]
     pub(crate) fn charge<T>(&self, spender: Spender, work: impl FnOnce() -> T) -> T {
         let before = self.left.get();

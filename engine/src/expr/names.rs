@@ -31,7 +31,7 @@ pub enum Namespace {
     Context,
     /// `metric.x`: a behavioral metric of the profile.
     Metric,
-    /// Another prefix, such as one an enrich node gives to its rows.
+    /// Any other prefix, such as the prefix under which an enrich node loads rows.
     Other(String),
 }
 
@@ -51,7 +51,7 @@ impl Namespace {
 }
 
 impl From<&str> for Name {
-    /// Reads the attribute of a condition: `age`, `customer.age` or `customer["Postal Code"]`. Any other text is split at its first dot.
+    /// Parses a name such as `age`, `customer.age` or `customer["Postal Code"]`. Other text splits at its first dot.
     fn from(text: &str) -> Self {
         if text.ends_with(']')
             && let Ok(ast) = parse(text)

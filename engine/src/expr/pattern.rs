@@ -21,7 +21,7 @@ const SMALLER: &str = r"write [A-Za-z0-9_] in place of \w";
 /// Maximum number of named classes, such as `\w` and `\p{Greek}`, in one pattern. Each is slow to build.
 const NAMED_CLASSES_MAX: usize = 24;
 
-/// A character range this wide counts as a named class, because ignoring case adds a range for each letter.
+/// The width from which a character range counts as a named class. Ignoring case adds a range for each letter.
 const NARROW_RANGE_MAX: u32 = 64;
 
 /// Returns the distance from a range's first character to its last, in code points.
@@ -29,7 +29,7 @@ fn width(range: &ast::ClassSetRange) -> u32 {
     u32::from(range.end.c).saturating_sub(range.start.c.into())
 }
 
-/// Counts the named classes of a pattern, before any is built.
+/// Counts the named character classes (such as `\w`) of a pattern, before the pattern is compiled.
 #[derive(Default)]
 struct NamedClasses(usize);
 
@@ -152,7 +152,7 @@ pub struct Pattern {
     positions: u64,
 }
 
-/// Counts characters and classes, with repetitions written out: `(ab){3}` has 6.
+/// Returns the number of characters and classes in a pattern, with repetitions expanded: `(ab){3}` has 6.
 fn count_positions(hir: &Hir) -> u64 {
     match hir.kind() {
         HirKind::Literal(literal) => literal.0.len() as u64,

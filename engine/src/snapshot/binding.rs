@@ -15,7 +15,7 @@ pub struct Binding {
     names: Option<Arc<Names>>,
     /// Number of symbols bound so far.
     symbols: usize,
-    /// See [`Symbols::reassignments`].
+    /// The value of [`Symbols::reassignments`] when the symbols were bound. A change invalidates the binding.
     reassignments: u64,
     /// Per namespace, the slot of each symbol, or [`UNREAD`].
     slots: Vec<Vec<u32>>,
@@ -57,12 +57,12 @@ impl Binding {
         self.symbols = symbols.len();
     }
 
-    /// The slots of all symbols in a namespace, or [`UNREAD`].
+    /// Returns the fact slot of each symbol in a namespace; [`UNREAD`] for a symbol that no expression reads.
     pub(crate) fn slots(&self, namespace: u16) -> &[u32] {
         &self.slots[usize::from(namespace)]
     }
 
-    /// The segment numbers of all symbols, or [`UNREAD`].
+    /// Returns the segment number of each symbol; [`UNREAD`] for a symbol that no condition tests.
     pub(crate) fn segments(&self) -> &[u32] {
         &self.segments
     }

@@ -35,7 +35,7 @@ pub fn put(words: &mut [u64], bit: u32, on: bool) {
     if on { set(words, bit) } else { clear(words, bit) }
 }
 
-/// `into |= from`.
+/// Sets in `into` each bit that is set in `from`: `into |= from`.
 #[multiversion(targets("x86_64+avx2+popcnt"))]
 pub fn or(into: &mut [u64], from: &[u64]) {
     for (into, from) in into.iter_mut().zip(from) {
@@ -63,7 +63,7 @@ pub fn or_all<'a>(into: &mut [u64], rows: impl Iterator<Item = &'a [u64]>) {
     }
 }
 
-/// `into &= from`.
+/// Keeps in `into` only the bits that are set in `from`: `into &= from`.
 #[multiversion(targets("x86_64+avx2+popcnt"))]
 pub fn and(into: &mut [u64], from: &[u64]) {
     for (into, from) in into.iter_mut().zip(from) {
@@ -71,7 +71,7 @@ pub fn and(into: &mut [u64], from: &[u64]) {
     }
 }
 
-/// `into &= !from`.
+/// Clears in `into` each bit that is set in `from`: `into &= !from`.
 #[multiversion(targets("x86_64+avx2+popcnt"))]
 pub fn and_not(into: &mut [u64], from: &[u64]) {
     for (into, from) in into.iter_mut().zip(from) {
@@ -79,7 +79,7 @@ pub fn and_not(into: &mut [u64], from: &[u64]) {
     }
 }
 
-/// `into |= first & second`.
+/// Sets in `into` each bit that is set in both inputs: `into |= first & second`.
 #[multiversion(targets("x86_64+avx2+popcnt"))]
 pub fn or_both(into: &mut [u64], first: &[u64], second: &[u64]) {
     for ((into, first), second) in into.iter_mut().zip(first).zip(second) {
@@ -87,7 +87,7 @@ pub fn or_both(into: &mut [u64], first: &[u64], second: &[u64]) {
     }
 }
 
-/// `into &= first | second`.
+/// Keeps in `into` only the bits that are set in either input: `into &= first | second`.
 #[multiversion(targets("x86_64+avx2+popcnt"))]
 pub fn and_either(into: &mut [u64], first: &[u64], second: &[u64]) {
     for ((into, first), second) in into.iter_mut().zip(first).zip(second) {
@@ -95,7 +95,7 @@ pub fn and_either(into: &mut [u64], first: &[u64], second: &[u64]) {
     }
 }
 
-/// `into &= !(from & !except)`.
+/// Clears in `into` each bit that is set in `from` but not in `except`.
 #[multiversion(targets("x86_64+avx2+popcnt"))]
 pub fn and_not_except(into: &mut [u64], from: &[u64], except: &[u64]) {
     for ((into, from), except) in into.iter_mut().zip(from).zip(except) {
@@ -103,19 +103,19 @@ pub fn and_not_except(into: &mut [u64], from: &[u64], except: &[u64]) {
     }
 }
 
-/// Appends `first & second`.
+/// Appends the words of `first & second` to `into`.
 #[multiversion(targets("x86_64+avx2+popcnt"))]
 pub fn extend_both(into: &mut Vec<u64>, first: &[u64], second: &[u64]) {
     into.extend(first.iter().zip(second).map(|(first, second)| first & second));
 }
 
-/// Appends `first & second & !except`.
+/// Appends the words of `first & second & !except` to `into`.
 #[multiversion(targets("x86_64+avx2+popcnt"))]
 pub fn extend_both_except(into: &mut Vec<u64>, first: &[u64], second: &[u64], except: &[u64]) {
     into.extend(first.iter().zip(second).zip(except).map(|((first, second), except)| first & second & !except));
 }
 
-/// Number of set bits.
+/// Returns the number of set bits.
 #[multiversion(targets("x86_64+avx2+popcnt"))]
 pub fn count(words: &[u64]) -> u32 {
     // Positions are u32, so their number cannot overflow; looking whether it does would keep words from going four at once.
@@ -128,20 +128,20 @@ pub fn is_empty(words: &[u64]) -> bool {
     words.iter().all(|word| *word == 0)
 }
 
-/// Returns true if `first & second & !except` has a bit.
+/// Returns true if any bit is set in both `first` and `second`, but not in `except`.
 #[multiversion(targets("x86_64+avx2+popcnt"))]
 pub fn any_both_except(first: &[u64], second: &[u64], except: &[u64]) -> bool {
     let words = first.iter().zip(second).zip(except);
     words.fold(0, |any, ((first, second), except)| any | first & second & !except) != 0
 }
 
-/// The set bits, ascending.
+/// Returns the indexes of the set bits, in ascending order.
 #[inline]
 pub fn ones(words: &[u64]) -> impl Iterator<Item = u32> + '_ {
     words.iter().enumerate().flat_map(|(index, word)| ones_of(*word, index as u32 * 64))
 }
 
-/// The set bits of one word, ascending, each plus `base`.
+/// Returns the indexes of the set bits of `word`, each plus `base`, in ascending order.
 #[inline]
 pub fn ones_of(word: u64, base: u32) -> Ones {
     Ones { word, base }
@@ -209,7 +209,7 @@ impl Bits {
     }
 }
 
-/// Positions as a list while they are few, as a bitset once that is cheaper to OR.
+/// A set of offer positions, stored as a list if sparse and as a bitset if dense.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Members {
     /// A sparse set, as a sorted list of positions.
@@ -235,7 +235,7 @@ impl Members {
         Members::Few(positions.into_boxed_slice())
     }
 
-    /// `into |= self`.
+    /// Sets the bit of each member in `into`.
     #[inline]
     pub fn or_into(&self, into: &mut [u64]) {
         match self {
@@ -244,7 +244,7 @@ impl Members {
         }
     }
 
-    /// `from &= !self`.
+    /// Clears the bit of each member in `from`.
     #[inline]
     pub fn clear_from(&self, from: &mut [u64]) {
         match self {

@@ -42,11 +42,11 @@ pub struct Flow {
     pub active: bool,
     /// True if responses contain only IDs, scores and ranks.
     pub compact: bool,
-    /// Index of the inventory.
+    /// Index of the flow's set of candidate offers in [`Parts::inventories`].
     pub inventory: usize,
     /// True if offers without a matching creative are dropped.
     pub require_creative: bool,
-    /// The placement match mode.
+    /// The rule for matching creatives to a slot's placement.
     pub mode: PlacementMatchMode,
     /// The rows to load as facts, in order.
     pub enrich: Vec<Loading>,
@@ -54,7 +54,7 @@ pub struct Flow {
     pub rules: Option<usize>,
     /// Index of the policy selection; `None` if no policies apply.
     pub policies: Option<usize>,
-    /// Tests that offers must pass, in order.
+    /// The flow's filter tests that offers must pass, in order.
     pub screens: Vec<Screen>,
     /// Index of the scoring plan for channels without an override.
     pub plan: usize,
@@ -62,7 +62,7 @@ pub struct Flow {
     pub channel_plans: BTreeMap<ChannelKey, usize>,
     /// Maximum number of candidates that remain after ranking.
     pub most: u32,
-    /// The way slots share offers, unless the request specifies it.
+    /// The method that distributes offers among slots, unless the request overrides it.
     pub arbitration: Arbitration,
     /// The computed fields to include in responses. An empty list includes all.
     pub computed: Vec<String>,
@@ -130,14 +130,14 @@ pub enum CompiledInventory {
     Common(Vec<CompiledInventory>),
 }
 
-/// Method and weights for an offer.
+/// The scoring method, factor weights and model that apply to an offer.
 #[derive(Clone, Debug, PartialEq)]
 pub struct WeightSet {
     /// The scoring formula.
     pub method: ScoreMethod,
     /// The exponents of the formula's factors.
     pub weights: FormulaWeights,
-    /// The model that provides P before outcomes are available.
+    /// The model that provides the propensity (P). Without a model, P is learned from outcomes alone.
     pub model: Option<ModelKey>,
 }
 
@@ -147,7 +147,7 @@ impl WeightSet {
         Some(&self.weights).filter(|weights| self.method == ScoreMethod::Formula && weights.uplift_weight > 0.0)
     }
 
-    /// The exponent of P in the method's score.
+    /// Returns the exponent of the propensity (P) in the score.
     pub fn propensity_weight(&self) -> f64 {
         match self.method {
             ScoreMethod::PriorityWeighted => 0.0,
@@ -375,7 +375,7 @@ pub struct Fork {
     pub(super) targets: Vec<BranchTarget>,
 }
 
-/// The target of a condition.
+/// The destination of a flow's branch: a nested branch point or a compiled flow.
 #[derive(Clone, Debug)]
 pub(super) enum BranchTarget {
     /// A nested branch point.
@@ -538,7 +538,7 @@ fn learners<'k>(catalog: &TenantCatalog, keys: impl Iterator<Item = &'k str>) ->
     learners.into_iter().take(LEARNERS_PER_FLOW).collect()
 }
 
-/// Compiles the load step of a source. Returns nothing while its schema is not active.
+/// Compiles an enrichment source into a loading step. Returns `None` if the source's schema is not active.
 fn load(catalog: &TenantCatalog, names: &mut Names, parts: &mut Parts, source: &EnrichSource) -> Option<Loading> {
     let schema = catalog.schemas().by_id(&source.schema_id.0).filter(|schema| schema.body.status == Status::Active)?;
     let (schema, entity_type) = (schema.key, schema.body.entity_type);

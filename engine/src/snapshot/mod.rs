@@ -50,7 +50,7 @@ pub(crate) struct Part {
     pub(crate) offset: usize,
     /// Length of the block's bitsets, in 64-bit words.
     words: usize,
-    /// Positions that no later block replaces and that were not deleted.
+    /// The positions of the offers that were neither deleted nor replaced by the delta block.
     pub(crate) present: Bits,
     /// Positions of present, active offers whose category and sub-category are active.
     pub(crate) live: Bits,
@@ -95,7 +95,7 @@ pub struct Snapshot {
     compiled: Arc<Compiled>,
 }
 
-/// The state at the last full compilation of a snapshot. Once too much of it has changed, a full recompilation is worthwhile.
+/// The figures of a snapshot's last full compilation, used to decide when to compile in full again.
 #[derive(Debug)]
 struct Compiled {
     /// Number of names of all kinds at the last full compilation.
@@ -104,7 +104,7 @@ struct Compiled {
     facts: usize,
     /// Number of offer field names at the last full compilation.
     fields: usize,
-    /// The plan by which the base's offers are sorted.
+    /// The scoring plan by which the base block's offers are sorted.
     order: Plan,
 }
 
@@ -148,12 +148,12 @@ impl Snapshot {
         self.revision
     }
 
-    /// The tenant's calendar: [`Calendar::frame`] gives the frame of a decision's instant.
+    /// Returns the tenant's calendar. Use [`Calendar::frame`] to find the day, week and month of a decision.
     pub fn calendar(&self) -> &Calendar {
         &self.shared.calendar
     }
 
-    /// Returns `now` on the customer's own calendar. `None` if neither their attributes nor their rows name a known time zone.
+    /// Returns `now` in the customer's own time zone; `None` if the profile names no known time zone.
     #[inline]
     pub fn customer_instant(&self, subject: Subject<'_>, now: Timestamp) -> Option<Instant> {
         let symbol = subject.symbols.find(self.shared.zone_attribute.as_ref()?)?;
@@ -234,7 +234,7 @@ impl Snapshot {
         self.shared.placements.get(&placement).map(|placement| placement.channel)
     }
 
-    /// Returns the number of seconds for which propositions on `channel` reserve their units, unless a cap overrides it.
+    /// Returns how long propositions on `channel` reserve cap units, in seconds. A cap may override this duration.
     pub fn reservation_seconds(&self, channel: ChannelKey) -> u32 {
         let own = self.shared.channels.get(&channel).and_then(|channel| channel.reservation_seconds);
         own.unwrap_or(self.shared.reservation_seconds)

@@ -28,7 +28,7 @@ use crate::snapshot::logic::metrics::{self, Metric};
 use crate::snapshot::logic::rules::{Rule, Scopes};
 use crate::value::Value;
 
-/// A channel as decisions see it.
+/// A compiled channel: the settings that decisions read.
 #[derive(Clone, Debug)]
 pub struct Channel {
     /// True if the channel is active.
@@ -43,7 +43,7 @@ pub struct Channel {
     pub reservation_seconds: Option<u32>,
 }
 
-/// A placement as decisions see it.
+/// A compiled placement: the settings that decisions read.
 #[derive(Clone, Debug)]
 pub struct Placement {
     /// True if the placement is active.
@@ -54,7 +54,7 @@ pub struct Placement {
     pub content_types: Arc<[Box<str>]>,
 }
 
-/// An activity as decisions see it.
+/// A compiled activity: the settings that decisions read.
 #[derive(Clone, Copy, Debug)]
 pub struct Activity {
     /// True if the activity and everything that it refers to are active.
@@ -80,7 +80,7 @@ pub struct ComputedField {
     pub program: Program,
     /// The type of the value.
     pub output: Option<OutputType>,
-    /// True if another computed field of its category reads it.
+    /// True if another computed field of the same category reads this field.
     pub is_built_on: bool,
 }
 
@@ -102,11 +102,11 @@ pub struct Shared {
     pub(crate) mandatory_per_day: u32,
     pub(crate) reservation_seconds: u32,
     pub(crate) outcome_window_ms: i64,
-    /// The work budget of a decision.
+    /// The work budget of a decision, in steps.
     pub(crate) decision_steps: u32,
-    /// The quota `compiledCells`.
+    /// The tenant's quota `compiledCells`: the maximum number of precomputed values (cells).
     pub(crate) cells_max: u64,
-    /// Steps that compiling may spend on one cell, on average.
+    /// The average number of work steps that compiling may spend on one precomputed value (cell).
     pub(crate) cell_steps: u32,
     pub(crate) fatigue: (f64, f64),
     pub(crate) channels: BTreeMap<ChannelKey, Channel>,
@@ -142,7 +142,7 @@ pub struct Shared {
 }
 
 impl Shared {
-    /// Compiles everything of `catalog` but its offers.
+    /// Compiles all of `catalog` except its offers and contact policies.
     pub(crate) fn new(catalog: &TenantCatalog, names: &mut Names) -> Self {
         names.know_metrics(catalog);
         let settings = catalog.settings();
@@ -258,7 +258,7 @@ impl Shared {
     }
 }
 
-/// Divides the steps that a whole compile may spend between the catalog's cells.
+/// Returns the work steps that compiling may spend per precomputed value (cell), given the catalog's size.
 pub(super) fn cell_steps(catalog: &TenantCatalog) -> u32 {
     let steps =
         catalog.quotas().compiled_cells.saturating_mul(COMPILE_STEPS_PER_CELL) / catalog.compiled_cells().max(1);

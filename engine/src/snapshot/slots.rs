@@ -26,7 +26,7 @@ pub const UNREAD: u32 = u32::MAX;
 /// A field of the offer that an expression or rule reads.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Field {
-    /// True if built-in fields go before custom ones (`offer.x`), false if only custom ones are meant (a bare `x`).
+    /// True for `offer.x`, which prefers a built-in field to a custom field. False for a bare `x`, a custom field.
     pub built_in: bool,
     /// The field's name in the API.
     pub name: String,
@@ -61,7 +61,7 @@ struct Known {
     segments: HashMap<Box<str>, u32>,
     fields: Vec<Field>,
     field_numbers: HashMap<Field, u16>,
-    /// Metrics of the tenant by name, and whether they differ from offer to offer.
+    /// The tenant's metrics by name, each with its key and true if its value depends on the offer.
     metrics: BTreeMap<Box<str>, (MetricKey, bool)>,
     /// Slots of metrics that are the same for all offers.
     measured: Vec<(Slot, Reading)>,
@@ -82,7 +82,7 @@ impl Names {
         }))
     }
 
-    /// Updates the mapping from names to metrics. Anything that reads metrics is compiled after this call.
+    /// Updates the mapping from names to metrics. Call this before compiling anything that reads metrics.
     pub(crate) fn know_metrics(&mut self, catalog: &TenantCatalog) {
         let metrics = catalog.metrics().iter();
         let metrics =
@@ -97,7 +97,7 @@ impl Names {
         self.0.metrics == other.0.metrics
     }
 
-    /// Returns the source from which to read the metric that `path` names; `None` if there is no such metric, or no room for another name.
+    /// Resolves a metric path to a fact or offer field; `None` if the metric is unknown or no number is left.
     pub(crate) fn metric(&mut self, path: &str) -> Option<Source> {
         let (name, property) = path.split_once('.').map_or((path, None), |(name, group)| (name, Some(group)));
         let (metric, by_candidate) = *self.0.metrics.get(name)?;
@@ -123,7 +123,7 @@ impl Names {
         u16::try_from(count).ok().filter(|_| count < FACTS_MAX).map(Slot)
     }
 
-    /// The metrics that are the same for all offers and that anything compiled reads, each with its slot.
+    /// Returns the offer-independent metrics that compiled expressions read, each with its fact slot.
     pub(crate) fn measured(&self) -> &[(Slot, Reading)] {
         &self.0.measured
     }
@@ -189,7 +189,7 @@ impl Names {
         Some(number)
     }
 
-    /// Number of namespaces: those of customer and request, and one for each prefix that flows load rows under.
+    /// Returns the number of namespaces: the three built-in ones, plus one for each prefix of an enrich node.
     pub(crate) fn namespace_count(&self) -> usize {
         self.0.namespaces.len()
     }
@@ -209,7 +209,7 @@ impl Names {
         self.0.segments.get(&*fold_case(name)).copied()
     }
 
-    /// Number of facts.
+    /// Returns the number of fact slots in use.
     pub fn fact_count(&self) -> usize {
         self.0.fact_count
     }
@@ -224,7 +224,7 @@ impl Names {
         self.0.fields.iter().any(|field| field.built_in && names.contains(&field.name.as_str()))
     }
 
-    /// Offer fields by number.
+    /// Returns the offer fields that compiled expressions read, indexed by field number.
     pub fn fields(&self) -> &[Field] {
         &self.0.fields
     }

@@ -15,9 +15,9 @@ use crate::snapshot::offers::compile::{self, is_live};
 
 /// A rebuild is due when the delta holds more than `1 / REBUILD_SHARE` of all offers.
 const REBUILD_SHARE: usize = 50;
-/// A delta of up to this many offers never triggers a rebuild.
+/// The number of changed offers up to which the delta block never triggers a full compilation.
 const DELTA_FREE: usize = 64;
-/// Up to this many possibly unused names never trigger a rebuild.
+/// The number of new names up to which the growth of the name table never triggers a full compilation.
 const NAMES_FREE: usize = 1_000;
 
 impl Snapshot {
@@ -77,7 +77,7 @@ impl Snapshot {
         next
     }
 
-    /// Returns whether so much has changed since the last full compilation that a full recompilation is worthwhile.
+    /// Returns true if so much has changed since the last full compilation that compiling in full is worthwhile.
     pub fn wants_rebuild(&self) -> bool {
         if let [base, delta] = &self.parts[..] {
             let all = base.block.len;

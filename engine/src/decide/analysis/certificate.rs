@@ -19,19 +19,19 @@ use crate::profile::state::view::{EscrowView, Free, Subject};
 use crate::snapshot::{Binding, Snapshot};
 use crate::time::Timestamp;
 
-/// The share of decisions that are ranked again.
+/// The share of decisions that are sampled for the pacing certificate and ranked a second time.
 pub const SAMPLED_SHARE: f64 = 0.01;
 
-/// The gap between one decision and the best answer at the morning's worths.
+/// The score that one decision missed, compared with the best answer at the morning's unit worths (prices).
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Missed {
-    /// The gap, in score. It is at least 0.
+    /// The best answer's total score minus the decision's total score. Never negative.
     pub score: f64,
-    /// True if an unpriced limit widened the gap: the customer's history, an unpaced cap, or an atomic channel.
+    /// True if a limit without a price raised `score`: the customer's history, an unpaced cap or an atomic channel.
     pub is_loose: bool,
 }
 
-/// An escrow with the morning's worths and unlimited paced caps. With `is_unlimited`, all caps are unlimited.
+/// An escrow view that prices units as at the day's start. Paced caps are unlimited; all are if `is_unlimited`.
 struct Morning<'a> {
     escrow: &'a dyn EscrowView,
     is_unlimited: bool,
@@ -58,7 +58,7 @@ pub fn earned(snapshot: &Snapshot, escrow: &dyn EscrowView, decision: &Decision,
 }
 
 impl Situation<'_> {
-    /// Ranks again with the morning's worths and without limits. `decision` is the answer that was given here with `seed`.
+    /// Returns the score that `decision`, made with `seed`, missed against a ranking at the morning's worths.
     /// Returns `None` for a control group, or if the work budget is exceeded. O(two decisions).
     pub fn missed(&self, decision: &Decision, seed: u64) -> Option<Missed> {
         let Situation { snapshot, subject, escrow, learned, request, at } = *self;
@@ -97,16 +97,16 @@ pub struct Earnings {
     decisions: u64,
     /// The sum of the decisions' scores before pacing.
     earned: f64,
-    /// The number of decisions that were ranked again, and the number of those samples with a loose bound.
+    /// The number of sampled decisions (`samples`), and the number of samples with a loose bound (`loose`).
     samples: u64,
     loose: u64,
-    /// The sum, the sum of squares and the largest of the samples' missed scores.
+    /// Statistics of the samples' missed scores: their sum, their sum of squares and their maximum.
     missed: f64,
     squares: f64,
     largest: f64,
 }
 
-/// An upper bound of what a day could have earned. Amounts are sums of scores.
+/// An upper bound on the total score that a day's decisions could have earned with the paced budgets.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Certificate {
     /// The number of decisions that the certificate covers.
@@ -117,20 +117,20 @@ pub struct Certificate {
     pub earned: f64,
     /// The estimated upper bound of the day's earnings.
     pub at_most: f64,
-    /// Half the width of a 95 % interval around `at_most`. It is 0 if every decision was a sample.
+    /// Half the width of the 95 % confidence interval around `at_most`; 0 if every decision was sampled.
     pub plus_minus: f64,
-    /// True if limits without a worth have widened the bound in more than 1 % of the samples.
+    /// True if limits that pacing does not price raised the bound in more than 1 % of the samples.
     pub is_loose: bool,
 }
 
 impl Earnings {
-    /// Counts a decision with the result of [`earned`].
+    /// Adds one decision, and its score as returned by [`earned`], to the totals.
     pub fn count(&mut self, earned: f64) {
         self.decisions += 1;
         self.earned += earned;
     }
 
-    /// Counts a decision that was ranked again. It must be counted with [`Earnings::count`] too.
+    /// Adds a sampled decision's missed score. Call [`Earnings::count`] for the same decision too.
     pub fn sample(&mut self, Missed { score, is_loose }: Missed) {
         let loose = is_loose.into();
         self.add(&Earnings {
@@ -143,7 +143,7 @@ impl Earnings {
         });
     }
 
-    /// Adds the sums of other decisions.
+    /// Adds the totals in `other` to these totals.
     pub fn add(&mut self, other: &Earnings) {
         *self = Earnings {
             decisions: self.decisions.saturating_add(other.decisions),
@@ -156,10 +156,10 @@ impl Earnings {
         };
     }
 
-    /// Returns the certificate; `None` without a sample or without earnings. `left_over` is the sum of unused units × their morning's worth.
+    /// Returns the certificate; `None` without samples or earnings. `left_over` is the morning worth of unused units.
     ///
-    /// Most decisions miss nothing, so a normal interval is too narrow. The rule of three adds the rare gaps that no sample has met
-    /// (Hanley and Lippman-Hand, 1983). Each counts as the largest gap seen, or as a decision's mean earnings.
+    /// Most decisions miss nothing, so a normal interval is too narrow. The rule of three allows for rare unsampled
+    /// gaps (Hanley and Lippman-Hand, 1983), each as large as the largest sampled gap or a decision's mean earnings.
     pub fn certificate(&self, left_over: f64) -> Option<Certificate> {
         let Earnings { decisions, earned, samples, .. } = *self;
         if samples == 0 || earned <= 0.0 {

@@ -8,20 +8,20 @@ use crate::learn::Learned;
 use crate::profile::state::view::{EscrowView, Instant, Subject};
 use crate::snapshot::{Binding, Snapshot};
 
-/// One request of one customer at one instant.
+/// The inputs of one decision: a customer's request, the catalog and the shard's state at one instant.
 #[derive(Clone, Copy)]
 pub struct Situation<'a> {
     /// The compiled catalog.
     pub snapshot: &'a Snapshot,
-    /// The customer.
+    /// The customer's profile, with the names of its symbols.
     pub subject: Subject<'a>,
-    /// The shard's units of global caps.
+    /// The units of global caps that the shard may spend.
     pub escrow: &'a dyn EscrowView,
-    /// The evidence that propensities come from.
+    /// The learned statistics from which propensities are computed.
     pub learned: &'a Learned,
-    /// The request.
+    /// The request to decide.
     pub request: &'a Request,
-    /// The instant, on the tenant's calendar.
+    /// The time of the decision, on the tenant's calendar.
     pub at: &'a Instant,
 }
 

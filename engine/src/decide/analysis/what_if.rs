@@ -13,17 +13,17 @@ use crate::snapshot::Snapshot;
 /// Totals over a set of decisions.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Totals {
-    /// Decisions that propose anything.
+    /// Number of decisions with at least one proposition.
     pub filled: u64,
-    /// Propositions, fallback ones included.
+    /// Number of propositions, including fallback propositions.
     pub propositions: u64,
     /// Number of fallback propositions.
     pub fallbacks: u64,
-    /// Sum of the scores.
+    /// Sum of the propositions' scores.
     pub score: f64,
     /// Sum of the proposed offers' `revenueValue`.
     pub revenue: f64,
-    /// Decisions that skipped an offer because a global cap had no unit left.
+    /// Number of decisions that skipped an offer because a global cap had no unit left.
     pub budget_limited: u64,
     /// Sums of the funnels: `total_candidates`, `after_qualification`, `after_suppression`, `after_contact_policy`.
     pub funnel: [u64; 4],
@@ -63,7 +63,7 @@ pub(crate) fn is_taken(cap: &CapDefinition, placement: PlacementKey) -> bool {
     comes && cap.placement.is_none_or(|only| only == placement)
 }
 
-/// A summary of how decisions would change.
+/// A summary of how a catalog change would alter a set of recorded decisions.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Comparison {
     /// Number of replayed decisions.

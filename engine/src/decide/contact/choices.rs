@@ -6,7 +6,7 @@ use crate::decide::qualify::FlowEvaluation;
 use crate::profile::command::Counted;
 use crate::snapshot::logic::policies::{Policy, PolicyCheck, Tally};
 
-/// Returns true if earlier choices of the same answer bar a candidate that history does not.
+/// Returns true if a contact policy blocks a candidate because of offers chosen earlier in the same response.
 pub(crate) fn is_barred_by_choices(
     ctx: &DecisionContext<'_>,
     evaluation: &FlowEvaluation<'_>,

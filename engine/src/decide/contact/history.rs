@@ -14,7 +14,7 @@ use crate::snapshot::logic::predicate::Predicate;
 use crate::snapshot::logic::rules::Scopes;
 use crate::snapshot::offers::block::OfferBlock;
 
-/// Returns true if no policy bars anything in a slot.
+/// Returns true if no contact policy can block an offer in this slot.
 pub(crate) fn is_idle(evaluation: &FlowEvaluation<'_>, slot_scope: SlotScope) -> bool {
     let concerns = |policy: &&Policy| covers_slot(&policy.scopes, slot_scope) || !policy.scopes.creatives.is_empty();
     evaluation.contact.blocked.is_blank() && !evaluation.contact.by_slot.iter().any(concerns)
@@ -211,12 +211,12 @@ fn bar_bound(
     bitset::or(into.write(), set.read());
 }
 
-/// The offers that a policy check bars.
+/// The extent of what a contact policy blocks: all offers in its scope, or only the collected offers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Gathered {
-    /// Everything that the policy check applies to.
+    /// The policy blocks every offer in its scope.
     All,
-    /// The offers added to the set, whether or not the policy check applies to them.
+    /// The policy blocks the collected offers. The caller must still restrict the set to the policy's scope.
     Set,
 }
 
@@ -290,7 +290,7 @@ fn gather(
     Gathered::Set
 }
 
-/// Adds the offers of each recently shown category to `set`. If only one of them was shown, that offer is exempt.
+/// Adds the offers of each recently shown category to `set`, except an offer that was its category's only one shown.
 fn gather_categories(ctx: &DecisionContext<'_>, lookback_ms: i64, set: &mut LazyBitset) {
     let mut done: Vec<CategoryKey> = Vec::new();
     for seen in &ctx.history.seen {

@@ -35,7 +35,7 @@ pub(crate) struct Contact<'a> {
     overrides: bool,
 }
 
-/// A candidate as a policy sees it.
+/// An offer with its creative and slot, as checked against contact policies.
 #[derive(Clone, Copy)]
 pub(crate) struct Candidate {
     pub(crate) offer_index: u32,
@@ -50,13 +50,13 @@ impl Contact<'_> {
         scratch.give(self.lifted.into_buffer());
     }
 
-    /// Returns true if later choices of an answer depend on earlier ones.
+    /// Returns true if any selected policy counts the offers chosen earlier in the same response.
     pub(crate) fn counts_choices(&self) -> bool {
         !self.counting.is_empty()
     }
 }
 
-/// Finds what the policies of the evaluation's flow bar in every slot of an answer of `most` propositions or fewer.
+/// Finds the offers that the flow's contact policies block in all slots. `most` bounds the answer's propositions.
 pub(crate) fn evaluate_policies<'a>(
     ctx: &DecisionContext<'a>,
     evaluation: &mut FlowEvaluation<'a>,
@@ -135,7 +135,7 @@ pub(crate) fn is_bound(
         || scopes.creatives.contains(&candidate.creative)
 }
 
-/// Returns true if one policy bars one candidate.
+/// Returns true if `policy` blocks `candidate`, counting the history and the offers in `chosen`.
 fn blocks(
     ctx: &DecisionContext<'_>,
     evaluation: &FlowEvaluation<'_>,
@@ -233,7 +233,7 @@ fn counts(
             && reached(Counted::Creative(candidate.creative), &|other| other.creative == candidate.creative)
 }
 
-/// Returns true if a limit is reached once `choices` of the same answer count too.
+/// Returns true if past impressions plus `choices` offers already chosen for this response reach `limit`.
 fn is_reached_after(ctx: &DecisionContext<'_>, limit: &Limit, counted: Counted, choices: u64) -> bool {
     ctx.could_reach(limit, counted, choices)
         && ctx.impressions(counted, limit.window.at(ctx.at)) + choices >= limit.most

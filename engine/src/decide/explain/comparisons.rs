@@ -23,7 +23,7 @@ use crate::snapshot::logic::facts::OfferFacts;
 use crate::snapshot::slots::Names;
 use crate::value::Value;
 
-/// One test, such as `customer.age gte 18`, for one customer.
+/// The evaluation of one test, such as `customer.age gte 18`, for one customer.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct Comparison {
     /// The test, as it was authored.
@@ -36,19 +36,19 @@ pub struct Comparison {
     pub mismatch: Option<(AttributeType, AttributeType)>,
 }
 
-/// The authored side of a [`Comparison`].
+/// The test of a [`Comparison`], as it was authored.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub enum Test {
-    /// An operator and its value.
+    /// A condition: the operator's name and the expected value.
     Condition(String, Value),
-    /// One term of an expression, between its `&&` and `||`.
+    /// The source text of one operand of an expression's `&&` and `||` operators.
     Expression(String),
-    /// Membership of a segment.
+    /// A test for membership of the named segment.
     Segment(String),
 }
 
 impl Situation<'_> {
-    /// Returns the comparisons behind each of `removed`. Stages that compare no values have none. `catalog` is that of the snapshot.
+    /// Returns the comparisons that removed each offer in `removed`, if any. `catalog` must match the snapshot.
     pub fn comparisons(&self, catalog: &TenantCatalog, removed: &[Removed]) -> Vec<Vec<Comparison>> {
         self.examine(&mut Binding::new(), None, |ctx, evaluation, _| {
             let of_one = |removed: &Removed| {
@@ -123,7 +123,7 @@ impl Probe<'_, '_, '_> {
         }
     }
 
-    /// Lists the segments that removed the offer: those that the customer is in, or is not in.
+    /// Lists the segments that removed the offer: the customer's own if `is_member`, or else the missing segments.
     fn segments(self, segments: &[String], is_member: bool) -> Vec<Comparison> {
         let is_in = |name: &str| self.names.find_segment(name).is_some_and(|segment| self.at.facts.is_in(segment));
         let decisive = segments.iter().filter(|name| is_in(name) == is_member).take(COMPARISONS_MAX);

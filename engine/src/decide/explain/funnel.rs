@@ -4,12 +4,12 @@ use crate::decide::context::Scratch;
 use crate::profile::command::decision::Funnel;
 use crate::snapshot::bitset;
 
-/// The steps that are counted: candidates, after qualification, after suppression, after contact policies.
+/// The number of funnel steps: candidates, after qualification, after suppression, after contact policies.
 pub(crate) const STEPS: usize = 4;
 
-/// The offers that have survived each step so far.
+/// The funnel's counters: the offers that remain after each step of a decision.
 pub(crate) enum Counters {
-    /// Nothing is counted.
+    /// The request does not ask for a funnel, so nothing is counted.
     Off,
     /// A count per step, for a request with one slot.
     One([u32; STEPS]),
@@ -43,7 +43,7 @@ impl Counters {
         }
     }
 
-    /// Adds one offer to the steps that it `reaches`.
+    /// Counts one offer in each funnel step for which `reaches` is true.
     pub(crate) fn reach_alone(&mut self, offer_index: u32, reaches: [bool; STEPS]) {
         match self {
             Counters::Off => {}

@@ -24,7 +24,7 @@ use crate::snapshot::logic::rules::{Effect, Rule};
 /// The work budget steps charged for finding one offer's reason, in addition to one step per wide rule.
 const REASON_STEPS: u64 = 10;
 
-/// The reason why each offer is not in the response. It comes from the slot in which the offer got furthest, or the first such slot.
+/// The removal reason of each offer that is not in the response, from the first slot in which the offer got furthest.
 #[derive(Debug)]
 pub(crate) struct Reasons {
     by_position: Vec<Option<RemovalReason>>,
@@ -47,7 +47,7 @@ impl Reasons {
         }
     }
 
-    /// Notes a reason found while choosing.
+    /// Records a removal reason that was found while filling slots.
     pub(crate) fn note(&mut self, offer_index: u32, reason: RemovalReason) {
         self.notes.push((offer_index, reason));
     }

@@ -15,7 +15,7 @@ use crate::limits::SLOTS_MAX;
 const SCORE_STEPS: f64 = (1u64 << 46) as f64;
 /// The weight of one score step. It exceeds the sum of the ranks of all chosen offers.
 const PLACES: i128 = 1 << 23;
-/// The value of one more proposition beside its score. It exceeds the values of all places together.
+/// The bonus for assigning one more candidate, whatever its score. It exceeds the sum of all chosen offers' ranks.
 const FILLED: i128 = 1 << 15;
 /// The weight of one rank. It exceeds the sum of the tie breakers of all chosen offers.
 const TIES: i128 = 1 << 48;
@@ -26,7 +26,7 @@ pub const CHOSEN_MAX: usize = 150;
 /// The number of edges examined per step of the work budget.
 const EDGES_PER_STEP: usize = 4;
 
-/// An offer that may go to a slot.
+/// An offer that may be assigned to a slot, with its score there.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Candidate {
     /// The item to assign at most once: the offer, with a copy number that differs by slot if duplicates are allowed.
@@ -62,7 +62,7 @@ pub fn assign(places: &[RankedSlot], most: usize, meter: &Meter) -> Vec<Vec<usiz
     solving.chosen()
 }
 
-/// An edge between a slot and a thing that can fill it.
+/// An edge between a slot and an item (an offer) that can fill the slot.
 struct Edge {
     place: usize,
     thing: usize,
@@ -74,11 +74,11 @@ struct Edge {
 struct Solver {
     edges: Vec<Edge>,
     room: Vec<usize>,
-    /// The edge by which each thing is taken.
+    /// For each item, the index of the edge that assigns it to a slot.
     taken_by: Vec<Option<usize>>,
 }
 
-/// The best path to a slot or thing: the gain so far, and the edge.
+/// The best augmenting path found to a slot or item: its total gain and its last edge.
 #[derive(Clone, Copy)]
 struct Reached {
     gain: i128,
@@ -167,8 +167,8 @@ impl Solver {
     }
 }
 
-/// Returns the value of a candidate in a slot. In order of significance: its score, that it fills the slot, its rank, that earlier slots get
-/// the better ranks, and a hash.
+/// Returns the weight of assigning a candidate to a slot. In order of significance: the score, filling the slot,
+/// the candidate's rank, giving earlier slots the better ranks, and a hash.
 fn worth(candidate: &Candidate, index: usize, slot: u16, largest: f64) -> i128 {
     let share = if largest > 0.0 { candidate.score / largest } else { 0.0 };
     let steps = libm::floor(share * SCORE_STEPS) as i128;

@@ -8,7 +8,7 @@ use crate::keys::{CreativeKey, OfferKey};
 use crate::profile::command::decision::RemovalReason;
 use crate::snapshot::bitset;
 
-/// Offers that are mandatory now, in the order they are prepended: by priority, business value and id.
+/// Returns the offers that are currently mandatory, ordered by priority, business value and id.
 pub(crate) fn now_mandatory(ctx: &DecisionContext<'_>) -> Vec<u32> {
     let mut found = Vec::new();
     for part in &ctx.snapshot.parts {
@@ -25,8 +25,8 @@ pub(crate) fn now_mandatory(ctx: &DecisionContext<'_>) -> Vec<u32> {
     found
 }
 
-/// Checks that the offer at `offer_index` may be prepended here after these choices, and picks its creative. `available` are the
-/// positions that status, schedule and emergency exclusion leave.
+/// Returns the creative for a mandatory offer in this slot, or the reason why the offer cannot follow `chosen`.
+/// `available` holds the offers that pass the status, schedule and emergency exclusion checks.
 pub(crate) fn admit(
     slot: &SlotContext<'_, '_>,
     available: &[u64],

@@ -30,12 +30,12 @@ pub(crate) struct Pick {
     pub(crate) creative: CreativeKey,
     pub(crate) kind: PropositionKind,
     pub(crate) score: f64,
-    /// The place of a regular pick in the ranking.
+    /// The ranking entry of a regular pick; `None` for mandatory and fallback offers.
     ranked: Option<Ranked>,
     pub(crate) factors: Option<Box<Factors>>,
 }
 
-/// A slot being filled.
+/// The offers picked for one slot so far, or the reason why the slot is empty.
 #[derive(Default)]
 pub(crate) struct Filled {
     pub(crate) picks: SmallVec<[Pick; 5]>,
@@ -58,11 +58,11 @@ pub(crate) struct Filling<'a, 'b> {
     pub(super) evaluation: &'b FlowEvaluation<'a>,
     pub(crate) pools: Pools<'a, 'b>,
     pub(crate) mandatory: Vec<u32>,
-    /// Positions of offers in the history.
+    /// A bitset of the offers in the customer's history.
     seen: Vec<u64>,
     arrivals: KnownArrivals,
     pub(super) chosen: SmallVec<[Chosen; 8]>,
-    /// Propositions so far, fallback offers included.
+    /// The number of propositions so far, including fallback offers.
     pub(super) filled: usize,
     pub(super) most: usize,
     pub(crate) budget_limited: bool,
@@ -162,7 +162,7 @@ impl<'a, 'b> Filling<'a, 'b> {
         self.mandatory = mandatory;
     }
 
-    /// Counts a choice of an earlier decision for the same answer.
+    /// Counts an offer that an earlier decision chose for the same response, so that caps and policies see it.
     #[cold]
     pub(crate) fn count_earlier(&mut self, earlier: &EarlierChoice) {
         if let Some(offer_index) = self.ctx.snapshot.offer_index(earlier.offer) {
@@ -229,7 +229,7 @@ impl<'a, 'b> Filling<'a, 'b> {
         }
     }
 
-    /// Notes the competitors of a filled slot that pacing kept out.
+    /// Records, for the explanation, the offers that pacing kept out of a filled slot.
     #[cold]
     pub(super) fn explain_paced(&mut self, lane: &OpenSlot, competitors: &[u64], filled: &Filled) {
         if let Some(mut reasons) = self.reasons.take() {
@@ -292,7 +292,7 @@ impl<'a, 'b> Filling<'a, 'b> {
         }
     }
 
-    /// Returns true if an offer that was chosen may not be chosen for this slot as well.
+    /// Returns true if the request's duplicates setting forbids repeating the offer `chosen` in this slot.
     fn bars(&self, chosen: &Chosen, lane: &OpenSlot) -> bool {
         self.ctx.request.duplicates.bar(chosen.slot_scope.placement, lane.slot_scope.placement)
     }
@@ -303,7 +303,7 @@ impl<'a, 'b> Filling<'a, 'b> {
         barred.for_each(|chosen| bitset::clear(left, chosen.offer_index));
     }
 
-    /// Chooses a candidate unless earlier choices bar it.
+    /// Picks a candidate for a slot, unless the offers already chosen rule it out as a duplicate, by cap or by policy.
     pub(super) fn consider(
         &mut self,
         lane: &OpenSlot,

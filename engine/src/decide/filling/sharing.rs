@@ -13,7 +13,7 @@ use crate::profile::command::decision::EmptyReason;
 use crate::snapshot::bitset;
 
 impl Filling<'_, '_> {
-    /// Fills all slots, then empty ones with their fallback offers.
+    /// Fills all slots together for the highest total score. Slots that stay empty get their fallback offers.
     pub(crate) fn share(&mut self, lanes: &[OpenSlot], outcomes: &mut [Filled], scratch: &mut Scratch) {
         let ctx = self.ctx;
         let mut lefts: Vec<Option<Vec<u64>>> = Vec::with_capacity(lanes.len());

@@ -27,13 +27,13 @@ use crate::snapshot::logic::rules::{Effect, Rule};
 use crate::snapshot::offers::block::{OfferBlock, Standing};
 use crate::snapshot::offers::columns::{BOUND_SLACK, CHUNK, FULL_WEIGHT, PlanColumns};
 
-/// A survivor with its log-score.
+/// An offer that passed all stages, with the logarithm of its score.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Ranked {
     pub(crate) log_score: f64,
     pub(crate) offer_index: u32,
     pub(super) standing: Standing,
-    /// The tie breaker: the offer's arrival time divided by its split. NaN until the offer ties with another.
+    /// The tie breaker: the offer's pseudo-random arrival time divided by its split. NaN until the offer is in a tie.
     pub(super) turn: f64,
 }
 
@@ -57,9 +57,9 @@ pub(crate) struct Scorer<'a, 'b, 'c> {
     pub(crate) slot: &'c SlotContext<'a, 'b>,
     pub(crate) plan_number: usize,
     pub(crate) plan: &'b Plan,
-    /// Positions of offers in the history.
+    /// A bitset of the offers in the customer's history.
     pub(crate) seen: &'c [u64],
-    /// The paced survivors of all slot scopes.
+    /// The remaining offers whose scores pacing reduces, for all slot scopes.
     pub(crate) paced: &'c ShortLists<'b>,
     pub(crate) arrivals: &'c KnownArrivals,
 }
@@ -171,7 +171,7 @@ impl Scorer<'_, '_, '_> {
         best
     }
 
-    /// Puts an offer among the `want` best, if it belongs there.
+    /// Inserts an offer into the sorted list `best` if it ranks among the top `want`.
     #[inline(always)]
     pub(super) fn insert(&self, best: &mut SmallVec<[Ranked; 8]>, want: usize, ranked: Ranked) {
         let full = best.len() == want;
@@ -356,7 +356,7 @@ impl Scorer<'_, '_, '_> {
         modifiers
     }
 
-    /// The soft rules that bind the offer at `offer_index` here, each once, in order of application.
+    /// Returns the distinct soft rules that apply to the offer at `offer_index` in this slot, in order of application.
     fn soft_rules<'s>(
         &'s self,
         block: &'s OfferBlock,
@@ -426,7 +426,7 @@ impl Scorer<'_, '_, '_> {
     }
 }
 
-/// Exponents that `priority_weighted` implies.
+/// The exponents of the five score factors under the scoring method `priority_weighted`.
 const BY_PRIORITY: [f64; 5] = [0.0, 0.0, 0.0, 1.0, 0.0];
-/// Exponents that `propensity` implies.
+/// The exponents of the five score factors under the scoring method `propensity`.
 const BY_PROPENSITY: [f64; 5] = [1.0, 0.0, 0.0, 0.0, 0.0];

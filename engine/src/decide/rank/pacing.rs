@@ -20,25 +20,25 @@ use crate::snapshot::offers::stock::{Bounded, Stock, Stocked};
 use crate::snapshot::{Part, Snapshot, bitset};
 use crate::time::Timestamp;
 
-/// The surviving offers whose units are worth more than 0.
+/// The remaining offers whose scores pacing reduces, because their cap units have a worth (price) above 0.
 pub(crate) struct ShortLists<'b> {
-    /// The caches of the base and the delta.
+    /// The stock caches of the snapshot's base block and delta block.
     pub(crate) stock: &'b RefCell<[Option<Stock>; 2]>,
     pub(crate) lists: Vec<ShortList>,
 }
 
-/// The short list of one part of the snapshot in one slot scope.
+/// The paced offers that remain in one part of the snapshot, for one channel and placement.
 pub(crate) struct ShortList {
     pub(crate) slot_scope: SlotScope,
     pub(crate) part: usize,
-    /// True if the list includes the survivors among the cache's paced offers.
+    /// True if the list also includes the remaining offers that the stock cache marks as paced.
     pub(crate) has_cached: bool,
     /// The list's offers that are not in the cache, ordered by position.
     pub(crate) uncached: Vec<(u32, Stocked)>,
 }
 
 impl ShortList {
-    /// Returns the part's cache and its paced offers, if they belong to the list.
+    /// Returns the part's stock cache and its bitset of paced offers; `None` if this list does not use the cache.
     fn cached<'s>(&self, stocks: &'s [Option<Stock>; 2]) -> Option<(&'s Stock, &'s [u64])> {
         let stock = stocks[self.part].as_ref().filter(|_| self.has_cached)?;
         Some((stock, stock.paced()?))
@@ -143,7 +143,7 @@ impl Scorer<'_, '_, '_> {
         PacedScore { cap, before: score::score(self.before_pacing(offer_index)), unit_worth }
     }
 
-    /// Returns the effect of pacing on a survivor's score here, if it has any.
+    /// Returns the effect of pacing on an offer's score in this slot; `None` if the offer is not paced.
     pub(crate) fn paced_score(&self, offer_index: u32) -> Option<PacedScore> {
         let stocks = self.paced.stock.borrow();
         let stocked =
@@ -186,7 +186,7 @@ pub(crate) fn worth_of(
     paced.filter_map(|cap| escrow.free(cap.cap, now)).fold(Worth::ZERO, |sum, free| sum.plus(read(&free)))
 }
 
-/// Returns the score that a regular proposition had before pacing. `escrow` is the one that it was decided on.
+/// Returns a regular proposition's score before pacing. `escrow` must be the escrow that the decision used.
 pub(crate) fn score_before(
     snapshot: &Snapshot,
     escrow: &dyn EscrowView,

@@ -15,11 +15,11 @@ use crate::snapshot::{Part, bitset};
 
 /// The lower bound applied to splits, so that arrival time divided by split stays finite.
 const SPLIT_MIN: f64 = 1e-300;
-/// This many of the largest splits of a tie are checked directly. The next largest decides how long the search by time takes.
+/// The number of tied offers with the largest splits that are scored directly, which shortens the search by time.
 const HEAVY_MAX: usize = 64;
-/// Visiting this many cells costs about as much as scoring one offer and finding its time.
+/// The number of cells of the arrival search that cost about as much as scoring one offer and finding its time.
 const CELLS_PER_OFFER: usize = 18;
-/// A round with more cells than this is listed in two steps, because the first is often enough.
+/// The most cells that a search round lists in one step. Larger rounds take two steps; the first often suffices.
 const CELLS_AT_ONCE: usize = 64;
 /// The largest number of tied offers that is handled one by one, without a search by arrival time.
 const FEW: usize = 8;
@@ -45,11 +45,11 @@ impl PassedTies {
     }
 }
 
-/// The survivors of one part of the snapshot that can at most tie with an offer.
+/// The remaining offers of one part of the snapshot whose best possible score ties with the offer `with`.
 pub(crate) struct Tie<'a> {
     pub(crate) part: &'a Part,
     pub(crate) columns: &'a PlanColumns,
-    /// All survivors of the part.
+    /// A bitset of all remaining offers of the part.
     pub(crate) words: &'a [u64],
     pub(crate) lift: f64,
     /// The number of offers that the ranking wants.
@@ -58,12 +58,12 @@ pub(crate) struct Tie<'a> {
 }
 
 impl Tie<'_> {
-    /// Orders the best offer that a chunk could hold against the tie. `number` is the chunk's place in the order of bounds.
+    /// Compares a chunk's best possible offer with the tied offer. `number` is the chunk's rank by score bound.
     fn compare_chunk(&self, number: usize) -> Ordering {
         Ranked::new(self.columns.bounds[number] + self.lift, 0, self.columns.standings[number]).compare(&self.with)
     }
 
-    /// Returns true if the bounds of a chunk and of the next one both equal the tie.
+    /// Returns true if the best possible offers of chunk `number` and of the next chunk both tie with `with`.
     #[inline]
     pub(crate) fn leads_two_chunks(&self, number: usize) -> bool {
         number + 1 < self.columns.bounds.len()
@@ -88,7 +88,7 @@ impl Tie<'_> {
     }
 }
 
-/// The customer's arrivals that a decision has listed so far. All slots of the decision share them.
+/// The offers' pseudo-random arrival times for this customer, which break ties. Cached for all slots of a decision.
 #[derive(Default)]
 pub(crate) struct KnownArrivals {
     customer: OnceCell<Arrivals>,
@@ -99,18 +99,18 @@ pub(crate) struct KnownArrivals {
 /// The earliest arrivals among the offers of one part of the snapshot.
 #[derive(Default)]
 struct EarlyArrivals {
-    /// The number of rounds listed in full.
+    /// The number of search rounds whose arrivals are all listed.
     rounds: usize,
-    /// True if the next round is listed up to `Point::DOUBLED`.
+    /// True if the first step of the next search round, up to `Point::DOUBLED`, is already listed.
     is_begun: bool,
     /// All arrivals before this time are listed.
     end: f64,
-    /// Positions with rounds and points, earliest first.
+    /// The listed arrivals as (offer position, search round, point within the round), earliest first.
     arrivals: Vec<(u32, u8, Point)>,
 }
 
 impl EarlyArrivals {
-    /// Appends the arrivals of the next round, or of a part of it. It leaves out the offers in `failed`.
+    /// Appends the arrivals of the next search round, or of one step of that round. Skips the offers in `failed`.
     fn extend(&mut self, customer: Arrivals, part: &Part, failed: Option<&[u64]>) {
         let (round, known) = (ROUNDS[self.rounds], self.arrivals.len());
         let cells = cells(part, round);
@@ -165,7 +165,7 @@ impl EarlyArrivals {
     }
 }
 
-/// Returns the cells that hold the keys of a part.
+/// Returns the cells of a search round that cover the offer keys of `part`.
 fn cells(part: &Part, round: Round) -> Range<u32> {
     let cells = round.cells(&part.block.key_range);
     *cells.start()..*cells.end() + 1
@@ -175,7 +175,7 @@ fn split(part: &Part, position: u32) -> f64 {
     part.block.offers[position as usize].body.split.max(SPLIT_MIN)
 }
 
-/// Returns the latest arrival time with which an offer of this split can come before `turn`.
+/// Returns the latest arrival time at which an offer with this `split` still beats the tie breaker `turn`.
 fn latest(turn: f64, split: f64) -> f64 {
     turn * split * (1.0 + BOUND_SLACK)
 }
@@ -197,7 +197,7 @@ impl Scorer<'_, '_, '_> {
         ranked.turn
     }
 
-    /// Orders two tied offers whose turns are known.
+    /// Orders two tied offers by their tie breakers (`turn`), which must be computed already, and then by key.
     fn by_turn(&self, left: &Ranked, right: &Ranked) -> Ordering {
         let key = |ranked: &Ranked| self.slot.ctx.offer(ranked.offer_index);
         left.turn.total_cmp(&right.turn).then_with(|| key(left).cmp(&key(right)))
@@ -227,7 +227,7 @@ impl Scorer<'_, '_, '_> {
         }
     }
 
-    /// Scores a member of a tie, and puts it among the best if it belongs there. `time` is its first arrival that was not considered, or NaN.
+    /// Scores a tied offer and inserts it into `best` if it qualifies. `time` is its next unexamined arrival, or NaN.
     fn consider(&self, tie: &Tie, best: &mut SmallVec<[Ranked; 8]>, position: u32, time: f64) {
         let offer_index = tie.part.first() + position;
         // A repeated arrival either finds its offer among the best, or loses as the first did. Searching a long list would cost more than it saves.
@@ -240,7 +240,7 @@ impl Scorer<'_, '_, '_> {
         self.insert(best, tie.want, Ranked { log_score, offer_index, standing: tie.with.standing, turn });
     }
 
-    /// Considers the offers that the ranking passed by. They can at most tie with the last of `best`, which is full.
+    /// Ranks the skipped offers that may tie with the last entry of `best`, which must be full.
     #[inline(never)]
     pub(crate) fn settle_passed(&self, tie: &Tie, passed: &PassedTies, best: &mut SmallVec<[Ranked; 8]>) {
         match passed.positions.get(..passed.count) {
@@ -249,9 +249,9 @@ impl Scorer<'_, '_, '_> {
         }
     }
 
-    /// Puts the members of a tie among the best, as far as they belong there. `best` has room for at least one of them, or ends with the tie.
+    /// Inserts the tied offers that win the tie into `best`, which must have room for one or end with a tied offer.
     ///
-    /// It goes through the arrivals of all keys, earliest first, until none can enter. Where few offers tie, it scores them all instead.
+    /// Searches offers by arrival time until no later offer can win. A small tie is scored offer by offer instead.
     #[inline(never)]
     pub(crate) fn settle_tie(&self, tie: &Tie, best: &mut SmallVec<[Ranked; 8]>) {
         let (mut members, mut found) = (tie.members(), SmallVec::<[u32; 2 * FEW]>::new());
@@ -267,7 +267,7 @@ impl Scorer<'_, '_, '_> {
         }
     }
 
-    /// Returns true if the search has settled the tie. It gives up before a round that costs more than scoring the members.
+    /// Breaks a tie by searching arrival times. Returns false if scoring all tied offers would be cheaper.
     fn search_by_time(
         &self,
         tie: &Tie,

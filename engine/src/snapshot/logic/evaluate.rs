@@ -10,7 +10,7 @@ use crate::time::{DAY_MS, Timestamp};
 /// Looks up the time at which the customer last saw an offer.
 pub(crate) type LastShown<'a> = &'a dyn Fn(OfferKey) -> Option<Timestamp>;
 
-/// The history of a customer who has seen no offer.
+/// A [`LastShown`] lookup for a customer who has seen no offer.
 pub(crate) const NEVER_SHOWN: LastShown<'static> = &|_| None;
 
 impl Check {

@@ -28,7 +28,7 @@ pub struct RequestFacts<'a> {
     pub(crate) facts: SmallVec<[&'a Value; 32]>,
     /// Numbers of the segments the customer is in, ascending.
     pub(crate) segments: Vec<u32>,
-    /// The decision's instant.
+    /// The time of the decision.
     pub(crate) now: Timestamp,
     /// The tenant's calendar.
     pub(crate) calendar: &'a Calendar,
@@ -36,9 +36,9 @@ pub struct RequestFacts<'a> {
     pub(crate) measures: Measures<'a>,
     /// Learned statistics about responses to offers.
     pub(crate) learned: &'a Learned,
-    /// The models, which provide prior knowledge about customers.
+    /// The tenant's scoring models, with their cached values for this decision.
     pub(crate) models: Models<'a>,
-    /// The flow's scoring plan where no channel overrides it. Rules read P from its model.
+    /// The flow's default scoring plan. Rules read the propensity (P) from this plan's model.
     pub(crate) plan: Option<&'a Plan>,
     /// The uplift of offers for the customer.
     pub(crate) uplift: OnceCell<Uplift<'a>>,
@@ -47,7 +47,7 @@ pub struct RequestFacts<'a> {
 }
 
 impl<'a> RequestFacts<'a> {
-    /// Returns the facts of an empty request. An answer that is certain for them holds for every request.
+    /// Returns facts with no customer and no request, for evaluating conditions that read only the offer.
     pub(crate) fn of_nothing(calendar: &'a Calendar) -> Self {
         RequestFacts {
             facts: SmallVec::new(),
@@ -63,7 +63,7 @@ impl<'a> RequestFacts<'a> {
         }
     }
 
-    /// Returns empty facts with the budget to compile one column of `block`. Decisions evaluate offers beyond it.
+    /// Returns empty facts with a work budget for compiling one column. Offers over the budget are left to decisions.
     pub(crate) fn of_column(shared: &'a Shared, block: &OfferBlock) -> Self {
         let steps = shared.cell_steps.saturating_mul(block.len as u32).saturating_add(CELL_STEPS_MAX);
         RequestFacts { meter: Meter::new(steps), ..RequestFacts::of_nothing(&shared.calendar) }
@@ -75,7 +75,7 @@ impl<'a> RequestFacts<'a> {
         self.facts[usize::from(slot.0)]
     }
 
-    /// The customer's segments, ascending.
+    /// Returns the numbers of the customer's segments, in ascending order.
     #[inline]
     pub fn segments(&self) -> &[u32] {
         &self.segments
@@ -123,7 +123,7 @@ pub struct OfferFacts<'a, 'b> {
 }
 
 impl<'a, 'b> OfferFacts<'a, 'b> {
-    /// The offer at `position` of `block`. Allocates nothing until a computed field is read that others build on.
+    /// Creates the facts of the offer at `position` in `block`. Does not allocate.
     pub(crate) fn new(facts: &'b RequestFacts<'a>, shared: &'b Shared, block: &'b OfferBlock, position: u32) -> Self {
         OfferFacts { facts, shared, block, position, known: RefCell::default() }
     }

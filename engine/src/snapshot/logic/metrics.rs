@@ -63,7 +63,7 @@ pub(crate) fn of_impressions(catalog: &TenantCatalog) -> Vec<MetricKey> {
 pub struct Measures<'a> {
     pub(crate) metrics: &'a [Metric],
     pub(crate) profile: Option<&'a Profile>,
-    /// The only metrics that are read from the profile; `None`: all. The others have the value of a new customer.
+    /// The metrics that may be read from the profile; `None` allows all. Other metrics read as for a new customer.
     pub(crate) readable: Option<&'a [MetricKey]>,
     pub(crate) channel: Option<ChannelKey>,
     pub(crate) now: Timestamp,

@@ -201,7 +201,7 @@ fn count(limits: Vec<Limit>, tally: Tally, choices: bool) -> PolicyCheck {
     PolicyCheck::Impressions(Counting { limits, tally, choices })
 }
 
-/// Returns `None` for a policy that cannot block anything.
+/// Compiles a policy's configuration into its check. Returns `None` for a policy that cannot block anything.
 fn compile_check(catalog: &TenantCatalog, names: &mut Names, config: &PolicyConfig) -> Option<PolicyCheck> {
     Some(match config {
         PolicyConfig::FrequencyCap(config) => {

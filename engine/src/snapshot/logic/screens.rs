@@ -3,7 +3,7 @@
 use crate::expr::Spender;
 use crate::profile::command::decision::RemovalReason;
 
-/// One test of one filter, or a hard guardrail.
+/// A test that offers must pass: one condition of a filter, or a hard guardrail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Screen {
     /// Index of the test among the snapshot's shared tests.

@@ -15,7 +15,7 @@ use crate::snapshot::{Snapshot, bitset};
 use crate::value::Value;
 
 impl Snapshot {
-    /// Returns true if `spender` alone exceeds the work budget when every fact is the longest text, or the longest list.
+    /// Returns true if `spender` alone exceeds the work budget when every input is the longest allowed text or list.
     /// O(two budgets + offers + rules).
     pub fn can_exceed_budget(&self, spender: Spender) -> bool {
         let words = (0..LIST_ITEMS_MAX).map(|number| Value::text(format!("item-{number}")));
@@ -91,7 +91,7 @@ impl<'w, 'a> Stress<'w, 'a> {
         }
     }
 
-    /// Returns the active offers, until the budget is exceeded.
+    /// Iterates over the active offers, and stops once the work budget is exceeded.
     fn offers(self) -> impl Iterator<Item = OfferFacts<'a, 'w>> {
         let Stress { snapshot, facts } = self;
         let all = snapshot.parts.iter().flat_map(move |part| {

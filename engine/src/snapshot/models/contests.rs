@@ -9,8 +9,8 @@ use crate::snapshot::flows::{BranchTarget, Flow, Fork, Plan};
 use crate::snapshot::shared::Shared;
 
 impl Shared {
-    /// Draws a customer's sides. A new customer gets one for each active `champion_challenger` that `flow` scores by.
-    /// For a customer who is `enrolled`, it draws only those whose share has changed. O(models) without such a model.
+    /// Assigns a customer to the champion or challenger of each active `champion_challenger` model that `flow` uses.
+    /// An `enrolled` customer is reassigned only where the challenger's share changed. O(models) without such a model.
     pub(crate) fn sides<'a>(
         &self,
         flow: Option<&Flow>,

@@ -111,7 +111,7 @@ impl Term {
         Some(Term { steps, program: Arc::new(program(names, expression)?), measure, missing })
     }
 
-    /// Returns the term's contribution to the sum; `None` if a required value is missing or the work budget is exceeded.
+    /// Returns the term's contribution; `None` if a required value is missing or the work budget is exceeded.
     pub(super) fn contribution(&self, facts: &impl Environment) -> Option<f64> {
         let value = self.program.eval(facts);
         if facts.meter().is_some_and(|meter| !meter.spend(self.steps)) {
@@ -121,7 +121,7 @@ impl Term {
     }
 }
 
-/// ln(positive / negative).
+/// Returns the natural logarithm of `positive / negative`.
 fn log_ratio(positive: f64, negative: f64) -> f64 {
     libm::log(positive) - libm::log(negative)
 }

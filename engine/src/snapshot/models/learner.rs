@@ -11,7 +11,7 @@ use crate::profile::tallies::strata::Stratum;
 use crate::snapshot::logic::facts::RequestFacts;
 
 impl<'a> RequestFacts<'a> {
-    /// Returns the state that the model at `place` has for the customer; `None` if the model is not a learner or is inactive.
+    /// Returns the customer's groups and effects in the model at `place`; `None` unless it is an active online learner.
     fn known(&self, place: usize) -> Option<&Known<'a>> {
         let Model { active: true, key, kind: ModelKind::Learner(parting), .. } = &self.models.all[place] else {
             return None;
@@ -37,7 +37,7 @@ impl<'a> RequestFacts<'a> {
         seen.collect()
     }
 
-    /// Returns the customer's uplift stratum and the learner; `None` if the model is inactive, in which case the customer is not counted.
+    /// Returns the customer's uplift stratum and the learning method; `None` if the uplift model is inactive.
     fn place_in_strata(&self) -> Option<(Stratum, Learner)> {
         let Some(key) = self.plan.and_then(|plan| plan.uplift) else {
             return Some((Stratum { model: None, number: 0, outcome: CONVERSION }, Learner::T));

@@ -67,7 +67,7 @@ pub enum ModelKind {
     },
     /// An online learner: estimates P from the outcomes of similar customers.
     Learner(Parting),
-    /// Estimates which customers offers influence, instead of a P.
+    /// An uplift model: estimates how much an offer changes a customer's behavior. It provides no propensity.
     Uplift(Strata),
 }
 

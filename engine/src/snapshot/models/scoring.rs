@@ -11,7 +11,7 @@ use crate::snapshot::logic::facts::OfferFacts;
 use crate::snapshot::logic::predicate::Predicate;
 
 impl OfferFacts<'_, '_> {
-    /// Returns an estimator's P for the offer, after calibration; `None` if the model cannot score or is not an estimator.
+    /// Returns the offer's calibrated propensity from `model`; `None` if the model is no estimator or cannot score.
     pub(crate) fn estimate(&self, model: ModelKey) -> Option<f64> {
         let place = self.facts.models.place(model)?;
         let (Model { key, calibrated, .. }, value) = (&self.facts.models.all[place], self.value(place)?);
@@ -19,7 +19,7 @@ impl OfferFacts<'_, '_> {
         Some(shift.map_or(value, |shift| modeled(shift_log_odds(value, shift)).value))
     }
 
-    /// Returns the group in which calibration counts a proposition of the offer; `None` unless a calibrated model scores it.
+    /// Returns the calibration group for a proposition of the offer; `None` unless a calibrated model scores the offer.
     pub(crate) fn calibration_bins(&self, model: ModelKey) -> Option<FeatureBins> {
         let (models, (offer, _)) = (&self.facts.models, self.who());
         let place = models.place(model)?;
@@ -136,5 +136,5 @@ fn modeled(value: f64) -> Propensity {
     Propensity { value: value.clamp(LEAST, 1.0 - LEAST), source: PropensitySource::Model }
 }
 
-/// The value used when a model cannot score.
+/// The propensity that is assumed when a model cannot score an offer.
 const UNKNOWN: f64 = crate::primitives::score::NEUTRAL_PROPENSITY;

@@ -18,7 +18,7 @@ pub struct Models<'a> {
     pub(super) seed: u64,
     /// Cached values by model index, allocated when the first model is used.
     found: OnceCell<Box<[Found<'a>]>>,
-    /// The draw that decides, for each model, if this decision explores.
+    /// The decision's random number. An epsilon-greedy model explores if the number is below its `epsilon`.
     pub(super) explores: OnceCell<f64>,
 }
 
@@ -41,7 +41,7 @@ pub(super) struct Known<'a> {
 }
 
 impl<'a> Models<'a> {
-    /// Returns the models of `shared` for the decision with `seed` for `customer`.
+    /// Creates the view of the tenant's models for one decision, with an empty cache.
     pub(crate) fn new(shared: &'a Shared, seed: u64, customer: (&'a TenantId, &'a CustomerId)) -> Self {
         Models { all: &shared.models, customer: Some(customer), seed, ..Models::default() }
     }
@@ -50,7 +50,7 @@ impl<'a> Models<'a> {
         &self.found.get_or_init(|| vec![Found::default(); self.all.len()].into())[place]
     }
 
-    /// Returns, for an active model that delegates to two others, the one that scores this customer and the one that does not.
+    /// Returns the indexes of the scoring model and the shadow model, for an active champion/challenger test.
     #[inline]
     fn scorer_and_shadow(&self, place: usize) -> Option<(usize, usize)> {
         let ModelKind::Versus { champion, challenger, percent } = self.all[place].kind else { return None };

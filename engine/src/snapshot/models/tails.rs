@@ -40,8 +40,8 @@ impl Tails {
     }
 }
 
-/// Computes the contributions of a block's offers to each model that a flow of `shared` scores by. Other models and bandits have none. Reuses the
-/// columns of `was` whose model is unchanged and reads none of the fields `changed`.
+/// Precomputes the offer terms of each estimator that a flow scores by. Other models get `None`.
+/// Reuses a column of `was` if its model is unchanged and reads none of the `changed` fields.
 pub(crate) fn tails(
     block: &OfferBlock,
     shared: &Shared,

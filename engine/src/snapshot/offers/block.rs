@@ -25,7 +25,7 @@ use crate::snapshot::models::Tails;
 use crate::time::Timestamp;
 use crate::value::Value;
 
-/// Variable-length lists by position, in one allocation.
+/// One variable-length list per offer position, all stored in one array.
 #[derive(Clone, Debug)]
 pub struct Lists<T> {
     starts: Arc<[u32]>,
@@ -117,7 +117,7 @@ impl Positions {
         Positions::Dense(positions.into())
     }
 
-    /// The position of an offer.
+    /// Returns the position of an offer in the block, or `None` if the block does not hold the offer.
     #[inline]
     pub fn get(&self, offer: OfferKey) -> Option<u32> {
         match self {
@@ -159,7 +159,7 @@ pub struct Column {
 }
 
 impl Column {
-    /// Returns true if the field of `position` needs no computing.
+    /// Returns true if the offer at `position` stores this field's value, so that decisions need not compute it.
     pub fn is_stored(&self, position: u32) -> bool {
         matches!(self.cells[position as usize], Cell::Stored(_))
     }
@@ -182,7 +182,7 @@ pub struct Content {
     pub entity: Arc<Entity<CreativeKey, Creative>>,
 }
 
-/// The placeholders of one creative: source and program.
+/// The placeholders of one creative, each as its source text and its compiled expression.
 pub(crate) type Placeholders = Vec<(Arc<str>, Program)>;
 
 /// A cap of an offer.
@@ -190,7 +190,7 @@ pub(crate) type Placeholders = Vec<(Arc<str>, Program)>;
 pub struct CapPlan {
     /// The key of the cap.
     pub cap: CapKey,
-    /// The scope within which the cap counts propositions.
+    /// The scope of the cap: per profile, or global across all customers.
     pub scope: CapScope,
     /// The maximum number of units per period.
     pub limit: u64,
@@ -198,7 +198,7 @@ pub struct CapPlan {
     pub cost: u64,
     /// The period that the limit applies to.
     pub per: CapPer,
-    /// The kind of window, which determines how it advances.
+    /// The kind of window: a calendar period or a rolling window.
     pub window: CapWindow,
     /// The event that is counted; `None` for an outcome that no longer exists.
     pub count_on: Option<CountEvent>,
@@ -267,7 +267,7 @@ pub struct OfferBlock {
     /// The range from the block's smallest offer key to its largest.
     pub(crate) key_range: RangeInclusive<OfferKey>,
     pub(crate) standings: Arc<[Standing]>,
-    /// The positions by standing, and then by falling split.
+    /// The offer positions sorted by standing (priority and business value), then by descending split.
     pub(crate) split_order: Arc<[u32]>,
     pub(crate) positions: Positions,
     pub(crate) categories: Arc<[Option<CategoryKey>]>,
@@ -312,7 +312,7 @@ pub struct OfferBlock {
     pub(crate) rules_of_content: Lists<u32>,
     /// Positions that a recency condition in their own rules or eligibility may block, if there are any.
     pub(crate) recency: Option<Arc<Bits>>,
-    /// The results of each wide rule that reads the offer, by wide rule index.
+    /// Precomputed results of each rule with a wide scope that reads offer fields, by index in `wide_rules`.
     pub(crate) wide: Box<[Option<Arc<PredicateColumn>>]>,
     /// The rule columns of each rule selection, by selection index.
     pub(crate) rule_columns: Box<[Arc<RuleColumns>]>,
@@ -331,9 +331,9 @@ pub struct OfferBlock {
     pub(crate) cap_of: Arc<[(CapKey, u32, u32)]>,
     /// True if any cap is backfilled.
     pub(crate) has_backfills: bool,
-    /// Positions with a profile cap of limit 0.
+    /// The positions of the offers that have a profile cap with a limit of 0.
     pub(crate) closed: Arc<[u32]>,
-    /// Positions with a global cap, if there are any.
+    /// The positions of the offers that have a global cap; `None` if there are none.
     pub(crate) global_caps: Option<Arc<Bits>>,
     /// True if any cap is paced.
     pub(crate) has_paced_caps: bool,
@@ -344,13 +344,13 @@ pub struct OfferBlock {
 }
 
 impl OfferBlock {
-    /// The position of an offer.
+    /// Returns the position of an offer in the block, or `None` if the block does not hold the offer.
     #[inline]
     pub fn position(&self, offer: OfferKey) -> Option<u32> {
         self.positions.get(offer)
     }
 
-    /// Returns the positions of one standing, largest split first. O(log offers).
+    /// Returns the positions of the offers with this priority and business value, largest split first. O(log offers).
     pub(crate) fn by_split(&self, standing: Standing) -> &[u32] {
         let of = |position: &u32| self.standings[*position as usize];
         let rest = &self.split_order[self.split_order.partition_point(|position| of(position) < standing)..];

@@ -20,7 +20,7 @@ use crate::snapshot::slots::FACTORS_FROM;
 use crate::time::Timestamp;
 use crate::value::Value;
 
-/// Offers per chunk: eight words of a bitset.
+/// The number of offers in a chunk, the unit that ranking can skip. A chunk is eight words of a bitset.
 pub const CHUNK: usize = 512;
 
 /// A margin that exceeds the rounding error of logarithms and sums in score bounds.
@@ -56,7 +56,7 @@ impl Plan {
         self.sets().filter_map(|set| set.model)
     }
 
-    /// Returns the most a propensity up to `ceiling` adds to a log-score, relative to 0.5; negative if it lowers all.
+    /// Returns the largest gain in log-score from a propensity of at most `ceiling` instead of 0.5. May be negative.
     pub fn lift(&self, ceiling: f64) -> f64 {
         if self.priority_only || self.formula.is_some() {
             return 0.0;
@@ -83,7 +83,7 @@ impl Plan {
         lifts.fold(0.0, f64::max) + BOUND_SLACK
     }
 
-    /// Returns the uplift (τ) above which no offer is removed as harmful, despite rounding; `None` if none ever is.
+    /// Returns the uplift (τ) at or below which an offer may be removed as harmful; `None` if the plan removes none.
     pub fn harm(&self) -> Option<f64> {
         let weights =
             self.sets().filter(|_| !self.priority_only && self.formula.is_none()).filter_map(WeightSet::uplift);
@@ -118,7 +118,7 @@ impl Plan {
         }
     }
 
-    /// Returns the score that the objectives, if there are any, give an offer whose method yields `terms`.
+    /// Returns an offer's score under the plan's objectives, given its log-score `terms`; `None` without objectives.
     pub fn optimized(
         &self,
         offer: &Offer,
@@ -183,7 +183,7 @@ impl Plan {
     }
 }
 
-/// An offer with the factors of its score.
+/// The inputs of a custom scoring formula: an offer's facts and its five score factors.
 struct Scored<'x, 'a, 'b> {
     at: &'x OfferFacts<'a, 'b>,
     factors: [Value; 5],

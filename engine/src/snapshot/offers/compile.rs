@@ -136,7 +136,7 @@ fn split_order(rows: &[OfferRow], positions: &[u32]) -> Arc<[u32]> {
     keyed.into_iter().map(|(_, _, position)| position).collect()
 }
 
-/// Returns the index of each number in `order`.
+/// Returns the inverse of the permutation `order`: for each row, its position.
 fn inverse(order: &[u32]) -> Vec<u32> {
     let mut places = vec![0; order.len()];
     for (place, number) in (0..).zip(order) {

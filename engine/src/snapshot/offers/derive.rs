@@ -22,8 +22,8 @@ use crate::time::HOUR_MS;
 use crate::value::Value;
 
 impl OfferBlock {
-    /// Builds the columns derived from `shared`. Columns built from `was` are kept, and shared with their other owners, if none of their inputs has
-    /// changed. O(shared + stale columns).
+    /// Builds the columns that depend on the tenant data `shared`. Reuses each column built for the previous data `was`
+    /// if the column's inputs are unchanged. O(shared + stale columns).
     pub(crate) fn derive(&mut self, catalog: &TenantCatalog, names: &Names, shared: &Shared, was: Option<&Shared>) {
         if was.is_none() {
             self.follow_calendar(shared);

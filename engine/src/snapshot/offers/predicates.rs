@@ -43,7 +43,7 @@ struct Thresholds {
     last_keys: Box<[f64]>,
     /// Length of a row, in 64-bit words.
     words: usize,
-    /// One bitset per bucket: lower bounds of later buckets and upper bounds of earlier ones. A last row follows all.
+    /// For each bucket, and for values past the last, a bitset of the offers that fail a bound in another bucket.
     rows: Box<[u64]>,
 }
 
@@ -136,7 +136,7 @@ impl Thresholds {
     }
 }
 
-/// The positions that fail the thresholds of one fact: a row, plus the members of some groups that fail at the value.
+/// The offers that fail one fact's numeric bounds: a precomputed bitset, plus groups of bounds still to compare.
 #[derive(Clone, Copy, Debug, Default)]
 struct Failing<'a> {
     row: &'a [u64],
@@ -157,7 +157,7 @@ fn fail_groups(failing: &[Failing<'_>], into: &mut [u64]) {
 /// Number of facts whose thresholds are looked up before any result is applied.
 const AT_ONCE: usize = 24;
 
-/// Equalities on one fact; a position is in at most one list of values per layer.
+/// An index of the equality tests on one fact. An offer with several such tests has each in a separate index.
 #[derive(Clone, Debug)]
 struct Memberships {
     slot: Slot,
@@ -178,7 +178,7 @@ impl Memberships {
         }
     }
 
-    /// Returns the positions that list `value`.
+    /// Returns the positions whose equality test accepts `value`.
     #[inline(always)]
     fn answered(&self, value: &Value) -> Option<&Members> {
         match value {
@@ -190,7 +190,7 @@ impl Memberships {
     }
 }
 
-/// Required segments; layer i holds the i-th one of each position.
+/// An index of the segments that offers require. Layer `i` holds the `i`-th required segment of each offer.
 #[derive(Clone, Debug)]
 struct SegmentLayer {
     asking: Bits,
@@ -228,7 +228,7 @@ pub struct PredicateIndex {
 }
 
 impl PredicateIndex {
-    /// Returns true if nothing is required of any position.
+    /// Returns true if the index holds no test, so that no offer can fail.
     pub fn is_empty(&self) -> bool {
         self.thresholds.is_empty()
             && self.memberships.is_empty()
@@ -247,7 +247,7 @@ impl PredicateIndex {
         PredicateIndex { failing: failing.if_any().map(Arc::new), ..self.clone() }
     }
 
-    /// Sets the bit of every position with a test that fails in `facts`. `spare` is scratch.
+    /// Sets in `into` the bit of every position with a test that fails for `facts`. `spare` is a temporary buffer.
     pub fn fail_into(&self, facts: &RequestFacts<'_>, into: &mut [u64], spare: &mut Vec<u64>) {
         if let Some(failing) = &self.failing {
             bitset::or(into, &failing.0);
@@ -276,7 +276,7 @@ impl PredicateIndex {
     }
 }
 
-/// Collects tests with the positions that carry them.
+/// Builds a [`PredicateIndex`] from tests and the positions that must pass them.
 #[derive(Debug, Default)]
 pub struct Builder {
     len: usize,

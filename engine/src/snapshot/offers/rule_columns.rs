@@ -16,9 +16,9 @@ use crate::snapshot::shared::Shared;
 /// The precomputed results of one rule selection for the offers of a block.
 #[derive(Clone, Debug)]
 pub struct RuleColumns {
-    /// An index by position of the hard checks that read no offer, plus the offers that always fail.
+    /// An index that finds the offers that fail a hard check on the request, or that always fail.
     pub index: PredicateIndex,
-    /// An index of the hard checks that read no offer, by creative.
+    /// An index that finds the creatives that fail a hard check on the request.
     pub creative_index: PredicateIndex,
     /// Positions with a hard rule that each decision must evaluate, regardless of slot, if there are any.
     pub late: Option<Arc<Bits>>,
@@ -26,7 +26,7 @@ pub struct RuleColumns {
     pub late_creatives: Arc<[u32]>,
     /// Positions with a soft rule of their own or of a creative.
     pub soft: Arc<Bits>,
-    /// Logarithm of the largest product of boosts of any offer.
+    /// The logarithm of the largest combined boost that ranking rules can give any offer.
     pub boost_bound: f64,
     own: OwnRules,
 }

@@ -55,7 +55,7 @@ fn shorten(valid: &mut Span, edge: Timestamp, now: Timestamp) {
     }
 }
 
-/// A cache of the offers that their schedules allow. It is valid for the minute of an instant, or up to the next start or end date.
+/// A cache of the offers whose schedules are open. Valid for one minute, or until an offer starts or ends.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct OpenCache {
     of: Vec<(Arc<Schedules>, Bits)>,

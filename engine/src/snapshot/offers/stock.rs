@@ -18,7 +18,7 @@ pub(crate) type Stocked = (CapKey, Worth);
 /// Maximum number of sort orders in a cache. Decisions that need another order sort their own candidates.
 const ORDERS_MAX: usize = 4;
 
-/// A paced offer with a bound of its score after pacing. It compares by that bound, then by position.
+/// A paced offer with an upper bound on its score after pacing. Ordered by the bound, then by position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Bounded {
     /// The bound, as the bits of a positive `f64`. The bits compare in the same order as the number.
@@ -28,7 +28,7 @@ pub(crate) struct Bounded {
 }
 
 impl Bounded {
-    /// Returns `None` if nothing can be left of the score. `lift` is the largest factor by which this customer's scores exceed `linear`.
+    /// Bounds an offer's paced score; `None` if it cannot be positive. `lift` is the largest factor on `linear` scores.
     #[inline]
     pub(crate) fn new(linear: &[f64], lift: f64, position: u32, worth: Worth) -> Option<Self> {
         // `min` turns 0 × ∞, which bounds nothing, into ∞.
@@ -43,7 +43,7 @@ impl Bounded {
     }
 }
 
-/// The paced offers of a cache, sorted for one scoring plan and one lift.
+/// The cached paced offers, sorted by score bound for one scoring plan and one customer-specific factor (`lift`).
 #[derive(Clone, Debug)]
 struct Order {
     /// The plan's scores. The pointer identifies the plan.
@@ -75,11 +75,11 @@ impl Order {
 pub(crate) struct Stock {
     /// The block's offers with a global cap. The pointer identifies the block.
     capped: Arc<Bits>,
-    /// The stamp and the minute for which the entries hold.
+    /// The escrow's change stamp and the minute for which the cached entries are valid.
     valid: Option<(u64, Span)>,
-    /// The positions that have an entry.
+    /// A bitset of the offers that have a cached entry.
     known: Vec<u64>,
-    /// An offer's entry has the index of its first cap among the block's caps.
+    /// The cached entries. Each offer's entry is stored at the index of its first cap in the block.
     entries: Vec<Stocked>,
     /// The positions whose entry has a worth above 0.
     paced: Vec<u64>,
@@ -89,7 +89,7 @@ pub(crate) struct Stock {
 }
 
 impl Stock {
-    /// Returns the cache of a block in `slot`, empty unless it was filled under the same stamp in this minute. O(1), or O(words) if it empties.
+    /// Returns the block's cache in `slot`, emptied first if `stamp` or `minute` changed. O(1), or O(words) to empty.
     /// Returns `None` if the block has no global cap.
     pub(crate) fn follow<'s>(
         slot: &'s mut Option<Stock>,
@@ -117,7 +117,7 @@ impl Stock {
         Some(stock)
     }
 
-    /// Returns the positions that have an entry.
+    /// Returns a bitset of the offers that have a cached entry.
     #[inline]
     pub(crate) fn known(&self) -> &[u64] {
         &self.known
@@ -129,13 +129,13 @@ impl Stock {
         (!self.arrivals.is_empty()).then_some(&self.paced)
     }
 
-    /// Returns the entry of a position that has one.
+    /// Returns the cached entry of the offer at `position`, which must have one.
     #[inline]
     pub(crate) fn get(&self, block: &OfferBlock, position: u32) -> Stocked {
         self.entries[block.caps.range(position).start]
     }
 
-    /// Notes that all global caps of an offer without an entry have a unit, in every slot and for the whole minute.
+    /// Caches that every global cap of a new offer has a unit available, in all slots and for the whole minute.
     pub(crate) fn put(&mut self, block: &OfferBlock, position: u32, stocked: Stocked) {
         self.entries[block.caps.range(position).start] = stocked;
         bitset::set(&mut self.known, position);
@@ -152,8 +152,8 @@ impl Stock {
         positions.map(|position| (position, self.get(block, position)))
     }
 
-    /// Sorts the paced offers for a plan and a lift. O(1) unless entries were added.
-    /// Returns the number of the order, or `None` if there is no room for another.
+    /// Sorts the paced offers by score bound, for the scores `linear` times `lift`. O(1) unless entries were added.
+    /// Returns the index to pass to [`Stock::order`], or `None` if the cache has no room for another sort order.
     pub(crate) fn sort(&mut self, block: &OfferBlock, linear: &Arc<[f64]>, lift: f64) -> Option<usize> {
         let fits = |order: &Order| Arc::ptr_eq(&order.linear, linear) && order.lift.to_bits() == lift.to_bits();
         let number = self.orders.iter().position(fits).unwrap_or(self.orders.len());
@@ -172,7 +172,7 @@ impl Stock {
         Some(number)
     }
 
-    /// Returns the offers of an order, the highest bound last.
+    /// Returns the paced offers in the sort order with this index, highest score bound last.
     #[inline]
     pub(crate) fn order(&self, number: usize) -> &[Bounded] {
         &self.orders[number].offers

@@ -26,10 +26,10 @@ use crate::time::{DAY_MS, Span, Timestamp};
 
 /// The number of simulated decisions between updates of the pacers.
 const VISITS_PER_STEP: u64 = 4;
-/// The limits on visits are for answers of this many propositions. Larger answers leave fewer visits.
+/// The number of propositions per answer that the visit limits assume. Larger answers reduce the number of visits.
 const USUAL_PROPOSITIONS: u64 = 5;
 
-/// One recorded decision, ready to be made again.
+/// A recorded decision with its request and profile, prepared for replay in a forecast.
 #[derive(Debug)]
 pub struct Visitor {
     trace: Trace,
@@ -39,7 +39,7 @@ pub struct Visitor {
 }
 
 impl Visitor {
-    /// Prepares a trace. O(profile).
+    /// Prepares `trace` for replay. O(profile).
     pub fn new(trace: Trace) -> Self {
         let (profile, symbols) = trace.customer();
         let mut request = Request { counters: false, ..trace.recorded.request.clone() };
@@ -59,12 +59,12 @@ impl Visitor {
     }
 }
 
-/// The decisions that each day of a forecast has.
+/// The daily traffic that a forecast simulates.
 #[derive(Clone, Debug)]
 pub struct Demand {
     /// The sample of recorded decisions that represents all traffic. Must not be empty.
     pub visitors: Arc<[Visitor]>,
-    /// The number of decisions a day.
+    /// The number of real decisions per day.
     pub per_day: u64,
     /// The relative traffic in each of 24 equal parts of a day. All 0 means an even spread.
     pub by_hour: [u64; 24],
@@ -73,7 +73,7 @@ pub struct Demand {
 }
 
 impl Demand {
-    /// Returns the instant of a day by which `share` of its decisions are made.
+    /// Returns the time by which the fraction `share` (0–1) of the decisions of `day` has been made.
     fn instant(&self, day: Span, share: f64) -> Timestamp {
         let by_hour = if self.by_hour == [0; 24] { [1; 24] } else { self.by_hour }.map(|count| count as f64);
         let (mut left, mut hours) = (share * by_hour.iter().sum::<f64>(), 0.0);
@@ -88,14 +88,14 @@ impl Demand {
     }
 }
 
-/// The forecast of one offer. Counts are real propositions.
+/// The forecast result for one offer. Counts are scaled up to real traffic.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Outcome {
     /// The offer's propositions on each day. Trailing days without any are omitted.
     pub by_day: Vec<u64>,
     /// The first time that one of the offer's global caps has no unit left.
     pub exhausted_at: Option<Timestamp>,
-    /// The number of explained visits that did not propose the offer, by reason.
+    /// The number of explained (sampled) visits in which the offer was not proposed, by removal reason.
     pub lost: BTreeMap<RemovalReason, u64>,
 }
 
@@ -103,26 +103,26 @@ pub struct Outcome {
 pub struct Forecast {
     demand: Demand,
     span: Span,
-    /// The simulated decisions of a whole day, and the number of real ones that each stands for.
+    /// The number of simulated decisions per day. Each stands for `weight` real decisions.
     visits_per_day: u64,
     weight: u64,
-    /// One visit in this many is explained.
+    /// The sampling interval: removal reasons are collected for one visit in this many.
     explained_one_in: u64,
     /// The number of visits so far, and the number of explained visits.
     visits: u64,
     explained: u64,
-    /// The days so far. The last one is under way.
+    /// The days simulated so far. The last entry is the current day.
     days: Vec<Span>,
     /// The index of the next visit within the current day.
     next: u64,
     is_done: bool,
     runs: Vec<Run>,
-    /// By `(gainer, loser)`: the number of propositions that the catalog changes move between two offers.
+    /// The number of propositions that the catalog changes move between two offers, keyed by `(gainer, loser)`.
     displaced: BTreeMap<(OfferKey, OfferKey), u64>,
 }
 
 impl Forecast {
-    /// Begins at the start of `span`. `catalogs` holds the one in force, and then the changed one if there is any. O(offers + visitors).
+    /// Starts a forecast of `span`. `catalogs` holds the current catalog, then any changed one. O(offers + visitors).
     pub fn new(catalogs: &[Under<'_>], balances: &BTreeMap<CapKey, Balance>, demand: Demand, span: Span) -> Self {
         let length_ms = span.until.since_ms(span.from).unsigned_abs();
         let days = length_ms.div_ceil(DAY_MS.unsigned_abs()).max(1);
@@ -154,7 +154,7 @@ impl Forecast {
         }
     }
 
-    /// Makes the next visit or begins the next day. Returns false once the forecast is complete. `catalogs` must begin with those of [`Forecast::new`].
+    /// Simulates the next visit or day change; returns false when done. Pass the `catalogs` of [`Forecast::new`].
     pub fn advance(&mut self, catalogs: &[Under<'_>]) -> bool {
         let (day, number) = (self.days.len() - 1, self.next);
         if self.is_done {
@@ -188,7 +188,7 @@ impl Forecast {
         true
     }
 
-    /// Pairs the propositions that a visit has only after the changes with those that it had only before.
+    /// Records which offers displaced which in one visit, from its propositions `before` and `after` the changes.
     fn note_displaced(&mut self, before: &BTreeMap<OfferKey, u64>, after: &BTreeMap<OfferKey, u64>) {
         let more = |own: &BTreeMap<OfferKey, u64>, other: &BTreeMap<OfferKey, u64>| -> Vec<(OfferKey, u64)> {
             own.iter()
@@ -207,7 +207,7 @@ impl Forecast {
         }
     }
 
-    /// Returns the real decisions that a number of explained visits stand for, as in [`Outcome::lost`].
+    /// Converts a count of explained visits, as in [`Outcome::lost`], to a count of real decisions.
     pub fn decisions_behind(&self, explained: u64) -> u64 {
         (explained * self.visits).checked_div(self.explained).unwrap_or(0) * self.weight
     }
@@ -230,27 +230,27 @@ impl Forecast {
         }
     }
 
-    /// Returns the decisions that each day has.
+    /// Returns the daily traffic that the forecast simulates.
     pub fn demand(&self) -> &Demand {
         &self.demand
     }
 
-    /// Returns the days so far.
+    /// Returns the days simulated so far.
     pub fn days(&self) -> &[Span] {
         &self.days
     }
 
-    /// Returns the number of real decisions per simulated one. Counts are multiples of it until a budget runs out.
+    /// Returns the number of real decisions per simulated decision. Counts grow in this step until a budget runs out.
     pub fn weight(&self) -> u64 {
         self.weight
     }
 
-    /// Returns the offers' results under the catalog in force.
+    /// Returns each offer's forecast under the current catalog.
     pub fn in_force(&self) -> &BTreeMap<OfferKey, Outcome> {
         &self.runs[0].offers
     }
 
-    /// Returns the offers' results under the last catalog.
+    /// Returns each offer's forecast under the changed catalog, or under the current catalog if there is no change.
     pub fn changed(&self) -> &BTreeMap<OfferKey, Outcome> {
         &self.runs[self.runs.len() - 1].offers
     }
@@ -265,7 +265,7 @@ impl Forecast {
     }
 }
 
-/// Returns the visitor of a day's `number`th visit, and the simulated customer. Each pass over the visitors has customers of its own.
+/// Returns the recorded visitor and the simulated customer for visit `number`. Each pass creates new customers.
 fn visitor(visitors: &[Visitor], number: u64) -> (&Visitor, ProfileId) {
     let count = visitors.len() as u64;
     let (visitor, pass) = (&visitors[(number % count) as usize], number / count);

@@ -15,7 +15,7 @@ use crate::time::{Span, Timestamp};
 
 /// A rolling cap's initial usage is released in this many equal parts.
 const COOLING_PARTS: u64 = 24;
-/// A pacer treats a simulated decision's units as one batch, sized so that the budget holds this many batches.
+/// The minimum number of batches that a paced budget is divided into. A simulated decision uses units in batches.
 const PACED_UNITS_MIN: u64 = 1_000;
 
 /// The state of a global cap at the start of a forecast.
@@ -23,7 +23,7 @@ const PACED_UNITS_MIN: u64 = 1_000;
 pub struct Balance {
     /// The reserved and spent amount of the current period.
     pub used: u64,
-    /// The cap's pacer, if it is paced. A pacer from another period only passes on what it has learned.
+    /// The cap's pacer, if the cap is paced. A pacer of another period only seeds the new period's pacer.
     pub pacer: Option<Pacer>,
 }
 
@@ -33,7 +33,7 @@ struct Pool {
     limit: u64,
     is_soft: bool,
     used: u64,
-    /// The window of a rolling cap, or 0, and the amounts by the time at which they return.
+    /// The window of a rolling cap in milliseconds, or 0. `cooling` lists when each used amount is released.
     cooling_ms: i64,
     cooling: VecDeque<(Timestamp, u64)>,
     pacer: Option<Pacer>,
@@ -52,7 +52,7 @@ pub(super) struct Pools {
 }
 
 impl Pools {
-    /// Opens the periods of `now`. O(offers).
+    /// Creates a pool for each global cap's period that contains `now`. O(offers).
     pub(super) fn new(under: Under<'_>, balances: &BTreeMap<CapKey, Balance>, weight: u64, now: Timestamp) -> Self {
         let mut pools = Pools { by_cap: BTreeMap::new(), weight };
         pools.open(under, now, |cap, _| balances.get(&cap).cloned());
@@ -125,7 +125,7 @@ impl Pools {
         Self::caps_of(under, chosen).filter_map(room).min().unwrap_or(u64::MAX)
     }
 
-    /// Takes a proposition's units `count` times. `score` is before pacing. Returns true if a cap ran out.
+    /// Deducts a proposition's units `count` times. `score` is its score before pacing. Returns true if a cap ran out.
     pub(super) fn take(
         &mut self,
         under: Under<'_>,

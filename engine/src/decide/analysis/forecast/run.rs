@@ -28,7 +28,7 @@ const PARTS_MAX: usize = 16;
 /// One simulated decision.
 pub(super) struct Visit<'a> {
     pub(super) visitor: &'a Visitor,
-    /// The simulated customer. One recorded customer can stand behind many.
+    /// The simulated customer's id. Many simulated customers can be copies of one recorded customer.
     pub(super) id: ProfileId,
     pub(super) now: Timestamp,
     /// The day of the forecast, from 0.
@@ -46,7 +46,7 @@ impl Visit<'_> {
 
 pub(super) struct Run {
     pub(super) pools: Pools,
-    /// The histories of the simulated customers. Their attributes stay with the visitors.
+    /// The simulated customers' impression histories. Attributes are read from the recorded profiles instead.
     histories: ShardState,
     scratch: Scratch,
     pub(super) offers: BTreeMap<OfferKey, Outcome>,
@@ -73,7 +73,7 @@ impl Run {
         profile
     }
 
-    /// Counts the reason of each offer that a visit would not get. Takes nothing. O(offers).
+    /// Counts the removal reason of each offer that a visit would not get. Uses no cap units. O(offers).
     pub(super) fn explain(&mut self, under: Under<'_>, visit: &Visit<'_>) {
         let (Visitor { trace, symbols, .. }, profile) = (visit.visitor, self.profile(visit));
         let request = Request { explain: Explain::Full { limit: u32::MAX }, ..visit.request() };
@@ -88,9 +88,9 @@ impl Run {
         }
     }
 
-    /// Decides for the `weight` real customers of a visit, and counts each proposition as seen. Returns the propositions of each offer.
+    /// Simulates a visit of `weight` real customers who see every proposition. Returns the propositions per offer.
     ///
-    /// If an offer's units suffice only for some of those customers, it decides again for the others.
+    /// If an offer runs out of units partway, the remaining customers get a new decision.
     pub(super) fn visit(&mut self, under: Under<'_>, visit: &Visit<'_>, weight: u64) -> BTreeMap<OfferKey, u64> {
         let (Visitor { trace, symbols, .. }, profile, now) = (visit.visitor, self.profile(visit), visit.now);
         let request = &visit.request();
@@ -146,7 +146,7 @@ impl Run {
         delivered
     }
 
-    /// Applies the customer's own part of a take, and the impressions that a channel would report.
+    /// Records a decision in the simulated customer's profile, with the impressions that a channel would report.
     fn record(&mut self, under: Under<'_>, visit: &Visit<'_>, profile: Profile, mut take: Take, at: &Instant) {
         let (Profile { exposures, interactions, .. }, ProfileId { tenant, customer }) = (profile, &visit.id);
         self.histories.put_profile(&visit.id, Profile { exposures, interactions, ..Profile::default() });
