@@ -10,23 +10,23 @@ use crate::snapshot::logic::predicate::Predicate;
 use crate::snapshot::logic::rules::{Effect, Rule};
 use crate::snapshot::offers::block::Content;
 
-/// A slot's channel and placement, and the rules for content there.
+/// The context for finding one slot's candidates: its channel, its placement and the content types that it accepts.
 pub(crate) struct SlotContext<'a, 'b> {
     pub(crate) ctx: &'b DecisionContext<'a>,
     pub(crate) evaluation: &'b FlowEvaluation<'a>,
     pub(crate) slot_scope: SlotScope,
-    /// The offers that compete.
+    /// The offers that may compete for the slot.
     pub(crate) candidate_set: CandidateSet,
     /// The content types that the placement accepts; `None` accepts all.
     types: Option<&'b [Box<str>]>,
 }
 
-/// The set of offers that a slot is for.
+/// The set of offers that may compete for a slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CandidateSet {
     /// Every offer competes.
     All,
-    /// The offers of the collection with this number.
+    /// Only the offers of the collection with this index compete.
     Collection(usize),
     /// No offer competes, because the slot's collection no longer exists.
     None,
@@ -107,7 +107,7 @@ impl<'a, 'b> SlotContext<'a, 'b> {
         }
     }
 
-    /// Returns true if the slot is for the offer at `offer_index`.
+    /// Returns true if the offer at `offer_index` is in the slot's candidate set.
     pub(crate) fn admits(&self, offer_index: u32) -> bool {
         let (part, position) = self.ctx.locate(offer_index);
         match self.candidate_set {
@@ -135,21 +135,17 @@ impl<'a, 'b> SlotContext<'a, 'b> {
                 bitset::and(into, &fits);
                 continue;
             }
-            match (on_channel, at_placement, self.evaluation.flow.mode) {
-                (Some(on_channel), _, _) if any_on_channel => bitset::and(into, &on_channel.any.0),
-                (None, _, _) if any_on_channel => into.fill(0),
-                (_, Some(at_placement), PlacementMatchMode::Exact) => bitset::and(into, &at_placement.0),
-                (_, None, PlacementMatchMode::Exact) => into.fill(0),
-                (Some(on_channel), Some(at_placement), PlacementMatchMode::Any | PlacementMatchMode::None) => {
-                    bitset::and_either(into, &on_channel.open.0, &at_placement.0);
-                }
-                (Some(on_channel), None, PlacementMatchMode::Any | PlacementMatchMode::None) => {
-                    bitset::and(into, &on_channel.open.0);
-                }
-                (None, Some(at_placement), PlacementMatchMode::Any | PlacementMatchMode::None) => {
-                    bitset::and(into, &at_placement.0);
-                }
-                (None, None, PlacementMatchMode::Any | PlacementMatchMode::None) => into.fill(0),
+            let (channel_wide, exact) = if any_on_channel {
+                (on_channel.map(|content| &content.any), None)
+            } else if self.evaluation.flow.mode == PlacementMatchMode::Exact {
+                (None, at_placement)
+            } else {
+                (on_channel.map(|content| &content.open), at_placement)
+            };
+            match (channel_wide, exact) {
+                (Some(channel_wide), Some(exact)) => bitset::and_either(into, &channel_wide.0, &exact.0),
+                (Some(only), None) | (None, Some(only)) => bitset::and(into, &only.0),
+                (None, None) => into.fill(0),
             }
         }
     }
@@ -165,10 +161,7 @@ impl<'a, 'b> SlotContext<'a, 'b> {
         let SlotScope { channel, placement } = self.slot_scope;
         let (part, position) = self.ctx.locate(offer_index);
         let block = &part.block;
-        let stays = |place: usize| {
-            let numbers = block.rules_of_content.of(place as u32);
-            !numbers.iter().any(|number| rules.iter().any(|rule| rule.key == block.rules[*number as usize].key))
-        };
+        let stays = |place| !block.creative_rules(place).any(|own| rules.iter().any(|rule| rule.key == own.key));
         let mut on_channel = block
             .contents
             .range(position)
@@ -191,7 +184,7 @@ impl<'a, 'b> SlotContext<'a, 'b> {
         self.show_by(offer_index, true)
     }
 
-    /// Returns the content that a fallback offer shows in this slot. Rules and the flow's matching mode do not apply to it.
+    /// Returns the content that a fallback offer shows in this slot. Rules and the flow's match mode are ignored.
     pub(crate) fn show_fallback(&self, offer_index: u32) -> Show<'b> {
         self.show_with(offer_index, false, PlacementMatchMode::Any)
     }
@@ -264,14 +257,12 @@ impl<'a, 'b> SlotContext<'a, 'b> {
             let block = &self.ctx.snapshot.parts[part].block;
             let is_late =
                 |rule: &&Rule| rule.effect == Effect::Hard && !matches!(rule.predicate, Predicate::Request(_));
-            let late = &block.rule_columns[rules].late_creatives;
-            let numbers = if late.is_empty() { &[][..] } else { block.rules_of_content.of(place) };
-            numbers
-                .iter()
-                .map(|number| &block.rules[*number as usize])
-                .filter(is_late)
-                .filter(|rule| self.evaluation.selects(self.ctx, rule.key))
-                .any(|rule| !self.evaluation.passes(self.ctx, rule, offer_index))
+            !block.rule_columns[rules].late_creatives.is_empty()
+                && block
+                    .creative_rules(place as usize)
+                    .filter(is_late)
+                    .filter(|rule| self.evaluation.selects(self.ctx, rule.key))
+                    .any(|rule| !self.evaluation.passes(self.ctx, rule, offer_index))
         }
     }
 }

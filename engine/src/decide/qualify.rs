@@ -76,14 +76,9 @@ impl<'a> FlowEvaluation<'a> {
         if self.by_priority { ctx.shared.priority_plan } else { self.flow.plan_on(slot_scope.channel) }
     }
 
-    /// Returns the flow's rule selector, or `None` if the flow applies no rules.
-    pub(crate) fn selector<'b>(&self, ctx: &'b DecisionContext<'_>) -> Option<&'b Selector<RuleKey>> {
-        self.flow.rules.map(|rules| &ctx.shared.parts.rules.values()[rules])
-    }
-
     /// Returns true if the flow uses this rule.
     pub(crate) fn selects(&self, ctx: &DecisionContext<'_>, rule: RuleKey) -> bool {
-        self.selector(ctx).is_some_and(|selector| selector.selects(&rule))
+        self.flow.rules.is_some_and(|rules| ctx.shared.parts.rules.values()[rules].selects(&rule))
     }
 
     /// Returns true if `scopes` cover every offer for this customer: globally, or through one of their segments.
@@ -91,7 +86,7 @@ impl<'a> FlowEvaluation<'a> {
         scopes.global || scopes.segments.iter().any(|segment| self.facts.is_in(*segment))
     }
 
-    /// Returns true if `scopes` bind the offer at `offer_index` in `slot_scope` (creatives aside).
+    /// Returns true if `scopes` cover the offer at `offer_index` in `slot_scope`. Creative scopes are ignored.
     pub(crate) fn binds(
         &self,
         ctx: &DecisionContext<'_>,
@@ -107,7 +102,7 @@ impl<'a> FlowEvaluation<'a> {
             || scopes.offers.binary_search(&ctx.offer(offer_index)).is_ok()
     }
 
-    /// Returns the top spender if the work budget is exceeded.
+    /// Returns the rule, flow or other item that used most of the work budget, if the budget is exceeded.
     pub(crate) fn over_budget(&self) -> Option<Spender> {
         let meter = &self.facts.meter;
         meter.is_exceeded().then(|| meter.top_spender().unwrap_or(Spender::Flow(self.flow.key)))
@@ -118,7 +113,7 @@ impl<'a> FlowEvaluation<'a> {
         self.holds(ctx, Spender::Rule(rule.key), &rule.predicate, offer_index)
     }
 
-    /// Answers a predicate for the offer at `offer_index`.
+    /// Evaluates a predicate for the offer at `offer_index`, and charges the work to `spender`.
     pub(crate) fn holds(
         &self,
         ctx: &DecisionContext<'_>,
@@ -146,7 +141,7 @@ impl<'a> FlowEvaluation<'a> {
         })
     }
 
-    /// Returns true if the offer at `offer_index` fails a rule that is evaluated offer by offer, wherever it would go.
+    /// Returns true if the offer at `offer_index` fails a rule that is evaluated per offer and applies in every slot.
     pub(crate) fn fails_late(&self, ctx: &DecisionContext<'_>, offer_index: u32) -> bool {
         let Some(rules) = self.flow.rules else { return false };
         // Passing over a rule takes a fraction of a step.
@@ -395,7 +390,7 @@ fn bar(ctx: &DecisionContext<'_>, evaluation: &mut FlowEvaluation<'_>, scopes: &
     evaluation.barred_placements.extend(&scopes.placements);
 }
 
-/// Bars recently shown offers that a wide recency rule binds.
+/// Removes the recently shown offers that fail a recency rule whose scope is wider than single offers.
 fn bar_recent(
     ctx: &DecisionContext<'_>,
     evaluation: &mut FlowEvaluation<'_>,

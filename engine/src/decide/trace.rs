@@ -21,13 +21,13 @@ use crate::profile::store::symbols::Symbols;
 use crate::snapshot::{Binding, Snapshot};
 use crate::time::{CalendarFrame, Timestamp};
 
-/// The part of a decision that remains after other requests have repeatedly taken its units.
+/// The propositions that a decision keeps when concurrent requests repeatedly take the cap units that it needs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub enum Contention {
     /// There was no contention, so the whole decision remains.
     #[default]
     None,
-    /// Only offers that take no unit remain.
+    /// Only the offers that need no cap unit remain.
     Units,
     /// Only fallback offers remain, because they cannot be refused.
     Everything,
@@ -59,16 +59,8 @@ impl Contention {
     }
 }
 
-/// The versioned storage format of a trace, which later releases must be able to read.
-#[derive(Debug, Encode, Decode)]
-enum Stored {
-    /// A trace without learned statistics: every offer had propensity 0.5 and uplift 0.
-    V1(Recorded),
-    /// A trace with the tallies from which propensity and uplift were derived.
-    V2(Recorded, Tallies),
-    /// A trace with tallies and the reference rows that the decision read.
-    V3(Recorded, Tallies, Vec<(SchemaKey, ReferenceRow)>),
-}
+/// The first byte of an encoded trace. Users keep traces, so raise this number whenever the encoding changes.
+const VERSION: u8 = 2;
 
 /// The inputs and the result of one decision, from which it can be replayed.
 #[derive(Clone, Debug, PartialEq)]
@@ -77,7 +69,7 @@ pub struct Trace {
     pub recorded: Recorded,
     /// The shared reference rows that the decision read.
     rows: Vec<(SchemaKey, ReferenceRow)>,
-    /// The learned statistics behind P and τ, shared with all decisions that used them.
+    /// The learned statistics behind propensity (P) and uplift (τ), shared with all decisions that used them.
     learned: Arc<Learned>,
     /// The strata that the decision read. Only these strata are stored.
     strata: StrataRead,
@@ -88,17 +80,17 @@ pub struct Trace {
 pub struct Recorded {
     /// The catalog revision that the decision used.
     pub revision: Revision,
-    /// The request. Its excluded offers include those that `apply` refused.
+    /// The request. Its `exclude_offers` include the offers in `refused`.
     pub request: Request,
-    /// Offers that `apply` refused: others had taken their last units.
+    /// Offers that the shard refused to reserve, because concurrent requests had taken their last cap units.
     pub refused: Vec<OfferKey>,
-    /// Log time of the decision.
+    /// The time of the decision, by the clock of the shard's log.
     pub now: Timestamp,
     /// The tenant's calendar at the time of the decision.
     pub frame: CalendarFrame,
     /// The seed of random draws.
     pub seed: u64,
-    /// Names of the profile's symbols, which are counted from 0 here.
+    /// The names of the profile's symbols, which the trace renumbers from 0.
     names: Vec<Arc<str>>,
     /// The profile, without idempotency keys, experiments and merges; `None` for an unknown customer.
     profile: Option<Profile>,
@@ -176,7 +168,7 @@ pub struct Read {
     pub seed: u64,
     /// The escrow lookups that the decision made. See [`Noting::into_seen`].
     pub escrow: Vec<(CapKey, Option<Free>)>,
-    /// Offers that `apply` refused before.
+    /// Offers that the shard refused to reserve in earlier attempts at this decision.
     pub refused: Vec<OfferKey>,
     /// The part of the decision that remained after contention.
     pub contention: Contention,
@@ -189,7 +181,7 @@ pub struct Read {
 }
 
 impl Trace {
-    /// The trace of `decision`, which was made of `request` for `subject`. O(profile).
+    /// Creates the trace of `decision`, which answered `request` for `subject`. O(profile).
     pub fn new(subject: Subject<'_>, request: &Request, read: Read, decision: &Decision) -> Self {
         let Read { at, seed, escrow, refused, contention, learned, rows, strata } = read;
         let mut names = Vec::new();
@@ -249,7 +241,7 @@ impl Trace {
         decide(snapshot, subject, &mut binding, &escrow, &self.learned, request, &at, *seed, &mut scratch)
     }
 
-    /// Returns the customer as the decision found them, and the names of their symbols.
+    /// Returns the customer's profile at the time of the decision, and the names of its symbols.
     pub(super) fn customer(&self) -> (Option<Profile>, Symbols) {
         let Recorded { names, profile, .. } = &self.recorded;
         let mut symbols = Symbols::default();
@@ -264,7 +256,7 @@ impl Trace {
         &self.learned
     }
 
-    /// Returns where `decision` differs from the traced decision, if their bytes differ.
+    /// Returns the first difference between `decision` and the traced decision, or `None` if they are identical.
     pub fn difference(&self, decision: &Decision) -> Option<Difference> {
         if codec::encode(&self.recorded.decision) == codec::encode(decision) {
             return None;
@@ -284,17 +276,13 @@ impl Trace {
 
     /// Serializes the trace. O(profile + offers + strata that were read).
     pub fn encode(&self) -> Vec<u8> {
-        let recorded = self.recorded.clone();
         let tallies = self.tallies();
         let is_neutral = self.learned.is_neutral() && tallies.strata.is_empty() && tallies.receptions.is_empty();
-        codec::encode(&match (self.rows.is_empty(), is_neutral) {
-            (true, true) => Stored::V1(recorded),
-            (true, false) => Stored::V2(recorded, tallies),
-            (false, _) => Stored::V3(recorded, tallies, self.rows.clone()),
-        })
+        let tallies = if is_neutral { Tallies::default() } else { tallies };
+        codec::encode(&(VERSION, &self.recorded, tallies, &self.rows))
     }
 
-    /// Returns the tallies on which the decision was based. Strata are numerous, so only those that it read are included.
+    /// Returns the learned counts that the decision used. Strata (customer groups) that it did not read are left out.
     fn tallies(&self) -> Tallies {
         let learned = self.learned.tallies();
         let strata = match self.strata.tau {
@@ -314,13 +302,12 @@ impl Trace {
     /// Deserializes a trace.
     ///
     /// # Errors
-    /// The bytes are not a trace of a known version. The content is not validated, so the source must be trusted.
+    /// Fails if the bytes are corrupt or have another version. The content is not validated, so trust the source.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
-        let (recorded, tallies, rows) = match codec::decode("a trace", bytes)? {
-            Stored::V1(recorded) => (recorded, Tallies::default(), Vec::new()),
-            Stored::V2(recorded, tallies) => (recorded, tallies, Vec::new()),
-            Stored::V3(recorded, tallies, rows) => (recorded, tallies, rows),
+        let [VERSION, body @ ..] = bytes else {
+            return Err(DecodeError::new("a trace", format!("this build reads only version {VERSION}")));
         };
+        let (recorded, tallies, rows): (Recorded, Tallies, _) = codec::decode("a trace", body)?;
         let tau = tallies.strata.first().map_or(TauRead::None, |(place, _)| TauRead::Of(place.model));
         let mut learners: Vec<_> = tallies.receptions.iter().map(|(place, _)| place.model).collect();
         learners.dedup();
@@ -433,6 +420,12 @@ mod tests {
         Trace::new(subject, &request, read, &decision())
     }
 
+    /// Returns the encoded tallies and rows of a trace, in hexadecimal. The bytes before them must match [`trace`].
+    fn tail_of(bytes: &[u8]) -> String {
+        let head = codec::encode(&(VERSION, trace().recorded));
+        bytes.strip_prefix(&head[..]).unwrap().iter().map(|byte| format!("{byte:02x}")).collect()
+    }
+
     #[test]
     fn a_trace_keeps_its_bytes_and_names_only_what_the_profile_has() {
         let trace = trace();
@@ -442,19 +435,21 @@ mod tests {
         let hex: Vec<String> = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
         insta::assert_snapshot!(hex.concat());
         let mut unknown = bytes;
-        unknown[0] = 3;
-        assert!(Trace::decode(&unknown).is_err());
+        for version in [0, VERSION - 1, VERSION + 1] {
+            unknown[0] = version;
+            let refusal = Trace::decode(&unknown).unwrap_err().to_string();
+            assert_eq!(refusal, "cannot decode a trace: this build reads only version 2");
+        }
+        assert!(Trace::decode(&[]).is_err());
     }
 
     #[test]
     fn a_trace_has_the_reference_rows_that_were_read() {
         let row: ReferenceRow = Arc::from([Value::text("gold"), Value::Bool(true)]);
-        let (plain, trace) = (trace().encode(), trace_with(Tallies::default(), vec![(SchemaKey(3), row)]));
+        let trace = trace_with(Tallies::default(), vec![(SchemaKey(3), row)]);
         let bytes = trace.encode();
         assert_eq!(Trace::decode(&bytes).unwrap(), trace);
-        assert_eq!((bytes[0], &bytes[1..plain.len()]), (2, &plain[1..]), "the rest is what it was");
-        let tail: Vec<String> = bytes[plain.len()..].iter().map(|byte| format!("{byte:02x}")).collect();
-        assert_eq!(tail.concat(), "0000000000000103020304676f6c640101");
+        assert_eq!(tail_of(&bytes), "0000000000000103020304676f6c640101");
     }
 
     #[test]
@@ -470,10 +465,8 @@ mod tests {
         let bytes = trace.encode();
         let read = Trace::decode(&bytes).unwrap();
         assert_eq!((&read, read.learned.tallies()), (&trace, &tallies));
-        assert_eq!((bytes[0], &bytes[1..plain.len()]), (1, &plain[1..]), "the rest is what it was");
-        let tail: Vec<String> = bytes[plain.len()..].iter().map(|byte| format!("{byte:02x}")).collect();
-        assert_eq!(tail.concat(), "1e0301461e03010214010000");
-        // Too little to change any P is left out, and so is a byte for it.
+        assert_eq!(tail_of(&bytes), "1e0301461e0301021401000000");
+        // Too little to change any P is left out.
         let few = Tallies { all: tally(9, 9), ..Tallies::default() };
         assert_eq!(trace_of(few).encode(), plain);
     }

@@ -23,6 +23,22 @@ impl fmt::Display for Position {
     }
 }
 
+/// A syntax error or a type error in an expression's source text.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{position}: {message}")]
+pub struct SourceError {
+    /// The position at which the error begins.
+    pub position: Position,
+    /// Description of the error, as a lower-case sentence without a full stop.
+    pub message: String,
+}
+
+impl SourceError {
+    pub(super) fn at(position: Position, message: impl Into<String>) -> Self {
+        SourceError { position, message: message.into() }
+    }
+}
+
 /// Index of a node in its tree.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct NodeId(u16);
@@ -46,7 +62,7 @@ pub struct Node {
     pub position: Position,
 }
 
-/// The kind of a node.
+/// The kind of a syntax tree node, with its operands.
 #[derive(Clone, Debug, PartialEq)]
 pub enum NodeKind {
     /// A literal number, string, boolean or null.
@@ -205,9 +221,7 @@ impl Ast {
         let binds = match kind {
             NodeKind::Conditional(..) => CONDITIONAL,
             NodeKind::Binary(operator, ..) => operator.precedence(),
-            NodeKind::Literal(_) | NodeKind::Name(_) | NodeKind::List(_) | NodeKind::Unary(..) | NodeKind::Call(..) => {
-                UNARY
-            }
+            _ => UNARY,
         };
         if binds < least {
             out.write_char('(')?;
@@ -237,7 +251,7 @@ impl Ast {
                 self.write(*otherwise, CONDITIONAL, out)?;
             }
             NodeKind::Call(function, arguments) => {
-                write!(out, "{}(", function.name())?;
+                write!(out, "{}(", function.as_str())?;
                 self.write_separated(arguments, out)?;
                 out.write_char(')')?;
             }

@@ -42,11 +42,11 @@ pub struct Flow {
     pub active: bool,
     /// True if responses contain only IDs, scores and ranks.
     pub compact: bool,
-    /// Index of the inventory.
+    /// Index of the flow's set of candidate offers in [`Parts::inventories`].
     pub inventory: usize,
     /// True if offers without a matching creative are dropped.
     pub require_creative: bool,
-    /// The placement match mode.
+    /// The rule for matching creatives to a slot's placement.
     pub mode: PlacementMatchMode,
     /// The rows to load as facts, in order.
     pub enrich: Vec<Loading>,
@@ -54,7 +54,7 @@ pub struct Flow {
     pub rules: Option<usize>,
     /// Index of the policy selection; `None` if no policies apply.
     pub policies: Option<usize>,
-    /// Tests that offers must pass, in order.
+    /// The flow's filter tests that offers must pass, in order.
     pub screens: Vec<Screen>,
     /// Index of the scoring plan for channels without an override.
     pub plan: usize,
@@ -62,7 +62,7 @@ pub struct Flow {
     pub channel_plans: BTreeMap<ChannelKey, usize>,
     /// Maximum number of candidates that remain after ranking.
     pub most: u32,
-    /// The way slots share offers, unless the request specifies it.
+    /// The method that distributes offers among slots, unless the request overrides it.
     pub arbitration: Arbitration,
     /// The computed fields to include in responses. An empty list includes all.
     pub computed: Vec<String>,
@@ -130,14 +130,14 @@ pub enum CompiledInventory {
     Common(Vec<CompiledInventory>),
 }
 
-/// Method and weights for an offer.
+/// The scoring method, factor weights and model that apply to an offer.
 #[derive(Clone, Debug, PartialEq)]
 pub struct WeightSet {
     /// The scoring formula.
     pub method: ScoreMethod,
     /// The exponents of the formula's factors.
     pub weights: FormulaWeights,
-    /// The model that provides P before outcomes are available.
+    /// The model that provides the propensity (P). Without a model, P is learned from outcomes alone.
     pub model: Option<ModelKey>,
 }
 
@@ -147,7 +147,7 @@ impl WeightSet {
         Some(&self.weights).filter(|weights| self.method == ScoreMethod::Formula && weights.uplift_weight > 0.0)
     }
 
-    /// The exponent of P in the method's score.
+    /// Returns the exponent of the propensity (P) in the score.
     pub fn propensity_weight(&self) -> f64 {
         match self.method {
             ScoreMethod::PriorityWeighted => 0.0,
@@ -256,11 +256,7 @@ impl Plan {
             relevance: score.relevance.clone(),
             impact: score.impact.clone(),
             uplift: find_model(catalog, score.uplift_model_key.as_deref()),
-            formula: None,
-            formula_reads_propensity: false,
-            formula_reads_uplift: false,
-            objectives: None,
-            priority_only: false,
+            ..Plan::priority_weighted()
         }
     }
 }
@@ -290,25 +286,19 @@ pub struct Parts {
 }
 
 impl Flow {
-    /// Builds the base flow, which decides when no other flow applies.
-    pub(crate) fn base(catalog: &TenantCatalog, parts: &mut Parts) -> Self {
-        let schemas = catalog
-            .schemas()
-            .iter()
-            .filter(|schema| schema.body.status == Status::Active && schema.body.entity_type == SchemaEntity::Customer);
+    /// Builds an inactive flow with the settings that apply where no node sets them.
+    fn empty(parts: &mut Parts) -> Self {
         Flow {
             key: None,
             version: 0,
-            active: true,
+            active: false,
             compact: false,
             inventory: parts.inventories.number(CompiledInventory::All),
             require_creative: false,
             mode: PlacementMatchMode::Any,
-            enrich: schemas
-                .map(|schema| Loading::Own { schema: schema.key, namespace: CUSTOMER, fields: Vec::new() })
-                .collect(),
-            rules: Some(parts.rules.number(Selector::All)),
-            policies: Some(parts.policies.number(Selector::All)),
+            enrich: Vec::new(),
+            rules: None,
+            policies: None,
             screens: Vec::new(),
             plan: parts.plans.number(Plan::priority_weighted()),
             channel_plans: BTreeMap::new(),
@@ -319,6 +309,23 @@ impl Flow {
             learners: Vec::new(),
             experiment: None,
             fork: None,
+        }
+    }
+
+    /// Builds the base flow, which decides when no other flow applies.
+    pub(crate) fn base(catalog: &TenantCatalog, parts: &mut Parts) -> Self {
+        let schemas = catalog
+            .schemas()
+            .iter()
+            .filter(|schema| schema.body.status == Status::Active && schema.body.entity_type == SchemaEntity::Customer);
+        Flow {
+            active: true,
+            enrich: schemas
+                .map(|schema| Loading::Own { schema: schema.key, namespace: CUSTOMER, fields: Vec::new() })
+                .collect(),
+            rules: Some(parts.rules.number(Selector::All)),
+            policies: Some(parts.policies.number(Selector::All)),
+            ..Flow::empty(parts)
         }
     }
 
@@ -368,7 +375,7 @@ pub struct Fork {
     pub(super) targets: Vec<BranchTarget>,
 }
 
-/// The target of a condition.
+/// The destination of a flow's branch: a nested branch point or a compiled flow.
 #[derive(Clone, Debug)]
 pub(super) enum BranchTarget {
     /// A nested branch point.
@@ -407,29 +414,13 @@ impl Compiler<'_> {
         Flow {
             key: Some(authored.key),
             version: published.map_or(0, |version| version.number),
-            active: false,
-            compact: false,
-            inventory: self.parts.inventories.number(CompiledInventory::All),
-            require_creative: false,
-            mode: PlacementMatchMode::Any,
-            enrich: Vec::new(),
-            rules: None,
-            policies: None,
-            screens: Vec::new(),
-            plan: self.parts.plans.number(Plan::priority_weighted()),
-            channel_plans: BTreeMap::new(),
-            most: 50,
-            arbitration: Arbitration::Greedy,
-            computed: Vec::new(),
-            properties: BTreeMap::new(),
-            learners: Vec::new(),
             experiment: experiment.filter(|experiment| experiment.enabled).map(|experiment| CompiledExperiment {
                 key: experiment.key.clone().unwrap_or_else(|| authored.body.key.clone()),
                 percent: experiment.holdout_percent,
                 action: experiment.control_group_action,
                 window_days: experiment.window_days,
             }),
-            fork: None,
+            ..Flow::empty(self.parts)
         }
     }
 
@@ -547,7 +538,7 @@ fn learners<'k>(catalog: &TenantCatalog, keys: impl Iterator<Item = &'k str>) ->
     learners.into_iter().take(LEARNERS_PER_FLOW).collect()
 }
 
-/// Compiles the load step of a source. Returns nothing while its schema is not active.
+/// Compiles an enrichment source into a loading step. Returns `None` if the source's schema is not active.
 fn load(catalog: &TenantCatalog, names: &mut Names, parts: &mut Parts, source: &EnrichSource) -> Option<Loading> {
     let schema = catalog.schemas().by_id(&source.schema_id.0).filter(|schema| schema.body.status == Status::Active)?;
     let (schema, entity_type) = (schema.key, schema.body.entity_type);

@@ -14,8 +14,6 @@ use crate::calendar::Calendar;
 use crate::catalog::{ReferenceRow, TenantCatalog};
 use crate::keys::{CategoryKey, ChannelKey, CreativeKey, OfferKey, PlacementKey, Revision, SchemaKey, TenantId};
 use crate::model::Entity;
-use crate::model::category::Category;
-use crate::model::creative::Creative;
 use crate::model::offer::{CapScope, Offer};
 use crate::profile::state::view::{Instant, Subject};
 use crate::time::Timestamp;
@@ -38,7 +36,7 @@ pub use binding::Binding;
 pub use offers::block::CapPlan;
 
 use flows::Plan;
-use logic::policies::PolicyTable;
+use logic::policies::{self, Policy};
 use offers::block::OfferBlock;
 use references::References;
 use shared::Shared;
@@ -52,7 +50,7 @@ pub(crate) struct Part {
     pub(crate) offset: usize,
     /// Length of the block's bitsets, in 64-bit words.
     words: usize,
-    /// Positions that no later block replaces and that were not deleted.
+    /// The positions of the offers that were neither deleted nor replaced by the delta block.
     pub(crate) present: Bits,
     /// Positions of present, active offers whose category and sub-category are active.
     pub(crate) live: Bits,
@@ -90,14 +88,14 @@ pub struct Snapshot {
     pub(crate) revision: Revision,
     pub(crate) names: Arc<Names>,
     pub(crate) shared: Arc<Shared>,
-    pub(crate) policies: Arc<PolicyTable>,
+    pub(crate) policies: Arc<[Policy]>,
     pub(crate) references: References,
     /// The base block, followed by the delta block if there is one.
     pub(crate) parts: Vec<Part>,
     compiled: Arc<Compiled>,
 }
 
-/// The state at the last full compilation of a snapshot. Once too much of it has changed, a full recompilation is worthwhile.
+/// The figures of a snapshot's last full compilation, used to decide when to compile in full again.
 #[derive(Debug)]
 struct Compiled {
     /// Number of names of all kinds at the last full compilation.
@@ -106,7 +104,7 @@ struct Compiled {
     facts: usize,
     /// Number of offer field names at the last full compilation.
     fields: usize,
-    /// The plan by which the base's offers are sorted.
+    /// The scoring plan by which the base block's offers are sorted.
     order: Plan,
 }
 
@@ -122,7 +120,7 @@ impl Snapshot {
     pub fn compile(tenant: &TenantId, catalog: &TenantCatalog, revision: Revision) -> Self {
         let mut names = Names::new();
         let shared = Shared::new(catalog, &mut names);
-        let policies = PolicyTable::new(catalog, &mut names);
+        let policies = policies::compile(catalog, &mut names);
         let rows: Vec<_> = catalog.offers().iter().cloned().collect();
         let base = offers::compile::compile(catalog, &shared, &mut names, &rows);
         let order = shared.default_plan().clone();
@@ -133,7 +131,7 @@ impl Snapshot {
             revision,
             references: References::new(catalog, &names, &shared.parts.references),
             names: Arc::new(names),
-            policies: Arc::new(policies),
+            policies,
             parts: vec![Part::new(Arc::new(base), 0)],
             compiled: Arc::new(compiled),
             shared: Arc::new(shared),
@@ -150,17 +148,12 @@ impl Snapshot {
         self.revision
     }
 
-    /// Returns the tenant that owns the catalog.
-    pub fn tenant(&self) -> &TenantId {
-        &self.tenant
-    }
-
-    /// The tenant's calendar: [`Calendar::frame`] gives the frame of a decision's instant.
+    /// Returns the tenant's calendar. Use [`Calendar::frame`] to find the day, week and month of a decision.
     pub fn calendar(&self) -> &Calendar {
         &self.shared.calendar
     }
 
-    /// Returns `now` on the customer's own calendar. `None` if neither their attributes nor their rows name a known time zone.
+    /// Returns `now` in the customer's own time zone; `None` if the profile names no known time zone.
     #[inline]
     pub fn customer_instant(&self, subject: Subject<'_>, now: Timestamp) -> Option<Instant> {
         let symbol = subject.symbols.find(self.shared.zone_attribute.as_ref()?)?;
@@ -236,26 +229,12 @@ impl Snapshot {
         self.place(key).is_some_and(|place| self.parts[place.part].excluded.has(place.position))
     }
 
-    /// Returns an active creative as authored. O(log n).
-    pub fn creative(&self, key: CreativeKey) -> Option<&Arc<Entity<CreativeKey, Creative>>> {
-        let found = self.parts.iter().find_map(|part| {
-            let (position, content) = part.block.content(key)?;
-            part.present.has(position).then_some(content)
-        });
-        found.map(|content| &content.entity)
-    }
-
-    /// Returns a category as authored.
-    pub fn category(&self, key: CategoryKey) -> Option<&Arc<Entity<CategoryKey, Category>>> {
-        self.shared.categories.get(&key)
-    }
-
     /// Returns the channel of a placement.
     pub fn channel_of(&self, placement: PlacementKey) -> Option<ChannelKey> {
         self.shared.placements.get(&placement).map(|placement| placement.channel)
     }
 
-    /// Returns the number of seconds for which propositions on `channel` reserve their units, unless a cap overrides it.
+    /// Returns how long propositions on `channel` reserve cap units, in seconds. A cap may override this duration.
     pub fn reservation_seconds(&self, channel: ChannelKey) -> u32 {
         let own = self.shared.channels.get(&channel).and_then(|channel| channel.reservation_seconds);
         own.unwrap_or(self.shared.reservation_seconds)

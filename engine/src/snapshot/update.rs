@@ -10,14 +10,14 @@ use super::slots::{FACTS_MAX, Names};
 use super::{Compiled, Part, Snapshot};
 use crate::catalog::{TenantCatalog, Touched};
 use crate::keys::{OfferKey, Revision};
-use crate::snapshot::logic::policies::PolicyTable;
+use crate::snapshot::logic::policies;
 use crate::snapshot::offers::compile::{self, is_live};
 
 /// A rebuild is due when the delta holds more than `1 / REBUILD_SHARE` of all offers.
 const REBUILD_SHARE: usize = 50;
-/// A delta of up to this many offers never triggers a rebuild.
+/// The number of changed offers up to which the delta block never triggers a full compilation.
 const DELTA_FREE: usize = 64;
-/// Up to this many possibly unused names never trigger a rebuild.
+/// The number of new names up to which the growth of the name table never triggers a full compilation.
 const NAMES_FREE: usize = 1_000;
 
 impl Snapshot {
@@ -53,7 +53,7 @@ impl Snapshot {
             if names.namespace_count() != self.names.namespace_count() || shared.calendar != self.shared.calendar {
                 return Snapshot::compile(&self.tenant, catalog, revision);
             }
-            next.policies = Arc::new(PolicyTable::new(catalog, &mut names));
+            next.policies = policies::compile(catalog, &mut names);
             next.follow(catalog, &names, shared);
         } else if catalog.largest_values() != self.shared.largest {
             // Shares of the largest margin are part of every score that blends them.
@@ -77,7 +77,7 @@ impl Snapshot {
         next
     }
 
-    /// Returns whether so much has changed since the last full compilation that a full recompilation is worthwhile.
+    /// Returns true if so much has changed since the last full compilation that compiling in full is worthwhile.
     pub fn wants_rebuild(&self) -> bool {
         if let [base, delta] = &self.parts[..] {
             let all = base.block.len;

@@ -6,7 +6,7 @@ use crate::decide::qualify::FlowEvaluation;
 use crate::profile::command::Counted;
 use crate::snapshot::logic::policies::{Policy, PolicyCheck, Tally};
 
-/// Returns true if earlier choices of the same answer bar a candidate that history does not.
+/// Returns true if a contact policy blocks a candidate because of offers chosen earlier in the same response.
 pub(crate) fn is_barred_by_choices(
     ctx: &DecisionContext<'_>,
     evaluation: &FlowEvaluation<'_>,
@@ -55,12 +55,7 @@ fn newly_blocks(
         PolicyCheck::Category { .. } => {
             category.is_some() && chosen.iter().any(|other| other.category == category && !same_offer(other))
         }
-        PolicyCheck::Mutual { .. } => true,
-        PolicyCheck::Outcomes { .. }
-        | PolicyCheck::Segments(_)
-        | PolicyCheck::Hours(_)
-        | PolicyCheck::Override(_)
-        | PolicyCheck::Predicate(_) => false,
+        _ => true,
     };
     concerned && blocks(ctx, evaluation, policy, candidate, chosen)
 }

@@ -15,7 +15,7 @@ use crate::limits::SLOTS_MAX;
 const SCORE_STEPS: f64 = (1u64 << 46) as f64;
 /// The weight of one score step. It exceeds the sum of the ranks of all chosen offers.
 const PLACES: i128 = 1 << 23;
-/// The value of one more proposition beside its score. It exceeds the values of all places together.
+/// The bonus for assigning one more candidate, whatever its score. It exceeds the sum of all chosen offers' ranks.
 const FILLED: i128 = 1 << 15;
 /// The weight of one rank. It exceeds the sum of the tie breakers of all chosen offers.
 const TIES: i128 = 1 << 48;
@@ -26,7 +26,7 @@ pub const CHOSEN_MAX: usize = 150;
 /// The number of edges examined per step of the work budget.
 const EDGES_PER_STEP: usize = 4;
 
-/// An offer that may go to a slot.
+/// An offer that may be assigned to a slot, with its score there.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Candidate {
     /// The item to assign at most once: the offer, with a copy number that differs by slot if duplicates are allowed.
@@ -50,12 +50,8 @@ pub struct RankedSlot {
 /// Assigns at most `most` candidates to slots, each item once and within each slot's room. Maximizes the total score,
 /// then the number of candidates, then their ranks. Returns the indexes of each slot's chosen candidates,
 /// ascending. O(most · slots · candidates · path).
-pub fn assign(places: &[RankedSlot], most: usize) -> Vec<Vec<usize>> {
-    assign_within(places, most, &Meter::new(u32::MAX))
-}
-
-/// Like [`assign`], but charges the work to `meter` and stops choosing once the budget is exceeded.
-pub(crate) fn assign_within(places: &[RankedSlot], most: usize, meter: &Meter) -> Vec<Vec<usize>> {
+/// Charges the work to `meter`, and stops choosing once the work budget is exceeded.
+pub fn assign(places: &[RankedSlot], most: usize, meter: &Meter) -> Vec<Vec<usize>> {
     let most = most.min(CHOSEN_MAX);
     let mut solving = Solver::new(places, most);
     for _ in 0..most {
@@ -66,7 +62,7 @@ pub(crate) fn assign_within(places: &[RankedSlot], most: usize, meter: &Meter) -
     solving.chosen()
 }
 
-/// An edge between a slot and a thing that can fill it.
+/// An edge between a slot and an item (an offer) that can fill the slot.
 struct Edge {
     place: usize,
     thing: usize,
@@ -78,11 +74,11 @@ struct Edge {
 struct Solver {
     edges: Vec<Edge>,
     room: Vec<usize>,
-    /// The edge by which each thing is taken.
+    /// For each item, the index of the edge that assigns it to a slot.
     taken_by: Vec<Option<usize>>,
 }
 
-/// The best path to a slot or thing: the gain so far, and the edge.
+/// The best augmenting path found to a slot or item: its total gain and its last edge.
 #[derive(Clone, Copy)]
 struct Reached {
     gain: i128,
@@ -171,8 +167,8 @@ impl Solver {
     }
 }
 
-/// Returns the value of a candidate in a slot. In order of significance: its score, that it fills the slot, its rank, that earlier slots get
-/// the better ranks, and a hash.
+/// Returns the weight of assigning a candidate to a slot. In order of significance: the score, filling the slot,
+/// the candidate's rank, giving earlier slots the better ranks, and a hash.
 fn worth(candidate: &Candidate, index: usize, slot: u16, largest: f64) -> i128 {
     let share = if largest > 0.0 { candidate.score / largest } else { 0.0 };
     let steps = libm::floor(share * SCORE_STEPS) as i128;
@@ -189,6 +185,10 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+
+    fn assign(places: &[RankedSlot], most: usize) -> Vec<Vec<usize>> {
+        super::assign(places, most, &Meter::new(u32::MAX))
+    }
 
     fn place(slot: u16, room: usize, candidates: &[(u32, f64)]) -> RankedSlot {
         let mut candidates: Vec<Candidate> =

@@ -13,7 +13,7 @@ use crate::profile::command::decision::EmptyReason;
 use crate::snapshot::bitset;
 
 impl Filling<'_, '_> {
-    /// Fills all slots, then empty ones with their fallback offers.
+    /// Fills all slots together for the highest total score. Slots that stay empty get their fallback offers.
     pub(crate) fn share(&mut self, lanes: &[OpenSlot], outcomes: &mut [Filled], scratch: &mut Scratch) {
         let ctx = self.ctx;
         let mut lefts: Vec<Option<Vec<u64>>> = Vec::with_capacity(lanes.len());
@@ -50,7 +50,7 @@ impl Filling<'_, '_> {
             ranked.push(best);
         }
         let meter = &self.evaluation.facts.meter;
-        let assigned = meter.charge(Spender::Arbitration, || assignment::assign_within(&places, most, meter));
+        let assigned = meter.charge(Spender::Arbitration, || assignment::assign(&places, most, meter));
 
         for (number, lane) in lanes.iter().enumerate() {
             let Some(left) = &mut lefts[number] else { continue };

@@ -5,12 +5,12 @@ use crate::keys::{CustomerId, ModelKey, TenantId};
 use crate::primitives::challenge::is_challenged;
 use crate::profile::tallies::experiments::Participation;
 use crate::profile::tallies::phases::{Contest, Phase, Side};
-use crate::snapshot::flows::{BranchTarget, Flow, Fork};
+use crate::snapshot::flows::{BranchTarget, Flow, Fork, Plan};
 use crate::snapshot::shared::Shared;
 
 impl Shared {
-    /// Draws a customer's sides. A new customer gets one for each active `champion_challenger` that `flow` scores by.
-    /// For a customer who is `enrolled`, it draws only those whose share has changed. O(models) without such a model.
+    /// Assigns a customer to the champion or challenger of each active `champion_challenger` model that `flow` uses.
+    /// An `enrolled` customer is reassigned only where the challenger's share changed. O(models) without such a model.
     pub(crate) fn sides<'a>(
         &self,
         flow: Option<&Flow>,
@@ -41,8 +41,8 @@ impl Shared {
     fn scores_by(&self, flow: &Flow, model: ModelKey) -> bool {
         let plans = [&flow.plan].into_iter().chain(flow.channel_plans.values());
         let plans = plans.map(|number| &self.parts.plans.values()[*number]);
-        let mut sets = plans.flat_map(|plan| plan.overrides.iter().map(|(_, _, set)| set).chain([&plan.base]));
-        sets.any(|set| set.model == Some(model)) || flow.fork.iter().any(|fork| self.branch_scores_by(fork, model))
+        plans.flat_map(Plan::models).any(|named| named == model)
+            || flow.fork.iter().any(|fork| self.branch_scores_by(fork, model))
     }
 
     fn branch_scores_by(&self, fork: &Fork, model: ModelKey) -> bool {

@@ -67,7 +67,7 @@ pub enum ModelKind {
     },
     /// An online learner: estimates P from the outcomes of similar customers.
     Learner(Parting),
-    /// Estimates which customers offers influence, instead of a P.
+    /// An uplift model: estimates how much an offer changes a customer's behavior. It provides no propensity.
     Uplift(Strata),
 }
 
@@ -109,13 +109,7 @@ pub(crate) fn compile(catalog: &TenantCatalog, names: &mut Names) -> Box<[Model]
 fn members(models: &[Model], model: ModelKey) -> SmallVec<[&Model; 2]> {
     let Ok(place) = models.binary_search_by_key(&model, |model| model.key) else { return SmallVec::new() };
     match &models[place].kind {
-        ModelKind::Versus { champion, challenger, .. } => {
-            smallvec![&models[*champion], &models[*challenger]]
-        }
-        ModelKind::Estimator(_)
-        | ModelKind::Thompson { .. }
-        | ModelKind::EpsilonGreedy { .. }
-        | ModelKind::Learner(_)
-        | ModelKind::Uplift(_) => smallvec![&models[place]],
+        ModelKind::Versus { champion, challenger, .. } => smallvec![&models[*champion], &models[*challenger]],
+        _ => smallvec![&models[place]],
     }
 }
