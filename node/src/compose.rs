@@ -1,12 +1,11 @@
 //! The composition root: real adapters under the cluster, the HTTP interface on top.
 
 use std::fs::File;
-use std::io::{self, BufReader};
+use std::io::BufReader;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use anyhow::Context;
 use proffer_api as api;
@@ -18,6 +17,7 @@ use proffer_api::server::starting::Starting;
 use proffer_api::spans::Spans;
 use proffer_api::tokens::recommendation::{TokenKey, TokenKeys};
 use proffer_cluster as cluster;
+use proffer_cluster::Handle;
 use proffer_cluster::client::erasure::ErasureList;
 use proffer_cluster::client::opt_outs::ExportedOptOut;
 use proffer_cluster::maintenance::backup::{Contents, Replayed};
@@ -25,12 +25,8 @@ use proffer_cluster::ports::disk::Disk;
 use proffer_cluster::ports::memory_disk::MemoryDisk;
 use proffer_cluster::ports::memory_network::MemoryNetwork;
 use proffer_cluster::ports::network::Network;
-use proffer_cluster::types::config::{Begin, Durability, Reads};
+use proffer_cluster::types::config::Begin;
 use proffer_cluster::types::error::StartError;
-use proffer_cluster::types::limits::ERASE_WITHIN_S;
-use proffer_cluster::{Handle, Timing};
-use proffer_engine::level::Level;
-use rustls::pki_types::ServerName;
 use sha2::{Digest, Sha256};
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
@@ -75,18 +71,10 @@ pub struct Composition {
     pub advertise: Option<String>,
     /// The address at which other nodes reach this node, if it differs from the address on which it listens for them.
     pub advertise_peer: Option<String>,
-    /// The way an empty store is initialized.
-    pub begin: Begin,
-    /// The node's failure zone. Nodes of one zone are expected to fail together.
-    pub zone: String,
-    /// The storage for the node's state.
-    pub storage: Storage,
-    /// The durability that an acknowledgment guarantees.
-    pub durability: Durability,
-    /// The method by which a shard leader confirms reads.
-    pub reads: Reads,
-    /// The speed at which the cluster detects a failed node.
-    pub timing: Timing,
+    /// The options of the cluster layer. [`Node::start`] fills in the addresses and `is_open`.
+    pub cluster: cluster::Config,
+    /// The directory that stores the node's state. Without it, state is kept in memory and lost when the node stops.
+    pub data: Option<PathBuf>,
     /// The initial API key.
     pub first_key: FirstKey,
     /// The identity provider whose tokens are also accepted.
@@ -95,12 +83,8 @@ pub struct Composition {
     pub rates: Rates,
     /// The proxies whose `X-Forwarded-For` names the visitors of sites.
     pub trusted_proxies: Vec<IpNet>,
-    /// The time after which erased data has left the disk.
-    pub erase_within: Duration,
     /// Bytes of memory that the process may use; by default all that the system gives it.
     pub memory_limit: Option<u64>,
-    /// The highest feature level that the node supports.
-    pub level: Level,
     /// The tracer of calls, if tracing is on.
     pub spans: Option<Arc<dyn Spans>>,
 }
@@ -118,28 +102,20 @@ impl Composition {
             peer_files: None,
             advertise: None,
             advertise_peer: None,
-            begin: Begin::Bootstrap { shards: DEFAULT_SHARDS },
-            zone: String::new(),
-            storage: Storage::Ephemeral,
-            durability: Durability::Fsync,
-            reads: Reads::Lease,
-            timing: Timing::Fast,
+            cluster: cluster::Config { begin: Begin::Bootstrap { shards: DEFAULT_SHARDS }, ..Default::default() },
+            data: None,
             first_key: FirstKey::Dev,
             jwks: None,
             rates: Rates::default(),
             trusted_proxies: Vec::new(),
-            erase_within: Duration::from_secs(ERASE_WITHIN_S),
             memory_limit: None,
-            level: Level::NEWEST,
             spans: None,
         }
     }
-}
 
-impl Composition {
-    /// The host at which other nodes reach this one.
-    fn peer_host(&self) -> io::Result<ServerName<'static>> {
-        host_of(&peer_address(self.peer, self.advertise.as_deref(), self.advertise_peer.as_deref()))
+    /// Returns the address at which other nodes reach this node, which listens for them at `bound`.
+    fn peer_address(&self, bound: SocketAddr) -> String {
+        self.advertise_peer.clone().unwrap_or_else(|| advertised(bound, self.advertise.as_deref()))
     }
 
     /// Loads the TLS configuration for connections between nodes, if there is one.
@@ -148,17 +124,8 @@ impl Composition {
     /// When other nodes would not accept the certificate.
     pub fn read_peer_files(&self) -> anyhow::Result<Option<PeerTls>> {
         let Some(files) = &self.peer_files else { return Ok(None) };
-        files.read(&self.peer_host()?).map(Some)
+        files.read(&host_of(&self.peer_address(self.peer))?).map(Some)
     }
-}
-
-/// The storage for a node's state.
-#[derive(Debug)]
-pub enum Storage {
-    /// State is stored in this directory.
-    Directory(PathBuf),
-    /// State is kept in memory, and lost when the node stops.
-    Ephemeral,
 }
 
 /// Turns the node in `directory` into a cluster of its own, and returns a description of the result.
@@ -192,24 +159,26 @@ fn offline_error(error: StartError) -> anyhow::Error {
 
 /// Returns the adapters for working on a data directory while no node runs on it.
 fn ports_alone(directory: &Path) -> anyhow::Result<cluster::Ports> {
-    let disk = FileDisk::open(directory)?;
-    Ok(cluster::Ports {
-        disk: Arc::new(disk),
-        clock: Arc::new(SystemClock),
-        entropy: Arc::new(SystemEntropy),
-        offload: Arc::new(Threads::start(tokio::runtime::Handle::current())?),
-        // Nobody is talked to.
-        network: Arc::new(MemoryNetwork::new().host("alone")),
-        fatal: Arc::new(AbortProcess),
-    })
+    let disk = Arc::new(FileDisk::open(directory)?);
+    let offload = Arc::new(Threads::start(tokio::runtime::Handle::current())?);
+    // Nobody is talked to.
+    Ok(ports(disk, Arc::new(MemoryNetwork::new().host("alone")), offload))
+}
+
+/// Combines a disk, a network and threads with the system's clock and random generator.
+fn ports(disk: Arc<dyn Disk>, network: Arc<dyn Network>, offload: Arc<Threads>) -> cluster::Ports {
+    let (clock, entropy) = (Arc::new(SystemClock), Arc::new(SystemEntropy));
+    cluster::Ports { disk, network, offload, clock, entropy, fatal: Arc::new(AbortProcess) }
 }
 
 /// A running node.
 pub struct Node {
-    /// The address for clients, followed by the address for operators if that is different.
-    addresses: Vec<SocketAddr>,
-    scheme: &'static str,
-    console_url: Option<String>,
+    /// The URL for clients.
+    pub url: String,
+    /// The URL for operators, if they have a separate address.
+    pub admin_url: Option<String>,
+    /// The URL of the console, unless the console is turned off.
+    pub console_url: Option<String>,
     handle: Handle,
     interface: Interface,
     servers: Vec<Server>,
@@ -228,8 +197,7 @@ impl Node {
     /// # Errors
     /// When the address is taken, the directory is in use or cannot be recovered, or a part does not start.
     pub async fn start(composition: Composition) -> anyhow::Result<Node> {
-        let (clock, entropy) = (Arc::new(SystemClock), Arc::new(SystemEntropy));
-        let switch = StartupSwitch::new(Starting::new(entropy.clone()));
+        let switch = StartupSwitch::new(Starting::new(Arc::new(SystemEntropy)));
         let expiries = Arc::<api::CertificateExpiries>::default();
         let certificate = composition.certificate.clone().map(|pair| {
             let (files, expiries) = (vec![pair.certificate.clone(), pair.key.clone()], Arc::clone(&expiries));
@@ -258,40 +226,21 @@ impl Node {
             serve(listener, certificate.clone(), connections, service)
         };
         let servers: Vec<_> = listeners.into_iter().map(serve).collect();
-        let memory_limit = composition.memory_limit;
         let console = addresses.last().filter(|_| composition.has_console);
         let console_url = console.map(|bound| {
             format!("{scheme}://{}{}", advertised(*bound, composition.advertise.as_deref()), proffer_console::PATH)
         });
-        match recover(composition, (addresses[0], console_url.clone()), connections, expiries, &switch, clock, entropy)
-            .await
-        {
-            Ok((handle, interface, pending_key)) => {
-                switch.open(interface.clone());
-                let mut tasks = JoinSet::new();
-                tasks.spawn(memory::watch(handle.clone(), memory_limit));
-                Ok(Node { addresses, scheme, console_url, handle, interface, servers, pending_key, _tasks: tasks })
-            }
-            Err(error) => {
-                servers.iter().for_each(|server| server.ended.abort());
-                Err(error)
-            }
-        }
-    }
-
-    /// Returns the URL for clients.
-    pub fn url(&self) -> String {
-        format!("{}://{}", self.scheme, self.addresses[0])
-    }
-
-    /// Returns the URL for operators, if they have a separate one.
-    pub fn admin_url(&self) -> Option<String> {
-        self.addresses.get(1).map(|address| format!("{}://{address}", self.scheme))
-    }
-
-    /// Returns the URL of the console, unless it is turned off.
-    pub fn console_url(&self) -> Option<&str> {
-        self.console_url.as_deref()
+        let recovered =
+            recover(&composition, (addresses[0], console_url.clone()), connections, expiries, &switch).await;
+        let abort = |_: &anyhow::Error| servers.iter().for_each(|server| server.ended.abort());
+        let (handle, interface) = recovered.inspect_err(abort)?;
+        let pending_key = PendingFirstKey::begin(handle.clone(), composition.first_key).await.inspect_err(abort)?;
+        switch.open(interface.clone());
+        let mut tasks = JoinSet::new();
+        tasks.spawn(memory::watch(handle.clone(), composition.memory_limit));
+        let url_of = |address: &SocketAddr| format!("{scheme}://{address}");
+        let (url, admin_url) = (url_of(&addresses[0]), addresses.get(1).map(url_of));
+        Ok(Node { url, admin_url, console_url, handle, interface, servers, pending_key, _tasks: tasks })
     }
 
     /// Resolves with the reason if the node turns out to be unable to continue.
@@ -333,51 +282,29 @@ impl Node {
 
 /// Starts the node's cluster layer, and the HTTP interface on top of it.
 async fn recover(
-    composition: Composition,
+    composition: &Composition,
     (address, console_url): (SocketAddr, Option<String>),
     connections: Arc<Connections>,
     certificate_expiries: Arc<api::CertificateExpiries>,
     switch: &StartupSwitch<Interface>,
-    clock: Arc<SystemClock>,
-    entropy: Arc<SystemEntropy>,
-) -> anyhow::Result<(Handle, Interface, PendingFirstKey)> {
-    let peer_host = composition.peer_host();
-    let Composition {
-        peer,
-        peer_files,
-        advertise,
-        advertise_peer,
-        begin,
-        zone,
-        storage,
-        durability,
-        reads,
-        timing,
-        first_key,
-        jwks,
-        rates,
-        trusted_proxies,
-        certificate,
-        erase_within,
-        level,
-        spans,
-        ..
-    } = composition;
-    let issuer = jwks.map(|jwks| follow(vec![jwks.file.clone()], move || jwks.read())).transpose()?;
-    let disk: Arc<dyn Disk> = match storage {
-        Storage::Directory(path) => Arc::new(FileDisk::open(path)?),
-        Storage::Ephemeral => Arc::new(MemoryDisk::default()),
+) -> anyhow::Result<(Handle, Interface)> {
+    let (peer, advertise) = (composition.peer, composition.advertise.as_deref());
+    let issuer =
+        composition.jwks.clone().map(|jwks| follow(vec![jwks.file.clone()], move || jwks.read())).transpose()?;
+    let disk: Arc<dyn Disk> = match &composition.data {
+        Some(directory) => Arc::new(FileDisk::open(directory)?),
+        None => Arc::new(MemoryDisk::default()),
     };
     let unbound = |error| bind::explain(&error, peer, "--peer HOST:PORT");
     let listening = async {
-        anyhow::Ok::<(Arc<dyn Network>, SocketAddr)>(match peer_files {
+        anyhow::Ok::<(Arc<dyn Network>, SocketAddr)>(match composition.peer_files.clone() {
             None => {
                 let network = TcpNetwork::listen(peer).await.map_err(unbound)?;
                 let address = network.address()?;
                 (Arc::new(network), address)
             }
             Some(files) => {
-                let (host, expiries) = (peer_host?, Arc::clone(&certificate_expiries));
+                let (host, expiries) = (host_of(&composition.peer_address(peer))?, Arc::clone(&certificate_expiries));
                 let certificates = follow(files.all(), move || {
                     let tls = files.read(&host)?;
                     expiries.peers.store(files.pair.expiry()?, Ordering::Relaxed);
@@ -391,43 +318,27 @@ async fn recover(
     };
     let (network, peer) = listening.await.context("the port for other nodes does not open")?;
     let offload = Arc::new(Threads::start(tokio::runtime::Handle::current())?);
-    let ports = cluster::Ports {
-        disk,
-        clock: clock.clone(),
-        entropy: entropy.clone(),
-        offload: offload.clone(),
-        network,
-        fatal: Arc::new(AbortProcess),
-    };
     let config = cluster::Config {
-        begin,
-        erase_within,
-        durability,
-        reads,
-        timing,
-        is_open: first_key.is_open(),
-        peer_address: peer_address(peer, advertise.as_deref(), advertise_peer.as_deref()),
-        http_address: advertised(address, advertise.as_deref()),
+        is_open: composition.first_key.is_open(),
+        peer_address: composition.peer_address(peer),
+        http_address: advertised(address, advertise),
         console_url,
-        zone,
-        level,
-        ..cluster::Config::default()
+        ..composition.cluster.clone()
     };
-    let handle = cluster::launch(config, ports).await?;
+    let handle = cluster::launch(config, ports(disk, network, offload.clone())).await?;
     switch.starting.know(handle.clone());
     let signing = Sha256::new().chain_update(TOKEN_KEY_CONTEXT).chain_update(handle.secret()).finalize().into();
     let token_keys = TokenKeys::new(TokenKey::new(1, &signing), Vec::new());
     let background = Some(offload.background().clone());
-    let defaults = api::Config::new(clock.clone(), entropy, offload, token_keys);
-    let has_tls = certificate.is_some();
+    let defaults = api::Config::new(Arc::new(SystemClock), Arc::new(SystemEntropy), offload, token_keys);
     let config = api::Config {
         connections,
         background,
-        rates,
-        trusted_proxies,
-        has_tls,
+        rates: composition.rates,
+        trusted_proxies: composition.trusted_proxies.clone(),
+        has_tls: composition.certificate.is_some(),
         certificate_expiries,
-        spans,
+        spans: composition.spans.clone(),
         issuer,
         ..defaults
     };
@@ -437,13 +348,7 @@ async fn recover(
     if timeout(SETTLE_MAX, settled).await.is_err() {
         tracing::warn!(reasons = ?handle.status().reasons, "the node is not ready; it serves the calls that it can");
     }
-    let pending_key = PendingFirstKey::begin(handle.clone(), first_key).await?;
-    Ok((handle, interface, pending_key))
-}
-
-/// Returns the address at which other nodes reach the node that listens for them at `bound`.
-fn peer_address(bound: SocketAddr, advertise: Option<&str>, advertise_peer: Option<&str>) -> String {
-    advertise_peer.map_or_else(|| advertised(bound, advertise), str::to_owned)
+    Ok((handle, interface))
 }
 
 /// Returns the advertised address of a listener at `bound`.

@@ -55,7 +55,7 @@ pub async fn run(args: DemoArgs) -> anyhow::Result<()> {
     let has_shop = args.data == Data::Rewards;
     let node = Node::start(Composition { has_shop, ..Composition::alone(args.listen) }).await?;
     serve::announce(&node, true)?;
-    let url = node.url();
+    let url = node.url.clone();
     let client = Client::new(Target::dev(url.clone()))?;
     let example = match args.data {
         Data::Rewards => show_rewards(&client, members).await?,

@@ -7,17 +7,18 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-
+use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use proffer_api::admission::proxies::{IpNet, parse_network};
 use proffer_api::admission::rates::Rates;
 use proffer_api::auth::key::KeyText;
 use proffer_cluster::Timing;
-use proffer_cluster::types::config::{Begin, Durability, Reads};
+use proffer_cluster::types::config::{Begin, Config, Durability, Reads};
 use proffer_cluster::types::limits::{ERASE_WITHIN_S, SHARDS_MAX};
+#[cfg(debug_assertions)]
 use proffer_engine::level::Level;
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::compose::{Composition, DEFAULT_SHARDS, Node, Storage};
+use crate::compose::{Composition, DEFAULT_SHARDS, Node};
 use crate::first_key::{DEV_KEY, FirstKey};
 use crate::jwks::Jwks;
 use crate::secrets::read_key;
@@ -86,15 +87,15 @@ pub struct ServeArgs {
     pub data: PathBuf,
     /// Guarantee of an acknowledgment: a majority of the shard's nodes has synced the write to disk, or only holds it in memory. In the second case,
     /// a cluster node begins with the other nodes' data at every start.
-    #[arg(long, value_enum, default_value = "fsync")]
-    pub durability: DurabilityArg,
+    #[arg(long, value_parser = one_of(DURABILITIES), default_value = "fsync")]
+    pub durability: Durability,
     /// Method by which shard leaders confirm reads: a lease recently granted by a quorum, or a quorum check for each batch of reads.
-    #[arg(long, value_enum, default_value = "lease")]
-    pub reads: ReadsArg,
+    #[arg(long, value_parser = one_of(READS), default_value = "lease")]
+    pub reads: Reads,
     /// Speed at which the cluster detects a failed node: `fast` for a single network, `slow` for nodes that are tens of milliseconds apart or on
     /// machines that stall. Use the same value on all nodes of a cluster.
-    #[arg(long, value_enum, default_value = "fast")]
-    pub timing: TimingArg,
+    #[arg(long, value_parser = one_of(TIMINGS), default_value = "fast")]
+    pub timing: Timing,
     /// Keys of an identity provider, as a JSON Web Key Set. A caller with a token signed by these keys is authenticated as the identity that the
     /// token names. Changes to the file take effect within ten seconds. Use the same keys on all nodes of a cluster.
     #[arg(long, value_name = "FILE")]
@@ -148,58 +149,28 @@ pub enum ConsoleArg {
     Off,
 }
 
-/// See [`ServeArgs::durability`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub enum DurabilityArg {
-    /// A majority has synced the write to disk.
-    Fsync,
-    /// A majority holds the write in memory.
-    Memory,
-}
+/// An option's accepted value: its word on the command line, its meaning and its help text.
+type Choice<T> = (&'static str, T, &'static str);
 
-impl From<DurabilityArg> for Durability {
-    fn from(arg: DurabilityArg) -> Self {
-        match arg {
-            DurabilityArg::Fsync => Durability::Fsync,
-            DurabilityArg::Memory => Durability::Memory,
-        }
-    }
-}
+const DURABILITIES: &[Choice<Durability>] = &[
+    ("fsync", Durability::Fsync, "A majority has synced the write to disk"),
+    ("memory", Durability::Memory, "A majority holds the write in memory"),
+];
 
-/// See [`ServeArgs::reads`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub enum ReadsArg {
-    /// Use a read lease. It needs no message, but relies on clocks that run at the same rate.
-    Lease,
-    /// Ask a quorum. It costs a round trip, but does not rely on clocks.
-    Quorum,
-}
+const READS: &[Choice<Reads>] = &[
+    ("lease", Reads::Lease, "Use a read lease. It needs no message, but relies on clocks that run at the same rate"),
+    ("quorum", Reads::Quorum, "Ask a quorum. It costs a round trip, but does not rely on clocks"),
+];
 
-impl From<ReadsArg> for Reads {
-    fn from(arg: ReadsArg) -> Self {
-        match arg {
-            ReadsArg::Lease => Reads::Lease,
-            ReadsArg::Quorum => Reads::Quorum,
-        }
-    }
-}
+const TIMINGS: &[Choice<Timing>] = &[
+    ("fast", Timing::Fast, "Heartbeats every 50 ms, election timeout of 150 to 300 ms"),
+    ("slow", Timing::Slow, "Heartbeats every 150 ms, election timeout of 500 to 1,000 ms"),
+];
 
-/// See [`ServeArgs::timing`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub enum TimingArg {
-    /// Heartbeats every 50 ms, election timeout of 150 to 300 ms.
-    Fast,
-    /// Heartbeats every 150 ms, election timeout of 500 to 1,000 ms.
-    Slow,
-}
-
-impl From<TimingArg> for Timing {
-    fn from(arg: TimingArg) -> Self {
-        match arg {
-            TimingArg::Fast => Timing::Fast,
-            TimingArg::Slow => Timing::Slow,
-        }
-    }
+/// Returns a parser for an enum of another crate, which cannot derive `clap::ValueEnum`.
+fn one_of<T: Copy + Send + Sync + 'static>(choices: &'static [Choice<T>]) -> impl TypedValueParser<Value = T> {
+    let words = PossibleValuesParser::new(choices.iter().map(|(word, _, help)| PossibleValue::new(*word).help(*help)));
+    words.map(move |given| choices.iter().find(|(word, ..)| *word == given).expect("the word is one of the choices").1)
 }
 
 /// Default distance from a node's HTTP port to its peer port.
@@ -324,20 +295,21 @@ impl ServeArgs {
             advertise_peer: self.advertise_peer.clone(),
             first_key: self.first_key()?,
             jwks,
-            begin: self.begin()?,
-            zone: self.zone.clone(),
-            storage: self.storage(),
-            durability: self.durability.into(),
-            reads: self.reads.into(),
-            timing: self.timing.into(),
+            cluster: Config {
+                begin: self.begin()?,
+                zone: self.zone.clone(),
+                durability: self.durability,
+                reads: self.reads,
+                timing: self.timing,
+                erase_within: Duration::from_secs(self.erase_within),
+                #[cfg(debug_assertions)]
+                level: self.level.map_or(Level::NEWEST, Level),
+                ..Config::default()
+            },
+            data: (!self.ephemeral).then(|| self.data.clone()),
             rates: Rates { by_address: self.address_rate, by_key: self.key_rate },
             trusted_proxies: self.trusted_proxies.clone(),
-            erase_within: Duration::from_secs(self.erase_within),
             memory_limit: self.memory_limit.map(|mebibytes| u64::from(mebibytes.get()) << 20),
-            #[cfg(debug_assertions)]
-            level: self.level.map_or(Level::NEWEST, Level),
-            #[cfg(not(debug_assertions))]
-            level: Level::NEWEST,
             #[cfg(feature = "otel")]
             spans: self.spans.following(),
             #[cfg(not(feature = "otel"))]
@@ -355,10 +327,6 @@ impl ServeArgs {
         composition.read_peer_files()?;
         composition.jwks.as_ref().map(Jwks::read).transpose()?;
         Ok(())
-    }
-
-    fn storage(&self) -> Storage {
-        if self.ephemeral { Storage::Ephemeral } else { Storage::Directory(self.data.clone()) }
     }
 }
 
@@ -384,7 +352,7 @@ pub async fn run(args: &ServeArgs) -> anyhow::Result<()> {
     // Whoever reads that it listens may stop it at once.
     let stopped = stop_signal();
     announce(&node, args.dev)?;
-    if let Some(url) = node.console_url() {
+    if let Some(url) = &node.console_url {
         eprintln!("the console is at {url}");
     }
     let refused = tokio::select! {
@@ -403,8 +371,8 @@ pub fn announce(node: &Node, dev: bool) -> anyhow::Result<()> {
         eprintln!("development mode: anyone who reaches this port has all rights with the API key {DEV_KEY}");
     }
     let mut out = std::io::stdout().lock();
-    writeln!(out, "listening on {}", node.url())?;
-    if let Some(url) = node.admin_url() {
+    writeln!(out, "listening on {}", node.url)?;
+    if let Some(url) = &node.admin_url {
         writeln!(out, "operators are served on {url}")?;
     }
     Ok(out.flush()?)
