@@ -73,16 +73,13 @@ impl PendingFirstKey {
 
     /// Resolves with an error if the cluster's keys turn out to contradict the node's options.
     pub async fn refused(&mut self) -> anyhow::Error {
-        match &mut self.0 {
-            Some(refused) => match refused.await {
-                Ok(error) => error,
-                Err(_) => {
-                    self.0 = None;
-                    std::future::pending().await
-                }
-            },
-            None => std::future::pending().await,
+        if let Some(refused) = &mut self.0
+            && let Ok(error) = refused.await
+        {
+            return error;
         }
+        self.0 = None;
+        std::future::pending().await
     }
 }
 

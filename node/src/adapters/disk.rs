@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
+use anyhow::{anyhow, bail};
 use proffer_cluster::ports::disk::{Disk, DiskError, check_name};
 
 use crate::limits::PADDING_BYTES;
@@ -67,30 +68,14 @@ impl OpenFile {
     }
 }
 
-/// The reason why a directory cannot be used.
-#[derive(Debug, thiserror::Error)]
-pub enum OpenDiskError {
-    /// Another process has locked the directory.
-    #[error("{} is in use by another process: stop the node that runs on it, or give another directory", .0.display())]
-    InUse(PathBuf),
-    /// A file system call failed.
-    #[error("cannot use {} as a data directory: {error}", .path.display())]
-    Io {
-        /// The directory.
-        path: PathBuf,
-        /// The underlying I/O error.
-        error: io::Error,
-    },
-}
-
 impl FileDisk {
     /// Opens a directory, making it if there is none, and locks it.
     ///
     /// # Errors
-    /// [`OpenDiskError::InUse`] while another process (or another `FileDisk`) has it.
-    pub fn open(path: impl Into<PathBuf>) -> Result<FileDisk, OpenDiskError> {
+    /// When another process or another `FileDisk` has locked the directory, or a file system call fails.
+    pub fn open(path: impl Into<PathBuf>) -> anyhow::Result<FileDisk> {
         let path = path.into();
-        let failed = |error| OpenDiskError::Io { path: path.clone(), error };
+        let failed = |error: io::Error| anyhow!("cannot use {} as a data directory: {error}", path.display());
         make_durably(&path).map_err(failed)?;
         warn_if_public(&path);
         let directory = File::open(&path).map_err(failed)?;
@@ -98,11 +83,13 @@ impl FileDisk {
             OpenOptions::new().create(true).truncate(false).mode(0o600).write(true).open(path.join(LOCK_NAME));
         let lock = lock_file.map_err(failed)?;
         match lock.try_lock() {
-            Ok(()) => {}
-            Err(TryLockError::WouldBlock) => return Err(OpenDiskError::InUse(path)),
-            Err(TryLockError::Error(error)) => return Err(failed(error)),
+            Ok(()) => Ok(FileDisk { path, directory, open: Mutex::default(), _lock: lock }),
+            Err(TryLockError::WouldBlock) => bail!(
+                "{} is in use by another process: stop the node that runs on it, or give another directory",
+                path.display()
+            ),
+            Err(TryLockError::Error(error)) => Err(failed(error)),
         }
-        Ok(FileDisk { path, directory, open: Mutex::default(), _lock: lock })
     }
 
     fn file(&self, operation: &'static str, name: &str) -> Result<Arc<OpenFile>, DiskError> {
@@ -115,10 +102,6 @@ impl FileDisk {
         let file = opened.and_then(OpenFile::new).map_err(|error| said(operation, name, &error))?;
         open.insert(name.to_owned(), Arc::clone(&file));
         Ok(file)
-    }
-
-    fn forget(&self, name: &str) {
-        self.open.lock().expect("no holder panics").remove(name);
     }
 }
 
@@ -139,15 +122,11 @@ fn make_durably(path: &Path) -> io::Result<()> {
 
 fn said(operation: &'static str, name: &str, error: &io::Error) -> DiskError {
     let name = name.to_owned();
-    let kind = error.kind();
-    if kind == ErrorKind::NotFound {
-        DiskError::NotFound { name }
-    } else if kind == ErrorKind::AlreadyExists {
-        DiskError::Exists { name }
-    } else if [ErrorKind::StorageFull, ErrorKind::QuotaExceeded, ErrorKind::FileTooLarge].contains(&kind) {
-        DiskError::Full { name }
-    } else {
-        DiskError::Io { operation, name, reason: error.to_string() }
+    match error.kind() {
+        ErrorKind::NotFound => DiskError::NotFound { name },
+        ErrorKind::AlreadyExists => DiskError::Exists { name },
+        ErrorKind::StorageFull | ErrorKind::QuotaExceeded | ErrorKind::FileTooLarge => DiskError::Full { name },
+        _ => DiskError::Io { operation, name, reason: error.to_string() },
     }
 }
 
@@ -224,7 +203,7 @@ impl Disk for FileDisk {
 
     fn remove(&self, name: &str) -> Result<(), DiskError> {
         check_name(name)?;
-        self.forget(name);
+        self.open.lock().expect("no holder panics").remove(name);
         fs::remove_file(self.path.join(name)).map_err(|error| said("remove", name, &error))
     }
 

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
+use clap::ArgAction;
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use proffer_api::admission::proxies::{IpNet, parse_network};
 use proffer_api::admission::rates::Rates;
@@ -39,8 +40,8 @@ pub struct ServeArgs {
     #[arg(long, value_name = "ADDR")]
     pub admin: Option<SocketAddr>,
     /// Serve the web console at /console.
-    #[arg(long, value_enum, default_value = "on")]
-    pub console: ConsoleArg,
+    #[arg(long, action = ArgAction::Set, value_parser = one_of(CONSOLE), default_value = "on")]
+    pub console: bool,
     /// PEM certificate that enables TLS for clients. `proffer certs init` creates one. Changes to the file take effect within ten seconds.
     #[arg(long, value_name = "FILE")]
     pub tls_cert: Option<PathBuf>,
@@ -140,17 +141,11 @@ pub struct ServeArgs {
     pub spans: SpansArgs,
 }
 
-/// See [`ServeArgs::console`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub enum ConsoleArg {
-    /// Serve it at --admin, or else at --listen.
-    On,
-    /// Do not serve it.
-    Off,
-}
-
 /// An option's accepted value: its word on the command line, its meaning and its help text.
 type Choice<T> = (&'static str, T, &'static str);
+
+const CONSOLE: &[Choice<bool>] =
+    &[("on", true, "Serve it at --admin, or else at --listen"), ("off", false, "Do not serve it")];
 
 const DURABILITIES: &[Choice<Durability>] = &[
     ("fsync", Durability::Fsync, "A majority has synced the write to disk"),
@@ -167,7 +162,7 @@ const TIMINGS: &[Choice<Timing>] = &[
     ("slow", Timing::Slow, "Heartbeats every 150 ms, election timeout of 500 to 1,000 ms"),
 ];
 
-/// Returns a parser for an enum of another crate, which cannot derive `clap::ValueEnum`.
+/// Returns a parser that accepts the words of `choices`, for types that cannot derive `clap::ValueEnum`.
 fn one_of<T: Copy + Send + Sync + 'static>(choices: &'static [Choice<T>]) -> impl TypedValueParser<Value = T> {
     let words = PossibleValuesParser::new(choices.iter().map(|(word, _, help)| PossibleValue::new(*word).help(*help)));
     words.map(move |given| choices.iter().find(|(word, ..)| *word == given).expect("the word is one of the choices").1)
@@ -286,7 +281,7 @@ impl ServeArgs {
         Ok(Composition {
             listen: self.listen,
             admin: self.admin,
-            has_console: self.console == ConsoleArg::On,
+            has_console: self.console,
             has_shop: false,
             certificate,
             peer,

@@ -3,7 +3,7 @@
 use std::fmt::{Display, Write};
 
 use comfy_table::{ColumnConstraint, ContentArrangement, Table, presets};
-use proffer_api::answers::{Answer, Entry, Number, RemovedEntry};
+use proffer_api::answers::{Answer, Entry, Number};
 
 /// Returns an empty table with this header.
 pub fn new_table(header: &[&str]) -> Table {
@@ -42,10 +42,6 @@ fn number(Number(number): Number) -> String {
 /// Formats a factor that multiplies the score. 1 changes nothing, and is left out.
 fn modifier(factor: Number) -> String {
     if factor == Number(1.0) { String::new() } else { number(factor) }
-}
-
-fn removed<'a>(answer: &'a Answer<'_>) -> &'a [RemovedEntry<'a>] {
-    answer.explanation.as_ref().map_or(&[], |explanation| &explanation.removed)
 }
 
 /// Returns the cells of one proposition.
@@ -115,9 +111,9 @@ pub fn decision(answer: &Answer<'_>) -> String {
     );
     let _ = writeln!(out, "{}", fitted(table));
     let _ = writeln!(out, "P propensity · R relevance · I impact (business value) · E emphasis (priority)");
-    if !removed(answer).is_empty() {
+    if let Some(explanation) = answer.explanation.as_ref().filter(|explanation| !explanation.removed.is_empty()) {
         let mut table = new_table(&["not proposed", "removed at", "why"]);
-        for entry in removed(answer) {
+        for entry in &explanation.removed {
             let name = if entry.offer_name.is_empty() { entry.offer_id } else { entry.offer_name };
             let paced = cell(entry.pacing.as_ref().map(|pacing| format!(": {}", pacing.summary)));
             table.add_row([name, entry.stage, &format!("{}{paced}", entry.detail)]);

@@ -10,14 +10,10 @@ const LIST_OPERATORS: [&str; 5] = ["in", "not_in", "any_of", "all_of", "between"
 
 /// An object whose members come from columns.
 pub(super) struct Template {
-    members: Vec<Member>,
+    /// The name and content of each member.
+    members: Vec<(String, Content)>,
     /// True if the lines replace parts of profiles. Then a part without values is sent empty.
     replaces: bool,
-}
-
-struct Member {
-    name: String,
-    content: Content,
 }
 
 enum Content {
@@ -41,7 +37,7 @@ impl Template {
                 let inner = columns.extract_if(.., |column| column.declared.path[depth] == name).collect();
                 Content::Object(Template::nest(inner, depth + 1, replaces))
             };
-            members.push(Member { name, content });
+            members.push((name, content));
         }
         Template { members, replaces }
     }
@@ -55,27 +51,27 @@ impl Template {
 
     /// Returns true if this object is a condition whose operator takes a list.
     fn compares_with_list(&self, cells: &[&str]) -> bool {
-        self.members.iter().any(|member| {
-            matches!(&member.content, Content::Cell(column)
+        self.members.iter().any(|(_, content)| {
+            matches!(content, Content::Cell(column)
                 if column.declared.path == ["config", "operator"] && LIST_OPERATORS.contains(&cells[column.index].trim()))
         })
     }
 
     fn write(&self, cells: &[&str], following: &[Vec<&str>], out: &mut Vec<u8>, faults: &mut Vec<String>) {
         out.push(b'{');
-        for member in &self.members {
+        for (name, content) in &self.members {
             let member_start = out.len();
-            write_text(&member.name, out);
+            write_text(name, out);
             out.push(b':');
             let value_start = out.len();
-            match &member.content {
+            match content {
                 Content::Cell(column) => {
                     let cell = match cells[column.index] {
                         "" | NULL if self.replaces && column.declared.path == ["segments"] => "[]",
                         NULL if self.replaces => "",
                         cell => cell,
                     };
-                    let is_list = member.name == "value" && self.compares_with_list(cells);
+                    let is_list = name == "value" && self.compares_with_list(cells);
                     faults.extend(column.write(cell, is_list, out).err());
                     if column.conversion.to == Type::List && !following.is_empty() {
                         let mut items: Vec<Value> = serde_json::from_slice(&out[value_start..]).unwrap_or_default();

@@ -39,6 +39,12 @@ pub(super) fn shorten(cell: &str) -> String {
 /// The first cell that proves each notation of a column. The entry for `None` is the first ambiguous cell.
 pub(super) struct Evidence<T>(Vec<(Option<T>, Sample)>);
 
+impl<T> Default for Evidence<T> {
+    fn default() -> Self {
+        Evidence(Vec::new())
+    }
+}
+
 impl<T: Copy + PartialEq> Evidence<T> {
     fn add(&mut self, notation: Option<T>, sample: impl Fn() -> Sample) {
         if self.0.iter().all(|(known, _)| *known != notation) {
@@ -59,6 +65,7 @@ impl<T: Copy + PartialEq> Evidence<T> {
 }
 
 /// The findings about one column.
+#[derive(Default)]
 pub(super) struct Survey {
     /// The number of cells of each type, and the first of them.
     pub types: BTreeMap<Type, (usize, Sample)>,
@@ -84,20 +91,8 @@ pub(super) struct Survey {
 impl Survey {
     /// Surveys all columns. Records that cannot be read are skipped: the next pass reports them.
     pub fn of_table(header: &Header, reader: Reader, options: &Options) -> anyhow::Result<Vec<Survey>> {
-        let new = |_| Survey {
-            types: BTreeMap::new(),
-            decimal: Evidence(Vec::new()),
-            order: Evidence(Vec::new()),
-            repeated: None,
-            is_distinct: false,
-            runs: 0,
-            lists: Signs::default(),
-            has_guards: false,
-            amount: None,
-            whole_float: None,
-            values: BTreeSet::new(),
-        };
-        let mut surveys: Vec<Survey> = header.names.iter().chain(&header.constants).map(new).collect();
+        let mut surveys: Vec<Survey> =
+            header.names.iter().chain(&header.constants).map(|_| Survey::default()).collect();
         let mut records = header.records(reader)?;
         let is_id = |name: &String| plain(name) == "customerid";
         let is_mapped_to_id =
