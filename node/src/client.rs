@@ -3,9 +3,8 @@
 use std::error::Error;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
-use anyhow::{Context, bail};
+use anyhow::Context;
 use http_body_util::{BodyExt, Full};
 use hyper::body::Bytes;
 use hyper::{Method, Request, StatusCode, http::request};
@@ -20,7 +19,7 @@ use proffer_engine::fields::record::Record;
 use rustls::CertificateError;
 use serde::Deserialize;
 use serde_json::Value;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::timeout;
 
 use crate::first_key::DEV_KEY;
 use crate::limits::{ANSWER_MAX, IMPORT_ANSWER_MAX};
@@ -111,8 +110,8 @@ pub(crate) fn typed<'a, T: Deserialize<'a>>(answer: &'a Value) -> anyhow::Result
 }
 
 /// Reads an answer as the record that wrote it. Other members, such as an entity's `id` and `revision`, are ignored.
-pub(crate) fn record<T: Record>(answer: &Value) -> anyhow::Result<T> {
-    let mut members = answer.as_object().context(UNEXPECTED_ANSWER)?.clone();
+pub(crate) fn record<T: Record>(answer: impl Into<Value>) -> anyhow::Result<T> {
+    let Value::Object(mut members) = answer.into() else { anyhow::bail!(UNEXPECTED_ANSWER) };
     members.retain(|name, _| T::MEMBERS.contains(&name.as_str()));
     let value = value::read_nested(&serde_json::to_vec(&members)?, ANSWER_DEPTH_MAX).ok();
     value.and_then(|value| T::read(&value, &mut Faults::new())).context(UNEXPECTED_ANSWER)
@@ -148,12 +147,9 @@ impl Problem {
         self.document().into_iter().flat_map(|document| document.errors).map(describe).collect()
     }
 
-    /// Returns the faults in the lines of a bulk body.
-    pub fn line_faults(&self) -> Vec<LineFault> {
-        let faults = |BadLine { kind, line, errors }| {
-            errors.into_iter().map(move |fault| LineFault { kind: kind.clone(), line, fault: describe(fault) })
-        };
-        self.document().into_iter().flat_map(|document| document.lines).flat_map(faults).collect()
+    /// Returns the invalid lines of a bulk body.
+    pub(crate) fn bad_lines(&self) -> Vec<BadLine> {
+        self.document().map(|document| document.lines).unwrap_or_default()
     }
 }
 
@@ -164,18 +160,13 @@ impl From<proffer_api::problem::Problem> for Problem {
     }
 }
 
-/// An error in one line of a bulk body.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LineFault {
-    /// The kind of the line, if the body contains several kinds.
-    pub kind: Option<String>,
-    /// Line number, from 1.
-    pub line: usize,
-    /// The fault, as `pointer: detail`.
-    pub fault: String,
+/// Returns true if `error` is an answer with this HTTP status.
+pub(crate) fn has_status(error: &anyhow::Error, status: StatusCode) -> bool {
+    error.downcast_ref::<Problem>().is_some_and(|problem| problem.status == status)
 }
 
-fn describe(FaultDocument { pointer, detail }: FaultDocument) -> String {
+/// Formats a fault as `pointer: detail`.
+pub(crate) fn describe(FaultDocument { pointer, detail }: FaultDocument) -> String {
     if pointer.is_empty() { detail } else { format!("{pointer}: {detail}") }
 }
 
@@ -239,7 +230,7 @@ impl Client {
     /// # Errors
     /// [`Problem`] when the node refuses, a transport error when it cannot be reached.
     pub async fn post(&self, path: &str, body: &Value) -> anyhow::Result<Value> {
-        self.send(Method::POST, path, "application/json", serde_json::to_vec(body)?, &[]).await
+        self.call(Method::POST, &format!("/api/v1{path}"), body).await
     }
 
     /// `PUT` of a JSON body under `/api/v1`.
@@ -247,7 +238,7 @@ impl Client {
     /// # Errors
     /// As [`Client::post`].
     pub async fn put(&self, path: &str, body: &Value) -> anyhow::Result<Value> {
-        self.send(Method::PUT, path, "application/json", serde_json::to_vec(body)?, &[]).await
+        self.call(Method::PUT, &format!("/api/v1{path}"), body).await
     }
 
     /// `GET` under `/api/v1`.
@@ -255,7 +246,7 @@ impl Client {
     /// # Errors
     /// As [`Client::post`].
     pub async fn get(&self, path: &str) -> anyhow::Result<Value> {
-        self.send(Method::GET, path, "application/json", Vec::new(), &[]).await
+        self.call(Method::GET, &format!("/api/v1{path}"), &Value::Null).await
     }
 
     /// Sends a JSON body, or none if `body` is null, to an absolute path.
@@ -264,22 +255,7 @@ impl Client {
     /// As [`Client::post`].
     pub async fn call(&self, method: Method, path: &str, body: &Value) -> anyhow::Result<Value> {
         let body = if body.is_null() { Vec::new() } else { serde_json::to_vec(body)? };
-        self.send_to(method, path, "application/json", body, &[]).await
-    }
-
-    /// Sends a request under `/api/v1` with a raw body and extra headers.
-    ///
-    /// # Errors
-    /// As [`Client::post`].
-    pub async fn send(
-        &self,
-        method: Method,
-        path: &str,
-        content_type: &str,
-        body: Vec<u8>,
-        headers: &[(&str, &str)],
-    ) -> anyhow::Result<Value> {
-        self.send_to(method, &format!("/api/v1{path}"), content_type, body, headers).await
+        self.send(method, path, "application/json", body, &[]).await
     }
 
     /// Streams the body of a `GET` of an absolute path to `to`.
@@ -317,7 +293,11 @@ impl Client {
         (url, request)
     }
 
-    async fn send_to(
+    /// Sends a raw body with extra headers to an absolute path.
+    ///
+    /// # Errors
+    /// As [`Client::post`].
+    pub async fn send(
         &self,
         method: Method,
         path: &str,
@@ -347,25 +327,6 @@ impl Client {
             return Ok(Value::Null);
         }
         read_json(&bytes).with_context(|| format!("cannot read the answer of {url}"))
-    }
-
-    /// Waits until the node answers `/readyz` with 200.
-    ///
-    /// # Errors
-    /// When the node is not ready within `patience`.
-    pub async fn wait_ready(&self, patience: Duration) -> anyhow::Result<()> {
-        let url = format!("{}/readyz", self.target.url.trim_end_matches('/'));
-        let uri: hyper::Uri = url.parse().with_context(|| format!("{url} is no URL"))?;
-        let deadline = Instant::now() + patience;
-        while Instant::now() < deadline {
-            if let Ok(Ok(answer)) = timeout(patience, self.http.get(uri.clone())).await
-                && answer.status().is_success()
-            {
-                return Ok(());
-            }
-            sleep(Duration::from_millis(20)).await;
-        }
-        bail!("{url} did not become ready within {patience:?}")
     }
 }
 

@@ -55,15 +55,12 @@ async fn run(cli: Cli, matches: &ArgMatches) -> anyhow::Result<()> {
         Command::Keys(args) => keys::run(args).await,
         Command::Audit(args) => audit::run(args).await,
         Command::Backup(args) => backup::run(args).await,
-        Command::Config(args) => config::run(args, matches),
-        Command::Certs(args) => certs::run(args),
+        Command::Config(command) => config::run(command, matches),
+        Command::Certs(command) => certs::run(command),
         Command::RecoverMeta(args) => recover_meta::run(args).await,
-        Command::Completions { shell } => {
-            manual::print_completions(shell)?;
-            Ok(())
-        }
+        Command::Completions { shell } => manual::print_completions(shell),
         Command::Man { directory } => manual::write_pages(&directory),
         Command::Bench(args) => bench::run(args).await,
-        Command::Ceiling(args) => bench::serve_ceiling(args).await,
+        Command::Ceiling { answer } => bench::serve_ceiling(&answer).await,
     }
 }

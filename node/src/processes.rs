@@ -51,6 +51,21 @@ impl NodeProcess {
     }
 }
 
+/// Starts a cluster with one node at each pair of `addresses`. The started nodes are added to `nodes`, also on failure.
+pub(crate) async fn start_all(
+    nodes: &mut Vec<NodeProcess>,
+    addresses: &[[SocketAddr; 2]],
+    shards: u16,
+    directory: &Path,
+) -> anyhow::Result<()> {
+    let mut entrance = Entrance::Founds { shards };
+    for (number, pair) in (1..).zip(addresses) {
+        nodes.push(NodeProcess::start(number, *pair, &entrance, directory).await?);
+        entrance = Entrance::Joins(addresses[0][1].to_string());
+    }
+    Ok(())
+}
+
 /// Asks all nodes to stop, and kills those that take too long.
 ///
 /// # Errors

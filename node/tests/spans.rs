@@ -85,7 +85,7 @@ async fn a_call_that_another_node_answers_is_one_trace_with_spans_of_both() {
     let asked = cluster.client(cluster.other(leader));
     let body = serde_json::to_vec(&json!({"customerId": customer, "channel": "web"})).unwrap();
     let headers = [TRACEPARENT, ("Idempotency-Key", "once")];
-    let call = async || asked.send(Method::POST, "/recommend", "application/json", body.clone(), &headers).await;
+    let call = async || asked.send(Method::POST, "/api/v1/recommend", "application/json", body.clone(), &headers).await;
     assert_eq!(insist(call).await["count"], 1);
     // What still waits is sent before they end.
     assert!(cluster.terminate(0) && cluster.terminate(1));
@@ -130,7 +130,7 @@ async fn a_collector_that_is_gone_or_silent_stops_no_node() {
             insist(async || client.put(&format!("/profiles/c{number}"), &profile).await).await;
         }
         let in_vain = [TRACEPARENT, ("X-Min-Catalog-Revision", "1000000")];
-        let refused = client.send(Method::GET, "/offers", "application/json", Vec::new(), &in_vain).await;
+        let refused = client.send(Method::GET, "/api/v1/offers", "application/json", Vec::new(), &in_vain).await;
         assert!(refused.is_err());
         assert!(node.terminate());
         let said = std::fs::read_to_string(log.path()).unwrap();

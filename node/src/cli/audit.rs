@@ -67,7 +67,7 @@ async fn export(client: &Client, after: Option<u64>) -> anyhow::Result<()> {
     let mut cursor = Some(after.unwrap_or_default().to_string());
     let mut next = after.map(|after| after + 1);
     while let Some(at) = cursor {
-        let page: AuditPage = record(&client.get(&format!("/audit?cursor={at}")).await?)?;
+        let page: AuditPage = record(client.get(&format!("/audit?cursor={at}")).await?)?;
         let mut out = std::io::stdout().lock();
         for entry in page.items {
             let number = entry.number;

@@ -7,12 +7,16 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, bail};
 use clap::Subcommand;
 use hyper::{Method, StatusCode};
-use proffer_api::answers::{ImportedCatalog, Opaque, PageOf};
+use proffer_api::answers::{BadLine, Change, ImportedCatalog, Opaque, PageOf};
 use proffer_engine::catalog::EntityKind;
+use proffer_engine::model::Status;
+use proffer_engine::model::category::SubCategory;
+use proffer_engine::model::creative::Creative;
+use proffer_engine::model::offer::{Offer, OfferKind};
 use serde_json::{Map, Value, json};
 
 use crate::cli::import::segment;
-use crate::client::{Client, Problem, Target, typed};
+use crate::client::{Client, Problem, Target, describe, record, typed};
 
 /// Arguments of `proffer catalog`.
 #[derive(Debug, clap::Args)]
@@ -68,22 +72,20 @@ pub async fn run(args: CatalogArgs) -> anyhow::Result<()> {
         }
         CatalogCommand::Apply { file, publish, prune } => {
             let mut catalog = read(&file)?;
-            let Diff { changes, gone, .. } = diff(&client, &file, &catalog, (prune, publish)).await?;
+            let diff = diff(&client, &file, &catalog, (prune, publish)).await?;
             // Rules must be deleted before the offers that they name, so those offers are paused first.
-            for (kind, line) in gone.iter().filter_map(|missing| missing.pause.clone()) {
+            for (kind, line) in diff.gone.iter().filter_map(|missing| missing.pause.clone()) {
                 catalog.entry(kind.as_str().to_owned()).or_default().push(line);
             }
-            let written = client
-                .post(&format!("/import?replace=true&wait=all&publish={publish}"), &serde_json::to_value(&catalog)?)
-                .await
-                .map_err(|error| with_line_faults(&file, error))?;
-            warn(&typed(&written)?);
-            for Change { id, .. } in changes.iter().filter(|change| !publish && change.kind == EntityKind::Flow) {
+            warn(&import(&client, &file, &catalog, &format!("wait=all&publish={publish}")).await?);
+            for (_, Change { id, .. }) in
+                diff.changes().filter(|(kind, _)| !publish && *kind == EntityKind::Flow.as_str())
+            {
                 eprintln!(
                     "warning: the flow {id} is written and NOT LIVE: POST /api/v1/decision-flows/{id}/publish puts it in force"
                 );
             }
-            for Missing { path, name, .. } in &gone {
+            for Missing { path, name, .. } in &diff.gone {
                 let path = format!("/api/v1{path}?wait=all");
                 let removed = client.call(Method::DELETE, &path, &Value::Null).await;
                 removed.with_context(|| format!("{name} is still there"))?;
@@ -134,42 +136,34 @@ async fn authored(client: &Client) -> anyhow::Result<Catalog> {
     Ok(all)
 }
 
-/// The change that one line of the file makes.
-struct Change {
-    kind: EntityKind,
-    id: String,
-    before: Value,
-    after: Value,
-}
-
 /// The changes that applying a file would make.
 struct Diff {
-    changes: Vec<Change>,
-    gone: Vec<Missing>,
     /// The answer of the dry run.
     tried: ImportedCatalog,
+    gone: Vec<Missing>,
+}
+
+impl Diff {
+    /// Returns the changes that the file's lines make, each with the kind of its entity.
+    fn changes(&self) -> impl Iterator<Item = (&str, &Change)> {
+        self.tried.kinds.iter().flat_map(|imported| imported.changes.iter().map(|change| (&*imported.kind, change)))
+    }
 }
 
 /// Imports the file as a dry run, and prints the differences.
 async fn diff(client: &Client, file: &Path, catalog: &Catalog, (prune, publish): (bool, bool)) -> anyhow::Result<Diff> {
-    let path = format!("/import?replace=true&dryRun=true&publish={publish}");
-    let tried = client.post(&path, &serde_json::to_value(catalog)?).await;
-    let mut tried: ImportedCatalog = typed(&tried.map_err(|error| with_line_faults(file, error))?)?;
-    let mut changes = Vec::new();
-    for imported in &mut tried.kinds {
-        let kind = EntityKind::parse(&imported.kind).context("the node names an unknown kind")?;
-        changes.extend(imported.changes.drain(..).map(|change| Change {
-            kind,
-            id: change.id,
-            before: change.before,
-            after: change.after,
-        }));
-    }
+    let tried = import(client, file, catalog, &format!("dryRun=true&publish={publish}")).await?;
     let here = authored(client).await?;
-    let gone = if prune { missing(&here, catalog) } else { Vec::new() };
-    check_deletions(client, &gone).await?;
-    say(&here, &changes, &gone)?;
-    Ok(Diff { changes, gone, tried })
+    let diff = Diff { tried, gone: if prune { missing(&here, catalog)? } else { Vec::new() } };
+    check_deletions(client, &diff.gone).await?;
+    say(&here, &diff)?;
+    Ok(diff)
+}
+
+/// Sends the catalog that was read from `file` to the node, with these query parameters.
+async fn import(client: &Client, file: &Path, catalog: &Catalog, query: &str) -> anyhow::Result<ImportedCatalog> {
+    let answer = client.post(&format!("/import?replace=true&{query}"), &serde_json::to_value(catalog)?).await;
+    typed(&answer.map_err(|error| with_line_faults(file, error))?)
 }
 
 /// Fails if an entity can be deleted only by force. Failing later would leave an offer live without its rules.
@@ -204,15 +198,15 @@ fn warn(answer: &ImportedCatalog) {
 /// Adds the faults of a refused file to the error, each with its kind and line.
 fn with_line_faults(file: &Path, error: anyhow::Error) -> anyhow::Error {
     let Some(problem) = error.downcast_ref::<Problem>() else { return error };
-    let faults = problem.line_faults();
+    let mut faults = String::new();
+    for BadLine { kind, line, errors } in problem.bad_lines() {
+        let place = format!("{}: {}/{line}", file.display(), kind.unwrap_or_default());
+        faults.extend(errors.into_iter().map(|fault| format!("\n{place}: {}", describe(fault))));
+    }
     if faults.is_empty() {
         return error.context(format!("{} is refused", file.display()));
     }
-    let faults = faults.iter().map(|fault| {
-        let kind = fault.kind.as_deref().unwrap_or_default();
-        format!("\n{}: {kind}/{}: {}", file.display(), fault.line, fault.fault)
-    });
-    anyhow::anyhow!("nothing was written:{}", faults.collect::<String>())
+    anyhow::anyhow!("nothing was written:{faults}")
 }
 
 /// An entity that is in the node's catalog but not in the file.
@@ -226,10 +220,13 @@ struct Missing {
 }
 
 /// Returns the authored entities that are not in the file. Each comes before the entities it refers to.
-fn missing(here: &Catalog, catalog: &Catalog) -> Vec<Missing> {
-    let offers = here.get(EntityKind::Offer.as_str()).into_iter().flatten();
-    let competing: BTreeSet<_> =
-        offers.filter(|offer| offer["kind"] == "general").map(|offer| offer["id"].as_str()).collect();
+fn missing(here: &Catalog, catalog: &Catalog) -> anyhow::Result<Vec<Missing>> {
+    let mut competing = BTreeSet::new();
+    for offer in here.get(EntityKind::Offer.as_str()).into_iter().flatten() {
+        if record::<Offer>(offer.clone())?.kind == OfferKind::General {
+            competing.insert(text(offer, "id"));
+        }
+    }
     let mut missing = Vec::new();
     for kind in EntityKind::REFERRED_FIRST.into_iter().rev() {
         let (word, name) = (kind.as_str(), if kind == EntityKind::Flow { "key" } else { "name" });
@@ -242,23 +239,36 @@ fn missing(here: &Catalog, catalog: &Catalog) -> Vec<Missing> {
             if words(entity).iter().any(|word| named.contains(word)) {
                 continue;
             }
-            let text = |member: &str| entity.get(member).and_then(Value::as_str).unwrap_or_default();
-            let id = segment(text("id"));
-            let above = if kind == EntityKind::SubCategory {
-                format!("/categories/{}", segment(text("categoryId")))
-            } else {
-                String::new()
+            let id = text(entity, "id");
+            let above = match kind {
+                EntityKind::SubCategory => {
+                    format!("/categories/{}", segment(&record::<SubCategory>(entity.clone())?.category_id.0))
+                }
+                _ => String::new(),
             };
-            let path = format!("{above}/{word}/{id}");
-            let offer = text(if kind == EntityKind::Creative { "offerId" } else { "id" });
-            let is_shown = matches!(kind, EntityKind::Offer | EntityKind::Creative) && competing.contains(&Some(offer));
-            let line = [("id", text("id")), ("status", "paused")].map(|(name, value)| (name.to_owned(), json!(value)));
-            let pause = (is_shown && text("status") == "active").then(|| (kind, Map::from_iter(line)));
+            let path = format!("{above}/{word}/{}", segment(id));
+            let is_live = match kind {
+                EntityKind::Offer => {
+                    record::<Offer>(entity.clone())?.status == Status::Active && competing.contains(id)
+                }
+                EntityKind::Creative => {
+                    let Creative { status, offer_id, .. } = record(entity.clone())?;
+                    status == Status::Active && competing.contains(&*offer_id.0)
+                }
+                _ => false,
+            };
+            let line = [("id", id), ("status", "paused")].map(|(name, value)| (name.to_owned(), json!(value)));
+            let pause = is_live.then(|| (kind, Map::from_iter(line)));
             let may_have_history = [EntityKind::Offer, EntityKind::Category, EntityKind::Channel].contains(&kind);
-            missing.push(Missing { path, name: format!("{word} {:?}", text(name)), pause, may_have_history });
+            missing.push(Missing { path, name: format!("{word} {:?}", text(entity, name)), pause, may_have_history });
         }
     }
-    missing
+    Ok(missing)
+}
+
+/// Returns the text of a member that entities of several kinds have, such as `id`.
+fn text<'a>(entity: &'a Map<String, Value>, member: &str) -> &'a str {
+    entity.get(member).and_then(Value::as_str).unwrap_or_default()
 }
 
 /// Returns `value` with a name in place of each id in members such as `scopeId` and `offerIds`.
@@ -271,13 +281,13 @@ fn with_names(member: &str, value: &Value, names: &BTreeMap<&str, Option<&Value>
         Value::Object(members) => {
             members.iter().map(|(name, of)| (name.clone(), with_names(name, of, names))).collect()
         }
-        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => value.clone(),
+        _ => value.clone(),
     }
 }
 
-fn say(here: &Catalog, changes: &[Change], gone: &[Missing]) -> anyhow::Result<()> {
+fn say(here: &Catalog, diff: &Diff) -> anyhow::Result<()> {
     let stored = here.values().flatten().filter_map(|entity| Some((entity.get("id")?.as_str()?, entity.get("name")?)));
-    let created = changes.iter().filter(|change| change.before.is_null());
+    let created = diff.changes().map(|(_, change)| change).filter(|change| change.before.is_null());
     let created = created.filter_map(|change| Some((change.id.as_str(), change.after.get("name")?)));
     let mut names = BTreeMap::new();
     for (id, name) in stored.chain(created) {
@@ -285,13 +295,12 @@ fn say(here: &Catalog, changes: &[Change], gone: &[Missing]) -> anyhow::Result<(
         names.entry(id).and_modify(|known| *known = None).or_insert(Some(name));
     }
     let mut out = std::io::stdout().lock();
-    for Change { kind, id, before, after } in changes {
-        let kind = kind.as_str();
+    for (kind, Change { id, before, after, .. }) in diff.changes() {
         let (Some(before), Some(after)) = (before.as_object(), after.as_object()) else {
             writeln!(out, "+ {kind} {}", after.get("name").unwrap_or(&Value::Null))?;
             continue;
         };
-        let entity = here.get(kind).into_iter().flatten().find(|entity| entity.get("id").is_some_and(|own| own == id));
+        let entity = here.get(kind).into_iter().flatten().find(|entity| text(entity, "id") == id);
         writeln!(out, "~ {kind} {}", entity.and_then(|entity| entity.get("name")).unwrap_or(&json!(id)))?;
         let members: BTreeSet<_> = before.keys().chain(after.keys()).collect();
         // An offer's `category` repeats its `categoryId`.
@@ -301,10 +310,10 @@ fn say(here: &Catalog, changes: &[Change], gone: &[Missing]) -> anyhow::Result<(
             writeln!(out, "    {name}: {before} -> {after}")?;
         }
     }
-    for Missing { name, .. } in gone {
+    for Missing { name, .. } in &diff.gone {
         writeln!(out, "- {name}")?;
     }
-    if changes.is_empty() && gone.is_empty() {
+    if diff.changes().next().is_none() && diff.gone.is_empty() {
         writeln!(out, "nothing differs")?;
     }
     Ok(())

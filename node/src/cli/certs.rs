@@ -25,15 +25,9 @@ const AUTHORITY_DAYS: u16 = 3_650;
 /// Additional names of every node, for clients on the node's own machine.
 const ITSELF: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
-/// Arguments of `proffer certs`.
-#[derive(Debug, clap::Args)]
-pub struct CertsArgs {
-    #[command(subcommand)]
-    command: CertsCommand,
-}
-
+/// Subcommands of `proffer certs`.
 #[derive(Debug, Subcommand)]
-enum CertsCommand {
+pub enum CertsCommand {
     /// Create node certificates signed by the cluster's certificate authority. Creates the authority if there is none. Never overwrites a file.
     Init {
         /// Output directory for the certificates. It also holds the certificate authority: `ca.pem`, `ca-key.pem`.
@@ -52,8 +46,7 @@ enum CertsCommand {
 ///
 /// # Errors
 /// When a file already exists or cannot be written, or a name is invalid.
-pub fn run(args: CertsArgs) -> anyhow::Result<()> {
-    let CertsCommand::Init { out, days, nodes } = args.command;
+pub fn run(CertsCommand::Init { out, days, nodes }: CertsCommand) -> anyhow::Result<()> {
     let made = make(&out, &nodes, days)?;
     let mut said = std::io::stdout().lock();
     for file in made {

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use anyhow::Context;
 use clap::{Subcommand, ValueEnum};
-use form_urlencoded::Serializer;
 use hyper::{Method, StatusCode};
 use proffer_api::answers::cluster::{Done, Location, Recovered, Shards, Status};
 use proffer_api::answers::doctor::{Diagnosis, Replica};
@@ -15,8 +14,9 @@ use proffer_api::wire::node::NodeName;
 use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
 
+use crate::cli::import::segment;
 use crate::cli::table::{cell, new_table};
-use crate::client::{Client, Problem, Target, typed};
+use crate::client::{Client, Problem, Target, has_status, typed};
 
 /// A pointer to the documentation for an operator whose cluster lacks a leader.
 const RUNBOOKS: &str =
@@ -124,7 +124,7 @@ enum ClusterCommand {
 fn node_id(text: &str) -> Result<String, String> {
     match text.strip_prefix('n').unwrap_or(text).parse::<u64>() {
         Ok(number) if number > 0 => Ok(format!("n{number}")),
-        Ok(_) | Err(_) => Err("must be a node's id, like n3".to_owned()),
+        _ => Err("must be a node's id, like n3".to_owned()),
     }
 }
 
@@ -140,19 +140,15 @@ fn shard_id(text: &str) -> Result<String, String> {
 
 impl ClusterCommand {
     /// Returns the method, path and body of the command's HTTP call.
-    fn call(&self) -> anyhow::Result<(Method, String, Value)> {
-        let change = |path: String, body: Value| Ok((Method::POST, path, body));
+    fn call(&self) -> (Method, String, Value) {
+        let read = |path: &str| (Method::GET, path.to_owned(), Value::Null);
+        let change = |path: String, body: Value| (Method::POST, path, body);
         let none = || json!({});
         match self {
-            ClusterCommand::Status => Ok((Method::GET, "/cluster/status".to_owned(), Value::Null)),
-            ClusterCommand::Shards | ClusterCommand::Wait { .. } => {
-                Ok((Method::GET, "/cluster/shards".to_owned(), Value::Null))
-            }
-            ClusterCommand::Doctor => Ok((Method::GET, "/cluster/doctor".to_owned(), Value::Null)),
-            ClusterCommand::Locate { customer } => {
-                let query = Serializer::new(String::new()).append_pair("customerId", customer).finish();
-                Ok((Method::GET, format!("/cluster/locate?{query}"), Value::Null))
-            }
+            ClusterCommand::Status => read("/cluster/status"),
+            ClusterCommand::Shards | ClusterCommand::Wait { .. } => read("/cluster/shards"),
+            ClusterCommand::Doctor => read("/cluster/doctor"),
+            ClusterCommand::Locate { customer } => read(&format!("/cluster/locate?customerId={}", segment(customer))),
             ClusterCommand::Drain { node } => change(format!("/cluster/nodes/{node}/drain"), none()),
             ClusterCommand::Undrain { node } => change(format!("/cluster/nodes/{node}/undrain"), none()),
             ClusterCommand::Remove { node, reduce_redundancy } => {
@@ -165,7 +161,7 @@ impl ClusterCommand {
                 change(format!("/cluster/shards/{shard}/recover"), json!({"acceptLoss": accept_loss}))
             }
             ClusterCommand::Rebalance => change("/cluster/rebalance".to_owned(), none()),
-            ClusterCommand::Tenants => Ok((Method::GET, "/cluster/tenants".to_owned(), Value::Null)),
+            ClusterCommand::Tenants => read("/cluster/tenants"),
             ClusterCommand::AddTenant { name } => change("/cluster/tenants".to_owned(), json!({"tenant": name})),
         }
     }
@@ -180,12 +176,7 @@ impl ClusterCommand {
             ClusterCommand::Locate { .. } => location(&typed(answer)?),
             ClusterCommand::Tenants => tenants(&typed(answer)?),
             ClusterCommand::AddTenant { name } => format!("created tenant {name}\n"),
-            ClusterCommand::Drain { .. }
-            | ClusterCommand::Undrain { .. }
-            | ClusterCommand::Remove { .. }
-            | ClusterCommand::Transfer { .. }
-            | ClusterCommand::Recover { .. }
-            | ClusterCommand::Rebalance => format!("{}\n", typed::<Done>(answer)?.message),
+            _ => format!("{}\n", typed::<Done>(answer)?.message),
         })
     }
 }
@@ -196,7 +187,7 @@ impl ClusterCommand {
 /// When the node refuses or cannot be reached.
 pub async fn run(args: ClusterArgs) -> anyhow::Result<()> {
     let client = Client::new(args.target)?;
-    let (method, path, body) = args.command.call()?;
+    let (method, path, body) = args.command.call();
     let answer = if let ClusterCommand::Wait { timeout, nodes } = args.command {
         wait(&client, &path, timeout, nodes).await?
     } else {
@@ -253,7 +244,7 @@ async fn wait(client: &Client, path: &str, seconds: u32, nodes: usize) -> anyhow
 
 /// Adds the next steps to a 503, which is the answer of a node without a majority.
 fn with_runbooks(error: anyhow::Error) -> anyhow::Error {
-    if error.downcast_ref::<Problem>().is_some_and(|problem| problem.status == StatusCode::SERVICE_UNAVAILABLE) {
+    if has_status(&error, StatusCode::SERVICE_UNAVAILABLE) {
         return anyhow::anyhow!("{error}\nGET /readyz?verbose says what the node lacks; {RUNBOOKS}");
     }
     error
@@ -416,7 +407,7 @@ mod tests {
             ("tenants", Method::GET, "/cluster/tenants", Value::Null),
             ("add-tenant acme", Method::POST, "/cluster/tenants", json!({"tenant": "acme"})),
         ] {
-            let call = parse(line).unwrap().command.call().unwrap();
+            let call = parse(line).unwrap().command.call();
             assert_eq!(call, (method, path.to_owned(), body), "{line}");
         }
     }

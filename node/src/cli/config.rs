@@ -25,15 +25,9 @@ const FILE: &str = "config";
 const CONTRARY: [(&str, &str); 4] =
     [("data", "ephemeral"), ("join", "bootstrap"), ("join", "shards"), ("dev", "admin-key-file")];
 
-/// Arguments of `proffer config`.
-#[derive(Debug, clap::Args)]
-pub struct ConfigArgs {
-    #[command(subcommand)]
-    command: ConfigCommand,
-}
-
+/// Subcommands of `proffer config`.
 #[derive(Debug, Subcommand)]
-enum ConfigCommand {
+pub enum ConfigCommand {
     /// Validate the options of a node without starting it.
     Check(ServeArgs),
     /// Show the value and the source of each option of a node.
@@ -44,29 +38,30 @@ enum ConfigCommand {
 ///
 /// # Errors
 /// When a node would not start.
-pub fn run(args: ConfigArgs, matches: &ArgMatches) -> anyhow::Result<()> {
+pub fn run(command: ConfigCommand, matches: &ArgMatches) -> anyhow::Result<()> {
     let mut said = std::io::stdout().lock();
-    match args.command {
+    match command {
         ConfigCommand::Check(args) => {
             args.check()?;
             writeln!(said, "a node can be started with this")?;
         }
         ConfigCommand::Show(args) => {
             let mut shown = new_table(&["option", "value", "from"]);
-            for [option, value, from] in options(innermost(matches), args.config.as_deref()) {
-                shown.add_row([option, value, from]);
-            }
+            shown.add_rows(options(innermost(matches), args.config.as_deref()));
             writeln!(said, "{shown}")?;
         }
     }
     Ok(())
 }
 
+/// Returns the definitions of a node's options.
+fn arguments() -> Vec<Arg> {
+    Cli::command().find_subcommand("serve").expect("it is a command").get_arguments().cloned().collect()
+}
+
 /// Returns the name, value and source of each option.
 fn options(matches: &ArgMatches, file: Option<&Path>) -> Vec<[String; 3]> {
     let in_file = file.map(|file| read(file).unwrap_or_default()).unwrap_or_default();
-    let serve = with_layers(Cli::command(), &in_file);
-    let serve = serve.find_subcommand("serve").expect("it is a command");
     let option = |arg: &Arg| {
         let (name, id) = (arg.get_long()?, arg.get_id().as_str());
         let values = matches.get_raw(id).into_iter().flatten().map(|value| value.to_string_lossy().into_owned());
@@ -74,11 +69,11 @@ fn options(matches: &ArgMatches, file: Option<&Path>) -> Vec<[String; 3]> {
             Some(ValueSource::CommandLine) => "command line".to_owned(),
             Some(ValueSource::EnvVariable) => variable(name),
             Some(_) if in_file.contains_key(name) => file.map(|file| file.display().to_string()).unwrap_or_default(),
-            Some(_) | None => "default".to_owned(),
+            _ => "default".to_owned(),
         };
         Some([name.to_owned(), values.collect::<Vec<_>>().join(","), from])
     };
-    serve.get_arguments().filter_map(option).collect()
+    arguments().iter().filter_map(option).collect()
 }
 
 /// Parses the command line. A node's options fall back to the environment, then to the configuration file.
@@ -120,13 +115,11 @@ fn read(file: &Path) -> Result<Table, String> {
     let at = |why: &dyn std::fmt::Display| format!("{}: {why}", file.display());
     let text = std::fs::read_to_string(file).map_err(|error| at(&error))?;
     let table: Table = text.parse().map_err(|error: toml::de::Error| at(&error))?;
-    let command = Cli::command();
-    let serve = command.find_subcommand("serve").expect("it is a command");
-    let known: Vec<_> = serve.get_arguments().filter_map(Arg::get_long).filter(|name| *name != FILE).collect();
+    let known = arguments();
     let mut options = Table::new();
     for (name, value) in table {
         let name = name.replace('_', "-");
-        if !known.contains(&name.as_str()) {
+        if name == FILE || known.iter().all(|arg| arg.get_long() != Some(&name)) {
             return Err(at(&format!("{name} is no option of `proffer serve`")));
         }
         words(&value)
@@ -140,7 +133,8 @@ fn read(file: &Path) -> Result<Table, String> {
     }
 }
 
-fn words(value: &Value) -> Option<String> {
+/// Formats a TOML value as on the command line. Returns `None` for a date or a table.
+pub(super) fn words(value: &Value) -> Option<String> {
     match value {
         Value::String(text) => Some(text.clone()),
         Value::Integer(number) => Some(number.to_string()),
@@ -161,7 +155,7 @@ fn with_layers(command: Command, file: &Table) -> Command {
                 None => arg,
             }
         }
-        Some(_) | None => arg,
+        _ => arg,
     };
     let node = |command: Command| command.mut_args(layer);
     let config = |command: Command| command.mut_subcommand("check", node).mut_subcommand("show", node);
@@ -174,9 +168,7 @@ fn variable(option: &str) -> String {
 
 /// Returns the names of the environment variables that set a node's options.
 pub fn variables() -> Vec<String> {
-    let command = Cli::command();
-    let serve = command.find_subcommand("serve").expect("it is a command");
-    serve.get_arguments().filter_map(Arg::get_long).map(variable).collect()
+    arguments().iter().filter_map(Arg::get_long).map(variable).collect()
 }
 
 /// Removes the variables that set options from the environment of `command`, so that only its arguments count.

@@ -2,12 +2,13 @@
 
 use std::io::Write;
 
+use hyper::StatusCode;
 use proffer_api::answers::{Answer, WhyNot};
 use serde_json::{Map, Value, json};
 
 use crate::cli::import::segment;
 use crate::cli::table;
-use crate::client::{Client, Problem, Target, typed};
+use crate::client::{Client, Target, has_status, typed};
 
 /// Arguments of `proffer decide`.
 #[derive(Debug, clap::Args)]
@@ -153,7 +154,7 @@ pub async fn run(args: DecideArgs) -> anyhow::Result<()> {
 /// Returns whether the node says that it has no such profile. A key that may not read profiles gives `false`.
 async fn lacks_profile(client: &Client, customer: &str) -> bool {
     let profile = client.get(&format!("/profiles/{}", segment(customer))).await;
-    profile.is_err_and(|error| error.downcast_ref::<Problem>().is_some_and(|problem| problem.status == 404))
+    profile.is_err_and(|error| has_status(&error, StatusCode::NOT_FOUND))
 }
 
 #[cfg(test)]

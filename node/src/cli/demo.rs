@@ -38,8 +38,6 @@ enum Data {
     OpenBandit,
 }
 
-/// Seed of the generated members.
-const SEED: u64 = 7;
 /// Number of log rows that the demo replays, which is all of them.
 const ROWS: usize = 10_000;
 
@@ -48,10 +46,7 @@ const ROWS: usize = 10_000;
 /// # Errors
 /// When the node cannot start or refuses the sample data.
 pub async fn run(args: DemoArgs) -> anyhow::Result<()> {
-    let members = match args.members {
-        Some(file) => Some(read_members(&file)?),
-        None => None,
-    };
+    let members = args.members.as_deref().map(read_members).transpose()?;
     let has_shop = args.data == Data::Rewards;
     let node = Node::start(Composition { has_shop, ..Composition::alone(args.listen) }).await?;
     serve::announce(&node, true)?;
@@ -73,7 +68,7 @@ pub async fn run(args: DemoArgs) -> anyhow::Result<()> {
         writeln!(std::io::stdout(), "Click through a shop, and see caps work:\n{url}{}\n", proffer_console::SHOP_PATH)?;
     }
     invite(&url)?;
-    let visitors = (args.data == Data::Rewards).then(|| tokio::spawn(visitors::run(vec![client])));
+    let visitors = has_shop.then(|| tokio::spawn(visitors::run(vec![client])));
     stopped.await?;
     visitors.inspect(|visitors| visitors.abort());
     node.stop().await
@@ -96,8 +91,7 @@ fn read_members(file: &Path) -> anyhow::Result<Vec<Value>> {
 }
 
 async fn show_rewards(client: &Client, members: Option<Vec<Value>>) -> anyhow::Result<String> {
-    let generated = || (0..coffee::DEMO_MEMBERS).map(|number| coffee::member(SEED, number)).collect();
-    let members = members.unwrap_or_else(generated);
+    let members = members.unwrap_or_else(coffee::members);
     coffee::load(client, &members).await?;
     visitors::prepare(client).await?;
     let mut out = std::io::stdout().lock();

@@ -4,7 +4,6 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
-use proffer_launcher::Entrance;
 use tokio::time::sleep;
 
 use crate::bind;
@@ -14,7 +13,7 @@ use crate::compose::DEFAULT_SHARDS;
 use crate::demo::{coffee, visitors};
 use crate::first_key::DEV_KEY;
 use crate::limits::{CLUSTER_NODES_MAX, CLUSTER_POLL, CLUSTER_READY_MAX};
-use crate::processes::{NodeProcess, addresses, stop_all, wait_whole};
+use crate::processes::{NodeProcess, addresses, start_all, stop_all, wait_whole};
 
 /// Arguments of `proffer demo-cluster`.
 #[derive(Debug, clap::Args)]
@@ -27,9 +26,6 @@ pub struct DemoClusterArgs {
     port: u16,
 }
 
-/// Seed of the generated members.
-const SEED: u64 = 7;
-
 /// Runs the command.
 ///
 /// # Errors
@@ -37,21 +33,19 @@ const SEED: u64 = 7;
 pub async fn run(args: DemoClusterArgs) -> anyhow::Result<()> {
     let directory = Directory::new()?;
     let mut nodes = Vec::new();
+    let running = async {
+        show(&args, directory.path(), &mut nodes).await?;
+        let visitors = visitors::run(nodes.iter().map(|node| node.client.clone()).collect());
+        tokio::select! {
+            biased;
+            watched = watch(&mut nodes) => watched,
+            () = visitors => Ok(()),
+        }
+    };
     let shown = tokio::select! {
         biased;
         stopped = serve::stop_signal() => stopped,
-        shown = show(&args, directory.path(), &mut nodes) => match shown {
-            Ok(()) => {
-                let visitors = visitors::run(nodes.iter().map(|node| node.client.clone()).collect());
-                tokio::select! {
-                    biased;
-                    stopped = serve::stop_signal() => stopped,
-                    watched = watch(&mut nodes) => watched,
-                    () = visitors => Ok(()),
-                }
-            }
-            Err(error) => Err(error),
-        },
+        ended = running => ended,
     };
     stop_all(nodes).await?;
     shown
@@ -64,15 +58,11 @@ async fn show(args: &DemoClusterArgs, directory: &Path, nodes: &mut Vec<NodeProc
     for address in addresses.iter().flatten() {
         std::net::TcpListener::bind(address).map_err(|error| bind::explain(&error, *address, "--port PORT"))?;
     }
-    let mut entrance = Entrance::Founds { shards: DEFAULT_SHARDS };
-    for (number, pair) in (1..).zip(&addresses) {
-        nodes.push(NodeProcess::start(number, *pair, &entrance, directory).await?);
-        entrance = Entrance::Joins(addresses[0][1].to_string());
-    }
+    start_all(nodes, &addresses, DEFAULT_SHARDS, directory).await?;
     let last = nodes.last().context("there is at least one node")?;
     let client = last.client.clone();
     wait_whole(&client, nodes.len(), CLUSTER_READY_MAX).await?;
-    let members: Vec<_> = (0..coffee::DEMO_MEMBERS).map(|number| coffee::member(SEED, number)).collect();
+    let members = coffee::members();
     coffee::load(&client, &members).await?;
     visitors::prepare(&client).await?;
     let status = client.call(hyper::Method::GET, "/cluster/status", &serde_json::Value::Null).await?;

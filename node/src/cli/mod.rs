@@ -92,9 +92,11 @@ pub enum Command {
     /// Back up a cluster to a file, or restore a backup as a new cluster.
     Backup(backup::BackupArgs),
     /// Check or show the options of a node.
-    Config(config::ConfigArgs),
+    #[command(subcommand)]
+    Config(config::ConfigCommand),
     /// Create TLS certificates for connections between nodes and from clients.
-    Certs(certs::CertsArgs),
+    #[command(subcommand)]
+    Certs(certs::CertsCommand),
     /// Rebuild a cluster from one stopped node's disk, after the meta group has permanently lost its majority.
     RecoverMeta(recover_meta::RecoverMetaArgs),
     /// Print a shell completion script.
@@ -112,7 +114,10 @@ pub enum Command {
     Bench(bench::BenchArgs),
     /// Run the HTTP ceiling that `bench` compares with.
     #[command(hide = true)]
-    Ceiling(bench::CeilingArgs),
+    Ceiling {
+        /// JSON body to return for every request.
+        answer: String,
+    },
 }
 
 #[cfg(test)]

@@ -5,11 +5,13 @@ use anyhow::Context;
 use serde_json::{Value, json};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::{create, load_profiles, retrying};
+use super::{create, import, publish};
 use crate::client::Client;
 
-/// Number of members that `proffer demo` loads.
-pub const DEMO_MEMBERS: usize = 1_000;
+/// Number of members that the demos generate.
+const DEMO_MEMBERS: usize = 1_000;
+/// Seed of the members that the demos generate.
+const DEMO_SEED: u64 = 7;
 /// The age that such rewards programs record when a member gives none.
 const AGE_UNKNOWN: u64 = 118;
 
@@ -64,6 +66,11 @@ pub fn member(seed: u64, number: usize) -> Value {
         },
         "segments": if draw(seed, number, "gold").is_multiple_of(5) { json!(["gold"]) } else { json!([]) },
     })
+}
+
+/// Generates the profiles of the demos' members.
+pub fn members() -> Vec<Value> {
+    (0..DEMO_MEMBERS).map(|number| member(DEMO_SEED, number)).collect()
 }
 
 /// Converts a JSON line with `id`, `age`, `gender`, `income` and `became_member_on` into a member's profile.
@@ -127,33 +134,14 @@ pub async fn load(client: &Client, members: &[Value]) -> anyhow::Result<()> {
         offers.push(offer);
     }
     let rules = [
-        (
-            "Beans need an income above 50,000",
-            "offer",
-            Some(&offers[4]),
-            json!({"attribute": "income", "operator": "gte", "value": 50_000}),
-        ),
-        (
-            "Brunch is for those who told their age",
-            "offer",
-            Some(&offers[1]),
-            json!({"attribute": "age", "operator": "lt", "value": AGE_UNKNOWN}),
-        ),
-        (
-            "Brunch needs two years of membership",
-            "offer",
-            Some(&offers[1]),
-            json!({"attribute": "membershipYears", "operator": "gte", "value": 2}),
-        ),
-        (
-            "Espresso deal up to 60 years",
-            "offer",
-            Some(&offers[0]),
-            json!({"attribute": "age", "operator": "between", "value": [18, 60]}),
-        ),
+        ("Beans need an income above 50,000", &offers[4], "income", "gte", json!(50_000)),
+        ("Brunch is for those who told their age", &offers[1], "age", "lt", json!(AGE_UNKNOWN)),
+        ("Brunch needs two years of membership", &offers[1], "membershipYears", "gte", json!(2)),
+        ("Espresso deal up to 60 years", &offers[0], "age", "between", json!([18, 60])),
     ];
-    for (name, scope, target, config) in rules {
-        let body = json!({"name": name, "ruleType": "attribute_condition", "scope": scope, "scopeId": target, "stage": "eligibility", "config": config});
+    for (name, offer, attribute, operator, value) in rules {
+        let body = json!({"name": name, "ruleType": "attribute_condition", "scope": "offer", "scopeId": offer, "stage": "eligibility",
+                          "config": {"attribute": attribute, "operator": operator, "value": value}});
         create(client, "qualification-rules", body).await?;
     }
     create(
@@ -183,8 +171,8 @@ pub async fn load(client: &Client, members: &[Value]) -> anyhow::Result<()> {
             {"id": "compute", "type": "compute", "phase": 3, "position": 6, "config": {}},
             {"id": "out", "type": "response", "phase": 3, "position": 7, "config": {"responseFormat": "standard"}}]}}))
     .await?;
-    retrying(async || client.post("/decision-flows/publish", &json!({"id": flow})).await).await?;
-    load_profiles(client, members).await
+    publish(client, &flow).await?;
+    import(client, "profiles", members).await
 }
 
 /// Returns the request body for a customer's best offers on `channel`.

@@ -1,17 +1,15 @@
 //! A generated catalog of any size for benchmarks: offers in categories, each with a creative, rules on customer
 //! attributes, and a profile cap on every tenth offer. The same size always gives the same catalog.
 
-use hyper::Method;
 use serde_json::{Value, json};
+use tokio::time::Instant;
 
-use super::{create, load_profiles};
+use super::{create, import};
 use crate::client::Client;
 
 /// Number of customers. Their ids are `member-0` and so on, as in the default body of `proffer bench`.
 const MEMBERS: usize = 1_000;
 const CATEGORIES: usize = 20;
-/// Number of entities written in one call.
-const CHUNK: usize = 2_000;
 
 /// Spreads consecutive numbers over `0..most`.
 fn spread(number: usize, most: usize) -> usize {
@@ -62,25 +60,20 @@ fn member(number: usize) -> Value {
     })
 }
 
-/// Loads a catalog of `offers` offers, with customers to ask for.
+/// Loads a catalog of `offers` offers, with customers to decide for, and prints the time that this took.
 ///
 /// # Errors
 /// When the node refuses anything.
 pub async fn load(client: &Client, offers: usize) -> anyhow::Result<()> {
+    let begun = Instant::now();
     create(client, "channels", json!({"name": "web"})).await?;
     let categories: Vec<Value> = (0..CATEGORIES).map(|number| json!({"name": format!("category {number}")})).collect();
     import(client, "categories", &categories).await?;
     import(client, "offers", &(0..offers).map(offer).collect::<Vec<_>>()).await?;
     import(client, "creatives", &(0..offers).map(creative).collect::<Vec<_>>()).await?;
     import(client, "qualification-rules", &(0..CATEGORIES).map(rule).collect::<Vec<_>>()).await?;
-    load_profiles(client, &(0..MEMBERS).map(member).collect::<Vec<_>>()).await
-}
-
-async fn import(client: &Client, kind: &str, lines: &[Value]) -> anyhow::Result<()> {
-    for chunk in lines.chunks(CHUNK) {
-        let body = chunk.iter().map(|line| format!("{line}\n")).collect::<String>().into_bytes();
-        client.send(Method::POST, &format!("/import/{kind}"), "application/x-ndjson", body, &[]).await?;
-    }
+    import(client, "profiles", &(0..MEMBERS).map(member).collect::<Vec<_>>()).await?;
+    eprintln!("{offers} offers loaded in {:.1} s", begun.elapsed().as_secs_f64());
     Ok(())
 }
 

@@ -24,7 +24,7 @@ async fn create(client: &Client, collection: &str, body: Value) -> anyhow::Resul
             return Ok(id);
         }
         let created = client.post(&format!("/{collection}"), &body).await;
-        is_in_doubt |= created.as_ref().is_err_and(|error| problem(error).is_some_and(Problem::is_in_doubt));
+        is_in_doubt |= created.as_ref().is_err_and(|error| error.downcast_ref().is_some_and(Problem::is_in_doubt));
         created?["id"].as_str().map(str::to_owned).with_context(|| format!("{collection}: answer without id"))
     };
     retrying(create).await.with_context(|| format!("creating {collection} {body}"))
@@ -42,7 +42,7 @@ async fn retrying<T>(mut ask: impl AsyncFnMut() -> anyhow::Result<T>) -> anyhow:
     let deadline = Instant::now() + LOAD_PATIENCE;
     loop {
         match ask().await {
-            Err(error) if Instant::now() < deadline && problem(&error).is_some_and(Problem::is_retryable) => {
+            Err(error) if Instant::now() < deadline && error.downcast_ref().is_some_and(Problem::is_retryable) => {
                 sleep(LOAD_PAUSE).await;
             }
             answer => return answer,
@@ -50,22 +50,20 @@ async fn retrying<T>(mut ask: impl AsyncFnMut() -> anyhow::Result<T>) -> anyhow:
     }
 }
 
-fn problem(error: &anyhow::Error) -> Option<&Problem> {
-    error.downcast_ref()
-}
-
-/// Writes many profiles, as NDJSON calls of bounded size.
-async fn load_profiles(client: &Client, profiles: &[Value]) -> anyhow::Result<()> {
-    for chunk in profiles.chunks(2_000) {
-        let mut body = Vec::new();
-        for profile in chunk {
-            serde_json::to_writer(&mut body, profile)?;
-            body.push(b'\n');
-        }
-        let import = || client.send(Method::POST, "/import/profiles", "application/x-ndjson", body.clone(), &[]);
-        retrying(async || import().await).await?;
+/// Imports many entities or profiles of one kind, as NDJSON calls of bounded size.
+async fn import(client: &Client, kind: &str, lines: &[Value]) -> anyhow::Result<()> {
+    let path = format!("/api/v1/import/{kind}");
+    for chunk in lines.chunks(2_000) {
+        let body: String = chunk.iter().map(|line| format!("{line}\n")).collect();
+        retrying(async || client.send(Method::POST, &path, "application/x-ndjson", body.clone().into(), &[]).await)
+            .await?;
     }
     Ok(())
+}
+
+/// Publishes the decision flow with this id or key.
+async fn publish(client: &Client, flow: &str) -> anyhow::Result<()> {
+    retrying(async || client.post("/decision-flows/publish", &json!({"id": flow})).await).await.map(drop)
 }
 
 /// Returns the propositions of an answer. No sample flow asks for the compact format.

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::{Context, ensure};
 use serde_json::{Value, json};
 
-use super::{create, load_profiles, propositions, respond};
+use super::{create, import, propositions, publish, respond};
 use crate::client::{Client, typed};
 
 const ITEMS: &str = include_str!("../../data/open-bandit-men/items.csv");
@@ -21,7 +21,7 @@ const FLOW: &str = "open-bandit";
 /// The three positions of the page.
 const POSITIONS: [&str; 3] = ["left", "center", "right"];
 /// Maximum number of impressions of one item for one visitor in a day.
-pub const DAILY_CAP: usize = 20;
+const DAILY_CAP: usize = 20;
 /// Number of visits assigned to one customer. The log knows users only by hashed features, so their visits are split
 /// into customers of this size.
 const VISITS_PER_CUSTOMER: usize = 50;
@@ -126,7 +126,7 @@ pub async fn load(client: &Client) -> anyhow::Result<()> {
             {"id": "rank", "type": "rank", "phase": 2, "position": 3, "config": {"method": "topN", "maxCandidates": 3}},
             {"id": "out", "type": "response", "phase": 3, "position": 4, "config": {"responseFormat": "standard"}}]}}))
     .await?;
-    client.post("/decision-flows/publish", &json!({"id": flow})).await?;
+    publish(client, &flow).await?;
 
     let profiles: BTreeMap<String, Value> = visits()?
         .into_iter()
@@ -136,7 +136,7 @@ pub async fn load(client: &Client) -> anyhow::Result<()> {
             (visit.customer.clone(), json!({"customerId": visit.customer, "attributes": attributes}))
         })
         .collect();
-    load_profiles(client, &profiles.into_values().collect::<Vec<_>>()).await
+    import(client, "profiles", &profiles.into_values().collect::<Vec<_>>()).await
 }
 
 /// Returns the request body for all three positions.

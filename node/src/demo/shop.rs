@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use anyhow::Context;
 use serde_json::{Value, json};
 
-use super::{create, retrying};
+use super::{create, publish, retrying};
 use crate::client::Client;
 
 /// Adds the shop to the catalog of [`super::coffee::load`]. The page may call from the node's own origin, under each of its local names.
@@ -19,7 +19,7 @@ use crate::client::Client;
 pub async fn load(client: &Client) -> anyhow::Result<()> {
     let catalog: Value = serde_json::from_str(include_str!("shop.json"))?;
     retrying(async || client.post("/import", &catalog).await).await?;
-    retrying(async || client.post("/decision-flows/publish", &json!({"id": "shop"})).await).await?;
+    publish(client, "shop").await?;
     let url = &client.target().url;
     let (_, port) = url.rsplit_once(':').context("the node's address has a port")?;
     let local = ["127.0.0.1", "localhost"].map(|host| format!("http://{host}:{port}"));

@@ -1,15 +1,17 @@
 //! Visitors of the coffee house. They keep asking for offers and react to them, so that the console has something to show.
 
 use anyhow::Context;
+use proffer_api::wire::value::Json;
 use proffer_cluster::ports::clock::Clock;
 use proffer_engine::calendar::iso;
+use proffer_engine::model::flow::DecisionFlow;
 use proffer_engine::time::DAY_MS;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use super::{coffee, create, propositions, respond, retrying};
+use super::{coffee, create, propositions, publish, respond, retrying};
 use crate::adapters::clock::SystemClock;
-use crate::client::{Client, typed};
+use crate::client::{Client, record, typed};
 use crate::limits::{DEMO_FIRST_VISITS, DEMO_VISIT_PAUSE, DEMO_VISITORS};
 
 /// Seed of the visitors. They are other people than the members, whose caps stay unused.
@@ -34,14 +36,15 @@ pub async fn prepare(client: &Client) -> anyhow::Result<()> {
     )
     .await?;
 
-    let mut config = retrying(async || client.get("/decision-flows/rewards").await).await?["draftConfig"].take();
+    let rewards: DecisionFlow = record(retrying(async || client.get("/decision-flows/rewards").await).await?)?;
+    let mut config = serde_json::to_value(Json(&rewards.draft_config))?;
     let mut trial = config.clone();
     trial["flowConfig"] = json!({"experiment": {"enabled": true, "key": "app-trial", "holdoutPercent": 30, "controlGroupAction": "no_offers"}});
     *node_setting(&mut trial, "score", "upliftModelKey")? = json!("effect-of-offers");
     let flow =
         create(client, "decision-flows", json!({"key": "app", "name": "App, with a holdout", "draftConfig": trial}))
             .await?;
-    retrying(async || client.post("/decision-flows/publish", &json!({"id": flow})).await).await?;
+    publish(client, &flow).await?;
 
     *node_setting(&mut config, "rank", "maxCandidates")? = json!(2);
     put("/decision-flows/rewards?wait=all", json!({"draftConfig": config})).await.map(drop)

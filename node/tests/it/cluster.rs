@@ -24,7 +24,7 @@ const FAILOVERS: usize = 9;
 async fn keyed(client: &Client, customer: &str) -> Value {
     let body = serde_json::to_vec(&json!({"customerId": customer, "channel": "web"})).expect("it can be written");
     let key = [("Idempotency-Key", customer)];
-    let answer = async || client.send(Method::POST, "/recommend", "application/json", body.clone(), &key).await;
+    let answer = async || client.send(Method::POST, "/api/v1/recommend", "application/json", body.clone(), &key).await;
     insist(answer).await
 }
 

@@ -281,7 +281,12 @@ async fn demo_shows_decisions_and_keeps_serving() {
     command.args(["demo", "--listen", "127.0.0.1:0"]);
     let node = Node::spawn(command);
     let client = node.client();
-    client.wait_ready(std::time::Duration::from_secs(10)).await.expect("ready");
+    let ready = async {
+        while client.download("/readyz", &mut std::io::sink()).await.is_err() {
+            tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+        }
+    };
+    tokio::time::timeout(std::time::Duration::from_secs(10), ready).await.expect("ready");
     let patience = tokio::time::Instant::now() + std::time::Duration::from_secs(30);
     loop {
         let answer = client

@@ -67,7 +67,7 @@ impl Known {
         let before = self.excluded.lock().expect("no panic").clone();
         let body = serde_json::to_vec(&json!({"customerId": customer, "channel": "web"})).expect("it is JSON");
         let headers: Vec<_> = key.map(|key| ("Idempotency-Key", key)).into_iter().collect();
-        let answer = client.send(Method::POST, "/recommend", "application/json", body, &headers);
+        let answer = client.send(Method::POST, "/api/v1/recommend", "application/json", body, &headers);
         let Ok(Ok(answer)) = timeout(PATIENCE, answer).await else {
             self.refused.fetch_add(1, Ordering::Relaxed);
             return false;

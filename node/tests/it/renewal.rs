@@ -141,5 +141,5 @@ async fn a_node_with_flipped_bytes_in_its_log_comes_back_and_gets_what_it_lacks_
     let customer = json!({"customerId": "w0-0", "channel": "web"});
     let body = serde_json::to_vec(&customer).expect("JSON");
     let asked = cluster.client(0);
-    insist(async || asked.send(Method::POST, "/recommend", "application/json", body.clone(), &[]).await).await;
+    insist(async || asked.send(Method::POST, "/api/v1/recommend", "application/json", body.clone(), &[]).await).await;
 }

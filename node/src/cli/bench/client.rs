@@ -64,7 +64,7 @@ const UNKNOWN: u64 = 0;
 
 /// The nodes that a bench was given, and the leaders that their answers have named. All clients share it.
 pub(crate) struct Nodes {
-    targets: Vec<Target>,
+    pub(crate) targets: Vec<Target>,
     /// The id of the node that last answered at each target.
     ids: Vec<AtomicU64>,
     /// The id of each customer's leader, indexed by customer number. Customers beyond the limit share entries.
@@ -79,10 +79,6 @@ impl Nodes {
         let ids = targets.iter().map(|_| AtomicU64::new(UNKNOWN)).collect();
         let leaders = (0..customers.clamp(1, BENCH_LEADERS_MAX)).map(|_| AtomicU64::new(UNKNOWN)).collect();
         Arc::new(Nodes { targets, ids, leaders, clients: AtomicUsize::new(0) })
-    }
-
-    pub(crate) fn targets(&self) -> &[Target] {
-        &self.targets
     }
 
     fn leader(&self, customer: u64) -> &AtomicU64 {

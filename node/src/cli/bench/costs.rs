@@ -3,7 +3,7 @@
 use hyper::StatusCode;
 use tokio::time::Instant;
 
-use crate::client::{Client, Problem, Target};
+use crate::client::{Client, Target, has_status};
 
 const PROCESSOR_SECONDS: &str = "process_cpu_seconds_total";
 
@@ -26,11 +26,9 @@ impl Scrape {
             }
             anyhow::Ok(pages)
         };
-        let pages = reading.await.map_err(|error| match error.downcast_ref::<Problem>() {
-            Some(problem) if problem.status == StatusCode::FORBIDDEN => {
-                "this key may not read /metrics; that needs the role monitor".to_owned()
-            }
-            Some(_) | None => format!("/metrics cannot be read: {error:#}"),
+        let pages = reading.await.map_err(|error| match has_status(&error, StatusCode::FORBIDDEN) {
+            true => "this key may not read /metrics; that needs the role monitor".to_owned(),
+            false => format!("/metrics cannot be read: {error:#}"),
         });
         Scrape { pages, at: Instant::now() }
     }

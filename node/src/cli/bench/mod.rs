@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, bail};
 use axum::Router;
 use axum::routing::post;
 use clap::builder::RangedU64ValueParser;
@@ -28,6 +28,7 @@ use proffer_api::admission::connections::Connections;
 use proffer_launcher::{Process, single_node};
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, BufReader};
+use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::cli::bench::client::{Asking, Caller, Nodes};
@@ -49,16 +50,16 @@ pub struct BenchArgs {
     #[command(subcommand)]
     dev: Option<dev::Bench>,
     /// Start an in-memory node with this many offers, and benchmark it instead of the node at --url.
-    #[arg(long, value_name = "NUMBER", value_parser = RangedU64ValueParser::<usize>::new().range(1..=BENCH_OFFERS_MAX))]
+    #[arg(long, value_name = "NUMBER", value_parser = up_to::<usize>(BENCH_OFFERS_MAX))]
     offers: Option<usize>,
     /// Requests per second at half load. Default: half of the rate that the node reached at full load.
-    #[arg(long, value_parser = RangedU64ValueParser::<u64>::new().range(1..=BENCH_RATE_MAX))]
+    #[arg(long, value_parser = up_to::<u64>(BENCH_RATE_MAX))]
     rate: Option<u64>,
     /// Duration of each run in seconds.
-    #[arg(long, default_value_t = 5, value_parser = RangedU64ValueParser::<u64>::new().range(1..=BENCH_SECONDS_MAX))]
+    #[arg(long, default_value_t = 5, value_parser = up_to::<u64>(BENCH_SECONDS_MAX))]
     seconds: u64,
     /// Number of concurrent clients.
-    #[arg(long, default_value_t = 16, value_parser = RangedU64ValueParser::<usize>::new().range(1..=BENCH_CLIENTS_MAX))]
+    #[arg(long, default_value_t = 16, value_parser = up_to::<usize>(BENCH_CLIENTS_MAX))]
     clients: usize,
     /// Body template. An `n` in braces becomes a number below `--customers`.
     #[arg(long, default_value = r#"{"customerId":"member-{n}","channel":"web","limit":5}"#)]
@@ -81,6 +82,11 @@ struct Measured {
     rate: f64,
     errors: u64,
     latency_us: Histogram<u64>,
+}
+
+/// Returns a parser for whole numbers from 1 to `max`.
+fn up_to<T: TryFrom<u64>>(max: u64) -> RangedU64ValueParser<T> {
+    RangedU64ValueParser::new().range(1..=max)
 }
 
 /// Highest latency that the histogram records, in microseconds.
@@ -141,9 +147,9 @@ async fn measure(args: BenchArgs) -> anyhow::Result<()> {
     closed_loop(&ceiling, &args, 1).await?;
     closed_loop(&nodes, &args, 1).await?;
     let full_ceiling = closed_loop(&ceiling, &args, args.seconds).await?;
-    let before = Scrape::of(nodes.targets()).await;
+    let before = Scrape::of(&nodes.targets).await;
     let full_node = closed_loop(&nodes, &args, args.seconds).await?;
-    let costs = Scrape::of(nodes.targets()).await.costs_since(&before, full_node.latency_us.len());
+    let costs = Scrape::of(&nodes.targets).await.costs_since(&before, full_node.latency_us.len());
     let rate = args.rate.unwrap_or((full_node.rate / 2.0) as u64).max(1);
     let half_ceiling = open_loop(&ceiling, &args, rate).await?;
     let half_node = open_loop(&nodes, &args, rate).await?;
@@ -164,7 +170,7 @@ async fn measure(args: BenchArgs) -> anyhow::Result<()> {
     )?;
     writeln!(out, "{runs}full load: {costs}")?;
     if let Some(own) = own {
-        own.stop().await?;
+        own.process.kill().await?;
     }
     Ok(())
 }
@@ -227,31 +233,17 @@ impl OwnNode {
         without_variables(&mut command);
         let process = Process::spawn(command, None)?;
         let target = Target::dev(process.listening(CLUSTER_READY_MAX).await?);
-        let client = Client::new(target.clone())?;
-        let begin = Instant::now();
-        generated::load(&client, offers).await?;
-        eprintln!("{offers} offers loaded in {:.1} s", begin.elapsed().as_secs_f64());
+        generated::load(&Client::new(target.clone())?, offers).await?;
         Ok(OwnNode { process, target })
     }
-
-    async fn stop(self) -> anyhow::Result<()> {
-        self.process.kill().await
-    }
-}
-
-/// Arguments of the hidden `proffer ceiling`: the process that a bench compares the node with.
-#[derive(Debug, clap::Args)]
-pub struct CeilingArgs {
-    /// The JSON answer to give.
-    answer: String,
 }
 
 /// Serves the ceiling on a free port, prints its base URL, and runs until killed.
 ///
 /// # Errors
 /// When no port can be had or the answer is no JSON.
-pub async fn serve_ceiling(args: CeilingArgs) -> anyhow::Result<()> {
-    let answer: Arc<Value> = Arc::new(serde_json::from_str(&args.answer)?);
+pub async fn serve_ceiling(answer: &str) -> anyhow::Result<()> {
+    let answer: Arc<Value> = Arc::new(serde_json::from_str(answer)?);
     let handler = move |axum::Json(request): axum::Json<Value>| {
         let answer = Arc::clone(&answer);
         async move {
@@ -303,13 +295,12 @@ async fn run_workers(
     workers: usize,
     schedule: impl Fn(Instant) -> Option<(u64, Instant)> + Clone + Send + 'static,
 ) -> anyhow::Result<Measured> {
-    ensure!(workers > 0, "at least one client is needed");
     let mut callers = Vec::with_capacity(workers);
     for _ in 0..workers {
         callers.push(Caller::open(nodes, Asking::Leader).await?);
     }
     let begin = Instant::now();
-    let mut tasks = tokio::task::JoinSet::new();
+    let mut tasks = JoinSet::new();
     for mut caller in callers {
         let (args, schedule) = (args.clone(), schedule.clone());
         tasks.spawn(async move {
@@ -327,21 +318,21 @@ async fn run_workers(
             anyhow::Ok((latency, errors))
         });
     }
-    let mut parts = Vec::new();
-    while let Some(part) = tasks.join_next().await {
-        parts.push(part??);
-    }
-    collect(parts, begin)
+    collect(tasks, begin).await
 }
 
-fn collect(parts: Vec<(Histogram<u64>, u64)>, begin: Instant) -> anyhow::Result<Measured> {
-    let elapsed = begin.elapsed().as_secs_f64();
+/// Waits for the clients of a run, and adds up their latencies and numbers of errors.
+async fn collect(
+    mut clients: JoinSet<anyhow::Result<(Histogram<u64>, u64)>>,
+    begin: Instant,
+) -> anyhow::Result<Measured> {
     let (mut latency_us, mut errors) = (histogram(), 0);
-    for (latency, failed) in parts {
+    while let Some(client) = clients.join_next().await {
+        let (latency, failed) = client??;
         latency_us.add(latency).context("histograms share bounds")?;
         errors += failed;
     }
-    Ok(Measured { rate: latency_us.len() as f64 / elapsed, errors, latency_us })
+    Ok(Measured { rate: latency_us.len() as f64 / begin.elapsed().as_secs_f64(), errors, latency_us })
 }
 
 #[cfg(test)]

@@ -15,7 +15,8 @@ const PATIENCE: Duration = Duration::from_secs(120);
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 
-pub(super) async fn post(client: Client, path: String, content_type: &str, body: Vec<u8>) -> anyhow::Result<Value> {
+pub(super) async fn post(client: &Client, path: &str, content_type: &str, body: Vec<u8>) -> anyhow::Result<Value> {
+    let path = format!("/api/v1{path}");
     retry(|| client.send(Method::POST, &path, content_type, body.clone(), &[])).await
 }
 

@@ -1,6 +1,6 @@
 //! The types that exist before a file is read: those of entities, of schemas and of the tenant's attributes.
 
-use anyhow::ensure;
+use anyhow::bail;
 use clap::ValueEnum;
 use hyper::StatusCode;
 use proffer_api::answers::{Attribute, Opaque};
@@ -8,21 +8,36 @@ use proffer_engine::catalog::EntityKind;
 use proffer_engine::fields::moment::Moment;
 use proffer_engine::fields::record::Field;
 use proffer_engine::fields::shape::Shape;
-use proffer_engine::model::schema::DataType;
+use proffer_engine::model::Status;
+use proffer_engine::model::schema::{DataType, Schema, SchemaEntity};
 use serde_json::{Value, json};
 
 use super::call::list;
 use super::cell::Type;
 use super::kind::Kind;
-use crate::client::{Client, Problem};
+use crate::client::{Client, has_status, record};
 
 /// The tenant's schemas and attributes that apply to one kind of import.
 #[derive(Default)]
 pub(super) struct Tenant {
-    /// All customer schemas for profiles, the one schema for rows. Empty if the key may not read schemas.
-    /// They stay JSON: some come from the files being imported, and only the node reports the faults of those.
+    /// All customer schemas for profiles, or the one schema for rows. Empty if the key may not read schemas.
+    pub schemas: Vec<Schema>,
+    pub attributes: Vec<Attribute>,
+}
+
+/// The schemas and attributes that the earlier files of a command will write.
+#[derive(Default)]
+pub(super) struct Earlier {
+    /// The lines of schemas, as JSON. A line may be invalid, or change only a part of a stored schema.
     pub schemas: Vec<Value>,
     pub attributes: Vec<Attribute>,
+}
+
+impl Earlier {
+    /// Reads a schema. Returns `None` if an earlier file may have made it invalid, because the node reports that fault.
+    fn read(&self, schema: Value) -> anyhow::Result<Option<Schema>> {
+        record(schema).map(Some).or_else(|error| if self.schemas.is_empty() { Err(error) } else { Ok(None) })
+    }
 }
 
 /// The meaning of a column.
@@ -59,21 +74,28 @@ impl Declared {
 
 impl Tenant {
     /// Fetches the declarations for `kind`, and adds those that the `earlier` files of the command will write.
-    pub async fn fetch(client: &Client, kind: &Kind, earlier: &Tenant) -> anyhow::Result<Tenant> {
+    pub async fn fetch(client: &Client, kind: &Kind, earlier: &Earlier) -> anyhow::Result<Tenant> {
         let mut tenant = Tenant::default();
         match kind {
             Kind::Entity(_) | Kind::OptOuts => {}
             Kind::Profiles => {
-                tenant.schemas = fetch_schemas(client, earlier).await?.unwrap_or_default();
-                tenant.schemas.retain(|schema| schema["entityType"] == "customer" && schema["status"] != "archived");
+                for schema in fetch_schemas(client, earlier).await?.unwrap_or_default() {
+                    tenant.schemas.extend(earlier.read(schema)?);
+                }
+                tenant
+                    .schemas
+                    .retain(|schema| schema.entity_type == SchemaEntity::Customer && schema.status != Status::Archived);
                 tenant.attributes = list(client, "/attributes").await?;
                 tenant.attributes.extend(earlier.attributes.iter().cloned());
             }
             Kind::Rows(name) => {
                 let Some(all) = fetch_schemas(client, earlier).await? else { return Ok(tenant) };
                 let find = |member: &str| all.iter().find(|schema| schema[member] == **name);
-                tenant.schemas.extend(find("id").or_else(|| find("name")).cloned());
-                ensure!(!tenant.schemas.is_empty(), "there is no schema {name:?}; the tenant has [{}]", names(&all));
+                let Some(schema) = find("id").or_else(|| find("name")) else {
+                    let names: Vec<_> = all.iter().filter_map(|schema| schema["name"].as_str()).collect();
+                    bail!("there is no schema {name:?}; the tenant has [{}]", names.join(", "));
+                };
+                tenant.schemas.extend(earlier.read(schema.clone())?);
             }
         }
         Ok(tenant)
@@ -119,32 +141,28 @@ impl Tenant {
 
     fn row_column(&self, column: &str) -> Result<Declared, String> {
         let Some(schema) = self.schemas.first() else { return Ok(Declared::open(&[column])) };
-        let claim = schema_claim(schema, column).ok_or_else(|| unknown(&names(fields(schema))))?;
-        let is_key = fields(schema).iter().any(|field| field["name"] == column && field["isUnique"] == true);
+        let names = || schema.fields.iter().map(|field| field.name.as_str()).collect::<Vec<_>>().join(", ");
+        let claim = schema_claim(schema, column).ok_or_else(|| unknown(&names()))?;
+        let is_key = schema.fields.iter().any(|field| field.name == column && field.is_unique);
         Ok(Declared { claims: vec![claim], is_fixed: true, is_key, is_required: is_key, ..Declared::open(&[column]) })
     }
 }
 
-/// Returns all schemas, or `None` if the key may not read them.
-async fn fetch_schemas(client: &Client, earlier: &Tenant) -> anyhow::Result<Option<Vec<Value>>> {
-    match list(client, "/schemas").await {
-        Err(error) if error.downcast_ref().is_some_and(|problem: &Problem| problem.status == StatusCode::FORBIDDEN) => {
-            Ok(None)
-        }
-        listed => {
-            let mut all: Vec<Value> = listed?.into_iter().map(|Opaque(schema)| schema).collect();
-            for line in &earlier.schemas {
-                let is_same = |schema: &Value| {
-                    ["id", "name"].iter().any(|member| schema.get(member).is_some_and(|word| *word == line[member]))
-                };
-                let stored = all.iter().position(is_same).map(|place| all.remove(place));
-                let mut schema = stored.unwrap_or_else(|| json!({"entityType": "customer"}));
-                line.as_object().into_iter().flatten().for_each(|(name, value)| schema[name] = value.clone());
-                all.push(schema);
-            }
-            Ok(Some(all))
-        }
+/// Returns all schemas as the `earlier` files will leave them, or `None` if the key may not read schemas.
+async fn fetch_schemas(client: &Client, earlier: &Earlier) -> anyhow::Result<Option<Vec<Value>>> {
+    let mut all: Vec<Value> = match list(client, "/schemas").await {
+        Err(error) if has_status(&error, StatusCode::FORBIDDEN) => return Ok(None),
+        listed => listed?.into_iter().map(|Opaque(schema)| schema).collect(),
+    };
+    for line in &earlier.schemas {
+        let is_same = |schema: &Value| {
+            ["id", "name"].iter().any(|member| schema.get(member).is_some_and(|word| *word == line[member]))
+        };
+        let mut schema = all.iter().position(is_same).map_or_else(|| json!({}), |place| all.remove(place));
+        line.as_object().into_iter().flatten().for_each(|(name, value)| schema[name] = value.clone());
+        all.push(schema);
     }
+    Ok(Some(all))
 }
 
 /// Returns a name without case and separators: `Customer ID` gives `customerid`.
@@ -152,28 +170,19 @@ pub(super) fn plain(name: &str) -> String {
     name.to_lowercase().replace([' ', '_', '-'], "")
 }
 
-fn fields(schema: &Value) -> &[Value] {
-    schema["fields"].as_array().map_or(&[], Vec::as_slice)
-}
-
-fn names(items: &[Value]) -> String {
-    items.iter().filter_map(|item| item["name"].as_str()).collect::<Vec<_>>().join(", ")
-}
-
 fn unknown(known: &str) -> String {
     format!("the fields are {known}")
 }
 
-fn schema_claim(schema: &Value, column: &str) -> Option<(Type, String)> {
-    let field = fields(schema).iter().find(|field| field["name"] == column)?;
-    let to = match DataType::parse(field["dataType"].as_str()?) {
-        Some(DataType::Varchar | DataType::Text) => Type::Text,
-        Some(DataType::Integer | DataType::Bigint | DataType::Decimal | DataType::Float) => Type::Number,
-        Some(DataType::Boolean) => Type::Boolean,
-        Some(DataType::Date | DataType::Timestamp) => Type::Date,
-        Some(DataType::Json) | None => Type::Json,
+fn schema_claim(schema: &Schema, column: &str) -> Option<(Type, String)> {
+    let to = match schema.fields.iter().find(|field| field.name == column)?.data_type {
+        DataType::Varchar | DataType::Text => Type::Text,
+        DataType::Integer | DataType::Bigint | DataType::Decimal | DataType::Float => Type::Number,
+        DataType::Boolean => Type::Boolean,
+        DataType::Date | DataType::Timestamp => Type::Date,
+        DataType::Json => Type::Json,
     };
-    Some((to, format!("the schema {} says {to}", schema["name"])))
+    Some((to, format!("the schema {} says {to}", json!(schema.name))))
 }
 
 /// Follows a column such as `schedule.endDate` through the shape of an entity.

@@ -28,7 +28,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, bail, ensure};
 
 use self::advice::{Unclear, command_with};
-use self::declared::Tenant;
+use self::declared::Earlier;
 use self::kind::Kind;
 use self::options::Options;
 use self::source::Source;
@@ -121,7 +121,7 @@ async fn read<'a>(
         .iter()
         .any(|source| source.header().is_some() && source.kind(options).is_ok_and(|kind| kind == Kind::Profiles));
     let mut input =
-        Input { client, options, prints_columns, has_profiles, parts: Vec::new(), earlier: Tenant::default() };
+        Input { client, options, prints_columns, has_profiles, parts: Vec::new(), earlier: Earlier::default() };
     let (mut refusal, mut all) = (String::new(), Unclear::default());
     for source in sources {
         if let Err(error) = input.add(source).await {
@@ -164,6 +164,6 @@ fn quoted_few(names: &[impl AsRef<str>]) -> String {
     const LISTED_MAX: usize = 5;
     match names.split_at_checked(LISTED_MAX) {
         Some((first, others)) if !others.is_empty() => format!("{} and {} more", quoted(first), others.len()),
-        Some(_) | None => quoted(names),
+        _ => quoted(names),
     }
 }

@@ -11,6 +11,7 @@ use super::advice::Flag;
 use super::cell::{Type, answer};
 use super::declared::plain;
 use super::{quoted, quoted_few};
+use crate::cli::config::words;
 use crate::cli::import::cell::date::DateOrder;
 use crate::cli::import::cell::number::Decimal;
 
@@ -92,8 +93,9 @@ impl Options {
         let mut arguments = Vec::new();
         for (name, value) in table {
             let name = name.replace('_', "-");
-            let word =
-                |value: &toml::Value| value.as_str().map_or_else(|| scalar(&name, value), |text| Ok(text.to_owned()));
+            let word = |value: &toml::Value| {
+                words(value).filter(|_| !value.is_array()).ok_or_else(|| anyhow!("{name}: put the value in quotes"))
+            };
             let values = if let Some(is_on) = value.as_bool() {
                 arguments.extend(is_on.then(|| format!("--{name}")));
                 Vec::new()
@@ -181,14 +183,6 @@ impl Options {
         }
         Ok(())
     }
-}
-
-/// Writes a number or a boolean of a mapping file as on the command line.
-fn scalar(option: &str, value: &toml::Value) -> anyhow::Result<String> {
-    let number = value.as_integer().map(|whole| whole.to_string()).or(value.as_float().map(|real| real.to_string()));
-    number
-        .or(value.as_bool().map(|is_true| is_true.to_string()))
-        .ok_or_else(|| anyhow!("{option}: put the value in quotes"))
 }
 
 fn parse_column(text: &str) -> Result<(String, String), &'static str> {

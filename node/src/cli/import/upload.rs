@@ -3,17 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use anyhow::{Context, bail, ensure};
-use proffer_api::answers::{Imported, ImportedCatalog};
+use proffer_api::answers::{BadLine, Imported, ImportedCatalog};
 use proffer_api::limits::{BAD_LINES_MAX, BULK_LINES_MAX};
 use proffer_api::wire::value;
-use serde_json::Value;
 
 use super::call::post;
 use super::cell::{close, write_text};
 use super::faults::Faults;
 use super::kind::Kind;
 use crate::cli::import::source::input::{Line, Lines, Part};
-use crate::client::{Client, LineFault, Problem, typed};
+use crate::client::{Client, Problem, describe, typed};
 
 /// Size at which a call takes no more lines, in bytes. Small calls keep the node's memory low.
 const CHUNK_BYTES: usize = 1024 * 1024;
@@ -120,8 +119,8 @@ impl<'a> Upload<'a> {
             body.push(b',');
         }
         close(b'}', &mut body);
-        let answer = post(self.client.clone(), self.url("/import", pass), "application/json", body).await;
-        self.record(answer, &sent)
+        let answer = post(self.client, &self.url("/import", pass), "application/json", body).await;
+        self.record(answer.and_then(|answer| Ok(typed::<ImportedCatalog>(&answer)?.kinds)), &sent)
     }
 
     /// Writes the good lines: profiles, then the catalog, then rows.
@@ -193,7 +192,7 @@ impl<'a> Upload<'a> {
     }
 
     /// Notes the answer to one call. Returns the number of refused lines, and whether all others were written.
-    fn record_chunk(&mut self, answer: anyhow::Result<Value>, sent: Sent) -> anyhow::Result<(usize, bool)> {
+    fn record_chunk(&mut self, answer: anyhow::Result<Vec<Imported>>, sent: Sent) -> anyhow::Result<(usize, bool)> {
         let problem = answer.as_ref().err().and_then(|error| error.downcast_ref::<Problem>());
         let (applied, count) = (problem.and_then(|problem| problem.document()?.applied), sent.1.len());
         let refused = self.record(answer, &[sent])?;
@@ -206,12 +205,18 @@ impl<'a> Upload<'a> {
         part: usize,
         lines: &[Line],
         pass: Pass,
-    ) -> (impl Future<Output = anyhow::Result<Value>> + use<>, Sent) {
+    ) -> (impl Future<Output = anyhow::Result<Vec<Imported>>> + use<>, Sent) {
         let mut body = Vec::with_capacity(lines.iter().map(size).sum());
         let numbers = self.append_good(part, lines, b'\n', &mut body);
         let (client, url) = (self.client.clone(), self.url(&self.parts[part].kind.path(), pass));
+        let is_rows = matches!(self.parts[part].kind, Kind::Rows(_));
         let call = async move {
-            if body.is_empty() { Ok(Value::Null) } else { post(client, url, "application/x-ndjson", body).await }
+            if body.is_empty() {
+                return Ok(Vec::new());
+            }
+            let answer = post(&client, &url, "application/x-ndjson", body).await?;
+            // The answer to a write of rows has no results by kind.
+            Ok(if is_rows { Vec::new() } else { vec![typed(&answer)?] })
         };
         (call, (part, numbers))
     }
@@ -244,10 +249,10 @@ impl<'a> Upload<'a> {
     }
 
     /// Notes the warnings and faults of an answer, and counts the lines that it refuses. A refusal of the whole call is an error.
-    fn record(&mut self, answer: anyhow::Result<Value>, sent: &[Sent]) -> anyhow::Result<usize> {
+    fn record(&mut self, answer: anyhow::Result<Vec<Imported>>, sent: &[Sent]) -> anyhow::Result<usize> {
         let problem: Problem = match answer {
-            Ok(answer) => {
-                for Imported { kind, warnings, .. } in imported_kinds(&answer)? {
+            Ok(kinds) => {
+                for Imported { kind, warnings, .. } in kinds {
                     let parts = sent.iter().map(|(part, _)| &self.parts[*part]);
                     let meant = parts.filter(|part| kind == part.kind.to_string());
                     let files = meant.map(|part| part.source.to_string()).collect::<Vec<_>>().join(", ");
@@ -258,16 +263,18 @@ impl<'a> Upload<'a> {
             Err(error) => error.downcast()?,
         };
         let mut refused = BTreeSet::new();
-        for LineFault { kind, line, fault } in problem.line_faults() {
+        for BadLine { kind, line, errors } in problem.bad_lines() {
             let is_meant =
                 |(part, _): &&Sent| kind.as_ref().is_none_or(|kind| *kind == self.parts[*part].kind.to_string());
             // The lines of one kind may come from several files.
             let mut lines =
                 sent.iter().filter(is_meant).flat_map(|(part, numbers)| numbers.iter().map(|number| (*part, *number)));
             let found = line.checked_sub(1).and_then(|place| lines.nth(place));
-            let (part, number) = found.with_context(|| format!("{problem}: {fault}"))?;
-            self.faults.add(part, number, fault);
-            refused.insert((part, number));
+            for fault in errors.into_iter().map(describe) {
+                let (part, number) = found.with_context(|| format!("{problem}: {fault}"))?;
+                self.faults.add(part, number, fault);
+                refused.insert((part, number));
+            }
         }
         if refused.is_empty() {
             bail!("{}", [vec![problem.to_string()], problem.faults()].concat().join("\n  "));
@@ -287,14 +294,6 @@ impl<'a> Upload<'a> {
     pub fn print_warnings(&self) {
         self.warnings.iter().for_each(|warning| eprintln!("{warning}"));
     }
-}
-
-/// Returns the results by kind in the answer to an import. The answer to a write of rows has none.
-fn imported_kinds(answer: &Value) -> anyhow::Result<Vec<Imported>> {
-    if answer.get("kinds").is_some() {
-        return Ok(typed::<ImportedCatalog>(answer)?.kinds);
-    }
-    answer.get("kind").map(|_| typed(answer)).into_iter().collect()
 }
 
 fn size(line: &Line) -> usize {

@@ -63,7 +63,8 @@ impl Run {
         let headers: Vec<_> = key.map(|key| ("Idempotency-Key", key)).into_iter().collect();
         let bytes = serde_json::to_vec(body).expect("it is JSON");
         let client = self.client(number, path);
-        insist(async || client.send(Method::POST, path, "application/json", bytes.clone(), &headers).await).await
+        let path = format!("/api/v1{path}");
+        insist(async || client.send(Method::POST, &path, "application/json", bytes.clone(), &headers).await).await
     }
 
     /// Puts a trace where it will be read again, with what the answer proposed.
@@ -92,10 +93,8 @@ impl Run {
                 insist(async || self.client(number, "put").put(&path, &body).await).await;
             }
             3 => {
-                insist(async || {
-                    self.client(number, "delete").send(Method::DELETE, &path, "application/json", Vec::new(), &[]).await
-                })
-                .await;
+                let path = format!("/api/v1{path}");
+                insist(async || self.client(number, "delete").call(Method::DELETE, &path, &Value::Null).await).await;
                 more.push("erased just before");
             }
             4..10 => {

@@ -25,12 +25,12 @@ use tokio::time::{Instant, sleep};
 
 use crate::cli::bench::client::{Asking, Caller, Nodes};
 use crate::cli::bench::costs::Scrape;
-use crate::cli::bench::histogram;
+use crate::cli::bench::{Measured, collect, histogram};
 use crate::cli::demo_cluster::Directory;
 use crate::client::{Client, typed};
 use crate::demo::{generated, propositions};
 use crate::limits::CLUSTER_READY_MAX;
-use crate::processes::{NodeProcess, addresses, stop_all, wait_whole};
+use crate::processes::{NodeProcess, addresses, start_all, stop_all, wait_whole};
 
 const NODES: u16 = 3;
 const CUSTOMERS: u64 = 20_000;
@@ -68,19 +68,17 @@ struct Load {
 
 /// One row of the table.
 struct Row {
-    what: String,
-    per_second: f64,
-    latency_us: Histogram<u64>,
-    errors: u64,
+    what: &'static str,
+    run: Measured,
     /// Lines below the row.
     notes: Vec<String>,
 }
 
 impl fmt::Display for Row {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let at = |quantile| self.latency_us.value_at_quantile(quantile) as f64 / 1e3;
-        let (p50, p99, worst) = (at(0.5), at(0.99), self.latency_us.max() as f64 / 1e3);
-        write!(f, "{:52} {:>9.0} {p50:>8.2} {p99:>8.2} {worst:>8.1} {:>7}", self.what, self.per_second, self.errors)?;
+        let at = |quantile| self.run.latency_us.value_at_quantile(quantile) as f64 / 1e3;
+        let (p50, p99, worst) = (at(0.5), at(0.99), self.run.latency_us.max() as f64 / 1e3);
+        write!(f, "{:52} {:>9.0} {p50:>8.2} {p99:>8.2} {worst:>8.1} {:>7}", self.what, self.run.rate, self.run.errors)?;
         self.notes.iter().try_for_each(|note| write!(f, "\n    {note}"))
     }
 }
@@ -94,18 +92,12 @@ pub(super) async fn run(offers: usize, shards: u16, clients: usize, seconds: u64
     let synced = syncs(directory.path())?;
     let mut nodes = Vec::new();
     let addresses = addresses(0, NODES).await?;
-    let mut entrance = Entrance::Founds { shards };
-    for (number, pair) in (1..).zip(&addresses) {
-        nodes.push(NodeProcess::start(number, *pair, &entrance, directory.path()).await?);
-        entrance = Entrance::Joins(addresses[0][1].to_string());
-    }
+    start_all(&mut nodes, &addresses, shards, directory.path()).await?;
     let targets = nodes.iter().map(|node| node.client.target().clone()).collect();
     let load = Load { nodes: Nodes::new(targets, CUSTOMERS), clients };
     let client = nodes.first().context("there are three")?.client.clone();
     wait_whole(&client, usize::from(NODES), CLUSTER_READY_MAX).await?;
-    let begun = Instant::now();
     generated::load(&client, offers).await?;
-    eprintln!("{offers} offers loaded in {:.1} s", begun.elapsed().as_secs_f64());
     let caps = json!([{"scope": "profile", "limit": 1_000, "reservationSeconds": 3_600}]);
     client.post("/channels", &json!({"name": "taking"})).await?;
     let body = json!({"name": "taken", "status": "active", "priority": 100, "businessValue": 100, "caps": caps});
@@ -126,7 +118,7 @@ pub(super) async fn run(offers: usize, shards: u16, clients: usize, seconds: u64
     for operation in [Operation::Take, Operation::TakeAndRespond] {
         for asking in [Asking::AnyNode, Asking::Leader] {
             let row = drive(&load, operation, asking, seconds).await?;
-            writeln!(out, "{row}\n    = {:.0} % of the smallest write", 100.0 * row.per_second / put.per_second)?;
+            writeln!(out, "{row}\n    = {:.0} % of the smallest write", 100.0 * row.run.rate / put.run.rate)?;
         }
     }
     let id = taken["id"].as_str().context("an offer has an id")?;
@@ -153,13 +145,14 @@ fn syncs(directory: &Path) -> anyhow::Result<Histogram<u64>> {
 
 /// Runs one operation on all clients for `seconds`, and returns the measurements.
 async fn drive(load: &Load, operation: Operation, asking: Asking, seconds: u64) -> anyhow::Result<Row> {
-    let numbers = Arc::new(AtomicU64::new(0));
-    let before = Scrape::of(load.nodes.targets()).await;
+    let (numbers, at_leader) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));
+    let before = Scrape::of(&load.nodes.targets).await;
     let until = Instant::now() + Duration::from_secs(seconds);
     let begun = Instant::now();
     let mut tasks = JoinSet::new();
     for _ in 0..load.clients {
-        let (mut caller, numbers) = (Caller::open(&load.nodes, asking).await?, Arc::clone(&numbers));
+        let (numbers, at_leader) = (Arc::clone(&numbers), Arc::clone(&at_leader));
+        let mut caller = Caller::open(&load.nodes, asking).await?;
         tasks.spawn(async move {
             let (mut latency, mut errors) = (histogram(), 0_u64);
             while Instant::now() < until {
@@ -168,16 +161,11 @@ async fn drive(load: &Load, operation: Operation, asking: Asking, seconds: u64) 
                 errors += u64::from(!perform(&mut caller, operation, number).await?);
                 latency.saturating_record(begun.elapsed().as_micros() as u64);
             }
-            anyhow::Ok((latency, errors, caller.at_leader))
+            at_leader.fetch_add(caller.at_leader, Ordering::Relaxed);
+            anyhow::Ok((latency, errors))
         });
     }
-    let (mut latency_us, mut errors, mut at_leader) = (histogram(), 0, 0);
-    while let Some(part) = tasks.join_next().await {
-        let (latency, failed, direct) = part??;
-        latency_us.add(latency).context("histograms share bounds")?;
-        errors += failed;
-        at_leader += direct;
-    }
+    let run = collect(tasks, begun).await?;
     let what = match (operation, asking) {
         (Operation::Put, _) => "smallest write: a profile of one attribute",
         (Operation::Get, _) => "its read, which no log has a part in",
@@ -185,13 +173,12 @@ async fn drive(load: &Load, operation: Operation, asking: Asking, seconds: u64) 
         (Operation::TakeAndRespond, Asking::AnyNode) => "recommend that reserves + respond (pairs)",
         (Operation::Take | Operation::TakeAndRespond, Asking::Leader) => "the same, following Proffer-Leader",
     };
-    let per_second = latency_us.len() as f64 / begun.elapsed().as_secs_f64();
-    let calls = latency_us.len() * if operation == Operation::TakeAndRespond { 2 } else { 1 };
+    let calls = run.latency_us.len() * if operation == Operation::TakeAndRespond { 2 } else { 1 };
     let notes = vec![
-        Scrape::of(load.nodes.targets()).await.costs_since(&before, calls),
-        format!("{} % of the calls were asked at their leader", 100 * at_leader / calls.max(1)),
+        Scrape::of(&load.nodes.targets).await.costs_since(&before, calls),
+        format!("{} % of the calls were asked at their leader", 100 * at_leader.load(Ordering::Relaxed) / calls.max(1)),
     ];
-    Ok(Row { what: what.to_owned(), per_second, latency_us, errors, notes })
+    Ok(Row { what, run, notes })
 }
 
 fn customer_id(customer: u64) -> String {
@@ -239,14 +226,8 @@ async fn catalog_writes(client: &Client, offer: &str) -> anyhow::Result<Row> {
         client.put(&format!("/offers/{offer}?wait=all"), &body).await.context("a catalog write")?;
         latency_us.saturating_record(begun.elapsed().as_micros() as u64);
     }
-    let per_second = CATALOG_WRITES as f64 / begun.elapsed().as_secs_f64();
-    Ok(Row {
-        what: "catalog write in force on all nodes (one by one)".to_owned(),
-        per_second,
-        latency_us,
-        errors: 0,
-        notes: Vec::new(),
-    })
+    let run = Measured { rate: CATALOG_WRITES as f64 / begun.elapsed().as_secs_f64(), errors: 0, latency_us };
+    Ok(Row { what: "catalog write in force on all nodes (one by one)", run, notes: Vec::new() })
 }
 
 /// Measures how long all clients take to use up one small global cap, across all shards.

@@ -3,9 +3,9 @@
 mod cluster;
 mod overload;
 
-use clap::builder::RangedU64ValueParser;
 use proffer_cluster::types::limits::SHARDS_MAX;
 
+use crate::cli::bench::up_to;
 use crate::compose::DEFAULT_SHARDS;
 use crate::limits::{BENCH_CLIENTS_MAX, BENCH_OFFERS_MAX, BENCH_SECONDS_MAX};
 
@@ -35,11 +35,6 @@ pub(super) enum Bench {
         #[arg(long, default_value_t = 5, value_parser = up_to::<u64>(BENCH_SECONDS_MAX))]
         seconds: u64,
     },
-}
-
-/// Returns a parser for whole numbers from 1 to `max`.
-fn up_to<T: TryFrom<u64>>(max: u64) -> RangedU64ValueParser<T> {
-    RangedU64ValueParser::new().range(1..=max)
 }
 
 impl Bench {

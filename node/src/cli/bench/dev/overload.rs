@@ -121,7 +121,7 @@ pub(super) async fn run(offers: usize, seconds: u64) -> anyhow::Result<()> {
         }
     }
     out.flush()?;
-    node.stop().await
+    node.process.kill().await
 }
 
 /// Pins the node to the first processor, and the client to the other processors.
@@ -203,7 +203,7 @@ async fn drive(
                         seen.latency_us.saturating_record(due.elapsed().as_micros() as u64);
                     }
                     Ok(Ok(_)) => seen.refused += 1,
-                    Ok(Err(_)) | Err(_) => {
+                    _ => {
                         seen.late += 1;
                         connection = Connection::open(&target).await?;
                     }

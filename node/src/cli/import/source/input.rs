@@ -7,11 +7,12 @@ use proffer_api::answers::Attribute;
 use proffer_api::limits::{BULK_BODY_BYTES_MAX, CATALOG_DEPTH_MAX};
 use proffer_api::wire::value;
 use proffer_engine::catalog::EntityKind;
+use proffer_engine::model::schema::SchemaEntity;
 use serde_json::Value;
 
 use super::records::{Header, Records};
 use crate::cli::import::columns::{self, Column};
-use crate::cli::import::declared::Tenant;
+use crate::cli::import::declared::{Earlier, Tenant};
 use crate::cli::import::kind::Kind;
 use crate::cli::import::options::Options;
 use crate::cli::import::plan::{Plan, Table};
@@ -39,7 +40,7 @@ pub(crate) struct Input<'a> {
     pub has_profiles: bool,
     pub parts: Vec<Part<'a>>,
     /// The schemas and attributes that the parts added so far will write.
-    pub earlier: Tenant,
+    pub earlier: Earlier,
 }
 
 /// The lines of one kind in one file. Only a JSON file has several parts.
@@ -69,9 +70,8 @@ impl<'a> Input<'a> {
         };
         for part in parts.iter().filter(|part| part.kind == Kind::Entity(EntityKind::Schema)) {
             for line in part.content.lines(source, "reading")? {
-                self.earlier
-                    .schemas
-                    .extend(line?.json.ok().and_then(|json| serde_json::from_slice::<Value>(&json).ok()));
+                let schema = line?.json.ok().and_then(|json| serde_json::from_slice::<Value>(&json).ok());
+                self.earlier.schemas.extend(schema);
             }
         }
         self.parts.extend(parts);
@@ -90,7 +90,7 @@ impl<'a> Input<'a> {
         };
         let (mut content, mut has_distinct_customers) = (Content::Ndjson, false);
         if let Some(header) = source.header() {
-            if is_rows && tenant.schemas.is_empty() {
+            if is_rows && tenant.schemas.is_empty() && self.earlier.schemas.is_empty() {
                 eprintln!(
                     "{source}: warning: this key may not read the schema, so types come from --type and the cells"
                 );
@@ -130,8 +130,8 @@ impl<'a> Input<'a> {
             content = Content::table(header, columns, &kind, options);
         }
         // Reference rows share a limit on their number.
-        let is_linked =
-            matches!(kind, Kind::Entity(_)) || tenant.schemas.iter().any(|schema| schema["entityType"] == "reference");
+        let is_linked = matches!(kind, Kind::Entity(_))
+            || tenant.schemas.iter().any(|schema| schema.entity_type == SchemaEntity::Reference);
         Ok(Part { source, kind, content, is_linked, has_distinct_customers })
     }
 }
@@ -230,8 +230,6 @@ fn read_json<'a>(source: &'a Source, options: &Options) -> anyhow::Result<Vec<Pa
             }
             Ok(parts)
         }
-        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {
-            bail!("must be a list, or an object of lists by kind")
-        }
+        _ => bail!("must be a list, or an object of lists by kind"),
     }
 }

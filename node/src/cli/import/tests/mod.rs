@@ -5,11 +5,12 @@ use std::io::Write;
 use clap::Parser;
 use serde_json::{Value, json};
 
+use super::declared::Tenant;
 use super::plan::Table;
 use super::survey::Survey;
 use super::*;
 use crate::cli::import::source::input::Content;
-use crate::client::typed;
+use crate::client::{record, typed};
 
 #[derive(Parser)]
 struct Flags {
@@ -229,7 +230,7 @@ fn known_types_have_precedence_and_a_conflict_names_both() {
     let mut tenant = stored(json!({"number": 2}));
     assert_refused(column_for(&tenant, &["01067"], ""), &["is text", "attribute is number", "--type x=text"]);
     assert_eq!(column_for(&tenant, &["01067"], "--type x=text").unwrap(), json!(["01067"]));
-    tenant.schemas.push(json!({"name": "crm", "fields": [{"name": "x", "dataType": "varchar"}]}));
+    tenant.schemas.push(record(json!({"name": "crm", "fields": [{"name": "x", "dataType": "varchar"}]})).unwrap());
     assert_refused(column_for(&tenant, &["1"], ""), &["\"crm\" says text", "attribute is number"]);
     tenant.attributes.clear();
     assert_eq!(column_for(&tenant, &["1"], "").unwrap(), json!(["1"]));
