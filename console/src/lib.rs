@@ -15,7 +15,7 @@ pub const PATH: &str = "/console";
 /// The path of the demo's shop.
 pub const SHOP_PATH: &str = "/demo/shop";
 
-/// Allows only the node's own files and calls. Trusted Types without a policy make the browser refuse every string as markup.
+/// Content Security Policy that allows only the node's own files and API, and forbids inserting strings as HTML.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src 'self'; \
     base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'";
 
@@ -26,7 +26,7 @@ struct File {
     gzip: &'static [u8],
 }
 
-/// Files that are served below one path, with the same headers.
+/// A set of static files that are served below one URL path, with the same response headers.
 pub struct Folder {
     path: &'static str,
     files: &'static [File],
@@ -44,11 +44,11 @@ static PAGE_HEADERS: [(HeaderName, &str); 3] = [
 static CLIENT_HEADERS: [(HeaderName, &str); 2] =
     [(header::ACCESS_CONTROL_ALLOW_ORIGIN, "*"), (header::CACHE_CONTROL, "public, max-age=600")];
 
-/// The web console.
+/// The static files of the web console.
 pub static CONSOLE: Folder =
     Folder { path: PATH, files: include!(concat!(env!("OUT_DIR"), "/console/files.rs")), headers: &PAGE_HEADERS };
 
-/// The shop of `proffer demo`.
+/// The static files of the sample shop of `proffer demo`.
 pub static SHOP: Folder =
     Folder { path: SHOP_PATH, files: include!(concat!(env!("OUT_DIR"), "/shop/files.rs")), headers: &PAGE_HEADERS };
 

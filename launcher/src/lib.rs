@@ -113,7 +113,7 @@ impl Process {
     /// Blocks until the node listens, and returns its URL.
     ///
     /// # Errors
-    /// When it ends first.
+    /// When the process ends before it listens.
     pub fn blocking_listening(&self) -> anyhow::Result<String> {
         self.url.wait().clone().with_context(|| format!("the node did not start; it said:\n{}", self.log_tail()))
     }
@@ -126,12 +126,12 @@ impl Process {
     /// Returns the exit status, if the process has ended.
     ///
     /// # Errors
-    /// When the system refuses.
+    /// When a system call fails.
     pub fn ended(&mut self) -> anyhow::Result<Option<ExitStatus>> {
         Ok(self.child.try_wait()?)
     }
 
-    /// Sends a signal, unless the process has ended, because its id may have been reused.
+    /// Sends a signal to the process. Does nothing if the process has ended, because its id may have been reused.
     ///
     /// # Errors
     /// When the system call fails.
@@ -145,7 +145,7 @@ impl Process {
     /// Kills the process, and waits until it has ended.
     ///
     /// # Errors
-    /// When the system refuses.
+    /// When a system call fails.
     pub async fn kill(mut self) -> anyhow::Result<()> {
         self.signal(Signal::KILL)?;
         self.exit().await.map(drop)
@@ -154,7 +154,7 @@ impl Process {
     /// Waits until the process ends, and kills it after `patience`. Returns true if it ended with success.
     ///
     /// # Errors
-    /// When the system refuses.
+    /// When a system call fails.
     pub async fn wait(mut self, patience: Duration) -> anyhow::Result<bool> {
         match timeout(patience, self.exit()).await {
             Ok(status) => Ok(status?.success()),
@@ -185,7 +185,7 @@ impl Drop for Process {
     }
 }
 
-/// Returns the last lines of a log, or nothing if it cannot be read.
+/// Returns the last lines of a log file, or an empty string if the file cannot be read.
 pub fn log_tail(log: &Path) -> String {
     let text = std::fs::read_to_string(log).unwrap_or_default();
     let lines: Vec<_> = text.lines().collect();
@@ -194,7 +194,7 @@ pub fn log_tail(log: &Path) -> String {
 
 /// A loopback port that stays free for a node, also while that node is down.
 ///
-/// It is bound with `SO_REUSEADDR` and does not listen. Linux lets the node bind it by number, and gives it to nobody who asks for any port.
+/// The port is bound with `SO_REUSEADDR`. Linux lets the node bind the port too, but never picks it as a free port.
 #[derive(Debug)]
 pub struct ReservedPort {
     /// The address for the node.
@@ -203,8 +203,8 @@ pub struct ReservedPort {
 }
 
 impl ReservedPort {
-    /// Reserves a free port until the value is dropped. Outside Linux a reserved port would refuse the node, so there
-    /// the port is only chosen.
+    /// Reserves a free port until the value is dropped. On systems other than Linux, the port is chosen but not
+    /// held, because the node could not bind a held port.
     ///
     /// # Errors
     /// When no port is free.

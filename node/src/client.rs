@@ -65,10 +65,10 @@ impl Target {
 /// An HTTP client, with or without TLS.
 pub(crate) type Http = legacy::Client<HttpsConnector<HttpConnector>, Full<Bytes>>;
 
-/// Creates a connection pool for servers with a certificate from this authority. By default it accepts the authorities that the system trusts.
+/// Creates an HTTP client that trusts the certificate authority in this file, or else the system's authorities.
 ///
 /// # Errors
-/// The authority's file has no certificate.
+/// When the authority's file has no certificate.
 pub(crate) fn http(authority: Option<&Path>) -> anyhow::Result<Http> {
     let connector = HttpsConnectorBuilder::new().with_tls_config(trusting(authority)?);
     let mut tcp = HttpConnector::new();
@@ -86,7 +86,7 @@ pub struct Client {
     target: Target,
 }
 
-/// An answer with an error status.
+/// An HTTP response with an error status.
 #[derive(Debug, thiserror::Error)]
 #[error("{status}: {}", self.message())]
 pub struct Problem {
@@ -96,7 +96,7 @@ pub struct Problem {
     pub problem: Value,
 }
 
-/// Parses an answer. Where `serde_json` refuses a document that the node wrote, the node's own parser reads it.
+/// Parses a response body as JSON. Falls back to the node's own parser for documents that `serde_json` rejects.
 fn read_json(bytes: &[u8]) -> anyhow::Result<Value> {
     serde_json::from_slice(bytes).or_else(|error| {
         let read = value::read_nested(bytes, ANSWER_DEPTH_MAX).map_err(|_| error)?;
@@ -109,7 +109,7 @@ pub(crate) fn typed<'a, T: Deserialize<'a>>(answer: &'a Value) -> anyhow::Result
     T::deserialize(answer).context(UNEXPECTED_ANSWER)
 }
 
-/// Reads an answer as the record that wrote it. Other members, such as an entity's `id` and `revision`, are ignored.
+/// Reads an answer as the `record!` type `T`. Ignores members that `T` lacks, such as an entity's `id` and `revision`.
 pub(crate) fn record<T: Record>(answer: impl Into<Value>) -> anyhow::Result<T> {
     let Value::Object(mut members) = answer.into() else { anyhow::bail!(UNEXPECTED_ANSWER) };
     members.retain(|name, _| T::MEMBERS.contains(&name.as_str()));
@@ -122,7 +122,7 @@ impl Problem {
         Problem { status, problem: serde_json::from_slice(body).unwrap_or(Value::Null) }
     }
 
-    /// Returns the problem document, if the body is one.
+    /// Returns the response body as a problem document, or `None` if the body has another form.
     pub fn document(&self) -> Option<Document> {
         typed(&self.problem).ok()
     }
@@ -170,13 +170,13 @@ pub(crate) fn describe(FaultDocument { pointer, detail }: FaultDocument) -> Stri
     if pointer.is_empty() { detail } else { format!("{pointer}: {detail}") }
 }
 
-/// Adds the likely remedy to the error of a call that got no answer.
+/// Adds a troubleshooting hint to the error of a request that got no response.
 fn unreached(url: &str, error: legacy::Error) -> anyhow::Error {
     let hint = tls_hint(&error).unwrap_or("is a node running there? --url names another");
     anyhow::Error::new(error).context(format!("cannot reach {url} ({hint})"))
 }
 
-/// Returns the remedy if a mistake about TLS is among the causes of `error`.
+/// Returns a hint for the user if `error` was caused by a TLS misconfiguration.
 fn tls_hint(error: &(dyn Error + 'static)) -> Option<&'static str> {
     if let Some(rustls::Error::InvalidCertificate(fault)) = error.downcast_ref() {
         return Some(if matches!(fault, CertificateError::UnknownIssuer | CertificateError::BadSignature) {
@@ -220,12 +220,12 @@ impl Client {
         error
     }
 
-    /// The node this client talks to.
+    /// Returns the node's address and the credentials that this client uses.
     pub fn target(&self) -> &Target {
         &self.target
     }
 
-    /// `POST` of a JSON body under `/api/v1`.
+    /// Sends a `POST` request with a JSON body to a path under `/api/v1`.
     ///
     /// # Errors
     /// [`Problem`] when the node refuses, a transport error when it cannot be reached.
@@ -233,7 +233,7 @@ impl Client {
         self.call(Method::POST, &format!("/api/v1{path}"), body).await
     }
 
-    /// `PUT` of a JSON body under `/api/v1`.
+    /// Sends a `PUT` request with a JSON body to a path under `/api/v1`.
     ///
     /// # Errors
     /// As [`Client::post`].
@@ -241,7 +241,7 @@ impl Client {
         self.call(Method::PUT, &format!("/api/v1{path}"), body).await
     }
 
-    /// `GET` under `/api/v1`.
+    /// Sends a `GET` request to a path under `/api/v1`.
     ///
     /// # Errors
     /// As [`Client::post`].
@@ -258,7 +258,7 @@ impl Client {
         self.send(method, path, "application/json", body, &[]).await
     }
 
-    /// Streams the body of a `GET` of an absolute path to `to`.
+    /// Sends a `GET` request to an absolute path, and streams the response body into `to`.
     ///
     /// # Errors
     /// As [`Client::post`], or when `to` cannot be written.
@@ -282,7 +282,7 @@ impl Client {
         Ok(())
     }
 
-    /// Returns the URL for a path from the root, and a request for it that carries the caller's credentials.
+    /// Returns the URL of an absolute path, and a request builder for that URL with the credentials set.
     fn request(&self, method: Method, path: &str) -> (String, request::Builder) {
         let url = format!("{}{path}", self.target.url.trim_end_matches('/'));
         let request = Request::builder().method(method).uri(&url).header("X-API-Key", &self.target.key);

@@ -55,42 +55,42 @@ pub const DEFAULT_SHARDS: u16 = 16;
 pub struct Composition {
     /// Address of the HTTP interface.
     pub listen: SocketAddr,
-    /// Address for operators. It serves everything, and `listen` then serves only clients.
+    /// Address for operators, which serves all endpoints. If set, `listen` serves only the endpoints for clients.
     pub admin: Option<SocketAddr>,
-    /// True if the operators' address, or the only one, serves the console.
+    /// True if the node serves the console: at `admin` if that is set, otherwise at `listen`.
     pub has_console: bool,
     /// True if the node serves the demo's shop.
     pub has_shop: bool,
-    /// The certificate presented to clients and operators. Without it, they are served without TLS.
+    /// The TLS certificate for clients and operators. `None` serves plain HTTP.
     pub certificate: Option<Pair>,
-    /// Address for other nodes.
+    /// Address on which the node listens for other nodes.
     pub peer: SocketAddr,
-    /// The certificates that nodes present to each other. Without them, the network between nodes is trusted.
+    /// The TLS files for connections between nodes. `None` uses plain TCP without authentication.
     pub peer_files: Option<PeerFiles>,
     /// Host name or IP address at which others reach this machine. By default the listening addresses are advertised.
     pub advertise: Option<String>,
-    /// The address at which other nodes reach this node, if it differs from the address on which it listens for them.
+    /// The address at which other nodes reach this node, if that differs from `peer`.
     pub advertise_peer: Option<String>,
     /// The options of the cluster layer. [`Node::start`] fills in the addresses and `is_open`.
     pub cluster: cluster::Config,
-    /// The directory that stores the node's state. Without it, state is kept in memory and lost when the node stops.
+    /// The directory that stores the node's state. With `None`, state is kept in memory and lost when the node stops.
     pub data: Option<PathBuf>,
     /// The initial API key.
     pub first_key: FirstKey,
-    /// The identity provider whose tokens are also accepted.
+    /// The identity provider whose tokens are accepted in addition to API keys.
     pub jwks: Option<Jwks>,
     /// The rate limits for each client.
     pub rates: Rates,
     /// The proxies whose `X-Forwarded-For` names the visitors of sites.
     pub trusted_proxies: Vec<IpNet>,
-    /// Bytes of memory that the process may use; by default all that the system gives it.
+    /// Memory limit of the process, in bytes. `None` uses the limit of the container or machine.
     pub memory_limit: Option<u64>,
-    /// The tracer of calls, if tracing is on.
+    /// The OpenTelemetry instrumentation of calls, if tracing is enabled.
     pub spans: Option<Arc<dyn Spans>>,
 }
 
 impl Composition {
-    /// Returns a standalone node on `listen`, for trying Proffer out. It founds an in-memory cluster that is not advertised.
+    /// Returns the configuration of a standalone, in-memory demo node that listens on `listen`.
     pub fn alone(listen: SocketAddr) -> Self {
         Composition {
             listen,
@@ -121,7 +121,7 @@ impl Composition {
     /// Loads the TLS configuration for connections between nodes, if there is one.
     ///
     /// # Errors
-    /// When other nodes would not accept the certificate.
+    /// When the files cannot be read, or other nodes would not accept the certificate.
     pub fn read_peer_files(&self) -> anyhow::Result<Option<PeerTls>> {
         let Some(files) = &self.peer_files else { return Ok(None) };
         files.read(&host_of(&self.peer_address(self.peer))?).map(Some)
@@ -152,7 +152,7 @@ pub async fn restore(
         .map_err(offline_error)
 }
 
-/// Drops the word "configuration" from a refusal: a command that starts no node has none.
+/// Converts a start error for an offline command. Omits the word "configuration", because such a command has none.
 fn offline_error(error: StartError) -> anyhow::Error {
     if let StartError::Config(reason) = error { anyhow::Error::msg(reason) } else { error.into() }
 }
@@ -183,19 +183,19 @@ pub struct Node {
     interface: Interface,
     servers: Vec<Server>,
     pending_key: PendingFirstKey,
-    /// Tasks that end with the node.
+    /// Background tasks, which are aborted when the node is dropped.
     _tasks: JoinSet<()>,
 }
 
-/// Derivation context of the token key. It separates that key from the routing secret, which has the same source.
+/// Prefix that is hashed with the cluster's secret to derive the signing key of recommendation ids.
 const TOKEN_KEY_CONTEXT: &[u8] = b"proffer recommendation id v1";
 
 impl Node {
-    /// Starts a node, and returns once it can decide or its wait for the cluster times out. Probes answer from the
-    /// start.
+    /// Starts a node. Returns once the node can make decisions, or after [`SETTLE_MAX`]. Health probes are answered
+    /// during startup.
     ///
     /// # Errors
-    /// When the address is taken, the directory is in use or cannot be recovered, or a part does not start.
+    /// When the address is taken, the directory is in use or cannot be recovered, or a component fails to start.
     pub async fn start(composition: Composition) -> anyhow::Result<Node> {
         let switch = StartupSwitch::new(Starting::new(Arc::new(SystemEntropy)));
         let expiries = Arc::<api::CertificateExpiries>::default();
@@ -243,13 +243,13 @@ impl Node {
         Ok(Node { url, admin_url, console_url, handle, interface, servers, pending_key, _tasks: tasks })
     }
 
-    /// Resolves with the reason if the node turns out to be unable to continue.
+    /// Resolves with an error if the node must stop because the cluster's API keys contradict its options.
     pub async fn refused(&mut self) -> anyhow::Error {
         self.pending_key.refused().await
     }
 
-    /// Stops gracefully: hands over leaderships, stops accepting, finishes open calls and the retries for sites, and
-    /// closes the log.
+    /// Stops gracefully: hands over leaderships, stops accepting, finishes open calls and pending site writes,
+    /// and closes the log.
     ///
     /// # Errors
     /// When the server or the log fails to shut down.

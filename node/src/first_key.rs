@@ -12,12 +12,12 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::limits::{ADMIT_MAX, ADMIT_PAUSE};
 
-/// The key that `--dev` sets.
+/// The well-known API key that a node accepts with `--dev`.
 pub const DEV_KEY: &str = "proffer-dev-key";
 /// The tenant that a new node starts with.
 const DEV_TENANT: &str = "default";
 
-/// The API key that a starting node makes sure is accepted.
+/// The API key that a node adds to its cluster at startup.
 #[derive(Debug)]
 pub enum FirstKey {
     /// The publicly known [`DEV_KEY`].
@@ -33,7 +33,7 @@ pub enum FirstKey {
 pub struct PendingFirstKey(Option<oneshot::Receiver<anyhow::Error>>);
 
 impl FirstKey {
-    /// Returns whether the cluster is expected to accept the development key; `None` if either state is acceptable.
+    /// Returns true if the cluster must accept the development key, false if it must not, and `None` if either is fine.
     pub fn is_open(&self) -> Option<bool> {
         match self {
             FirstKey::Dev => Some(true),
@@ -157,7 +157,7 @@ fn open_to_everybody() -> anyhow::Error {
     )
 }
 
-/// Treats a change as done if another node has made it in the meantime.
+/// Ignores conflict and not-found errors, which mean that another node has already made the same change.
 fn accept_known(changed: Result<Changed, Error>) -> Result<(), Error> {
     match changed {
         Ok(_) | Err(Error::Refused(Refusal::NotFound(_) | Refusal::Conflict { .. })) => Ok(()),

@@ -7,15 +7,15 @@ use std::time::Duration;
 pub const CLIENT_TIMEOUT: Duration = Duration::from_secs(30);
 /// Interval between checks for changed certificates or identity provider keys.
 pub const CERTIFICATES_POLL: Duration = Duration::from_secs(10);
-/// Number of certificate checks between two expiry warnings, which comes to one day.
+/// Number of certificate checks between two expiry warnings. 8,640 checks take one day.
 pub const CERTIFICATES_REMIND: u32 = 8_640;
-/// A certificate that expires in fewer days than this causes a warning.
+/// Remaining validity, in days, below which a certificate causes a warning.
 pub const CERTIFICATE_DAYS_MIN: i64 = 21;
-/// Timeout for the TLS handshake of an incoming peer. The dialing side waits no longer than this to connect.
+/// Timeout for the TLS handshake of an incoming connection from another node.
 pub const PEER_HANDSHAKE_TIMEOUT: Duration = Duration::from_millis(500);
-/// Maximum number of concurrent peer handshakes. Further connections are closed, and no single address may take all.
+/// Maximum number of concurrent peer handshakes. Further connections are closed. No IP address may use all slots.
 pub const PEER_HANDSHAKES_MAX: usize = 256;
-/// Maximum number of client connections. Further ones are closed.
+/// Maximum number of client connections. Further connections are closed.
 pub const CONNECTIONS_MAX: usize = 10_000;
 /// Maximum number of connections to the operators' address, if it is separate.
 pub const OPERATOR_CONNECTIONS_MAX: usize = 128;
@@ -27,11 +27,11 @@ pub const FILES_MIN: usize = 1_024;
 pub const REFUSED_REMIND: Duration = Duration::from_secs(60);
 /// Pause after `accept` fails for lack of file descriptors or memory.
 pub const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-/// Longest wait for calls under way when the node stops.
+/// Maximum wait for calls in progress when the node stops.
 pub const DRAIN_MAX: Duration = Duration::from_secs(10);
-/// Maximum wait at startup for every Raft group to have a leader. After it, the node serves the groups that have one.
+/// Maximum wait at startup for every Raft group to have a leader. The node then serves the groups that have a leader.
 pub const SETTLE_MAX: Duration = Duration::from_secs(15);
-/// Longest wait for the first tenant and key to be written.
+/// Maximum wait at startup for the first tenant and API key to be written.
 pub const ADMIT_MAX: Duration = Duration::from_secs(10);
 /// Pause between attempts to write the first tenant and key.
 pub const ADMIT_PAUSE: Duration = Duration::from_millis(100);
@@ -39,7 +39,7 @@ pub const ADMIT_PAUSE: Duration = Duration::from_millis(100);
 pub const BACKUP_TRIES: usize = 5;
 /// Pause between attempts to take a backup.
 pub const BACKUP_PAUSE: Duration = Duration::from_secs(2);
-/// The command line's timeout for an answer. It exceeds the minute after which a node reports a timeout itself.
+/// The command line's timeout for a response. It is longer than a node's own timeout of one minute.
 pub const ANSWER_MAX: Duration = Duration::from_secs(65);
 /// The command line's timeout for an import, which a node may throttle for ten minutes.
 pub const IMPORT_ANSWER_MAX: Duration = Duration::from_secs(605);
@@ -77,15 +77,15 @@ pub const SPANS_FLUSH_MAX: Duration = Duration::from_secs(3);
 pub const SPANS_LOST_REMIND: Duration = Duration::from_secs(60);
 /// Maximum size of a collector's response, in bytes.
 pub const SPANS_ANSWER_BYTES_MAX: usize = 64 * 1024;
-/// Time between two measurements of memory.
+/// Interval between two measurements of the process's memory use.
 pub const MEMORY_POLL: Duration = Duration::from_millis(250);
-/// The nice value of background threads. Beside a busy ordinary thread, one gets a tenth of a processor.
+/// The nice value of background threads. A background thread gets a tenth of a processor that is otherwise busy.
 pub const BACKGROUND_NICENESS: i32 = 10;
-/// Maximum size of a request's head, in bytes. A connection buffers no more before its caller is authenticated.
+/// Maximum size of a request's head, in bytes. It limits the buffer of an unauthenticated connection.
 pub const HEAD_BYTES_MAX: usize = 32 * 1024;
 /// Number of zero bytes that are written ahead of the log's end at a time.
 pub const PADDING_BYTES: usize = 256 * 1024;
-/// Number of distinct visitors in a demo. After that, the same visitors return.
+/// Number of distinct visitors in a demo. Later visits reuse the same visitors.
 pub const DEMO_VISITORS: usize = 20_000;
 /// Number of visits that a demo makes without a pause, to fill the console's screens.
 pub const DEMO_FIRST_VISITS: usize = 1_000;

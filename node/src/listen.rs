@@ -38,7 +38,7 @@ use tower::Service;
 
 use crate::limits::{ACCEPT_PAUSE, CLIENT_TIMEOUT, HEAD_BYTES_MAX, REFUSED_REMIND};
 
-/// A running server. On the drain signal, or when its sender is dropped, it stops accepting connections and ends once the open ones have finished.
+/// A running HTTP server. Signal or drop `drain` to stop accepting; `ended` resolves when all connections have closed.
 pub(crate) struct Server {
     pub(crate) drain: oneshot::Sender<()>,
     pub(crate) ended: JoinHandle<()>,
@@ -47,7 +47,7 @@ pub(crate) struct Server {
 /// The certificate that a server presents, read when a client connects; `None` for a server without TLS.
 pub(crate) type Certificate = Option<Arc<ArcSwap<ServerConfig>>>;
 
-/// A request handler. Each request has its [`Client`] among its extensions.
+/// An HTTP request handler. The extensions of each request hold the caller's address as a [`Client`].
 pub(crate) trait Responder: Clone + Send + Sync + 'static {
     /// Answers one request.
     fn respond(&self, request: Request) -> impl Future<Output = Response> + Send;
@@ -71,7 +71,7 @@ impl Responder for Router {
 pub(crate) enum ListenerRole {
     /// All endpoints. With `--admin`, this is the operators' address.
     Whole,
-    /// Only the endpoints for channels and authors.
+    /// All endpoints except `/metrics`, `/cluster` and the console.
     Clients,
 }
 
@@ -81,7 +81,7 @@ impl ListenerRole {
     }
 }
 
-/// The service at a node's address. It first reports that the node is recovering, and later passes requests to the node.
+/// Answers requests with the startup status until the node has started, and then passes all requests to the node.
 #[derive(Clone)]
 pub(crate) struct StartupSwitch<N> {
     pub(crate) starting: Arc<Starting>,
@@ -99,7 +99,7 @@ impl<N: Responder> StartupSwitch<N> {
         let _ = self.node.set(node);
     }
 
-    /// Returns the service that exposes the endpoints of `role`. The console needs all of them.
+    /// Returns the service that exposes the endpoints of `role`. Only [`ListenerRole::Whole`] serves the console.
     pub(crate) fn behind(&self, role: ListenerRole, has_console: bool) -> ListenerService<N> {
         ListenerService {
             switch: self.clone(),
@@ -268,7 +268,7 @@ impl<A: Responder> Responder for Secure<A> {
 struct ClientListener {
     listener: TcpListener,
     connections: Arc<Connections>,
-    /// Time of the last log message that there was no slot for a client.
+    /// Time of the last warning about a refused connection.
     said: Option<Instant>,
 }
 

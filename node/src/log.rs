@@ -22,7 +22,7 @@ pub enum LogFormat {
 /// Starts logging. `PROFFER_LOG` sets the levels, optionally by module.
 ///
 /// # Panics
-/// If it is called twice.
+/// If logging has already started.
 pub fn start(format: LogFormat) {
     registry().with(lines(format, std::io::stderr)).with(filter()).init();
 }
@@ -30,7 +30,7 @@ pub fn start(format: LogFormat) {
 /// Starts logging with an extra layer for spans, which the log's levels do not filter.
 ///
 /// # Panics
-/// If it is called twice, or after [`start`].
+/// If logging has already started.
 #[cfg(feature = "otel")]
 pub fn start_with(format: LogFormat, spans: impl Layer<registry::Registry> + Send + Sync) {
     registry().with(spans).with(lines(format, std::io::stderr).with_filter(filter())).init();
@@ -43,7 +43,7 @@ fn filter() -> Targets {
     })
 }
 
-/// Lays directives like `info` and `module=debug` over the default ones, so that Raft's library stays quiet unless it is named.
+/// Parses log directives such as `info` and `module=debug`, and applies them on top of the default filter.
 fn parse_filter(wanted: &str) -> Result<Targets, LevelParseError> {
     let directives = proffer_cluster::LOG_FILTER.split(',').chain(wanted.split(',')).map(str::trim);
     directives.filter(|directive| !directive.is_empty()).try_fold(Targets::new(), |filter, directive| {

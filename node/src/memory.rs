@@ -7,8 +7,8 @@ use proffer_cluster::Handle;
 
 use crate::limits::MEMORY_POLL;
 
-/// Keeps the node's memory gauge up to date. `limit` is in bytes, and defaults to that of the control group or the
-/// machine. Returns if there is no `/proc`.
+/// Keeps the node's memory gauge up to date. `limit` is in bytes, and defaults to the limit of the control group or
+/// the machine. Returns at once if no limit is given and none is found.
 pub(crate) async fn watch(handle: Handle, limit: Option<u64>) {
     let Some(limit) = limit.or_else(system_limit) else { return };
     loop {
@@ -29,7 +29,7 @@ fn system_limit() -> Option<u64> {
     limits.chain(bytes_in("/proc/meminfo", "MemTotal:")).min()
 }
 
-/// Reads a line such as `VmRSS:  1024 kB`.
+/// Returns the size, in bytes, on the line of `file` that starts with `label`, such as `VmRSS:  1024 kB`.
 fn bytes_in(file: &str, label: &str) -> Option<u64> {
     let text = read_to_string(file).ok()?;
     let kibibytes: u64 =

@@ -51,7 +51,7 @@ impl NodeProcess {
     }
 }
 
-/// Starts a cluster with one node at each pair of `addresses`. The started nodes are added to `nodes`, also on failure.
+/// Starts a cluster with one node at each pair of `addresses`. Adds each started node to `nodes`, even on failure.
 pub(crate) async fn start_all(
     nodes: &mut Vec<NodeProcess>,
     addresses: &[[SocketAddr; 2]],
@@ -69,7 +69,7 @@ pub(crate) async fn start_all(
 /// Asks all nodes to stop, and kills those that take too long.
 ///
 /// # Errors
-/// When the system refuses.
+/// When a process cannot be signaled or waited for.
 pub async fn stop_all(mut nodes: Vec<NodeProcess>) -> anyhow::Result<()> {
     for node in &mut nodes {
         node.process.signal(Signal::TERM)?;
@@ -104,7 +104,7 @@ pub async fn addresses(first: u16, count: u16) -> anyhow::Result<Vec<[SocketAddr
 /// least three. Returns the cluster's status.
 ///
 /// # Errors
-/// When that takes longer than `patience`.
+/// When the cluster is not healthy within `patience`.
 pub async fn wait_whole(client: &Client, nodes: usize, patience: Duration) -> anyhow::Result<Value> {
     let deadline = Instant::now() + patience;
     loop {

@@ -48,7 +48,7 @@ impl Pair {
     /// Checks that the certificate has not expired.
     ///
     /// # Errors
-    /// When it has expired, or cannot be read.
+    /// When a certificate has expired, or the files cannot be read.
     pub fn check(&self) -> anyhow::Result<()> {
         let file = self.certificate.display();
         for certificate in certificates(&self.certificate)? {
@@ -57,10 +57,10 @@ impl Pair {
         self.for_clients().map(drop)
     }
 
-    /// Returns the Unix time in seconds at which the first of the chain's certificates expires.
+    /// Returns the Unix time in seconds of the earliest expiry in the certificate chain.
     ///
     /// # Errors
-    /// The file cannot be read.
+    /// When the certificate file cannot be read.
     pub fn expiry(&self) -> anyhow::Result<u64> {
         let first = certificates(&self.certificate)?.iter().filter_map(|certificate| not_after(certificate)).min();
         let first = first.with_context(|| format!("a certificate in {} is damaged", self.certificate.display()))?;
@@ -70,7 +70,7 @@ impl Pair {
     /// Builds the TLS configuration for serving clients.
     ///
     /// # Errors
-    /// The files cannot be read, or the key is of another certificate.
+    /// When the files cannot be read, or the key does not match the certificate.
     pub fn for_clients(&self) -> anyhow::Result<ServerConfig> {
         let (chain, key) = self.read()?;
         let config = ServerConfig::builder_with_provider(provider()).with_protocol_versions(&[&TLS13, &TLS12])?;
@@ -81,7 +81,7 @@ impl Pair {
     }
 }
 
-/// The certificate that a node presents to other nodes, and the authority that must have signed theirs.
+/// The certificate that a node presents to other nodes, and the authority that must have signed their certificates.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeerFiles {
     /// The certificate and key that the node presents, both as a client and as a server.
@@ -123,7 +123,7 @@ impl PeerFiles {
         Ok(PeerTls { accepts: Arc::new(accepts), dials: Arc::new(dials) })
     }
 
-    /// Returns the paths of all the files.
+    /// Returns the paths of the certificate, the key and the authority's certificate.
     pub fn all(&self) -> Vec<PathBuf> {
         vec![self.pair.certificate.clone(), self.pair.key.clone(), self.authority.clone()]
     }
@@ -146,7 +146,7 @@ pub fn check_signed(
 /// Builds a client configuration that trusts the authority in this file, or else the authorities that the system trusts.
 ///
 /// # Errors
-/// The file has no certificate.
+/// When the file has no certificate.
 pub fn trusting(authority: Option<&Path>) -> anyhow::Result<ClientConfig> {
     let roots = match authority {
         Some(file) => authorities(file)?,
@@ -224,7 +224,7 @@ fn certificates(file: &Path) -> anyhow::Result<Vec<CertificateDer<'static>>> {
     Ok(read)
 }
 
-/// Returns the days until a certificate of `file` expires; below 0 if it has.
+/// Returns the number of days until a certificate expires, which is negative after expiry. `file` is for errors.
 fn days_left(certificate: &CertificateDer<'_>, file: &Path) -> anyhow::Result<i64> {
     let expiry = not_after(certificate).with_context(|| format!("a certificate in {} is damaged", file.display()))?;
     Ok((expiry - SystemClock.wall().0 / SECOND_MS).div_euclid(24 * 3_600))
@@ -247,10 +247,10 @@ fn not_after(certificate: &[u8]) -> Option<i64> {
     seconds.ok()
 }
 
-/// Reads certificates of authorities.
+/// Reads trusted root certificates from a PEM file.
 ///
 /// # Errors
-/// The file has none.
+/// When the file has no valid root certificate.
 pub fn authorities(file: &Path) -> anyhow::Result<RootCertStore> {
     let mut roots = RootCertStore::empty();
     for certificate in certificates(file)? {

@@ -6,7 +6,7 @@ use proffer_cluster::ports::clock::Clock;
 use proffer_engine::time::Timestamp;
 use rustix::time::{ClockId, clock_gettime};
 
-/// `CLOCK_REALTIME`, `CLOCK_BOOTTIME`, `CLOCK_THREAD_CPUTIME_ID` and `CLOCK_PROCESS_CPUTIME_ID`.
+/// The operating system's clocks: wall time, time since boot, and the processor time of the thread and the process.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct SystemClock;
 

@@ -32,9 +32,9 @@ pub struct FileDisk {
 #[derive(Debug)]
 struct OpenFile {
     file: File,
-    /// The length without padding.
+    /// The file's length in bytes, without the zero padding at its end.
     len: AtomicU64,
-    /// The end of the padding, if that lies after `len`.
+    /// The file's length in bytes with its zero padding. The file has no padding unless this exceeds `len`.
     padded_len: AtomicU64,
 }
 
@@ -69,7 +69,7 @@ impl OpenFile {
 }
 
 impl FileDisk {
-    /// Opens a directory, making it if there is none, and locks it.
+    /// Opens and locks a data directory. Creates the directory if it is missing.
     ///
     /// # Errors
     /// When another process or another `FileDisk` has locked the directory, or a file system call fails.

@@ -8,7 +8,7 @@ pub struct SystemEntropy;
 
 impl Entropy for SystemEntropy {
     /// # Panics
-    /// If the system has no random bytes: going on with ids that repeat would be worse.
+    /// If the operating system cannot supply random bytes. Continuing could produce duplicate ids.
     fn fill(&self, bytes: &mut [u8]) {
         getrandom::fill(bytes).expect("the operating system gives random bytes");
     }

@@ -2,7 +2,7 @@
 
 use proffer_cluster::ports::fatal::Fatal;
 
-/// Logs the reason and aborts: no destructor runs, nothing is flushed that should not be.
+/// Handles a fatal error by logging the reason and aborting the process. No destructor runs and nothing is flushed.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct AbortProcess;
 

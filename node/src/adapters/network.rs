@@ -19,12 +19,12 @@ impl TcpNetwork {
     /// Listens at `address`.
     ///
     /// # Errors
-    /// The address cannot be listened at.
+    /// When the address cannot be bound.
     pub async fn listen(address: SocketAddr) -> io::Result<Self> {
         Ok(TcpNetwork { listener: TcpListener::bind(address).await? })
     }
 
-    /// Returns the listening address, with the assigned port if any port was requested.
+    /// Returns the listening address, with the assigned port if port 0 was requested.
     ///
     /// # Errors
     /// When the system call fails.

@@ -30,7 +30,7 @@ impl Job {
 pub struct Threads {
     log: mpsc::Sender<Job>,
     bulk: Handle,
-    /// The runtime of low priority. `None` only during `drop`.
+    /// The low-priority runtime for background work. `None` only during `drop`.
     background: Option<Runtime>,
 }
 
@@ -50,7 +50,7 @@ fn lower_priority() {
 }
 
 impl Threads {
-    /// Starts the log's thread; it ends when this is dropped. Bulk work runs on the blocking threads of `bulk`.
+    /// Starts the log thread and the background runtime, which end on drop. Bulk work uses `bulk`'s blocking threads.
     ///
     /// # Errors
     /// If no thread can be started.
@@ -67,7 +67,7 @@ impl Threads {
         Ok(Threads { log, bulk, background: Some(background) })
     }
 
-    /// Returns the runtime of low priority.
+    /// Returns the low-priority runtime for background work.
     pub fn background(&self) -> &Handle {
         self.background.as_ref().map_or(&self.bulk, Runtime::handle)
     }

@@ -21,7 +21,7 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 use crate::limits::{PEER_HANDSHAKE_TIMEOUT, PEER_HANDSHAKES_MAX};
 use crate::tls::PeerTls;
 
-/// The network port over TLS.
+/// The network between nodes, over mutually authenticated TLS.
 /// Addresses are `host:port`.
 pub struct TlsNetwork {
     address: SocketAddr,
@@ -43,7 +43,7 @@ impl TlsNetwork {
         Ok(TlsNetwork { address, certificates, callers: Mutex::new(callers), accepting })
     }
 
-    /// Returns the listening address, with the assigned port if an arbitrary port was requested.
+    /// Returns the listening address, with the assigned port if port 0 was requested.
     pub fn address(&self) -> SocketAddr {
         self.address
     }

@@ -25,8 +25,8 @@ pub struct AuditArgs {
 enum AuditCommand {
     /// Print the audit trail, one entry per line, oldest first.
     Export {
-        /// Print only the entries after this number, usually the last one of the previous export. Fails if some of them are no longer kept. By default all
-        /// kept entries are printed.
+        /// Print only the entries after this number, usually the last number of the previous export. Fails if some of
+        /// those entries are no longer kept. Default: all kept entries.
         #[arg(long, value_name = "NUMBER")]
         after: Option<u64>,
     },
@@ -37,16 +37,16 @@ enum AuditCommand {
         /// File with the output of `export`.
         #[arg(value_name = "FILE")]
         export: PathBuf,
-        /// File with the output of `head`, taken at the time of the export or later. The export must then reach or pass that head.
+        /// File with the output of `audit head`. The export must contain the entry that the head signs.
         #[arg(long, value_name = "FILE")]
         head: Option<PathBuf>,
-        /// Public key that must have signed the head. Take it from `publicKey` of a head that you fetched from the cluster yourself.
+        /// Public key that must have signed the head. Copy `publicKey` from a head that you fetched yourself.
         #[arg(long, value_name = "HEX", requires = "head")]
         signer: Option<String>,
     },
 }
 
-/// Runs the command.
+/// Runs `proffer audit`.
 ///
 /// # Errors
 /// When the node refuses, or the export fails verification.

@@ -61,7 +61,7 @@ enum BackupCommand {
     },
 }
 
-/// Runs the command.
+/// Runs `proffer backup`.
 ///
 /// # Errors
 /// When the cluster cannot be backed up, or the file is not a complete backup.
@@ -85,7 +85,7 @@ pub async fn run(args: BackupArgs) -> anyhow::Result<()> {
     Ok(writeln!(std::io::stdout().lock(), "{said}")?)
 }
 
-/// A temporary file next to its destination. Dropping it removes what a failed download has left.
+/// A temporary file next to its destination. The file is removed on drop, unless it has been renamed.
 pub(super) struct Part(pub(super) PathBuf);
 
 impl Part {
@@ -101,7 +101,7 @@ impl Drop for Part {
     }
 }
 
-/// Downloads a backup, and renames it to `file` once it is verified. Retries if the backup is inconsistent.
+/// Downloads a backup, verifies it and renames it to `file`. Retries if the backup is inconsistent.
 async fn create(client: &Client, file: &Path) -> anyhow::Result<Contents> {
     ensure!(!file.exists(), "{} is there already", file.display());
     ensure!(file.file_name().is_some(), "{} names no file", file.display());
@@ -134,7 +134,7 @@ async fn download(client: &Client, path: &str, file: &Path) -> anyhow::Result<()
     Ok(to.sync_all()?)
 }
 
-/// Merges the cluster's erasures into a file. A restored cluster lacks some erasures that older backups need.
+/// Adds the cluster's list of erased customers to `file`. Old entries stay, because a restored cluster may lack them.
 async fn save_erasures(client: &Client, file: &Path) -> anyhow::Result<String> {
     let (earlier, part) = (file.exists().then(|| read_erasures(file)).transpose()?, Part::of(file));
     download(client, "/cluster/erasures", &part.0).await?;
@@ -149,7 +149,7 @@ async fn save_erasures(client: &Client, file: &Path) -> anyhow::Result<String> {
     Ok(format!("{} erasures up to {}", list.erasures.len(), document.listed_at))
 }
 
-/// Reads a file of erasures. Returns the list both parsed and in its written form.
+/// Reads a file that `proffer backup erasures` wrote. Returns the parsed list and the JSON document.
 fn read_erasures(file: &Path) -> anyhow::Result<(ErasureList, Erasures)> {
     let bytes = fs::read(file).with_context(|| format!("cannot read {}", file.display()))?;
     let read = serde_json::from_slice::<Erasures>(&bytes).ok().and_then(|read| Some((read.parse()?, read)));

@@ -11,7 +11,7 @@ use crate::client::{Client, Target, typed};
 /// Arguments of `proffer budgets`.
 #[derive(Debug, clap::Args)]
 pub struct BudgetsArgs {
-    /// Most budgets to show.
+    /// Maximum number of budgets to show.
     #[arg(long, default_value_t = 50, value_name = "NUMBER")]
     limit: u32,
     /// Print the node's answer as JSON.
@@ -21,10 +21,10 @@ pub struct BudgetsArgs {
     target: Target,
 }
 
-/// Runs the command.
+/// Runs `proffer budgets`.
 ///
 /// # Errors
-/// When the node refuses.
+/// When the node refuses the request or cannot be reached.
 pub async fn run(args: BudgetsArgs) -> anyhow::Result<()> {
     let answer = Client::new(args.target)?.get(&format!("/budgets?limit={}", args.limit)).await?;
     let shown = if args.json { answer.to_string() } else { describe(typed(&answer)?) };

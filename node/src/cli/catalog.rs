@@ -52,13 +52,13 @@ enum CatalogCommand {
     },
 }
 
-/// Entities by kind, as a file has them.
+/// The content of a catalog file: a list of JSON entities for each entity kind.
 type Catalog = BTreeMap<String, Vec<Map<String, Value>>>;
 
-/// Runs the command.
+/// Runs `proffer catalog`.
 ///
 /// # Errors
-/// When the file is no catalog, or the node refuses it.
+/// When the file is not a catalog, or the node refuses its content.
 pub async fn run(args: CatalogArgs) -> anyhow::Result<()> {
     let client = Client::new(args.target)?;
     match args.command {
@@ -138,7 +138,7 @@ async fn authored(client: &Client) -> anyhow::Result<Catalog> {
 
 /// The changes that applying a file would make.
 struct Diff {
-    /// The answer of the dry run.
+    /// The node's answer to a dry run of the import.
     tried: ImportedCatalog,
     gone: Vec<Missing>,
 }
@@ -166,7 +166,7 @@ async fn import(client: &Client, file: &Path, catalog: &Catalog, query: &str) ->
     typed(&answer.map_err(|error| with_line_faults(file, error))?)
 }
 
-/// Fails if an entity can be deleted only by force. Failing later would leave an offer live without its rules.
+/// Fails if an entity can be deleted only by force. Runs before any write, so that no live offer loses its rules.
 async fn check_deletions(client: &Client, gone: &[Missing]) -> anyhow::Result<()> {
     let mut refused = String::new();
     for Missing { path, name, .. } in gone.iter().filter(|missing| missing.may_have_history) {
@@ -213,9 +213,9 @@ fn with_line_faults(file: &Path, error: anyhow::Error) -> anyhow::Error {
 struct Missing {
     path: String,
     name: String,
-    /// An import line that pauses the entity, if it is live and rules may apply to it.
+    /// An import line that pauses the entity. Set for active general offers and their active creatives.
     pause: Option<(EntityKind, Map<String, Value>)>,
-    /// True for the kinds that customers can see or opt out of.
+    /// True for offers, categories and channels, which customers' histories and opt-outs can refer to.
     may_have_history: bool,
 }
 
@@ -271,7 +271,7 @@ fn text<'a>(entity: &'a Map<String, Value>, member: &str) -> &'a str {
     entity.get(member).and_then(Value::as_str).unwrap_or_default()
 }
 
-/// Returns `value` with a name in place of each id in members such as `scopeId` and `offerIds`.
+/// Returns `value` with entity names in place of the ids in members such as `scopeId` and `offerIds`.
 fn with_names(member: &str, value: &Value, names: &BTreeMap<&str, Option<&Value>>) -> Value {
     match value {
         Value::String(id) if member.ends_with("Id") || member.ends_with("Ids") => {

@@ -22,7 +22,7 @@ use crate::tls::{authorities, check_signed};
 const AUTHORITY: [&str; 2] = ["ca.pem", "ca-key.pem"];
 /// Validity of the authority's certificate, in days.
 const AUTHORITY_DAYS: u16 = 3_650;
-/// Additional names of every node, for clients on the node's own machine.
+/// Host names that are added to every node certificate, for clients on the node's own machine.
 const ITSELF: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
 /// Subcommands of `proffer certs`.
@@ -42,7 +42,7 @@ pub enum CertsCommand {
     },
 }
 
-/// Runs the command, and lists the files that it wrote.
+/// Runs `proffer certs init`, and prints the paths of the new files.
 ///
 /// # Errors
 /// When a file already exists or cannot be written, or a name is invalid.
@@ -119,7 +119,7 @@ fn authority() -> anyhow::Result<CertificateParams> {
     Ok(params)
 }
 
-/// Sets the validity period of a certificate. It starts yesterday, to allow for clocks that are behind.
+/// Makes a certificate valid for `days` days. The period starts yesterday, to allow for clocks that are behind.
 fn lasting(params: &mut CertificateParams, days: u16) -> anyhow::Result<()> {
     let day = |days: i64| {
         let day = Timestamp::now().to_zoned_datetime(TimeZone::UTC).checked_add(days.days())?;

@@ -18,13 +18,13 @@ use crate::cli::import::segment;
 use crate::cli::table::{cell, new_table};
 use crate::client::{Client, Problem, Target, has_status, typed};
 
-/// A pointer to the documentation for an operator whose cluster lacks a leader.
+/// The hint that error messages give an operator whose cluster has no leader.
 const RUNBOOKS: &str =
     "see docs/operations/runbooks.md, and docs/operations/recovery.md if a majority of nodes is lost";
 
-/// Interval between the requests of `wait`.
+/// Interval between the status requests of `proffer cluster wait`.
 const WAIT_POLL: Duration = Duration::from_millis(250);
-/// Number of reasons that `wait` lists when it times out.
+/// Maximum number of reasons that `proffer cluster wait` lists when it times out.
 const REASONS_LISTED_MAX: usize = 10;
 
 /// Arguments of `proffer cluster`.
@@ -56,7 +56,7 @@ enum ClusterCommand {
     Shards,
     /// Wait until every replica has caught up and no move is pending. Fails at the timeout, and lists what is left.
     Wait {
-        /// Longest wait, in seconds.
+        /// Maximum time to wait, in seconds.
         #[arg(long, default_value_t = 600, value_name = "SECONDS", value_parser = clap::value_parser!(u32).range(1..))]
         timeout: u32,
         /// Also wait until the cluster has at least this many nodes.
@@ -87,7 +87,7 @@ enum ClusterCommand {
         /// Node name, such as n3.
         #[arg(value_parser = node_id)]
         node: String,
-        /// Accept fewer replicas than before.
+        /// Remove the node even if shards are left with fewer replicas.
         #[arg(long)]
         reduce_redundancy: bool,
     },
@@ -166,7 +166,7 @@ impl ClusterCommand {
         }
     }
 
-    /// Renders the answer to this command for people.
+    /// Formats the node's answer to this command as human-readable text.
     fn render(&self, answer: &Value) -> anyhow::Result<String> {
         Ok(match self {
             ClusterCommand::Status => status(&typed(answer)?),
@@ -181,7 +181,7 @@ impl ClusterCommand {
     }
 }
 
-/// Runs the command.
+/// Runs `proffer cluster`.
 ///
 /// # Errors
 /// When the node refuses or cannot be reached.
@@ -206,8 +206,8 @@ pub async fn run(args: ClusterArgs) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Polls `path` until the cluster has settled with at least `nodes` nodes, and returns the last answer. A node that is down or not ready is asked
-/// again. Fails after `seconds`, or at once if the node refuses the request.
+/// Polls `path` until the cluster has settled with at least `nodes` nodes, and returns the last answer. Keeps polling
+/// while the node is down or not ready. Fails after `seconds`, or at once if the node refuses the request.
 async fn wait(client: &Client, path: &str, seconds: u32, nodes: usize) -> anyhow::Result<Value> {
     let mut reasons = vec!["the node does not answer".to_owned()];
     let is_final =
@@ -242,7 +242,7 @@ async fn wait(client: &Client, path: &str, seconds: u32, nodes: usize) -> anyhow
     anyhow::bail!("the cluster has not settled within {seconds} s:\n  {}", reasons.join("\n  "))
 }
 
-/// Adds the next steps to a 503, which is the answer of a node without a majority.
+/// Adds troubleshooting hints to a 503 error, which a node returns when its cluster has no majority.
 fn with_runbooks(error: anyhow::Error) -> anyhow::Error {
     if has_status(&error, StatusCode::SERVICE_UNAVAILABLE) {
         return anyhow::anyhow!("{error}\nGET /readyz?verbose says what the node lacks; {RUNBOOKS}");

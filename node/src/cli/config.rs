@@ -16,9 +16,9 @@ use crate::cli::Cli;
 use crate::cli::serve::ServeArgs;
 use crate::cli::table::new_table;
 
-/// Prefix of environment variable names.
+/// Prefix of the environment variables that set a node's options.
 const PREFIX: &str = "PROFFER_";
-/// Name of the option that gives the configuration file.
+/// Name of the option that holds the path of the configuration file.
 const FILE: &str = "config";
 
 /// Pairs of options that contradict each other.
@@ -34,10 +34,10 @@ pub enum ConfigCommand {
     Show(ServeArgs),
 }
 
-/// Runs the command.
+/// Runs `proffer config`.
 ///
 /// # Errors
-/// When a node would not start.
+/// When `check` finds that a node would not start with these options.
 pub fn run(command: ConfigCommand, matches: &ArgMatches) -> anyhow::Result<()> {
     let mut said = std::io::stdout().lock();
     match command {

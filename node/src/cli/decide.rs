@@ -25,7 +25,7 @@ pub struct DecideArgs {
     /// Activities to fill, by key or id.
     #[arg(long = "activity")]
     activities: Vec<String>,
-    /// Flow key.
+    /// Key of the decision flow to use.
     #[arg(long)]
     flow: Option<String>,
     /// Maximum number of propositions.
@@ -37,10 +37,10 @@ pub struct DecideArgs {
     /// Request context, `name=value`.
     #[arg(long = "context", value_parser = name_value)]
     context: Vec<(String, Value)>,
-    /// Segments to add to the profile's.
+    /// Segments to add to the customer's stored segments for this decision.
     #[arg(long = "segment")]
     segments: Vec<String>,
-    /// Decide without recording or taking anything.
+    /// Decide without recording the decision or counting it against caps.
     #[arg(long)]
     simulate: bool,
     /// Simulate at another instant: `tomorrow-09:00` or `2026-12-24T09:00`, in the tenant's time zone.
@@ -49,7 +49,7 @@ pub struct DecideArgs {
     /// Say why the customer would or would not get this offer, by name or id. Nothing is recorded.
     #[arg(long, value_name = "OFFER", conflicts_with_all = ["limit", "attributes", "context", "segments"])]
     why: Option<String>,
-    /// Print the answer as the node sent it.
+    /// Print the node's answer as JSON.
     #[arg(long)]
     json: bool,
     #[command(flatten)]
@@ -66,7 +66,7 @@ impl DecideArgs {
         !self.simulate && self.at.is_none() && self.why.is_none()
     }
 
-    /// Returns the path and query of the call for `--why`.
+    /// Returns the path and query of the `/why-not` request that `--why` sends.
     fn why_not(&self) -> anyhow::Result<String> {
         anyhow::ensure!(
             self.placements.len() + self.activities.len() <= 1,
@@ -112,7 +112,7 @@ impl DecideArgs {
     }
 }
 
-/// Runs the command.
+/// Runs `proffer decide`.
 ///
 /// # Errors
 /// When the node refuses or cannot be reached.
@@ -151,7 +151,7 @@ pub async fn run(args: DecideArgs) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Returns whether the node says that it has no such profile. A key that may not read profiles gives `false`.
+/// Returns true if the node has no profile for `customer`. Returns false if the API key may not read profiles.
 async fn lacks_profile(client: &Client, customer: &str) -> bool {
     let profile = client.get(&format!("/profiles/{}", segment(customer))).await;
     profile.is_err_and(|error| has_status(&error, StatusCode::NOT_FOUND))

@@ -38,10 +38,10 @@ enum Data {
     OpenBandit,
 }
 
-/// Number of log rows that the demo replays, which is all of them.
+/// Number of rows in the Open Bandit log. The demo replays all rows.
 const ROWS: usize = 10_000;
 
-/// Runs the command.
+/// Runs `proffer demo`.
 ///
 /// # Errors
 /// When the node cannot start or refuses the sample data.
@@ -74,7 +74,7 @@ pub async fn run(args: DemoArgs) -> anyhow::Result<()> {
     node.stop().await
 }
 
-/// Prints the address of the console's page for newcomers, as a line of its own.
+/// Prints the URL of the console's demo page on a line of its own.
 pub(super) fn invite(url: &str) -> std::io::Result<()> {
     writeln!(std::io::stdout(), "Or open the console:\n{url}{}#/demo", proffer_console::PATH)
 }

@@ -26,10 +26,10 @@ pub struct DemoClusterArgs {
     port: u16,
 }
 
-/// Runs the command.
+/// Runs `proffer demo-cluster`.
 ///
 /// # Errors
-/// When a node does not start, the cluster does not become whole, or it refuses the sample data.
+/// When a node does not start, or the cluster does not become healthy or refuses the sample data.
 pub async fn run(args: DemoClusterArgs) -> anyhow::Result<()> {
     let directory = Directory::new()?;
     let mut nodes = Vec::new();
@@ -51,7 +51,7 @@ pub async fn run(args: DemoClusterArgs) -> anyhow::Result<()> {
     shown
 }
 
-/// Starts the nodes, loads the sample data through the last one, and prints commands to try.
+/// Starts the nodes, loads the sample data through the last node, and prints commands to try.
 async fn show(args: &DemoClusterArgs, directory: &Path, nodes: &mut Vec<NodeProcess>) -> anyhow::Result<()> {
     let addresses = addresses(args.port, args.nodes).await?;
     // A node would name its own options, which this command does not have.

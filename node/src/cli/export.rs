@@ -32,7 +32,7 @@ enum ExportCommand {
     },
 }
 
-/// Runs the command.
+/// Runs `proffer export`.
 ///
 /// # Errors
 /// When the node refuses or a shard does not answer, or the file cannot be written.

@@ -50,10 +50,10 @@ enum KeysCommand {
     Rotate {
         /// Key id, as `list` shows it.
         id: String,
-        /// Time for which earlier secrets stay valid. 0 revokes them at once.
+        /// Seconds for which the key's earlier secrets stay valid. 0 revokes them at once.
         #[arg(long, value_name = "SECONDS", default_value_t = 86_400)]
         overlap_seconds: u32,
-        /// Expiry time of the new key. Defaults to the expiry time of the previous one.
+        /// Expiry time of the new secret. Default: the key's current expiry time.
         #[arg(long, value_name = "TIME")]
         expires: Option<String>,
     },
@@ -97,7 +97,7 @@ impl KeysCommand {
     }
 }
 
-/// Runs the command. A new key is printed alone, so that it can be piped into a secret store.
+/// Runs `proffer keys`. A new key is printed alone, so that it can be piped into a secret store.
 ///
 /// # Errors
 /// When the node refuses or cannot be reached.

@@ -19,7 +19,7 @@ pub fn print_completions(shell: Shell) -> anyhow::Result<()> {
     Ok(std::io::stdout().write_all(&written)?)
 }
 
-/// Writes the manual.
+/// Writes one man page per command into `directory`.
 ///
 /// # Errors
 /// When the directory cannot be written.

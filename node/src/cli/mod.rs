@@ -26,7 +26,7 @@ pub mod replay;
 pub mod serve;
 pub mod table;
 
-/// The first line of the help.
+/// The first line of `proffer --help`.
 const ABOUT: &str = "Proffer is an offer decisioning server: ask it over HTTP for a customer's best offer.";
 
 /// Returns the text that `proffer` prints without arguments.
@@ -62,7 +62,7 @@ pub struct Cli {
     pub command: Command,
 }
 
-/// The commands.
+/// The top-level commands of `proffer`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// Run a node.
@@ -110,9 +110,9 @@ pub enum Command {
         #[arg(value_name = "DIR")]
         directory: PathBuf,
     },
-    /// Load a running node over HTTP and print latencies.
+    /// Send HTTP load to a running node and print latencies.
     Bench(bench::BenchArgs),
-    /// Run the HTTP ceiling that `bench` compares with.
+    /// Run the minimal HTTP server that `bench` uses as its baseline.
     #[command(hide = true)]
     Ceiling {
         /// JSON body to return for every request.

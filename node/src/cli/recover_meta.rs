@@ -19,7 +19,7 @@ pub struct RecoverMetaArgs {
     accept_loss: bool,
 }
 
-/// Runs the command.
+/// Runs `proffer recover-meta`.
 ///
 /// # Errors
 /// When the recovery is refused, or the disk cannot be read.

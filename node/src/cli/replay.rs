@@ -26,7 +26,7 @@ fn trace_in(text: &str) -> Option<String> {
     found.as_str().map(str::to_owned)
 }
 
-/// Runs the command.
+/// Runs `proffer replay`.
 ///
 /// # Errors
 /// When there is no such trace, the node refuses or cannot be reached, or the replay gives another result.

@@ -61,7 +61,7 @@ pub struct ServeArgs {
     /// terminates TLS, or on a private network.
     #[arg(long)]
     pub plain: bool,
-    /// Address for other nodes; by default the port 100 above that of --listen.
+    /// Address on which to listen for other nodes. Default: the --listen address, with its port raised by 100.
     #[arg(long, value_name = "ADDR")]
     pub peer: Option<SocketAddr>,
     /// Name or IP address under which other nodes reach this machine, if it listens on all of its addresses.
@@ -86,8 +86,8 @@ pub struct ServeArgs {
     /// Directory for this node's log and snapshots. It is created if missing. Only one node can use it at a time.
     #[arg(long, default_value = "proffer-data", conflicts_with = "ephemeral")]
     pub data: PathBuf,
-    /// Guarantee of an acknowledgment: a majority of the shard's nodes has synced the write to disk, or only holds it in memory. In the second case,
-    /// a cluster node begins with the other nodes' data at every start.
+    /// Durability of an acknowledged write: synced to disk, or only held in memory, by a majority of the shard's nodes.
+    /// With `memory`, a node of a cluster copies its data from the other nodes at every start.
     #[arg(long, value_parser = one_of(DURABILITIES), default_value = "fsync")]
     pub durability: Durability,
     /// Method by which shard leaders confirm reads: a lease recently granted by a quorum, or a quorum check for each batch of reads.
@@ -141,7 +141,7 @@ pub struct ServeArgs {
     pub spans: SpansArgs,
 }
 
-/// An option's accepted value: its word on the command line, its meaning and its help text.
+/// One accepted value of an option: the word on the command line, the parsed value and the help text.
 type Choice<T> = (&'static str, T, &'static str);
 
 const CONSOLE: &[Choice<bool>] =
@@ -168,7 +168,7 @@ fn one_of<T: Copy + Send + Sync + 'static>(choices: &'static [Choice<T>]) -> imp
     words.map(move |given| choices.iter().find(|(word, ..)| *word == given).expect("the word is one of the choices").1)
 }
 
-/// Default distance from a node's HTTP port to its peer port.
+/// Default difference between a node's peer port and its HTTP port.
 const PEER_PORT_OFFSET: u16 = 100;
 
 impl ServeArgs {
@@ -336,10 +336,10 @@ fn host_and_port(text: &str) -> Result<String, String> {
     Ok(text.to_owned())
 }
 
-/// Runs the command.
+/// Runs `proffer serve`.
 ///
 /// # Errors
-/// When the configuration is refused, the data directory cannot be recovered or the address is taken.
+/// When the options are invalid, the data directory cannot be recovered, or an address is in use.
 pub async fn run(args: &ServeArgs) -> anyhow::Result<()> {
     // With a handler, a write beyond the file size limit fails as on a full disk. Without one, it ends the process.
     let _file_too_large = signal(SignalKind::from_raw(rustix::process::Signal::XFSZ.as_raw()))?;

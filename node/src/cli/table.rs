@@ -30,7 +30,7 @@ pub(super) fn fitted(mut table: Table) -> Table {
     table
 }
 
-/// Formats an optional value for a cell, which stays empty for `None`.
+/// Formats an optional value as a table cell. Returns an empty string for `None`.
 pub(super) fn cell(value: Option<impl Display>) -> String {
     value.map_or_else(String::new, |value| value.to_string())
 }
@@ -39,12 +39,12 @@ fn number(Number(number): Number) -> String {
     format!("{number:.3}")
 }
 
-/// Formats a factor that multiplies the score. 1 changes nothing, and is left out.
+/// Formats a score multiplier. Returns an empty string for 1, which does not change the score.
 fn modifier(factor: Number) -> String {
     if factor == Number(1.0) { String::new() } else { number(factor) }
 }
 
-/// Returns the cells of one proposition.
+/// Returns the table cells for one proposed offer.
 fn row(entry: &Entry<'_>) -> Vec<String> {
     let (rank, offer, placement, score, explanation, how) = match entry {
         Entry::Compact(entry) => (entry.rank, "", None, entry.score, None, "ranked"),

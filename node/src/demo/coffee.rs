@@ -12,7 +12,7 @@ use crate::client::Client;
 const DEMO_MEMBERS: usize = 1_000;
 /// Seed of the members that the demos generate.
 const DEMO_SEED: u64 = 7;
-/// The age that such rewards programs record when a member gives none.
+/// The placeholder age of a member who has not given an age.
 const AGE_UNKNOWN: u64 = 118;
 
 struct Sample {
@@ -76,7 +76,7 @@ pub fn members() -> Vec<Value> {
 /// Converts a JSON line with `id`, `age`, `gender`, `income` and `became_member_on` into a member's profile.
 ///
 /// # Errors
-/// When the line is not such an object.
+/// When the line is not JSON, or lacks a valid `id` or `became_member_on`.
 pub fn recorded_member(line: &str) -> anyhow::Result<Value> {
     let member: Value = serde_json::from_str(line)?;
     let since = member["became_member_on"].as_str().context("became_member_on must be text like 20170715")?;
@@ -90,10 +90,10 @@ pub fn recorded_member(line: &str) -> anyhow::Result<Value> {
     }))
 }
 
-/// Loads catalog and members.
+/// Loads the rewards program's catalog and these members' profiles into a node.
 ///
 /// # Errors
-/// When the node refuses anything.
+/// When the node refuses a request.
 pub async fn load(client: &Client, members: &[Value]) -> anyhow::Result<()> {
     let mut channels = Vec::new();
     for name in CHANNELS {

@@ -11,7 +11,7 @@ use crate::client::Client;
 const MEMBERS: usize = 1_000;
 const CATEGORIES: usize = 20;
 
-/// Spreads consecutive numbers over `0..most`.
+/// Maps consecutive numbers to scattered values in `0..most`.
 fn spread(number: usize, most: usize) -> usize {
     number.wrapping_mul(0x9E37_79B9) / 64 % most
 }
@@ -63,7 +63,7 @@ fn member(number: usize) -> Value {
 /// Loads a catalog of `offers` offers, with customers to decide for, and prints the time that this took.
 ///
 /// # Errors
-/// When the node refuses anything.
+/// When the node refuses a request.
 pub async fn load(client: &Client, offers: usize) -> anyhow::Result<()> {
     let begun = Instant::now();
     create(client, "channels", json!({"name": "web"})).await?;

@@ -15,8 +15,8 @@ pub mod open_bandit;
 pub mod shop;
 pub mod visitors;
 
-/// Creates an entity and returns its id. After an attempt with an unknown outcome, which is common during elections, it
-/// looks for the entity before it tries again.
+/// Creates an entity and returns its id. After an attempt with an unknown outcome, which is common during elections,
+/// the function searches for the entity by name before trying again.
 async fn create(client: &Client, collection: &str, body: Value) -> anyhow::Result<String> {
     let mut is_in_doubt = false;
     let create = async || {
@@ -66,7 +66,7 @@ async fn publish(client: &Client, flow: &str) -> anyhow::Result<()> {
     retrying(async || client.post("/decision-flows/publish", &json!({"id": flow})).await).await.map(drop)
 }
 
-/// Returns the propositions of an answer. No sample flow asks for the compact format.
+/// Returns the proposed offers of a decision. Skips compact entries, which no sample flow produces.
 pub(crate) fn propositions<'a>(answer: &'a Answer<'_>) -> Vec<&'a StandardEntry<'a>> {
     let standard = answer.decisions.iter().filter_map(|entry| match entry {
         Entry::Standard(entry) => Some(&**entry),

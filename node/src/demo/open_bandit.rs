@@ -16,9 +16,9 @@ use crate::client::{Client, typed};
 const ITEMS: &str = include_str!("../../data/open-bandit-men/items.csv");
 const ROWS: &str = include_str!("../../data/open-bandit-men/random.csv");
 
-/// Key of the decision flow.
+/// Key of the Open Bandit demo's decision flow.
 const FLOW: &str = "open-bandit";
-/// The three positions of the page.
+/// The three positions at which the shop's page shows an item.
 const POSITIONS: [&str; 3] = ["left", "center", "right"];
 /// Maximum number of impressions of one item for one visitor in a day.
 const DAILY_CAP: usize = 20;
@@ -36,7 +36,7 @@ struct Visit {
     clicked: bool,
 }
 
-/// The counts from a replay.
+/// The totals of a replay of the Open Bandit log.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Replayed {
     /// Number of rows replayed.
@@ -69,10 +69,10 @@ fn visits() -> anyhow::Result<Vec<Visit>> {
     Ok(visits)
 }
 
-/// Loads catalog and profiles.
+/// Loads the Open Bandit catalog and its customers' profiles into a node.
 ///
 /// # Errors
-/// When the node refuses anything.
+/// When the node refuses a request.
 pub async fn load(client: &Client) -> anyhow::Result<()> {
     let channel = create(client, "channels", json!({"name": "web", "channelType": "web"})).await?;
     let mut placements = Vec::new();
@@ -139,12 +139,12 @@ pub async fn load(client: &Client) -> anyhow::Result<()> {
     import(client, "profiles", &profiles.into_values().collect::<Vec<_>>()).await
 }
 
-/// Returns the request body for all three positions.
+/// Returns the body of a decision request that fills all three positions.
 pub fn request(customer: &str) -> Value {
     json!({"customerId": customer, "channel": "web", "decisionFlowKey": FLOW, "placements": POSITIONS})
 }
 
-/// Returns the first customer of the log.
+/// Returns the id of the first customer in the Open Bandit log.
 ///
 /// # Errors
 /// When the embedded data cannot be read.

@@ -12,10 +12,10 @@ use serde_json::{Value, json};
 use super::{create, publish, retrying};
 use crate::client::Client;
 
-/// Adds the shop to the catalog of [`super::coffee::load`]. The page may call from the node's own origin, under each of its local names.
+/// Adds the shop to the catalog of [`super::coffee::load`]. The shop's site allows the node's local origins.
 ///
 /// # Errors
-/// When the node refuses anything.
+/// When the node refuses a request.
 pub async fn load(client: &Client) -> anyhow::Result<()> {
     let catalog: Value = serde_json::from_str(include_str!("shop.json"))?;
     retrying(async || client.post("/import", &catalog).await).await?;

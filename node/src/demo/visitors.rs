@@ -14,15 +14,15 @@ use crate::adapters::clock::SystemClock;
 use crate::client::{Client, record, typed};
 use crate::limits::{DEMO_FIRST_VISITS, DEMO_VISIT_PAUSE, DEMO_VISITORS};
 
-/// Seed of the visitors. They are other people than the members, whose caps stay unused.
+/// Seed of the generated visitors. Visitors are separate from the members, so the members' caps stay unused.
 const SEED: u64 = 11;
 /// The offer that visitors like best.
 const FAVORITE: &str = "Weekend brunch for two";
 
-/// Adds to [`coffee::load`] what the console shows: traces, a holdout, a draft, and a budget with an end date.
+/// Extends the catalog of [`coffee::load`] for the console, with traces, a holdout, a draft and a budget's end date.
 ///
 /// # Errors
-/// When the node refuses anything.
+/// When the node refuses a request.
 pub async fn prepare(client: &Client) -> anyhow::Result<()> {
     let put = async |path: &str, body: Value| retrying(async || client.put(path, &body).await).await;
     put("/settings", json!({"tracePercent": 20, "defaultFlowKey": "rewards"})).await?;
@@ -56,7 +56,7 @@ fn node_setting<'a>(flow: &'a mut Value, node: &str, member: &str) -> anyhow::Re
     Ok(&mut found.with_context(|| format!("the flow has no node {node}"))?["config"][member])
 }
 
-/// Sends visitors to the nodes in turn: the first ones at once, then a few each second. It runs until it is dropped.
+/// Sends simulated visits to the nodes in turn: an initial burst, then a few each second. Never returns.
 pub async fn run(clients: Vec<Client>) {
     for (number, client) in (0..).zip(clients.iter().cycle()) {
         // The user may have killed this node, or changed the catalog.
@@ -67,7 +67,7 @@ pub async fn run(clients: Vec<Client>) {
     }
 }
 
-/// One visitor sees the best offer. One in three buys the favorite, and one in ten another. One in twenty buys without an offer.
+/// Simulates one visit. The chance of a purchase is 1/3 for the favorite offer, 1/10 for others, and 1/20 with none.
 async fn visit(client: &Client, number: usize) -> anyhow::Result<()> {
     let visitor = number % DEMO_VISITORS;
     let (channel, flow) = [("web", "rewards"), ("mobile", "app"), ("email", "rewards"), ("mobile", "app")][number % 4];

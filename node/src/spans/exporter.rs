@@ -27,7 +27,7 @@ use crate::limits::{
     SPANS_ANSWER_BYTES_MAX, SPANS_FLUSH_MAX, SPANS_LOST_REMIND, SPANS_PAUSE, SPANS_SEND_MAX, SPANS_WAITING_MAX,
 };
 
-/// Sends spans to a collector until it is finished or dropped.
+/// The background task that sends spans to a collector. Finishing or dropping this handle ends the task.
 #[derive(Debug)]
 pub struct OtlpExporter {
     finish: oneshot::Sender<()>,

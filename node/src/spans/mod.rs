@@ -106,10 +106,10 @@ where
 /// Name of a request's root span.
 const REQUEST: &str = "request";
 
-/// The sampler. It traces the calls that a client already traces, and a share of the others.
+/// A sampler that traces every call with a sampled `traceparent` header, and a share of the calls without the header.
 #[derive(Clone, Copy, Debug)]
 struct Following {
-    /// The share to sample among calls that are not traced yet.
+    /// The share, from 0 to 1, of the calls without a trace context that are sampled.
     share: f64,
 }
 

@@ -17,7 +17,7 @@ use tokio::net::TcpStream;
 use crate::client::Target;
 use crate::limits::BENCH_LEADERS_MAX;
 
-/// One keep-alive connection.
+/// One HTTP/1.1 keep-alive connection to a node.
 pub(crate) struct Connection {
     sender: SendRequest<Full<Bytes>>,
     authority: String,
@@ -59,13 +59,13 @@ impl Connection {
     }
 }
 
-/// Stands for a node that is not known. No node has this id.
+/// Placeholder for an unknown node id. No real node has this id.
 const UNKNOWN: u64 = 0;
 
-/// The nodes that a bench was given, and the leaders that their answers have named. All clients share it.
+/// The nodes under test, and the leader of each customer as learned from responses. Shared by all clients.
 pub(crate) struct Nodes {
     pub(crate) targets: Vec<Target>,
-    /// The id of the node that last answered at each target.
+    /// The id of the node that last responded at each target URL.
     ids: Vec<AtomicU64>,
     /// The id of each customer's leader, indexed by customer number. Customers beyond the limit share entries.
     leaders: Vec<AtomicU64>,
@@ -74,7 +74,7 @@ pub(crate) struct Nodes {
 }
 
 impl Nodes {
-    /// Creates the table for at least one target, and for customers with numbers below `customers`.
+    /// Creates the shared state for customer numbers below `customers`. `targets` must not be empty.
     pub(crate) fn new(targets: Vec<Target>, customers: u64) -> Arc<Self> {
         let ids = targets.iter().map(|_| AtomicU64::new(UNKNOWN)).collect();
         let leaders = (0..customers.clamp(1, BENCH_LEADERS_MAX)).map(|_| AtomicU64::new(UNKNOWN)).collect();
@@ -85,13 +85,13 @@ impl Nodes {
         &self.leaders[(customer % self.leaders.len() as u64) as usize]
     }
 
-    /// Returns the index of the target at which the customer's leader has answered, if there is one.
+    /// Returns the index of the target that leads the customer's shard, if that is known.
     fn find_leader(&self, customer: u64) -> Option<usize> {
         let leader = self.leader(customer).load(Ordering::Relaxed);
         self.ids.iter().position(|id| leader != UNKNOWN && id.load(Ordering::Relaxed) == leader)
     }
 
-    /// Learns from the headers of an answer. A refusal names no leader, so the customer's next call goes to any node.
+    /// Records the responding node and the customer's leader from the headers. An error response clears the leader.
     fn learn(&self, target: usize, customer: u64, headers: &HeaderMap) {
         let id = |header: HeaderName| Some(NodeName::parse(headers.get(header)?.to_str().ok()?)?.0);
         if let Some(node) = id(NODE) {
@@ -124,7 +124,7 @@ pub(crate) struct Caller {
 }
 
 impl Caller {
-    /// Connects to the next of the nodes.
+    /// Creates a client, and connects it to the next target in round-robin order.
     pub(crate) async fn open(nodes: &Arc<Nodes>, asking: Asking) -> anyhow::Result<Self> {
         let own = nodes.clients.fetch_add(1, Ordering::Relaxed) % nodes.targets.len();
         let mut connections: Vec<_> = nodes.targets.iter().map(|_| None).collect();
@@ -132,7 +132,7 @@ impl Caller {
         Ok(Caller { nodes: Arc::clone(nodes), asking, own, connections, at_leader: 0 })
     }
 
-    /// Sends a call about the customer with this number. Returns the body of a successful answer.
+    /// Sends a request for the customer with this number. Returns the response body, or `None` for an error status.
     pub(crate) async fn send(
         &mut self,
         customer: u64,

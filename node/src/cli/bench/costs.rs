@@ -7,9 +7,9 @@ use crate::client::{Client, Target, has_status};
 
 const PROCESSOR_SECONDS: &str = "process_cpu_seconds_total";
 
-/// The metrics of some nodes at one time.
+/// A snapshot of the `/metrics` pages of the nodes under test.
 pub(crate) struct Scrape {
-    /// The `/metrics` page of each node, or the reason why the pages cannot be read. A bench also runs without them.
+    /// The `/metrics` page of each node, or the reason why the pages cannot be read.
     pages: Result<Vec<String>, String>,
     at: Instant,
 }
@@ -33,7 +33,7 @@ impl Scrape {
         Scrape { pages, at: Instant::now() }
     }
 
-    /// Describes what the nodes have spent on `calls` calls since `before`, in one line.
+    /// Returns a line with the processor time per call, and the batch size and sync and frame rates, since `before`.
     pub(crate) fn costs_since(&self, before: &Scrape, calls: u64) -> String {
         let (then, now) = match (&before.pages, &self.pages) {
             (Ok(then), Ok(now)) => (then, now),
@@ -60,7 +60,7 @@ impl Scrape {
     }
 }
 
-/// Returns the values of a series on a page, whatever their labels.
+/// Returns all values of the metric `name` on a `/metrics` page, regardless of their labels.
 fn samples<'a>(page: &'a str, name: &'a str) -> impl Iterator<Item = f64> + 'a {
     let rows = page.lines().filter_map(move |line| line.strip_prefix(name)).filter(|rest| rest.starts_with([' ', '{']));
     rows.filter_map(|rest| rest.rsplit(' ').next()?.parse().ok())

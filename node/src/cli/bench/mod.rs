@@ -61,13 +61,13 @@ pub struct BenchArgs {
     /// Number of concurrent clients.
     #[arg(long, default_value_t = 16, value_parser = up_to::<usize>(BENCH_CLIENTS_MAX))]
     clients: usize,
-    /// Body template. An `n` in braces becomes a number below `--customers`.
+    /// Request body template. An `n` in braces is replaced by a number below `--customers`.
     #[arg(long, default_value = r#"{"customerId":"member-{n}","channel":"web","limit":5}"#)]
     body: String,
     /// Number of distinct customers.
     #[arg(long, default_value_t = 1_000, value_parser = RangedU64ValueParser::<u64>::new().range(1..))]
     customers: u64,
-    /// Path under /api/v1.
+    /// Request path under /api/v1.
     #[arg(long, default_value = "/recommend")]
     path: String,
     /// Base URL of another node of the cluster at --url; repeat it for each. Calls go to the customer's leader, and costs count all these nodes.
@@ -77,7 +77,7 @@ pub struct BenchArgs {
     target: Target,
 }
 
-/// One run's result.
+/// The throughput, error count and latencies of one benchmark run.
 struct Measured {
     rate: f64,
     errors: u64,
@@ -104,7 +104,7 @@ impl Measured {
     }
 }
 
-/// Runs the command: full load on the ceiling and the node, then half of the node's rate on both.
+/// Runs `proffer bench`: measures the node and a minimal HTTP server (the ceiling) at full load, then at half load.
 ///
 /// # Errors
 /// When the node cannot be reached or refuses the body.
@@ -175,7 +175,7 @@ async fn measure(args: BenchArgs) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The results of all runs. Each pair has the ceiling's result, then the node's.
+/// The results of all runs. Each pair holds the result of the baseline server (the ceiling), then the node's result.
 struct Runs {
     full: [Measured; 2],
     half: [Measured; 2],
@@ -238,10 +238,10 @@ impl OwnNode {
     }
 }
 
-/// Serves the ceiling on a free port, prints its base URL, and runs until killed.
+/// Runs the baseline HTTP server, which returns `answer` to every request, until killed. Prints the server's URL.
 ///
 /// # Errors
-/// When no port can be had or the answer is no JSON.
+/// When no port is free, or `answer` is not JSON.
 pub async fn serve_ceiling(answer: &str) -> anyhow::Result<()> {
     let answer: Arc<Value> = Arc::new(serde_json::from_str(answer)?);
     let handler = move |axum::Json(request): axum::Json<Value>| {
@@ -288,7 +288,7 @@ async fn open_loop(nodes: &Arc<Nodes>, args: &BenchArgs, rate: u64) -> anyhow::R
     .await
 }
 
-/// Runs `workers` clients. Each takes the number and start time of its next request from `schedule`, until `None`.
+/// Runs `workers` clients. `schedule` returns the number and start time of the next request, or `None` to stop.
 async fn run_workers(
     nodes: &Arc<Nodes>,
     args: &BenchArgs,

@@ -2,14 +2,14 @@
 
 use std::fmt;
 
-/// Maximum number of questions printed for one file. The suggested command answers all of them.
+/// Maximum number of ambiguities printed for one file. The suggested command also settles the unprinted ones.
 const PRINTED_MAX: usize = 8;
 
-/// An option with its value, if it takes one. It prints so that it can be pasted into a shell.
+/// A command-line option with its optional value. `Display` quotes the value for a shell.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Flag(pub &'static str, pub Option<String>);
 
-/// Returns an option for one column.
+/// Returns the option `--NAME COLUMN=VALUE`.
 pub(super) fn flag(name: &'static str, column: &str, value: impl fmt::Display) -> Flag {
     Flag(name, Some(format!("{column}={value}")))
 }
@@ -25,16 +25,16 @@ impl fmt::Display for Flag {
 #[derive(Debug)]
 pub(super) struct Question {
     pub message: String,
-    /// The options for the first choice that the message names. Empty if the user must correct something.
+    /// The options that select the first choice in the message. Empty if no option can settle the ambiguity.
     pub answer: Vec<Flag>,
 }
 
-/// The questions about one table.
+/// The ambiguities of one CSV table, as an error.
 #[derive(Debug, Default)]
 pub(super) struct Unclear(pub Vec<Question>);
 
 impl Unclear {
-    /// Returns the options that answer all questions, if there are any. Each comes once, also if several files need it.
+    /// Returns the options that settle all ambiguities, without duplicates. Returns `None` if no set of options does.
     pub fn answers(&self) -> Option<Vec<Flag>> {
         let mut flags = Vec::new();
         for flag in self.0.iter().flat_map(|question| &question.answer) {
@@ -59,7 +59,7 @@ impl fmt::Display for Unclear {
 
 impl std::error::Error for Unclear {}
 
-/// Returns the command line of this process with more options. A key is left out, because errors end up in logs.
+/// Returns this process's command line with `flags` added. The API key is masked, because errors end up in logs.
 pub(super) fn command_with(flags: &[Flag]) -> String {
     let mut arguments = std::env::args_os().map(|argument| argument.to_string_lossy().into_owned());
     let mut words = Vec::new();

@@ -20,7 +20,7 @@ pub(super) async fn post(client: &Client, path: &str, content_type: &str, body: 
     retry(|| client.send(Method::POST, &path, content_type, body.clone(), &[])).await
 }
 
-/// Returns the items of all pages.
+/// Fetches all pages of a list endpoint, and returns their items.
 pub(super) async fn list<T: DeserializeOwned>(client: &Client, path: &str) -> anyhow::Result<Vec<T>> {
     let mut items = Vec::new();
     for_each(client, path, |item| {
@@ -31,7 +31,7 @@ pub(super) async fn list<T: DeserializeOwned>(client: &Client, path: &str) -> an
     Ok(items)
 }
 
-/// Hands each item of all pages to `take`.
+/// Fetches all pages of a list endpoint, and calls `take` for each item.
 pub(in crate::cli) async fn for_each<T: DeserializeOwned>(
     client: &Client,
     path: &str,

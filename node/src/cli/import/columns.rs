@@ -25,8 +25,8 @@ pub(super) struct Column {
     example: Option<String>,
 }
 
-/// Asks about a column that rules would miss: `Consent` beside `consent`, or `vip|excluded` as one text.
-/// Returns a warning if the column is less likely to hold lists, or cannot hold any.
+/// Fails for a column that rules would not match: a new `Consent` beside an existing `consent`, or a likely list such
+/// as `vip|excluded` read as text. Returns a warning if a list is only possible, or the field cannot hold a list.
 fn check_text(names: [&str; 2], declared: &Declared, survey: &Survey, to: Type) -> Result<Option<String>, Question> {
     let [_, name] = names;
     if let Some(twin) = &declared.twin {
@@ -55,7 +55,7 @@ fn check_text(names: [&str; 2], declared: &Declared, survey: &Survey, to: Type) 
     }
 }
 
-/// Returns the table that a dry run prints.
+/// Returns the table of column types that a dry run prints.
 pub(super) fn describe(columns: &[Column]) -> comfy_table::Table {
     let mut table = new_table(&["column", "type", "why", "example"]);
     for column in columns {
@@ -164,7 +164,7 @@ impl Column {
         })
     }
 
-    /// Appends the JSON of a cell, or returns its fault. An empty cell appends nothing. With `is_list`, one value is a list too.
+    /// Appends a non-empty cell to `out` as JSON, or returns its fault. With `is_list`, a single value becomes a list.
     pub fn write(&self, cell: &str, is_list: bool, out: &mut Vec<u8>) -> Result<(), String> {
         let Column { name, declared, reason, .. } = self;
         let mut conversion = self.conversion;

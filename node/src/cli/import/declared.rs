@@ -40,16 +40,16 @@ impl Earlier {
     }
 }
 
-/// The meaning of a column.
+/// The field that a CSV column is imported into, and the types that are declared for the field.
 #[derive(Clone, Default)]
 pub(super) struct Declared {
     /// The path of member names to the column's value in a JSON line.
     pub path: Vec<String>,
-    /// The types declared for the column, each with its source. The first has precedence.
+    /// The types declared for the column, each with a sentence that names its source. The first type has precedence.
     pub claims: Vec<(Type, String)>,
-    /// The type of a list's items, where that is declared.
+    /// The declared type of the items, if the field is a list.
     pub items: Option<Type>,
-    /// True if the node takes no other type.
+    /// True if the node accepts only the declared type, so `--type` cannot change it.
     pub is_fixed: bool,
     /// True if the column identifies a customer or a row.
     pub is_key: bool,
@@ -73,7 +73,7 @@ impl Declared {
 }
 
 impl Tenant {
-    /// Fetches the declarations for `kind`, and adds those that the `earlier` files of the command will write.
+    /// Fetches the schemas and attributes for `kind`, including those that the command's `earlier` files will write.
     pub async fn fetch(client: &Client, kind: &Kind, earlier: &Earlier) -> anyhow::Result<Tenant> {
         let mut tenant = Tenant::default();
         match kind {
@@ -101,7 +101,7 @@ impl Tenant {
         Ok(tenant)
     }
 
-    /// Returns the meaning of a column, or a hint if the kind has no such field.
+    /// Returns the field that a column is imported into, or a hint for the user if `kind` has no such field.
     pub fn declare(&self, kind: &Kind, column: &str) -> Result<Declared, String> {
         let plain = plain(column);
         Ok(match (kind, plain.as_str()) {
@@ -185,7 +185,7 @@ fn schema_claim(schema: &Schema, column: &str) -> Option<(Type, String)> {
     Some((to, format!("the schema {} says {to}", json!(schema.name))))
 }
 
-/// Follows a column such as `schedule.endDate` through the shape of an entity.
+/// Resolves a column name such as `schedule.endDate` to a field of an entity kind, or returns a hint for the user.
 fn entity_member(kind: EntityKind, column: &str) -> Result<Declared, String> {
     let mut path: Vec<&str> = column.split('.').collect();
     match column {

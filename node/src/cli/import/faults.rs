@@ -9,9 +9,9 @@ use crate::cli::import::source::input::Part;
 const PRINTED_MAX: usize = 50;
 
 pub(super) struct Faults {
-    /// For each part, whether each line is bad, indexed by line number.
+    /// True for each invalid line, indexed by part and then by line number.
     is_bad: Vec<Vec<bool>>,
-    /// Part, line and message of the faults that wait to be printed.
+    /// The part index, line number and message of each fault that is not printed yet.
     pending: Vec<(usize, usize, String)>,
     count: usize,
     /// True if every bad line must be found and printed.

@@ -5,10 +5,10 @@ use std::borrow::Cow;
 use super::cell::Type;
 use crate::cli::import::cell::number::is_digits;
 
-/// Tab, zero-width space, zero-width non-joiner, direction marks and the byte order mark.
+/// Invisible guard characters: tab, zero-width space, zero-width non-joiner, direction marks and byte order mark.
 const INVISIBLE: [char; 8] = ['\t', '\u{200b}', '\u{200c}', '\u{200e}', '\u{202a}', '\u{202c}', '\u{202d}', '\u{feff}'];
 
-/// Returns the value inside a guard, or `None` if the cell has no guard.
+/// Returns the value inside a spreadsheet's text guard, such as `="007"` or `'007`, or `None` if the cell has no guard.
 pub(super) fn strip(cell: &str) -> Option<Cow<'_, str>> {
     if cell.starts_with(INVISIBLE) || cell.ends_with(INVISIBLE) {
         let inner = cell.trim_matches(|letter: char| letter.is_whitespace() || INVISIBLE.contains(&letter));
@@ -32,12 +32,12 @@ pub(super) fn strip(cell: &str) -> Option<Cow<'_, str>> {
     is_guard.then(|| rest.trim().into())
 }
 
-/// Returns the cell without its guard.
+/// Returns the cell without a spreadsheet's text guard, such as a leading apostrophe.
 pub(super) fn value(cell: &str) -> Cow<'_, str> {
     strip(cell).unwrap_or(Cow::Borrowed(cell))
 }
 
-/// Returns the cell without its guard, and treats an apostrophe before letters as a guard too. Used for ids, and for
+/// Returns the cell without its text guard, and also strips an apostrophe before letters. Used for ids, and for
 /// columns that have other guarded cells.
 pub(super) fn code(cell: &str) -> Cow<'_, str> {
     let unmarked = || cell.strip_prefix('\'').filter(|rest| !is_elision(rest) && !rest.ends_with('\'')).unwrap_or(cell);

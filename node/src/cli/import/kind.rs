@@ -42,7 +42,7 @@ impl Kind {
         }
     }
 
-    /// Returns true if offers would reach more customers without a line of this kind.
+    /// Returns true if skipping a line of this kind, such as a rule, could show offers to more customers.
     pub fn restricts(&self) -> bool {
         matches!(self, Kind::Entity(EntityKind::Rule | EntityKind::Policy | EntityKind::Guardrail | EntityKind::Flow))
     }

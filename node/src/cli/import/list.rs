@@ -2,13 +2,13 @@
 
 use super::survey::Sample;
 
-/// The separators of list items. A column uses the first one that occurs in any of its cells.
+/// The separators of list items. A column uses the first of these separators that occurs in any of its cells.
 pub(super) const MARKS: [char; 3] = ['|', ';', ','];
 
-/// Words in the names of columns that hold lists.
+/// Words in a column's name that suggest that the column holds lists.
 const LIST_WORDS: &str =
     "tags segments groups labels interests categories flags roles lists audiences keywords topics ids";
-/// Words in the names of columns whose commas are punctuation.
+/// Words in a column's name that suggest prose, in which commas do not separate list items.
 const PROSE_WORDS: &str = "address street city location place name company title position description desc note notes comment \
     comments message text body content headline subject reason agent url expression formula";
 
@@ -41,7 +41,7 @@ pub(super) fn parse_enclosed(cell: &str) -> Option<Vec<(String, bool)>> {
     (bracketed.is_some() || items.iter().any(|(_, is_quoted)| *is_quoted)).then_some(items)
 }
 
-/// Reads up to the closing quote. A quote inside is doubled, or follows a backslash.
+/// Returns the text before the closing quote, and the rest. An inner quote is escaped by doubling or by a backslash.
 fn read_quoted(text: &str, quote: char) -> Option<(String, &str)> {
     let (mut item, mut letters) = (String::new(), text.chars());
     loop {
@@ -55,7 +55,7 @@ fn read_quoted(text: &str, quote: char) -> Option<(String, &str)> {
     }
 }
 
-/// Returns true if `|` separates items in the cell. It does not in the placeholder `{{name|there}}`, or in `a || b`.
+/// Returns true if `|` separates items in the cell. Returns false for `{{name|there}}` and for `a || b`.
 pub(super) fn is_piped(cell: &str) -> bool {
     cell.contains('|') && !cell.contains("{{") && !cell.contains("||")
 }
@@ -75,16 +75,16 @@ enum Sign {
     Prose,
 }
 
-/// The likelihood that a column holds lists, with a cell that shows it.
+/// The likelihood that a column holds lists, with an example cell.
 pub(super) enum Suspicion<'a> {
     Likely(&'a Sample),
     Possible(&'a Sample),
 }
 
-/// The signs of lists in one column.
+/// The evidence that the cells of one column hold lists.
 #[derive(Default)]
 pub(super) struct Signs {
-    /// The number of cells with each [`Sign`], and the first of them.
+    /// For each [`Sign`], the number of matching cells and the first such cell.
     found: [(usize, Option<Sample>); 5],
     /// True for each of [`MARKS`] that occurs outside brackets and quotes.
     marks: [bool; 3],
@@ -162,7 +162,7 @@ pub(super) fn names_list(names: [&str; 2]) -> bool {
     has_word(names, LIST_WORDS)
 }
 
-/// Returns true if a name has one of the words, as `billingAddress1` has `address`.
+/// Returns true if a name contains one of the space-separated `words`, as `billingAddress1` contains `address`.
 fn has_word(names: [&str; 2], words: &str) -> bool {
     let (mut spaced, mut was_lower) = (String::new(), false);
     for letter in names.join(" ").chars() {

@@ -47,7 +47,7 @@ pub struct ImportArgs {
     #[arg(long)]
     dry_run: bool,
     /// Write the good lines and keep the others in FILE. By default one bad line stops the whole import.
-    /// A bad rule, contact policy, guardrail or flow always does.
+    /// A bad rule, contact policy, guardrail or flow stops the import even with this option.
     #[arg(long, value_name = "FILE")]
     rejected: Option<PathBuf>,
     /// TOML file with the options that describe the files, from --kind to --encoding. The command line overrides it.
@@ -59,7 +59,7 @@ pub struct ImportArgs {
     target: Target,
 }
 
-/// Runs the command.
+/// Runs `proffer import`.
 ///
 /// # Errors
 /// When a file cannot be read, the node refuses a line, or cannot be reached. The error says if a part of the file was written.
@@ -110,7 +110,7 @@ pub async fn run(args: ImportArgs) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Returns the parts of all files, each kind after those that it may refer to. Asks about all unclear tables at once.
+/// Returns the parts of all files, with referenced kinds first. Reports all ambiguous tables in one error.
 async fn read<'a>(
     client: &'a Client,
     sources: &'a [Source],
@@ -154,12 +154,12 @@ pub(crate) fn segment(text: &str) -> String {
         .collect()
 }
 
-/// Lists names in quotes, for a message.
+/// Formats names as a comma-separated list in quotes, for a message.
 fn quoted(names: impl IntoIterator<Item = impl AsRef<str>>) -> String {
     names.into_iter().map(|name| format!("{:?}", name.as_ref())).collect::<Vec<_>>().join(", ")
 }
 
-/// Lists the first few names in quotes, and counts the others.
+/// Formats the first five names in quotes, followed by the number of remaining names.
 fn quoted_few(names: &[impl AsRef<str>]) -> String {
     const LISTED_MAX: usize = 5;
     match names.split_at_checked(LISTED_MAX) {

@@ -65,7 +65,7 @@ pub(super) struct Condition {
 }
 
 impl Condition {
-    /// Returns true if the cell passes. A word such as `no` also matches `false` and `0`.
+    /// Returns true if the cell satisfies the condition. A word such as `no` also matches `false` and `0`.
     pub fn admits(&self, cell: &str) -> bool {
         let meaning = answer(&self.value).filter(|_| self.value.len() > 1);
         let is_equal = cell.to_lowercase() == self.value || meaning.is_some() && meaning == answer(cell);
@@ -80,7 +80,7 @@ pub(super) struct Setting<T> {
     value: T,
 }
 
-/// Returns the value for the first of a column's names that has one, else the one for all columns.
+/// Returns an option's value for a column: the value set for one of its `names`, or else the value for all columns.
 pub(super) fn setting<T: Copy>(settings: &[Setting<T>], names: [&str; 2]) -> Option<T> {
     let find = |column| settings.iter().rfind(|setting| setting.column.as_deref() == column);
     names.into_iter().map(Some).chain([None]).find_map(find).map(|setting| setting.value)
@@ -111,7 +111,7 @@ impl Options {
         Options::from_arguments(arguments)
     }
 
-    /// Returns the options that these flags give.
+    /// Parses command-line flags into options.
     pub fn parse(flags: &[Flag]) -> anyhow::Result<Options> {
         let word = |Flag(name, value): &Flag| {
             value.as_ref().map_or_else(|| format!("--{name}"), |value| format!("--{name}={value}"))
@@ -127,7 +127,7 @@ impl Options {
         })
     }
 
-    /// Adds these options to `base`. Where both name the same thing, these win.
+    /// Merges these options into `base`. On a conflict, `self` takes precedence.
     pub fn over(self, mut base: Options) -> Options {
         let is_target = |field: &String| {
             self.columns.iter().any(|(_, target)| !field.is_empty() && target == field)
@@ -166,7 +166,7 @@ impl Options {
         self.described().any(|name| name == column)
     }
 
-    /// Refuses flags that name a column which no file has.
+    /// Fails if an option names a column that none of the files has.
     pub fn check_columns<'a>(&self, columns: impl Iterator<Item = &'a String>) -> anyhow::Result<()> {
         let columns: BTreeSet<_> = columns.filter(|name| !name.is_empty()).collect();
         ensure!(!columns.is_empty() || self.set.is_empty(), "--set is only for CSV files");

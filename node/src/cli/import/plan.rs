@@ -12,9 +12,9 @@ use super::subscribers::{self, Consents};
 use super::survey::Survey;
 use crate::cli::import::source::records::Header;
 
-/// Other tools' names for the column of customer ids, the likeliest first.
+/// Column names that other tools use for the customer id, with the most likely name first.
 const ID_NAMES: [&str; 8] = ["userid", "externalid", "contactid", "customer", "id", "emailaddress", "email", "mail"];
-/// Maximum number of rounds of questions. An answer can raise a new question, such as the type of a renamed column.
+/// Maximum number of planning attempts. Settling one ambiguity can reveal another, such as a renamed column's type.
 const ROUNDS_MAX: usize = 5;
 
 /// A CSV table after the first pass, which surveys its columns.
@@ -27,13 +27,13 @@ pub(super) struct Table<'a> {
     pub has_profiles: bool,
 }
 
-/// The columns that are imported, and the names of the others.
+/// The columns that are imported, and the names of the skipped columns.
 pub(super) struct Plan {
     pub columns: Vec<Column>,
     pub skipped: Vec<String>,
 }
 
-/// A column or a `--set`, and the name under which it is imported.
+/// A CSV column or a `--set` constant, and the name of the field that it is imported into.
 pub(super) struct Mapped<'a> {
     pub index: usize,
     pub name: &'a str,
@@ -43,7 +43,7 @@ pub(super) struct Mapped<'a> {
 }
 
 impl Table<'_> {
-    /// Plans all columns. If that raises questions, tries their answers to find all further ones.
+    /// Chooses the field and type of each column. Fails with all ambiguities, including those behind suggested options.
     pub fn plan(&self, options: &Options) -> anyhow::Result<Plan> {
         let (mut options, mut asked) = (options.clone(), Unclear::default());
         for _ in 0..ROUNDS_MAX {
@@ -132,7 +132,7 @@ impl Table<'_> {
         if questions.is_empty() { Ok(plan) } else { Err(Unclear(questions)) }
     }
 
-    /// Lists the named columns under their targets, then the constants.
+    /// Returns each named column with its target field, followed by the `--set` constants.
     fn mapped<'a>(&'a self, options: &'a Options) -> Vec<Mapped<'a>> {
         let mut mapped = Vec::new();
         for (index, name) in self.header.names.iter().enumerate().filter(|(_, name)| !name.is_empty()) {
@@ -148,7 +148,7 @@ impl Table<'_> {
         mapped
     }
 
-    /// Raises questions about the column that identifies a customer or an entity, and about continuation rows.
+    /// Returns a question if no column identifies the customer or entity, or if rows seem to need `--group-by`.
     fn ask_for_identity(&self, columns: &[(&Mapped, &Declared)], options: &Options) -> Option<Question> {
         let names = &self.header.names;
         let giving =

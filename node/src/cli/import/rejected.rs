@@ -23,7 +23,7 @@ pub(super) fn check_path(path: &Path, sources: &[Source]) -> anyhow::Result<()> 
     Ok(())
 }
 
-/// Writes the rejected lines. The file is written even if there are none, to clear those of an earlier run.
+/// Writes the rejected lines. Writes the file even if no line was rejected, to clear an earlier run's lines.
 pub(super) fn write(path: &Path, source: &Source, parts: &[Part], faults: &Faults) -> anyhow::Result<()> {
     let mut file = BufWriter::new(File::create(path)?);
     if path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("gz")) {

@@ -8,11 +8,11 @@ use super::columns::Column;
 /// The operators of a condition whose value is a list.
 const LIST_OPERATORS: [&str; 5] = ["in", "not_in", "any_of", "all_of", "between"];
 
-/// An object whose members come from columns.
+/// The layout of a JSON object whose member values come from CSV columns.
 pub(super) struct Template {
     /// The name and content of each member.
     members: Vec<(String, Content)>,
-    /// True if the lines replace parts of profiles. Then a part without values is sent empty.
+    /// True if `--replace` applies to profiles. Attributes or segments without values are then sent as empty.
     replaces: bool,
 }
 
@@ -22,7 +22,7 @@ enum Content {
 }
 
 impl Template {
-    /// Nests the columns by their paths. No path may begin with another.
+    /// Builds nested objects from the columns' field paths. No path may be a prefix of another path.
     pub fn new(columns: Vec<Column>, replaces: bool) -> Template {
         Template::nest(columns, 0, replaces)
     }
@@ -42,7 +42,7 @@ impl Template {
         Template { members, replaces }
     }
 
-    /// Returns the JSON of a record, or all of its faults. The `following` rows continue the record: they add to its lists.
+    /// Returns a record as JSON, or all of its faults. The `following` rows of its group add items to its lists.
     pub fn render(&self, cells: &[&str], following: &[Vec<&str>]) -> Result<Vec<u8>, Vec<String>> {
         let (mut out, mut faults) = (Vec::with_capacity(256), Vec::new());
         self.write(cells, following, &mut out, &mut faults);

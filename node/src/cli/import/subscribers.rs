@@ -6,7 +6,7 @@ use super::declared::plain;
 use super::quoted_few;
 use super::survey::Survey;
 
-/// Substrings of column names in which yes means "opted out". They are checked first.
+/// Substrings of column names in which yes means "opted out". They take precedence over [`NAMES_OF_IN`].
 const NAMES_OF_OUT: [&str; 12] = [
     "unsub",
     "optout",
@@ -41,7 +41,7 @@ const CELLS_OF_IN: [&str; 10] = [
 const CELLS_OF_OUT: [&str; 9] =
     ["unsubscribed", "unsubscribe", "unsub", "optout", "optedout", "denied", "revoked", "abgemeldet", "désabonné"];
 
-/// The signs of consent in the cells of one column.
+/// The values of one column that indicate a subscription or an opt-out.
 pub(super) struct Consents<'a> {
     name: &'a str,
     survey: &'a Survey,
@@ -49,7 +49,7 @@ pub(super) struct Consents<'a> {
     subscribed: Vec<&'a str>,
     /// The cells that say "opted out".
     opted_out: Vec<&'a str>,
-    /// True if the column's name tells the meaning of yes.
+    /// True if the column's name shows whether yes means "subscribed" or "opted out".
     is_named: bool,
 }
 
@@ -80,7 +80,7 @@ impl<'a> Consents<'a> {
         !self.opted_out.is_empty() && self.opted_out.len() == self.survey.values.len()
     }
 
-    /// Returns the cells that suggest subscribers. A bare "yes" or "active" does so only if no column `confirms` the opt-outs.
+    /// Returns the cells that suggest subscribers. A bare "yes" or "active" counts only if `confirms` is false.
     fn suspicious(&self, confirms: bool) -> Vec<&'a str> {
         let cells = || self.survey.values.iter().map(String::as_str);
         let is_yes = |cell: &&str| cell.len() > 1 && answer(cell) == Some(true) || matches!(*cell, "Y" | "y");
@@ -97,7 +97,7 @@ impl<'a> Consents<'a> {
         }
     }
 
-    /// Returns the question about this column, if it has one. `suspicious` are the cells of rows that must not opt out.
+    /// Returns a question if this column suggests that some rows are subscribers. `suspicious` holds those rows' cells.
     fn question(&self, suspicious: &[&str]) -> Option<Question> {
         let (name, values) = (self.name, &self.survey.values);
         let answer = match (suspicious, &self.opted_out[..]) {
@@ -120,7 +120,7 @@ impl<'a> Consents<'a> {
     }
 }
 
-/// Returns the questions about the `ignored` columns. With `is_chosen`, a `--where` has already chosen the rows by their consent.
+/// Returns questions about `ignored` columns that suggest subscribers. `is_chosen` means that `--where` tests consent.
 pub(super) fn ask(ignored: &[Consents<'_>], is_chosen: bool) -> Vec<Question> {
     let confirms = ignored.iter().any(Consents::has_only_opt_outs);
     let ask =

@@ -19,7 +19,7 @@ const IDS_MAX: usize = 1_000_000;
 /// Maximum number of distinct values in a column of booleans.
 const VALUES_MAX: usize = 8;
 
-/// A cell that serves as an example.
+/// An example cell with its line number, for messages.
 pub(super) struct Sample {
     pub line: usize,
     pub cell: String,
@@ -31,12 +31,12 @@ impl fmt::Display for Sample {
     }
 }
 
-/// Cuts a cell to a length that suits a message.
+/// Truncates a cell to 40 characters, for a message.
 pub(super) fn shorten(cell: &str) -> String {
     cell.char_indices().nth(40).map_or_else(|| cell.to_owned(), |(end, _)| format!("{}…", &cell[..end]))
 }
 
-/// The first cell that proves each notation of a column. The entry for `None` is the first ambiguous cell.
+/// The first cell found for each notation of a column, such as a decimal comma. `None` marks an ambiguous cell.
 pub(super) struct Evidence<T>(Vec<(Option<T>, Sample)>);
 
 impl<T> Default for Evidence<T> {
@@ -52,7 +52,7 @@ impl<T: Copy + PartialEq> Evidence<T> {
         }
     }
 
-    /// Returns the notation of the column, `None` if no cell depends on it, or the reason for doubt.
+    /// Returns the column's notation, or `None` if no cell needs one. Fails if the cells conflict or are ambiguous.
     pub fn notation(&self) -> Result<Option<T>, String> {
         let mut proofs = self.0.iter().filter(|(notation, _)| notation.is_some());
         match (proofs.next(), proofs.next(), self.0.first()) {
@@ -64,27 +64,27 @@ impl<T: Copy + PartialEq> Evidence<T> {
     }
 }
 
-/// The findings about one column.
+/// The types and notations that the first pass found in one CSV column.
 #[derive(Default)]
 pub(super) struct Survey {
-    /// The number of cells of each type, and the first of them.
+    /// For each type, the number of cells and the first such cell.
     pub types: BTreeMap<Type, (usize, Sample)>,
     pub decimal: Evidence<Decimal>,
     pub order: Evidence<DateOrder>,
-    /// The first customer id that an earlier row has too, if this is the column of ids.
+    /// The first duplicate customer id, if this column holds the customer ids.
     pub repeated: Option<Sample>,
     /// True if this is the column of ids, and no id occurs twice.
     pub is_distinct: bool,
     /// The number of groups of consecutive rows with the same value. Counted only for a file's first column.
     pub runs: usize,
     pub lists: Signs,
-    /// True if an apostrophe guards a cell.
+    /// True if a cell starts with an apostrophe that marks it as text for spreadsheets.
     pub has_guards: bool,
-    /// The first text that is a number beside a currency or percent sign.
+    /// The first cell that is a number with a currency or percent sign.
     pub amount: Option<Sample>,
-    /// The first cell such as `1001.0`.
+    /// The first whole number that was saved as a float, such as `1001.0`.
     pub whole_float: Option<Sample>,
-    /// The first few different cells, the empty one included.
+    /// The first few distinct cell values, including the empty value.
     pub values: BTreeSet<String>,
 }
 
@@ -169,7 +169,7 @@ impl Survey {
         }
     }
 
-    /// Returns the type that all filled cells have, else text, with the reason.
+    /// Returns the common type of all non-empty cells, or text if they differ, with a sentence that gives the reason.
     pub fn infer(&self) -> (Type, String) {
         let mut types = self.types.iter();
         match (types.next(), types.next()) {
@@ -181,7 +181,7 @@ impl Survey {
         }
     }
 
-    /// Returns true if the column says yes for some rows and no for others. Some tools leave one of the two empty.
+    /// Returns true if the column says yes for some rows and no for others. An empty cell can stand for either answer.
     pub fn has_mixed_booleans(&self) -> bool {
         let has = |meaning| self.values.iter().any(|value| answer(value) == Some(meaning));
         let has_word = self.values.iter().any(|value| value.len() > 1 && answer(value).is_some());

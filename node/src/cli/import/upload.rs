@@ -14,10 +14,10 @@ use super::kind::Kind;
 use crate::cli::import::source::input::{Line, Lines, Part};
 use crate::client::{Client, Problem, describe, typed};
 
-/// Size at which a call takes no more lines, in bytes. Small calls keep the node's memory low.
+/// Body size, in bytes, at which no more lines are added to a call. Small calls keep the node's memory low.
 const CHUNK_BYTES: usize = 1024 * 1024;
 const CHUNK_LINES: usize = 2_500;
-/// Maximum number of concurrent calls, where order does not matter. The node parses one while it writes another.
+/// Maximum number of concurrent calls when order does not matter. The node parses one call while it writes another.
 const CALLS_MAX: usize = 2;
 /// Maximum bytes of interdependent lines that are checked in one call. It is below the node's limit for bulk bodies.
 const LINKED_BYTES_MAX: usize = 30 * 1024 * 1024;
@@ -30,9 +30,9 @@ enum Pass {
     Write,
 }
 
-/// The index of a part, and the numbers of its lines in a call.
+/// The index of a file's [`Part`], and the line numbers from that part that a call contains.
 type Sent = (usize, Vec<usize>);
-/// The index of a part, and all its lines.
+/// The index of a file's [`Part`], and all lines of that part.
 type Loaded = (usize, Vec<Line>);
 
 pub(super) struct Upload<'a> {
@@ -54,7 +54,7 @@ impl<'a> Upload<'a> {
         Upload { client, parts, replace, faults, together: Vec::new(), valid, warnings: BTreeSet::new() }
     }
 
-    /// Finds the bad lines. Linked parts go in one call as far as they fit, so that they may refer to each other.
+    /// Finds the invalid lines with a dry run. Parts that may refer to each other are sent in one call, if they fit.
     pub async fn validate(&mut self) -> anyhow::Result<()> {
         let mut together: Vec<Loaded> = Vec::new();
         let (mut bytes_left, mut lines_left) = (LINKED_BYTES_MAX, BULK_LINES_MAX);
@@ -101,7 +101,7 @@ impl<'a> Upload<'a> {
         Ok(())
     }
 
-    /// Sends the good lines of several parts in one call, and counts those that the node refuses.
+    /// Sends the good lines of several parts in one call, and returns the number of lines that the node refuses.
     async fn send_together(&mut self, parts: &[Loaded], pass: Pass) -> anyhow::Result<usize> {
         let (mut lists, mut sent) = (BTreeMap::<String, Vec<u8>>::new(), Vec::new());
         for (part, lines) in parts {
@@ -191,7 +191,7 @@ impl<'a> Upload<'a> {
         }
     }
 
-    /// Notes the answer to one call. Returns the number of refused lines, and whether all others were written.
+    /// Records the answer to one call. Returns the number of refused lines, and whether all other lines were written.
     fn record_chunk(&mut self, answer: anyhow::Result<Vec<Imported>>, sent: Sent) -> anyhow::Result<(usize, bool)> {
         let problem = answer.as_ref().err().and_then(|error| error.downcast_ref::<Problem>());
         let (applied, count) = (problem.and_then(|problem| problem.document()?.applied), sent.1.len());
@@ -199,7 +199,7 @@ impl<'a> Upload<'a> {
         Ok((refused, refused == 0 || applied == Some(count - refused)))
     }
 
-    /// Returns the call that sends the good lines as NDJSON.
+    /// Returns a future that sends the valid lines as NDJSON, and the numbers of those lines.
     fn prepare(
         &self,
         part: usize,
@@ -248,7 +248,7 @@ impl<'a> Upload<'a> {
         }
     }
 
-    /// Notes the warnings and faults of an answer, and counts the lines that it refuses. A refusal of the whole call is an error.
+    /// Records an answer's warnings and faults, and counts the refused lines. Fails if the whole call is refused.
     fn record(&mut self, answer: anyhow::Result<Vec<Imported>>, sent: &[Sent]) -> anyhow::Result<usize> {
         let problem: Problem = match answer {
             Ok(kinds) => {
@@ -300,7 +300,7 @@ fn size(line: &Line) -> usize {
     line.json.as_ref().map_or_else(|faults| faults.iter().map(String::len).sum(), |json| json.len() + 1)
 }
 
-/// Takes lines until one of the bounds is reached.
+/// Takes lines until they reach `bytes` bytes or `count` lines.
 fn take_chunk(lines: &mut Lines, bytes: usize, count: usize) -> anyhow::Result<Vec<Line>> {
     let (mut chunk, mut taken) = (Vec::new(), 0);
     while taken < bytes

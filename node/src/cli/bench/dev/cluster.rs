@@ -41,9 +41,9 @@ const CATALOG_WRITES: usize = 100;
 const POOL: u64 = 100;
 /// Number of leaders that are killed, one at a time.
 const FAILOVERS: usize = 9;
-/// Interval between checks of whether a customer of a dead leader is served again.
+/// Interval between retries of a write while its shard fails over.
 const ASK_AGAIN: Duration = Duration::from_millis(5);
-/// Maximum duration of the race for the last units. It is shorter than the reservation time of the units.
+/// Maximum time for the clients to use up the global cap. No reservation expires within this time.
 const RACE_MAX: Duration = Duration::from_secs(60);
 const SYNCS: usize = 200;
 
@@ -60,17 +60,17 @@ enum Operation {
     TakeAndRespond,
 }
 
-/// The clients of all runs.
+/// The nodes under test and the number of concurrent clients, for all runs.
 struct Load {
     nodes: Arc<Nodes>,
     clients: usize,
 }
 
-/// One row of the table.
+/// One row of the results table.
 struct Row {
     what: &'static str,
     run: Measured,
-    /// Lines below the row.
+    /// Additional lines that are printed below the row.
     notes: Vec<String>,
 }
 
@@ -83,10 +83,10 @@ impl fmt::Display for Row {
     }
 }
 
-/// Runs the command.
+/// Runs `proffer bench cluster`.
 ///
 /// # Errors
-/// When a node does not start or refuses what it is given.
+/// When a node does not start, or refuses a request.
 pub(super) async fn run(offers: usize, shards: u16, clients: usize, seconds: u64) -> anyhow::Result<()> {
     let directory = Directory::new()?;
     let synced = syncs(directory.path())?;

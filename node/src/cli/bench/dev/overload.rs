@@ -31,12 +31,12 @@ const TILES: usize = 30;
 const OFFERS: usize = 5;
 /// Number of clients that measure the peak rate.
 const CLIENTS: usize = 32;
-/// Timeout of a call.
+/// Timeout of one request of the overload benchmark.
 const PATIENCE: Duration = Duration::from_millis(500);
-/// Maximum wait for a free connection. After it, the call is dropped and counts as unsent.
+/// Maximum time that a call waits for a free connection before it is dropped and counted as unsent.
 const SLIP: Duration = Duration::from_millis(20);
-/// The overloads, each as a multiple of the peak rate and a number of connections. A connection pauses after a rejected call, so more connections
-/// mean that more calls are made and rejected.
+/// The overload scenarios, each as a multiple of the peak rate and a number of connections. A connection pauses after a
+/// rejected call, so more connections mean that more calls are made and rejected.
 const OVERLOADS: [(u64, usize); 3] = [(2, 256), (10, 256), (10, 800)];
 /// Number of rounds for each overload.
 const ROUNDS: usize = 5;
@@ -54,7 +54,7 @@ struct Outcome {
     late: u64,
     /// Number of calls that were dropped for lack of a free connection.
     unsent: u64,
-    /// Latency of the good calls, in microseconds.
+    /// Latency of the calls that succeeded in time, in microseconds.
     latency_us: Histogram<u64>,
 }
 
@@ -223,8 +223,8 @@ async fn drive(
     Ok(all)
 }
 
-/// Measures the time from the end of an overload, which has just ended, until a sustainable load is fully answered again; `None` if it takes too
-/// long.
+/// Measures the time from the end of an overload until the node again answers 99 % of `rate` calls per second.
+/// Returns `None` after [`RECOVERY_MAX`].
 async fn recovery(target: &Target, body: &str, rate: u64) -> anyhow::Result<Option<Duration>> {
     let ended = Instant::now();
     while ended.elapsed() < RECOVERY_MAX {

@@ -11,7 +11,7 @@ pub(crate) enum DateOrder {
     Mdy,
 }
 
-/// A cell that has the form of a date. The day need not exist.
+/// A cell that has the form of a date. The date may be invalid, such as February 31.
 pub(crate) struct WrittenDate<'a> {
     /// The year, if it is written with four digits.
     year: Option<i16>,
@@ -47,7 +47,7 @@ impl<'a> WrittenDate<'a> {
         !self.is_year_first && self.pair.0 != self.pair.1
     }
 
-    /// Returns the only order of day and month in which an otherwise ambiguous date is valid.
+    /// Returns the order of day and month if a number above 12 reveals it, as in `24/12/2026`.
     pub fn order(&self) -> Option<DateOrder> {
         match self.pair {
             (13.., _) => Some(DateOrder::Dmy),
@@ -56,7 +56,7 @@ impl<'a> WrittenDate<'a> {
         }
     }
 
-    /// Returns the date in ISO 8601, or its fault.
+    /// Returns the date in ISO 8601 format, or the reason why the date is invalid.
     pub fn to_iso(&self, order: DateOrder) -> Result<String, &'static str> {
         let year = self.year.ok_or("needs a year of four digits")?;
         let (first, second) = self.pair;

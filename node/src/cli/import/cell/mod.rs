@@ -31,7 +31,7 @@ const BOOLEANS: [(&str, &str); 14] = [
     ("pravda", "nepravda"),
     ("истина", "ложь"),
 ];
-/// The cells that a failed formula leaves, without the `!` or `?` at their end.
+/// The error values of failed spreadsheet formulas, without their trailing `!` or `?`.
 const ERRORS: [&str; 12] =
     ["#N/A", "#NV", "#N/D", "#REF", "#BEZUG", "#VALUE", "#WERT", "#VALEUR", "#DIV/0", "#NAME", "#NUM", "#ZAHL"];
 /// Words such as yes and no, which are read as booleans only in a boolean column.
@@ -46,7 +46,7 @@ pub(super) enum Type {
     Date,
     List,
     Object,
-    /// Each cell has the type that it looks like. It may also be any JSON value.
+    /// The type is inferred for each cell separately. A cell may hold any JSON value.
     Json,
 }
 
@@ -95,7 +95,7 @@ fn boolean(cell: &str, words: &[(&str, &str)]) -> Option<bool> {
     words.iter().find(|(yes, no)| is(yes) || is(no)).map(|(yes, _)| is(yes))
 }
 
-/// Reads a cell of a column that is known to hold booleans.
+/// Parses a cell of a boolean column. Also accepts words such as `yes`, `n` and `1`.
 pub(super) fn answer(cell: &str) -> Option<bool> {
     boolean(cell, &BOOLEANS).or_else(|| boolean(cell, &ANSWERS))
 }
@@ -113,7 +113,7 @@ pub(super) struct Conversion {
 }
 
 impl Conversion {
-    /// Appends a filled cell as JSON on one line, or returns its fault.
+    /// Appends a non-empty cell to `out` as single-line JSON, or returns the reason why the cell is invalid.
     pub fn write(self, cell: &str, out: &mut Vec<u8>) -> Result<(), String> {
         let mismatch = || format!("is {}", Type::of(cell));
         match self.to {
@@ -183,7 +183,7 @@ fn write_json(json: &str, out: &mut Vec<u8>) {
     out.extend(json.bytes().filter(|byte| !matches!(byte, b'\r' | b'\n')));
 }
 
-/// Ends a list or an object in which a comma follows every item.
+/// Closes a JSON list or object in `out`: removes a trailing comma, and appends `bracket`.
 pub(super) fn close(bracket: u8, out: &mut Vec<u8>) {
     out.pop_if(|last| *last == b',');
     out.push(bracket);

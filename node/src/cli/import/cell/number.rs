@@ -5,7 +5,7 @@ use std::borrow::Cow;
 /// Number of decimal digits that a 64-bit float always preserves.
 pub(crate) const DIGITS_MAX: usize = 15;
 
-/// The decimal separator. The other character groups thousands.
+/// The decimal separator of a column: point or comma. The other of the two characters separates thousands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Decimal {
     Point,

@@ -23,7 +23,7 @@ use crate::cli::import::{quoted, quoted_few};
 use crate::client::Client;
 
 pub(crate) struct Line {
-    /// The line in the file, or the place in a JSON list, from 1.
+    /// The line number in the file, or the position in a JSON list, counted from 1.
     pub number: usize,
     /// The line as JSON, or the faults that prevent its conversion.
     pub json: Result<Vec<u8>, Vec<String>>,
@@ -31,7 +31,7 @@ pub(crate) struct Line {
 
 pub(crate) type Lines<'a> = Box<dyn Iterator<Item = anyhow::Result<Line>> + 'a>;
 
-/// The files of one command.
+/// The state of reading the files of one `proffer import` command.
 pub(crate) struct Input<'a> {
     pub client: &'a Client,
     pub options: &'a Options,
@@ -61,7 +61,7 @@ pub(crate) enum Content<'a> {
 }
 
 impl<'a> Input<'a> {
-    /// Adds the parts of a file.
+    /// Reads a file, and adds one [`Part`] for each kind of line in the file.
     pub async fn add(&mut self, source: &'a Source) -> anyhow::Result<()> {
         let parts = if source.format == Format::Json {
             read_json(source, self.options)?
@@ -78,7 +78,7 @@ impl<'a> Input<'a> {
         Ok(())
     }
 
-    /// Plans a file that has one kind.
+    /// Returns the single part of a CSV or NDJSON file. For CSV, also chooses the field and type of each column.
     async fn read(&mut self, source: &'a Source) -> anyhow::Result<Part<'a>> {
         let options = self.options;
         let kind = source.kind(options)?;
@@ -141,7 +141,7 @@ impl<'a> Content<'a> {
         Content::Table(header, Template::new(columns, options.replace && *kind == Kind::Profiles))
     }
 
-    /// Reads the lines from the start.
+    /// Returns an iterator over the content's lines as JSON. `activity` labels the progress bar.
     pub fn lines(&self, source: &Source, activity: &str) -> anyhow::Result<Lines<'_>> {
         Ok(match self {
             Content::Table(header, template) if header.group.is_some() => {
@@ -168,7 +168,7 @@ fn lines_from<'a>(mut next: impl FnMut() -> anyhow::Result<Option<Line>> + 'a) -
     Box::new(std::iter::from_fn(move || next().transpose()).fuse())
 }
 
-/// Makes one line of the consecutive records that have the same value in the column of `--group-by`.
+/// Returns one JSON line for each run of consecutive records with the same value in the `--group-by` column.
 fn read_groups<'a>(header: &'a Header, template: &'a Template, mut records: Records) -> anyhow::Result<Lines<'a>> {
     let mut has_record = header.advance(&mut records)?;
     Ok(lines_from(move || {
@@ -189,7 +189,7 @@ fn read_groups<'a>(header: &'a Header, template: &'a Template, mut records: Reco
     }))
 }
 
-/// Passes lines on as they are written. The node parses them.
+/// Returns the non-empty lines of an NDJSON file without parsing them.
 fn read_ndjson(mut reader: Reader) -> Lines<'static> {
     let mut number = 0;
     lines_from(move || {

@@ -55,7 +55,7 @@ pub(super) struct Source {
     path: PathBuf,
     metadata: Metadata,
     pub format: Format,
-    /// The encoding that a byte order mark or the flag names.
+    /// The file's encoding, from its byte order mark or from `--encoding`. `None` means UTF-8.
     pub encoding: Option<&'static Encoding>,
     header: Option<Header>,
 }
@@ -86,7 +86,7 @@ impl Source {
         self.header.as_ref()
     }
 
-    /// Returns the kind that the flag or the file's name gives. Columns do not tell it: opt-outs look like profiles.
+    /// Returns the kind of the lines, from `--kind` or the file's name. Columns cannot tell opt-outs from profiles.
     pub fn kind(&self, options: &Options) -> anyhow::Result<Kind> {
         if let Some(word) = &options.kind {
             return Kind::parse(word);
@@ -117,7 +117,7 @@ impl Source {
         Ok(BufReader::with_capacity(BUFFER_BYTES, Box::new(decoder)))
     }
 
-    /// Returns true if `path` leads to this file, also by a link.
+    /// Returns true if `path` refers to this file, directly or through a link.
     pub fn is_at(&self, path: &Path) -> bool {
         path.metadata().is_ok_and(|other| (other.dev(), other.ino()) == (self.metadata.dev(), self.metadata.ino()))
     }

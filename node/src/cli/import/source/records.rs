@@ -23,20 +23,20 @@ pub(crate) struct Header {
     pub separator: u8,
     /// The names of the columns. A name may be empty.
     pub names: Vec<String>,
-    /// The values of `--set`. They follow the cells of every record.
+    /// The values of `--set`, which are appended to the cells of every record.
     pub constants: Vec<String>,
     /// Index of the column that `--group-by` names.
     pub group: Option<usize>,
-    /// Each `--where` with its column.
+    /// The `--where` conditions, each with the index of its column.
     conditions: Vec<(usize, Condition)>,
     skips_unknown: bool,
-    /// The header as written, with the line `sep=` before it.
+    /// The header's original bytes, including a preceding `sep=` line.
     pub raw: Vec<u8>,
     line: usize,
 }
 
 impl Header {
-    /// Reads the header. Its separator is the given one, else that of a line `sep=`, else the one that fits best.
+    /// Reads the header of a CSV file. The separator is `given`, or comes from a `sep=` line, or is detected.
     pub fn find(open: impl Fn() -> anyhow::Result<Reader>, given: Option<u8>) -> anyhow::Result<Header> {
         let mut start = Records::new(open()?, b',');
         start.read_line()?;
@@ -97,12 +97,12 @@ impl Header {
         Ok(())
     }
 
-    /// Ranks a separator: first by a well-known column that it sets apart, then by the number of columns.
+    /// Scores the separator: first by whether it yields a `customerId` or `name` column, then by the column count.
     fn fit(&self) -> (bool, usize) {
         (self.names.iter().any(|name| ["customerId", "name"].contains(&name.as_str())), self.names.len())
     }
 
-    /// Names the separator, for a message.
+    /// Returns a phrase for error messages that names the assumed separator.
     pub fn assumption(&self) -> String {
         format!("the separator {:?} was assumed", char::from(self.separator))
     }
@@ -114,7 +114,7 @@ impl Header {
         Ok(records)
     }
 
-    /// Moves to the next record that `--where` takes, or that cannot be read. The first record of a group decides for all.
+    /// Moves to the next record that is malformed or matches `--where`. A group matches if its first record does.
     pub fn advance(&self, records: &mut Records) -> anyhow::Result<bool> {
         if self.conditions.is_empty() {
             return records.advance();
@@ -168,18 +168,18 @@ impl Header {
     }
 }
 
-/// The position within a cell.
+/// The CSV parser's state within a cell.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum State {
     Start,
     Plain,
     Quoted,
-    /// After a quote that ends the cell, unless another follows.
+    /// After a quote inside a quoted cell. The quote closes the cell, unless a second quote follows.
     Quote,
     Closed,
 }
 
-/// A cursor over records.
+/// A cursor over the records of a CSV file.
 pub(crate) struct Records {
     reader: Reader,
     separator: u8,
@@ -187,13 +187,13 @@ pub(crate) struct Records {
     lines: usize,
     /// The line on which the current record starts, from 1.
     pub line: usize,
-    /// The current record as written.
+    /// The original bytes of the current record.
     pub raw: Vec<u8>,
     /// The unquoted cells of the current record, concatenated.
     text: Vec<u8>,
     ends: Vec<usize>,
     has_stray_quote: bool,
-    /// The group of the last record that `--where` took.
+    /// The `--group-by` value of the last record that matched `--where`.
     taken_group: Option<String>,
 }
 
