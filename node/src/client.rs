@@ -3,9 +3,8 @@
 use std::error::Error;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
-use anyhow::{Context, bail};
+use anyhow::Context;
 use http_body_util::{BodyExt, Full};
 use hyper::body::Bytes;
 use hyper::{Method, Request, StatusCode, http::request};
@@ -20,7 +19,7 @@ use proffer_engine::fields::record::Record;
 use rustls::CertificateError;
 use serde::Deserialize;
 use serde_json::Value;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::timeout;
 
 use crate::first_key::DEV_KEY;
 use crate::limits::{ANSWER_MAX, IMPORT_ANSWER_MAX};
@@ -66,10 +65,10 @@ impl Target {
 /// An HTTP client, with or without TLS.
 pub(crate) type Http = legacy::Client<HttpsConnector<HttpConnector>, Full<Bytes>>;
 
-/// Creates a connection pool for servers with a certificate from this authority. By default it accepts the authorities that the system trusts.
+/// Creates an HTTP client that trusts the certificate authority in this file, or else the system's authorities.
 ///
 /// # Errors
-/// The authority's file has no certificate.
+/// When the authority's file has no certificate.
 pub(crate) fn http(authority: Option<&Path>) -> anyhow::Result<Http> {
     let connector = HttpsConnectorBuilder::new().with_tls_config(trusting(authority)?);
     let mut tcp = HttpConnector::new();
@@ -87,7 +86,7 @@ pub struct Client {
     target: Target,
 }
 
-/// An answer with an error status.
+/// An HTTP response with an error status.
 #[derive(Debug, thiserror::Error)]
 #[error("{status}: {}", self.message())]
 pub struct Problem {
@@ -97,7 +96,7 @@ pub struct Problem {
     pub problem: Value,
 }
 
-/// Parses an answer. Where `serde_json` refuses a document that the node wrote, the node's own parser reads it.
+/// Parses a response body as JSON. Falls back to the node's own parser for documents that `serde_json` rejects.
 fn read_json(bytes: &[u8]) -> anyhow::Result<Value> {
     serde_json::from_slice(bytes).or_else(|error| {
         let read = value::read_nested(bytes, ANSWER_DEPTH_MAX).map_err(|_| error)?;
@@ -110,9 +109,9 @@ pub(crate) fn typed<'a, T: Deserialize<'a>>(answer: &'a Value) -> anyhow::Result
     T::deserialize(answer).context(UNEXPECTED_ANSWER)
 }
 
-/// Reads an answer as the record that wrote it. Other members, such as an entity's `id` and `revision`, are ignored.
-pub(crate) fn record<T: Record>(answer: &Value) -> anyhow::Result<T> {
-    let mut members = answer.as_object().context(UNEXPECTED_ANSWER)?.clone();
+/// Reads an answer as the `record!` type `T`. Ignores members that `T` lacks, such as an entity's `id` and `revision`.
+pub(crate) fn record<T: Record>(answer: impl Into<Value>) -> anyhow::Result<T> {
+    let Value::Object(mut members) = answer.into() else { anyhow::bail!(UNEXPECTED_ANSWER) };
     members.retain(|name, _| T::MEMBERS.contains(&name.as_str()));
     let value = value::read_nested(&serde_json::to_vec(&members)?, ANSWER_DEPTH_MAX).ok();
     value.and_then(|value| T::read(&value, &mut Faults::new())).context(UNEXPECTED_ANSWER)
@@ -123,7 +122,7 @@ impl Problem {
         Problem { status, problem: serde_json::from_slice(body).unwrap_or(Value::Null) }
     }
 
-    /// Returns the problem document, if the body is one.
+    /// Returns the response body as a problem document, or `None` if the body has another form.
     pub fn document(&self) -> Option<Document> {
         typed(&self.problem).ok()
     }
@@ -148,12 +147,9 @@ impl Problem {
         self.document().into_iter().flat_map(|document| document.errors).map(describe).collect()
     }
 
-    /// Returns the faults in the lines of a bulk body.
-    pub fn line_faults(&self) -> Vec<LineFault> {
-        let faults = |BadLine { kind, line, errors }| {
-            errors.into_iter().map(move |fault| LineFault { kind: kind.clone(), line, fault: describe(fault) })
-        };
-        self.document().into_iter().flat_map(|document| document.lines).flat_map(faults).collect()
+    /// Returns the invalid lines of a bulk body.
+    pub(crate) fn bad_lines(&self) -> Vec<BadLine> {
+        self.document().map(|document| document.lines).unwrap_or_default()
     }
 }
 
@@ -164,28 +160,23 @@ impl From<proffer_api::problem::Problem> for Problem {
     }
 }
 
-/// An error in one line of a bulk body.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LineFault {
-    /// The kind of the line, if the body contains several kinds.
-    pub kind: Option<String>,
-    /// Line number, from 1.
-    pub line: usize,
-    /// The fault, as `pointer: detail`.
-    pub fault: String,
+/// Returns true if `error` is an answer with this HTTP status.
+pub(crate) fn has_status(error: &anyhow::Error, status: StatusCode) -> bool {
+    error.downcast_ref::<Problem>().is_some_and(|problem| problem.status == status)
 }
 
-fn describe(FaultDocument { pointer, detail }: FaultDocument) -> String {
+/// Formats a fault as `pointer: detail`.
+pub(crate) fn describe(FaultDocument { pointer, detail }: FaultDocument) -> String {
     if pointer.is_empty() { detail } else { format!("{pointer}: {detail}") }
 }
 
-/// Adds the likely remedy to the error of a call that got no answer.
+/// Adds a troubleshooting hint to the error of a request that got no response.
 fn unreached(url: &str, error: legacy::Error) -> anyhow::Error {
     let hint = tls_hint(&error).unwrap_or("is a node running there? --url names another");
     anyhow::Error::new(error).context(format!("cannot reach {url} ({hint})"))
 }
 
-/// Returns the remedy if a mistake about TLS is among the causes of `error`.
+/// Returns a hint for the user if `error` was caused by a TLS misconfiguration.
 fn tls_hint(error: &(dyn Error + 'static)) -> Option<&'static str> {
     if let Some(rustls::Error::InvalidCertificate(fault)) = error.downcast_ref() {
         return Some(if matches!(fault, CertificateError::UnknownIssuer | CertificateError::BadSignature) {
@@ -229,33 +220,33 @@ impl Client {
         error
     }
 
-    /// The node this client talks to.
+    /// Returns the node's address and the credentials that this client uses.
     pub fn target(&self) -> &Target {
         &self.target
     }
 
-    /// `POST` of a JSON body under `/api/v1`.
+    /// Sends a `POST` request with a JSON body to a path under `/api/v1`.
     ///
     /// # Errors
     /// [`Problem`] when the node refuses, a transport error when it cannot be reached.
     pub async fn post(&self, path: &str, body: &Value) -> anyhow::Result<Value> {
-        self.send(Method::POST, path, "application/json", serde_json::to_vec(body)?, &[]).await
+        self.call(Method::POST, &format!("/api/v1{path}"), body).await
     }
 
-    /// `PUT` of a JSON body under `/api/v1`.
+    /// Sends a `PUT` request with a JSON body to a path under `/api/v1`.
     ///
     /// # Errors
     /// As [`Client::post`].
     pub async fn put(&self, path: &str, body: &Value) -> anyhow::Result<Value> {
-        self.send(Method::PUT, path, "application/json", serde_json::to_vec(body)?, &[]).await
+        self.call(Method::PUT, &format!("/api/v1{path}"), body).await
     }
 
-    /// `GET` under `/api/v1`.
+    /// Sends a `GET` request to a path under `/api/v1`.
     ///
     /// # Errors
     /// As [`Client::post`].
     pub async fn get(&self, path: &str) -> anyhow::Result<Value> {
-        self.send(Method::GET, path, "application/json", Vec::new(), &[]).await
+        self.call(Method::GET, &format!("/api/v1{path}"), &Value::Null).await
     }
 
     /// Sends a JSON body, or none if `body` is null, to an absolute path.
@@ -264,25 +255,10 @@ impl Client {
     /// As [`Client::post`].
     pub async fn call(&self, method: Method, path: &str, body: &Value) -> anyhow::Result<Value> {
         let body = if body.is_null() { Vec::new() } else { serde_json::to_vec(body)? };
-        self.send_to(method, path, "application/json", body, &[]).await
+        self.send(method, path, "application/json", body, &[]).await
     }
 
-    /// Sends a request under `/api/v1` with a raw body and extra headers.
-    ///
-    /// # Errors
-    /// As [`Client::post`].
-    pub async fn send(
-        &self,
-        method: Method,
-        path: &str,
-        content_type: &str,
-        body: Vec<u8>,
-        headers: &[(&str, &str)],
-    ) -> anyhow::Result<Value> {
-        self.send_to(method, &format!("/api/v1{path}"), content_type, body, headers).await
-    }
-
-    /// Streams the body of a `GET` of an absolute path to `to`.
+    /// Sends a `GET` request to an absolute path, and streams the response body into `to`.
     ///
     /// # Errors
     /// As [`Client::post`], or when `to` cannot be written.
@@ -306,7 +282,7 @@ impl Client {
         Ok(())
     }
 
-    /// Returns the URL for a path from the root, and a request for it that carries the caller's credentials.
+    /// Returns the URL of an absolute path, and a request builder for that URL with the credentials set.
     fn request(&self, method: Method, path: &str) -> (String, request::Builder) {
         let url = format!("{}{path}", self.target.url.trim_end_matches('/'));
         let request = Request::builder().method(method).uri(&url).header("X-API-Key", &self.target.key);
@@ -317,7 +293,11 @@ impl Client {
         (url, request)
     }
 
-    async fn send_to(
+    /// Sends a raw body with extra headers to an absolute path.
+    ///
+    /// # Errors
+    /// As [`Client::post`].
+    pub async fn send(
         &self,
         method: Method,
         path: &str,
@@ -347,25 +327,6 @@ impl Client {
             return Ok(Value::Null);
         }
         read_json(&bytes).with_context(|| format!("cannot read the answer of {url}"))
-    }
-
-    /// Waits until the node answers `/readyz` with 200.
-    ///
-    /// # Errors
-    /// When the node is not ready within `patience`.
-    pub async fn wait_ready(&self, patience: Duration) -> anyhow::Result<()> {
-        let url = format!("{}/readyz", self.target.url.trim_end_matches('/'));
-        let uri: hyper::Uri = url.parse().with_context(|| format!("{url} is no URL"))?;
-        let deadline = Instant::now() + patience;
-        while Instant::now() < deadline {
-            if let Ok(Ok(answer)) = timeout(patience, self.http.get(uri.clone())).await
-                && answer.status().is_success()
-            {
-                return Ok(());
-            }
-            sleep(Duration::from_millis(20)).await;
-        }
-        bail!("{url} did not become ready within {patience:?}")
     }
 }
 

@@ -1,12 +1,11 @@
 //! The composition root: real adapters under the cluster, the HTTP interface on top.
 
 use std::fs::File;
-use std::io::{self, BufReader};
+use std::io::BufReader;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use anyhow::Context;
 use proffer_api as api;
@@ -18,18 +17,15 @@ use proffer_api::server::starting::Starting;
 use proffer_api::spans::Spans;
 use proffer_api::tokens::recommendation::{TokenKey, TokenKeys};
 use proffer_cluster as cluster;
+use proffer_cluster::Handle;
 use proffer_cluster::client::erasure::ErasureList;
 use proffer_cluster::client::opt_outs::ExportedOptOut;
 use proffer_cluster::maintenance::backup::{Contents, Replayed};
 use proffer_cluster::ports::disk::Disk;
 use proffer_cluster::ports::memory_disk::MemoryDisk;
 use proffer_cluster::ports::network::{Network, NoNetwork};
-use proffer_cluster::types::config::{Begin, Durability, Reads};
+use proffer_cluster::types::config::Begin;
 use proffer_cluster::types::error::StartError;
-use proffer_cluster::types::limits::ERASE_WITHIN_S;
-use proffer_cluster::{Handle, Timing};
-use proffer_engine::level::Level;
-use rustls::pki_types::ServerName;
 use sha2::{Digest, Sha256};
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
@@ -58,54 +54,42 @@ pub const DEFAULT_SHARDS: u16 = 16;
 pub struct Composition {
     /// Address of the HTTP interface.
     pub listen: SocketAddr,
-    /// Address for operators. It serves everything, and `listen` then serves only clients.
+    /// Address for operators, which serves all endpoints. If set, `listen` serves only the endpoints for clients.
     pub admin: Option<SocketAddr>,
-    /// True if the operators' address, or the only one, serves the console.
+    /// True if the node serves the console: at `admin` if that is set, otherwise at `listen`.
     pub has_console: bool,
     /// True if the node serves the demo's shop.
     pub has_shop: bool,
-    /// The certificate presented to clients and operators. Without it, they are served without TLS.
+    /// The TLS certificate for clients and operators. `None` serves plain HTTP.
     pub certificate: Option<Pair>,
-    /// Address for other nodes.
+    /// Address on which the node listens for other nodes.
     pub peer: SocketAddr,
-    /// The certificates that nodes present to each other. Without them, the network between nodes is trusted.
+    /// The TLS files for connections between nodes. `None` uses plain TCP without authentication.
     pub peer_files: Option<PeerFiles>,
     /// Host name or IP address at which others reach this machine. By default the listening addresses are advertised.
     pub advertise: Option<String>,
-    /// The address at which other nodes reach this node, if it differs from the address on which it listens for them.
+    /// The address at which other nodes reach this node, if that differs from `peer`.
     pub advertise_peer: Option<String>,
-    /// The way an empty store is initialized.
-    pub begin: Begin,
-    /// The node's failure zone. Nodes of one zone are expected to fail together.
-    pub zone: String,
-    /// The storage for the node's state.
-    pub storage: Storage,
-    /// The durability that an acknowledgment guarantees.
-    pub durability: Durability,
-    /// The method by which a shard leader confirms reads.
-    pub reads: Reads,
-    /// The speed at which the cluster detects a failed node.
-    pub timing: Timing,
+    /// The options of the cluster layer. [`Node::start`] fills in the addresses and `is_open`.
+    pub cluster: cluster::Config,
+    /// The directory that stores the node's state. With `None`, state is kept in memory and lost when the node stops.
+    pub data: Option<PathBuf>,
     /// The initial API key.
     pub first_key: FirstKey,
-    /// The identity provider whose tokens are also accepted.
+    /// The identity provider whose tokens are accepted in addition to API keys.
     pub jwks: Option<Jwks>,
     /// The rate limits for each client.
     pub rates: Rates,
     /// The proxies whose `X-Forwarded-For` names the visitors of sites.
     pub trusted_proxies: Vec<IpNet>,
-    /// The time after which erased data has left the disk.
-    pub erase_within: Duration,
-    /// Bytes of memory that the process may use; by default all that the system gives it.
+    /// Memory limit of the process, in bytes. `None` uses the limit of the container or machine.
     pub memory_limit: Option<u64>,
-    /// The highest feature level that the node supports.
-    pub level: Level,
-    /// The tracer of calls, if tracing is on.
+    /// The OpenTelemetry instrumentation of calls, if tracing is enabled.
     pub spans: Option<Arc<dyn Spans>>,
 }
 
 impl Composition {
-    /// Returns a standalone node on `listen`, for trying Proffer out. It founds an in-memory cluster that is not advertised.
+    /// Returns the configuration of a standalone, in-memory demo node that listens on `listen`.
     pub fn alone(listen: SocketAddr) -> Self {
         Composition {
             listen,
@@ -117,47 +101,30 @@ impl Composition {
             peer_files: None,
             advertise: None,
             advertise_peer: None,
-            begin: Begin::Bootstrap { shards: DEFAULT_SHARDS },
-            zone: String::new(),
-            storage: Storage::Ephemeral,
-            durability: Durability::Fsync,
-            reads: Reads::Lease,
-            timing: Timing::Fast,
+            cluster: cluster::Config { begin: Begin::Bootstrap { shards: DEFAULT_SHARDS }, ..Default::default() },
+            data: None,
             first_key: FirstKey::Dev,
             jwks: None,
             rates: Rates::default(),
             trusted_proxies: Vec::new(),
-            erase_within: Duration::from_secs(ERASE_WITHIN_S),
             memory_limit: None,
-            level: Level::NEWEST,
             spans: None,
         }
     }
-}
 
-impl Composition {
-    /// The host at which other nodes reach this one.
-    fn peer_host(&self) -> io::Result<ServerName<'static>> {
-        host_of(&peer_address(self.peer, self.advertise.as_deref(), self.advertise_peer.as_deref()))
+    /// Returns the address at which other nodes reach this node, which listens for them at `bound`.
+    fn peer_address(&self, bound: SocketAddr) -> String {
+        self.advertise_peer.clone().unwrap_or_else(|| advertised(bound, self.advertise.as_deref()))
     }
 
     /// Loads the TLS configuration for connections between nodes, if there is one.
     ///
     /// # Errors
-    /// When other nodes would not accept the certificate.
+    /// When the files cannot be read, or other nodes would not accept the certificate.
     pub fn read_peer_files(&self) -> anyhow::Result<Option<PeerTls>> {
         let Some(files) = &self.peer_files else { return Ok(None) };
-        files.read(&self.peer_host()?).map(Some)
+        files.read(&host_of(&self.peer_address(self.peer))?).map(Some)
     }
-}
-
-/// The storage for a node's state.
-#[derive(Debug)]
-pub enum Storage {
-    /// State is stored in this directory.
-    Directory(PathBuf),
-    /// State is kept in memory, and lost when the node stops.
-    Ephemeral,
 }
 
 /// Turns the node in `directory` into a cluster of its own, and returns a description of the result.
@@ -184,50 +151,51 @@ pub async fn restore(
         .map_err(offline_error)
 }
 
-/// Drops the word "configuration" from a refusal: a command that starts no node has none.
+/// Converts a start error for an offline command. Omits the word "configuration", because such a command has none.
 fn offline_error(error: StartError) -> anyhow::Error {
     if let StartError::Config(reason) = error { anyhow::Error::msg(reason) } else { error.into() }
 }
 
 /// Returns the adapters for working on a data directory while no node runs on it.
 fn ports_alone(directory: &Path) -> anyhow::Result<cluster::Ports> {
-    let disk = FileDisk::open(directory)?;
-    Ok(cluster::Ports {
-        disk: Arc::new(disk),
-        clock: Arc::new(SystemClock),
-        entropy: Arc::new(SystemEntropy),
-        offload: Arc::new(Threads::start(tokio::runtime::Handle::current())?),
-        network: Arc::new(NoNetwork),
-        fatal: Arc::new(AbortProcess),
-    })
+    let disk = Arc::new(FileDisk::open(directory)?);
+    let offload = Arc::new(Threads::start(tokio::runtime::Handle::current())?);
+    Ok(ports(disk, Arc::new(NoNetwork), offload))
+}
+
+/// Combines a disk, a network and threads with the system's clock and random generator.
+fn ports(disk: Arc<dyn Disk>, network: Arc<dyn Network>, offload: Arc<Threads>) -> cluster::Ports {
+    let (clock, entropy) = (Arc::new(SystemClock), Arc::new(SystemEntropy));
+    cluster::Ports { disk, network, offload, clock, entropy, fatal: Arc::new(AbortProcess) }
 }
 
 /// A running node.
 pub struct Node {
-    /// The address for clients, followed by the address for operators if that is different.
-    addresses: Vec<SocketAddr>,
-    scheme: &'static str,
-    console_url: Option<String>,
+    /// The URL for clients.
+    pub url: String,
+    /// The URL for operators, if they have a separate address.
+    pub admin_url: Option<String>,
+    /// The URL of the console, unless the console is turned off.
+    pub console_url: Option<String>,
     handle: Handle,
     interface: Interface,
     servers: Vec<Server>,
     pending_key: PendingFirstKey,
-    /// Tasks that end with the node.
+    /// Background tasks, which are aborted when the node is dropped.
     _tasks: JoinSet<()>,
 }
 
-/// Derivation context of the token key. It separates that key from the routing secret, which has the same source.
+/// Prefix that is hashed with the cluster's secret to derive the signing key of recommendation ids.
 const TOKEN_KEY_CONTEXT: &[u8] = b"proffer recommendation id v1";
 
 impl Node {
-    /// Starts a node, and returns once it can decide or its wait for the cluster times out. Probes answer from the
-    /// start.
+    /// Starts a node. Returns once the node can make decisions, or after [`SETTLE_MAX`]. Health probes are answered
+    /// during startup.
     ///
     /// # Errors
-    /// When the address is taken, the directory is in use or cannot be recovered, or a part does not start.
+    /// When the address is taken, the directory is in use or cannot be recovered, or a component fails to start.
     pub async fn start(composition: Composition) -> anyhow::Result<Node> {
-        let (clock, entropy) = (Arc::new(SystemClock), Arc::new(SystemEntropy));
-        let switch = StartupSwitch::new(Starting::new(entropy.clone()));
+        let switch = StartupSwitch::new(Starting::new(Arc::new(SystemEntropy)));
         let expiries = Arc::<api::CertificateExpiries>::default();
         let certificate = composition.certificate.clone().map(|pair| {
             let (files, expiries) = (vec![pair.certificate.clone(), pair.key.clone()], Arc::clone(&expiries));
@@ -256,49 +224,30 @@ impl Node {
             serve(listener, certificate.clone(), connections, service)
         };
         let servers: Vec<_> = listeners.into_iter().map(serve).collect();
-        let memory_limit = composition.memory_limit;
         let console = addresses.last().filter(|_| composition.has_console);
         let console_url = console.map(|bound| {
             format!("{scheme}://{}{}", advertised(*bound, composition.advertise.as_deref()), proffer_console::PATH)
         });
-        match recover(composition, (addresses[0], console_url.clone()), connections, expiries, &switch, clock, entropy)
-            .await
-        {
-            Ok((handle, interface, pending_key)) => {
-                switch.open(interface.clone());
-                let mut tasks = JoinSet::new();
-                tasks.spawn(memory::watch(handle.clone(), memory_limit));
-                Ok(Node { addresses, scheme, console_url, handle, interface, servers, pending_key, _tasks: tasks })
-            }
-            Err(error) => {
-                servers.iter().for_each(|server| server.ended.abort());
-                Err(error)
-            }
-        }
+        let recovered =
+            recover(&composition, (addresses[0], console_url.clone()), connections, expiries, &switch).await;
+        let abort = |_: &anyhow::Error| servers.iter().for_each(|server| server.ended.abort());
+        let (handle, interface) = recovered.inspect_err(abort)?;
+        let pending_key = PendingFirstKey::begin(handle.clone(), composition.first_key).await.inspect_err(abort)?;
+        switch.open(interface.clone());
+        let mut tasks = JoinSet::new();
+        tasks.spawn(memory::watch(handle.clone(), composition.memory_limit));
+        let url_of = |address: &SocketAddr| format!("{scheme}://{address}");
+        let (url, admin_url) = (url_of(&addresses[0]), addresses.get(1).map(url_of));
+        Ok(Node { url, admin_url, console_url, handle, interface, servers, pending_key, _tasks: tasks })
     }
 
-    /// Returns the URL for clients.
-    pub fn url(&self) -> String {
-        format!("{}://{}", self.scheme, self.addresses[0])
-    }
-
-    /// Returns the URL for operators, if they have a separate one.
-    pub fn admin_url(&self) -> Option<String> {
-        self.addresses.get(1).map(|address| format!("{}://{address}", self.scheme))
-    }
-
-    /// Returns the URL of the console, unless it is turned off.
-    pub fn console_url(&self) -> Option<&str> {
-        self.console_url.as_deref()
-    }
-
-    /// Resolves with the reason if the node turns out to be unable to continue.
+    /// Resolves with an error if the node must stop because the cluster's API keys contradict its options.
     pub async fn refused(&mut self) -> anyhow::Error {
         self.pending_key.refused().await
     }
 
-    /// Stops gracefully: hands over leaderships, stops accepting, finishes open calls and the retries for sites, and
-    /// closes the log.
+    /// Stops gracefully: hands over leaderships, stops accepting, finishes open calls and pending site writes,
+    /// and closes the log.
     ///
     /// # Errors
     /// When the server or the log fails to shut down.
@@ -331,51 +280,29 @@ impl Node {
 
 /// Starts the node's cluster layer, and the HTTP interface on top of it.
 async fn recover(
-    composition: Composition,
+    composition: &Composition,
     (address, console_url): (SocketAddr, Option<String>),
     connections: Arc<Connections>,
     certificate_expiries: Arc<api::CertificateExpiries>,
     switch: &StartupSwitch<Interface>,
-    clock: Arc<SystemClock>,
-    entropy: Arc<SystemEntropy>,
-) -> anyhow::Result<(Handle, Interface, PendingFirstKey)> {
-    let peer_host = composition.peer_host();
-    let Composition {
-        peer,
-        peer_files,
-        advertise,
-        advertise_peer,
-        begin,
-        zone,
-        storage,
-        durability,
-        reads,
-        timing,
-        first_key,
-        jwks,
-        rates,
-        trusted_proxies,
-        certificate,
-        erase_within,
-        level,
-        spans,
-        ..
-    } = composition;
-    let issuer = jwks.map(|jwks| follow(vec![jwks.file.clone()], move || jwks.read())).transpose()?;
-    let disk: Arc<dyn Disk> = match storage {
-        Storage::Directory(path) => Arc::new(FileDisk::open(path)?),
-        Storage::Ephemeral => Arc::new(MemoryDisk::default()),
+) -> anyhow::Result<(Handle, Interface)> {
+    let (peer, advertise) = (composition.peer, composition.advertise.as_deref());
+    let issuer =
+        composition.jwks.clone().map(|jwks| follow(vec![jwks.file.clone()], move || jwks.read())).transpose()?;
+    let disk: Arc<dyn Disk> = match &composition.data {
+        Some(directory) => Arc::new(FileDisk::open(directory)?),
+        None => Arc::new(MemoryDisk::default()),
     };
     let unbound = |error| bind::explain(&error, peer, "--peer HOST:PORT");
     let listening = async {
-        anyhow::Ok::<(Arc<dyn Network>, SocketAddr)>(match peer_files {
+        anyhow::Ok::<(Arc<dyn Network>, SocketAddr)>(match composition.peer_files.clone() {
             None => {
                 let network = TcpNetwork::listen(peer).await.map_err(unbound)?;
                 let address = network.address()?;
                 (Arc::new(network), address)
             }
             Some(files) => {
-                let (host, expiries) = (peer_host?, Arc::clone(&certificate_expiries));
+                let (host, expiries) = (host_of(&composition.peer_address(peer))?, Arc::clone(&certificate_expiries));
                 let certificates = follow(files.all(), move || {
                     let tls = files.read(&host)?;
                     expiries.peers.store(files.pair.expiry()?, Ordering::Relaxed);
@@ -389,43 +316,27 @@ async fn recover(
     };
     let (network, peer) = listening.await.context("the port for other nodes does not open")?;
     let offload = Arc::new(Threads::start(tokio::runtime::Handle::current())?);
-    let ports = cluster::Ports {
-        disk,
-        clock: clock.clone(),
-        entropy: entropy.clone(),
-        offload: offload.clone(),
-        network,
-        fatal: Arc::new(AbortProcess),
-    };
     let config = cluster::Config {
-        begin,
-        erase_within,
-        durability,
-        reads,
-        timing,
-        is_open: first_key.is_open(),
-        peer_address: peer_address(peer, advertise.as_deref(), advertise_peer.as_deref()),
-        http_address: advertised(address, advertise.as_deref()),
+        is_open: composition.first_key.is_open(),
+        peer_address: composition.peer_address(peer),
+        http_address: advertised(address, advertise),
         console_url,
-        zone,
-        level,
-        ..cluster::Config::default()
+        ..composition.cluster.clone()
     };
-    let handle = cluster::launch(config, ports).await?;
+    let handle = cluster::launch(config, ports(disk, network, offload.clone())).await?;
     switch.starting.know(handle.clone());
     let signing = Sha256::new().chain_update(TOKEN_KEY_CONTEXT).chain_update(handle.secret()).finalize().into();
     let token_keys = TokenKeys::new(TokenKey::new(1, &signing), Vec::new());
     let background = Some(offload.background().clone());
-    let defaults = api::Config::new(clock.clone(), entropy, offload, token_keys);
-    let has_tls = certificate.is_some();
+    let defaults = api::Config::new(Arc::new(SystemClock), Arc::new(SystemEntropy), offload, token_keys);
     let config = api::Config {
         connections,
         background,
-        rates,
-        trusted_proxies,
-        has_tls,
+        rates: composition.rates,
+        trusted_proxies: composition.trusted_proxies.clone(),
+        has_tls: composition.certificate.is_some(),
         certificate_expiries,
-        spans,
+        spans: composition.spans.clone(),
         issuer,
         ..defaults
     };
@@ -435,13 +346,7 @@ async fn recover(
     if timeout(SETTLE_MAX, settled).await.is_err() {
         tracing::warn!(reasons = ?handle.status().reasons, "the node is not ready; it serves the calls that it can");
     }
-    let pending_key = PendingFirstKey::begin(handle.clone(), first_key).await?;
-    Ok((handle, interface, pending_key))
-}
-
-/// Returns the address at which other nodes reach the node that listens for them at `bound`.
-fn peer_address(bound: SocketAddr, advertise: Option<&str>, advertise_peer: Option<&str>) -> String {
-    advertise_peer.map_or_else(|| advertised(bound, advertise), str::to_owned)
+    Ok((handle, interface))
 }
 
 /// Returns the advertised address of a listener at `bound`.

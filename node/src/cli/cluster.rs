@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use anyhow::Context;
 use clap::{Subcommand, ValueEnum};
-use form_urlencoded::Serializer;
 use hyper::{Method, StatusCode};
 use proffer_api::answers::cluster::{Done, Location, Recovered, Shards, Status};
 use proffer_api::answers::doctor::{Diagnosis, Replica};
@@ -15,16 +14,17 @@ use proffer_api::wire::node::NodeName;
 use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
 
+use crate::cli::import::segment;
 use crate::cli::table::{cell, new_table};
-use crate::client::{Client, Problem, Target, typed};
+use crate::client::{Client, Problem, Target, has_status, typed};
 
-/// A pointer to the documentation for an operator whose cluster lacks a leader.
+/// The hint that error messages give an operator whose cluster has no leader.
 const RUNBOOKS: &str =
     "see docs/operations/runbooks.md, and docs/operations/recovery.md if a majority of nodes is lost";
 
-/// Interval between the requests of `wait`.
+/// Interval between the status requests of `proffer cluster wait`.
 const WAIT_POLL: Duration = Duration::from_millis(250);
-/// Number of reasons that `wait` lists when it times out.
+/// Maximum number of reasons that `proffer cluster wait` lists when it times out.
 const REASONS_LISTED_MAX: usize = 10;
 
 /// Arguments of `proffer cluster`.
@@ -56,7 +56,7 @@ enum ClusterCommand {
     Shards,
     /// Wait until every replica has caught up and no move is pending. Fails at the timeout, and lists what is left.
     Wait {
-        /// Longest wait, in seconds.
+        /// Maximum time to wait, in seconds.
         #[arg(long, default_value_t = 600, value_name = "SECONDS", value_parser = clap::value_parser!(u32).range(1..))]
         timeout: u32,
         /// Also wait until the cluster has at least this many nodes.
@@ -87,7 +87,7 @@ enum ClusterCommand {
         /// Node name, such as n3.
         #[arg(value_parser = node_id)]
         node: String,
-        /// Accept fewer replicas than before.
+        /// Remove the node even if shards are left with fewer replicas.
         #[arg(long)]
         reduce_redundancy: bool,
     },
@@ -124,7 +124,7 @@ enum ClusterCommand {
 fn node_id(text: &str) -> Result<String, String> {
     match text.strip_prefix('n').unwrap_or(text).parse::<u64>() {
         Ok(number) if number > 0 => Ok(format!("n{number}")),
-        Ok(_) | Err(_) => Err("must be a node's id, like n3".to_owned()),
+        _ => Err("must be a node's id, like n3".to_owned()),
     }
 }
 
@@ -140,19 +140,15 @@ fn shard_id(text: &str) -> Result<String, String> {
 
 impl ClusterCommand {
     /// Returns the method, path and body of the command's HTTP call.
-    fn call(&self) -> anyhow::Result<(Method, String, Value)> {
-        let change = |path: String, body: Value| Ok((Method::POST, path, body));
+    fn call(&self) -> (Method, String, Value) {
+        let read = |path: &str| (Method::GET, path.to_owned(), Value::Null);
+        let change = |path: String, body: Value| (Method::POST, path, body);
         let none = || json!({});
         match self {
-            ClusterCommand::Status => Ok((Method::GET, "/cluster/status".to_owned(), Value::Null)),
-            ClusterCommand::Shards | ClusterCommand::Wait { .. } => {
-                Ok((Method::GET, "/cluster/shards".to_owned(), Value::Null))
-            }
-            ClusterCommand::Doctor => Ok((Method::GET, "/cluster/doctor".to_owned(), Value::Null)),
-            ClusterCommand::Locate { customer } => {
-                let query = Serializer::new(String::new()).append_pair("customerId", customer).finish();
-                Ok((Method::GET, format!("/cluster/locate?{query}"), Value::Null))
-            }
+            ClusterCommand::Status => read("/cluster/status"),
+            ClusterCommand::Shards | ClusterCommand::Wait { .. } => read("/cluster/shards"),
+            ClusterCommand::Doctor => read("/cluster/doctor"),
+            ClusterCommand::Locate { customer } => read(&format!("/cluster/locate?customerId={}", segment(customer))),
             ClusterCommand::Drain { node } => change(format!("/cluster/nodes/{node}/drain"), none()),
             ClusterCommand::Undrain { node } => change(format!("/cluster/nodes/{node}/undrain"), none()),
             ClusterCommand::Remove { node, reduce_redundancy } => {
@@ -165,12 +161,12 @@ impl ClusterCommand {
                 change(format!("/cluster/shards/{shard}/recover"), json!({"acceptLoss": accept_loss}))
             }
             ClusterCommand::Rebalance => change("/cluster/rebalance".to_owned(), none()),
-            ClusterCommand::Tenants => Ok((Method::GET, "/cluster/tenants".to_owned(), Value::Null)),
+            ClusterCommand::Tenants => read("/cluster/tenants"),
             ClusterCommand::AddTenant { name } => change("/cluster/tenants".to_owned(), json!({"tenant": name})),
         }
     }
 
-    /// Renders the answer to this command for people.
+    /// Formats the node's answer to this command as human-readable text.
     fn render(&self, answer: &Value) -> anyhow::Result<String> {
         Ok(match self {
             ClusterCommand::Status => status(&typed(answer)?),
@@ -180,23 +176,18 @@ impl ClusterCommand {
             ClusterCommand::Locate { .. } => location(&typed(answer)?),
             ClusterCommand::Tenants => tenants(&typed(answer)?),
             ClusterCommand::AddTenant { name } => format!("created tenant {name}\n"),
-            ClusterCommand::Drain { .. }
-            | ClusterCommand::Undrain { .. }
-            | ClusterCommand::Remove { .. }
-            | ClusterCommand::Transfer { .. }
-            | ClusterCommand::Recover { .. }
-            | ClusterCommand::Rebalance => format!("{}\n", typed::<Done>(answer)?.message),
+            _ => format!("{}\n", typed::<Done>(answer)?.message),
         })
     }
 }
 
-/// Runs the command.
+/// Runs `proffer cluster`.
 ///
 /// # Errors
 /// When the node refuses or cannot be reached.
 pub async fn run(args: ClusterArgs) -> anyhow::Result<()> {
     let client = Client::new(args.target)?;
-    let (method, path, body) = args.command.call()?;
+    let (method, path, body) = args.command.call();
     let answer = if let ClusterCommand::Wait { timeout, nodes } = args.command {
         wait(&client, &path, timeout, nodes).await?
     } else {
@@ -215,8 +206,8 @@ pub async fn run(args: ClusterArgs) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Polls `path` until the cluster has settled with at least `nodes` nodes, and returns the last answer. A node that is down or not ready is asked
-/// again. Fails after `seconds`, or at once if the node refuses the request.
+/// Polls `path` until the cluster has settled with at least `nodes` nodes, and returns the last answer. Keeps polling
+/// while the node is down or not ready. Fails after `seconds`, or at once if the node refuses the request.
 async fn wait(client: &Client, path: &str, seconds: u32, nodes: usize) -> anyhow::Result<Value> {
     let mut reasons = vec!["the node does not answer".to_owned()];
     let is_final =
@@ -251,9 +242,9 @@ async fn wait(client: &Client, path: &str, seconds: u32, nodes: usize) -> anyhow
     anyhow::bail!("the cluster has not settled within {seconds} s:\n  {}", reasons.join("\n  "))
 }
 
-/// Adds the next steps to a 503, which is the answer of a node without a majority.
+/// Adds troubleshooting hints to a 503 error, which a node returns when its cluster has no majority.
 fn with_runbooks(error: anyhow::Error) -> anyhow::Error {
-    if error.downcast_ref::<Problem>().is_some_and(|problem| problem.status == StatusCode::SERVICE_UNAVAILABLE) {
+    if has_status(&error, StatusCode::SERVICE_UNAVAILABLE) {
         return anyhow::anyhow!("{error}\nGET /readyz?verbose says what the node lacks; {RUNBOOKS}");
     }
     error
@@ -416,7 +407,7 @@ mod tests {
             ("tenants", Method::GET, "/cluster/tenants", Value::Null),
             ("add-tenant acme", Method::POST, "/cluster/tenants", json!({"tenant": "acme"})),
         ] {
-            let call = parse(line).unwrap().command.call().unwrap();
+            let call = parse(line).unwrap().command.call();
             assert_eq!(call, (method, path.to_owned(), body), "{line}");
         }
     }

@@ -26,7 +26,7 @@ pub mod replay;
 pub mod serve;
 pub mod table;
 
-/// The first line of the help.
+/// The first line of `proffer --help`.
 const ABOUT: &str = "Proffer is an offer decisioning server: ask it over HTTP for a customer's best offer.";
 
 /// Returns the text that `proffer` prints without arguments.
@@ -62,7 +62,7 @@ pub struct Cli {
     pub command: Command,
 }
 
-/// The commands.
+/// The top-level commands of `proffer`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// Run a node.
@@ -92,9 +92,11 @@ pub enum Command {
     /// Back up a cluster to a file, or restore a backup as a new cluster.
     Backup(backup::BackupArgs),
     /// Check or show the options of a node.
-    Config(config::ConfigArgs),
+    #[command(subcommand)]
+    Config(config::ConfigCommand),
     /// Create TLS certificates for connections between nodes and from clients.
-    Certs(certs::CertsArgs),
+    #[command(subcommand)]
+    Certs(certs::CertsCommand),
     /// Rebuild a cluster from one stopped node's disk, after the meta group has permanently lost its majority.
     RecoverMeta(recover_meta::RecoverMetaArgs),
     /// Print a shell completion script.
@@ -108,11 +110,14 @@ pub enum Command {
         #[arg(value_name = "DIR")]
         directory: PathBuf,
     },
-    /// Load a running node over HTTP and print latencies.
+    /// Send HTTP load to a running node and print latencies.
     Bench(bench::BenchArgs),
-    /// Run the HTTP ceiling that `bench` compares with.
+    /// Run the minimal HTTP server that `bench` uses as its baseline.
     #[command(hide = true)]
-    Ceiling(bench::CeilingArgs),
+    Ceiling {
+        /// JSON body to return for every request.
+        answer: String,
+    },
 }
 
 #[cfg(test)]

@@ -7,17 +7,19 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-
+use clap::ArgAction;
+use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use proffer_api::admission::proxies::{IpNet, parse_network};
 use proffer_api::admission::rates::Rates;
 use proffer_api::auth::key::KeyText;
 use proffer_cluster::Timing;
-use proffer_cluster::types::config::{Begin, Durability, Reads};
+use proffer_cluster::types::config::{Begin, Config, Durability, Reads};
 use proffer_cluster::types::limits::{ERASE_WITHIN_S, SHARDS_MAX};
+#[cfg(debug_assertions)]
 use proffer_engine::level::Level;
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::compose::{Composition, DEFAULT_SHARDS, Node, Storage};
+use crate::compose::{Composition, DEFAULT_SHARDS, Node};
 use crate::first_key::{DEV_KEY, FirstKey};
 use crate::jwks::Jwks;
 use crate::secrets::read_key;
@@ -38,8 +40,8 @@ pub struct ServeArgs {
     #[arg(long, value_name = "ADDR")]
     pub admin: Option<SocketAddr>,
     /// Serve the web console at /console.
-    #[arg(long, value_enum, default_value = "on")]
-    pub console: ConsoleArg,
+    #[arg(long, action = ArgAction::Set, value_parser = one_of(CONSOLE), default_value = "on")]
+    pub console: bool,
     /// PEM certificate that enables TLS for clients. `proffer certs init` creates one. Changes to the file take effect within ten seconds.
     #[arg(long, value_name = "FILE")]
     pub tls_cert: Option<PathBuf>,
@@ -59,7 +61,7 @@ pub struct ServeArgs {
     /// terminates TLS, or on a private network.
     #[arg(long)]
     pub plain: bool,
-    /// Address for other nodes; by default the port 100 above that of --listen.
+    /// Address on which to listen for other nodes. Default: the --listen address, with its port raised by 100.
     #[arg(long, value_name = "ADDR")]
     pub peer: Option<SocketAddr>,
     /// Name or IP address under which other nodes reach this machine, if it listens on all of its addresses.
@@ -84,17 +86,17 @@ pub struct ServeArgs {
     /// Directory for this node's log and snapshots. It is created if missing. Only one node can use it at a time.
     #[arg(long, default_value = "proffer-data", conflicts_with = "ephemeral")]
     pub data: PathBuf,
-    /// Guarantee of an acknowledgment: a majority of the shard's nodes has synced the write to disk, or only holds it in memory. In the second case,
-    /// a cluster node begins with the other nodes' data at every start.
-    #[arg(long, value_enum, default_value = "fsync")]
-    pub durability: DurabilityArg,
+    /// Durability of an acknowledged write: synced to disk, or only held in memory, by a majority of the shard's nodes.
+    /// With `memory`, a node of a cluster copies its data from the other nodes at every start.
+    #[arg(long, value_parser = one_of(DURABILITIES), default_value = "fsync")]
+    pub durability: Durability,
     /// Method by which shard leaders confirm reads: a lease recently granted by a quorum, or a quorum check for each batch of reads.
-    #[arg(long, value_enum, default_value = "lease")]
-    pub reads: ReadsArg,
+    #[arg(long, value_parser = one_of(READS), default_value = "lease")]
+    pub reads: Reads,
     /// Speed at which the cluster detects a failed node: `fast` for a single network, `slow` for nodes that are tens of milliseconds apart or on
     /// machines that stall. Use the same value on all nodes of a cluster.
-    #[arg(long, value_enum, default_value = "fast")]
-    pub timing: TimingArg,
+    #[arg(long, value_parser = one_of(TIMINGS), default_value = "fast")]
+    pub timing: Timing,
     /// Keys of an identity provider, as a JSON Web Key Set. A caller with a token signed by these keys is authenticated as the identity that the
     /// token names. Changes to the file take effect within ten seconds. Use the same keys on all nodes of a cluster.
     #[arg(long, value_name = "FILE")]
@@ -139,70 +141,34 @@ pub struct ServeArgs {
     pub spans: SpansArgs,
 }
 
-/// See [`ServeArgs::console`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub enum ConsoleArg {
-    /// Serve it at --admin, or else at --listen.
-    On,
-    /// Do not serve it.
-    Off,
+/// One accepted value of an option: the word on the command line, the parsed value and the help text.
+type Choice<T> = (&'static str, T, &'static str);
+
+const CONSOLE: &[Choice<bool>] =
+    &[("on", true, "Serve it at --admin, or else at --listen"), ("off", false, "Do not serve it")];
+
+const DURABILITIES: &[Choice<Durability>] = &[
+    ("fsync", Durability::Fsync, "A majority has synced the write to disk"),
+    ("memory", Durability::Memory, "A majority holds the write in memory"),
+];
+
+const READS: &[Choice<Reads>] = &[
+    ("lease", Reads::Lease, "Use a read lease. It needs no message, but relies on clocks that run at the same rate"),
+    ("quorum", Reads::Quorum, "Ask a quorum. It costs a round trip, but does not rely on clocks"),
+];
+
+const TIMINGS: &[Choice<Timing>] = &[
+    ("fast", Timing::Fast, "Heartbeats every 50 ms, election timeout of 150 to 300 ms"),
+    ("slow", Timing::Slow, "Heartbeats every 150 ms, election timeout of 500 to 1,000 ms"),
+];
+
+/// Returns a parser that accepts the words of `choices`, for types that cannot derive `clap::ValueEnum`.
+fn one_of<T: Copy + Send + Sync + 'static>(choices: &'static [Choice<T>]) -> impl TypedValueParser<Value = T> {
+    let words = PossibleValuesParser::new(choices.iter().map(|(word, _, help)| PossibleValue::new(*word).help(*help)));
+    words.map(move |given| choices.iter().find(|(word, ..)| *word == given).expect("the word is one of the choices").1)
 }
 
-/// See [`ServeArgs::durability`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub enum DurabilityArg {
-    /// A majority has synced the write to disk.
-    Fsync,
-    /// A majority holds the write in memory.
-    Memory,
-}
-
-impl From<DurabilityArg> for Durability {
-    fn from(arg: DurabilityArg) -> Self {
-        match arg {
-            DurabilityArg::Fsync => Durability::Fsync,
-            DurabilityArg::Memory => Durability::Memory,
-        }
-    }
-}
-
-/// See [`ServeArgs::reads`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub enum ReadsArg {
-    /// Use a read lease. It needs no message, but relies on clocks that run at the same rate.
-    Lease,
-    /// Ask a quorum. It costs a round trip, but does not rely on clocks.
-    Quorum,
-}
-
-impl From<ReadsArg> for Reads {
-    fn from(arg: ReadsArg) -> Self {
-        match arg {
-            ReadsArg::Lease => Reads::Lease,
-            ReadsArg::Quorum => Reads::Quorum,
-        }
-    }
-}
-
-/// See [`ServeArgs::timing`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub enum TimingArg {
-    /// Heartbeats every 50 ms, election timeout of 150 to 300 ms.
-    Fast,
-    /// Heartbeats every 150 ms, election timeout of 500 to 1,000 ms.
-    Slow,
-}
-
-impl From<TimingArg> for Timing {
-    fn from(arg: TimingArg) -> Self {
-        match arg {
-            TimingArg::Fast => Timing::Fast,
-            TimingArg::Slow => Timing::Slow,
-        }
-    }
-}
-
-/// Default distance from a node's HTTP port to its peer port.
+/// Default difference between a node's peer port and its HTTP port.
 const PEER_PORT_OFFSET: u16 = 100;
 
 impl ServeArgs {
@@ -315,7 +281,7 @@ impl ServeArgs {
         Ok(Composition {
             listen: self.listen,
             admin: self.admin,
-            has_console: self.console == ConsoleArg::On,
+            has_console: self.console,
             has_shop: false,
             certificate,
             peer,
@@ -324,20 +290,21 @@ impl ServeArgs {
             advertise_peer: self.advertise_peer.clone(),
             first_key: self.first_key()?,
             jwks,
-            begin: self.begin()?,
-            zone: self.zone.clone(),
-            storage: self.storage(),
-            durability: self.durability.into(),
-            reads: self.reads.into(),
-            timing: self.timing.into(),
+            cluster: Config {
+                begin: self.begin()?,
+                zone: self.zone.clone(),
+                durability: self.durability,
+                reads: self.reads,
+                timing: self.timing,
+                erase_within: Duration::from_secs(self.erase_within),
+                #[cfg(debug_assertions)]
+                level: self.level.map_or(Level::NEWEST, Level),
+                ..Config::default()
+            },
+            data: (!self.ephemeral).then(|| self.data.clone()),
             rates: Rates { by_address: self.address_rate, by_key: self.key_rate },
             trusted_proxies: self.trusted_proxies.clone(),
-            erase_within: Duration::from_secs(self.erase_within),
             memory_limit: self.memory_limit.map(|mebibytes| u64::from(mebibytes.get()) << 20),
-            #[cfg(debug_assertions)]
-            level: self.level.map_or(Level::NEWEST, Level),
-            #[cfg(not(debug_assertions))]
-            level: Level::NEWEST,
             #[cfg(feature = "otel")]
             spans: self.spans.following(),
             #[cfg(not(feature = "otel"))]
@@ -356,10 +323,6 @@ impl ServeArgs {
         composition.jwks.as_ref().map(Jwks::read).transpose()?;
         Ok(())
     }
-
-    fn storage(&self) -> Storage {
-        if self.ephemeral { Storage::Ephemeral } else { Storage::Directory(self.data.clone()) }
-    }
 }
 
 /// Parses a `host:port` address that other nodes can connect to.
@@ -373,10 +336,10 @@ fn host_and_port(text: &str) -> Result<String, String> {
     Ok(text.to_owned())
 }
 
-/// Runs the command.
+/// Runs `proffer serve`.
 ///
 /// # Errors
-/// When the configuration is refused, the data directory cannot be recovered or the address is taken.
+/// When the options are invalid, the data directory cannot be recovered, or an address is in use.
 pub async fn run(args: &ServeArgs) -> anyhow::Result<()> {
     // With a handler, a write beyond the file size limit fails as on a full disk. Without one, it ends the process.
     let _file_too_large = signal(SignalKind::from_raw(rustix::process::Signal::XFSZ.as_raw()))?;
@@ -384,7 +347,7 @@ pub async fn run(args: &ServeArgs) -> anyhow::Result<()> {
     // Whoever reads that it listens may stop it at once.
     let stopped = stop_signal();
     announce(&node, args.dev)?;
-    if let Some(url) = node.console_url() {
+    if let Some(url) = &node.console_url {
         eprintln!("the console is at {url}");
     }
     let refused = tokio::select! {
@@ -403,8 +366,8 @@ pub fn announce(node: &Node, dev: bool) -> anyhow::Result<()> {
         eprintln!("development mode: anyone who reaches this port has all rights with the API key {DEV_KEY}");
     }
     let mut out = std::io::stdout().lock();
-    writeln!(out, "listening on {}", node.url())?;
-    if let Some(url) = node.admin_url() {
+    writeln!(out, "listening on {}", node.url)?;
+    if let Some(url) = &node.admin_url {
         writeln!(out, "operators are served on {url}")?;
     }
     Ok(out.flush()?)

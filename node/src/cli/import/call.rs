@@ -15,11 +15,12 @@ const PATIENCE: Duration = Duration::from_secs(120);
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 
-pub(super) async fn post(client: Client, path: String, content_type: &str, body: Vec<u8>) -> anyhow::Result<Value> {
+pub(super) async fn post(client: &Client, path: &str, content_type: &str, body: Vec<u8>) -> anyhow::Result<Value> {
+    let path = format!("/api/v1{path}");
     retry(|| client.send(Method::POST, &path, content_type, body.clone(), &[])).await
 }
 
-/// Returns the items of all pages.
+/// Fetches all pages of a list endpoint, and returns their items.
 pub(super) async fn list<T: DeserializeOwned>(client: &Client, path: &str) -> anyhow::Result<Vec<T>> {
     let mut items = Vec::new();
     for_each(client, path, |item| {
@@ -30,7 +31,7 @@ pub(super) async fn list<T: DeserializeOwned>(client: &Client, path: &str) -> an
     Ok(items)
 }
 
-/// Hands each item of all pages to `take`.
+/// Fetches all pages of a list endpoint, and calls `take` for each item.
 pub(in crate::cli) async fn for_each<T: DeserializeOwned>(
     client: &Client,
     path: &str,

@@ -11,6 +11,7 @@ use super::advice::Flag;
 use super::cell::{Type, answer};
 use super::declared::plain;
 use super::{quoted, quoted_few};
+use crate::cli::config::words;
 use crate::cli::import::cell::date::DateOrder;
 use crate::cli::import::cell::number::Decimal;
 
@@ -64,7 +65,7 @@ pub(super) struct Condition {
 }
 
 impl Condition {
-    /// Returns true if the cell passes. A word such as `no` also matches `false` and `0`.
+    /// Returns true if the cell satisfies the condition. A word such as `no` also matches `false` and `0`.
     pub fn admits(&self, cell: &str) -> bool {
         let meaning = answer(&self.value).filter(|_| self.value.len() > 1);
         let is_equal = cell.to_lowercase() == self.value || meaning.is_some() && meaning == answer(cell);
@@ -79,7 +80,7 @@ pub(super) struct Setting<T> {
     value: T,
 }
 
-/// Returns the value for the first of a column's names that has one, else the one for all columns.
+/// Returns an option's value for a column: the value set for one of its `names`, or else the value for all columns.
 pub(super) fn setting<T: Copy>(settings: &[Setting<T>], names: [&str; 2]) -> Option<T> {
     let find = |column| settings.iter().rfind(|setting| setting.column.as_deref() == column);
     names.into_iter().map(Some).chain([None]).find_map(find).map(|setting| setting.value)
@@ -92,8 +93,9 @@ impl Options {
         let mut arguments = Vec::new();
         for (name, value) in table {
             let name = name.replace('_', "-");
-            let word =
-                |value: &toml::Value| value.as_str().map_or_else(|| scalar(&name, value), |text| Ok(text.to_owned()));
+            let word = |value: &toml::Value| {
+                words(value).filter(|_| !value.is_array()).ok_or_else(|| anyhow!("{name}: put the value in quotes"))
+            };
             let values = if let Some(is_on) = value.as_bool() {
                 arguments.extend(is_on.then(|| format!("--{name}")));
                 Vec::new()
@@ -109,7 +111,7 @@ impl Options {
         Options::from_arguments(arguments)
     }
 
-    /// Returns the options that these flags give.
+    /// Parses command-line flags into options.
     pub fn parse(flags: &[Flag]) -> anyhow::Result<Options> {
         let word = |Flag(name, value): &Flag| {
             value.as_ref().map_or_else(|| format!("--{name}"), |value| format!("--{name}={value}"))
@@ -125,7 +127,7 @@ impl Options {
         })
     }
 
-    /// Adds these options to `base`. Where both name the same thing, these win.
+    /// Merges these options into `base`. On a conflict, `self` takes precedence.
     pub fn over(self, mut base: Options) -> Options {
         let is_target = |field: &String| {
             self.columns.iter().any(|(_, target)| !field.is_empty() && target == field)
@@ -164,7 +166,7 @@ impl Options {
         self.described().any(|name| name == column)
     }
 
-    /// Refuses flags that name a column which no file has.
+    /// Fails if an option names a column that none of the files has.
     pub fn check_columns<'a>(&self, columns: impl Iterator<Item = &'a String>) -> anyhow::Result<()> {
         let columns: BTreeSet<_> = columns.filter(|name| !name.is_empty()).collect();
         ensure!(!columns.is_empty() || self.set.is_empty(), "--set is only for CSV files");
@@ -181,14 +183,6 @@ impl Options {
         }
         Ok(())
     }
-}
-
-/// Writes a number or a boolean of a mapping file as on the command line.
-fn scalar(option: &str, value: &toml::Value) -> anyhow::Result<String> {
-    let number = value.as_integer().map(|whole| whole.to_string()).or(value.as_float().map(|real| real.to_string()));
-    number
-        .or(value.as_bool().map(|is_true| is_true.to_string()))
-        .ok_or_else(|| anyhow!("{option}: put the value in quotes"))
 }
 
 fn parse_column(text: &str) -> Result<(String, String), &'static str> {

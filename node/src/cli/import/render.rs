@@ -8,16 +8,12 @@ use super::columns::Column;
 /// The operators of a condition whose value is a list.
 const LIST_OPERATORS: [&str; 5] = ["in", "not_in", "any_of", "all_of", "between"];
 
-/// An object whose members come from columns.
+/// The layout of a JSON object whose member values come from CSV columns.
 pub(super) struct Template {
-    members: Vec<Member>,
-    /// True if the lines replace parts of profiles. Then a part without values is sent empty.
+    /// The name and content of each member.
+    members: Vec<(String, Content)>,
+    /// True if `--replace` applies to profiles. Attributes or segments without values are then sent as empty.
     replaces: bool,
-}
-
-struct Member {
-    name: String,
-    content: Content,
 }
 
 enum Content {
@@ -26,7 +22,7 @@ enum Content {
 }
 
 impl Template {
-    /// Nests the columns by their paths. No path may begin with another.
+    /// Builds nested objects from the columns' field paths. No path may be a prefix of another path.
     pub fn new(columns: Vec<Column>, replaces: bool) -> Template {
         Template::nest(columns, 0, replaces)
     }
@@ -41,12 +37,12 @@ impl Template {
                 let inner = columns.extract_if(.., |column| column.declared.path[depth] == name).collect();
                 Content::Object(Template::nest(inner, depth + 1, replaces))
             };
-            members.push(Member { name, content });
+            members.push((name, content));
         }
         Template { members, replaces }
     }
 
-    /// Returns the JSON of a record, or all of its faults. The `following` rows continue the record: they add to its lists.
+    /// Returns a record as JSON, or all of its faults. The `following` rows of its group add items to its lists.
     pub fn render(&self, cells: &[&str], following: &[Vec<&str>]) -> Result<Vec<u8>, Vec<String>> {
         let (mut out, mut faults) = (Vec::with_capacity(256), Vec::new());
         self.write(cells, following, &mut out, &mut faults);
@@ -55,27 +51,27 @@ impl Template {
 
     /// Returns true if this object is a condition whose operator takes a list.
     fn compares_with_list(&self, cells: &[&str]) -> bool {
-        self.members.iter().any(|member| {
-            matches!(&member.content, Content::Cell(column)
+        self.members.iter().any(|(_, content)| {
+            matches!(content, Content::Cell(column)
                 if column.declared.path == ["config", "operator"] && LIST_OPERATORS.contains(&cells[column.index].trim()))
         })
     }
 
     fn write(&self, cells: &[&str], following: &[Vec<&str>], out: &mut Vec<u8>, faults: &mut Vec<String>) {
         out.push(b'{');
-        for member in &self.members {
+        for (name, content) in &self.members {
             let member_start = out.len();
-            write_text(&member.name, out);
+            write_text(name, out);
             out.push(b':');
             let value_start = out.len();
-            match &member.content {
+            match content {
                 Content::Cell(column) => {
                     let cell = match cells[column.index] {
                         "" | NULL if self.replaces && column.declared.path == ["segments"] => "[]",
                         NULL if self.replaces => "",
                         cell => cell,
                     };
-                    let is_list = member.name == "value" && self.compares_with_list(cells);
+                    let is_list = name == "value" && self.compares_with_list(cells);
                     faults.extend(column.write(cell, is_list, out).err());
                     if column.conversion.to == Type::List && !following.is_empty() {
                         let mut items: Vec<Value> = serde_json::from_slice(&out[value_start..]).unwrap_or_default();

@@ -3,22 +3,21 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use anyhow::{Context, bail, ensure};
-use proffer_api::answers::{Imported, ImportedCatalog};
+use proffer_api::answers::{BadLine, Imported, ImportedCatalog};
 use proffer_api::limits::{BAD_LINES_MAX, BULK_LINES_MAX};
 use proffer_api::wire::value;
-use serde_json::Value;
 
 use super::call::post;
 use super::cell::{close, write_text};
 use super::faults::Faults;
 use super::kind::Kind;
 use crate::cli::import::source::input::{Line, Lines, Part};
-use crate::client::{Client, LineFault, Problem, typed};
+use crate::client::{Client, Problem, describe, typed};
 
-/// Size at which a call takes no more lines, in bytes. Small calls keep the node's memory low.
+/// Body size, in bytes, at which no more lines are added to a call. Small calls keep the node's memory low.
 const CHUNK_BYTES: usize = 1024 * 1024;
 const CHUNK_LINES: usize = 2_500;
-/// Maximum number of concurrent calls, where order does not matter. The node parses one while it writes another.
+/// Maximum number of concurrent calls when order does not matter. The node parses one call while it writes another.
 const CALLS_MAX: usize = 2;
 /// Maximum bytes of interdependent lines that are checked in one call. It is below the node's limit for bulk bodies.
 const LINKED_BYTES_MAX: usize = 30 * 1024 * 1024;
@@ -31,9 +30,9 @@ enum Pass {
     Write,
 }
 
-/// The index of a part, and the numbers of its lines in a call.
+/// The index of a file's [`Part`], and the line numbers from that part that a call contains.
 type Sent = (usize, Vec<usize>);
-/// The index of a part, and all its lines.
+/// The index of a file's [`Part`], and all lines of that part.
 type Loaded = (usize, Vec<Line>);
 
 pub(super) struct Upload<'a> {
@@ -55,7 +54,7 @@ impl<'a> Upload<'a> {
         Upload { client, parts, replace, faults, together: Vec::new(), valid, warnings: BTreeSet::new() }
     }
 
-    /// Finds the bad lines. Linked parts go in one call as far as they fit, so that they may refer to each other.
+    /// Finds the invalid lines with a dry run. Parts that may refer to each other are sent in one call, if they fit.
     pub async fn validate(&mut self) -> anyhow::Result<()> {
         let mut together: Vec<Loaded> = Vec::new();
         let (mut bytes_left, mut lines_left) = (LINKED_BYTES_MAX, BULK_LINES_MAX);
@@ -102,7 +101,7 @@ impl<'a> Upload<'a> {
         Ok(())
     }
 
-    /// Sends the good lines of several parts in one call, and counts those that the node refuses.
+    /// Sends the good lines of several parts in one call, and returns the number of lines that the node refuses.
     async fn send_together(&mut self, parts: &[Loaded], pass: Pass) -> anyhow::Result<usize> {
         let (mut lists, mut sent) = (BTreeMap::<String, Vec<u8>>::new(), Vec::new());
         for (part, lines) in parts {
@@ -120,8 +119,8 @@ impl<'a> Upload<'a> {
             body.push(b',');
         }
         close(b'}', &mut body);
-        let answer = post(self.client.clone(), self.url("/import", pass), "application/json", body).await;
-        self.record(answer, &sent)
+        let answer = post(self.client, &self.url("/import", pass), "application/json", body).await;
+        self.record(answer.and_then(|answer| Ok(typed::<ImportedCatalog>(&answer)?.kinds)), &sent)
     }
 
     /// Writes the good lines: profiles, then the catalog, then rows.
@@ -192,26 +191,32 @@ impl<'a> Upload<'a> {
         }
     }
 
-    /// Notes the answer to one call. Returns the number of refused lines, and whether all others were written.
-    fn record_chunk(&mut self, answer: anyhow::Result<Value>, sent: Sent) -> anyhow::Result<(usize, bool)> {
+    /// Records the answer to one call. Returns the number of refused lines, and whether all other lines were written.
+    fn record_chunk(&mut self, answer: anyhow::Result<Vec<Imported>>, sent: Sent) -> anyhow::Result<(usize, bool)> {
         let problem = answer.as_ref().err().and_then(|error| error.downcast_ref::<Problem>());
         let (applied, count) = (problem.and_then(|problem| problem.document()?.applied), sent.1.len());
         let refused = self.record(answer, &[sent])?;
         Ok((refused, refused == 0 || applied == Some(count - refused)))
     }
 
-    /// Returns the call that sends the good lines as NDJSON.
+    /// Returns a future that sends the valid lines as NDJSON, and the numbers of those lines.
     fn prepare(
         &self,
         part: usize,
         lines: &[Line],
         pass: Pass,
-    ) -> (impl Future<Output = anyhow::Result<Value>> + use<>, Sent) {
+    ) -> (impl Future<Output = anyhow::Result<Vec<Imported>>> + use<>, Sent) {
         let mut body = Vec::with_capacity(lines.iter().map(size).sum());
         let numbers = self.append_good(part, lines, b'\n', &mut body);
         let (client, url) = (self.client.clone(), self.url(&self.parts[part].kind.path(), pass));
+        let is_rows = matches!(self.parts[part].kind, Kind::Rows(_));
         let call = async move {
-            if body.is_empty() { Ok(Value::Null) } else { post(client, url, "application/x-ndjson", body).await }
+            if body.is_empty() {
+                return Ok(Vec::new());
+            }
+            let answer = post(&client, &url, "application/x-ndjson", body).await?;
+            // The answer to a write of rows has no results by kind.
+            Ok(if is_rows { Vec::new() } else { vec![typed(&answer)?] })
         };
         (call, (part, numbers))
     }
@@ -243,11 +248,11 @@ impl<'a> Upload<'a> {
         }
     }
 
-    /// Notes the warnings and faults of an answer, and counts the lines that it refuses. A refusal of the whole call is an error.
-    fn record(&mut self, answer: anyhow::Result<Value>, sent: &[Sent]) -> anyhow::Result<usize> {
+    /// Records an answer's warnings and faults, and counts the refused lines. Fails if the whole call is refused.
+    fn record(&mut self, answer: anyhow::Result<Vec<Imported>>, sent: &[Sent]) -> anyhow::Result<usize> {
         let problem: Problem = match answer {
-            Ok(answer) => {
-                for Imported { kind, warnings, .. } in imported_kinds(&answer)? {
+            Ok(kinds) => {
+                for Imported { kind, warnings, .. } in kinds {
                     let parts = sent.iter().map(|(part, _)| &self.parts[*part]);
                     let meant = parts.filter(|part| kind == part.kind.to_string());
                     let files = meant.map(|part| part.source.to_string()).collect::<Vec<_>>().join(", ");
@@ -258,16 +263,18 @@ impl<'a> Upload<'a> {
             Err(error) => error.downcast()?,
         };
         let mut refused = BTreeSet::new();
-        for LineFault { kind, line, fault } in problem.line_faults() {
+        for BadLine { kind, line, errors } in problem.bad_lines() {
             let is_meant =
                 |(part, _): &&Sent| kind.as_ref().is_none_or(|kind| *kind == self.parts[*part].kind.to_string());
             // The lines of one kind may come from several files.
             let mut lines =
                 sent.iter().filter(is_meant).flat_map(|(part, numbers)| numbers.iter().map(|number| (*part, *number)));
             let found = line.checked_sub(1).and_then(|place| lines.nth(place));
-            let (part, number) = found.with_context(|| format!("{problem}: {fault}"))?;
-            self.faults.add(part, number, fault);
-            refused.insert((part, number));
+            for fault in errors.into_iter().map(describe) {
+                let (part, number) = found.with_context(|| format!("{problem}: {fault}"))?;
+                self.faults.add(part, number, fault);
+                refused.insert((part, number));
+            }
         }
         if refused.is_empty() {
             bail!("{}", [vec![problem.to_string()], problem.faults()].concat().join("\n  "));
@@ -289,19 +296,11 @@ impl<'a> Upload<'a> {
     }
 }
 
-/// Returns the results by kind in the answer to an import. The answer to a write of rows has none.
-fn imported_kinds(answer: &Value) -> anyhow::Result<Vec<Imported>> {
-    if answer.get("kinds").is_some() {
-        return Ok(typed::<ImportedCatalog>(answer)?.kinds);
-    }
-    answer.get("kind").map(|_| typed(answer)).into_iter().collect()
-}
-
 fn size(line: &Line) -> usize {
     line.json.as_ref().map_or_else(|faults| faults.iter().map(String::len).sum(), |json| json.len() + 1)
 }
 
-/// Takes lines until one of the bounds is reached.
+/// Takes lines until they reach `bytes` bytes or `count` lines.
 fn take_chunk(lines: &mut Lines, bytes: usize, count: usize) -> anyhow::Result<Vec<Line>> {
     let (mut chunk, mut taken) = (Vec::new(), 0);
     while taken < bytes

@@ -7,11 +7,12 @@ use proffer_api::answers::Attribute;
 use proffer_api::limits::{BULK_BODY_BYTES_MAX, CATALOG_DEPTH_MAX};
 use proffer_api::wire::value;
 use proffer_engine::catalog::EntityKind;
+use proffer_engine::model::schema::SchemaEntity;
 use serde_json::Value;
 
 use super::records::{Header, Records};
 use crate::cli::import::columns::{self, Column};
-use crate::cli::import::declared::Tenant;
+use crate::cli::import::declared::{Earlier, Tenant};
 use crate::cli::import::kind::Kind;
 use crate::cli::import::options::Options;
 use crate::cli::import::plan::{Plan, Table};
@@ -22,7 +23,7 @@ use crate::cli::import::{quoted, quoted_few};
 use crate::client::Client;
 
 pub(crate) struct Line {
-    /// The line in the file, or the place in a JSON list, from 1.
+    /// The line number in the file, or the position in a JSON list, counted from 1.
     pub number: usize,
     /// The line as JSON, or the faults that prevent its conversion.
     pub json: Result<Vec<u8>, Vec<String>>,
@@ -30,7 +31,7 @@ pub(crate) struct Line {
 
 pub(crate) type Lines<'a> = Box<dyn Iterator<Item = anyhow::Result<Line>> + 'a>;
 
-/// The files of one command.
+/// The state of reading the files of one `proffer import` command.
 pub(crate) struct Input<'a> {
     pub client: &'a Client,
     pub options: &'a Options,
@@ -39,7 +40,7 @@ pub(crate) struct Input<'a> {
     pub has_profiles: bool,
     pub parts: Vec<Part<'a>>,
     /// The schemas and attributes that the parts added so far will write.
-    pub earlier: Tenant,
+    pub earlier: Earlier,
 }
 
 /// The lines of one kind in one file. Only a JSON file has several parts.
@@ -60,7 +61,7 @@ pub(crate) enum Content<'a> {
 }
 
 impl<'a> Input<'a> {
-    /// Adds the parts of a file.
+    /// Reads a file, and adds one [`Part`] for each kind of line in the file.
     pub async fn add(&mut self, source: &'a Source) -> anyhow::Result<()> {
         let parts = if source.format == Format::Json {
             read_json(source, self.options)?
@@ -69,16 +70,15 @@ impl<'a> Input<'a> {
         };
         for part in parts.iter().filter(|part| part.kind == Kind::Entity(EntityKind::Schema)) {
             for line in part.content.lines(source, "reading")? {
-                self.earlier
-                    .schemas
-                    .extend(line?.json.ok().and_then(|json| serde_json::from_slice::<Value>(&json).ok()));
+                let schema = line?.json.ok().and_then(|json| serde_json::from_slice::<Value>(&json).ok());
+                self.earlier.schemas.extend(schema);
             }
         }
         self.parts.extend(parts);
         Ok(())
     }
 
-    /// Plans a file that has one kind.
+    /// Returns the single part of a CSV or NDJSON file. For CSV, also chooses the field and type of each column.
     async fn read(&mut self, source: &'a Source) -> anyhow::Result<Part<'a>> {
         let options = self.options;
         let kind = source.kind(options)?;
@@ -90,7 +90,7 @@ impl<'a> Input<'a> {
         };
         let (mut content, mut has_distinct_customers) = (Content::Ndjson, false);
         if let Some(header) = source.header() {
-            if is_rows && tenant.schemas.is_empty() {
+            if is_rows && tenant.schemas.is_empty() && self.earlier.schemas.is_empty() {
                 eprintln!(
                     "{source}: warning: this key may not read the schema, so types come from --type and the cells"
                 );
@@ -130,8 +130,8 @@ impl<'a> Input<'a> {
             content = Content::table(header, columns, &kind, options);
         }
         // Reference rows share a limit on their number.
-        let is_linked =
-            matches!(kind, Kind::Entity(_)) || tenant.schemas.iter().any(|schema| schema["entityType"] == "reference");
+        let is_linked = matches!(kind, Kind::Entity(_))
+            || tenant.schemas.iter().any(|schema| schema.entity_type == SchemaEntity::Reference);
         Ok(Part { source, kind, content, is_linked, has_distinct_customers })
     }
 }
@@ -141,7 +141,7 @@ impl<'a> Content<'a> {
         Content::Table(header, Template::new(columns, options.replace && *kind == Kind::Profiles))
     }
 
-    /// Reads the lines from the start.
+    /// Returns an iterator over the content's lines as JSON. `activity` labels the progress bar.
     pub fn lines(&self, source: &Source, activity: &str) -> anyhow::Result<Lines<'_>> {
         Ok(match self {
             Content::Table(header, template) if header.group.is_some() => {
@@ -168,7 +168,7 @@ fn lines_from<'a>(mut next: impl FnMut() -> anyhow::Result<Option<Line>> + 'a) -
     Box::new(std::iter::from_fn(move || next().transpose()).fuse())
 }
 
-/// Makes one line of the consecutive records that have the same value in the column of `--group-by`.
+/// Returns one JSON line for each run of consecutive records with the same value in the `--group-by` column.
 fn read_groups<'a>(header: &'a Header, template: &'a Template, mut records: Records) -> anyhow::Result<Lines<'a>> {
     let mut has_record = header.advance(&mut records)?;
     Ok(lines_from(move || {
@@ -189,7 +189,7 @@ fn read_groups<'a>(header: &'a Header, template: &'a Template, mut records: Reco
     }))
 }
 
-/// Passes lines on as they are written. The node parses them.
+/// Returns the non-empty lines of an NDJSON file without parsing them.
 fn read_ndjson(mut reader: Reader) -> Lines<'static> {
     let mut number = 0;
     lines_from(move || {
@@ -230,8 +230,6 @@ fn read_json<'a>(source: &'a Source, options: &Options) -> anyhow::Result<Vec<Pa
             }
             Ok(parts)
         }
-        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {
-            bail!("must be a list, or an object of lists by kind")
-        }
+        _ => bail!("must be a list, or an object of lists by kind"),
     }
 }
