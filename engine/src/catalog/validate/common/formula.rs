@@ -95,12 +95,10 @@ pub(crate) fn check_placeholder(lookups: &Lookups<'_>, source: &str, fields: &BT
     if let Some((ast, _)) = read(source, &|_: &Name| Type::Any, &mut found) {
         for name @ Name { namespace, path } in ast.names() {
             match namespace {
-                Namespace::Bare | Namespace::Offer => {
-                    if !is_built_in_of(name) && !fields.contains(path.as_str()) {
-                        found.add(format!(
-                            "the offer's category has no custom field {path:?}; an attribute is customer.{path}"
-                        ));
-                    }
+                Namespace::Bare | Namespace::Offer if !is_built_in_of(name) && !fields.contains(path.as_str()) => {
+                    found.add(format!(
+                        "the offer's category has no custom field {path:?}; an attribute is customer.{path}"
+                    ));
                 }
                 Namespace::Other(prefix) if !lookups.is_loaded(prefix) => {
                     found.add(format!("{prefix:?} is none of customer, offer, attributes, context and metric, and no published flow loads it"));
