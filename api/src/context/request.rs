@@ -62,6 +62,10 @@ pub struct RequestContext {
 pub struct QueryParams(BTreeMap<String, String>);
 
 impl QueryParams {
+    /// The names of all boolean parameters.
+    pub const FLAGS: [&str; 10] =
+        ["anonymous", "debug", "dryRun", "excluded", "explain", "force", "publish", "replace", "trace", "verbose"];
+
     /// Reads the query of `uri`.
     ///
     /// # Errors
@@ -111,6 +115,7 @@ impl QueryParams {
     /// # Errors
     /// The value is not `true`, `false`, `1`, `0` or empty.
     pub fn flag(&self, name: &str) -> Result<bool, Problem> {
+        debug_assert!(Self::FLAGS.contains(&name), "OpenAPI would describe the flag {name} as a string");
         match self.get(name) {
             None | Some("false" | "0") => Ok(false),
             Some("true" | "1" | "") => Ok(true),

@@ -279,9 +279,7 @@ fn named_by(parameter: &str) -> Value {
 /// Returns the schema of a query parameter.
 fn asked_for(name: &str) -> Value {
     match name {
-        "anonymous" | "debug" | "dryRun" | "explain" | "force" | "publish" | "replace" | "trace" | "verbose" => {
-            json!({"type": "boolean"})
-        }
+        _ if QueryParams::FLAGS.contains(&name) => json!({"type": "boolean"}),
         "limit" => json!({"type": "integer", "minimum": 1, "maximum": PAGE_MAX}),
         "consistency" => json!({"type": "string", "enum": [LINEARIZABLE]}),
         "status" => {
