@@ -76,7 +76,7 @@ pub const BATCH_LINES_WAITING: usize = 64;
 pub const BATCH_STALLED: Duration = Duration::from_secs(30);
 /// Maximum number of attempts for one customer of a batch, while the cluster is unavailable or overloaded.
 pub const BATCH_TRIES: u32 = 6;
-/// Delay before a batch's second attempt for a customer. It doubles for each further attempt.
+/// Delay before a batch's second attempt for a customer. Each further attempt waits this much longer.
 pub const BATCH_RETRY: Duration = Duration::from_millis(100);
 /// Number of consecutive customers whose attempts all fail before a batch is aborted.
 pub const BATCH_UNAVAILABLE_MAX: u32 = 16;

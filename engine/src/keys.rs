@@ -20,42 +20,42 @@ macro_rules! key {
 }
 
 key! {
-    /// The key of an offer.
+    /// The numeric key of an offer.
     OfferKey(u32);
-    /// The key of a creative.
+    /// The numeric key of a creative.
     CreativeKey(u32);
-    /// The key of a category.
+    /// The numeric key of a category.
     CategoryKey(u32);
-    /// The key of a sub-category.
+    /// The numeric key of a sub-category.
     SubCategoryKey(u32);
-    /// The key of a channel. It has 16 bits, because every impression stores one. A tenant can create 65,535 in total.
+    /// The numeric key of a channel. It has 16 bits, because every impression stores one. A tenant can create 65,535 in total.
     ChannelKey(u16);
-    /// The key of a placement.
+    /// The numeric key of a placement.
     PlacementKey(u32);
-    /// The key of a collection.
+    /// The numeric key of a collection.
     CollectionKey(u32);
-    /// The key of an activity (decision scope).
+    /// The numeric key of an activity (decision scope).
     ActivityKey(u32);
-    /// The key of a qualification rule.
+    /// The numeric key of a qualification rule.
     RuleKey(u32);
-    /// The key of a contact policy.
+    /// The numeric key of a contact policy.
     PolicyKey(u32);
-    /// The key of a schema.
+    /// The numeric key of a schema, which defines the columns of imported rows.
     SchemaKey(u32);
-    /// The key of a decision flow.
+    /// The numeric key of a decision flow.
     FlowKey(u32);
-    /// The key of a guardrail.
+    /// The numeric key of a guardrail.
     GuardrailKey(u32);
-    /// The key of a behavioral metric.
+    /// The numeric key of a behavioral metric.
     MetricKey(u32);
-    /// The key of a scoring model.
+    /// The numeric key of a scoring model.
     ModelKey(u32);
     /// The numeric key of a site. Not to be confused with `siteKey`, the text by which web pages name the site.
     SiteRowKey(u32);
     /// The key of one cap of one offer (its `capId`). Editing the limit keeps the key.
     /// Changing `per`, `window`, `countOn`, `scope` or the placement gives the cap a new key.
     CapKey(u32);
-    /// The key of an outcome type. Keys 0–9 are the built-in types, and custom types follow.
+    /// The numeric key of an outcome type. Keys 0–9 are the built-in types, and custom types follow.
     OutcomeKey(u16);
     /// A name interned in one shard's symbol table (attribute, column or segment name).
     Symbol(u32);

@@ -55,7 +55,7 @@ pub(crate) fn is_public(path: &str) -> bool {
     path == "/api/v2" || ["/ee/", "/kevel/", "/udb/", "/web/"].iter().any(|prefix| path.starts_with(prefix))
 }
 
-/// An endpoint that browsers call without an API key, by protocol.
+/// A public endpoint of a site, by protocol.
 enum Endpoint {
     Alloy(alloy::Action),
     Kevel(kevel::Action),

@@ -269,7 +269,7 @@ pub struct Trace {
     pub decided_at: String,
     /// The catalog revision that the decision used.
     pub revision: u64,
-    /// The trace's id, for `GET /traces/{id}` on a node that stores the trace.
+    /// The trace's id, for `GET /traces/{id}` on any node.
     pub id: String,
     /// The decision's signed inputs, for `POST /replay`. Null in the response to a retry, or if they are too large.
     pub record: Option<String>,

@@ -154,7 +154,7 @@ pub const ERASE_WITHIN_S: u64 = 86_400;
 pub const FIRST_SCRUB_S: u64 = 600;
 /// Memory use at which a node stops accepting new data, in percent of its limit.
 pub const MEMORY_LOW_PERCENT: u64 = 90;
-/// Memory use at which a node stores nothing new for calls without an API key, in percent of its limit.
+/// Memory use at which a node stores only opt-outs for calls without an API key, in percent of its limit.
 pub const MEMORY_SCARCE_PERCENT: u64 = 85;
 /// Memory use at which each new anonymous visitor evicts another, in percent of the node's limit.
 pub const MEMORY_TIGHT_PERCENT: u64 = 75;

@@ -35,9 +35,9 @@ pub struct CapDefinition {
     pub key: String,
     /// The cap's scope: each profile separately, or all profiles together.
     pub scope: CapScope,
-    /// The maximum number of units per period. For a budget, a unit is one millionth of the currency unit.
+    /// The maximum number of units per period. For `budget.maxDailyBudget`, a unit is a millionth of the currency.
     pub limit: u64,
-    /// The number of units that one counted event uses: 1, or `costPerAction` in millionths for a budget.
+    /// The number of units that one counted event uses: 1, or `costPerAction` in millionths for `budget.maxDailyBudget`.
     pub cost: u64,
     /// The period that the limit applies to.
     pub per: CapPer,

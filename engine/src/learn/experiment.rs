@@ -78,9 +78,9 @@ impl ArmResult {
 /// The comparison of an experiment's treatment and control arms. A statistic is `None` where it is undefined.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct ExperimentResult {
-    /// Result of the treated customers.
+    /// The counts and outcome rate of the treatment arm: the customers who could get offers.
     pub treatment: ArmResult,
-    /// Result of the held-out customers.
+    /// The counts and outcome rate of the control arm: the customers from whom offers were withheld.
     pub control: ArmResult,
     /// The outcome rate of the treated customers minus that of the held-out customers.
     pub absolute_lift: Option<f64>,

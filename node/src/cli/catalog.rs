@@ -213,7 +213,7 @@ fn with_line_faults(file: &Path, error: anyhow::Error) -> anyhow::Error {
 struct Missing {
     path: String,
     name: String,
-    /// An import line that pauses the entity. Set for active general offers and their active creatives.
+    /// An import line that pauses the entity. Set for active general offers, and for active creatives of any general offer.
     pause: Option<(EntityKind, Map<String, Value>)>,
     /// True for offers, categories and channels, which customers' histories and opt-outs can refer to.
     may_have_history: bool,

@@ -343,7 +343,7 @@ fn answer<'a>(
     }
 }
 
-/// Returns the phases by time of first enrollment, followed by the `current` phases that have no customers yet.
+/// Returns the phases by time of first enrollment. If there are any, the `current` phases without customers follow.
 fn phases(report: &ExperimentReport, current: &BTreeSet<Phase>, by_model: bool) -> Vec<PhaseResult> {
     let known = &report.tally.0;
     let total: f64 = known.values().map(|tally| tally.arms.weight()).sum();

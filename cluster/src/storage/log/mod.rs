@@ -415,7 +415,8 @@ impl Log {
 
     /// Returns true if the group's log has outgrown its newest snapshot, which ends at index `newest` and has `snapshot_bytes`. O(1).
     ///
-    /// The threshold is twice the snapshot's size, up to [`LogSizes::snapshot`]. This bounds the replay at startup.
+    /// The threshold is twice the snapshot's size, but at least 1/32 of [`LogSizes::snapshot`] and at most all of it.
+    /// This bounds the replay at startup.
     pub fn has_outgrown(&self, group: GroupId, newest: Option<u64>, snapshot_bytes: u64) -> bool {
         let most = self.options.sizes.snapshot;
         let enough = (snapshot_bytes * LOG_BYTES_PER_SNAPSHOT_BYTE).clamp(most / SNAPSHOT_EARLIEST_DIVISOR, most);

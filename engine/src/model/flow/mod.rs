@@ -112,7 +112,7 @@ choice! {
 pub struct FlowNode {
     /// The node's id, unique in the flow.
     pub id: String,
-    /// The phase in which the node runs: 1 narrows the candidates, 2 scores and ranks them, 3 builds the response.
+    /// The phase in which this step of the flow runs: 1 narrows the candidates, 2 scores and ranks them, 3 builds the response.
     pub phase: u8,
     /// The node's place in the order of execution.
     pub position: u32,

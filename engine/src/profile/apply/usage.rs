@@ -70,7 +70,8 @@ pub enum Pressure {
     Tight,
     /// Calls without an API key store nothing new, except opt-outs.
     Scarce,
-    /// No call stores new customers or data. Calls without an API key cannot store new visitors' opt-outs either.
+    /// Calls with an API key store no new customers, attributes, segments or rows either, except opt-outs.
+    /// Calls without an API key cannot store the opt-outs of new visitors.
     Low,
 }
 

@@ -55,7 +55,7 @@ impl Profile {
         }
     }
 
-    /// Drops the bucketing ids whose assignments have expired.
+    /// Forgets the expired visitor ids under which this customer's experiment arms and creative variants were drawn.
     pub(crate) fn prune_buckets(&mut self, now: Timestamp) {
         let Some(interactions) =
             self.interactions.as_mut().filter(|interactions| !interactions.bucketing_ids.is_empty())

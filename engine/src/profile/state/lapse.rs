@@ -88,7 +88,7 @@ impl Profile {
         !self.has_data() && self.opt_outs().is_empty()
     }
 
-    /// Returns true if the profile holds any data other than the opt-outs of an expired visitor.
+    /// Returns true if the profile holds any data other than a visitor's packed opt-outs.
     pub(crate) fn has_data(&self) -> bool {
         self.interactions.is_some()
             || !(self.attributes.is_empty()

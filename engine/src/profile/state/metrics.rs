@@ -432,7 +432,7 @@ pub struct GroupRef<'a> {
 }
 
 impl<'a> GroupRef<'a> {
-    /// Borrows a group as a lookup key.
+    /// Returns the key that finds a metric's values for one `groupBy` combination, without copying the combination.
     pub fn of(group: &'a Group) -> Self {
         let Group { offer, category, channel, property } = group;
         GroupRef { offer: *offer, category: *category, channel: *channel, property: property.as_deref() }

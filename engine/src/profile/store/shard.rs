@@ -58,7 +58,7 @@ pub(crate) struct Tenant {
     pub(crate) keys: [Arc<KeyTable>; KeyKind::ALL.len()],
     /// The room that the tenant's profiles take in each table.
     usage: Usage,
-    /// The tenant's visitors, sorted by last visit. Excludes expired visitors of whom only opt-outs remain.
+    /// The tenant's visitors, sorted by last visit. Excludes visitors who have only opt-outs.
     pub(crate) visitors: Set<(Timestamp, CustomerId), 64>,
     pub(crate) departed: Departed,
 }

@@ -135,7 +135,7 @@ impl Stock {
         self.entries[block.caps.range(position).start]
     }
 
-    /// Caches that every global cap of a new offer has a unit available, in all slots and for the whole minute.
+    /// Caches that every global cap of an uncached offer has a unit, in all slots and for the whole minute.
     pub(crate) fn put(&mut self, block: &OfferBlock, position: u32, stocked: Stocked) {
         self.entries[block.caps.range(position).start] = stocked;
         bitset::set(&mut self.known, position);

@@ -217,7 +217,7 @@ fn fields_read(ast: &Ast) -> impl Iterator<Item = &Name> {
     ast.names().filter(|name| matches!(name.namespace, Namespace::Bare | Namespace::Offer))
 }
 
-/// Returns true if `name` is a built-in offer field. A built-in field hides a custom field of the same name.
+/// Returns true if `name` is a built-in offer field. After `offer.`, it hides a custom field of the same name.
 fn is_built_in(name: &str) -> bool {
     name == "id" || Offer::MEMBERS.contains(&name)
 }
