@@ -9297,7 +9297,7 @@ export interface operations {
         parameters: {
             query?: {
                 text?: string;
-                excluded?: string;
+                excluded?: boolean;
                 limit?: number;
             };
             header?: never;
