@@ -1,7 +1,7 @@
 //! The one number that versions the data directory, backups and the peer protocol.
 
 /// The format that this build stores and sends. Raise it when bytes change, or when a log entry gets another meaning.
-pub(crate) const FORMAT: u8 = 19;
+pub(crate) const FORMAT: u8 = 20;
 
 /// The remedy for data, a backup or a peer of another format.
 pub(crate) const MIGRATION: &str = "run `proffer catalog export` and `proffer export opt-outs` with the older build. \
