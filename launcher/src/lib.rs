@@ -162,6 +162,14 @@ impl Process {
         }
     }
 
+    /// Blocks until the process ends. Returns true if it ended with success.
+    ///
+    /// # Errors
+    /// When a system call fails.
+    pub fn blocking_wait(mut self) -> anyhow::Result<bool> {
+        Ok(self.child.wait()?.success())
+    }
+
     /// Returns the last lines of the node's log.
     pub fn log_tail(&self) -> String {
         self.log.as_deref().map(log_tail).unwrap_or_default()

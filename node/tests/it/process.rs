@@ -47,12 +47,7 @@ impl Node {
     /// SIGTERM, and whether it ended well.
     pub fn terminate(mut self) -> bool {
         self.process.signal(Signal::TERM).expect("the node is ours");
-        loop {
-            if let Some(status) = self.process.ended().expect("the node is ours") {
-                return status.success();
-            }
-            std::thread::sleep(std::time::Duration::from_millis(2));
-        }
+        self.process.blocking_wait().expect("the node is ours")
     }
 
     pub fn target(&self) -> Target {
