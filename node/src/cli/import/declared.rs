@@ -23,6 +23,8 @@ pub(super) struct Tenant {
     /// All customer schemas for profiles, or the one schema for rows. Empty if the key may not read schemas.
     pub schemas: Vec<Schema>,
     pub attributes: Vec<Attribute>,
+    /// True for rows whose schema the API key may not read.
+    pub is_schema_hidden: bool,
 }
 
 /// The schemas and attributes that the earlier files of a command will write.
@@ -89,7 +91,9 @@ impl Tenant {
                 tenant.attributes.extend(earlier.attributes.iter().cloned());
             }
             Kind::Rows(name) => {
-                let Some(all) = fetch_schemas(client, earlier).await? else { return Ok(tenant) };
+                let Some(all) = fetch_schemas(client, earlier).await? else {
+                    return Ok(Tenant { is_schema_hidden: true, ..tenant });
+                };
                 let find = |member: &str| all.iter().find(|schema| schema[member] == **name);
                 let Some(schema) = find("id").or_else(|| find("name")) else {
                     let names: Vec<_> = all.iter().filter_map(|schema| schema["name"].as_str()).collect();

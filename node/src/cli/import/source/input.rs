@@ -90,7 +90,7 @@ impl<'a> Input<'a> {
         };
         let (mut content, mut has_distinct_customers) = (Content::Ndjson, false);
         if let Some(header) = source.header() {
-            if is_rows && tenant.schemas.is_empty() && self.earlier.schemas.is_empty() {
+            if tenant.is_schema_hidden {
                 eprintln!(
                     "{source}: warning: this key may not read the schema, so types come from --type and the cells"
                 );

@@ -20,7 +20,7 @@ struct Flags {
 
 /// Returns a tenant with one attribute. `types` has the number of profiles for each type.
 fn with_attribute(name: &str, types: Value) -> Tenant {
-    Tenant { schemas: Vec::new(), attributes: vec![typed(&json!({"name": name, "types": types})).unwrap()] }
+    Tenant { attributes: vec![typed(&json!({"name": name, "types": types})).unwrap()], ..Tenant::default() }
 }
 
 /// Returns each line as JSON, and a bad one as the text `LINE: FAULTS`.
