@@ -173,7 +173,11 @@ async fn restore(file: &Path, data: &Path, erasures: Option<&Path>, opt_outs: &[
             "{added} opt-outs were replayed, and {opt_outs_of_erased} of erased customers were left out. Repeat the opt-outs after {}.",
             iso(at)
         ),
-        None => "WARNING: opt-outs since this backup are lost. --opt-outs FILE replays an export.".to_owned(),
+        None if opt_outs.is_empty() => {
+            "WARNING: opt-outs since this backup are lost. --opt-outs FILE replays an export.".to_owned()
+        }
+        None => "0 opt-outs were replayed, because the export is empty. Repeat the opt-outs made since the export."
+            .to_owned(),
     };
     if opt_outs_of_unknown > 0 {
         write!(

@@ -163,6 +163,17 @@ async fn a_restore_and_an_import_replay_exported_opt_outs_but_not_those_of_erase
     assert_eq!(run(root.path(), &restored.url, "export opt-outs").lines().count(), 3);
 }
 
+#[test]
+fn a_restore_with_an_empty_export_of_opt_outs_does_not_ask_for_one() {
+    let root = tempfile::tempdir().unwrap();
+    let node = serve(&root.path().join("old"), &[]);
+    let proffer = |line| run(root.path(), &node.url, line);
+    proffer("backup create backup");
+    proffer("export opt-outs opt-outs.ndjson");
+    let said = proffer("backup restore backup --data new --opt-outs opt-outs.ndjson");
+    assert!(said.contains("the export is empty") && !said.contains("--opt-outs"), "{said}");
+}
+
 #[tokio::test]
 async fn a_node_that_is_low_on_memory_takes_no_more_data_and_still_erases() {
     let data = tempfile::tempdir().unwrap();
