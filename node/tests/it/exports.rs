@@ -154,6 +154,27 @@ async fn a_table_takes_its_types_from_the_files_before_it() {
 }
 
 #[test]
+fn an_invalid_schema_causes_no_faults_in_the_tables_after_it() {
+    let shop = Shop::start();
+    let schema = |zip: &str| {
+        let id = json!({"name": "id", "dataType": "varchar", "isUnique": true});
+        json!({"name": "crm", "fields": [id, {"name": "zip", "dataType": zip}]}).to_string()
+    };
+    shop.write("rows:crm.csv", "id,zip\nann,10115\n");
+    // Without the schema, this cell is an ambiguous number.
+    shop.write("profiles.csv", "customerId,zip\nann,10.115\n");
+    // The schema is new in the first round, and stored in the second.
+    for _ in 0..2 {
+        for table in ["rows:crm.csv", "profiles.csv"] {
+            let refusal = shop.import(&format!("schemas.ndjson {table}"), &schema("varchr")).unwrap_err();
+            assert!(refusal.starts_with("schemas.ndjson:1: /fields/1/dataType"), "{refusal}");
+            assert!(refusal.contains("1 fault; nothing was written") && !refusal.contains(table), "{refusal}");
+        }
+        shop.import("schemas.ndjson rows:crm.csv", &schema("varchar")).unwrap();
+    }
+}
+
+#[test]
 fn warnings_are_printed_with_their_file() {
     let shop = Shop::start();
     shop.write("channels.csv", "name\nweb\n");

@@ -30,16 +30,9 @@ pub(super) struct Tenant {
 /// The schemas and attributes that the earlier files of a command will write.
 #[derive(Default)]
 pub(super) struct Earlier {
-    /// The lines of schemas, as JSON. A line may be invalid, or change only a part of a stored schema.
+    /// The lines of schemas, as JSON. A line may change only a part of a stored schema.
     pub schemas: Vec<Value>,
     pub attributes: Vec<Attribute>,
-}
-
-impl Earlier {
-    /// Reads a schema. Returns `None` if an earlier file may have made it invalid, because the node reports that fault.
-    fn read(&self, schema: Value) -> anyhow::Result<Option<Schema>> {
-        record(schema).map(Some).or_else(|error| if self.schemas.is_empty() { Err(error) } else { Ok(None) })
-    }
 }
 
 /// The field that a CSV column is imported into, and the types that are declared for the field.
@@ -82,7 +75,7 @@ impl Tenant {
             Kind::Entity(_) | Kind::OptOuts => {}
             Kind::Profiles => {
                 for schema in fetch_schemas(client, earlier).await?.unwrap_or_default() {
-                    tenant.schemas.extend(earlier.read(schema)?);
+                    tenant.schemas.push(record(schema)?);
                 }
                 tenant
                     .schemas
@@ -99,7 +92,7 @@ impl Tenant {
                     let names: Vec<_> = all.iter().filter_map(|schema| schema["name"].as_str()).collect();
                     bail!("there is no schema {name:?}; the tenant has [{}]", names.join(", "));
                 };
-                tenant.schemas.extend(earlier.read(schema.clone())?);
+                tenant.schemas.push(record(schema.clone())?);
             }
         }
         Ok(tenant)

@@ -124,6 +124,12 @@ async fn read<'a>(
         Input { client, options, prints_columns, has_profiles, parts: Vec::new(), earlier: Earlier::default() };
     let (mut refusal, mut all) = (String::new(), Unclear::default());
     for source in sources {
+        // An invalid schema would give this file wrong types, and so faults that are not its own.
+        if matches!(source.kind(options), Ok(Kind::Profiles | Kind::Rows(_))) {
+            let mut upload = Upload::new(client, &input.parts, options.replace, false);
+            upload.validate_schemas().await.context("nothing was written")?;
+            ensure!(upload.faults.lines() == 0, "{}; nothing was written", upload.faults);
+        }
         if let Err(error) = input.add(source).await {
             let unclear: Unclear = error.downcast().with_context(|| format!("cannot import {source}"))?;
             let assumption = source.header().map(|header| header.assumption()).unwrap_or_default();

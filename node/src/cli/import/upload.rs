@@ -6,6 +6,7 @@ use anyhow::{Context, bail, ensure};
 use proffer_api::answers::{BadLine, Imported, ImportedCatalog};
 use proffer_api::limits::{BAD_LINES_MAX, BULK_LINES_MAX};
 use proffer_api::wire::value;
+use proffer_engine::catalog::EntityKind;
 
 use super::call::post;
 use super::cell::{close, write_text};
@@ -83,6 +84,17 @@ impl<'a> Upload<'a> {
         }
         self.together = together;
         Ok(())
+    }
+
+    /// Finds the invalid lines of schemas with a dry run. Schemas refer to no other kind, so they can be checked alone.
+    pub async fn validate_schemas(&mut self) -> anyhow::Result<()> {
+        let mut schemas: Vec<Loaded> = Vec::new();
+        for (index, Part { source, kind, content, .. }) in self.parts.iter().enumerate() {
+            if *kind == Kind::Entity(EntityKind::Schema) {
+                schemas.push((index, content.lines(source, "checking")?.collect::<anyhow::Result<_>>()?));
+            }
+        }
+        if schemas.is_empty() { Ok(()) } else { self.validate_together(&schemas).await }
     }
 
     async fn validate_together(&mut self, parts: &[Loaded]) -> anyhow::Result<()> {
