@@ -189,6 +189,29 @@ fn warnings_are_printed_with_their_file() {
     }
 }
 
+#[test]
+fn a_dry_run_warns_of_the_same_unknown_names_as_the_import() {
+    let shop = Shop::start();
+    let fields = json!([{"name": "code", "dataType": "varchar", "isUnique": true}]);
+    let names = ["age", "agge", "code", "gone", "score"];
+    let catalog = json!({
+        "schemas": [{"name": "crm", "fields": fields}],
+        "guardrails": names.map(|name| json!({"name": name, "expression": format!("customer.{name} != null")})),
+        "offers": [{"name": "A", "status": "active", "eligibility": {"requiredSegments": ["Gold", "glod"]}}],
+    });
+    shop.write("rows:crm.csv", "code\nann\n");
+    shop.write("profiles.csv", "customerId,age,gone,segments\nann,41,null,GOLD\n");
+    shop.write("profiles.ndjson", r#"{"customerId": "bob", "attributes": {"score": 1}}"#);
+    let warnings = |flag: &str| {
+        let arguments = format!("catalog.json rows:crm.csv profiles.csv profiles.ndjson {flag}");
+        let said = shop.import(&arguments, &catalog.to_string()).unwrap();
+        said.lines().filter(|line| line.contains("warning")).collect::<Vec<_>>().join("\n")
+    };
+    let dry = warnings("--dry-run");
+    assert_eq!(dry, warnings(""));
+    assert!(["agge", "gone", "glod"].iter().all(|name| dry.contains(name)), "{dry}");
+}
+
 #[tokio::test]
 async fn pruning_the_rule_of_an_offer_that_must_stay_does_not_open_the_offer() {
     let shop = Shop::start();

@@ -8,6 +8,7 @@ pub(super) mod call;
 mod cell;
 mod columns;
 mod declared;
+mod defined;
 mod faults;
 mod guard;
 mod kind;
@@ -97,7 +98,9 @@ pub async fn run(args: ImportArgs) -> anyhow::Result<()> {
     }
     upload.print_valid();
     let known = upload.faults.lines();
-    if !args.dry_run {
+    if args.dry_run {
+        defined::remove_warnings(&parts, &mut upload.warnings)?;
+    } else {
         sources.iter().try_for_each(Source::check_unchanged)?;
     }
     let written = if args.dry_run { Ok(()) } else { upload.write().await };

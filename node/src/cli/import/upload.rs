@@ -46,7 +46,7 @@ pub(super) struct Upload<'a> {
     together: Vec<Loaded>,
     /// The number of good lines of each part.
     valid: Vec<usize>,
-    warnings: BTreeSet<String>,
+    pub warnings: BTreeSet<String>,
 }
 
 impl<'a> Upload<'a> {
