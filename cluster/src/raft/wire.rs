@@ -25,7 +25,7 @@ pub(crate) enum RaftMessage {
     Snapshot(Part),
 }
 
-/// The body of [`RaftMessage::Append`].
+/// A Raft leader's request that a replica append log entries. Without entries, the request is a heartbeat.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub(crate) struct Append {
     vote: VoteBytes,
@@ -47,7 +47,7 @@ pub(crate) struct Ballot {
 /// One part of a snapshot. Each part is acknowledged before the next is sent, which bounds memory on both sides.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub(crate) struct Part {
-    /// The sender's vote.
+    /// The sender's Raft vote: its term and the leader of that term.
     pub(super) vote: VoteBytes,
     /// The snapshot's metadata, encoded.
     pub(super) meta: Vec<u8>,
@@ -69,7 +69,8 @@ pub(crate) enum RaftAnswer {
     Transfer(Result<(), String>),
     /// Acknowledges one part of a snapshot, and asks for the next.
     Part,
-    /// The snapshot is installed, or refused by a newer vote.
+    /// Ends a snapshot transfer: the replica has installed the snapshot, or has refused it because it knows a newer
+    /// leader or term. Holds the replica's vote.
     Installed(VoteBytes),
     /// The replica cannot answer now; the sender tries again later.
     Failed(String),

@@ -26,7 +26,9 @@ use crate::types::fault_injection::{InjectedFault, is};
 use crate::types::limits::{BATCH_STEPS_MAX, ESCROW_WAIT_MS};
 
 impl ShardLeader {
-    /// Plans a decision and returns its next step. Reuses a background plan in `stage` if it is still valid.
+    /// Chooses the offers for a request, and returns what the leader must do next: answer, wait, propose a command, or
+    /// move the work to a background thread. If `stage` holds a background thread's result, uses that result unless the
+    /// profile or the minute has changed since.
     pub(super) fn decide(
         &mut self,
         decide: &Arc<DecideRequest>,

@@ -63,7 +63,7 @@ pub enum Begin {
     },
     /// Joins an existing cluster through any of these node addresses.
     Join(Vec<String>),
-    /// Does not initialize an empty disk.
+    /// Neither creates nor joins a cluster. The node fails to start if its disk is empty.
     Neither,
 }
 
@@ -121,9 +121,10 @@ pub enum Durability {
 pub struct LogSizes {
     /// Target size of a log segment. A batch that would exceed this size starts a new segment.
     pub segment: u64,
-    /// Bytes appended since a group's newest snapshot that make the next snapshot due.
+    /// Number of bytes that a group may append to the log after its newest snapshot, before the next snapshot is due.
     pub snapshot: u64,
-    /// Total log size above which groups with entries in the oldest segment are due for a snapshot.
+    /// Total log size above which each group with entries in the oldest segment takes a snapshot, so that the segment
+    /// can be deleted.
     pub unpinning: u64,
 }
 

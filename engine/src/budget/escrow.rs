@@ -55,7 +55,7 @@ pub struct EscrowReport {
     pub returned: u64,
     /// Units that the shard's decisions may still take.
     pub free: u64,
-    /// Units reserved for propositions that are not counted yet.
+    /// Units that propositions have reserved and not yet spent.
     pub reserved: u64,
     /// Spent units, including those still inside a rolling window. Net of refunds, so the value can be negative.
     pub spent: i128,
@@ -80,12 +80,13 @@ pub fn units(sum: i128) -> u64 {
 }
 
 impl EscrowReport {
-    /// Returns the version of the account's terms and the number of its quote. The pair never decreases over time.
+    /// Returns the version of the account's terms and, if the account is paced, the sequence number of its quote. The
+    /// pair never decreases over time.
     pub fn terms(&self) -> (u32, Option<u32>) {
         (self.version, self.pacing.map(|pacing| pacing.quote))
     }
 
-    /// Returns true if this report adds nothing to `booked`.
+    /// Returns true if this report has the same figures as `booked`, a report that the ledger has already recorded.
     /// Ignores the report's time, the requested units, and the units that other shards took.
     pub fn has_nothing_beyond(&self, booked: &EscrowReport) -> bool {
         let of = |report: &EscrowReport| {
@@ -120,9 +121,9 @@ impl EscrowAccount {
         account
     }
 
-    /// Creates the account for a shard that was restarted after losing its majority. The lost replicas may have spent
-    /// every unit that was granted and not returned, so all such units count as spent at `spent_by`. `known` is the
-    /// surviving copy of the account; only its end time and its total of minted units are used.
+    /// Creates the account for a shard after a forced recovery. The lost replicas may have spent every unit that the
+    /// ledger's totals (`given`) show as granted and not returned, so all such units count as spent at `spent_by`.
+    /// `known` is the surviving copy of the account; only its end time and its total of minted units are used.
     pub fn inherit(message: &EscrowMessage, given: Totals, known: Option<&EscrowAccount>, spent_by: Timestamp) -> Self {
         let Totals { granted, returned, minted } = given;
         let mut account =
@@ -141,8 +142,8 @@ impl EscrowAccount {
         account
     }
 
-    /// Applies a message from the ledger.
-    /// The larger total and the earlier end of the period win, so a late or duplicate message changes nothing.
+    /// Applies a message from the ledger. The account keeps the larger total of granted units and the earlier end of
+    /// the period, so a late or duplicate message grants nothing twice.
     pub fn receive(&mut self, message: &EscrowMessage, now: Timestamp) {
         if message.granted > self.granted_seen {
             self.last_grant = message.granted - self.granted_seen;
@@ -180,7 +181,8 @@ impl EscrowAccount {
         (self.out() - i128::from(self.reserved) - self.spent()) as u64
     }
 
-    /// Returns the units that the shard has received or minted, less those that it has returned.
+    /// Returns the units that the shard has received or minted (counted without a grant), minus the units that it has
+    /// returned.
     fn out(&self) -> i128 {
         i128::from(self.granted_seen) + i128::from(self.minted) - i128::from(self.returned)
     }
@@ -198,7 +200,7 @@ impl EscrowAccount {
         self.minted
     }
 
-    /// Returns the amount that one action takes: 1, or its cost in micro-units.
+    /// Returns the amount that one counted event takes from the account: 1, or its cost in micro-units.
     pub fn unit(&self) -> u64 {
         self.unit
     }
@@ -208,7 +210,8 @@ impl EscrowAccount {
         self.quote
     }
 
-    /// Returns the period, the cost of one action, whether an action is affordable, and the worth of a unit.
+    /// Returns the period, the cost of one counted event, true if the free units cover that cost, and the worth of a
+    /// unit.
     pub(crate) fn standing(&self) -> (Span, u64, bool, Worth) {
         (self.span, self.unit, self.free() >= self.unit, self.quote.unwrap_or_default().worth)
     }
@@ -299,16 +302,17 @@ impl EscrowAccount {
         }
     }
 
-    /// Returns the time at which a unit of a rolling cap is free again, rounded up to the end of its bucket.
+    /// Returns the time at which a unit that was spent at `spent_at` leaves the rolling window and is free again. The
+    /// time is rounded up to a multiple of the window's length divided by `COOLING_BUCKETS`.
     fn cooled_at(&self, spent_at: Timestamp) -> Timestamp {
         let width = self.cooling_ms.div_euclid(COOLING_BUCKETS).max(1);
         let free_at = spent_at.plus_ms(self.cooling_ms).plus_ms(width - 1);
         Timestamp(free_at.0.div_euclid(width).saturating_mul(width))
     }
 
-    /// Returns a refunded order's `amount` to the ledger. Does nothing after the account's period. The units do not
-    /// become free here, because the ledger closes an account once it knows of no free unit. A rolling cap refunds only
-    /// units that are still in this shard's bucket for `spent_at`.
+    /// Gives a refunded order's `amount` back to the ledger. Does nothing after the account's period. The units do not
+    /// become free in this shard, because the ledger closes an account once it knows of no free unit. A rolling cap
+    /// refunds only units that this shard spent around `spent_at` and that are still inside the window.
     pub fn refund(&mut self, amount: u64, spent_at: Timestamp, now: Timestamp) {
         if now >= self.span.until {
             return;

@@ -34,7 +34,8 @@ pub struct Observation {
     pub offer: OfferKey,
     /// The offer's category.
     pub category: Option<CategoryKey>,
-    /// The customer's feature bins for online learners, at the time of the decision.
+    /// The bins that the customer's feature values fell into at the time of the decision, for each model that learns
+    /// from them.
     pub feature_bins: Vec<FeatureBins>,
     /// The source of the proposition's decision.
     pub source: Source,
@@ -95,7 +96,8 @@ pub struct PeriodTally {
 pub enum Upkeep {
     /// Drops the counters of deleted offers and categories. The total over all offers still includes their counts.
     Forget(Vec<OfferKey>, Vec<CategoryKey>),
-    /// Applies these rules to all evidence, removes expired periods, and folds older days into months.
+    /// Applies these weights and retention settings to all evidence, removes expired periods, and merges older days
+    /// into months.
     Follow(Rules),
 }
 
@@ -137,7 +139,8 @@ impl Evidence {
         });
     }
 
-    /// Counts one customer of an experiment for uplift. If a new stratum has no room, neither arm is counted in it.
+    /// Counts one customer of an experiment for uplift models. Skips the customer if the counter for the stratum does
+    /// not exist yet, and either the tenant has `STRATA_PER_TENANT` counters or `seen` is a conversion.
     pub fn try_out(&mut self, seen: &Contribution) {
         let has_room = self.strata.contains(&seen.place) || !seen.converted && self.strata.len() < STRATA_PER_TENANT;
         if let Some(period) = self.period_for(seen.source, seen.day).filter(|_| has_room) {
@@ -155,7 +158,8 @@ impl Evidence {
         known.find(|period| period.days >> day.since(period.first) & 1 == 1).or(is_kept.then_some(new))
     }
 
-    /// Calls `add` for a period's table with the factor 1, and for the weighted sum with the period's weight.
+    /// Updates the counts of `period` and the weighted sum of all periods. `add` gets each of the two with a
+    /// multiplier: 1 for the period's counts, and the period's weight for the sum.
     fn count(&mut self, period: Period, add: impl Fn(&mut Counts, i64)) {
         add(Arc::make_mut(self.periods.entry(period).or_default()), 1);
         add(Arc::make_mut(&mut self.weighted), period.weight(&self.head.rules).into());
@@ -166,8 +170,8 @@ impl Evidence {
         self.periods.values_mut().chain([&mut self.weighted]).for_each(|counts| change(Arc::make_mut(counts)));
     }
 
-    /// Returns the upkeep that drops the counters of deleted offers and categories, once there are over twice as many
-    /// counters as `catalog` has offers and categories. O(1) until then.
+    /// Returns the change that drops the counters of deleted offers and categories. Returns `None`, in O(1), until
+    /// there are over twice as many counters as `catalog` has offers and categories.
     pub fn surplus(&self, catalog: &TenantCatalog) -> Option<Upkeep> {
         let (offers, categories, own) = (catalog.offers(), catalog.categories(), &self.weighted);
         if own.offers.len() + own.categories.len() <= 2 * (offers.len() + categories.len()) + EVIDENCE_SLACK {
@@ -180,8 +184,8 @@ impl Evidence {
         ))
     }
 
-    /// Returns the upkeep that is due because `catalog` has other rules, or because a day has passed. O(sites +
-    /// periods).
+    /// Returns the change that is due because the evidence settings in `catalog` have changed, or because a day has
+    /// passed; `None` if no change is due. O(sites + periods).
     pub fn due(&self, catalog: &TenantCatalog, today: Day) -> Option<Upkeep> {
         let rules = Rules::of(catalog);
         let has_aged = self.head.aged_on < today && self.periods.keys().any(|period| period.first < today);
@@ -218,7 +222,8 @@ impl Evidence {
         (self.head.rules, self.head.aged_on) = (rules.clone(), today);
     }
 
-    /// Folds each source's older days into months. Dropped days form separate periods, so no weight changes.
+    /// Merges each source's older daily counts into monthly counts. Days whose evidence an admin has dropped are merged
+    /// separately, so that no count changes its weight.
     fn fold(&mut self, today: Day) {
         let is_crowded = self.periods.values().map(|counts| counts.entries()).sum::<usize>() > EVIDENCE_COUNTERS_MAX;
         let single_days = if is_crowded { EVIDENCE_SINGLE_DAYS_MIN } else { EVIDENCE_SINGLE_DAYS };
@@ -250,7 +255,7 @@ impl Evidence {
         &self.head.rules
     }
 
-    /// Returns each period's tally of one offer, or of all offers.
+    /// Returns the impressions and positive outcomes in each period: of `offer`, or of all offers if it is `None`.
     pub fn by_period(&self, offer: Option<OfferKey>) -> Vec<PeriodTally> {
         let tallies = self.periods.iter().filter_map(|(period, counts)| {
             let tally = offer.map_or(Some(counts.all), |offer| counts.offers.get(&offer).copied())?;
@@ -260,7 +265,8 @@ impl Evidence {
         tallies.collect()
     }
 
-    /// Returns the stored form: the head, and the periods' tables in parts with at most `most` entries in each map.
+    /// Returns the evidence in the form in which a shard saves it: the metadata, and each period's counts, split into
+    /// parts with at most `most` entries in each map.
     pub(crate) fn stored(&self, most: usize) -> (Head, impl Iterator<Item = (Period, Counts)>) {
         let parts =
             self.periods.iter().flat_map(move |(period, counts)| counts.split(most).map(|part| (*period, part)));
@@ -272,7 +278,7 @@ impl Evidence {
         Evidence { head, ..Evidence::default() }
     }
 
-    /// Adds a stored part of one period's counts.
+    /// Adds `part`, a portion of the counts of `period` that was read from a saved shard, to the evidence being loaded.
     pub(crate) fn restore(&mut self, period: Period, part: &Counts) {
         Arc::make_mut(self.periods.entry(period).or_default()).add_times(part, 1);
         Arc::make_mut(&mut self.weighted).add_times(part, period.weight(&self.head.rules).into());

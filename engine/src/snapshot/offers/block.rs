@@ -51,7 +51,7 @@ impl<T> Lists<T> {
     }
 }
 
-/// A builder of per-row lists, filled in ascending row order.
+/// A builder of [`Lists`]. It is filled row by row, where a row is an offer's index before the offers are sorted.
 #[derive(Debug)]
 pub(crate) struct Collected<T> {
     /// Start offset of each row, up to the last row that has received an item.
@@ -97,9 +97,10 @@ impl<T> Collected<T> {
 /// A map from offer key to position in a block.
 #[derive(Clone, Debug)]
 pub enum Positions {
-    /// Positions indexed by key, with `u32::MAX` for absent offers. Suits a block that has most keys.
+    /// An array of positions, indexed by offer key, with `u32::MAX` for an offer that the block lacks. Used if the
+    /// block holds at least a quarter of the keys up to its largest.
     Dense(Arc<[u32]>),
-    /// Pairs of key and position, sorted by key. Suits a block that has few keys.
+    /// Pairs of offer key and position, sorted by key. Used if an array indexed by key would be mostly empty.
     Sparse(Arc<[(OfferKey, u32)]>),
 }
 
@@ -210,9 +211,10 @@ pub struct CapPlan {
     pub paced: bool,
     /// Duration of a reservation, in seconds.
     pub reservation_seconds: Option<u32>,
-    /// The cap's offer, if the customer's earlier history with the offer also counts toward the cap.
+    /// For a profile cap that was added to an existing offer, the key of that offer: the customer's earlier history
+    /// with the offer counts toward the cap (backfill). `None` for other caps.
     pub backfill: Option<OfferKey>,
-    /// True if fully refunded orders in the backfilled history do not count.
+    /// True if fully refunded orders do not count when the customer's earlier history is counted toward the cap.
     pub return_on_refund: bool,
 }
 
@@ -230,7 +232,7 @@ pub struct ChannelContent {
     pub any: Bits,
     /// Offers with a creative that fits every placement of the channel.
     pub open: Bits,
-    /// The `any` and `open` sets for each content type.
+    /// The offers with creatives on the channel, by the creatives' content type.
     pub by_type: BTreeMap<Box<str>, TypedContent>,
 }
 
@@ -248,7 +250,7 @@ pub struct TypedContent {
 pub struct Standing(u32);
 
 impl Standing {
-    /// A standing that sorts after the standing of every offer.
+    /// A value that sorts after the [`Standing`] of every offer.
     pub(crate) const AFTER_ALL: Standing = Standing(u32::MAX);
 
     pub(crate) fn of(offer: &Offer) -> Self {
@@ -256,9 +258,8 @@ impl Standing {
     }
 }
 
-/// A set of compiled offers.
-/// Columns are shared: a clone copies pointers, and a snapshot that differs in some columns has the others
-/// in common with the last one.
+/// A set of compiled offers. The columns are reference-counted, so a clone copies only pointers, and successive
+/// snapshots share the columns that have not changed.
 #[derive(Clone, Debug)]
 pub struct OfferBlock {
     pub(crate) len: usize,
@@ -302,23 +303,24 @@ pub struct OfferBlock {
     pub(crate) at_placement: Arc<BTreeMap<PlacementKey, Bits>>,
     /// The offers in each collection, by collection index.
     pub(crate) collections: Box<[Arc<Bits>]>,
-    /// The offers in each inventory, by inventory index.
+    /// The offers that each distinct inventory (a flow's initial set of candidates) selects, by inventory index.
     pub(crate) inventories: Box<[Arc<Bits>]>,
-    /// Compiled rules that name offers or creatives.
+    /// The compiled rules whose scopes name individual offers or creatives.
     pub(crate) rules: Arc<[Rule]>,
     /// The indexes in `rules` of each offer's rules, by position, in order of application.
     pub(crate) rules_of: Lists<u32>,
     /// The indexes in `rules` of each creative's rules, by index in `contents`, in order of application.
     pub(crate) rules_of_content: Lists<u32>,
-    /// Positions that a recency condition in their own rules or eligibility may block, if there are any.
+    /// The offers that one of their own rules, or their `eligibility`, removes if the customer saw them too recently;
+    /// `None` if there are no such offers.
     pub(crate) recency: Option<Arc<Bits>>,
     /// Precomputed results of each rule with a wide scope that reads offer fields, by index in `wide_rules`.
     pub(crate) wide: Box<[Option<Arc<PredicateColumn>>]>,
-    /// The rule columns of each rule selection, by selection index.
+    /// The precomputed rule results for each distinct set of rules that a flow selects, by the index of the set.
     pub(crate) rule_columns: Box<[Arc<RuleColumns>]>,
     /// The results of each filter or guardrail test that reads the offer, by test index.
     pub(crate) tests: Box<[Option<Arc<PredicateColumn>>]>,
-    /// The offers' precomputed contributions to each model, by model index.
+    /// For each scoring model, by model index, the part of its estimate that each offer's stored fields determine.
     pub(crate) tails: Box<[Option<Arc<Tails>>]>,
     /// The segments that each offer prefers, which the `segmentMatch` relevance signal reads.
     pub(crate) preferred: Lists<u32>,
@@ -329,7 +331,7 @@ pub struct OfferBlock {
     pub(crate) caps: Lists<CapPlan>,
     /// Each profile cap's key, offer position and index in `caps`, sorted by key.
     pub(crate) cap_of: Arc<[(CapKey, u32, u32)]>,
-    /// True if any cap is backfilled.
+    /// True if any cap also counts history from before the cap was added; see [`CapPlan::backfill`].
     pub(crate) has_backfills: bool,
     /// The positions of the offers that have a profile cap with a limit of 0.
     pub(crate) closed: Arc<[u32]>,
@@ -339,7 +341,8 @@ pub struct OfferBlock {
     pub(crate) has_paced_caps: bool,
     /// The fatigue half-life, in milliseconds, and fatigue strength of each offer.
     pub(crate) fatigue: Arc<[(f64, f64)]>,
-    /// The score columns of each scoring plan, by plan index.
+    /// The precomputed score terms of the offers under each scoring plan (a flow's scoring weights for a channel), by
+    /// plan index.
     pub(crate) plans: Box<[Arc<PlanColumns>]>,
 }
 
@@ -350,14 +353,15 @@ impl OfferBlock {
         self.positions.get(offer)
     }
 
-    /// Returns the positions of the offers with this priority and business value, largest split first. O(log offers).
+    /// Returns the positions of the offers whose priority and business value equal `standing`, by descending split.
+    /// O(log offers).
     pub(crate) fn by_split(&self, standing: Standing) -> &[u32] {
         let of = |position: &u32| self.standings[*position as usize];
         let rest = &self.split_order[self.split_order.partition_point(|position| of(position) < standing)..];
         &rest[..rest.partition_point(|position| of(position) == standing)]
     }
 
-    /// Returns positions with their offers in key order, which is also the offers' order in memory.
+    /// Returns each offer with its position, in order of offer key, which is also the offers' order in memory.
     pub(crate) fn by_key(&self) -> impl Iterator<Item = (u32, &Arc<Entity<OfferKey, Offer>>)> {
         self.positions.iter().map(|position| (position, &self.offers[position as usize]))
     }

@@ -140,7 +140,7 @@ fn read_sample(ctx: &RequestContext, body: &ForecastRequest) -> Result<(Option<B
     }
 }
 
-/// The inputs of a forecast, except for its sample of decisions.
+/// The inputs of a forecast, except for the sample of decisions that it simulates.
 struct Setting {
     variant: Variant,
     has_changes: bool,
@@ -155,7 +155,8 @@ struct Setting {
 }
 
 impl Setting {
-    /// Returns each global cap's balance at time `at`, as its current usage minus the usage in the `later` days.
+    /// Returns each global cap's balance at time `at`: its current usage, minus the usage estimated from the
+    /// propositions of the `later` days.
     fn balances(&self, at: Timestamp, later: &[&Day]) -> BTreeMap<CapKey, Balance> {
         let catalog = self.variant.both()[0].catalog;
         let current = self.accounts.iter().filter(|account| account.span.contains(at));
@@ -181,7 +182,9 @@ impl Setting {
         Forecast::new(catalogs, &self.balances(self.span.from, &[]), demand, self.span)
     }
 
-    /// Starts a forecast of yesterday, to measure accuracy. Uses the preceding day's traffic, if that is known.
+    /// Starts a simulation of yesterday, whose result is compared with yesterday's real numbers to measure the
+    /// forecast's accuracy. Assumes the traffic of the day before yesterday, or yesterday's own if that day has no
+    /// known decisions. Returns `None` if no offer is known to have been proposed yesterday.
     fn begin_check(&self, demand: &Demand) -> Option<Forecast> {
         let (span, traffic) =
             (self.yesterday.span, if self.before.decisions() > 0 { &self.before } else { &self.yesterday });
@@ -242,7 +245,8 @@ impl Forecasting {
     }
 }
 
-/// Computes a forecast for one time slice. Returns the next stage and the line to send.
+/// Advances a forecast for at most `FORECAST_SLICE` of processor time. Returns the next stage and the response line to
+/// send.
 fn compute(app: &App, pause: &dyn Fn(), setting: &Setting, stage: Stage) -> Result<(Stage, Bytes), Problem> {
     let (clock, catalogs) = (&app.config.clock, setting.variant.both());
     let goes_on = |forecast: &mut Forecast| {
