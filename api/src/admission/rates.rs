@@ -22,16 +22,17 @@ use crate::auth::jwt::{self, Issuer};
 use crate::limits::RATES_FORGET_EVERY;
 use crate::problem::Problem;
 
-/// Headers for a client's remaining quota and its limit, as defined in draft-ietf-httpapi-ratelimit-headers-10.
+/// The response header that gives a client's remaining calls; `POLICY` gives the limit. Both are defined in
+/// draft-ietf-httpapi-ratelimit-headers-10.
 const LEFT: HeaderName = HeaderName::from_static("ratelimit");
 const POLICY: HeaderName = HeaderName::from_static("ratelimit-policy");
 
 /// Limits on each client's calls per second, as both average rate and burst size. `None` means no limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Rates {
-    /// The limit per IPv4 address or IPv6 /64 network.
+    /// Maximum calls per second from one IPv4 address or IPv6 /64 network. `None` means no limit.
     pub by_address: Option<NonZeroU32>,
-    /// The limit per API key or JWT subject.
+    /// Maximum calls per second with one API key or JWT subject. `None` means no limit.
     pub by_key: Option<NonZeroU32>,
 }
 

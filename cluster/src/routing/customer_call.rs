@@ -140,7 +140,9 @@ impl Local {
         self.views.tenant(tenant).ok_or_else(|| Error::UnknownTenant(tenant.to_string()))
     }
 
-    /// Applies the tenant's throttle to a forwarded call. Returns a guard to hold until the call ends.
+    /// Counts a call that a peer has forwarded as activity of its tenant. While another tenant is active, waits until
+    /// the tenant's throttle admits the call, and fails with `Error::Overloaded` after `TURN_WAIT`. The caller must
+    /// hold the returned guard until the call ends.
     async fn wait_for_turn(&self, view: &TenantView) -> Result<impl Send + use<>, Error> {
         let throttle = self.background.throttle(&view.tenant);
         throttle.switch(view.catalog.quotas().throttled);

@@ -42,7 +42,8 @@ pub(crate) enum OfferUser {
     Rule(RuleKey),
 }
 
-/// The body of an entity kind, and the table that holds it. The table of kinds generates every implementation.
+/// Connects the authored fields (the body) of an entity kind to the tenant's table of that kind. The macro
+/// `tenant_catalog!` generates every implementation.
 pub(crate) trait Stored: Sized + Send + Sync + 'static {
     /// The key type of this kind.
     type Key: TableKey + Send + Sync;
@@ -138,7 +139,7 @@ pub(crate) struct TenantState {
     pub(crate) settings_updated_at: Timestamp,
     pub(crate) outcomes: Outcomes,
     pub(crate) api_keys: ApiKeys,
-    /// Number of category ids derived from each slug.
+    /// For each slug (a category's name in the form used in ids), the number of category ids derived from it.
     pub(crate) category_slugs: BTreeMap<String, u32>,
 }
 
@@ -183,7 +184,8 @@ impl TenantCatalog {
         self.policy_configs.get(&key)
     }
 
-    /// Returns an offer's normalized caps: authored caps in order, then its budget, then its frequency caps.
+    /// Returns all caps of an offer in one common form: first the entries of `caps` in order, then the budget, then the
+    /// frequency caps.
     pub fn caps(&self, offer: OfferKey) -> &[CapDefinition] {
         self.caps.get(offer).map_or(&[], |caps| caps)
     }
@@ -198,17 +200,17 @@ impl TenantCatalog {
         self.flow_versions(flow).last()
     }
 
-    /// Returns the flow with this key.
+    /// Returns the flow whose authored `key` field is `key`.
     pub fn flow_by_key(&self, key: &str) -> Option<&Arc<Entity<FlowKey, DecisionFlow>>> {
         self.flows.get(*self.index.flow_keys.get(key)?)
     }
 
-    /// Returns the model with this key.
+    /// Returns the model whose authored `key` field is `key`.
     pub fn model_by_key(&self, key: &str) -> Option<&Arc<Entity<ModelKey, AlgorithmModel>>> {
         self.models.get(*self.index.model_keys.get(key)?)
     }
 
-    /// Returns the activity with this key, id or name.
+    /// Returns the activity whose authored `key`, id or name is `reference`.
     pub fn activity(&self, reference: &str) -> Option<&Arc<Entity<ActivityKey, Activity>>> {
         let key = self.index.activity_keys.get(reference).copied().or_else(|| self.activities.key_of(reference));
         key.map_or_else(|| self.activities.by_name(reference), |key| self.activities.get(key))
@@ -219,7 +221,7 @@ impl TenantCatalog {
         self.sites.iter().find(|site| site.body.site_key == site_key)
     }
 
-    /// Returns the placement of a channel with this key, id or name.
+    /// Returns the placement in `channel` whose authored `key`, id or name is `reference`.
     pub fn placement(&self, channel: ChannelKey, reference: &str) -> Option<&Arc<Entity<PlacementKey, Placement>>> {
         if let Some(key) = self.index.placement_keys.get(&(channel, reference.to_owned())) {
             return self.placements.get(*key);
@@ -233,7 +235,7 @@ impl TenantCatalog {
         self.channels.key_of(&self.placements.get(placement)?.body.channel_id.0)
     }
 
-    /// Returns the creatives of an offer, by key. O(their number + log n).
+    /// Returns the creatives of an offer, sorted by key. O(the offer's creatives + log of all creatives).
     pub fn creatives_of(&self, offer: OfferKey) -> impl Iterator<Item = &Arc<Entity<CreativeKey, Creative>>> {
         self.index.creatives_of(offer).filter_map(|key| self.creatives.get(key))
     }

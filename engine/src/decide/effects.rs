@@ -29,12 +29,14 @@ use crate::snapshot::flows::Flow;
 use crate::snapshot::logic::policies::{Policy, PolicyCheck, Tally};
 use crate::snapshot::{Binding, CapPlan, Snapshot};
 
-/// Returns the cap units that proposing an offer reserves: one for each strict cap that counts in this slot.
+/// Returns the cap units that proposing an offer reserves: one for each of the offer's strict caps that applies to the
+/// slot's placement.
 pub(crate) fn takes(ctx: &DecisionContext<'_>, offer_index: u32, slot_scope: SlotScope) -> Vec<CapTake> {
     units(ctx, offer_index, slot_scope, |cap| cap.strict)
 }
 
-/// Returns one unit of each of the offer's caps that `wanted` selects and that counts in `slot_scope`.
+/// Returns one unit of each of the offer's caps that `wanted` selects and that applies to the placement of
+/// `slot_scope`.
 fn units(
     ctx: &DecisionContext<'_>,
     offer_index: u32,
@@ -74,7 +76,8 @@ pub struct Taking {
     pub idempotency: Option<Idempotency>,
     /// An earlier decision that this one replaces.
     pub supersedes: Option<DecisionId>,
-    /// True if other requests repeatedly took the decision's units: see [`FirstAnswer::contended`].
+    /// True if other requests repeatedly took the cap units that this decision had chosen; see
+    /// [`FirstAnswer::contended`].
     pub contended: bool,
     /// True if the decision must be recorded to enroll its customer ([`enrollments_of`]), even if it takes nothing.
     pub enrolls: bool,
@@ -223,8 +226,9 @@ pub fn take_of(
     })
 }
 
-/// Returns the soft-cap units that a proposition uses immediately, on the decision or on its implied impression.
-/// Global caps for which the shard has no account are skipped.
+/// Returns the units of soft caps that a proposition uses at once: those of caps that count decisions and, if the
+/// channel treats each proposition as an impression (`implied`), those of caps that count impressions. Skips global
+/// caps for which the shard has no account.
 fn counts_at_once(ctx: &DecisionContext<'_>, proposition: &Proposition, implied: bool) -> Vec<CapTake> {
     if proposition.kind == PropositionKind::Fallback {
         return Vec::new();
@@ -241,7 +245,7 @@ fn counts_at_once(ctx: &DecisionContext<'_>, proposition: &Proposition, implied:
     })
 }
 
-/// Returns the holds that strict contact policies place on the decision's propositions.
+/// Returns the reservations that the decision's propositions make against the limits of strict contact policies.
 fn policy_takes(
     ctx: &DecisionContext<'_>,
     subject: Subject<'_>,
@@ -328,7 +332,8 @@ fn counted_by(
     if contact::is_bound(ctx, evaluation, scopes, candidate) { vec![one] } else { Vec::new() }
 }
 
-/// Returns the current values of the impression metrics that a retry of `decision` may read.
+/// Returns the customer's current values of the behavioral metrics that count only impressions, without the values for
+/// offers that `decision` does not propose. The values are stored with the answer, for use when the request is retried.
 fn impression_metrics(ctx: &DecisionContext<'_>, decision: &Decision) -> Vec<Series> {
     let was_given = |offer| decision.propositions.iter().any(|proposition| proposition.offer == offer);
     let is_read = |series: &Series| {

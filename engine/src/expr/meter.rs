@@ -49,7 +49,8 @@ pub enum Spender {
 pub struct Meter {
     /// The remaining steps. Negative once the budget is exceeded.
     left: Cell<i64>,
-    /// The spender that probably used the most steps, and its lead in a majority vote (Boyer and Moore, "MJRTY", 1981).
+    /// The part of the catalog that has probably used the most steps so far, and its lead in steps. The majority vote
+    /// algorithm (Boyer and Moore, "MJRTY", 1981) finds it without a counter for each part.
     top: Cell<Option<(Spender, i64)>>,
     /// The long lists searched so far, by memory address. The first search scans a list; the second builds a hash set.
     #[expect(clippy::box_collection, reason = "most decisions have none, and then drop one pointer")]
@@ -112,7 +113,8 @@ pub(crate) fn condition_steps(actual: &Value, expected: &Value) -> u64 {
 }
 
 impl Meter {
-    /// Swaps the budgets of two meters, so that a second set of facts can spend the same decision's steps.
+    /// Swaps the remaining steps and the top spender with `other`. A decision that evaluates a second set of facts uses
+    /// this to charge that work to the same budget.
     pub(crate) fn swap(&self, other: &Meter) {
         self.left.swap(&other.left);
         self.top.swap(&other.top);
@@ -182,7 +184,8 @@ impl Meter {
         self.top.get().map(|(spender, _)| spender)
     }
 
-    /// The metered form of [`compare::has_member`]. Repeated searches of a long list take O(1).
+    /// Searches `list` for `item` like [`compare::has_member`], and charges the steps to the budget. Repeated searches
+    /// of a long list take O(1).
     pub(super) fn has_member(&self, list: &Arc<[Value]>, item: &Value, calendar: &Calendar) -> Option<bool> {
         if list.len() >= SET_ITEMS_MIN && !self.is_exceeded() {
             let mut lists = self.lists.borrow_mut();
@@ -204,13 +207,13 @@ impl Meter {
         is_paid.then(|| compare::has_member(list, item, calendar))?
     }
 
-    /// The metered form of [`compare::is_listed`].
+    /// Searches `list` for `value` like [`compare::is_listed`], and charges the steps to the budget.
     pub(super) fn is_listed(&self, value: &Value, list: &Arc<[Value]>, calendar: &Calendar) -> Option<bool> {
         self.spend(value.as_list().map_or(1, |items| items.len() as u64))
             .then(|| any_value(value, |item| self.has_member(list, item, calendar)))?
     }
 
-    /// The metered form of [`Condition::holds`].
+    /// Tests `condition` like [`Condition::holds`], and charges the steps to the budget.
     pub(crate) fn holds(&self, condition: &Condition, actual: &Value, calendar: &Calendar) -> bool {
         if let (Operator::In | Operator::AnyOf | Operator::NotIn, Value::List(list)) =
             (condition.operator, &condition.expected)
@@ -226,7 +229,8 @@ impl Meter {
             && condition.holds(actual, calendar)
     }
 
-    /// The metered form of [`Pattern::is_in`]. It charges the worst case: each byte visits each pattern position.
+    /// Matches `pattern` against `value` like [`Pattern::is_in`], and charges the budget for the worst case, in which
+    /// each byte visits each position of the pattern.
     pub(crate) fn matches(&self, pattern: &Pattern, value: &Value) -> bool {
         !self.is_exceeded()
             && self.spend(pattern.positions().saturating_mul(weight(value) * TEXT_BYTES_PER_STEP as u64))

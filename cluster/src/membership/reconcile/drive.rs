@@ -15,17 +15,18 @@ use crate::types::limits::{
     CATCH_UP_MS_MAX, HAND_OVER_RETRY_MS, HAND_OVER_TRIES, RECONCILE_IDLE_MS, RECONCILE_MS, REPORT_AGAIN_MS,
 };
 
-/// Identifies the current start of this node.
+/// Identifies this run of the node's process, by the id of its disk and the number of times that the node has started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct OwnStart {
     pub(crate) disk: u128,
     pub(crate) boots: u64,
 }
 
-/// The node resources that the loop needs.
+/// The resources of the node that the membership reconciliation loop needs.
 #[derive(Clone)]
 pub(crate) struct Context {
-    /// The current start of this node. A roster that lacks it may be stale, and is not acted on.
+    /// Identifies this run of the node. A roster that does not record this run yet may be stale, so the loop does not
+    /// act on it.
     pub(crate) own: OwnStart,
     /// The roster as applied on this node.
     pub(crate) roster: watch::Receiver<Arc<Roster>>,
@@ -39,7 +40,8 @@ pub(crate) struct Context {
     pub(crate) bulk: Arc<Semaphore>,
 }
 
-/// Moves a group toward its target while this replica leads it. Returns when the replica stops or is stuck.
+/// Changes a Raft group's membership, step by step, to the one that the roster assigns, while this replica leads the
+/// group. Returns when the replica stops, or is stuck in a leadership transfer.
 pub(crate) async fn run(replica: Arc<Replica>, group: Group, mut context: Context) {
     let mut leads = replica.leads();
     let weak = Arc::downgrade(&replica);
@@ -80,9 +82,10 @@ struct Stuck;
 struct Drive {
     group: Group,
     caught_up: CaughtUp,
-    /// The permit for catching up new replicas, and the time when that began.
+    /// The permit from [`Context::bulk`] that the group holds while it brings new replicas up to date, and the time
+    /// when it was acquired.
     filling: Option<(OwnedSemaphorePermit, Instant)>,
-    /// The last report that was sent, and its time.
+    /// The last membership report sent to the meta leader: its log position, its `targets`, and the time of sending.
     reported: Option<(Position, u64, Instant)>,
 }
 

@@ -131,7 +131,8 @@ pub(crate) struct ShardLeader {
     quiet_until: Instant,
     /// The last time that this leader proposed to drop old evidence.
     evidence_trimmed: Option<Instant>,
-    /// The time of the next [`ShardLeader::review_evidence`].
+    /// The time of the next check for tenants whose evidence must be aged or reweighted
+    /// ([`ShardLeader::review_evidence`]).
     evidence_review: Option<Instant>,
 }
 

@@ -16,19 +16,20 @@ use crate::keys::FlowKey;
 use crate::model::filter::FilterOperator;
 use crate::model::flow::{FlowConfig, Node};
 
-/// Bytes charged for each path through a flow, and for each call on the path.
+/// Bytes charged to the quota `flowBytes` for each path through a flow, and for each call of another flow on the path.
 const WAY_BYTES: u64 = 256;
-/// Bytes charged for each node and filter condition, in addition to its stored size.
+/// Bytes charged to the quota `flowBytes` for each flow node and filter condition, in addition to its stored size.
 const NODE_BYTES: u64 = 64;
-/// Bytes charged for a regular expression. It is compiled once, however many paths use it.
+/// Bytes charged to the quota `flowBytes` for each distinct regular expression, however many paths use it.
 const PATTERN_BYTES: u64 = 32 * 1_024;
-/// Number of collections that count as one column. A collection needs only one bit per offer.
+/// Number of collections that count as one column toward the quota `compiledCells`. A collection is cheaper than other
+/// columns, because it needs only one bit per offer.
 const COLLECTIONS_PER_COLUMN: u64 = 16;
 
 /// The reason why the cost of flows cannot be computed.
 #[derive(Debug)]
 pub(crate) enum CostError {
-    /// This flow cannot be unrolled.
+    /// This flow cannot be expanded into its paths, with the flows that it calls inlined.
     Unroll(FlowKey, UnrollError),
     /// The flows exceed the byte limit, so counting stopped early.
     TooLarge,
@@ -95,7 +96,8 @@ impl Counter {
         self.selections.extend(Some(selection).filter(|nodes| !nodes.is_empty()));
     }
 
-    /// Returns a node's number and bytes. The first node of each number also adds its columns and patterns.
+    /// Returns a number that all equal flow nodes share, and the bytes charged for `node`. The first of several equal
+    /// nodes also adds its columns and regular expressions to the cost.
     fn measure(&mut self, node: &Node) -> (usize, u64) {
         if let Some(known) = self.nodes.get(&std::ptr::from_ref(node)) {
             return *known;

@@ -15,16 +15,20 @@ use crate::snapshot::{Part, bitset};
 
 /// The lower bound applied to splits, so that arrival time divided by split stays finite.
 const SPLIT_MIN: f64 = 1e-300;
-/// The number of tied offers with the largest splits that are scored directly, which shortens the search by time.
+/// Maximum number of offers with unusually large splits that a tie-break scores one by one. The search by arrival time
+/// can then assume a smaller split for the other offers, and stop sooner.
 const HEAVY_MAX: usize = 64;
-/// The number of cells of the arrival search that cost about as much as scoring one offer and finding its time.
+/// The number of cells (ranges of offer keys) that the search by arrival time can scan for about the cost of scoring
+/// one offer and computing its arrival time.
 const CELLS_PER_OFFER: usize = 18;
-/// The most cells that a search round lists in one step. Larger rounds take two steps; the first often suffices.
+/// Maximum number of cells (ranges of offer keys) for which a round of the search by arrival time is done in one step.
+/// A larger round takes two steps, and the first often suffices.
 const CELLS_AT_ONCE: usize = 64;
-/// The largest number of tied offers that is handled one by one, without a search by arrival time.
+/// Maximum number of tied offers that are scored one by one. A larger tie may be broken by a search for the offers with
+/// the earliest arrival times.
 const FEW: usize = 8;
 
-/// The surviving offers that the ranking skipped because they can at best tie with the last offer on the list.
+/// The candidates that the ranking skipped because they can at best tie with the last of the best offers found so far.
 #[derive(Default)]
 pub(crate) struct PassedTies {
     /// The positions of the skipped offers. Incomplete if `count` exceeds the array's length.
@@ -39,7 +43,7 @@ impl PassedTies {
         self.count = self.count.wrapping_add(1);
     }
 
-    /// Records that whole chunks were skipped, so `positions` is incomplete.
+    /// Records that the ranking skipped whole chunks of offers without listing them, so that `positions` is incomplete.
     pub(crate) fn note_many(&mut self) {
         self.count = usize::MAX;
     }
@@ -99,7 +103,7 @@ pub(crate) struct KnownArrivals {
 /// The earliest arrivals among the offers of one part of the snapshot.
 #[derive(Default)]
 struct EarlyArrivals {
-    /// The number of search rounds whose arrivals are all listed.
+    /// The number of rounds (consecutive time intervals of the search) whose arrivals are all in `arrivals`.
     rounds: usize,
     /// True if the first step of the next search round, up to `Point::DOUBLED`, is already listed.
     is_begun: bool,
@@ -175,7 +179,8 @@ fn split(part: &Part, position: u32) -> f64 {
     part.block.offers[position as usize].body.split.max(SPLIT_MIN)
 }
 
-/// Returns the latest arrival time at which an offer with this `split` still beats the tie breaker `turn`.
+/// Returns the latest arrival time with which an offer with this `split` can still rank before an offer whose
+/// tie-breaking value (arrival time / split) is `turn`.
 fn latest(turn: f64, split: f64) -> f64 {
     turn * split * (1.0 + BOUND_SLACK)
 }
@@ -186,7 +191,8 @@ impl Scorer<'_, '_, '_> {
         *self.arrivals.customer.get_or_init(|| Arrivals::of(&ctx.request.tenant, ctx.bucketing_id()))
     }
 
-    /// Returns and caches an offer's turn (arrival time / split). A turn after `before` may be returned as infinity.
+    /// Returns and caches an offer's tie-breaking value: its arrival time divided by its split. A value above `before`
+    /// may be returned as infinity.
     #[inline(always)]
     fn turn(&self, ranked: &mut Ranked, before: f64) -> f64 {
         if ranked.turn.is_nan() {
@@ -212,7 +218,8 @@ impl Scorer<'_, '_, '_> {
         }
     }
 
-    /// Inserts an offer that ties with `best[first]` into the `want` best, unless it ranks too low or is present.
+    /// Inserts `ranked`, which ties with `best[first]`, into `best`, the list of at most `want` best offers. Does
+    /// nothing if the offer ranks too low or is already listed.
     #[inline(never)]
     pub(crate) fn insert_tied(&self, best: &mut SmallVec<[Ranked; 8]>, want: usize, first: usize, mut ranked: Ranked) {
         // The turns of a tie are known once it has two members.
@@ -227,7 +234,8 @@ impl Scorer<'_, '_, '_> {
         }
     }
 
-    /// Scores a tied offer and inserts it into `best` if it qualifies. `time` is its next unexamined arrival, or NaN.
+    /// Scores the tied offer at `position`, and inserts it into `best` if it ranks high enough. `time` is the arrival
+    /// time at which the search found the offer, or NaN if the offer was not found by that search.
     fn consider(&self, tie: &Tie, best: &mut SmallVec<[Ranked; 8]>, position: u32, time: f64) {
         let offer_index = tie.part.first() + position;
         // A repeated arrival either finds its offer among the best, or loses as the first did. Searching a long list would cost more than it saves.

@@ -28,7 +28,7 @@ pub enum OrderError {
     /// The refund is in another currency than its order.
     #[error("must be {0}, the currency of the order")]
     OtherCurrency(Currency),
-    /// The offers of one order have different values.
+    /// Another offer has already reported this order with a different value.
     #[error(
         "another offer has reported this order with another value; send the order's total with each offer, or an orderId for each item"
     )]
@@ -38,19 +38,20 @@ pub enum OrderError {
 /// The result of a refund.
 pub(crate) struct Refunded {
     pub(crate) answer: Responded,
-    /// True if the refund is new, and was sent under its own event or outcome type, such as `refund`. The refund then
-    /// also counts as an occurrence of that type.
+    /// True if the refund also counts as an event or outcome of its own. That is the case for a new refund whose type,
+    /// such as `refund`, is not positive and is not a type that reported the order.
     pub(crate) is_occurrence: bool,
 }
 
-/// The result of a refund that was already counted.
+/// The result of a refund that changes nothing, for example because it was already counted.
 const REPEAT: Refunded = Refunded {
     answer: Responded { duplicate: false, late: false, repeat: true, over_cap: false, exceeds_order: false },
     is_occurrence: false,
 };
 
 impl<L: StateReader> Draft<'_, L> {
-    /// Applies the refund that `order` reports. O(orders + the order's entries · metric series).
+    /// Applies `refund` to the customer's recorded order that `order` names. O(orders + the order's entries · metric
+    /// series).
     ///
     /// # Errors
     /// The order is unknown, or the refund's amount cannot be compared with the order's.
@@ -157,7 +158,8 @@ impl<L: StateReader> Draft<'_, L> {
         }
     }
 
-    /// Returns one unit of an order to its cap, unless the cap is among `kept_caps`.
+    /// Undoes one entry of an order: gives the unit back to its cap, unless the cap is in `kept_caps`, or marks the
+    /// outcome in the history as refunded.
     fn return_unit(&mut self, history: &mut InteractionHistory, unit: Entry, kept_caps: &[CapKey]) {
         let (Some(source), now) = (unit.source, self.now()) else { return };
         match unit.counter {
@@ -178,8 +180,8 @@ impl<L: StateReader> Draft<'_, L> {
     }
 }
 
-/// Lowers an order entry's value to `rest`, and corrects the experiment or metric that counted the value. Returns the
-/// metric's tally, if the entry belongs to a metric.
+/// Lowers the value that an order added to one counter (`entry`) to `rest`, and corrects the experiment or metric that
+/// counted the value. Returns the metric's tally, if the entry belongs to a metric.
 fn lower<'a>(
     entry: &mut Entry,
     rest: Micros,
@@ -208,14 +210,15 @@ fn requested(record: &OrderRecord, refund: Option<Amount>) -> Result<Micros, Ord
     }
 }
 
-/// Returns true if a full refund undoes the entry.
+/// Returns true if `entry` records a use of a cap or an outcome in the customer's history, which only a full refund
+/// undoes.
 fn is_unit(entry: &Entry) -> bool {
     matches!(entry.counter, Counter::History | Counter::ProfileCap(_) | Counter::GlobalCap(..))
 }
 
 impl InteractionHistory {
-    /// Marks the outcome recorded at time `at` as refunded. In a compacted history, the matching record may have a
-    /// later time.
+    /// Marks the outcome that was recorded at time `at` as refunded. If old records have been combined to save space,
+    /// the matching record may have a later time.
     fn mark_refunded(&mut self, source: Source, at: Timestamp) {
         let record = self.outcomes.iter_mut().find(|record| {
             (record.offer, record.outcome) == (source.offer, source.outcome)

@@ -27,11 +27,12 @@ pub struct Decision {
     pub propositions: Vec<Proposition>,
     /// The result of each requested slot.
     pub slots: Vec<SlotOutcome>,
-    /// The reason why nothing is proposed, if nothing is and the request named no slots.
+    /// The reason why the decision has no propositions. `None` if it has some, or if the request named slots: each slot
+    /// then has its own reason.
     pub empty: Option<EmptyReason>,
     /// Number of offers left after each step.
     pub funnel: Funnel,
-    /// The experiment's arm, if the flow runs one.
+    /// The customer's arm, if the flow runs an experiment.
     pub arm: Option<Arm>,
     /// The propositions that a held-out customer would have received.
     pub ghosts: Vec<Ghost>,
@@ -51,7 +52,8 @@ pub struct Remarks {
     pub budget_limited: bool,
     /// True if a model could not score a proposed offer, so that a propensity of 0.5 was used.
     pub degraded: bool,
-    /// The part of the catalog that used most steps, if the work budget was exceeded. The decision is then not stored.
+    /// If the decision exceeded its limit of evaluation steps, the part of the catalog that used the most steps. Such a
+    /// decision is not stored.
     pub over_budget: Option<Spender>,
 }
 
@@ -75,7 +77,7 @@ bincode::impl_borrow_decode!(Remarks);
 /// The flow that made the decision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct FlowChoice {
-    /// The key of the flow; `None` for the base flow.
+    /// The key of the flow; `None` for the built-in base flow.
     pub key: Option<FlowKey>,
     /// The flow's published version; 0 for the base flow.
     pub version: u32,
@@ -104,8 +106,9 @@ pub struct Proposition {
     pub kind: PropositionKind,
     /// The cap units that the proposition reserves or uses.
     pub takes: Vec<CapTake>,
-    /// The computed fields of the offer's category for this customer, as (field index, value) in declaration order. The
-    /// properties that the flow sets follow as one map under [`PROPERTIES`].
+    /// The values of the offer's computed fields for this customer, as (field index, value), in the order in which the
+    /// category declares the fields. The properties that the flow sets follow as one map, with the index
+    /// [`PROPERTIES`].
     pub computed: Vec<(u16, Value)>,
 }
 
@@ -146,7 +149,7 @@ pub enum EmptyReason {
     Inactive,
     /// The fallback offer may not be shown (status, exclusion, excluded by the request, no creative).
     FallbackUnavailable,
-    /// Another slot of the same atomic channel stayed empty.
+    /// The channel is atomic (it fills all of its slots or none), and another of its slots stayed empty.
     Coupling,
     /// Earlier slots used up the request's limit on the number of offers.
     Limit,
@@ -205,7 +208,8 @@ pub struct Factors {
     pub source: PropensitySource,
     /// The model that scores the offer for this customer, if one does.
     pub model: Option<ModelKey>,
-    /// The model that scores the offer for other customers, and the propensity that it would give this one.
+    /// In a champion-challenger comparison, the model that this customer is not assigned to, and the propensity that it
+    /// would give.
     pub shadow: Option<(ModelKey, f64)>,
     /// The relevance factor R.
     pub relevance: f64,
@@ -217,7 +221,7 @@ pub struct Factors {
     pub tau: f64,
     /// The uplift factor, before its exponent is applied.
     pub uplift: f64,
-    /// Product of failed match rules' multipliers.
+    /// The product of the multipliers of the `match` rules that the offer failed.
     pub matching: f64,
     /// Fatigue factor.
     pub fatigue: f64,
@@ -286,7 +290,8 @@ pub enum RemovalReason {
     ZeroFactor,
     /// Other offers scored higher.
     Outscored,
-    /// The offer was chosen, but its slot was emptied because another slot of its atomic channel stayed empty.
+    /// The offer was chosen, but its channel is atomic (it fills all of its slots or none), and another slot stayed
+    /// empty.
     Coupled,
     /// The offer was chosen, but other decisions took its last cap unit first.
     Contended,
@@ -307,8 +312,9 @@ pub enum RemovalReason {
 }
 
 impl Explanation {
-    /// Marks each `lost` offer that is not `answered` as [`RemovalReason::Contended`]. Then keeps only the `limit`
-    /// removed offers that got furthest in the pipeline.
+    /// Marks as [`RemovalReason::Contended`] each offer in `lost` (those whose last cap unit another decision took),
+    /// unless `answered` reports that the offer is in the answer. Then keeps only the `limit` removed offers that got
+    /// furthest in the pipeline.
     pub fn account_for(&mut self, lost: &[OfferKey], answered: impl Fn(OfferKey) -> bool, limit: usize) {
         let mut lost: Vec<OfferKey> = lost.iter().copied().filter(|offer| !answered(*offer)).collect();
         lost.sort_unstable();

@@ -42,12 +42,14 @@ pub struct Away {
 /// The progress of a merge at its source.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub enum Leaving {
-    /// The source accepts no calls until the merge ends. Holds the source's earlier reservations of global caps.
+    /// The merge is in progress, and the source profile refuses calls. Holds the reservations of global caps that the
+    /// source gave up, so that they can be taken again.
     Sealed(Vec<Reservation>),
-    /// The source id is an alias of the target until this time. Its opt-outs are kept in case the alias ends early.
+    /// The merge is complete, and the source's id is an alias of the target until this time. Also holds the source's
+    /// opt-outs, in case the alias ends early.
     Gone(Timestamp, Vec<OptOut>),
-    /// The alias has ended early, and the profile is active. The record lasts until this time, so that a backup can
-    /// match it with the target's record.
+    /// The alias has ended early, and the source's id names a profile of its own again. The record lasts until this
+    /// time, so that a backup can match it with the target's record.
     Unlinked(Timestamp),
 }
 
@@ -68,7 +70,7 @@ pub struct Arrival {
     pub merge: MergeId,
     /// The customer id of the source.
     pub from: CustomerId,
-    /// Time when `arriving` was last set.
+    /// The time when the merge last made progress at the target.
     pub at: Timestamp,
     /// The progress of the merge at the target.
     pub arriving: Arriving,
@@ -110,8 +112,8 @@ impl Merges {
         self.0.as_ref().map_or(&[], |known| &known.arrivals)
     }
 
-    /// Returns the profiles that are already part of this one. A profile that is only expected is still a separate
-    /// customer with its own activity.
+    /// Returns the records of the source profiles whose contents have arrived in this profile. A source whose contents
+    /// have not arrived is still a separate customer.
     pub fn joined(&self) -> impl Iterator<Item = &Arrival> {
         self.arrivals().iter().filter(|arrival| arrival.arriving != Arriving::Expected)
     }

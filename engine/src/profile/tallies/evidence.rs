@@ -105,7 +105,7 @@ pub enum Upkeep {
 #[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
 pub(crate) struct Head {
     rules: Rules,
-    /// The day of the last [`Upkeep::Follow`].
+    /// The day on which expired periods were last removed and older days merged into months ([`Upkeep::Follow`]).
     aged_on: Day,
     changes: u64,
     receptions: Receptions,

@@ -67,7 +67,7 @@ pub struct Participation {
     pub moved: bool,
     /// The customer's uplift stratum, also set by the first enrollment.
     pub stratum: Option<Stratum>,
-    /// The source of the first enrollment.
+    /// The callers whose decision first enrolled the customer: trusted callers, or the anonymous callers of one site.
     pub source: Source,
     /// The outcome window of each offer that was proposed or withheld, sorted by offer.
     pub windows: Vec<Opened>,
@@ -85,7 +85,7 @@ pub struct Opened {
     /// True if the enrolling decision opened the window, so that the experiment cannot have influenced the choice of
     /// offer.
     pub first: bool,
-    /// True if the window counts for uplift, and its outcome has not happened yet.
+    /// True if the window counts for an uplift model, and the outcome that the model measures has not occurred yet.
     pub awaited: bool,
     /// Time when the offer was first proposed or withheld.
     pub at: Timestamp,
@@ -94,7 +94,8 @@ pub struct Opened {
 /// A customer's outcomes of one type for one offer, within an experiment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Reaction {
-    /// The offer; `None` collects the outcomes of all offers that exceeded the limit on entries.
+    /// The offer. Once a participation has `REACTIONS_PER_EXPERIMENT` entries, the outcomes that would need a new entry
+    /// are summed under `None`.
     pub offer: Option<OfferKey>,
     /// The key of the outcome.
     pub outcome: OutcomeKey,
@@ -127,7 +128,7 @@ impl Opened {
         now.since_ms(self.at) < i64::from(self.days) * DAY_MS
     }
 
-    /// Returns true if the window is still within the retention period.
+    /// Returns true if the window opened less than `RETENTION_MS` ago, so that the profile still keeps its record.
     fn is_kept(&self, now: Timestamp) -> bool {
         now.since_ms(self.at) < RETENTION_MS
     }
@@ -170,7 +171,8 @@ impl Participation {
         self.window(offer, now).is_some_and(|window| window.first)
     }
 
-    /// Returns the customer's contribution to their uplift stratum.
+    /// Returns what the customer adds to the uplift counters of their stratum for the offer of `window`; `None` if the
+    /// customer has no stratum.
     fn contribution(&self, window: &Opened, converted: bool) -> Option<Contribution> {
         let Stratum { model, number, .. } = self.stratum?;
         let place = StratumKey { model, offer: window.offer, stratum: number };
@@ -200,7 +202,8 @@ impl Participation {
         }
     }
 
-    /// Merges two participations of one person. The earlier one decides the arm, the phase and the first offers.
+    /// Merges two participations of one person in the same experiment. The earlier one determines the arm, the phase
+    /// and the offers that count as proposed at enrollment.
     fn take_in(&mut self, other: Participation) {
         let mut later = other;
         if later.began() < self.began() {
@@ -267,8 +270,8 @@ impl Experiments {
         (moves || !enrollment.offers.is_empty()).then_some(enrollment)
     }
 
-    /// Returns the number of windows that can still be opened in an experiment. `takes_part` is true if the customer is
-    /// already enrolled in it.
+    /// Returns the number of outcome windows that the profile can still open in an experiment. `takes_part` is true if
+    /// the customer is already enrolled in that experiment.
     fn room(&self, takes_part: bool, now: Timestamp) -> usize {
         let kept = self.0.iter().map(|part| part.windows.iter().filter(|window| window.is_kept(now)).count());
         let (experiments, windows) =
@@ -279,14 +282,15 @@ impl Experiments {
         INTERACTIONS_PER_PROFILE.saturating_sub(windows)
     }
 
-    /// Returns the earliest time at which all windows of one experiment have expired. O(windows).
+    /// Returns the earliest time at which the profile can forget one of its experiments: `RETENTION_MS` after the
+    /// experiment's newest outcome window opened. `None` if there are no experiments. O(windows).
     pub(crate) fn due(&self) -> Option<Timestamp> {
         let last = |part: &Participation| part.windows.iter().map(|window| window.at).max();
         self.0.iter().filter_map(last).min().map(|last| last.plus_ms(RETENTION_MS))
     }
 
-    /// Opens a window for each offer that has none, as long as there is room. Returns the resulting contributions to
-    /// the uplift counts. O(offers · (log windows + experiments)).
+    /// Enrolls the customer: opens an outcome window for each offer of `enrollment` that has none, up to the profile's
+    /// limits. Returns what the customer adds to the uplift counters. O(offers · (log windows + experiments)).
     pub(crate) fn enroll(&mut self, enrollment: &Enrollment, source: Source, now: Timestamp) -> Vec<Contribution> {
         let Enrollment { experiment, control, phase, ref sides, window_days: days, ref offers, stratum } = *enrollment;
         let mut room = INTERACTIONS_PER_PROFILE.saturating_sub(self.0.iter().map(|of| of.windows.len()).sum());

@@ -10,7 +10,8 @@ use crate::limits::{RECEPTION_DAYS, RECEPTIONS_PER_TENANT, RECEPTIONS_SPARE};
 use crate::profile::tallies::evidence::Observation;
 use crate::time::Day;
 
-/// The key under which calibration counts all offers that have no room for a counter of their own.
+/// The offer key of a shared counter. When the table of counters is full, a calibrated model counts all further offers
+/// under this key.
 pub const OTHER_OFFERS: OfferKey = OfferKey(u32::MAX);
 
 /// A calibrated model's raw prediction for one proposition, rounded so that propositions can be counted by it.
@@ -18,7 +19,8 @@ pub const OTHER_OFFERS: OfferKey = OfferKey(u32::MAX);
 pub struct Level {
     /// The model's [version](crate::model::algorithm::AlgorithmModel::calibrated_version).
     pub version: u16,
-    /// The log-odds before calibration, in [steps](crate::learn::calibration_step).
+    /// The log-odds of the model's uncalibrated prediction, as a whole number of fixed-size steps; see
+    /// [`calibration_step`](crate::learn::calibration_step).
     pub step: i8,
 }
 
@@ -28,14 +30,14 @@ pub struct Level {
 pub struct Groups(u64);
 
 impl Groups {
-    /// Packs one group for each feature, in feature order. [`MODEL_STRATA_MAX`](crate::limits::MODEL_STRATA_MAX)
-    /// ensures that they fit.
+    /// Packs the customer's bin index in each feature, in feature order.
+    /// [`MODEL_STRATA_MAX`](crate::limits::MODEL_STRATA_MAX) ensures that the indexes fit.
     pub fn of(groups: impl IntoIterator<Item = u8>) -> Self {
         let bytes = groups.into_iter().zip((0..u64::BITS).step_by(8));
         Groups(bytes.fold(0, |packed, (group, shift)| packed | u64::from(group.saturating_add(1)) << shift))
     }
 
-    /// Returns the group of each feature, in feature order.
+    /// Returns the bin index of each feature, in feature order.
     pub fn iter(self) -> impl Iterator<Item = u8> {
         self.0.to_le_bytes().into_iter().take_while(|byte| *byte > 0).map(|byte| byte - 1)
     }
@@ -47,7 +49,7 @@ impl Groups {
         Groups(u64::from(u32::from_le_bytes([0, step.abs_diff(i8::MIN).max(1), low, high])))
     }
 
-    /// Returns the level, if this is a group of a calibrated model.
+    /// Returns the rounded prediction that this value holds for a calibrated model; `None` if it holds feature bins.
     pub fn level(self) -> Option<Level> {
         let [0, step @ 1..=u8::MAX, low, high, ..] = self.0.to_le_bytes() else { return None };
         Some(Level { version: u16::from_le_bytes([low, high]), step: i8::MIN.wrapping_add_unsigned(step) })
@@ -59,14 +61,14 @@ impl Groups {
 pub struct FeatureBins {
     /// The key of the model.
     pub model: ModelKey,
-    /// The offer that the groups apply to; `None` if they apply to all offers of the decision.
+    /// The offer that the bins apply to; `None` if they apply to all offers of the decision.
     pub offer: Option<OfferKey>,
-    /// The customer's group in each of the learner's features.
+    /// The customer's bin in each of the model's features.
     pub groups: Groups,
 }
 
 impl FeatureBins {
-    /// Returns true if the outcomes of `offer` count in these groups.
+    /// Returns true if these bins apply to `offer`.
     pub fn is_about(&self, offer: OfferKey) -> bool {
         self.offer.is_none_or(|only| only == offer)
     }
@@ -79,7 +81,7 @@ pub struct Reception {
     pub model: ModelKey,
     /// The key of the offer.
     pub offer: OfferKey,
-    /// The customers' group in each feature.
+    /// The bin, in each feature, of the customers that the counter covers.
     pub groups: Groups,
 }
 

@@ -13,18 +13,21 @@ use crate::snapshot::logic::predicate::{Check, Predicate};
 use crate::snapshot::logic::rules::{Effect, Rule, Scopes, Selector};
 use crate::snapshot::shared::Shared;
 
-/// The precomputed results of one rule selection for the offers of a block.
+/// The precomputed results, for the offers of a block, of one rule selection: the set of rules that a flow applies.
 #[derive(Clone, Debug)]
 pub struct RuleColumns {
-    /// An index that finds the offers that fail a hard check on the request, or that always fail.
+    /// An index that finds the offers that rules remove for a request, without evaluating each offer. It covers the
+    /// conditions that read only the request and the customer, and those that an offer's stored fields always fail.
     pub index: PredicateIndex,
-    /// An index that finds the creatives that fail a hard check on the request.
+    /// An index that finds the creatives that rules remove for a request. It covers the conditions that read only the
+    /// request and the customer.
     pub creative_index: PredicateIndex,
-    /// Positions with a hard rule that each decision must evaluate, regardless of slot, if there are any.
+    /// The offers with a hard (removing) rule that cannot be precomputed, so that each decision must evaluate it,
+    /// regardless of slot. `None` if there are no such offers.
     pub late: Option<Arc<Bits>>,
-    /// Positions with a creative whose hard rule each decision must evaluate.
+    /// The positions of the offers that have a creative with a hard (removing) rule that each decision must evaluate.
     pub late_creatives: Arc<[u32]>,
-    /// Positions with a soft rule of their own or of a creative.
+    /// The offers for which a rule on the offer itself, or on one of its creatives, can change the score.
     pub soft: Arc<Bits>,
     /// The logarithm of the largest combined boost that ranking rules can give any offer.
     pub boost_bound: f64,
@@ -48,7 +51,8 @@ pub struct PredicateColumn {
     pub(crate) late: Option<Bits>,
 }
 
-/// The wide rules of a selection that contribute to its columns.
+/// The contribution of a rule selection's wide rules: their precomputed results, and the logarithm of their largest
+/// combined boost.
 struct WideRules<'a> {
     columns: Vec<&'a Arc<PredicateColumn>>,
     boost: f64,
@@ -74,8 +78,8 @@ impl PartialEq for WideRules<'_> {
     }
 }
 
-/// Returns the column of each wide rule of `shared`. Reuses a column of `was` if its rule is unchanged and reads none
-/// of the `changed` fields.
+/// Returns the precomputed results of each wide rule of `shared` that removes offers by their fields. Reuses the
+/// results from the previous compile (`was`) if the rule is unchanged and reads none of the `changed` fields.
 pub(crate) fn wide_columns(
     block: &OfferBlock,
     shared: &Shared,
@@ -95,8 +99,8 @@ pub(crate) fn wide_columns(
     columns.collect()
 }
 
-/// Returns the column of each filter and guardrail test of `shared` that reads offers. Reuses a column of `was` if its
-/// test is unchanged and reads none of the `changed` fields.
+/// Returns the precomputed results of each filter and guardrail test of `shared` that reads offers. Reuses the results
+/// from the previous compile (`was`) if the test is unchanged and reads none of the `changed` fields.
 pub(crate) fn test_columns(
     block: &OfferBlock,
     shared: &Shared,
@@ -116,8 +120,8 @@ pub(crate) fn test_columns(
     columns.collect()
 }
 
-/// Returns the columns of each rule selection of `shared`, given the columns of the wide rules. Reuses the columns
-/// of `was` whose inputs are unchanged.
+/// Returns the precomputed results of each rule selection of `shared`, given those of the wide rules. Reuses the
+/// results from the previous compile (`was`) if their inputs are unchanged.
 pub(crate) fn rule_columns(
     block: &OfferBlock,
     shared: &Shared,

@@ -19,7 +19,8 @@ const CHUNK_BYTES: usize = 1024 * 1024;
 const CHUNK_LINES: usize = 2_500;
 /// Maximum number of concurrent calls when order does not matter. The node parses one call while it writes another.
 const CALLS_MAX: usize = 2;
-/// Maximum bytes of interdependent lines that are checked in one call. It is below the node's limit for bulk bodies.
+/// Maximum size, in bytes, of the call that validates lines that may refer to each other. It is below the node's limit
+/// for bulk bodies.
 const LINKED_BYTES_MAX: usize = 30 * 1024 * 1024;
 /// Maximum size, in bytes, of a file of opt-outs or rows that is checked together with the entities of other files.
 const REFERRING_BYTES_MAX: usize = 4 * CHUNK_BYTES;
@@ -37,13 +38,13 @@ type Loaded = (usize, Vec<Line>);
 
 pub(super) struct Upload<'a> {
     client: &'a Client,
-    /// The parts of all files, sorted by kind.
+    /// The parts of all input files, sorted by kind. A part holds the records of one kind from one file.
     parts: &'a [Part<'a>],
     replace: bool,
     pub faults: Faults,
-    /// The parts that are checked in one call.
+    /// The parts whose lines may refer to each other, and are therefore validated together in one call.
     together: Vec<Loaded>,
-    /// The number of good lines of each part.
+    /// The number of lines that passed validation, for each entry of `parts`.
     valid: Vec<usize>,
     warnings: BTreeSet<String>,
 }
@@ -101,7 +102,8 @@ impl<'a> Upload<'a> {
         Ok(())
     }
 
-    /// Sends the good lines of several parts in one call, and returns the number of lines that the node refuses.
+    /// Sends the lines of several parts in one call, except the lines known to be invalid. Returns the number of lines
+    /// that the node refuses.
     async fn send_together(&mut self, parts: &[Loaded], pass: Pass) -> anyhow::Result<usize> {
         let (mut lists, mut sent) = (BTreeMap::<String, Vec<u8>>::new(), Vec::new());
         for (part, lines) in parts {
@@ -123,9 +125,9 @@ impl<'a> Upload<'a> {
         self.record(answer.and_then(|answer| Ok(typed::<ImportedCatalog>(&answer)?.kinds)), &sent)
     }
 
-    /// Writes the good lines: profiles, then the catalog, then rows.
-    ///
-    /// The entities go in one call with the opt-outs that may name them, because the node activates a call's offers last.
+    /// Writes the valid lines: profiles, then the catalog, then rows. Catalog entities go in one call with the opt-outs
+    /// that may name them. The node activates a call's offers last, so no offer is active before its opt-outs are
+    /// stored.
     pub async fn write(&mut self) -> anyhow::Result<()> {
         self.warnings.clear();
         let (parts, mut together) = (self.parts, std::mem::take(&mut self.together));
@@ -161,7 +163,8 @@ impl<'a> Upload<'a> {
         Ok(())
     }
 
-    /// Sends a part in chunks and counts its good lines. The next chunk is read while calls are in flight.
+    /// Sends a part in chunks, and returns the number of its valid lines. The next chunk is read while calls are in
+    /// flight.
     async fn stream(&mut self, part: usize, pass: Pass) -> anyhow::Result<usize> {
         let activity = if pass == Pass::Check { "checking" } else { "writing" };
         let mut lines = self.parts[part].content.lines(self.parts[part].source, activity)?;
