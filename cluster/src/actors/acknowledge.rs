@@ -38,8 +38,9 @@ pub(super) async fn acknowledge(context: Context, ready: Acknowledgment) {
     }
 }
 
-/// Updates the shards and waits for any exclusion to hold on all nodes, then returns the answers. Returns `None` if
-/// the lease granter stopped before it confirmed the exclusion.
+/// Completes a committed catalog change: sends the changed budgets to the shards, and waits until any emergency
+/// exclusion in the change is in force on all nodes. Then returns `answers`, the results of the change. Returns `None`
+/// if the task that grants leases stopped before it confirmed the exclusion.
 async fn see_to(
     context: &Context,
     mut answers: Vec<Result<Changed, Error>>,

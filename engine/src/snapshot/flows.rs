@@ -50,9 +50,10 @@ pub struct Flow {
     pub mode: PlacementMatchMode,
     /// The rows to load as facts, in order.
     pub enrich: Vec<Loading>,
-    /// Index of the rule selection; `None` if no rules apply.
+    /// The index, in [`Parts::rules`], of the set of rules that the flow applies; `None` if no rules apply.
     pub rules: Option<usize>,
-    /// Index of the policy selection; `None` if no policies apply.
+    /// The index, in [`Parts::policies`], of the set of contact policies that the flow applies; `None` if no policies
+    /// apply.
     pub policies: Option<usize>,
     /// The flow's filter tests that offers must pass, in order.
     pub screens: Vec<Screen>,
@@ -97,7 +98,7 @@ pub enum Loading {
     },
     /// Loads a reference row, which all customers share.
     Shared {
-        /// Index of the reference source.
+        /// The index, in [`Parts::references`], of the schema and columns to load.
         source: usize,
         /// The fact whose value is the name of the row to load.
         name: Slot,
@@ -157,7 +158,8 @@ impl WeightSet {
     }
 }
 
-/// The scoring plan for a channel: the node's weights, and the weights that override them for some offers.
+/// The scoring settings that a flow uses on one channel: its default weights, and the weights that override them for
+/// some offers.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Plan {
     /// Weights of offers that no override matches.
@@ -380,7 +382,7 @@ pub struct Fork {
 pub(super) enum BranchTarget {
     /// A nested branch point.
     Fork(Fork),
-    /// The flow compiled for this path through the branches.
+    /// The end of the branching: a flow without branches, compiled from the nodes on the path that leads here.
     Way(Box<Flow>),
 }
 
@@ -406,7 +408,8 @@ struct Compiler<'a> {
 }
 
 impl Compiler<'_> {
-    /// Compiles a flow that has no published version.
+    /// Returns an inactive flow with default settings, and with the authored flow's key and, if it is published, its
+    /// version and experiment.
     fn unpublished(&mut self) -> Flow {
         let (catalog, authored) = (self.catalog, self.authored);
         let published = catalog.current_version(authored.key);
@@ -566,7 +569,7 @@ fn compile_inventory(catalog: &TenantCatalog, inventory: &Inventory) -> Compiled
     }
 }
 
-/// Merges a node's selection into `into`. Several nodes select the union of their selections.
+/// Adds the rules or policies that one flow node selects to `into`. Several nodes select the union of their selections.
 fn select<K: Ord>(into: &mut Option<Selector<K>>, selection: &Selection, find: impl Fn(&str) -> Option<K>) {
     let mut keys = match (selection.mode, into.take()) {
         (SelectionMode::All, _) | (_, Some(Selector::All)) => {

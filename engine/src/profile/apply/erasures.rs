@@ -29,7 +29,8 @@ pub struct Erasure {
     pub at: Timestamp,
 }
 
-/// Returns true if the list has an [`Erasure`] with this digest at or after `since`, or up to two seconds before.
+/// Returns true if the shard has recorded that the customer with the hash `digest` was erased at or after `since`.
+/// Times are rounded, so an erasure up to two seconds before `since` may also count.
 pub fn was_erased_since(reader: &impl StateReader, tenant: &TenantId, digest: u64, since: Timestamp) -> bool {
     let time_of_day = since.0.rem_euclid(DAY_MS);
     // The entries of that day expire at this time, and those of later days outlast it.

@@ -102,7 +102,7 @@ pub enum ShardOp {
         /// The change to the profile.
         patch: Box<ProfilePatch>,
     },
-    /// Advance log time: expire reservations, close accounts.
+    /// Advance log time, which expires reservations and closes the accounts whose period has ended.
     Tick,
     /// Refuse all further commands that were decided under an older catalog revision than this one.
     Fence(Revision),
@@ -113,7 +113,7 @@ pub enum ShardOp {
         /// The ledger's totals, one message for each account.
         messages: Vec<EscrowMessage>,
     },
-    /// Like [`ShardOp::Tick`], but expires only the data that was due by this time. This splits the backlog after a
+    /// Like [`ShardOp::Tick`], but expire only the data that was due by this time. This splits the backlog after a
     /// downtime into several log entries.
     Lapse(Timestamp),
     /// Record a customer event.
@@ -220,7 +220,7 @@ pub struct Take {
     pub counts: Vec<CapTake>,
     /// The end of the window in which the propositions accept outcomes.
     pub answerable_until: Timestamp,
-    /// The caller of the decision.
+    /// The facts about the decision's caller that determine how the decision counts for learning.
     pub provenance: Provenance,
     /// The customer's feature bins for online learners.
     pub feature_bins: Vec<FeatureBins>,
@@ -241,7 +241,8 @@ pub struct FirstAnswer {
     /// True if offers that take units of global caps were left out, because other decisions kept taking the units
     /// first.
     pub contended: bool,
-    /// The impression metrics from before the decision, so that its own impressions cannot make a retry ineligible.
+    /// The customer's values of the behavioral metrics that count impressions, from before the decision. A retry reads
+    /// these, so that the decision's own impressions cannot make its offers ineligible.
     pub metrics: Vec<Series>,
 }
 
@@ -346,7 +347,7 @@ pub struct PolicyTake {
     pub window: Window,
     /// True for a cooldown, which counts only earlier decisions and not the other propositions of this one.
     pub earlier_only: bool,
-    /// Time when the hold expires.
+    /// Time when the impression that is reserved under the policy expires.
     pub expires_at: Timestamp,
 }
 
@@ -408,7 +409,8 @@ pub struct Respond {
     pub provenance: Provenance,
     /// The customer's feature bins for online learners, at the time of the decision.
     pub feature_bins: Vec<FeatureBins>,
-    /// The offer's caps that count this outcome or its implied impression, whether or not a unit is reserved.
+    /// One unit of each of the offer's caps that counts this outcome, or the impression that the outcome implies (a
+    /// click implies that the offer was shown). Includes caps for which no unit is reserved.
     pub counts: Vec<CapTake>,
     /// The scope to block, if the outcome is an `opt_out`.
     pub opt_out: Option<OptOut>,
@@ -455,7 +457,7 @@ pub struct Release {
     pub customer: CustomerId,
     /// The decision whose units are released.
     pub decision: DecisionId,
-    /// The ranks to release (from 1); empty = all.
+    /// The ranks (from 1) of the propositions to release. An empty list releases all of them.
     pub ranks: Vec<u16>,
 }
 
@@ -515,6 +517,6 @@ pub struct ProfileTransfer {
     pub exposures: Box<[Exposure]>,
     /// The interaction history, without the merge state.
     pub interactions: Option<Box<InteractionHistory>>,
-    /// The reservations of global caps that the profile held before it was sealed.
+    /// The reservations of global caps that the profile held when the merge began.
     pub held: Vec<Reservation>,
 }

@@ -19,7 +19,8 @@ use crate::primitives::counting::Window;
 use crate::time::{Span, Timestamp};
 use crate::value::Value;
 
-/// The number of intervals that a full rolling series divides its window into.
+/// When a rolling window's list of tallies grows too long, the tallies are merged by time interval. This is the number
+/// of intervals in one window.
 const GRAINS: i64 = 64;
 
 /// The group that a metric counts an occurrence in. All fields are `None` for a metric without `groupBy`.
@@ -73,7 +74,8 @@ pub struct Feed {
 /// The part of a command that triggers a metric update.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum Trigger {
-    /// The metric is updated when the proposition of this rank (0 in a `respond` call) is recorded as shown.
+    /// The metric is updated when the proposition with this rank is recorded as shown. In a `respond` call, the rank is
+    /// 0.
     Impression(u16),
     /// The metric is updated when the outcome or event itself is counted.
     Itself,
@@ -125,7 +127,7 @@ pub fn aggregate(aggregation: Aggregation, tally: Option<Tally>) -> Value {
     }
 }
 
-/// The counts of one metric for one group.
+/// The stored values of one behavioral metric for one metric group.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct Series {
     /// The key of the metric.
@@ -279,7 +281,8 @@ impl Metrics {
         &self.0
     }
 
-    /// Returns the tally of `metric` at `generation` for a group, within its window at `now`. O(log series + buckets).
+    /// Returns the tally of one group of `metric`, over the metric's window at `now`. Returns `None` if nothing was
+    /// counted in the window under this version (`generation`) of the metric's definition. O(log series + tallies).
     pub fn tally(&self, metric: MetricKey, generation: u32, group: &GroupRef<'_>, now: Timestamp) -> Option<Tally> {
         let place =
             self.0.binary_search_by(|series| (series.metric, GroupRef::of(&series.group)).cmp(&(metric, *group)));
@@ -287,7 +290,8 @@ impl Metrics {
         (series.generation == generation).then(|| series.kept.at(now)).flatten()
     }
 
-    /// Counts one occurrence in its series. O(series + buckets).
+    /// Adds one event or outcome to the stored values (series) of the metric and group that `feed` names. Ignores an
+    /// update for an outdated version of the metric. O(series + tallies).
     pub(crate) fn feed(&mut self, feed: &Feed, now: Timestamp) {
         if !self.adopt_generation(feed.metric, feed.generation) {
             return;
@@ -308,7 +312,8 @@ impl Metrics {
         }
     }
 
-    /// Drops the series of a metric's earlier generations. Returns false, and drops nothing, if a later one exists.
+    /// Drops the series that were counted under earlier versions (generations) of the metric's definition. Returns
+    /// false, and drops nothing, if a series has a later version.
     fn adopt_generation(&mut self, metric: MetricKey, generation: u32) -> bool {
         let is_outdated = self.0.iter().any(|series| series.metric == metric && series.generation > generation);
         if !is_outdated {
@@ -370,7 +375,8 @@ impl Metrics {
         self.0.remove(stalest.unwrap_or(0));
     }
 
-    /// Returns a copy of the wanted series as of `now`, each reduced to one tally that never expires.
+    /// Returns the values at `now` of the series that `is_wanted` selects. Each is copied as a series with one tally
+    /// that never expires.
     pub(crate) fn frozen(&self, now: Timestamp, is_wanted: impl Fn(&Series) -> bool) -> Vec<Series> {
         let freeze = |series: &Series| {
             Some(Series { kept: Kept::Ever(series.kept.at(now)?), group: series.group.clone(), ..*series })
@@ -378,7 +384,8 @@ impl Metrics {
         self.0.iter().filter(|series| is_wanted(series)).filter_map(freeze).collect()
     }
 
-    /// Replaces all series of `metrics` with those in `frozen`.
+    /// Resets the behavioral metrics in `metrics` to the earlier values in `frozen`, which [`Metrics::frozen`]
+    /// returned. Other metrics keep their values.
     pub(crate) fn rewind(&mut self, metrics: &[MetricKey], frozen: &[Series]) {
         self.forget(metrics);
         self.0.extend(frozen.iter().filter(|series| metrics.contains(&series.metric)).cloned());
@@ -432,7 +439,7 @@ pub struct GroupRef<'a> {
 }
 
 impl<'a> GroupRef<'a> {
-    /// Returns the key that finds a metric's values for one `groupBy` combination, without copying the combination.
+    /// Borrows `group` as a lookup key, without copying its property value.
     pub fn of(group: &'a Group) -> Self {
         let Group { offer, category, channel, property } = group;
         GroupRef { offer: *offer, category: *category, channel: *channel, property: property.as_deref() }

@@ -56,7 +56,7 @@ pub struct Order {
     pub refund: Option<Refund>,
 }
 
-/// The identity of a refund, and the catalog facts that applying it needs.
+/// The id of a refund, and the information from the catalog that is needed to apply the refund.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Refund {
     /// XXH3-64 of the [`RefundId`].
@@ -93,7 +93,8 @@ pub struct RefundRecord {
     pub at: Timestamp,
     /// The requested amount, 0 or more, in the order's own currency.
     pub amount: Micros,
-    /// The event type or outcome of the refund. Set only if it has no `refundId` and the order has the same reporter.
+    /// The event type or outcome under which the refund was reported. Set only if the refund has no `refundId`, and its
+    /// order was reported under the same type.
     pub reporter: Option<Reporter>,
 }
 
@@ -106,8 +107,8 @@ pub struct Entry {
     pub source: Option<Source>,
     /// Log time at which the order was counted.
     pub at: Timestamp,
-    /// The order's value that the counter still includes, in the reporting currency. For a metric of a property, the
-    /// property's number.
+    /// The part of the order's value that the counter still includes after refunds, in the reporting currency. For a
+    /// metric that aggregates an event property, the value of that property instead.
     pub value: Micros,
 }
 
@@ -122,14 +123,14 @@ pub struct Source {
     pub proposition: Option<(DecisionId, u16)>,
 }
 
-/// The counters that an order can count in.
+/// A place in which an order is counted, such as a cap, a metric or an experiment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum Counter {
     /// An event type or outcome under which the order was reported.
     Report(Reporter),
     /// The offer that the order is attributed to. An order counts once for each offer and outcome type.
     Offer,
-    /// The profile's history of outcomes, from which a cap that is added later counts.
+    /// The profile's history of outcomes. A cap that is added to the offer later counts the orders in this history.
     History,
     /// A unit of a profile cap.
     ProfileCap(CapKey),
@@ -151,7 +152,8 @@ pub enum Counter {
 }
 
 impl Counter {
-    /// Returns true if both are the same counter, or units of the same global cap in any period.
+    /// Returns true if `self` equals `other`, or if both refer to the same global cap, whatever their periods and
+    /// amounts.
     fn is_same_unit(self, other: Counter) -> bool {
         match (self, other) {
             (Counter::GlobalCap(left, _), Counter::GlobalCap(right, _)) => left.cap == right.cap,
@@ -161,7 +163,8 @@ impl Counter {
 }
 
 impl Entry {
-    /// Returns true if both entries are for the same counter, which counts an order only once.
+    /// Returns true if `self` and `other` record the same counter, outcome type and offer, so that an order may have
+    /// only one of them. For an experiment, the offer is ignored.
     pub(crate) fn is_same_place(&self, other: &Entry) -> bool {
         let scope = |entry: &Entry| {
             entry.source.map(|source| {
@@ -184,10 +187,10 @@ impl OrderRecord {
         Micros(self.balance().max(0))
     }
 
-    /// Returns the order's amount less its refunds. The result is negative if the refunds ask for more than the order.
-    ///
-    /// A shop that reports an order in several ways reports its refunds in the same ways. Of these copies, the largest
-    /// sum counts.
+    /// Returns the order's amount minus its refunds, in micro-units of the order's currency. The result is negative if
+    /// the refunds exceed the order. A shop may report one refund under several types, such as an event and an outcome.
+    /// Refunds without a `refundId` are therefore summed for each of the order's types, and only the largest sum
+    /// counts.
     pub(crate) fn balance(&self) -> i64 {
         let mut sums = BTreeMap::<Option<Reporter>, i64>::new();
         for refund in &self.refunds {
@@ -203,7 +206,7 @@ impl OrderRecord {
         !self.refunds.is_empty() && self.left().0 == 0
     }
 
-    /// Returns the part of `value` that was not refunded.
+    /// Returns `value`, scaled by the share of the order that was not refunded.
     pub(crate) fn net(&self, value: Micros) -> Micros {
         if self.refunds.is_empty() {
             value

@@ -11,7 +11,8 @@ use crate::profile::tallies::strata::Stratum;
 use crate::snapshot::logic::facts::RequestFacts;
 
 impl<'a> RequestFacts<'a> {
-    /// Returns the customer's groups and effects in the model at `place`; `None` unless it is an active online learner.
+    /// Returns the customer's feature bins, and the effects learned for those bins, in the model with the index
+    /// `place`. Returns `None` unless that model is an active online learner.
     fn known(&self, place: usize) -> Option<&Known<'a>> {
         let Model { active: true, key, kind: ModelKind::Learner(parting), .. } = &self.models.all[place] else {
             return None;
@@ -23,7 +24,7 @@ impl<'a> RequestFacts<'a> {
         Some(known)
     }
 
-    /// Returns the customer's feature effects according to the learner at `place`.
+    /// Returns the effects that the online learner with the index `place` has learned for the customer's feature bins.
     pub(super) fn feature_effects(&self, place: usize) -> Option<&FeatureEffects<'a>> {
         self.known(place).map(|known| &known.effects)
     }
