@@ -76,7 +76,8 @@ struct Share {
     bulk: Pool,
     throttled_bulk: Arc<Queue<()>>,
     batches: Pool,
-    /// Permits for site calls whose outcomes the node retries in the background.
+    /// Permits for calls from sites whose outcomes could not be stored in time, and that the node retries in the
+    /// background.
     retrying: Pool,
     /// Permits for site opt-outs that the node retries in the background.
     retrying_opt_outs: Pool,
@@ -84,7 +85,7 @@ struct Share {
     foreground: Pool,
     /// Permits for calls beyond `foreground`, which run at low priority.
     overflow: Pool,
-    /// Permits for heavy calls, which always run at low priority.
+    /// Permits for heavy calls, such as those with a large body, which always run at low priority.
     heavy: Pool,
     /// Permits that pace catalog writes. Admins have a separate permit, so they can revoke a flooding editor's key.
     edits: [Pool; 2],
@@ -127,7 +128,8 @@ pub struct Fairness {
     pub batches: Pool,
     /// Permits for long-running operator calls, such as backups. Tenants cannot use these permits.
     operators: Pool,
-    /// Serializes the reading of large request bodies that are discarded.
+    /// A lock that lets only one refused upload at a time have its body read and discarded, which limits the cost to
+    /// the node.
     discards: Queue<()>,
     /// Number of refused bulk calls.
     pub bulk_shed: Counter,
@@ -141,7 +143,8 @@ pub struct Fairness {
 #[derive(Debug)]
 pub struct Ticket {
     share: Arc<Share>,
-    /// The permit of the tenant's throttle. It is dropped first, so that the next call observes the throttle's pause.
+    /// The permit from the tenant's throttle. This field is dropped before the others, so that the next call already
+    /// sees the pause that this call has earned.
     _permit: Option<Permit>,
     /// The queue lock of a call that had to wait for its turn.
     turn: Option<OwnedMutexGuard<()>>,
@@ -218,7 +221,8 @@ impl Fairness {
         })
     }
 
-    /// Returns a tenant's usage and limits of open calls, uploads, batches and unread response bytes.
+    /// Returns a tenant's usage and limit for each of: open calls, uploads, batches, and response bytes that clients
+    /// have not read.
     pub fn usage(&self, tenant: &TenantId) -> [TableUse; 4] {
         let share = self.share(tenant);
         let [open, uploads, batches] =
@@ -227,9 +231,9 @@ impl Fairness {
         [open, uploads, batches, share.unread.usage()]
     }
 
-    /// Counts a buffered response as unread until it is sent. Returns a 503 instead if the tenant has too many unread.
-    ///
-    /// The limit is checked after the call, because many calls could pass an earlier check before any has a response.
+    /// Counts a buffered response toward the tenant's limit on response bytes that clients have not read, until the
+    /// response is sent. Returns a 503 instead if the limit is reached. The limit is checked after the call, because
+    /// many calls could pass an earlier check before any has a response.
     pub async fn count_unread(&self, caller: &Identity, answer: Response) -> Response {
         let (parts, body) = answer.into_parts();
         let Ok(bytes) = to_bytes(body, usize::MAX).await else { return Problem::Internal.into_response() };

@@ -23,7 +23,7 @@ use crate::types::limits::{CLOCK_OFF_MS, COMPARE_MS, COMPARED_AT_ONCE, CONDITION
 pub struct Diagnosis {
     /// The condition of each node; `None` for a node that did not answer.
     pub nodes: BTreeMap<u64, Option<Condition>>,
-    /// All groups, with their replicas.
+    /// The result of comparing the replicas of each Raft group.
     pub groups: Vec<Comparison>,
     /// The units of global caps that no decision can use, by shard; `None` if the catalog's leader did not answer.
     pub stranded: Option<Vec<Stranded>>,
@@ -42,14 +42,15 @@ pub struct Comparison {
     pub hashes: BTreeMap<u64, Option<u128>>,
 }
 
-/// Units of global caps, counted in actions, that were granted to a shard but that no decision can use.
+/// The part of global caps that was granted to one shard but that no decision can use. It is measured in actions: the
+/// number of counted events, such as impressions, that the units would pay for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stranded {
-    /// The shard that the actions were granted to.
+    /// The shard that the units were granted to.
     pub shard: ShardId,
-    /// Number of stranded actions.
+    /// The number of counted events, such as impressions, that the stranded units would pay for.
     pub actions: u64,
-    /// True if the shard holds the actions but has no leader; false if the actions are stuck in flight.
+    /// True if the shard holds the units but has no leader; false if the ledger's grant has not reached the shard.
     pub is_unled: bool,
 }
 
@@ -172,7 +173,8 @@ impl Handle {
     }
 }
 
-/// Returns the actions that were in flight at both observations, and those held by leaderless shards.
+/// Returns the stranded units: the grants that their shard had not confirmed in either reading of the ledger (`before`
+/// and `after`), and the units held by shards without a leader.
 fn stranded(report: &ClusterReport, before: &Grants, after: &Grants) -> Vec<Stranded> {
     let unled: BTreeSet<ShardId> =
         report.groups.iter().filter(|group| group.leader.is_none()).filter_map(|group| group.shard).collect();

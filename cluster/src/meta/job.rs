@@ -16,13 +16,14 @@ use crate::requests::Changed;
 use crate::types::error::Error;
 use crate::types::limits::ENTRY_CHECK_TIME;
 
-/// The remaining capacity of one entry.
+/// The remaining capacity of the log entry that the meta leader is building.
 pub(super) struct Space {
     pub(super) bytes: usize,
     pub(super) commands: usize,
     /// The processor time left for checking changes.
     pub(super) time: Duration,
-    /// The keys written in this entry, each with the job that writes it.
+    /// The entities and settings that this log entry updates, each with the number of the job (catalog call) that
+    /// updates it.
     written: BTreeMap<(TenantId, String), u64>,
 }
 
@@ -63,7 +64,8 @@ impl Space {
     }
 }
 
-/// The source of a command in the log entry in flight. The source receives the command's result.
+/// Records who asked for a command of the log entry in flight, such as a catalog call or a shard, so that the meta
+/// leader can pass on the command's result.
 pub(super) enum Part {
     Change {
         job: u64,
@@ -75,7 +77,7 @@ pub(super) enum Part {
     /// A shard's escrow reports.
     Settle(ShardId, Vec<EscrowReport>),
     Roster(PendingMembershipChange),
-    /// The registration of this node's current start in the roster.
+    /// The command that records in the roster that this node has started again.
     OwnStart,
     Own,
 }

@@ -311,7 +311,8 @@ impl EscrowClient {
         (!again.is_empty()).then(|| ShardOp::Escrow { generation: state.generation(), messages: again })
     }
 
-    /// Records whether the account is recalled, and returns the previous recall message.
+    /// Stores `message` if it asks the shard to give units of an open account back to the ledger (a recall), and
+    /// otherwise forgets the account's recall. Returns the recall that was stored before.
     fn note_recall(&mut self, message: &EscrowMessage) -> Option<EscrowMessage> {
         if message.closed || message.recall == Recall::Nothing {
             self.recalled.remove(&message.account)

@@ -30,9 +30,11 @@ pub const LOG_STATE_BYTES_MAX: usize = 16 * 1024;
 pub const LOG_GROUPS_MAX: usize = 1_024;
 /// Ratio of new log bytes to the last snapshot's size at which a snapshot is due (Ongaro's thesis, section 5.1.2).
 pub const LOG_BYTES_PER_SNAPSHOT_BYTE: u64 = 2;
-/// A group's log must reach [`LOG_BYTES_BEFORE_SNAPSHOT`] divided by this (2 MiB) before a snapshot is due.
+/// Sets the minimum log size for a snapshot that is due because of the last snapshot's size:
+/// [`LOG_BYTES_BEFORE_SNAPSHOT`] divided by this number, which is 2 MiB.
 pub const SNAPSHOT_EARLIEST_DIVISOR: u64 = 32;
-/// Bytes of purged log that a node tolerates on disk for each byte of the snapshot that would free them.
+/// Bytes of obsolete (purged) log entries that a node leaves on disk for each byte of the snapshot that it would have
+/// to write to free them.
 pub const PURGED_BYTES_PER_SNAPSHOT_BYTE: u64 = 8;
 /// Log bytes since a group's last snapshot that make the next snapshot due, regardless of the snapshot's size.
 pub const LOG_BYTES_BEFORE_SNAPSHOT: u64 = 64 * 1024 * 1024;
@@ -93,7 +95,7 @@ pub const TERMS_PER_GENERATION: u64 = 1 << 32;
 pub const GENERATION_GRACE_MS: i64 = 5_000;
 /// Timeout for asking a node about its surviving replica of a group, in milliseconds.
 pub const SURVEY_MS: u64 = 1_000;
-/// Maximum length of the name of the caller that requests a new generation of a group.
+/// Maximum length, in bytes, of the caller's name that is recorded with a forced recovery.
 pub const RECOVERED_BY_BYTES_MAX: usize = 1_024;
 /// Maximum time that a decision waits for budget units from the ledger, in milliseconds.
 pub const ESCROW_WAIT_MS: u64 = 20;
@@ -216,7 +218,8 @@ pub const ZONE_BYTES_MAX: usize = 64;
 pub const SHARDS_MAX: u16 = 256;
 /// Maximum number of attempts to read a budget while the ledger's and the shards' totals disagree.
 pub const BUDGET_READS_MAX: usize = 16;
-/// A shard reports at once when it has used a soft cap's remainder divided by this number.
+/// A shard reports to the ledger at once when its unreported use of a soft cap reaches the cap's remainder divided by
+/// this number.
 pub const SOFT_SHARES: u64 = 64;
 /// Maximum number of times a change that lowered a limit checks whether the shards have returned enough units.
 pub const OVER_READS_MAX: usize = 10;
@@ -251,11 +254,14 @@ pub const TRACES_KEPT: usize = 1_000;
 pub const TRACE_BYTES_KEPT: usize = 12 * 1024 * 1024;
 /// Maximum number of traces in a list of recent decisions.
 pub const LISTED_TRACES_MAX: usize = 100;
-/// Wait owed for each sampled decision, as a multiple of its processor time. Sampling thus uses 0.5 % of a processor.
+/// The time for which each sampled decision lowers the sampling probability, as a multiple of the sample's processor
+/// time. Sampling thus uses 0.5 % of a processor.
 pub const SAMPLE_PAYOFF_PER_COST: u32 = 200;
-/// Minimum wait owed for each sampled decision. It covers the shard's copy of the decision, which is not timed.
+/// Minimum time for which each sampled decision lowers the sampling probability. It accounts for the shard's copying of
+/// the decision, which is not timed.
 pub const SAMPLE_PAYOFF_MIN: Duration = Duration::from_millis(100);
-/// The sampling probability halves for each this many sampled decisions whose wait has not passed yet.
+/// The sampling probability halves for each this many sampled decisions that still weigh on it; see
+/// `SAMPLE_PAYOFF_PER_COST`.
 pub const SAMPLES_PER_HALVING: u32 = 4;
 /// Counters per offer in a time bucket of delivery samples. A full bucket counts further reasons as `other`.
 pub const DELIVERY_COUNTS_PER_OFFER: usize = 3;
@@ -429,7 +435,8 @@ pub const JOIN_MS_MAX: u64 = 60_000;
 pub const PEER_START_GRACE_MS: u64 = 10_000;
 /// Time without a catalog lease after which a node hands over its leaderships, in milliseconds.
 pub const STEP_DOWN_AFTER_MS: u64 = 500;
-/// Time that a node may lag behind a mandatory catalog revision before it transfers its leaderships, in milliseconds.
+/// Time that a node may lack a catalog revision with an emergency exclusion (a fence) before it transfers its
+/// leaderships, in milliseconds.
 pub const FENCE_LACKING_MS: u64 = 500;
 /// Replaces `FENCE_LACKING_MS` for ordinary catalog revisions. It is longer, because compile times vary by node.
 pub const REVISION_LACKING_MS: u64 = 3_000;

@@ -11,7 +11,8 @@ use crate::keys::Slot;
 use crate::time::Timestamp;
 use crate::value::Value;
 
-/// The source that a name resolves to.
+/// The place from which a compiled expression reads the value of a name, such as `customer.age`: a fact, an offer's
+/// field or a constant.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Source {
     /// A fact of the request or the profile.
@@ -130,7 +131,7 @@ pub(super) fn compile_with(ast: &Ast, resolver: &mut dyn Resolver, folding: Fold
     emitter.finish()
 }
 
-/// The compiler's knowledge of a node's value.
+/// The information that the compiler has about the value of one node of the syntax tree.
 enum Part {
     /// The value is a constant.
     Known(Value),

@@ -125,7 +125,8 @@ pub struct DroppedEnd {
     pub offset: u64,
     /// Number of bytes cut off.
     pub bytes: u64,
-    /// True if the bytes were all zeros, the padding of [`Disk::append_padded`].
+    /// True if the bytes that were cut off were all zeros: padding that [`Disk::append_padded`] wrote, and not a torn
+    /// entry.
     pub is_padding: bool,
 }
 
@@ -136,7 +137,8 @@ pub struct Recovery {
     pub groups: BTreeMap<GroupId, Bounds>,
     /// The incomplete end that recovery cut off, if any.
     pub dropped: Option<DroppedEnd>,
-    /// Corruption of groups that are locked now; always empty with [`OnCorruption::Refuse`].
+    /// The corruption that was found. The affected groups refuse writes until they are destroyed. Always empty with
+    /// [`OnCorruption::Refuse`].
     pub corruptions: Vec<Corruption>,
 }
 
@@ -162,7 +164,7 @@ pub struct Entry {
     pub payload: Vec<u8>,
 }
 
-/// The state shared by the handles and the writer.
+/// The state that the clones of [`Log`] share with the task that writes the log.
 struct Shared {
     index: Index,
     segments: BTreeMap<u64, u64>,

@@ -7,7 +7,8 @@ use super::writer::Op;
 use super::{GroupId, LogError};
 use crate::types::limits::LOG_GROUPS_MAX;
 
-/// The groups' bounds as they will be once the requests admitted to the batch are durable.
+/// Validates the requests of one batch of log writes. Tracks the range of log indexes that each Raft group will hold
+/// once the requests accepted so far are written.
 pub(super) struct Plan<'a> {
     index: &'a Index,
     locked: BTreeSet<GroupId>,
@@ -25,7 +26,8 @@ impl<'a> Plan<'a> {
         self.groups.get(&group).copied().unwrap_or_else(known)
     }
 
-    /// Adds a request to the plan, or returns the reason why it is invalid.
+    /// Checks a write request against the requests accepted before it, and records its effect. Returns an error if the
+    /// request is invalid.
     pub(super) fn admit(&mut self, op: &Op) -> Result<(), LogError> {
         let group = match op {
             Op::Barrier | Op::Roll | Op::Close => return Ok(()),

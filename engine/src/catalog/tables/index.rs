@@ -30,10 +30,10 @@ impl EntityRef {
     }
 }
 
-/// One lookup in the index costs about as much as scanning this many entries.
+/// The number of index entries that can be scanned for about the cost of one lookup.
 const WALK_FACTOR: usize = 16;
 
-/// Returns the range of the references whose target is from `first` to `last`.
+/// Returns the range of index entries that holds all references to the entities from `first` to `last`.
 fn references_to(first: EntityRef, last: EntityRef) -> std::ops::RangeInclusive<(EntityRef, EntityRef)> {
     let lowest = EntityRef { kind: EntityKind::ALL[0], index: 0 };
     let highest = EntityRef { kind: EntityKind::ALL[EntityKind::ALL.len() - 1], index: u32::MAX };
@@ -86,7 +86,8 @@ pub(crate) fn is_offer_name(name: &str) -> bool {
     matches!(Name::from(name).namespace, Namespace::Bare | Namespace::Offer | Namespace::Metric)
 }
 
-/// Reverse references, tags and keys of one tenant.
+/// The lookup tables of one tenant's catalog: the entities that reference each entity, and the tags, keys and names in
+/// use.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Index {
     /// Every stored reference, as a pair of its target and the entity that holds it.
@@ -113,7 +114,8 @@ pub(crate) struct Index {
     field_kinds: SharedMap<(String, Kind), usize>,
     /// For each name that rules and formulas read, the number of entities that read it.
     reads: SharedMap<String, usize>,
-    /// The names in `reads` whose value can differ from offer to offer.
+    /// For each name that rules and formulas read and whose value can differ between offers, the number of entities
+    /// that read it.
     fields_read: SharedMap<String, usize>,
 }
 
@@ -177,7 +179,8 @@ impl Index {
         }
     }
 
-    /// Replaces the names that one rule or category reads.
+    /// Updates the index after the names that one rule or category reads in its expressions have changed from `before`
+    /// to `after`.
     pub(crate) fn reread(&mut self, before: &BTreeSet<String>, after: BTreeSet<String>) {
         remove(&mut self.fields_read, before);
         add(&mut self.fields_read, after.iter().filter(|name| is_offer_name(name)).cloned());
@@ -190,7 +193,7 @@ impl Index {
         self.reads.into_iter().any(|(name, _)| wanted(name))
     }
 
-    /// Returns the number of distinct names that would be read if `names` were read too.
+    /// Returns the number of distinct names that the tenant's rules and formulas would read if they also read `names`.
     pub(crate) fn reads_with(&self, names: &BTreeSet<String>) -> usize {
         self.reads.len() + names.iter().filter(|name| self.reads.get(*name).is_none()).count()
     }

@@ -35,7 +35,7 @@ const HARMLESS_KINDS: [EntityKind; 7] = [
     EntityKind::Model,
 ];
 
-/// Members that no decision reads.
+/// The fields of an entity that no decision reads, so that changing them affects no mandatory offer.
 const COSMETIC: [&str; 5] = ["description", "icon", "color", "ordinal", "draftConfig"];
 
 /// A mandatory offer that is neither expired nor archived. Drafts are included, so editors cannot add content to them.
@@ -77,15 +77,16 @@ pub(crate) fn check_inputs(tenant: &TenantCatalog, stamp: &Stamp<'_>, op: &Op) -
     reach.refuse(if is_flow { EntityKind::Flow } else { EntityKind::Schema })
 }
 
-/// Returns the id, key and name of the written entity, if the write changes any of them. Another entity with one of
-/// these aliases counts as deleted, because its requests would reach the written entity.
+/// Returns the id, key and name that the entity has after a write, in lower case. Returns an empty list if the write
+/// changes none of them. `bodies` holds the entity before and after the write.
 fn aliases_taken(id: &str, bodies: &[Option<Value>; 2]) -> Vec<String> {
     let [old, new] = bodies.each_ref().map(|body| body.as_ref().map(|body| aliases(id, body)).unwrap_or_default());
     if old == new { Vec::new() } else { new }
 }
 
-/// Returns the other entities whose id, key or name equals one that the write gives the written entity.
-/// O(entities of the kind), and only if the write changes a key or name.
+/// Returns the other entities whose id, key or name the write gives to the written entity. They count as deleted,
+/// because requests that name them would reach the written entity. O(entities of the kind), and only if the write
+/// changes a key or name.
 fn shadowed<'a, T: Authored>(
     tenant: &'a TenantCatalog,
     id: &str,
@@ -120,7 +121,8 @@ fn read<T: Field>(bodies: &[Option<Value>; 2]) -> [Option<T>; 2] {
 /// The ids of the entities that a command affects. An offer is affected if it belongs to any of these entities.
 struct Reach<'a> {
     tenant: &'a TenantCatalog,
-    /// The protected offers, sorted by key. A refusal names the first one that is affected.
+    /// The mandatory offers that editors must not affect, sorted by key. A refusal names the first one that is
+    /// affected.
     protected: Vec<&'a Protected>,
     is_total: bool,
     /// True if the command affects offers whose creatives have placeholders that read data.
@@ -133,7 +135,8 @@ struct Reach<'a> {
 }
 
 impl<'a> Reach<'a> {
-    /// Creates an empty set. Returns `None` if no offer is protected from the actor. O(mandatory offers).
+    /// Creates an empty set of affected entities. Returns `None` if no check is needed: the author is an admin, or the
+    /// tenant has no unexpired mandatory offer. O(mandatory offers).
     fn new(tenant: &'a TenantCatalog, stamp: &Stamp<'_>) -> Option<Self> {
         if stamp.actor.admin || tenant.index.mandatory.is_empty() {
             return None;
@@ -203,7 +206,7 @@ impl<'a> Reach<'a> {
         self.channels.extend(self.tenant.placements.by_id(id).map(|placement| placement.body.channel_id.0.clone()));
     }
 
-    /// Adds the offers that a collection holds before a write and not after it. O(bodies + tags of the protected
+    /// Marks as affected the mandatory offers that a write removes from a collection. O(bodies + tags of the mandatory
     /// offers).
     fn add_dropped(&mut self, bodies: &[Option<Collection>; 2]) {
         let tags = self.tags();
@@ -212,8 +215,8 @@ impl<'a> Reach<'a> {
         self.offers.extend(old.difference(&new).map(|id| (*id).to_owned()));
     }
 
-    /// Adds the offers that activities show. Each distinct collection is read once; one that selects by tags costs
-    /// O(protected offers).
+    /// Marks as affected the mandatory offers that `activities` can show. Each distinct collection is read once; one
+    /// that selects by tags costs O(mandatory offers).
     fn add_activities<'b>(&mut self, activities: impl Iterator<Item = &'b Activity>) {
         let tenant = self.tenant;
         let mut collections: BTreeMap<&Ref, BTreeSet<&Ref>> = BTreeMap::new();
@@ -240,7 +243,7 @@ impl<'a> Reach<'a> {
         }
     }
 
-    /// Adds the offers in a policy's scopes, unless mandatory offers bypass the policy. O(scopes).
+    /// Marks as affected the offers in a policy's scopes, unless mandatory offers bypass the policy. O(scopes).
     fn add_policy(&mut self, policy: &ContactPolicy) {
         if policy.is_bypassable() && policy.rule_type != PolicyType::AllowOverride {
             return;
@@ -259,8 +262,8 @@ impl<'a> Reach<'a> {
         }
     }
 
-    /// Adds the offers whose responses contain values from placeholders, computed fields or a flow's properties.
-    /// O(fields + nodes of flows).
+    /// Marks as affected the offers whose responses contain values from placeholders, computed fields or a flow's
+    /// properties. O(fields + nodes of flows).
     fn add_personalized(&mut self) {
         let tenant = self.tenant;
         self.has_placeholders = true;

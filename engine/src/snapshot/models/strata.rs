@@ -7,7 +7,8 @@ use crate::keys::OutcomeKey;
 use crate::model::algorithm::{Learner, UpliftModel};
 use crate::snapshot::slots::Names;
 
-/// The division of customers into strata, and the definition of what is learned for each stratum.
+/// A compiled uplift model: the features that divide customers into strata, the outcome to measure, and the estimation
+/// method.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Strata {
     pub(super) learner: Learner,
@@ -22,7 +23,8 @@ pub(super) fn strata(catalog: &TenantCatalog, names: &mut Names, config: &Uplift
 }
 
 impl Strata {
-    /// Returns the customer's stratum: a mixed-radix number with one digit, the group, per feature. O(features).
+    /// Returns the number of the customer's stratum. Each combination of the model's feature bins has its own number:
+    /// the bin indexes are the digits of a mixed-radix number. O(features).
     pub(super) fn number(&self, facts: &impl Environment) -> u8 {
         let parted = self.parting.groups(facts);
         let (number, _) = parted.fold((0_u32, 1_u32), |(number, before), (group, ways)| {
