@@ -24,7 +24,7 @@ use crate::types::limits::PLANNER_ROUND_MS;
 pub(crate) struct Whereabouts {
     /// This node's description of itself.
     pub(crate) info: NodeInfo,
-    /// The nodes that were heard from.
+    /// The record of the heartbeats that this node has received from other nodes.
     pub(crate) heartbeats: Arc<Heartbeats>,
     /// The roster as applied on this node, regardless of which node leads.
     pub(crate) roster: watch::Sender<Arc<Roster>>,
@@ -33,7 +33,8 @@ pub(crate) struct Whereabouts {
 }
 
 impl Whereabouts {
-    /// Creates the initial state for a node with this description.
+    /// Creates the state of the node that `info` describes, as it is at startup: without heartbeats, and with an empty
+    /// roster.
     pub(crate) fn of(info: NodeInfo) -> Self {
         Whereabouts {
             info,
@@ -68,7 +69,7 @@ pub(super) struct MembershipCoordinator {
     next_round: Instant,
     /// The last roster that needed no planning, with the nodes that were silent and unreachable at that time.
     settled: Option<(Arc<Roster>, [BTreeSet<u64>; 2])>,
-    /// True if the roster refused this start of the node. The enrollment is not proposed again.
+    /// True if the roster refused to register this run of the node. The registration is not proposed again.
     is_barred: bool,
 }
 
@@ -122,7 +123,7 @@ impl MembershipCoordinator {
         (roster.nodes().count() > 1 || roster.level() < roster.able_all()).then_some(self.next_round)
     }
 
-    /// Returns the command that enrolls this start of the node, if the roster does not know it yet.
+    /// Returns the command that registers this run of the node in the roster, if the roster does not know the run yet.
     pub(super) fn own_enrollment(&self, roster: &Roster) -> Option<MetaOp> {
         let info = &self.context.info;
         let is_known = roster.knows_start(info.disk, info.boots);
@@ -201,7 +202,7 @@ impl MembershipCoordinator {
         }
     }
 
-    /// Returns the planner's next operations, if it is due to run.
+    /// Runs the placement planner if its interval has passed, and returns the roster commands that it asks for.
     pub(super) fn plan(&mut self, roster: &Arc<Roster>, now: Instant) -> Vec<MetaOp> {
         if now < self.next_round {
             return Vec::new();
@@ -242,7 +243,7 @@ impl MembershipCoordinator {
         });
     }
 
-    /// Records that the roster refused this start of the node.
+    /// Records and logs that the roster refused to register this run of the node.
     pub(super) fn barred(&mut self, words: &str) {
         tracing::error!(words, "the cluster refused to register this start of the node");
         self.is_barred = true;
@@ -255,7 +256,7 @@ impl MembershipCoordinator {
 }
 
 impl PendingMembershipChange {
-    /// Answers that the command was not applied, or is not known to be.
+    /// Sends `error` to the waiting caller, if there is one. The command was not applied, or its result is unknown.
     pub(super) fn fail(self, error: &Error) {
         if let PendingMembershipChange::Caller(reply, _) = self {
             reply.send(Err(error.clone()));

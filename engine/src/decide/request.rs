@@ -37,19 +37,21 @@ pub struct Request {
     pub exclude_offers: Vec<OfferKey>,
     /// Creatives not to show.
     pub exclude_creatives: Vec<CreativeKey>,
-    /// The rule that says if one offer may appear in several slots.
+    /// The scope within which one offer may appear in several slots.
     pub duplicates: Duplicates,
     /// The method that distributes offers among slots; `None` uses the flow's setting.
     pub arbitration: Option<Arbitration>,
     /// The level of detail of the explanation.
     pub explain: Explain,
-    /// True if the funnel's counters must be exact (they may be left at zero otherwise).
+    /// True if the decision must count exactly the offers left after each step (the funnel). Otherwise the counts may
+    /// be left at zero.
     pub counters: bool,
     /// True if placeholders, computed fields and properties must not read the profile, as for an unverified customer.
     pub hides_profile: bool,
     /// Offers that earlier decisions chose for the same answer. Contact policies count them as already chosen.
     pub earlier: Vec<EarlierChoice>,
-    /// The sorted global caps that count as exhausted for this request, because the caller has used up its share.
+    /// The global caps that count as exhausted for this request, because the caller has used up its share of them.
+    /// Sorted by key.
     pub spared_caps: Vec<CapKey>,
     /// The only parts of the profile that rules, flows, policies and models may read; `None`: all.
     pub readable: Option<Box<Readable>>,
@@ -60,9 +62,9 @@ pub struct Request {
 /// Opt-outs, the time zone and the history of impressions and outcomes always apply.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Readable {
-    /// Names of attributes, and of columns in the customer's rows.
+    /// The names of the attributes, and of the columns of customer rows, that the decision may read.
     pub attributes: Vec<String>,
-    /// Names of segments.
+    /// The names of the segments that the decision may read.
     pub segments: Vec<String>,
 }
 

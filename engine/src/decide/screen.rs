@@ -7,7 +7,9 @@ use crate::snapshot::bitset;
 use crate::snapshot::flows::Flow;
 use crate::snapshot::logic::screens::Screen;
 
-/// Marks the offers that fail a filter or guardrail on request or stored data alone, and collects the per-offer tests.
+/// Marks as failed the offers that the flow's filters and the hard guardrails remove, as far as the request, the
+/// customer or precomputed results decide that. Saves the tests that must still be evaluated offer by offer for
+/// [`screen_late`].
 pub(crate) fn screen<'a>(ctx: &DecisionContext<'a>, evaluation: &mut FlowEvaluation<'a>) {
     for screen in screens(ctx, evaluation.flow) {
         let test = &ctx.shared.parts.tests.values()[screen.test];

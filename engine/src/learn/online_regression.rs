@@ -10,8 +10,8 @@ use crate::keys::{ModelKey, OfferKey};
 use crate::profile::tallies::evidence::Tally;
 use crate::profile::tallies::receptions::{Groups, Reception};
 
-/// Strength of the regularization toward 0. Equivalent to a normal prior with a standard deviation of ½ on each group's
-/// contribution to the log-odds.
+/// Strength of the ridge (L2) penalty that pulls the regression's weights toward 0. Equivalent to a normal prior with a
+/// standard deviation of ½ on each weight, in log-odds.
 const RIDGE: f64 = 4.0;
 /// Maximum number of Newton steps in one fit. Valid counts need only a few.
 const STEPS: usize = 50;
@@ -34,23 +34,25 @@ fn softplus(x: f64) -> f64 {
     x.max(0.0) + libm::log1p(libm::exp(-libm::fabs(x)))
 }
 
-/// The index of a feature and the index of one of its groups, both starting at 0.
+/// A group of customers: those whose value of one feature falls into one bin. Holds the index of the feature and the
+/// index of the bin, both from 0.
 type Group = (u8, u8);
 
 fn groups_of(groups: Groups) -> impl Iterator<Item = Group> {
     (0..).zip(groups.iter())
 }
 
-/// The contributions of groups to the log-odds of one offer.
+/// A logistic regression for one offer: the amount that each feature bin adds to the log-odds of a positive outcome.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Regression {
-    /// The weight for all customers, followed by the weight of each group.
+    /// The intercept, followed by the weight of each feature bin in `groups`.
     weights: Vec<f64>,
-    /// The groups that had at least one customer, ascending.
+    /// The feature bins that had at least one customer, in ascending order.
     groups: Vec<Group>,
 }
 
-/// The data of customers with the same groups: indexes of their weights, impressions, and positive outcomes.
+/// The counts of the customers who share the same bin in every feature: the indexes of their weights, their
+/// impressions, and their positive outcomes.
 struct Row {
     weights: SmallVec<[usize; 9]>,
     shown: f64,
@@ -76,17 +78,17 @@ impl Regression {
         Regression { weights: problem.solve(), groups }
     }
 
-    /// Returns the contribution to the log-odds for all customers.
+    /// Returns the intercept: the contribution to the log-odds that all customers share.
     pub fn everybody(&self) -> f64 {
         self.weights[0]
     }
 
-    /// Returns the log-odds contribution of one group of one feature, or 0 if the group had no customers.
+    /// Returns the log-odds contribution of the bin `group` of one feature, or 0 if the bin had no customers.
     pub fn of(&self, feature: u8, group: u8) -> f64 {
         self.groups.binary_search(&(feature, group)).map_or(0.0, |place| self.weights[place + 1])
     }
 
-    /// Returns the total contribution to the log-odds for customers in these groups.
+    /// Returns the total contribution to the log-odds for a customer with these feature bins.
     pub fn offset(&self, groups: Groups) -> f64 {
         groups_of(groups).fold(self.everybody(), |sum, (feature, group)| sum + self.of(feature, group))
     }
@@ -189,11 +191,11 @@ impl Entry for u32 {
 /// The regressions of one learner, prepared for deciding.
 #[derive(Clone, Debug)]
 struct Table {
-    /// The groups that occur in the regression of any offer, sorted.
+    /// The feature bins that occur in the regression of any offer, sorted.
     groups: Vec<Group>,
     /// Maps an offer to its row of `weights`.
     by_offer: Index<u32>,
-    /// One row per offer: the weight for all customers, followed by the weight of each group.
+    /// One row per offer: the intercept, followed by the weight of each feature bin in `groups`.
     weights: Vec<f64>,
 }
 
@@ -248,7 +250,7 @@ impl OnlineRegressions {
         Some(Regression { weights: table.row(offer)?.to_vec(), groups: table.groups.clone() })
     }
 
-    /// Returns the feature effects for customers in these groups. O(log groups).
+    /// Returns the shifts of log-odds that `model` predicts for a customer with these feature bins. O(log bins).
     pub fn of(&self, model: ModelKey, groups: Groups) -> FeatureEffects<'_> {
         let Ok(place) = self.0.binary_search_by_key(&model, |(key, _)| *key) else { return FeatureEffects::default() };
         let table = &self.0[place].1;

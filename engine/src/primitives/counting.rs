@@ -5,7 +5,7 @@ use bincode::{Decode, Encode};
 use crate::model::offer::{CapPer, CapWindow};
 use crate::time::{CalendarFrame, DAY_MS, HOUR_MS, Period, Span, Timestamp};
 
-/// Returns the window in which a cap counts at the instant of `frame`.
+/// Returns the time window in which a cap counts now. `frame` gives the current day, week and month.
 pub fn cap_window(per: CapPer, window: CapWindow, frame: &CalendarFrame) -> Window {
     match per {
         CapPer::Lifetime => Window::Lifetime,
@@ -16,7 +16,8 @@ pub fn cap_window(per: CapPer, window: CapWindow, frame: &CalendarFrame) -> Wind
     }
 }
 
-/// Returns the calendar period around the frame's instant, or the matching rolling window: 24 hours, 7 or 30 days.
+/// Returns the window for a limit per `period`. A calendar window is the current day, week or month, as `frame` gives
+/// it. A rolling window is the last 24 hours, 7 days or 30 days.
 pub fn period_window(period: Period, window: CapWindow, frame: &CalendarFrame) -> Window {
     match window {
         CapWindow::Calendar => Window::Calendar(frame.span(period)),

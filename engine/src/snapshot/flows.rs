@@ -283,7 +283,7 @@ pub struct Parts {
     pub tests: Interner<Predicate>,
     /// The compiled regular expressions of filters.
     pub patterns: Patterns,
-    /// The reference sources that flows load rows from.
+    /// The distinct ways in which flows load reference rows: each is a schema, a namespace and a list of columns.
     pub references: Interner<ReferenceSource>,
 }
 

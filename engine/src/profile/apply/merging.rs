@@ -300,7 +300,8 @@ impl<L: StateReader> Draft<'_, L> {
         });
     }
 
-    /// Reserves a sealed profile's released cap units again. A unit that this shard cannot supply counts as expired.
+    /// Reserves again the units of global caps (`held`) that a profile gave up when its merge began. A reservation for
+    /// which this shard has no unit counts as expired.
     fn take_anew(&mut self, profile: &mut Profile, held: &[Reservation]) {
         for unit in held {
             let TakeAccount::Global { account, amount } = unit.account else { continue };

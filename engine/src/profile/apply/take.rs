@@ -244,7 +244,8 @@ impl<L: StateReader> Draft<'_, L> {
         missing
     }
 
-    /// Reserves one unit, or uses it at once if the decision itself counts.
+    /// Reserves one cap unit for a proposition. Uses the unit at once instead if the cap counts decisions, or counts
+    /// impressions and the channel implies one. Returns false if the unit cannot be taken.
     fn take_unit(
         &mut self,
         profile: &mut Profile,

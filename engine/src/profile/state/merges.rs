@@ -134,7 +134,8 @@ impl Merges {
             || self.arrivals().iter().any(|arrival| arrival.arriving != Arriving::Settled)
     }
 
-    /// Drops the records of aliases that have expired.
+    /// Drops the records of completed merges that have expired. A merged customer id then no longer leads to its
+    /// target.
     pub(crate) fn lapse(&mut self, now: Timestamp) {
         let Some(known) = &mut self.0 else { return };
         known.away.take_if(|away| away.leaving.until().is_some_and(|until| until <= now));

@@ -34,7 +34,8 @@ impl Usage {
     }
 }
 
-/// Returns the room that a profile takes in each table.
+/// Returns the amounts that a profile counts toward its tenant's storage quotas, such as the number of profiles and
+/// their bytes. A visitor's profile counts toward the quotas for visitors.
 fn sizes(customer: &str, profile: &Profile) -> [(ShardTable, u64); 3] {
     let count = u64::from(profile.has_data());
     let (bytes, keyed) = (count * (customer.len() + profile.weight()) as u64, profile.keyed_bytes());

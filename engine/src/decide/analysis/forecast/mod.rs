@@ -26,7 +26,8 @@ use crate::time::{DAY_MS, Span, Timestamp};
 
 /// The number of simulated decisions between updates of the pacers.
 const VISITS_PER_STEP: u64 = 4;
-/// The number of propositions per answer that the visit limits assume. Larger answers reduce the number of visits.
+/// The number of propositions per answer that the limits on simulated decisions assume. If answers are larger, a
+/// forecast simulates fewer decisions.
 const USUAL_PROPOSITIONS: u64 = 5;
 
 /// A recorded decision with its request and profile, prepared for replay in a forecast.
@@ -95,7 +96,8 @@ pub struct Outcome {
     pub by_day: Vec<u64>,
     /// The first time that one of the offer's global caps has no unit left.
     pub exhausted_at: Option<Timestamp>,
-    /// The number of explained (sampled) visits in which the offer was not proposed, by removal reason.
+    /// For each removal reason, the number of simulated decisions that removed the offer for that reason. Only a sample
+    /// of the decisions is explained and counted here.
     pub lost: BTreeMap<RemovalReason, u64>,
 }
 
@@ -108,7 +110,8 @@ pub struct Forecast {
     weight: u64,
     /// The sampling interval: removal reasons are collected for one visit in this many.
     explained_one_in: u64,
-    /// The number of visits so far, and the number of explained visits.
+    /// The number of simulated decisions (visits) so far. `explained` counts those whose removal reasons were
+    /// collected.
     visits: u64,
     explained: u64,
     /// The days simulated so far. The last entry is the current day.
@@ -240,7 +243,8 @@ impl Forecast {
         &self.days
     }
 
-    /// Returns the number of real decisions per simulated decision. Counts grow in this step until a budget runs out.
+    /// Returns the number of real decisions that each simulated decision stands for. The forecast's counts grow by this
+    /// amount at a time, until a budget runs out.
     pub fn weight(&self) -> u64 {
         self.weight
     }
@@ -255,7 +259,8 @@ impl Forecast {
         &self.runs[self.runs.len() - 1].offers
     }
 
-    /// Returns the offers that `offer` displaces after the changes, each with the net number of propositions.
+    /// Returns the offers that lose propositions to `offer` under the changed catalog. Each comes with the number of
+    /// simulated propositions that it loses to `offer`, minus those that it wins from `offer`.
     pub fn taken_by(&self, offer: OfferKey) -> impl Iterator<Item = (OfferKey, u64)> {
         let own = self.displaced.range((offer, OfferKey(0))..=(offer, OfferKey(u32::MAX)));
         own.filter_map(move |((_, other), count)| {
@@ -265,7 +270,8 @@ impl Forecast {
     }
 }
 
-/// Returns the recorded visitor and the simulated customer for visit `number`. Each pass creates new customers.
+/// Returns the recorded decision to replay for the day's simulated decision `number`, and the customer id to use. Each
+/// pass through `visitors` uses new customer ids.
 fn visitor(visitors: &[Visitor], number: u64) -> (&Visitor, ProfileId) {
     let count = visitors.len() as u64;
     let (visitor, pass) = (&visitors[(number % count) as usize], number / count);
