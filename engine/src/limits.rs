@@ -78,7 +78,8 @@ pub const STRATA_PER_TENANT: usize = 8_192;
 /// Maximum number of online learners' counters (model, offer, group) of one tenant in a shard.
 /// Nodes exchange all of them.
 pub const RECEPTIONS_PER_TENANT: usize = 8_192;
-/// Number of extra calibration counters, each shared by many offers, that a full table of learners' counters allows.
+/// Number of counters that calibrated models may add beyond [`RECEPTIONS_PER_TENANT`]. Each is shared by all offers
+/// that found no room for a counter of their own.
 pub const RECEPTIONS_SPARE: usize = 1_024;
 /// Maximum number of regular expressions in one flow. Validating one takes the catalog's leader milliseconds.
 pub const FLOW_PATTERNS_MAX: usize = 16;
@@ -123,7 +124,7 @@ pub const PAST_BYTES_MAX: usize = 4 * 1_024 * 1_024;
 pub const TRAIL_ENTRIES_MAX: usize = 10_000;
 /// Maximum encoded size of a tenant's audit trail entries, in bytes. They are stored with the catalog.
 pub const TRAIL_BYTES_MAX: usize = 4 * 1_024 * 1_024;
-/// Maximum number of items that an audit trail entry lists as changed together with its subject.
+/// Maximum number of other changed items that an audit trail entry lists besides the entity that it is about.
 pub const TRAIL_ALSO_MAX: usize = 1_000;
 /// Maximum number of ids in one record of an encoded catalog.
 pub const IDS_PER_RECORD: usize = 4_096;
@@ -144,7 +145,8 @@ pub const FORECAST_VISITS: u64 = 60_000;
 pub const FORECAST_DAY_VISITS: u64 = 10_000;
 /// Approximate number of a forecast's simulated decisions that are explained.
 pub const FORECAST_EXPLAINED: u64 = 400;
-/// Maximum size in bytes of the recorded profiles behind one simulated day. Larger profiles make a forecast coarser.
+/// Maximum total size, in bytes, of the profiles that a forecast simulates in one day. With larger profiles, a forecast
+/// simulates fewer decisions, and each stands for more real ones.
 pub const FORECAST_BYTES: usize = 32 << 20;
 
 // Authored input (catalog/). All are inclusive.
@@ -280,7 +282,8 @@ pub const COMPARISONS_MAX: usize = 20;
 
 /// Maximum steps for precomputing one predicate for one offer. A costlier predicate is evaluated in each decision.
 pub const CELL_STEPS_MAX: u32 = 20_000;
-/// Steps that compiling a catalog may spend on precomputing predicates, per cell of the quota `compiledCells`.
+/// Steps that compiling a catalog may spend on precomputing predicates, for each cell (one offer in one column) of the
+/// quota `compiledCells`.
 pub const COMPILE_STEPS_PER_CELL: u64 = 20;
 /// The work budget of an explanation, as a multiple of a decision's budget.
 pub const EXPLANATION_BUDGETS: u32 = 20;

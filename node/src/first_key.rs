@@ -45,11 +45,13 @@ impl FirstKey {
 }
 
 impl PendingFirstKey {
-    /// Ensures that `first` is accepted, and that [`DEV_KEY`] is rejected if `first` is a different key. While the
-    /// catalog cannot be written, the node keeps running and this step keeps retrying.
+    /// Makes the cluster accept the API key `first`, and revokes the well-known [`DEV_KEY`] if `first` is an
+    /// administrator's key. If the catalog cannot be written within `ADMIT_MAX`, returns anyway and keeps retrying in
+    /// the background.
     ///
     /// # Errors
-    /// When the cluster's keys contradict the node's options.
+    /// If the cluster's keys contradict the node's options: for example, the cluster accepts [`DEV_KEY`], and the node
+    /// was started with neither `--dev` nor an administrator's key.
     pub async fn begin(handle: Handle, first: FirstKey) -> anyhow::Result<Self> {
         let (refuse, mut refused) = oneshot::channel();
         tokio::spawn(async move {
@@ -71,7 +73,8 @@ impl PendingFirstKey {
         }
     }
 
-    /// Resolves with an error if the cluster's keys turn out to contradict the node's options.
+    /// Resolves with an error if the background retries of [`PendingFirstKey::begin`] fail permanently, because the
+    /// cluster's keys contradict the node's options. Otherwise never resolves.
     pub async fn refused(&mut self) -> anyhow::Error {
         if let Some(refused) = &mut self.0
             && let Ok(error) = refused.await

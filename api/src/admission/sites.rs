@@ -61,9 +61,9 @@ impl Default for SiteRates {
 }
 
 impl SiteRates {
-    /// Counts one use by `user`. Returns `None` if the use exceeds `rate`. O(1), except for a sweep.
-    ///
-    /// If the table is full, a new user is tracked only with `is_kept`. Set it only for users of bounded number.
+    /// Counts one use by `user`. Returns `None` if the use exceeds `rate`. O(1), except when expired entries are
+    /// removed. If the table is full, a new user is tracked only if `is_kept` is true. Set that flag only for a kind of
+    /// user whose number is bounded.
     pub fn take(&self, user: impl Hash, rate: Rate, is_kept: bool) -> Option<Use> {
         if rate.count == 0 {
             return Some(Use { entry: 0, cost: Duration::ZERO });
@@ -145,9 +145,10 @@ impl Pending {
 /// Counters of the decisions, outcomes, opt-outs and faults of sites.
 #[derive(Debug, Default)]
 pub struct SiteMeters {
-    /// Number of decisions that were not degraded.
+    /// Number of decisions that were made normally: none of the reasons in [`Degraded`] applied.
     pub decided: Counter,
-    /// Numbers of degraded decisions, indexed by [`Degraded`].
+    /// For each reason in [`Degraded`], the number of decisions that returned fewer or worse offers than they could
+    /// have.
     pub degraded: [Counter; Degraded::ALL.len()],
     /// Decisions excluded from learning because their address exceeded its daily quota of visitors.
     pub excess: Counter,
@@ -167,7 +168,7 @@ pub struct SiteMeters {
     pub opt_outs_lost: Counter,
     /// Opt-outs that the node is retrying.
     pub pending_opt_outs: Pending,
-    /// Counts of misconfiguration signs, indexed by [`Fault`].
+    /// For each sign of misconfiguration in [`Fault`], the number of times that it occurred.
     pub faults: [Counter; Fault::ALL.len()],
 }
 

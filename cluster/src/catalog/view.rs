@@ -182,7 +182,8 @@ impl Views {
         expected.wait_for(Option::is_some).await.map_or(Revision(0), |known| known.unwrap_or_default())
     }
 
-    /// Waits until the revision expected at startup is in force.
+    /// Waits until this node has caught up after startup: it has compiled the catalog revision that its first lease
+    /// named, for all tenants.
     pub(crate) async fn wait_until_in_force(&self) {
         let revision = self.known().await;
         self.wait_until(|in_force| in_force.compiled >= revision).await;
@@ -194,13 +195,13 @@ impl Views {
         let _ = self.watch().wait_for(|_| condition(&self.in_force.load())).await;
     }
 
-    /// Reads the views in force, without the reference count of [`Views::load`].
+    /// Calls `read` with the views in force. Cheaper than [`Views::load`], which increments a reference count.
     pub(crate) fn read<T>(&self, read: impl FnOnce(&InForce) -> T) -> T {
         read(&self.in_force.load())
     }
 
-    /// Returns true if a state at `revision` is worth compiling: it is neither replayed at startup nor older than the
-    /// views.
+    /// Returns true if the catalog at `revision` should be compiled. It should not while the node is still replaying
+    /// its log at startup, or if the views in force are newer.
     pub(crate) fn wants(&self, revision: Revision) -> bool {
         self.expected.borrow().is_some_and(|expected| revision >= expected) && revision >= self.revision()
     }

@@ -43,7 +43,8 @@ pub struct Account {
     starving: BTreeMap<ShardId, Timestamp>,
     /// True if the cap is soft: shards count actions without a grant.
     soft: bool,
-    /// Version of the terms. It rises with every audit and every edit of limit, unit, enforcement or pacing.
+    /// The version of the account's terms. It rises with every edit of the limit, cost per action, enforcement or
+    /// pacing, and whenever a contradictory report makes the ledger recheck all shards' totals ([`Ledger::audit`]).
     version: u32,
     pacer: Option<Box<Pacer>>,
 }
@@ -81,8 +82,9 @@ struct Given {
     returned_seen: u64,
     minted_seen: u64,
     last: Option<EscrowReport>,
-    /// True if the ledger cannot trust the shard's totals, because the cap is or was soft, or is being audited.
-    /// A strict report under the current terms clears the flag.
+    /// True if the ledger cannot rely on the shard's totals, because the cap is or was soft, or because the totals are
+    /// being rechecked after a contradictory report. Cleared when the shard reports, under the current terms, that it
+    /// spends only granted units.
     loose: bool,
 }
 
@@ -464,8 +466,8 @@ impl Ledger {
         })
     }
 
-    /// Returns the shards to recall units from, those with the most free units first. The list is empty unless the
-    /// ledger needs units back, for example because other shards wait or the limit was lowered.
+    /// Returns the shards that the ledger should ask to give units back, those with the most free units first. The list
+    /// is empty unless the ledger needs units back, for example because other shards wait or the limit was lowered.
     pub fn recall_plan(&self, id: AccountId, now: Timestamp) -> Vec<ShardId> {
         let Some(account) = self.accounts.get(&id) else { return Vec::new() };
         let mut holders: Vec<(u64, ShardId)> = account
@@ -523,8 +525,8 @@ impl Ledger {
         }
     }
 
-    /// Removes an account if it is closed, and returns true if it was. [`Ledger::open`] rejects the removed number
-    /// while a later account of the cap exists.
+    /// Removes an account if it is closed, and returns true if it was removed. [`Ledger::open`] refuses to open the
+    /// removed account again while a later account of the cap exists.
     pub fn forget_closed(&mut self, id: AccountId) -> bool {
         let closed = self.accounts.get(&id).is_some_and(|account| account.state == AccountState::Closed);
         if closed {

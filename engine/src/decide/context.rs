@@ -163,7 +163,8 @@ pub(crate) struct Seen {
     pub(crate) offer: OfferKey,
     /// The offer's position in the snapshot; `None` if the snapshot no longer has the offer.
     pub(crate) offer_index: Option<u32>,
-    /// The time of the offer's last impression. A strict policy's hold is not an impression.
+    /// The time of the offer's last impression. An impression that a strict contact policy has only reserved does not
+    /// count.
     pub(crate) last: Option<Timestamp>,
     /// The offer's category at its last impression.
     pub(crate) category: Option<CategoryKey>,
@@ -200,17 +201,19 @@ pub(crate) struct History {
     pub(crate) seen: SmallVec<[Seen; HISTORY]>,
     /// The number of impressions that the profile still stores.
     past: u64,
-    /// True if the counts are exact: no impression has left the history, and no policy has a hold.
+    /// True if the counts are exact: no impression has left the history, and no strict contact policy has reserved an
+    /// impression.
     complete: bool,
 }
 
 impl History {
-    /// Returns true if the history plus `choices` from the same answer may reach `least` impressions.
+    /// Returns false if the customer's past impressions, plus `choices` offers chosen for the current answer, are
+    /// certainly fewer than `least`. This quick test lets a decision skip a contact policy whose limit is out of reach.
     pub(crate) fn may_hold(&self, least: u64, choices: u64) -> bool {
         !self.complete || self.past + choices >= least
     }
 
-    /// Returns true if the history may hold at least `least` impressions of the offer `seen`.
+    /// Returns false if the customer has certainly had fewer than `least` impressions of the offer `seen`.
     pub(crate) fn may_hold_of(&self, seen: &Seen, least: u64) -> bool {
         !self.complete || u64::from(seen.times) >= least
     }
@@ -266,7 +269,8 @@ impl DecisionContext<'_> {
         !complete || most + choices >= limit.most
     }
 
-    /// Returns the number of impressions of `counted` in `window`, including the holds of strict policies.
+    /// Returns the number of impressions of `counted` in `window`, including those that strict contact policies have
+    /// reserved.
     pub(crate) fn impressions(&self, counted: Counted, window: Window) -> u64 {
         self.profile.map_or(0, |profile| profile.impressions(counted, window, self.at.now))
     }
@@ -334,7 +338,7 @@ pub(crate) struct Chosen {
     pub(crate) mandatory: bool,
 }
 
-/// Summarizes a profile's impressions and policy holds by offer.
+/// Summarizes by offer a profile's impressions, and those that strict contact policies have reserved.
 pub(crate) fn recent_history(snapshot: &Snapshot, profile: Option<&Profile>) -> History {
     let Some(profile) = profile else { return History { complete: true, ..History::default() } };
     // The latest impression of each offer comes first, and stays.

@@ -10,11 +10,13 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 use crate::keys::{CustomerId, OfferKey, TenantId};
 use crate::primitives::stable_hash::GAMMA;
 
-/// Number of low bits of a random number that choose an offer key within a cell. The high bits choose the time.
+/// Number of low bits of a random number that choose an offer key within a cell (a range of offer keys). The high bits
+/// choose the time.
 const KEY_BITS: u32 = 14;
 /// The number 1 in the fixed-point scale of a [`Point`]: 2^64.
 const ONE: f64 = (1u128 << 64) as f64;
-/// The state increment of the random generator wyrand (Wang Yi, 2019). Adjacent cells use adjacent states.
+/// The constant by which the random number generator wyrand (Wang Yi, 2019) advances its state. The generators of
+/// adjacent ranges of offer keys (cells) start this far apart.
 const WYRAND_STEP: u64 = 0xA076_1D64_78BD_642F;
 
 /// Returns wyrand's output for a state. It takes less than half the instructions of SplitMix64.
@@ -24,7 +26,8 @@ fn wyrand(state: u64) -> u64 {
     (product >> 64) as u64 ^ product as u64
 }
 
-/// A time interval of the random process that breaks ties. Each cell (block of offer keys) expects one arrival in it.
+/// A time interval of the random process that gives offers their arrival times. A round divides the offer keys into
+/// ranges (cells), sized so that each has one arrival in the round on average.
 #[derive(Clone, Copy, Debug)]
 pub struct Round {
     /// Base-2 logarithm of the number of offer keys in a cell. The round lasts 2^−bits.
@@ -39,7 +42,7 @@ impl Round {
         Round { bits, start: earlier as f64 / (1u32 << KEY_BITS) as f64 }
     }
 
-    /// Returns the numbers of the cells (blocks of offer keys) that contain `keys`.
+    /// Returns the numbers of this round's cells (ranges of offer keys) that contain `keys`.
     pub fn cells(self, keys: &RangeInclusive<OfferKey>) -> RangeInclusive<u32> {
         keys.start().0 >> self.bits..=keys.end().0 >> self.bits
     }
@@ -65,7 +68,8 @@ impl Point {
     pub const START: Point = Point(u64::MAX);
     /// The point at which the total elapsed time is about twice that at the start of the round.
     pub const DOUBLED: Point = Point((0.7 * ONE) as u64);
-    /// The end of a round, 1/e. A cell has no more arrivals once the product is below this (Knuth's Poisson sampler).
+    /// The end of a round. A point is a product of uniform random numbers, and a round has no more arrivals once that
+    /// product is below 1/e (Knuth's Poisson sampler).
     pub const END: Point = Point((ONE / std::f64::consts::E) as u64);
 
     /// Returns true if this point is earlier than another of the same round.
@@ -108,7 +112,8 @@ impl Arrivals {
         of_round.wrapping_add(u64::from(cell).wrapping_mul(WYRAND_STEP))
     }
 
-    /// Calls `visit` for each arrival in a cell before `until`, earliest first. Keys may repeat, or be unused.
+    /// Calls `visit` with the offer key and the point of each arrival in one cell (range of offer keys) before `until`,
+    /// earliest first. A key may occur more than once, and may belong to no offer.
     #[inline(always)]
     pub fn in_cell<T>(
         self,

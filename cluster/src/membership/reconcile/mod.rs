@@ -25,7 +25,8 @@ use crate::types::task;
 pub(crate) use drive::{Context, OwnStart, run};
 pub use step::{CaughtUp, Doing, next_step};
 
-/// Runs a reconciliation loop for each group that this node leads.
+/// Keeps the membership of each Raft group that this node leads in line with the roster, with one reconciliation loop
+/// per group.
 pub(crate) struct Reconcile {
     pub(crate) own: OwnStart,
     pub(crate) groups: Arc<RaftGroups>,
@@ -44,7 +45,8 @@ impl Drop for Driving {
 }
 
 impl Reconcile {
-    /// Starts and stops the groups' loops until the task is dropped.
+    /// Starts a task for each Raft group that this node leads, which moves the group toward the membership that the
+    /// roster assigns. Never returns; dropping the future stops all of these tasks.
     pub(crate) async fn run(self) {
         let settled: Arc<Mutex<BTreeSet<u64>>> = Arc::default();
         let context = self.context(&settled);
@@ -88,7 +90,8 @@ impl Reconcile {
     }
 }
 
-/// Sends a report to the meta leader. A lost report is repeated until the roster reflects it.
+/// Reports a group's membership to the meta leader. A failure is only logged, because the group's loop repeats the
+/// report until the roster reflects it.
 async fn tell(leader_client: LeaderClient, report: Configured) {
     let deadline = Instant::now() + Duration::from_millis(DELIVERY_MS);
     if let Err(error) = leader_client.call(Group::Meta, &MetaRequest::Configured(report), deadline).await {

@@ -84,8 +84,9 @@ impl<L: StateReader> Draft<'_, L> {
         self.writes.keys.push((id.tenant.clone(), kind, entry));
     }
 
-    /// Records, until the end of the next day, that a dropped visitor counted for learning or an experiment on `day`.
-    /// Otherwise a caller could use other ids to evict its own visitor, and be counted again.
+    /// Remembers that the visitor `id`, whose profile is being dropped, already counted for learning or an experiment
+    /// on `day`. Otherwise a caller could get its own visitor evicted, return with the same id, and count twice that
+    /// day. The record lasts through the following day.
     pub(crate) fn close_day(&mut self, id: &ProfileId, day: Day) {
         let until = bucket_end(Timestamp((i64::from(day.0) + 2) * DAY_MS), self.now());
         let entry = KeyEntry { digest: day_digest(id, day), tag: 0, until };

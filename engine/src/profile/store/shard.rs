@@ -140,7 +140,8 @@ impl ShardState {
         Self::default()
     }
 
-    /// Returns a copy of the shard with only one profile. Unlike a clone, the copy shares no chunk with the original.
+    /// Returns a copy of the shard's state that holds no profile except `id`. Unlike a clone, the copy shares no table
+    /// of profiles with the original, so that writes to the original need not copy those tables.
     #[must_use]
     pub fn excerpt(&self, id: &ProfileId) -> Self {
         let mut copy = self.clone();
