@@ -31,7 +31,7 @@ pub struct Shapes {
 }
 
 impl Shapes {
-    /// Creates a collection that starts with `schemas`. Later schemas get other names.
+    /// Creates a set of named schemas that already holds `schemas`. Schemas that are added later avoid their names.
     pub fn beside(schemas: Map<String, Value>) -> Self {
         Shapes { schemas, names: BTreeMap::new(), tagged: Vec::new() }
     }
@@ -44,9 +44,8 @@ impl Shapes {
         self.schemas
     }
 
-    /// Returns the schema of a shape. Records become references to named schemas.
-    ///
-    /// Describe responses first: a record's first use gets its plain name.
+    /// Returns the JSON Schema of a value of this `shape`. Records become references to named schemas. Call this for
+    /// responses before requests, because the first use of a record gets the name without a suffix.
     pub fn schema(&mut self, shape: &Shape, of: Use) -> Value {
         match shape {
             Shape::Any => json!({}),
@@ -305,7 +304,7 @@ fn pascal_case(snake_case: &str) -> String {
     snake_case.split('_').map(capitalized).collect()
 }
 
-/// Returns a form label for a member's name or a type word: "Max per day" for `maxPerDay`.
+/// Returns a form label for the name of a member or of a variant: "Max per day" for `maxPerDay`.
 fn title(name: &str) -> String {
     let mut spaced = String::new();
     for letter in name.chars() {

@@ -34,8 +34,8 @@ impl Sides {
         self.put(shard, reported);
     }
 
-    /// Returns the shards whose totals contradict the ledger's. A sender records a transfer before the receiver does,
-    /// so a contradiction means that the sender was read too early.
+    /// Returns the shards whose totals contradict the ledger's, because the two were read at different times: one side
+    /// shows units as received that the other does not yet show as sent.
     pub(crate) fn torn(&self) -> BTreeSet<ShardId> {
         let pairs = self.ledger.iter().flat_map(|row| {
             let known = self.held.range((row.account, ShardId(0))..=(row.account, ShardId(u16::MAX)));

@@ -34,7 +34,8 @@ pub struct DeliveryQuery {
     pub tenant: TenantId,
     /// The time at which the hour, day and week windows end.
     pub now: Timestamp,
-    /// The offer whose counts to return for every bucket; `None` returns all offers' counts of the last day, summed.
+    /// With an offer, the query returns that offer's counts in every time bucket. With `None`, it returns the counts of
+    /// all offers, summed over the last day.
     pub offer: Option<OfferKey>,
 }
 
@@ -43,7 +44,8 @@ pub struct DeliveryQuery {
 pub struct DeliveryReport {
     /// The counts of sampled decisions, in buckets of time.
     pub buckets: Vec<Bucket>,
-    /// The last time that each offer was proposed, sorted by offer, for about a week. This is exact: a sample can miss a rare offer.
+    /// The time at which each offer was last proposed, sorted by offer. Times are kept for about a week. They come from
+    /// all decisions, not from the sample, which can miss a rare offer.
     pub last_proposed: Vec<(OfferKey, Timestamp)>,
 }
 
@@ -86,7 +88,8 @@ impl Delivery {
         Arc::clone(&self.certificate_places).try_acquire_owned().ok()
     }
 
-    /// Adds a decision to the daily counts. `earned` is its score sum, if caps are paced. O(propositions · log).
+    /// Adds a decision to the daily counts. `earned` is the sum of its propositions' scores, if any cap is paced.
+    /// O(propositions · log).
     pub(crate) fn note_decided(&self, view: &TenantView, at: Timestamp, decision: &Decision, earned: Option<f64>) {
         lock(&self.of(&view.tenant).days).count(view.snapshot.calendar(), at, decision, earned);
     }
@@ -103,7 +106,8 @@ impl Delivery {
         DaysReport { since: self.started_at, days }
     }
 
-    /// Counts a sampled decision, and charges the sample for the processor time. Call it on a background thread. O(offers · log).
+    /// Explains a sampled decision, counts what happened to each offer, and records in `sample` the processor time that
+    /// this took. Call it on a background thread. O(offers · log).
     pub(crate) fn count(
         &self,
         sample: &mut Sample,

@@ -187,7 +187,7 @@ impl Account {
         self.version
     }
 
-    /// Returns true if the pool cannot pay for one more action.
+    /// Returns true if the units that the ledger has not granted yet (the pool) cannot pay for one more counted event.
     pub fn is_used_up(&self) -> bool {
         self.pool() < i128::from(self.unit.get())
     }

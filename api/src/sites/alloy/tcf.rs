@@ -2,7 +2,8 @@
 //!
 //! The reader looks up one vendor without expanding the ranges of vendors, so its work is bounded by the length of the string.
 
-/// Purposes 1 (storage on the device) and 4 (personalized advertising).
+/// The purposes of the Transparency and Consent Framework (TCF) that personal offers need: 1 (storage on the device)
+/// and 4 (personalized advertising).
 const PURPOSES: [u64; 2] = [1, 4];
 /// 2026-03-01T00:00:00Z, in deciseconds. From then on, TCF 2.3 requires the Disclosed Vendors segment in a new or updated string.
 const DISCLOSURE_REQUIRED_FROM: u64 = 17_723_232_000;
@@ -12,7 +13,8 @@ const PUBLISHER_SEGMENT: u64 = 3;
 /// The publisher restriction "require consent". Every other restriction type forbids the [`PURPOSES`].
 const REQUIRE_CONSENT: u64 = 1;
 
-/// Returns true if the consent string `text` allows personal offers by `vendor`, or else by the publisher. O(n log n).
+/// Returns true if the TCF consent string `text` allows personal offers by `vendor`, or by the publisher if `vendor` is
+/// `None`. O(n log n) in the string's length.
 pub(super) fn allows_offers(text: &str, vendor: Option<u32>) -> bool {
     let Some(choices) = Choices::read(text).filter(|choices| has_purposes(choices.purposes)) else { return false };
     let Choices { updated, consented, forbidden, disclosed, publisher, .. } = choices;
@@ -27,7 +29,8 @@ pub(super) fn allows_offers(text: &str, vendor: Option<u32>) -> bool {
     }
 }
 
-/// Returns true if a 24-bit purpose field grants all [`PURPOSES`]. Purpose 1 is the highest bit.
+/// Returns true if the visitor has consented to all [`PURPOSES`] that offers need. `field` is the 24-bit field of a TCF
+/// consent string, with one bit per purpose; purpose 1 is the highest bit.
 fn has_purposes(field: u64) -> bool {
     PURPOSES.iter().all(|purpose| field >> (24 - purpose) & 1 == 1)
 }

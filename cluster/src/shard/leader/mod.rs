@@ -77,7 +77,8 @@ pub(crate) enum Effect {
     Report { generation: u64, reports: Vec<EscrowReport> },
     /// Plan a long decision on a background thread, then queue its call again.
     Offload(Box<Pending>, Box<PlanJob>),
-    /// Count a decision that conflicted with a concurrent one: over a cap if `is_for_cap`, otherwise over a policy.
+    /// Count a decision that lost a race with a concurrent decision. The race was for a cap's unit if `is_for_cap` is
+    /// true, and otherwise for an impression that a contact policy allows.
     Contended { is_for_cap: bool },
     /// Count this number of evicted visitor profiles.
     Evicted(usize),

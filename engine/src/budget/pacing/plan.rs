@@ -8,9 +8,10 @@ use crate::time::{Span, Timestamp};
 
 /// The average weight of one time slice of a plan.
 const WEIGHT: u32 = 1 << 20;
-/// Learning spreads 1/`EVEN_PARTS` of the weight evenly, so that a slice with little weight can recover.
+/// When a plan learns, 1/`EVEN_PARTS` of the total weight is spread evenly over the time slices, so that a slice with
+/// little weight can recover.
 const EVEN_PARTS: i128 = 32;
-/// Weight of the old plan in learning, relative to one period's actual usage.
+/// The influence of the old plan on the next period's plan, relative to the influence of one period's actual usage.
 const INERTIA: i128 = 4;
 /// Learning rate: a slice whose price was above average by 10 % of the mean score gains `GAIN` × 10 % of weight.
 const GAIN: i128 = 2;
@@ -45,7 +46,8 @@ impl Timetable {
 struct Slice {
     /// The slice's learned share of the units, relative to the other slices.
     weight: u32,
-    /// The running sum of weight × percentage open, up to and including this slice.
+    /// The sum of `weight` × the percentage of time that the offer is open, over all slices up to and including this
+    /// one.
     through: u64,
     /// The amount used in this slice. Released reservations can make it negative.
     used: i64,
@@ -105,8 +107,8 @@ impl Plan {
         }
     }
 
-    /// Returns the index of the slice that contains `at`, and the progress in that slice, scaled by the period's
-    /// length.
+    /// Returns the index of the slice that contains `at`, and the fraction of that slice that has passed, multiplied by
+    /// the period's length in milliseconds.
     fn locate(&self, at: Timestamp) -> (usize, i128) {
         let Span { from, until } = self.timetable.period;
         let (length, count) = (i128::from(until.since_ms(from)), self.slices.len());
@@ -115,14 +117,16 @@ impl Plan {
         (index, scaled - index as i128 * length)
     }
 
-    /// Returns the first instant of a slice. One past the last slice is the end of the period.
+    /// Returns the first instant of the slice `index`. If `index` is the number of slices, returns the end of the
+    /// period.
     fn start_of(&self, index: usize) -> Timestamp {
         let Span { from, until } = self.timetable.period;
         let into = (until.since_ms(from) as u128 * index as u128).div_ceil(self.slices.len() as u128);
         from.plus_ms(into as i64)
     }
 
-    /// Returns the plan's cumulative weight at an instant. Only ratios of differences are meaningful. O(1).
+    /// Returns the weight that the plan has accumulated by `at`. The scale is arbitrary: the difference between two
+    /// instants is proportional to the units planned between them. O(1).
     pub(super) fn height(&self, at: Timestamp) -> i128 {
         let Timetable { period, open, .. } = self.timetable;
         let (index, progress) = self.locate(at.clamp(open.from, open.until));
@@ -174,9 +178,9 @@ impl Plan {
         (shares > 0).then(|| Worth((sum / shares) as i64))
     }
 
-    /// Returns the next period's plan, and its initial price if there is data. Usage is known only within `watched`.
-    ///
-    /// Each slice's weight moves toward its actual share of usage, and rises if its price was above average. O(slices).
+    /// Returns the pacing plan for the next period, learned from this one, and the price to start with if any prices
+    /// were recorded. The weight of each time slice moves toward the slice's actual share of usage, and rises if its
+    /// price was above average. `watched` is the part of this period whose usage was recorded. O(slices).
     pub(super) fn learn(&self, next: Timetable, watched: Span, mean_score: Worth, limit: u64) -> (Plan, Option<Worth>) {
         let mean = self.mean_worth(self.timetable.period);
         if !next.learns || next.open_percent.len() != self.slices.len() {

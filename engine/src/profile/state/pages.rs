@@ -26,7 +26,8 @@ pub struct PageOffer {
     pub page: PageKey,
     /// The key of the offer.
     pub offer: OfferKey,
-    /// The decision that proposed the offer. Releasing the decision frees the offer.
+    /// The decision that proposed the offer. Once the caller releases that decision, the offer may be proposed for the
+    /// page again.
     pub decision: DecisionId,
     /// The offer's rank in the decision, from 1.
     pub rank: u16,

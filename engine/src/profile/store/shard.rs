@@ -41,7 +41,7 @@ pub struct ShardState {
     /// The earliest expiry time in each chunk, or [`Timestamp::FOREVER`]. The times are contiguous in memory, because
     /// every log entry scans them.
     chunks_due: Box<[Timestamp]>,
-    /// The earliest expiry time in any key table.
+    /// The earliest time at which an entry expires in any tenant's tables of idempotency keys and erasures.
     keys_due: Option<Timestamp>,
     profiles: u64,
     /// The profiles that are part of an unfinished merge, as (tenant number, customer id).

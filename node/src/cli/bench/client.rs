@@ -104,10 +104,12 @@ impl Nodes {
 /// The rule by which a client picks the node for a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Asking {
-    /// Always the client's assigned node, as behind a load balancer.
+    /// The client sends every call to the one node that it was assigned, whichever node leads the customer's shard.
+    /// This models a load balancer.
     #[cfg(any(test, feature = "dev-benches"))]
     AnyNode,
-    /// The customer's leader if it is known, otherwise the client's assigned node.
+    /// The client calls the leader of the customer's shard if it knows that node, and otherwise the node that it was
+    /// assigned.
     Leader,
 }
 

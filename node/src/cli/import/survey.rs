@@ -16,7 +16,7 @@ use crate::cli::import::source::records::Header;
 
 /// Maximum number of ids that are checked for duplicates. It bounds the memory.
 const IDS_MAX: usize = 1_000_000;
-/// Maximum number of distinct values in a column of booleans.
+/// Maximum number of distinct values that a column may have and still be considered a column of booleans.
 const VALUES_MAX: usize = 8;
 
 /// An example cell with its line number, for messages.
@@ -36,7 +36,8 @@ pub(super) fn shorten(cell: &str) -> String {
     cell.char_indices().nth(40).map_or_else(|| cell.to_owned(), |(end, _)| format!("{}…", &cell[..end]))
 }
 
-/// The first cell found for each notation of a column, such as a decimal comma. `None` marks an ambiguous cell.
+/// The notations that occur in one CSV column, such as a decimal comma or a decimal point, each with the first cell
+/// that uses it. The notation is `None` for a cell that can be read in more than one way.
 pub(super) struct Evidence<T>(Vec<(Option<T>, Sample)>);
 
 impl<T> Default for Evidence<T> {
@@ -52,7 +53,8 @@ impl<T: Copy + PartialEq> Evidence<T> {
         }
     }
 
-    /// Returns the column's notation, or `None` if no cell needs one. Fails if the cells conflict or are ambiguous.
+    /// Returns the notation that the column uses, or `None` if no cell depends on one. Fails if cells use different
+    /// notations, or if all such cells are ambiguous.
     pub fn notation(&self) -> Result<Option<T>, String> {
         let mut proofs = self.0.iter().filter(|(notation, _)| notation.is_some());
         match (proofs.next(), proofs.next(), self.0.first()) {
