@@ -47,7 +47,7 @@ pub(crate) struct Ballot {
 /// One part of a snapshot. Each part is acknowledged before the next is sent, which bounds memory on both sides.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub(crate) struct Part {
-    /// The sender's Raft vote: its term and the leader of that term.
+    /// The sender's vote.
     pub(super) vote: VoteBytes,
     /// The snapshot's metadata, encoded.
     pub(super) meta: Vec<u8>,
@@ -69,8 +69,7 @@ pub(crate) enum RaftAnswer {
     Transfer(Result<(), String>),
     /// Acknowledges one part of a snapshot, and asks for the next.
     Part,
-    /// Ends a snapshot transfer: the replica has installed the snapshot, or has refused it because it knows a newer
-    /// leader or term. Holds the replica's vote.
+    /// The snapshot is installed, or refused by a newer vote.
     Installed(VoteBytes),
     /// The replica cannot answer now; the sender tries again later.
     Failed(String),

@@ -28,7 +28,7 @@ pub enum OrderError {
     /// The refund is in another currency than its order.
     #[error("must be {0}, the currency of the order")]
     OtherCurrency(Currency),
-    /// Another offer has already reported this order with a different value.
+    /// The offers of one order have different values.
     #[error(
         "another offer has reported this order with another value; send the order's total with each offer, or an orderId for each item"
     )]
@@ -43,15 +43,14 @@ pub(crate) struct Refunded {
     pub(crate) is_occurrence: bool,
 }
 
-/// The result of a refund that changes nothing, for example because it was already counted.
+/// The result of a refund that was already counted.
 const REPEAT: Refunded = Refunded {
     answer: Responded { duplicate: false, late: false, repeat: true, over_cap: false, exceeds_order: false },
     is_occurrence: false,
 };
 
 impl<L: StateReader> Draft<'_, L> {
-    /// Applies `refund` to the customer's recorded order that `order` names. O(orders + the order's entries · metric
-    /// series).
+    /// Applies the refund that `order` reports. O(orders + the order's entries · metric series).
     ///
     /// # Errors
     /// The order is unknown, or the refund's amount cannot be compared with the order's.
@@ -158,8 +157,7 @@ impl<L: StateReader> Draft<'_, L> {
         }
     }
 
-    /// Undoes one entry of an order: gives the unit back to its cap, unless the cap is in `kept_caps`, or marks the
-    /// outcome in the history as refunded.
+    /// Returns one unit of an order to its cap, unless the cap is among `kept_caps`.
     fn return_unit(&mut self, history: &mut InteractionHistory, unit: Entry, kept_caps: &[CapKey]) {
         let (Some(source), now) = (unit.source, self.now()) else { return };
         match unit.counter {
@@ -180,8 +178,8 @@ impl<L: StateReader> Draft<'_, L> {
     }
 }
 
-/// Lowers the value that an order added to one counter (`entry`) to `rest`, and corrects the experiment or metric that
-/// counted the value. Returns the metric's tally, if the entry belongs to a metric.
+/// Lowers an order entry's value to `rest`, and corrects the experiment or metric that counted the value. Returns the
+/// metric's tally, if the entry belongs to a metric.
 fn lower<'a>(
     entry: &mut Entry,
     rest: Micros,
@@ -210,15 +208,14 @@ fn requested(record: &OrderRecord, refund: Option<Amount>) -> Result<Micros, Ord
     }
 }
 
-/// Returns true if `entry` records a use of a cap or an outcome in the customer's history, which only a full refund
-/// undoes.
+/// Returns true if a full refund undoes the entry.
 fn is_unit(entry: &Entry) -> bool {
     matches!(entry.counter, Counter::History | Counter::ProfileCap(_) | Counter::GlobalCap(..))
 }
 
 impl InteractionHistory {
-    /// Marks the outcome that was recorded at time `at` as refunded. If old records have been combined to save space,
-    /// the matching record may have a later time.
+    /// Marks the outcome recorded at time `at` as refunded. In a compacted history, the matching record may have a
+    /// later time.
     fn mark_refunded(&mut self, source: Source, at: Timestamp) {
         let record = self.outcomes.iter_mut().find(|record| {
             (record.offer, record.outcome) == (source.offer, source.outcome)
