@@ -25,7 +25,7 @@ pub(crate) enum RaftMessage {
     Snapshot(Part),
 }
 
-/// The body of [`RaftMessage::Append`].
+/// A Raft leader's request that a replica append log entries. Without entries, the request is a heartbeat.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub(crate) struct Append {
     vote: VoteBytes,

@@ -38,8 +38,8 @@ pub enum OrderError {
 /// The result of a refund.
 pub(crate) struct Refunded {
     pub(crate) answer: Responded,
-    /// True if the refund is new, and was sent under its own event or outcome type, such as `refund`. The refund then
-    /// also counts as an occurrence of that type.
+    /// True if the refund also counts as an event or outcome of its own. That is the case for a new refund whose type,
+    /// such as `refund`, is not positive and is not a type that reported the order.
     pub(crate) is_occurrence: bool,
 }
 

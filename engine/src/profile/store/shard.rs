@@ -41,7 +41,7 @@ pub struct ShardState {
     /// The earliest expiry time in each chunk, or [`Timestamp::FOREVER`]. The times are contiguous in memory, because
     /// every log entry scans them.
     chunks_due: Box<[Timestamp]>,
-    /// The earliest expiry time in any key table.
+    /// The earliest time at which an entry expires in any tenant's tables of idempotency keys and erasures.
     keys_due: Option<Timestamp>,
     profiles: u64,
     /// The profiles that are part of an unfinished merge, as (tenant number, customer id).
@@ -140,7 +140,8 @@ impl ShardState {
         Self::default()
     }
 
-    /// Returns a copy of the shard with only one profile. Unlike a clone, the copy shares no chunk with the original.
+    /// Returns a copy of the shard's state that holds no profile except `id`. Unlike a clone, the copy shares no table
+    /// of profiles with the original, so that writes to the original need not copy those tables.
     #[must_use]
     pub fn excerpt(&self, id: &ProfileId) -> Self {
         let mut copy = self.clone();
