@@ -1,5 +1,6 @@
 //! Faults of an input and their locations. All faults of a bad write are collected before the response is sent.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use bincode::{Decode, Encode};
@@ -28,6 +29,8 @@ impl fmt::Display for Fault {
 pub struct Faults {
     path: String,
     found: Vec<Fault>,
+    /// Faults that are not reported.
+    ignored: BTreeSet<Fault>,
 }
 
 /// The maximum number of faults reported for one input.
@@ -41,10 +44,18 @@ impl Faults {
         Self::default()
     }
 
+    /// Returns an empty collector that does not report the faults in `ignored`.
+    pub(crate) fn ignoring(ignored: BTreeSet<Fault>) -> Self {
+        Faults { ignored, ..Self::default() }
+    }
+
     /// Adds a fault at the current position.
     pub fn add(&mut self, message: impl Into<String>) {
         if !self.is_full() {
-            self.found.push(Fault { pointer: self.path.clone(), message: message.into() });
+            let fault = Fault { pointer: self.path.clone(), message: message.into() };
+            if !self.ignored.contains(&fault) {
+                self.found.push(fault);
+            }
         }
     }
 

@@ -88,7 +88,7 @@ impl Rest {
 }
 
 /// Returns the top-level member that a fault points into, and the item's index if that member is a list.
-fn place_of(fault: &Fault) -> (&str, Option<usize>) {
+pub(crate) fn place_of(fault: &Fault) -> (&str, Option<usize>) {
     let mut steps = fault.pointer.split('/').skip(1);
     (steps.next().unwrap_or(""), steps.next().and_then(|step| step.parse().ok()))
 }

@@ -244,3 +244,42 @@ fn an_exclusion_is_lifted_only_by_a_patch_of_that_member_alone() {
     }
     assert_eq!(fixture.member(EntityKind::Offer, "o1", "priority"), Value::Number(2.0));
 }
+
+#[test]
+fn an_offer_whose_custom_values_no_longer_fit_can_still_be_stopped() {
+    let required = |number| format!(r#"{{"name":"f{number}","type":"text","required":true}}"#);
+    let many: Vec<String> = (0..250).map(required).collect();
+    for fields in ["", r#"{"name":"base_rate","type":"text"}"#, &many.join(",")] {
+        let mut fixture = Fixture::furnished();
+        fixture.update(EntityKind::Offer, "o2", r#"{"categoryId":"cat_loans"}"#).unwrap();
+        fixture.update(EntityKind::Category, "cat_loans", &format!(r#"{{"customFields":[{fields}]}}"#)).unwrap();
+        let mut update = |id, patch| fixture.update(EntityKind::Offer, id, patch).map_err(|refusal| summary(&refusal));
+        assert_eq!(update("o1", r#"{"split":-1}"#).unwrap_err().1, ["/split"]);
+        assert_eq!(update("o1", r#"{"customFields":{"base_rate":3}}"#).unwrap_err().0, "invalid");
+        for patch in [
+            r#"{"emergencyExcluded":true}"#,
+            r#"{"status":"paused"}"#,
+            r#"{"status":"active","customFields":{"base_rate":12.5}}"#,
+            r#"{"status":"archived"}"#,
+        ] {
+            update("o1", patch).unwrap();
+        }
+        update("o2", r#"{"status":"archived"}"#).unwrap();
+    }
+}
+
+#[test]
+fn an_update_is_not_refused_for_members_that_a_change_elsewhere_made_invalid() {
+    let mut fixture = Fixture::furnished();
+    let schedule = r#"{"schedule":{"startDate":"2030-01-01T10:00","endDate":"2030-01-01T11:00:00Z"}}"#;
+    fixture.update(EntityKind::Offer, "o1", schedule).unwrap();
+    fixture.apply(Op::UpdateSettings { patch: json(r#"{"timeZone":"America/New_York"}"#), expected: None }).unwrap();
+    fixture.update(EntityKind::Offer, "o1", r#"{"emergencyExcluded":true}"#).unwrap();
+
+    fixture.update(EntityKind::Creative, "cfb", r#"{"contentType":"image"}"#).unwrap();
+    fixture.update(EntityKind::Creative, "c1", r#"{"status":"archived"}"#).unwrap();
+    fixture.update(EntityKind::Placement, "plc_hero", r#"{"contentTypes":["image"]}"#).unwrap();
+    fixture.update(EntityKind::Creative, "c1", r#"{"name":"Old"}"#).unwrap();
+    let refusal = fixture.update(EntityKind::Creative, "c1", r#"{"status":"active"}"#).unwrap_err();
+    assert_eq!(summary(&refusal).1, ["/contentType"]);
+}

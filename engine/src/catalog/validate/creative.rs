@@ -12,12 +12,12 @@ use crate::catalog::validate::offer::fallback;
 use crate::fields::fault::Faults;
 use crate::keys::{CreativeKey, OfferKey};
 use crate::limits;
-use crate::model::Entity;
 use crate::model::channel::Channel;
 use crate::model::creative::Creative;
 use crate::model::creative::template::{self, Piece};
 use crate::model::offer::Offer;
 use crate::model::placement::Placement;
+use crate::model::{Entity, Status};
 use crate::value::Value;
 
 impl Authored for Creative {
@@ -51,7 +51,8 @@ impl Authored for Creative {
                 if channel.is_some() && slot.body.channel_id != self.channel_id {
                     faults.add_at("placementId", "is a placement of another channel");
                 }
-                if !slot.body.admits(&self.content_type) {
+                // A placement may drop the content type of an archived creative.
+                if self.status != Status::Archived && !slot.body.admits(&self.content_type) {
                     let fits = slot.body.content_types.join(", ");
                     let message = format!("does not fit placement {}, which takes {}", slot.id, shown(&fits));
                     faults.add_at("contentType", message);

@@ -1,10 +1,11 @@
 //! Applies commands to the catalog, and creates and updates entities.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::catalog::Catalog;
 use crate::catalog::caps::CapDefinition;
-use crate::catalog::command::{Actor, Command, Op, Stamp};
+use crate::catalog::command::{Command, Op, Stamp};
 use crate::catalog::derived::put;
 use crate::catalog::entity::{Authored, Context, Findings, NewCategory};
 use crate::catalog::kinds::{EntityKind, for_kind};
@@ -20,7 +21,7 @@ use crate::fields::record::Field;
 use crate::keys::Revision;
 use crate::model::Entity;
 use crate::model::category::Category;
-use crate::model::rest::Rest;
+use crate::model::rest::{Rest, place_of};
 use crate::value::{Members, Value};
 
 impl Catalog {
@@ -104,7 +105,8 @@ fn create<T: Authored>(
 ) -> Result<Changed, Refusal> {
     let members = writable::<T>(body)?;
     let table = T::table(tenant);
-    let (body, new_category) = check::<T>(tenant, None, members, stamp.actor)?;
+    let context = Context { tenant, actor: stamp.actor, before: None };
+    let (body, new_category) = check::<T>(&context, &Value::Map(Arc::new(members)), Faults::new())?;
     mandatory::check_write(tenant, stamp, id, None, Some(&body))?;
     tenant.check_room()?;
     tenant.check_cells(T::KIND)?;
@@ -149,8 +151,14 @@ fn update<T: Authored>(
     let kept = patch.as_map().map(|sent| tenant.kept(T::KIND, id, sent)).unwrap_or_default();
     let mut patch = writable::<T>(patch)?;
     patch.retain(|name, _| kept.iter().all(|kept| kept.member != &**name));
-    let members = T::merge(&before.body, &patch);
-    let (body, new_category) = check::<T>(tenant, Some(&before), members, stamp.actor)?;
+    let merged = Value::Map(Arc::new(T::merge(&before.body, &patch)));
+    let context = Context { tenant, actor: stamp.actor, before: Some(&*before) };
+    let (body, new_category) = match check::<T>(&context, &merged, Faults::new()) {
+        Err(Refusal::Invalid(_)) => {
+            check(&context, &merged, Faults::ignoring(standing_faults(&context, &before.body, &merged)))
+        }
+        checked => checked,
+    }?;
     mandatory::check_write(tenant, stamp, id, Some(&before.body), Some(&body))?;
     if decoded_size(&body) > decoded_size(&before.body) {
         tenant.check_room()?;
@@ -168,32 +176,48 @@ fn update<T: Authored>(
     Ok(changed)
 }
 
+/// Returns the faults that a stored body already has in the members that `merged` leaves unchanged. They come from
+/// later changes elsewhere, such as to a category's custom fields, and must not block an update such as a pause.
+fn standing_faults<T: Authored>(context: &Context<'_, T>, stored: &T, merged: &Value) -> BTreeSet<Fault> {
+    let mut standing = BTreeSet::new();
+    // One check reports a limited number of faults.
+    loop {
+        let mut findings = Findings { faults: Faults::ignoring(standing.clone()), ..Findings::default() };
+        stored.clone().check(context, &mut findings);
+        if findings.faults.is_empty() {
+            break;
+        }
+        standing.extend(findings.faults.into_vec());
+    }
+    let written = stored.write();
+    standing.retain(|fault| {
+        let [old, new] = [&written, merged].map(|body| body.as_map()?.get(place_of(fault).0));
+        old.is_some() && old == new
+    });
+    standing
+}
+
 /// Parses and validates a whole body. If some members are unreadable, the others are still validated.
 fn check<T: Authored>(
-    tenant: &TenantCatalog,
-    before: Option<&Entity<T::Key, T>>,
-    members: Members,
-    actor: &Actor,
+    context: &Context<'_, T>,
+    value: &Value,
+    mut faults: Faults,
 ) -> Result<(T, Option<NewCategory>), Refusal> {
-    let context = Context { tenant, actor, before };
-    let value = Value::Map(Arc::new(members));
-    let mut unreadable = Faults::new();
-    let read = T::read(&value, &mut unreadable);
-    if let Some(mut body) = read {
+    if let Some(mut body) = T::read(value, &mut faults) {
         // Readable, but perhaps with unknown members.
-        let mut findings = Findings { faults: unreadable, ..Findings::default() };
-        body.check(&context, &mut findings);
-        check_name(&body, &context, &mut findings);
+        let mut findings = Findings { faults, ..Findings::default() };
+        body.check(context, &mut findings);
+        check_name(&body, context, &mut findings);
         if let Some(reason) = findings.forbidden {
             return Err(Refusal::Forbidden(reason));
         }
         Refusal::from_findings(findings.faults, findings.conflicts)?;
         return Ok((body, findings.new_category));
     }
-    let mut faults = unreadable.into_vec();
-    if let Some((mut body, rest)) = mend::<T>(&value, &faults) {
+    let mut faults = faults.into_vec();
+    if let Some((mut body, rest)) = mend::<T>(value, &faults) {
         let mut findings = Findings::default();
-        body.check(&context, &mut findings);
+        body.check(context, &mut findings);
         if let Some(reason) = findings.forbidden {
             return Err(Refusal::Forbidden(reason));
         }

@@ -32,6 +32,11 @@ impl TenantCatalog {
         {
             warnings.push(format!("the offer {name:?} is active but NOT LIVE: its endDate {} has passed", end.0));
         }
+        if let Some(offer) = self.offers().by_id(id).filter(|_| kind == EntityKind::Offer)
+            && let Some(fault) = self.custom_value_fault(&offer.body)
+        {
+            warnings.push(format!("the custom values of the offer {name:?} do not fit its category: {fault}"));
+        }
         if let Some(creative) = self.creatives().by_id(id).filter(|_| kind == EntityKind::Creative)
             && let Some(active) = creative.body.inspect_markup().active
             && let Some(site) = self.site_refusing_active_html(&creative.body.channel_id.0)

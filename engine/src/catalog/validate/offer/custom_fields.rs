@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::catalog::refusal::shown;
 use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::validate::common::{formula, text};
-use crate::fields::fault::Faults;
+use crate::fields::fault::{Fault, Faults};
 use crate::fields::moment::Moment;
 use crate::fields::record::Field;
 use crate::limits;
@@ -95,7 +95,7 @@ pub(crate) fn check_values<K>(
                 Some(field) => faults.within(name, |faults| check_value(field, value, faults)),
             }
         }
-        if offer.status != Status::Draft {
+        if matches!(offer.status, Status::Active | Status::Paused) {
             for field in schema.iter().filter(|field| field.required) {
                 if offer.custom_fields.get(&field.name).is_none_or(Value::is_null) {
                     faults.add_at(&field.name, "is required unless the offer is a draft");
@@ -103,6 +103,16 @@ pub(crate) fn check_values<K>(
             }
         }
     });
+}
+
+impl TenantCatalog {
+    /// Returns the first fault in the custom values of a stored offer, whose category may have changed or been deleted.
+    pub fn custom_value_fault(&self, offer: &Offer) -> Option<Fault> {
+        let category = offer.category_id.as_ref().and_then(|id| self.categories.by_id(&id.0));
+        let mut faults = Faults::new();
+        check_values::<()>(offer, category.map(|row| &*row.body.custom_fields), None, &mut faults);
+        faults.into_vec().into_iter().next()
+    }
 }
 
 fn check_value(field: &CustomField, value: &Value, faults: &mut Faults) {
