@@ -93,3 +93,33 @@ async fn a_fault_in_one_kind_keeps_all_from_being_written_and_is_told_by_kind_an
     let no_list = node.call("POST", "/api/v1/import", r#"{"offers": {}}"#).await;
     assert_eq!((no_list.status, no_list.pointers()), (StatusCode::BAD_REQUEST, vec!["/offers".to_owned()]));
 }
+
+/// Imports the entities of these kinds into an empty node, as `proffer catalog export` and `apply --publish` do.
+async fn copy(node: &Node, kinds: &[&str]) -> Node {
+    let mut export = json!({});
+    for kind in kinds {
+        export[kind] = node.ok("GET", &format!("/api/v1/{kind}"), "").await["items"].take();
+        for entity in export[kind].as_array_mut().unwrap() {
+            if *kind == "decision-flows" && entity["status"] == "active" {
+                entity.as_object_mut().unwrap().remove("status");
+            }
+        }
+    }
+    let copy = Node::start().await;
+    copy.ok("POST", "/api/v1/import?replace=true&publish=true", &export.to_string()).await;
+    copy
+}
+
+#[tokio::test]
+async fn an_exported_rule_stays_with_its_renamed_category() {
+    let node = Node::start().await;
+    node.ok("POST", "/api/v1/import", &catalog().to_string()).await;
+    node.ok("PUT", "/api/v1/qualification-rules/r", r#"{"scope": "category", "scopeId": "Cards"}"#).await;
+    node.ok("PUT", "/api/v1/categories/Cards", r#"{"name": "Credit"}"#).await;
+    node.create("categories", r#"{"name": "Cards"}"#).await;
+    let copy = copy(&node, &["categories", "qualification-rules"]).await;
+    let rule = copy.ok("GET", "/api/v1/qualification-rules/r", "").await;
+    let path = format!("/api/v1/categories/{}", rule["scopeId"].as_str().unwrap());
+    assert_eq!(copy.ok("GET", &path, "").await["name"], "Credit");
+    assert_eq!(copy.create("categories", r#"{"name": "Cards!"}"#).await, "cat_cards_3");
+}

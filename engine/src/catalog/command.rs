@@ -57,7 +57,7 @@ pub enum Op {
     Create {
         /// The kind of the entity.
         kind: EntityKind,
-        /// The new entity's id, never used before. Categories ignore it: their id is `cat_` and a slug of the name.
+        /// The new entity's id, never used before. For a category, an empty id means `cat_` and a slug of the name.
         id: String,
         /// The entity's JSON body, as the client sent it.
         body: Value,

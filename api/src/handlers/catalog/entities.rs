@@ -102,8 +102,15 @@ pub const fn deleted(route: Route) -> Route {
 
 async fn create(ctx: Arc<RequestContext>, kind: EntityKind) -> HandlerResult {
     let body = ctx.json()?;
-    let id = entity_id(kind.id_prefix(), ctx.now(), &*ctx.app.config.entropy);
-    change(&ctx, kind, StatusCode::CREATED, Op::Create { kind, id, body }).await
+    change(&ctx, kind, StatusCode::CREATED, Op::Create { kind, id: new_id(&ctx, kind), body }).await
+}
+
+/// Returns the id for a new entity. It is empty for a category, whose id the catalog derives from the name.
+pub fn new_id(ctx: &RequestContext, kind: EntityKind) -> String {
+    if kind == EntityKind::Category {
+        return String::new();
+    }
+    entity_id(kind.id_prefix(), ctx.now(), &*ctx.app.config.entropy)
 }
 
 async fn update(ctx: Arc<RequestContext>, kind: EntityKind) -> HandlerResult {

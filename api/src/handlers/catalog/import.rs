@@ -18,6 +18,7 @@ use proffer_engine::value::Value;
 use crate::auth::access::{WRITE, allows, check_imports_customers};
 use crate::context::request::{Accepted, HandlerResult, RequestContext};
 use crate::handlers::catalog::activation::Activation;
+use crate::handlers::catalog::entities::new_id;
 use crate::handlers::catalog::matching::{check_spelling, existing};
 use crate::handlers::catalog::patch::{as_copy, patch_of};
 use crate::handlers::catalog::rows;
@@ -26,7 +27,6 @@ use crate::handlers::customers::preferences;
 use crate::handlers::customers::profiles::{self, Replaces};
 use crate::handlers::pausing::run_with_pauses;
 use crate::handlers::warnings;
-use crate::ids::entity_id;
 use crate::limits::{BULK_LINES_MAX, CATALOG_DEPTH_MAX, IMPORT_CHANGES_MAX};
 use crate::problem::Problem;
 use crate::response::{at_revision, json_ok};
@@ -471,7 +471,7 @@ impl<'a> DryRun<'a> {
             }
             None => {
                 tried.created += 1;
-                let fresh = || entity_id(kind.id_prefix(), self.ctx.now(), &*self.ctx.app.config.entropy);
+                let fresh = || new_id(self.ctx, kind);
                 Op::Create { kind, id: id.map_or_else(fresh, str::to_owned), body: line.value.clone() }
             }
         };

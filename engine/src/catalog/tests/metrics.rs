@@ -101,8 +101,7 @@ fn what_names_a_metric_names_one_that_is_there_and_keeps_it_there() {
             let refused = fixture.delete(EntityKind::Metric, "m", force).unwrap_err();
             assert_eq!(summary(&refused).0, "conflict", "{body}");
         }
-        let made = if kind == EntityKind::Category { "cat_x" } else { "x" };
-        fixture.delete(kind, made, true).unwrap();
+        fixture.delete(kind, "x", true).unwrap();
         fixture.delete(EntityKind::Metric, "m", false).unwrap();
     }
 }

@@ -119,7 +119,7 @@ fn create<T: Authored>(
     if selects_channel(T::KIND) && table.is_name_taken(id, None) {
         return Err(Refusal::conflict(format!("the id {id:?} is the name of another {}", T::KIND.noun())));
     }
-    let category_slug = (T::KIND == EntityKind::Category).then(|| slug(body.name(), '_'));
+    let category_slug = (T::KIND == EntityKind::Category && id.is_empty()).then(|| slug(body.name(), '_'));
     let id = match &category_slug {
         Some(slug) => derive_category_id(tenant, slug),
         None => {
