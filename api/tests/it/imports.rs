@@ -123,3 +123,44 @@ async fn an_exported_rule_stays_with_its_renamed_category() {
     assert_eq!(copy.ok("GET", &path, "").await["name"], "Credit");
     assert_eq!(copy.create("categories", r#"{"name": "Cards!"}"#).await, "cat_cards_3");
 }
+
+#[tokio::test]
+async fn an_export_imports_in_the_state_that_later_changes_left() {
+    let node = Node::start().await;
+    let inventory = json!({"id": "i", "type": "inventory", "phase": 1, "position": 0});
+    let call = json!({"id": "c", "type": "call_flow", "phase": 1, "position": 1, "config": {"flowKey": "paused"}});
+    let flow =
+        |key: &str, nodes: Value| json!({"key": key, "name": key, "draftConfig": {"version": 2, "nodes": nodes}});
+    let names = ["Deleted", "Retyped", "Stricter"];
+    let body = json!({
+        "categories": names.map(|name| json!({"name": name, "customFields": [{"name": "p", "type": "number"}]})),
+        "offers": names.map(|name| json!({"name": name, "status": "active", "category": name, "customFields": {"p": 1}})),
+        "decision-flows": [flow("caller", json!([inventory, call])), flow("paused", json!([inventory])),
+            flow("archived", json!([inventory])), {"key": "empty", "name": "empty"}],
+    });
+    node.ok("POST", "/api/v1/import?publish=true", &body.to_string()).await;
+    node.create("decision-flows", &flow("unfinished", json!([])).to_string()).await;
+    node.create("offers", r#"{"name": "Old"}"#).await;
+    for (path, patch) in [
+        ("offers/Old", r#"{"status": "archived"}"#),
+        ("categories/Retyped", r#"{"customFields": [{"name": "p", "type": "text"}]}"#),
+        ("categories/Stricter", r#"{"customFields": [{"name": "q", "type": "text", "required": true}]}"#),
+        ("decision-flows/paused", r#"{"status": "paused"}"#),
+        ("decision-flows/archived", r#"{"status": "archived"}"#),
+    ] {
+        node.ok("PUT", &format!("/api/v1/{path}"), patch).await;
+    }
+    node.call("DELETE", "/api/v1/categories/Deleted?force=true", "").await;
+    let copy = copy(&node, &["categories", "offers", "decision-flows"]).await;
+    for path in ["/api/v1/offers", "/api/v1/decision-flows"] {
+        let states = async |node: &Node| -> Vec<Value> {
+            let state = |one: &Value| json!([one["id"], one["status"], one["categoryId"], one["customFields"]]);
+            node.ok("GET", path, "").await["items"].as_array().unwrap().iter().map(state).collect()
+        };
+        assert_eq!(states(&copy).await, states(&node).await);
+    }
+    let written = copy.ok("PUT", "/api/v1/offers/Retyped", "{}").await;
+    assert!(written["warnings"][0].as_str().unwrap().contains("/customFields/p"), "{written}");
+    let typo = r#"{"id": "new", "name": "New", "category": "Retyped", "customFields": {"pp": "x"}}"#;
+    assert_eq!(copy.call("POST", "/api/v1/import/offers", typo).await.status, StatusCode::BAD_REQUEST);
+}

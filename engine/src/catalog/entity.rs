@@ -110,6 +110,9 @@ pub(crate) struct Context<'a, T: Authored> {
     pub(crate) actor: &'a Actor,
     /// The stored row, for updates.
     pub(crate) before: Option<&'a Entity<T::Key, T>>,
+    /// True if a new entity comes with an id and every member, as in an export. It may be in a state that only later
+    /// writes lead to, such as archived.
+    pub(crate) is_exported: bool,
 }
 
 impl<T: Authored> Context<'_, T> {

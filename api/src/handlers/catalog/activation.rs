@@ -74,7 +74,12 @@ impl<'a> Activation<'a> {
             return None;
         };
         status_in(self.after).filter(|status| status == active)?;
+        let offer = competing(id).filter(|_| kind == EntityKind::Offer);
         match status_in(before) {
+            // A draft cannot be activated without its required values, which an exported offer may lack.
+            None if offer.is_some_and(|offer| self.after.custom_value_fault(&offer.body).is_some()) => {
+                Some(Status::Paused.as_str().to_owned())
+            }
             None => Some(Status::Draft.as_str().to_owned()),
             Some(stored) if stored == active => is_rebound.then(|| Status::Paused.as_str().to_owned()),
             inactive => inactive,

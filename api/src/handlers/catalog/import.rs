@@ -11,6 +11,7 @@ use proffer_engine::catalog::write::probes::CustomerReads;
 use proffer_engine::catalog::{Catalog, Command, EntityKind, Op, TenantCatalog, TrailEntry};
 use proffer_engine::fields::fault::{Fault, Faults};
 use proffer_engine::keys::{CustomerId, Revision};
+use proffer_engine::model::Status;
 use proffer_engine::model::algorithm::ModelType;
 use proffer_engine::profile::command::patch::ProfilePatch;
 use proffer_engine::value::Value;
@@ -399,23 +400,59 @@ impl<'a> DryRun<'a> {
         })
     }
 
-    /// Plans a publish command for each changed flow. Duplicates `lines`, so that lines and commands stay paired.
+    /// Plans the publishing of the changed flows. Adds a line to `lines` for each command, so that the two stay paired.
     fn plan_publishing(&mut self, lines: &mut Vec<Line>, tried: &mut Imported, bad: &mut BadLines) -> Vec<Command> {
-        let mut commands = Vec::new();
-        for (id, line) in tried.ids.iter().zip(&*lines) {
-            let warnings = |plan: &Self| plan.tenant().warnings(EntityKind::Flow, id, &Value::Null, plan.ctx.now());
-            for unpublished in warnings(self) {
-                tried.all_warnings.remove(&unpublished);
+        let changed = tried.ids.iter().cloned().zip(lines.iter().cloned());
+        let mut waiting: Vec<_> = changed.filter(|(id, line)| self.is_to_publish(id, line)).collect();
+        let warnings = |plan: &Self| -> BTreeSet<String> {
+            let of = |id: &String| plan.tenant().warnings(EntityKind::Flow, id, &Value::Null, plan.ctx.now());
+            tried.ids.iter().flat_map(of).collect()
+        };
+        let (unpublished, mut commands) = (warnings(self), Vec::new());
+        // A flow can be published only after the flows that it calls, so refused flows get another round.
+        loop {
+            let (mut refused, count) = (Vec::new(), waiting.len());
+            waiting.retain(|(id, line)| match self.plan_publish(id, line) {
+                Ok(planned) => {
+                    lines.extend(planned.iter().map(|_| line.clone()));
+                    commands.extend(planned);
+                    false
+                }
+                Err(problem) => {
+                    refused.push((line.number, problem));
+                    true
+                }
+            });
+            if waiting.len() == count {
+                refused.into_iter().for_each(|(number, problem)| bad.add(number, problem.into_faults()));
+                break;
             }
-            let op = Op::PublishFlow { id: id.clone() };
-            commands.push(self.ctx.command(op.clone()));
-            if let Err(refusal) = self.catalog.apply(self.revision, &self.ctx.trial_command(op)) {
-                bad.add(line.number, Problem::from(refusal).into_faults());
-            }
-            tried.all_warnings.extend(warnings(self));
         }
-        lines.extend_from_within(..);
+        tried.all_warnings.retain(|warning| !unpublished.contains(warning));
+        tried.all_warnings.extend(warnings(self));
         commands
+    }
+
+    /// Returns false for a flow that is archived or has no draft, and for a new flow that was exported as a draft.
+    fn is_to_publish(&self, id: &str, line: &Line) -> bool {
+        let is_exported = line.members().contains_key("id") && !self.ctx.view.catalog.has_id(EntityKind::Flow, id);
+        let flow = self.tenant().flows().by_id(id).map(|row| &row.body);
+        flow.is_some_and(|flow| flow.status != Status::Archived && !flow.draft_config.is_null())
+            && !(is_exported && status_of(line) == Some(Status::Draft))
+    }
+
+    /// Publishes a flow, and pauses it again if its line says `paused`. Returns the commands.
+    fn plan_publish(&mut self, id: &str, line: &Line) -> Result<Vec<Command>, Problem> {
+        (self.pace)();
+        let mut ops = vec![Op::PublishFlow { id: id.to_owned() }];
+        if status_of(line) == Some(Status::Paused) {
+            let patch = Value::map([("status", Value::text(Status::Paused.as_str()))]);
+            ops.push(Op::Update { kind: EntityKind::Flow, id: id.to_owned(), patch, expected: None });
+        }
+        for op in &ops {
+            self.catalog.apply(self.revision, &self.ctx.trial_command(op.clone()))?;
+        }
+        Ok(ops.into_iter().map(|op| self.ctx.command(op)).collect())
     }
 
     /// Plans one command for each line that changes an entity.
@@ -512,6 +549,10 @@ impl Change {
         let json = |value| serde_json::to_value(Json(value)).expect("a value is JSON");
         Change { line, id: entry.id.clone(), before: json(&entry.before), after: json(&entry.after) }
     }
+}
+
+fn status_of(line: &Line) -> Option<Status> {
+    Status::parse(line.members().get("status")?.as_text()?)
 }
 
 /// Returns true if `members` has more than `revision` and `updatedAt`, which every write changes.

@@ -105,7 +105,9 @@ fn create<T: Authored>(
 ) -> Result<Changed, Refusal> {
     let members = writable::<T>(body)?;
     let table = T::table(tenant);
-    let context = Context { tenant, actor: stamp.actor, before: None };
+    let has = |member: &&str| body.as_map().is_some_and(|sent| sent.contains_key(*member));
+    let is_exported = has(&"id") && T::MEMBERS.iter().all(has);
+    let context = Context { tenant, actor: stamp.actor, before: None, is_exported };
     let (body, new_category) = check::<T>(&context, &Value::Map(Arc::new(members)), Faults::new())?;
     mandatory::check_write(tenant, stamp, id, None, Some(&body))?;
     tenant.check_room()?;
@@ -152,7 +154,7 @@ fn update<T: Authored>(
     let mut patch = writable::<T>(patch)?;
     patch.retain(|name, _| kept.iter().all(|kept| kept.member != &**name));
     let merged = Value::Map(Arc::new(T::merge(&before.body, &patch)));
-    let context = Context { tenant, actor: stamp.actor, before: Some(&*before) };
+    let context = Context { tenant, actor: stamp.actor, before: Some(&*before), is_exported: false };
     let (body, new_category) = match check::<T>(&context, &merged, Faults::new()) {
         Err(Refusal::Invalid(_)) => {
             check(&context, &merged, Faults::ignoring(standing_faults(&context, &before.body, &merged)))

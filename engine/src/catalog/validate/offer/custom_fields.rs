@@ -105,6 +105,22 @@ pub(crate) fn check_values<K>(
     });
 }
 
+/// Checks that some category could have an exported offer's values. The offer's own may have changed since they were set.
+pub(crate) fn check_exported_values(offer: &Offer, faults: &mut Faults) {
+    faults.within("customFields", |faults| {
+        if offer.custom_fields.len() > limits::CUSTOM_FIELDS_MAX {
+            return faults.add(format!("must have at most {} values", limits::CUSTOM_FIELDS_MAX));
+        }
+        for (name, value) in &offer.custom_fields {
+            if !text::is_identifier(name) {
+                faults.add_at(name, "is no custom field of the category");
+            } else if !matches!(value, Value::Null | Value::Bool(_) | Value::Number(_)) {
+                faults.within(name, |faults| text::check_text(value, faults));
+            }
+        }
+    });
+}
+
 impl TenantCatalog {
     /// Returns the first fault in the custom values of a stored offer, whose category may have changed or been deleted.
     pub fn custom_value_fault(&self, offer: &Offer) -> Option<Fault> {

@@ -60,8 +60,7 @@ impl Authored for Offer {
         self.tags.retain(|tag| seen.insert(tag.clone()));
         text::check_words("preferredSegments", &self.preferred_segments, limits::LIST_ITEMS_MAX, faults);
         self.check_mandatory(faults);
-        let known = context.before.and_then(|row| row.body.eligibility.model_reference.as_deref());
-        check_eligibility(context.tenant, &self.eligibility, known, faults);
+        check_eligibility(context.tenant, &self.eligibility, self.status, faults);
         check_schedule(&self.schedule, context.tenant, faults);
         check_budget(&self.budget, context.tenant, faults);
         check_frequency(&self.frequency_caps, faults);
@@ -168,7 +167,7 @@ impl Offer {
     fn check_lifecycle(&self, context: &Context<'_, Self>, findings: &mut Findings) {
         use Status::{Active, Archived, Draft, Paused};
         let allowed = match (context.before.map(|row| row.body.status), self.status) {
-            (None, Archived) => false,
+            (None, Archived) => context.is_exported,
             (None, Draft | Active | Paused) => true,
             (Some(before), after) if before == after => true,
             (Some(Draft), Active) | (Some(Active), Paused) | (Some(Paused), Active) => true,
@@ -298,7 +297,9 @@ impl Offer {
                 faults.add_at("subCategoryId", "is a sub-category of another category");
             }
         }
-        if is_known {
+        if context.is_exported {
+            custom_fields::check_exported_values(self, faults);
+        } else if is_known {
             let made = findings.new_category.is_some();
             let schema = category.and_then(|key| tenant.categories.get(key)).map(|row| &*row.body.custom_fields);
             let schema = if made { Some(&[] as &[_]) } else { schema };
@@ -307,8 +308,8 @@ impl Offer {
     }
 }
 
-/// Checks an offer's eligibility. `known` is the stored offer's model key, which stays valid if the model is deleted.
-fn check_eligibility(tenant: &TenantCatalog, eligibility: &Eligibility, known: Option<&str>, faults: &mut Faults) {
+/// Checks an offer's eligibility. The model of an archived offer may have been deleted.
+fn check_eligibility(tenant: &TenantCatalog, eligibility: &Eligibility, status: Status, faults: &mut Faults) {
     faults.within("eligibility", |faults| {
         if let Some(threshold) = eligibility.propensity_threshold {
             text::check_range("propensityThreshold", threshold, 0.0, 1.0, faults);
@@ -317,7 +318,7 @@ fn check_eligibility(tenant: &TenantCatalog, eligibility: &Eligibility, known: O
             text::check_range("recency", days, 0.0, limits::LOOKBACK_DAYS_MAX, faults);
         }
         text::check_words("requiredSegments", &eligibility.required_segments, limits::LIST_ITEMS_MAX, faults);
-        let model = eligibility.model_reference.as_deref().filter(|model| Some(*model) != known);
+        let model = eligibility.model_reference.as_deref().filter(|_| status != Status::Archived);
         algorithm::check_named(tenant, "modelReference", model, faults);
     });
 }
