@@ -164,3 +164,12 @@ async fn an_export_imports_in_the_state_that_later_changes_left() {
     let typo = r#"{"id": "new", "name": "New", "category": "Retyped", "customFields": {"pp": "x"}}"#;
     assert_eq!(copy.call("POST", "/api/v1/import/offers", typo).await.status, StatusCode::BAD_REQUEST);
 }
+
+#[tokio::test]
+async fn an_invalid_schema_is_reported_instead_of_its_absence() {
+    let node = Node::start().await;
+    let mut body = catalog();
+    body["schemas"][0]["fields"][1]["dataType"] = json!("huge");
+    let reply = node.call("POST", "/api/v1/import", &body.to_string()).await;
+    assert_eq!((reply.status, &reply.json()["lines"][0]["kind"]), (StatusCode::BAD_REQUEST, &json!("schemas")));
+}

@@ -253,7 +253,11 @@ impl Plan {
             }
             let mut tried =
                 Imported { kind: batch.name.clone(), dry_run, lines: batch.lines.len(), ..Imported::default() };
-            let writes = scratch.plan(&mut batch, &mut tried, &mut bad)?;
+            let writes = match scratch.plan(&mut batch, &mut tried, &mut bad) {
+                // The schema of rows may be missing because its own line is invalid.
+                Err(missing @ Problem::NotFound(_)) => return bad.into_result().and(Err(missing)),
+                planned => planned?,
+            };
             tried.updated = tried.lines.saturating_sub(tried.created);
             tried.warnings = warnings::first_of(std::mem::take(&mut tried.all_warnings));
             plan.imported.push(tried);
