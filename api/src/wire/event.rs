@@ -27,7 +27,8 @@ record! {
         /// The id of the reported order. An order counts once in each experiment and metric, however often it is
         /// reported.
         pub order_id: Option<Name> => "orderId" = None,
-        /// Identifies a refund of the order, so that the refund counts once. Without a value, it cancels the rest of the order.
+        /// Your id for a refund of the order in `orderId`. A refund counts once, however often it is reported. Send the
+        /// amount as a negative `value`, or omit `value` to refund all that remains of the order.
         pub refund_id: Option<Name> => "refundId" = None,
         /// The currency of the value, such as `JPY`. The default is the tenant's reporting currency, or for a refund the order's currency.
         pub currency: Option<Currency> => "currency" = None,

@@ -37,10 +37,12 @@ enum AuditCommand {
         /// File with the output of `export`.
         #[arg(value_name = "FILE")]
         export: PathBuf,
-        /// File with the output of `audit head`. The export must contain the entry that the head signs.
+        /// File with the output of `proffer audit head`: the signed number and hash of the newest entry at that time. The
+        /// check fails unless the export contains that entry, which detects a shortened or rewritten export.
         #[arg(long, value_name = "FILE")]
         head: Option<PathBuf>,
-        /// Public key that must have signed the head. Copy `publicKey` from a head that you fetched yourself.
+        /// The cluster's public key. The check fails if another key signed the --head file. To get the key, run
+        /// `proffer audit head` against the cluster and copy `publicKey`.
         #[arg(long, value_name = "HEX", requires = "head")]
         signer: Option<String>,
     },

@@ -24,12 +24,13 @@ use crate::wire::value::{Number, about, round_score};
 #[derive(schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Budgets<'a> {
-    /// The first `limit` budgets, worst first.
+    /// The budgets, with those that most need attention first. The query parameter `limit` sets how many are listed.
     #[serde(borrow)]
     pub items: Vec<BudgetEntry<'a>>,
     /// The number of all paced and exhausted budgets of active offers.
     pub total: usize,
-    /// Yesterday's total score, compared with the best total that the paced budgets allowed.
+    /// How well pacing spent the budgets yesterday: the sum of the scores of the offers that were chosen, compared with
+    /// an estimate of the highest sum that any choice within the same budgets could have reached.
     /// Null if there is no paced budget or no sampled decision.
     pub yesterday: Option<Certificate>,
     /// Nodes that did not answer. `yesterday` leaves out their decisions.

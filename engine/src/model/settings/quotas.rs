@@ -76,7 +76,7 @@ choice! {
         OutcomeKeys => "outcomeKeys",
         /// Idempotency keys of events and patches.
         EventKeys => "eventKeys",
-        /// Erased customers.
+        /// Records of erased customers, kept so that a restored backup can erase them again.
         Erasures => "erasures",
         /// Profiles of site visitors.
         Visitors => "visitors",
@@ -84,7 +84,7 @@ choice! {
         VisitorBytes => "visitorBytes",
         /// Visitors with opt-outs.
         VisitorOptOuts => "visitorOptOuts",
-        /// Erased visitors.
+        /// Records of erased site visitors, kept so that a restored backup can erase them again.
         VisitorErasures => "visitorErasures",
         /// Idempotency keys of outcomes that were reported without an API key.
         SiteOutcomeKeys => "siteOutcomeKeys",

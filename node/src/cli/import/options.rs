@@ -30,7 +30,8 @@ pub(super) struct Options {
     /// Give a field the same value in every row, as in status=active. May be repeated.
     #[arg(long, value_name = "FIELD=VALUE", value_parser = parse_constant)]
     pub set: Vec<(String, String)>,
-    /// Import only the rows that have this value, in any case. COLUMN!=VALUE takes the others. If repeated, all must hold.
+    /// Import only the rows whose COLUMN equals VALUE, ignoring upper and lower case. Write COLUMN!=VALUE to skip those
+    /// rows instead. If you repeat the option, a row must meet every condition.
     #[arg(long = "where", value_name = "COLUMN=VALUE", value_parser = parse_condition, allow_hyphen_values = true)]
     pub conditions: Vec<Condition>,
     /// Join consecutive rows that have the same value in this column. The first row gives the values, and the others add to lists.
