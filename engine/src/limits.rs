@@ -251,6 +251,8 @@ pub const MODEL_STRATA_MAX: usize = 64;
 pub const LEARNERS_PER_FLOW: usize = 4;
 /// Maximum number of values listed in the bins of one model feature.
 pub const MODEL_VALUES_MAX: usize = 200;
+/// Upper bound of scales, deviations and odds in a model's config.
+pub const MODEL_NUMBER_MAX: f64 = 1e12;
 /// Maximum number of conditions in the filters of one metric.
 pub const METRIC_CONDITIONS_MAX: usize = 50;
 /// The highest limit that a tenant may set on the slots in one request.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use proffer_engine::catalog::EntityKind;
-use proffer_engine::fields::shape::{Declaration, Member, Payload, Shape};
+use proffer_engine::fields::shape::{Declaration, Limit, Member, Payload, Shape};
 use proffer_engine::limits::NAME_CHARS_MAX;
 use serde_json::{Map, Value, json};
 
@@ -17,7 +17,7 @@ pub enum Use {
     Answered,
     /// A request body, in which a member with a default may be omitted or null.
     Sent,
-    /// An update, in which any member may be omitted, and null restores a member's default.
+    /// An update, in which any member may be omitted, and null restores the default of a member that has one.
     Changed,
 }
 
@@ -146,6 +146,18 @@ impl Shapes {
         let reference = self.schema(&kind.shape(), Use::Changed);
         let id = json!({"type": "string", "description": "The entity to update, if the path has no id."});
         self.named(&reference)["properties"]["id"] = id;
+        if kind == EntityKind::SubCategory {
+            // The path names the category.
+            let category = &mut self.named(&reference)["properties"]["categoryId"];
+            category["type"] = json!(["string", "null"]);
+        }
+        // A config that is merged with the stored one may be sent in part.
+        for member in members_of(&kind.shape()) {
+            if is_tagged(&member) && kind.merged_members().contains(&member.name) {
+                let mut parts = nullable(self.schema(&described_shape(&member, Use::Changed), Use::Changed));
+                self.named(&reference)["properties"][member.name]["anyOf"] = parts["anyOf"].take();
+            }
+        }
         reference
     }
 
@@ -203,19 +215,23 @@ impl Shapes {
         if of != Use::Answered {
             schema["additionalProperties"] = json!(false);
         }
+        if of == Use::Sent && (declaration.members)().iter().any(|member| member.limits.contains(&Limit::Alternative)) {
+            schema["minProperties"] = json!(1);
+        }
         schema
     }
 
     /// Returns the schema of one member, with its default, title and description.
     fn member(&mut self, member: &Member, of: Use) -> Value {
-        // An update sends the whole value of each member that it changes, but may send part of a policy's config.
-        let inner = if of == Use::Changed && !is_tagged(member) { Use::Sent } else { of };
+        // An update sends the whole value of each member that it changes.
+        let inner = if of == Use::Changed { Use::Sent } else { of };
         let mut schema = self.schema(&described_shape(member, of), inner);
+        member.limits.iter().for_each(|limit| restrict(&mut schema, *limit));
         if of == Use::Sent && member.default.is_none() && schema == json!({}) {
             // Null counts as omitted.
             schema = json!({"not": {"type": "null"}});
         }
-        if !is_required(member, of) {
+        if of != Use::Answered && member.default.is_some() && !member.limits.contains(&Limit::NotNull) {
             schema = nullable(schema);
         }
         if let (Use::Sent, Some(default)) = (of, &member.default) {
@@ -238,8 +254,19 @@ impl Shapes {
         for member in (declaration.members)() {
             let Some(Payload::Tagged { tag, variants }) = &member.payload else { continue };
             for variant in variants {
-                let config = Member { shape: Shape::Either(variant.forms.clone()), payload: None, ..member.clone() };
+                let default = member.default.clone().filter(|_| variant.forms.iter().any(may_be_empty));
+                let config =
+                    Member { shape: Shape::Either(variant.forms.clone()), payload: None, default, ..member.clone() };
                 let mut case = common.clone();
+                if is_required(&config, of)
+                    && !is_required(&member, of)
+                    && let Some(required) = case["required"].as_array_mut()
+                {
+                    required.push(json!(member.name));
+                }
+                if let Some((name, limit)) = variant.narrows {
+                    restrict(&mut case["properties"][name], limit);
+                }
                 case["title"] = json!(title(variant.word));
                 case["description"] = json!(meaning(variant.docs));
                 case["properties"][*tag]["enum"] = json!([variant.word]);
@@ -267,6 +294,31 @@ impl Shapes {
             name = pascal_case(module) + &name;
         }
         name
+    }
+}
+
+fn members_of(shape: &Shape) -> Vec<Member> {
+    if let Shape::Object(declaration) = shape { (declaration.members)() } else { Vec::new() }
+}
+
+/// Returns true if `{}` is a valid config of this shape.
+fn may_be_empty(shape: &Shape) -> bool {
+    members_of(shape).iter().all(|member| member.default.is_some() && !member.limits.contains(&Limit::Alternative))
+}
+
+/// Adds the keywords of `limit` to a member's schema.
+fn restrict(schema: &mut Value, limit: Limit) {
+    if let Some(not_null) = schema.pointer_mut("/anyOf/0") {
+        return restrict(not_null, limit);
+    }
+    match limit {
+        Limit::Range(..) if schema["type"] == "array" => restrict(&mut schema["items"], limit),
+        Limit::Range(least, most) => (schema["minimum"], schema["maximum"]) = (number(least), number(most)),
+        Limit::Positive(most) => (schema["exclusiveMinimum"], schema["maximum"]) = (json!(0), number(most)),
+        Limit::Items(least, usize::MAX) => schema["minItems"] = json!(least),
+        Limit::Items(least, most) => (schema["minItems"], schema["maxItems"]) = (json!(least), json!(most)),
+        Limit::Key => schema["pattern"] = json!("^[A-Za-z0-9_-]{1,64}$"),
+        Limit::NotNull | Limit::Alternative => {}
     }
 }
 
@@ -314,15 +366,35 @@ fn title(name: &str) -> String {
         spaced.push(letter.to_ascii_lowercase());
     }
     let words = spaced.split(|letter: char| !letter.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
-    let words = words.map(|word| match word {
-        "id" => "ID",
-        "ids" => "IDs",
-        "html" => "HTML",
-        "url" => "URL",
-        other => other,
-    });
-    capitalized(&words.collect::<Vec<_>>().join(" "))
+    let plain = format!(" {} ", words.collect::<Vec<_>>().join(" "));
+    let spelled =
+        SPELLINGS.iter().fold(plain, |text, (from, to)| text.replace(&format!(" {from} "), &format!(" {to} ")));
+    capitalized(spelled.trim())
 }
+
+/// The words of member names that a title spells differently.
+const SPELLINGS: &[(&str, &str)] = &[
+    ("id", "ID"),
+    ("ids", "IDs"),
+    ("html", "HTML"),
+    ("url", "URL"),
+    ("tcf", "TCF"),
+    ("xdm", "XDM"),
+    ("gpc", "Global Privacy Control"),
+    ("desc", "description"),
+    ("org", "organization"),
+    ("config", "configuration"),
+    ("is nullable", "nullable"),
+    ("is unique", "unique"),
+    ("sub category", "sub-category"),
+    ("half life", "half-life"),
+    ("opt outs", "opt-outs"),
+    ("sign in", "sign-in"),
+    ("cross channel", "cross-channel"),
+    ("outcome based", "outcome-based"),
+    ("epsilon greedy", "epsilon-greedy"),
+    ("champion challenger", "champion/challenger"),
+];
 
 /// Returns a schema that also allows null.
 fn nullable(schema: Value) -> Value {
@@ -411,8 +483,11 @@ mod tests {
 
     #[test]
     fn a_title_is_the_name_in_plain_words() {
-        let titles = ["maxPerDay", "frequency_cap", "offerIds"].map(title);
-        assert_eq!(titles, ["Max per day", "Frequency cap", "Offer IDs"]);
+        let titles = ["maxPerDay", "frequency_cap", "offerIds", "tcfVendorId", "shortDesc", "subCategoryId"].map(title);
+        assert_eq!(
+            titles,
+            ["Max per day", "Frequency cap", "Offer IDs", "TCF vendor ID", "Short description", "Sub-category ID"]
+        );
     }
 
     #[test]

@@ -187,6 +187,72 @@ fn every_config_is_typed_and_each_of_its_fields_has_a_title_and_a_description() 
     }
 }
 
+/// Asserts that the named schema allows `body` exactly if the node accepted it.
+fn assert_agrees(name: &str, body: &Value, reply: &Reply) {
+    let wrong = wrong(&json!({"$ref": format!("#/components/schemas/{name}")}), body);
+    assert_eq!(wrong.is_none(), reply.status.is_success(), "{body}: {wrong:?}, {reply:?}");
+}
+
+#[tokio::test]
+async fn the_document_allows_the_configs_that_the_node_accepts() {
+    let node = Node::start().await;
+    let rule = ("qualification-rules", "QualificationRule", "ruleType");
+    let policy = ("contact-policies", "ContactPolicy", "ruleType");
+    let model = ("algorithm-models", "AlgorithmModel", "modelType");
+    let features = json!([{"expression": "customer.age", "coefficient": 1}]);
+    // The first config of each type is valid. The others are tried as a new entity and as an update of the first.
+    let types = [
+        (rule, "recency_check", json!([{"minDays": 365}, {"minDays": 366}, {"boost": 1}, null])),
+        (rule, "segment_required", json!([{"requiredSegments": ["a"]}, {"requiredSegments": []}])),
+        (policy, "frequency_cap", json!([{"maxPerDay": 1000}, {"maxPerDay": 1001}, {}, {"maxTotal": 1}])),
+        (policy, "cooldown", json!([{"cooldownHours": 1}, {"cooldownHours": 0}, {"enforcement": "strict"}])),
+        (policy, "time_window", json!([{"allowedDays": [0, 6]}, {"allowedDays": [7]}])),
+        (model, "epsilon_greedy", json!([{"epsilon": 1}, {"epsilon": null}, {"epsilon": 2}, null])),
+        (model, "logistic_regression", json!([{"features": features}, {"intercept": 1}, {"features": []}])),
+    ];
+    for ((path, name, tag), word, configs) in types {
+        for (number, config) in configs.as_array().unwrap().iter().enumerate() {
+            let body = json!({"name": format!("{word}{number}"), tag: word, "config": config});
+            let reply = node.call("POST", &format!("/api/v1/{path}"), &body.to_string()).await;
+            assert_agrees(&format!("{name}Input"), &body, &reply);
+            let patch = json!({"config": config});
+            let reply = node.call("PUT", &format!("/api/v1/{path}/{word}0"), &patch.to_string()).await;
+            assert_agrees(&format!("{name}Update"), &patch, &reply);
+        }
+    }
+    let policies = PolicyType::ALL.iter().map(|kind| (policy, kind.as_str()));
+    for ((path, name, tag), word) in policies.chain(ModelType::ALL.iter().map(|kind| (model, kind.as_str()))) {
+        let body = json!({"name": word, tag: word});
+        let reply = node.call("POST", &format!("/api/v1/{path}"), &body.to_string()).await;
+        assert_agrees(&format!("{name}Input"), &body, &reply);
+    }
+}
+
+#[tokio::test]
+async fn the_document_allows_the_flows_that_the_node_publishes() {
+    let node = Node::start().await;
+    node.create("decision-flows", r#"{"key": "f", "name": "f"}"#).await;
+    let inventory = json!({"id": "i", "type": "inventory", "phase": 1, "position": 0});
+    let with = |kind: NodeType, phase: u8, config: Value| {
+        let step = json!({"id": "x", "type": kind.as_str(), "phase": phase, "position": 1, "config": config});
+        json!({"version": 2, "nodes": [inventory, step]})
+    };
+    let mut drafts = vec![
+        json!({"version": 1, "nodes": [inventory]}),
+        json!({"version": 2, "nodes": []}),
+        json!({"version": 2, "nodes": [inventory], "flowConfig": {"experiment": {"windowDays": 0}}}),
+        json!({"version": 2, "nodes": [inventory], "flowConfig": {"experiment": {"key": "a b"}}}),
+    ];
+    drafts.extend([0, 1, 1000, 1001].map(|most| with(NodeType::Rank, 2, json!({"maxCandidates": most}))));
+    for kind in NodeType::ALL.iter().filter(|kind| **kind != NodeType::Inventory) {
+        drafts.extend([1, 2, 3].map(|phase| with(*kind, phase, Value::Null)));
+    }
+    for draft in drafts {
+        node.ok("PUT", "/api/v1/decision-flows/f", &json!({"draftConfig": draft}).to_string()).await;
+        assert_agrees("FlowConfig", &draft, &node.call("POST", "/api/v1/decision-flows/f/publish", "").await);
+    }
+}
+
 #[tokio::test]
 async fn what_a_body_must_have_is_what_the_document_requires() {
     let node = Node::start().await;
@@ -196,8 +262,9 @@ async fn what_a_body_must_have_is_what_the_document_requires() {
             let schema = &operation["requestBody"]["content"]["application/json"]["schema"];
             let Some(name) = schema["$ref"].as_str() else { continue };
             let schema = document().pointer(&name[1..]).unwrap();
-            // All types of a tagged config require the same members.
-            let schema = schema["oneOf"].get(0).map_or(schema, resolved);
+            // Without a type, only the members that all types of a tagged config require can be missed.
+            let types = schema["oneOf"].as_array().into_iter().flatten().map(resolved);
+            let schema = types.min_by_key(|one| one["required"].as_array().unwrap().len()).unwrap_or(schema);
             let required: BTreeSet<String> = schema["required"]
                 .as_array()
                 .into_iter()

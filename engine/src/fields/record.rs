@@ -63,14 +63,14 @@ fn wrong_kind<T>(expected: &str, value: &Value, faults: &mut Faults) -> Option<T
     None
 }
 
-/// Declares a record, one field per row: `pub name: Type => "wireName" [= default],`.
+/// Declares a record, one field per row: `pub name: Type => "wireName" [= default] [; limit]...,`.
 ///
 /// A member without a default is required. `Value as Config` keeps a member as written and describes it by
 /// `Config::payload()`. Doc comments become descriptions in the OpenAPI document, so write them for API users.
 #[macro_export]
 macro_rules! record {
     ($(#[$doc:meta])* pub struct $name:ident {
-        $($(#[$field_doc:meta])* pub $field:ident : $ty:ty $(as $payload:ty)? => $wire:literal $(= $default:expr)?,)*
+        $($(#[$field_doc:meta])* pub $field:ident : $ty:ty $(as $payload:ty)? => $wire:literal $(= $default:expr)? $(; $limit:expr)*,)*
     }) => {
         $(#[$doc])*
         #[derive(Clone, Debug, PartialEq, bincode::Encode, bincode::Decode)]
@@ -92,6 +92,7 @@ macro_rules! record {
                         default: $crate::record!(@default $ty $(, $default)?)
                             .map(|default: fn() -> $ty| $crate::fields::record::Field::write(&default())),
                         payload: $crate::record!(@payload $($payload)?),
+                        limits: vec![$($limit),*],
                     }),*],
                 }
             }

@@ -85,12 +85,31 @@ pub struct Member {
     pub default: Option<Value>,
     /// For a member that is kept as raw JSON, the structure that the catalog validates it against.
     pub payload: Option<Payload>,
+    /// Further limits on the member's value.
+    pub limits: Vec<Limit>,
+}
+
+/// A limit that a member's type does not express. It only describes: the catalog's validation enforces it.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Limit {
+    /// The number, or each number of the list, is from the first bound to the second.
+    Range(f64, f64),
+    /// The number is greater than 0 and at most this.
+    Positive(f64),
+    /// The length of the list is from the first bound to the second.
+    Items(usize, usize),
+    /// The text is a key: 1 to 64 letters, digits, `-` or `_`.
+    Key,
+    /// The member may be omitted, but null does not select its default.
+    NotNull,
+    /// At least one of the record's members with this limit must be given.
+    Alternative,
 }
 
 impl Member {
     /// Returns an undocumented member without a default.
     pub const fn required(name: &'static str, shape: Shape) -> Member {
-        Member { name, docs: "", shape, default: None, payload: None }
+        Member { name, docs: "", shape, default: None, payload: None, limits: Vec::new() }
     }
 }
 
@@ -117,4 +136,6 @@ pub struct Variant {
     pub docs: &'static str,
     /// The shapes that the config may have. Most types have one.
     pub forms: Vec<Shape>,
+    /// A limit that this type puts on another member of the record, with that member's name.
+    pub narrows: Option<(&'static str, Limit)>,
 }

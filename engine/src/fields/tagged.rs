@@ -60,6 +60,7 @@ macro_rules! tagged {
                         word: $word,
                         docs: concat!($(stringify!($row_doc), "\n"),*),
                         forms: vec![<$config>::shape() $(, <$other_config>::shape())?],
+                        narrows: None,
                     }),+];
                     Payload::Tagged { tag: $tag, variants }
                 }

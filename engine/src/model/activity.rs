@@ -1,6 +1,7 @@
 //! Activities (decision scopes), which combine a collection, a placement, a fallback offer and optionally a flow.
 
 use crate::fields::record::record;
+use crate::fields::shape::Limit::Key;
 use crate::model::{Ref, Status};
 
 record! {
@@ -13,7 +14,7 @@ record! {
         /// An inactive activity's slot stays empty.
         pub status: Status => "status" = Status::Active,
         /// The unique key by which requests refer to the activity. Default: derived from the name.
-        pub key: Option<String> => "key" = None,
+        pub key: Option<String> => "key" = None; Key,
         /// The collection whose offers compete for the slot.
         pub collection_id: Ref => "collectionId",
         /// The placement that the winning offer fills.

@@ -6,7 +6,9 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::codec;
 use crate::fields::fault::Faults;
 use crate::fields::record::{choice, record};
+use crate::fields::shape::Limit::{Items, Key, NotNull, Positive, Range};
 use crate::fields::tagged::tagged;
+use crate::limits::{MODEL_BINS_MAX, MODEL_FEATURES_MAX, MODEL_NUMBER_MAX};
 use crate::model::Status;
 use crate::value::Value;
 
@@ -22,10 +24,11 @@ record! {
         pub status: Status => "status" = Status::Active,
         /// The unique key by which flows and offers refer to the model. It cannot be changed. Default: derived from the
         /// name.
-        pub key: Option<String> => "key" = None,
+        pub key: Option<String> => "key" = None; Key,
         /// The type of model. It determines the fields of `config`.
         pub model_type: ModelType => "modelType",
-        /// The model's parameters. Responses include every default.
+        /// The model's parameters. An update replaces them as a whole: a parameter that it omits returns to its default.
+        /// Responses include every default.
         pub config: Value as ModelConfig => "config" = Value::map::<&str>([]),
     }
 }
@@ -60,15 +63,15 @@ record! {
     /// `1 / (1 + 2^((targetPoints − points) / pointsToDoubleOdds) / targetOdds)`.
     pub struct Scorecard {
         /// The points that every customer starts with.
-        pub base_points: f64 => "basePoints" = 0.0,
+        pub base_points: f64 => "basePoints" = 0.0; NotNull,
         /// The characteristics that add or subtract points.
-        pub characteristics: Vec<Characteristic> => "characteristics",
+        pub characteristics: Vec<Characteristic> => "characteristics"; Items(1, MODEL_FEATURES_MAX),
         /// The total of points at which the odds equal the target odds.
-        pub target_points: f64 => "targetPoints" = 0.0,
+        pub target_points: f64 => "targetPoints" = 0.0; NotNull,
         /// The odds of a positive outcome at the target points, such as 4 for 4 to 1. More than 0.
-        pub target_odds: f64 => "targetOdds" = 1.0,
+        pub target_odds: f64 => "targetOdds" = 1.0; Positive(MODEL_NUMBER_MAX); NotNull,
         /// The number of additional points that double the odds. It must not be 0.
-        pub points_to_double_odds: f64 => "pointsToDoubleOdds" = 20.0,
+        pub points_to_double_odds: f64 => "pointsToDoubleOdds" = 20.0; NotNull,
         /// Corrects each offer's propensity up or down to match the offer's observed outcomes.
         pub calibrate: bool => "calibrate" = false,
     }
@@ -80,9 +83,9 @@ record! {
         /// The expression to evaluate, such as `customer.age`. Its result must be a number, a boolean or text.
         pub expression: String => "expression",
         /// The points for each range or list of values. Bins must not overlap.
-        pub bins: Vec<PointBin> => "bins",
+        pub bins: Vec<PointBin> => "bins"; Items(1, MODEL_BINS_MAX),
         /// The points for a value that is in no bin.
-        pub otherwise: f64 => "otherwise" = 0.0,
+        pub otherwise: f64 => "otherwise" = 0.0; NotNull,
         /// The points for a missing value. If omitted, the model cannot score when the value is missing.
         pub missing: Option<f64> => "missing" = None,
     }
@@ -107,9 +110,9 @@ record! {
     /// `z = intercept + Σ coefficient · (x − mean) / scale`.
     pub struct LogisticRegression {
         /// The log-odds when every feature contributes 0.
-        pub intercept: f64 => "intercept" = 0.0,
+        pub intercept: f64 => "intercept" = 0.0; NotNull,
         /// The terms of the regression.
-        pub features: Vec<Feature> => "features",
+        pub features: Vec<Feature> => "features"; Items(1, MODEL_FEATURES_MAX),
         /// Corrects each offer's propensity up or down to match the offer's observed outcomes.
         pub calibrate: bool => "calibrate" = false,
     }
@@ -123,9 +126,9 @@ record! {
         /// The weight of the feature.
         pub coefficient: f64 => "coefficient",
         /// The number subtracted from the value, to standardize it.
-        pub mean: f64 => "mean" = 0.0,
+        pub mean: f64 => "mean" = 0.0; NotNull,
         /// The number that divides the value after the mean is subtracted. More than 0.
-        pub scale: f64 => "scale" = 1.0,
+        pub scale: f64 => "scale" = 1.0; Positive(MODEL_NUMBER_MAX); NotNull,
         /// The number to use for a missing value. If omitted, the model cannot score when the value is missing.
         pub missing: Option<f64> => "missing" = None,
     }
@@ -135,9 +138,9 @@ record! {
     /// The parameters of a `bayesian` model. The odds are `prior / (1 − prior) · Π p(x | positive) / p(x | negative)`.
     pub struct Bayesian {
         /// The propensity before anything is known about the customer. More than 0 and less than 1.
-        pub prior: f64 => "prior" = 0.5,
+        pub prior: f64 => "prior" = 0.5; Positive(1.0); NotNull,
         /// The predictors that the model evaluates. A predictor without a value is skipped.
-        pub predictors: Vec<Predictor> => "predictors",
+        pub predictors: Vec<Predictor> => "predictors"; Items(1, MODEL_FEATURES_MAX),
         /// Corrects each offer's propensity up or down to match the offer's observed outcomes.
         pub calibrate: bool => "calibrate" = false,
     }
@@ -167,9 +170,9 @@ record! {
         /// The numbers, booleans or texts in the bin, instead of a range.
         pub values: Vec<Value> => "values" = Vec::new(),
         /// The likelihood of these values when the outcome is positive. More than 0, and at most 1.
-        pub positive: f64 => "positive",
+        pub positive: f64 => "positive"; Positive(1.0),
         /// The likelihood of these values when the outcome is not positive. More than 0, and at most 1.
-        pub negative: f64 => "negative",
+        pub negative: f64 => "negative"; Positive(1.0),
     }
 }
 
@@ -177,9 +180,9 @@ record! {
     /// The likelihoods of a value, by outcome.
     pub struct Likelihood {
         /// The likelihood when the outcome is positive. More than 0, and at most 1.
-        pub positive: f64 => "positive",
+        pub positive: f64 => "positive"; Positive(1.0),
         /// The likelihood when the outcome is not positive. More than 0, and at most 1.
-        pub negative: f64 => "negative",
+        pub negative: f64 => "negative"; Positive(1.0),
     }
 }
 
@@ -199,7 +202,7 @@ record! {
         /// The mean of the distribution.
         pub mean: f64 => "mean",
         /// The standard deviation of the distribution. More than 0.
-        pub deviation: f64 => "deviation",
+        pub deviation: f64 => "deviation"; Positive(MODEL_NUMBER_MAX),
     }
 }
 
@@ -209,7 +212,7 @@ record! {
     pub struct ThompsonBandit {
         /// The weight of the initial estimate, as a number of propositions from 0.1 to 1,000. With a higher weight,
         /// outcomes change the estimate more slowly.
-        pub prior_weight: f64 => "priorWeight" = 10.0,
+        pub prior_weight: f64 => "priorWeight" = 10.0; Range(0.1, 1_000.0); NotNull,
     }
 }
 
@@ -217,7 +220,7 @@ record! {
     /// The parameters of an `epsilon_greedy` model.
     pub struct EpsilonGreedy {
         /// The share of decisions that explore at random instead of using what was learned, from 0 to 1.
-        pub epsilon: f64 => "epsilon" = 0.1,
+        pub epsilon: f64 => "epsilon" = 0.1; Range(0.0, 1.0); NotNull,
     }
 }
 
@@ -230,7 +233,7 @@ record! {
         /// The key of the model under test. For the champion's customers, its estimate is only reported.
         pub challenger: String => "challenger",
         /// The percentage of customers that the challenger scores, from 0 to 100.
-        pub percent: f64 => "percent" = 0.0,
+        pub percent: f64 => "percent" = 0.0; Range(0.0, 100.0); NotNull,
     }
 }
 
@@ -238,7 +241,7 @@ record! {
     /// The parameters of an `online_learner` model.
     pub struct OnlineLearner {
         /// The features that divide customers into groups. The model learns a propensity for each group and offer.
-        pub features: Vec<StratumFeature> => "features",
+        pub features: Vec<StratumFeature> => "features"; Items(1, MODEL_FEATURES_MAX),
     }
 }
 
@@ -262,7 +265,7 @@ record! {
         pub expression: String => "expression",
         /// The ranges or lists of values that form the groups. Bins must not overlap. Customers in no bin or without a
         /// value form one more group.
-        pub bins: Vec<StratumBin> => "bins",
+        pub bins: Vec<StratumBin> => "bins"; Items(1, MODEL_BINS_MAX),
     }
 }
 

@@ -9,6 +9,7 @@ use crate::expr::operator::Operator;
 use crate::expr::{Condition, Name, Namespace, Pattern};
 use crate::fields::fault::Faults;
 use crate::fields::record::{Field, choice, record};
+use crate::fields::shape::Limit::Items;
 use crate::fields::shape::Shape;
 use crate::value::Value;
 
@@ -18,7 +19,7 @@ record! {
         /// The combination of the conditions: all (`and`) or at least one (`or`) must be true.
         pub combinator: Combinator => "combinator" = Combinator::And,
         /// The conditions to test. An item can itself be a group of conditions.
-        pub conditions: Vec<FilterTerm> => "conditions",
+        pub conditions: Vec<FilterTerm> => "conditions"; Items(1, usize::MAX),
     }
 }
 

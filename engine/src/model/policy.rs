@@ -4,7 +4,9 @@ use crate::expr::operator::Operator;
 use crate::expr::{Condition, Name};
 use crate::fields::moment::MinuteOfDay;
 use crate::fields::record::{choice, record};
+use crate::fields::shape::Limit::{Alternative, Items, Positive, Range};
 use crate::fields::tagged::tagged;
+use crate::limits::{LIST_ITEMS_MAX, LOOKBACK_DAYS_MAX, ROLLING_TIMES};
 use crate::model::offer::{CapWindow, Enforcement};
 use crate::model::rule::{Scope, ScopeKind, single_or_several};
 use crate::model::{Percent, Ref, Status};
@@ -76,13 +78,13 @@ record! {
     /// The settings of a `frequency_cap` policy. Set at least one limit.
     pub struct FrequencyCap {
         /// The maximum number of impressions per customer in a day, up to 1,000.
-        pub max_per_day: Option<u64> => "maxPerDay" = None,
+        pub max_per_day: Option<u64> => "maxPerDay" = None; Range(0.0, ROLLING_TIMES as f64); Alternative,
         /// The maximum number of impressions per customer in a week, up to 1,000.
-        pub max_per_week: Option<u64> => "maxPerWeek" = None,
+        pub max_per_week: Option<u64> => "maxPerWeek" = None; Range(0.0, ROLLING_TIMES as f64); Alternative,
         /// The maximum number of impressions per customer in a month, up to 1,000.
-        pub max_per_month: Option<u64> => "maxPerMonth" = None,
+        pub max_per_month: Option<u64> => "maxPerMonth" = None; Range(0.0, ROLLING_TIMES as f64); Alternative,
         /// The maximum number of impressions per customer over all time, up to 1,000.
-        pub max_total: Option<u64> => "maxTotal" = None,
+        pub max_total: Option<u64> => "maxTotal" = None; Range(0.0, ROLLING_TIMES as f64); Alternative,
         /// `calendar` counts by calendar day, week and month. `rolling` counts the last 24 hours, 7 days and 30 days.
         pub window: CapWindow => "window" = CapWindow::Calendar,
         /// `soft` counts only confirmed impressions, so simultaneous requests can exceed the limit. `strict` also
@@ -95,7 +97,7 @@ record! {
     /// The settings of a `cooldown` policy.
     pub struct Cooldown {
         /// The number of hours to wait after an impression. More than 0, and at most 8,760.
-        pub cooldown_hours: f64 => "cooldownHours",
+        pub cooldown_hours: f64 => "cooldownHours"; Positive(LOOKBACK_DAYS_MAX * 24.0),
         /// `soft` counts only confirmed impressions, so simultaneous requests can exceed the limit. `strict` also
         /// counts offers that were proposed and are still reserved.
         pub enforcement: Enforcement => "enforcement" = Enforcement::Soft,
@@ -129,9 +131,9 @@ record! {
     /// The settings of an `outcome_based` policy.
     pub struct OutcomeBased {
         /// The keys of the outcomes that trigger the block, such as `complaint`. `impression` is not allowed.
-        pub outcomes: Vec<String> => "outcomes",
+        pub outcomes: Vec<String> => "outcomes"; Items(1, LIST_ITEMS_MAX),
         /// The number of days that the block lasts after the outcome. More than 0, and at most 365.
-        pub lookback_days: f64 => "lookbackDays",
+        pub lookback_days: f64 => "lookbackDays"; Positive(LOOKBACK_DAYS_MAX),
         /// The offers to block: the offer that had the outcome, its whole category, or every offer in the policy's scope.
         pub action: OutcomeAction => "action" = OutcomeAction::SuppressOffer,
     }
@@ -141,7 +143,7 @@ record! {
     /// The settings of a `segment_exclusion` policy.
     pub struct SegmentExclusion {
         /// The segments to exclude. A customer in any one of them is blocked.
-        pub exclude_segments: Vec<String> => "excludeSegments",
+        pub exclude_segments: Vec<String> => "excludeSegments"; Items(1, LIST_ITEMS_MAX),
     }
 }
 
@@ -150,9 +152,9 @@ record! {
     /// it starts.
     pub struct ContactWindow {
         /// The weekdays on which contact is allowed, from 0 (Sunday) to 6 (Saturday). Leave it empty for every day.
-        pub allowed_days: Vec<u8> => "allowedDays" = Vec::new(),
+        pub allowed_days: Vec<u8> => "allowedDays" = Vec::new(); Range(0.0, 6.0); Alternative,
         /// The time of day from which contact is allowed, such as `08:00`. Required with `end`.
-        pub start: Option<MinuteOfDay> => "start" = None,
+        pub start: Option<MinuteOfDay> => "start" = None; Alternative,
         /// The time of day from which contact is blocked again, such as `21:00`. Required with `start`.
         pub end: Option<MinuteOfDay> => "end" = None,
     }
@@ -162,9 +164,9 @@ record! {
     /// The settings of a `mutual_exclusion` policy.
     pub struct MutualExclusion {
         /// The offers that exclude each other, by id or name. List at least two.
-        pub offer_ids: Vec<Ref> => "offerIds",
+        pub offer_ids: Vec<Ref> => "offerIds"; Items(2, LIST_ITEMS_MAX),
         /// The number of days that an impression of one offer blocks the others. More than 0, and at most 365.
-        pub lookback_days: f64 => "lookbackDays",
+        pub lookback_days: f64 => "lookbackDays"; Positive(LOOKBACK_DAYS_MAX),
     }
 }
 
@@ -172,9 +174,9 @@ record! {
     /// The settings of a `cross_channel_cap` policy.
     pub struct CrossChannelCap {
         /// The maximum number of times that a customer sees each offer in the period, up to 1,000.
-        pub max_total: u64 => "maxTotal",
+        pub max_total: u64 => "maxTotal"; Range(0.0, ROLLING_TIMES as f64),
         /// The length of the rolling period in days. More than 0, and at most 365.
-        pub period_days: f64 => "periodDays",
+        pub period_days: f64 => "periodDays"; Positive(LOOKBACK_DAYS_MAX),
         /// `soft` counts only confirmed impressions, so simultaneous requests can exceed the limit. `strict` also
         /// counts offers that were proposed and are still reserved.
         pub enforcement: Enforcement => "enforcement" = Enforcement::Soft,
@@ -199,7 +201,7 @@ record! {
     /// The settings of a `customer_total_cap` policy.
     pub struct CustomerTotalCap {
         /// The maximum number of impressions per customer in the period, up to 1,000.
-        pub max_total: u64 => "maxTotal",
+        pub max_total: u64 => "maxTotal"; Range(0.0, ROLLING_TIMES as f64),
         /// The period that the limit applies to: a day, a week, a month or all time.
         pub period_type: TotalPeriod => "periodType",
         /// `calendar` counts by calendar day, week and month. `rolling` counts the last 24 hours, 7 days and 30 days.
@@ -214,7 +216,7 @@ record! {
     /// The settings of an `allow_override` policy.
     pub struct AllowOverride {
         /// The override applies only to customers in all of these segments. Leave it empty for every customer.
-        pub required_segments: Vec<String> => "requiredSegments" = Vec::new(),
+        pub required_segments: Vec<String> => "requiredSegments" = Vec::new(); Items(0, LIST_ITEMS_MAX),
     }
 }
 
@@ -222,7 +224,7 @@ record! {
     /// The settings of a `category_suppression` policy.
     pub struct CategorySuppression {
         /// The number of days that an impression blocks the category's other offers. More than 0, and at most 365.
-        pub lookback_days: f64 => "lookbackDays",
+        pub lookback_days: f64 => "lookbackDays"; Positive(LOOKBACK_DAYS_MAX),
     }
 }
 

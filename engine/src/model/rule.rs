@@ -3,7 +3,9 @@
 use crate::expr::operator::{OnMissing, Operator};
 use crate::expr::{Condition, Name, Namespace};
 use crate::fields::record::{choice, record};
+use crate::fields::shape::Limit::{Items, Range};
 use crate::fields::tagged::tagged;
+use crate::limits::{LIST_ITEMS_MAX, LOOKBACK_DAYS_MAX};
 use crate::model::{Ref, Status};
 use crate::value::Value;
 
@@ -29,7 +31,8 @@ record! {
         pub stage: Option<RuleStage> => "stage" = None,
         /// The type of test. It determines the fields of `config`.
         pub rule_type: RuleType => "ruleType",
-        /// The settings of the test. Responses include every default.
+        /// The settings of the test. An update replaces them as a whole: a setting that it omits returns to its default.
+        /// Responses include every default.
         pub config: Value as RuleConfig => "config",
         /// The rule's place in explanations, from 0 to 100. Higher priorities come first.
         pub priority: crate::model::Percent => "priority" = crate::model::Percent(50),
@@ -109,11 +112,11 @@ record! {
     /// The settings of a `segment_required` rule.
     pub struct SegmentRequired {
         /// The segments that the customer must be in. All of them are required.
-        pub required_segments: Vec<String> => "requiredSegments",
+        pub required_segments: Vec<String> => "requiredSegments"; Items(1, LIST_ITEMS_MAX),
         /// In the `match` stage, multiplies the score of an offer that fails the rule. From 0.1 to 1. Default: 0.5.
-        pub multiplier: Option<f64> => "multiplier" = None,
+        pub multiplier: Option<f64> => "multiplier" = None; Range(0.1, 1.0),
         /// In the `ranking` stage, multiplies the score of an offer that passes the rule. From 0 to 10. Default: 1.
-        pub boost: Option<f64> => "boost" = None,
+        pub boost: Option<f64> => "boost" = None; Range(0.0, 10.0),
     }
 }
 
@@ -133,9 +136,9 @@ record! {
         /// Compares text without regard to upper and lower case.
         pub ignore_case: bool => "ignoreCase" = false,
         /// In the `match` stage, multiplies the score of an offer that fails the rule. From 0.1 to 1. Default: 0.5.
-        pub multiplier: Option<f64> => "multiplier" = None,
+        pub multiplier: Option<f64> => "multiplier" = None; Range(0.1, 1.0),
         /// In the `ranking` stage, multiplies the score of an offer that passes the rule. From 0 to 10. Default: 1.
-        pub boost: Option<f64> => "boost" = None,
+        pub boost: Option<f64> => "boost" = None; Range(0.0, 10.0),
     }
 }
 
@@ -145,9 +148,9 @@ record! {
         /// The condition that must be true, such as `customer.age >= 18`.
         pub expression: String => "expression",
         /// In the `match` stage, multiplies the score of an offer that fails the rule. From 0.1 to 1. Default: 0.5.
-        pub multiplier: Option<f64> => "multiplier" = None,
+        pub multiplier: Option<f64> => "multiplier" = None; Range(0.1, 1.0),
         /// In the `ranking` stage, multiplies the score of an offer that passes the rule. From 0 to 10. Default: 1.
-        pub boost: Option<f64> => "boost" = None,
+        pub boost: Option<f64> => "boost" = None; Range(0.0, 10.0),
     }
 }
 
@@ -155,11 +158,11 @@ record! {
     /// The settings of a `propensity_threshold` rule.
     pub struct PropensityThreshold {
         /// The lowest propensity that passes, from 0 to 1. Propensity is the estimated chance of a positive response.
-        pub min_propensity: f64 => "minPropensity",
+        pub min_propensity: f64 => "minPropensity"; Range(0.0, 1.0),
         /// In the `match` stage, multiplies the score of an offer that fails the rule. From 0.1 to 1. Default: 0.5.
-        pub multiplier: Option<f64> => "multiplier" = None,
+        pub multiplier: Option<f64> => "multiplier" = None; Range(0.1, 1.0),
         /// In the `ranking` stage, multiplies the score of an offer that passes the rule. From 0 to 10. Default: 1.
-        pub boost: Option<f64> => "boost" = None,
+        pub boost: Option<f64> => "boost" = None; Range(0.0, 10.0),
     }
 }
 
@@ -167,11 +170,11 @@ record! {
     /// The settings of a `recency_check` rule.
     pub struct RecencyCheck {
         /// The number of days that must have passed since the customer last saw the offer.
-        pub min_days: f64 => "minDays",
+        pub min_days: f64 => "minDays"; Range(0.0, LOOKBACK_DAYS_MAX),
         /// In the `match` stage, multiplies the score of an offer that fails the rule. From 0.1 to 1. Default: 0.5.
-        pub multiplier: Option<f64> => "multiplier" = None,
+        pub multiplier: Option<f64> => "multiplier" = None; Range(0.1, 1.0),
         /// In the `ranking` stage, multiplies the score of an offer that passes the rule. From 0 to 10. Default: 1.
-        pub boost: Option<f64> => "boost" = None,
+        pub boost: Option<f64> => "boost" = None; Range(0.0, 10.0),
     }
 }
 
@@ -188,9 +191,9 @@ record! {
         /// `not_exists`.
         pub value: Value => "value" = Value::Null,
         /// In the `match` stage, multiplies the score of an offer that fails the rule. From 0.1 to 1. Default: 0.5.
-        pub multiplier: Option<f64> => "multiplier" = None,
+        pub multiplier: Option<f64> => "multiplier" = None; Range(0.1, 1.0),
         /// In the `ranking` stage, multiplies the score of an offer that passes the rule. From 0 to 10. Default: 1.
-        pub boost: Option<f64> => "boost" = None,
+        pub boost: Option<f64> => "boost" = None; Range(0.0, 10.0),
     }
 }
 
@@ -209,9 +212,9 @@ record! {
         /// Compares text without regard to upper and lower case.
         pub ignore_case: bool => "ignoreCase" = false,
         /// In the `match` stage, multiplies the score of an offer that fails the rule. From 0.1 to 1. Default: 0.5.
-        pub multiplier: Option<f64> => "multiplier" = None,
+        pub multiplier: Option<f64> => "multiplier" = None; Range(0.1, 1.0),
         /// In the `ranking` stage, multiplies the score of an offer that passes the rule. From 0 to 10. Default: 1.
-        pub boost: Option<f64> => "boost" = None,
+        pub boost: Option<f64> => "boost" = None; Range(0.0, 10.0),
     }
 }
 

@@ -25,8 +25,6 @@ use crate::value::Value;
 
 /// Maximum number of a model's dependents that a refused deletion lists.
 const USERS_SHOWN: usize = 10;
-/// Upper bound of scales, deviations and odds in a model's config.
-const LARGEST: f64 = 1e12;
 
 /// Adds a fault for each null in `given` where `complete` has a number. JSON writers turn NaN into null, so using
 /// the default would hide a broken parameter.
@@ -264,7 +262,7 @@ fn check_features(tenant: &TenantCatalog, features: &[StratumFeature], faults: &
 }
 
 fn check_scorecard(tenant: &TenantCatalog, config: &Scorecard, faults: &mut Faults) {
-    text::check_positive("targetOdds", config.target_odds, LARGEST, faults);
+    text::check_positive("targetOdds", config.target_odds, limits::MODEL_NUMBER_MAX, faults);
     if config.points_to_double_odds == 0.0 {
         faults.add_at("pointsToDoubleOdds", "must not be 0");
     }
@@ -278,7 +276,7 @@ fn check_scorecard(tenant: &TenantCatalog, config: &Scorecard, faults: &mut Faul
 fn check_regression(tenant: &TenantCatalog, config: &LogisticRegression, faults: &mut Faults) {
     each("features", &config.features, faults, |one, faults| {
         formula::check_feature(tenant, "expression", &one.expression, false, faults);
-        text::check_positive("scale", one.scale, LARGEST, faults);
+        text::check_positive("scale", one.scale, limits::MODEL_NUMBER_MAX, faults);
     });
 }
 
@@ -300,7 +298,7 @@ fn check_predictor(tenant: &TenantCatalog, one: &Predictor, faults: &mut Faults)
         faults.within("gaussian", |faults| {
             for (member, normal) in [("positive", positive), ("negative", negative)] {
                 faults.within(member, |faults| {
-                    text::check_positive("deviation", normal.deviation, LARGEST, faults);
+                    text::check_positive("deviation", normal.deviation, limits::MODEL_NUMBER_MAX, faults);
                 });
             }
         });

@@ -1,13 +1,14 @@
 //! Nodes that run other nodes: conditionals and calls of flows.
 
 use crate::fields::record::record;
+use crate::fields::shape::Limit::Items;
 use crate::model::flow::{EnrichSource, FlowConfig, FlowNode, Node};
 
 record! {
     /// The settings of a `conditional` node.
     pub struct Conditional {
         /// The branches, in order. Only the first branch whose condition is true runs.
-        pub branches: Vec<Branch> => "branches",
+        pub branches: Vec<Branch> => "branches"; Items(1, usize::MAX),
         /// The nodes that run if no branch's condition is true.
         pub otherwise: Vec<FlowNode> => "else" = Vec::new(),
     }

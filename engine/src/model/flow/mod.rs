@@ -12,8 +12,10 @@ use crate::codec::Nesting;
 use crate::expr::{Name, Namespace};
 use crate::fields::fault::Faults;
 use crate::fields::record::{Field, Record, choice, record};
+use crate::fields::shape::Limit::{Items, Key, Range};
 use crate::fields::shape::{Declaration, Payload, Shape};
 use crate::fields::tagged::tagged;
+use crate::limits::{FLOW_NODES_MAX, RANK_CANDIDATES_MAX, SCOPES_MAX};
 use crate::model::filter::FilterGroup;
 use crate::model::flow::branch::{CallFlow, Conditional};
 use crate::model::flow::objective::Optimize;
@@ -26,7 +28,7 @@ record! {
     /// A decision flow: the pipeline that selects, scores and ranks offers. It has a draft and published versions.
     pub struct DecisionFlow {
         /// The unique key by which requests refer to the flow.
-        pub key: String => "key",
+        pub key: String => "key"; Key,
         /// Display name.
         pub name: String => "name",
         /// Notes for your team. Decisions do not use them.
@@ -56,11 +58,11 @@ record! {
     /// The configuration of a decision flow, as written in `draftConfig`.
     pub struct FlowConfig {
         /// The version of the configuration format. It must be 2.
-        pub version: u32 => "version",
+        pub version: u32 => "version"; Range(2.0, 2.0),
         /// Settings of the flow as a whole.
         pub flow_config: FlowSettings => "flowConfig" = FlowSettings::default(),
-        /// The steps of the flow. They run in order of phase, then position.
-        pub nodes: Vec<FlowNode> => "nodes",
+        /// The steps of the flow. They run in order of `position`.
+        pub nodes: Vec<FlowNode> => "nodes"; Items(1, FLOW_NODES_MAX),
     }
 }
 
@@ -86,14 +88,14 @@ record! {
         /// Turns the experiment on. While it is off, no customer is held out.
         pub enabled: bool => "enabled" = false,
         /// The key under which results are reported. Default: the flow's key.
-        pub key: Option<String> => "key" = None,
+        pub key: Option<String> => "key" = None; Key,
         /// The percentage of customers who are held out, from 0 to 100.
-        pub holdout_percent: f64 => "holdoutPercent" = 0.0,
+        pub holdout_percent: f64 => "holdoutPercent" = 0.0; Range(0.0, 100.0),
         /// The treatment of held-out customers: no general offers (`no_offers`), or offers ranked by priority alone
         /// (`priority_only`).
         pub control_group_action: ControlGroupAction => "controlGroupAction" = ControlGroupAction::NoOffers,
         /// The number of days in which outcomes count after an offer was first proposed or withheld.
-        pub window_days: u32 => "windowDays" = 30,
+        pub window_days: u32 => "windowDays" = 30; Range(1.0, 365.0),
     }
 }
 
@@ -179,11 +181,13 @@ impl Node {
     pub fn type_name(&self) -> &'static str {
         self.kind().as_str()
     }
+}
 
-    /// Returns the phase that the node's type belongs to, or `None` for `call_flow`, which fits any phase.
-    pub fn phase(&self) -> Option<u8> {
+impl NodeType {
+    /// Returns the phase that the type belongs to, or `None` for `call_flow`, which fits any phase.
+    pub fn phase(self) -> Option<u8> {
         use NodeType as T;
-        match self.kind() {
+        match self {
             T::Inventory | T::MatchCreatives | T::Enrich => Some(1),
             T::Qualify | T::ContactPolicy | T::Filter | T::Conditional => Some(1),
             T::Score | T::Optimize | T::Rank | T::Group => Some(2),
@@ -197,13 +201,14 @@ record! {
     /// A step of a decision flow. Its `type` determines the fields of `config`.
     pub struct RawNode {
         /// A name of your choice for the node, unique in the flow.
-        pub id: String => "id",
+        pub id: String => "id"; Key,
         /// The type of node.
         pub node_type: String => "type",
         /// The phase in which the node runs: 1 narrows the candidates, 2 scores and ranks them, 3 builds the response.
         /// Each type but `call_flow` belongs to one phase.
-        pub phase: u8 => "phase",
-        /// The node's place in the order of execution. Lower positions run first.
+        pub phase: u8 => "phase"; Range(1.0, 3.0),
+        /// The node's place in the flow, or in its branch. Lower positions run first. Positions must be unique and do not
+        /// restart in each phase: the `inventory` node has the lowest, and a later phase has higher ones.
         pub position: u32 => "position",
         /// The settings of the node.
         pub config: Value as Node => "config" = Value::map::<&str>([]),
@@ -231,13 +236,14 @@ impl Field for FlowNode {
     }
 
     fn shape() -> Shape {
-        // Publishing checks the range of `phase`, because its message depends on the type of the node.
         let members = || {
             let mut members = (RawNode::declaration().members)();
-            members
-                .iter_mut()
-                .filter(|member| member.name == "phase")
-                .for_each(|phase| phase.shape = Shape::whole(1.0, 3.0));
+            for member in &mut members {
+                let Some(Payload::Tagged { variants, .. }) = &mut member.payload else { continue };
+                for (variant, kind) in variants.iter_mut().zip(NodeType::ALL) {
+                    variant.narrows = kind.phase().map(|phase| ("phase", Range(phase.into(), phase.into())));
+                }
+            }
             members
         };
         Shape::Object(Declaration { path: concat!(module_path!(), "::FlowNode"), members, ..RawNode::declaration() })
@@ -262,7 +268,7 @@ record! {
         /// With the scope `manual`, the candidate offers, by id or name.
         pub offer_ids: Vec<Ref> => "offerIds" = Vec::new(),
         /// The statuses of the candidate offers. It must be `["active"]`.
-        pub include_statuses: Vec<Status> => "includeStatuses" = vec![Status::Active],
+        pub include_statuses: Vec<Status> => "includeStatuses" = vec![Status::Active]; Items(1, 1),
     }
 }
 
@@ -305,7 +311,7 @@ record! {
     /// The settings of an `enrich` node.
     pub struct Enrich {
         /// The schemas to load a row from, in order.
-        pub sources: Vec<EnrichSource> => "sources",
+        pub sources: Vec<EnrichSource> => "sources"; Items(1, SCOPES_MAX),
     }
 }
 
@@ -358,7 +364,7 @@ record! {
         /// The ranking method. The only one is `topN`, which keeps the offers with the highest scores.
         pub method: RankMethod => "method" = RankMethod::TopN,
         /// The maximum number of offers to keep, from 1 to 1,000. A smaller `limit` in the request takes precedence.
-        pub max_candidates: u32 => "maxCandidates" = 50,
+        pub max_candidates: u32 => "maxCandidates" = 50; Range(1.0, RANK_CANDIDATES_MAX.into()),
     }
 }
 

@@ -1,6 +1,7 @@
 //! The `optimize` node, which scores offers by a weighted sum of objectives.
 
 use crate::fields::record::record;
+use crate::fields::shape::Limit::Range;
 
 record! {
     /// The settings of an `optimize` node.
@@ -14,21 +15,21 @@ record! {
     /// The weights of the objectives whose weighted sum replaces an offer's score. They must sum to 1.
     pub struct Objectives {
         /// The weight of the `score` node's result, before match multipliers, fatigue and boosts.
-        pub score: f64 => "score" = 0.0,
+        pub score: f64 => "score" = 0.0; Range(0.0, 1.0),
         /// The weight of propensity, the chance of a positive response.
-        pub propensity: f64 => "propensity" = 0.0,
+        pub propensity: f64 => "propensity" = 0.0; Range(0.0, 1.0),
         /// The weight of relevance, as the `score` node defines it.
-        pub relevance: f64 => "relevance" = 0.0,
+        pub relevance: f64 => "relevance" = 0.0; Range(0.0, 1.0),
         /// The weight of impact, as the `score` node defines it.
-        pub impact: f64 => "impact" = 0.0,
+        pub impact: f64 => "impact" = 0.0; Range(0.0, 1.0),
         /// The weight of the offer's priority.
-        pub priority: f64 => "priority" = 0.0,
+        pub priority: f64 => "priority" = 0.0; Range(0.0, 1.0),
         /// The weight of the offer's business value.
-        pub business_value: f64 => "businessValue" = 0.0,
+        pub business_value: f64 => "businessValue" = 0.0; Range(0.0, 1.0),
         /// The weight of the offer's margin, relative to the largest margin among active general offers.
-        pub margin: f64 => "margin" = 0.0,
+        pub margin: f64 => "margin" = 0.0; Range(0.0, 1.0),
         /// The weight of the offer's revenue value, relative to the largest among active general offers.
-        pub revenue_value: f64 => "revenueValue" = 0.0,
+        pub revenue_value: f64 => "revenueValue" = 0.0; Range(0.0, 1.0),
     }
 }
 

@@ -2,6 +2,8 @@
 
 use crate::expr::{self, Namespace};
 use crate::fields::record::{choice, default_is_empty, record};
+use crate::fields::shape::Limit::{Positive, Range};
+use crate::limits::LOOKBACK_DAYS_MAX;
 use crate::model::Ref;
 
 record! {
@@ -56,17 +58,17 @@ record! {
     /// The exponents of the factors in the method `formula`. All but the uplift weight must sum to 1.
     pub struct FormulaWeights {
         /// The weight of propensity, the chance of a positive response. From 0 to 1.
-        pub propensity_weight: f64 => "propensityWeight" = 0.0,
+        pub propensity_weight: f64 => "propensityWeight" = 0.0; Range(0.0, 1.0),
         /// The weight of relevance, how well the offer suits the customer and the channel. From 0 to 1.
-        pub relevance_weight: f64 => "relevanceWeight" = 0.0,
+        pub relevance_weight: f64 => "relevanceWeight" = 0.0; Range(0.0, 1.0),
         /// The weight of impact, the offer's value to the business. From 0 to 1.
-        pub impact_weight: f64 => "impactWeight" = 0.0,
+        pub impact_weight: f64 => "impactWeight" = 0.0; Range(0.0, 1.0),
         /// The weight of emphasis, the offer's priority. From 0 to 1.
-        pub emphasis_weight: f64 => "emphasisWeight" = 0.0,
+        pub emphasis_weight: f64 => "emphasisWeight" = 0.0; Range(0.0, 1.0),
         /// The weight of uplift, how much the offer changes the chance of an outcome. From 0 to 2.
-        pub uplift_weight: f64 => "upliftWeight" = 0.0,
+        pub uplift_weight: f64 => "upliftWeight" = 0.0; Range(0.0, 2.0),
         /// The uplift that counts as 1 after scaling, such as 0.1 for ten percentage points. At most 1.
-        pub uplift_scale: f64 => "upliftScale" = 0.1,
+        pub uplift_scale: f64 => "upliftScale" = 0.1; Positive(1.0),
     }
 }
 
@@ -74,13 +76,13 @@ record! {
     /// The weights of the signals whose weighted mean is an offer's relevance. Omit a signal to turn it off.
     pub struct Relevance {
         /// The weight of the offer having an active creative on the request's channel.
-        pub channel_match: Option<f64> => "channelMatch" = None,
+        pub channel_match: Option<f64> => "channelMatch" = None; Range(0.0, 1_000.0),
         /// The weight of the customer not having seen the offer recently.
-        pub freshness: Option<f64> => "freshness" = None,
+        pub freshness: Option<f64> => "freshness" = None; Range(0.0, 1_000.0),
         /// The weight of the customer being in the offer's preferred segments.
-        pub segment_match: Option<f64> => "segmentMatch" = None,
+        pub segment_match: Option<f64> => "segmentMatch" = None; Range(0.0, 1_000.0),
         /// The number of days in which an offer regains half of its freshness after an impression. More than 0.
-        pub half_life_days: f64 => "halfLifeDays" = 7.0,
+        pub half_life_days: f64 => "halfLifeDays" = 7.0; Positive(LOOKBACK_DAYS_MAX),
     }
 }
 
@@ -90,11 +92,11 @@ record! {
     /// The weights of the parts of an offer's impact. They must sum to 1.
     pub struct ImpactBlend {
         /// The weight of the offer's business value.
-        pub business_value: f64 => "businessValue" = 0.0,
+        pub business_value: f64 => "businessValue" = 0.0; Range(0.0, 1.0),
         /// The weight of the offer's margin, relative to the largest margin among active general offers.
-        pub margin: f64 => "margin" = 0.0,
+        pub margin: f64 => "margin" = 0.0; Range(0.0, 1.0),
         /// The weight of the offer's revenue value, relative to the largest among active general offers.
-        pub revenue_value: f64 => "revenueValue" = 0.0,
+        pub revenue_value: f64 => "revenueValue" = 0.0; Range(0.0, 1.0),
     }
 }
 

@@ -27,9 +27,9 @@ use crate::value::Value;
 /// Checks a parsed node and the nodes in its branches.
 pub(crate) fn check(lookups: &Lookups<'_>, node: &mut FlowNode, faults: &mut Faults) {
     let tenant = lookups.tenant;
-    match node.node.phase() {
+    match node.node.kind().phase() {
         Some(phase) if node.phase != phase => {
-            faults.add_at("phase", format!("a {} node belongs to phase {phase}", node.node.type_name()));
+            faults.add_at("phase", format!("a node of type {} belongs to phase {phase}", node.node.type_name()));
         }
         None if !(1..=3).contains(&node.phase) => faults.add_at("phase", "must be 1, 2 or 3"),
         Some(_) | None => {}
