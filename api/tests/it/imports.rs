@@ -136,10 +136,11 @@ async fn an_export_imports_in_the_state_that_later_changes_left() {
         "categories": names.map(|name| json!({"name": name, "customFields": [{"name": "p", "type": "number"}]})),
         "offers": names.map(|name| json!({"name": name, "status": "active", "category": name, "customFields": {"p": 1}})),
         "decision-flows": [flow("caller", json!([inventory, call])), flow("paused", json!([inventory])),
-            flow("archived", json!([inventory])), {"key": "empty", "name": "empty"}],
+            flow("archived", json!([inventory]))],
     });
     node.ok("POST", "/api/v1/import?publish=true", &body.to_string()).await;
     node.create("decision-flows", &flow("unfinished", json!([])).to_string()).await;
+    node.create("decision-flows", r#"{"key": "empty", "name": "empty", "status": "paused"}"#).await;
     node.create("offers", r#"{"name": "Old"}"#).await;
     for (path, patch) in [
         ("offers/Old", r#"{"status": "archived"}"#),

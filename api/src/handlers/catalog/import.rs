@@ -437,12 +437,13 @@ impl<'a> DryRun<'a> {
         commands
     }
 
-    /// Returns false for a flow that is archived or has no draft, and for a new flow that was exported as a draft.
+    /// Returns false for an archived flow, and for an exported flow that has no draft or is new and still a draft.
     fn is_to_publish(&self, id: &str, line: &Line) -> bool {
-        let is_exported = line.members().contains_key("id") && !self.ctx.view.catalog.has_id(EntityKind::Flow, id);
-        let flow = self.tenant().flows().by_id(id).map(|row| &row.body);
-        flow.is_some_and(|flow| flow.status != Status::Archived && !flow.draft_config.is_null())
-            && !(is_exported && status_of(line) == Some(Status::Draft))
+        let Some(flow) = self.tenant().flows().by_id(id) else { return false };
+        let is_new_draft =
+            !self.ctx.view.catalog.has_id(EntityKind::Flow, id) && status_of(line) == Some(Status::Draft);
+        let is_unfinished = flow.body.draft_config.is_null() || is_new_draft;
+        flow.body.status != Status::Archived && !(is_unfinished && line.members().contains_key("id"))
     }
 
     /// Publishes a flow, and pauses it again if its line says `paused`. Returns the commands.
