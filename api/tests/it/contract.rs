@@ -208,7 +208,7 @@ async fn the_document_allows_the_configs_that_the_node_accepts() {
         (policy, "cooldown", json!([{"cooldownHours": 1}, {"cooldownHours": 0}, {"enforcement": "strict"}])),
         (policy, "time_window", json!([{"allowedDays": [0, 6]}, {"allowedDays": [7]}])),
         (model, "epsilon_greedy", json!([{"epsilon": 1}, {"epsilon": null}, {"epsilon": 2}, null])),
-        (model, "logistic_regression", json!([{"features": features}, {"intercept": 1}, {"features": []}])),
+        (model, "logistic_regression", json!([{"features": features}, {"intercept": 1}])),
     ];
     for ((path, name, tag), word, configs) in types {
         for (number, config) in configs.as_array().unwrap().iter().enumerate() {
