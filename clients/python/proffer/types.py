@@ -38,14 +38,14 @@ class ActivitySlot(TypedDict):
 
 
 class ActivityUpdate(TypedDict):
-    collectionId: NotRequired[str | None]
+    collectionId: NotRequired[str]
     decisionFlowKey: NotRequired[str | None]
     description: NotRequired[str | None]
-    fallbackOfferId: NotRequired[str | None]
+    fallbackOfferId: NotRequired[str]
     id: NotRequired[str]
     key: NotRequired[str | None]
-    name: NotRequired[str | None]
-    placementId: NotRequired[str | None]
+    name: NotRequired[str]
+    placementId: NotRequired[str]
     status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
 
 
@@ -154,37 +154,6 @@ class AttributeConditionInput(TypedDict):
     value: NotRequired[Any]
 
 
-class AttributeConditionUpdate(TypedDict):
-    attribute: NotRequired[str | None]
-    boost: NotRequired[float | None]
-    ignoreCase: NotRequired[bool | None]
-    multiplier: NotRequired[float | None]
-    onMissing: NotRequired[Literal["fail", "pass"] | None]
-    operator: NotRequired[
-        Literal[
-            "eq",
-            "neq",
-            "gt",
-            "gte",
-            "lt",
-            "lte",
-            "in",
-            "not_in",
-            "contains",
-            "starts_with",
-            "exists",
-            "not_exists",
-            "between",
-            "not_contains",
-            "ends_with",
-            "any_of",
-            "all_of",
-        ]
-        | None
-    ]
-    value: NotRequired[Any]
-
-
 class Attributes(TypedDict):
     items: list[Attribute]
     nextCursor: str | None
@@ -249,7 +218,7 @@ class CallFlow(TypedDict):
 
 
 class CallFlowFlowNode(TypedDict):
-    config: NotRequired[CallFlow | None]
+    config: CallFlow
     id: str
     phase: int
     position: int
@@ -302,7 +271,7 @@ class CategorySuppressionInput(TypedDict):
 
 
 class CategorySuppressionUpdate(TypedDict):
-    lookbackDays: NotRequired[float | None]
+    lookbackDays: NotRequired[float]
 
 
 class Certificate(TypedDict):
@@ -339,13 +308,7 @@ class ChampionChallengerAlgorithmModel(TypedDict):
 class ChampionChallengerInput(TypedDict):
     challenger: str
     champion: str
-    percent: NotRequired[float | None]
-
-
-class ChampionChallengerUpdate(TypedDict):
-    challenger: NotRequired[str | None]
-    champion: NotRequired[str | None]
-    percent: NotRequired[float | None]
+    percent: NotRequired[float]
 
 
 class Change(TypedDict):
@@ -387,7 +350,7 @@ class ChannelUpdate(TypedDict):
     description: NotRequired[str | None]
     id: NotRequired[str]
     impressionMode: NotRequired[Literal["explicit", "implicit"] | None]
-    name: NotRequired[str | None]
+    name: NotRequired[str]
     reservationSeconds: NotRequired[int | None]
     status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
 
@@ -436,7 +399,7 @@ class CollectionUpdate(TypedDict):
     anyOf: NotRequired[list[str] | None]
     description: NotRequired[str | None]
     id: NotRequired[str]
-    name: NotRequired[str | None]
+    name: NotRequired[str]
     offerIds: NotRequired[list[str] | None]
     status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
 
@@ -515,7 +478,7 @@ class CooldownInput(TypedDict):
 
 
 class CooldownUpdate(TypedDict):
-    cooldownHours: NotRequired[float | None]
+    cooldownHours: NotRequired[float]
     enforcement: NotRequired[Literal["strict", "soft"] | None]
 
 
@@ -584,13 +547,13 @@ class CreativeInput(TypedDict):
 
 
 class CreativeUpdate(TypedDict):
-    channelId: NotRequired[str | None]
+    channelId: NotRequired[str]
     content: NotRequired[Any]
     contentType: NotRequired[str | None]
     description: NotRequired[str | None]
     id: NotRequired[str]
-    name: NotRequired[str | None]
-    offerId: NotRequired[str | None]
+    name: NotRequired[str]
+    offerId: NotRequired[str]
     personalization: NotRequired[list[str] | None]
     placementId: NotRequired[str | None]
     split: NotRequired[float | None]
@@ -612,8 +575,8 @@ class CrossChannelCapInput(TypedDict):
 
 class CrossChannelCapUpdate(TypedDict):
     enforcement: NotRequired[Literal["strict", "soft"] | None]
-    maxTotal: NotRequired[int | None]
-    periodDays: NotRequired[float | None]
+    maxTotal: NotRequired[int]
+    periodDays: NotRequired[float]
 
 
 class CustomField(TypedDict):
@@ -662,8 +625,8 @@ class CustomerTotalCapInput(TypedDict):
 
 class CustomerTotalCapUpdate(TypedDict):
     enforcement: NotRequired[Literal["strict", "soft"] | None]
-    maxTotal: NotRequired[int | None]
-    periodType: NotRequired[Literal["daily", "weekly", "monthly", "alltime"] | None]
+    maxTotal: NotRequired[int]
+    periodType: NotRequired[Literal["daily", "weekly", "monthly", "alltime"]]
     window: NotRequired[Literal["rolling", "calendar"] | None]
 
 
@@ -795,11 +758,7 @@ class EpsilonGreedyAlgorithmModel(TypedDict):
 
 
 class EpsilonGreedyInput(TypedDict):
-    epsilon: NotRequired[float | None]
-
-
-class EpsilonGreedyUpdate(TypedDict):
-    epsilon: NotRequired[float | None]
+    epsilon: NotRequired[float]
 
 
 class ErasedCustomer(TypedDict):
@@ -929,12 +888,6 @@ class ExpressionRuleInput(TypedDict):
     multiplier: NotRequired[float | None]
 
 
-class ExpressionRuleUpdate(TypedDict):
-    boost: NotRequired[float | None]
-    expression: NotRequired[str | None]
-    multiplier: NotRequired[float | None]
-
-
 class FatigueOverride(TypedDict):
     halfLifeHours: float | None
     strength: float | None
@@ -961,9 +914,9 @@ class Feature(TypedDict):
 class FeatureInput(TypedDict):
     coefficient: float
     expression: str
-    mean: NotRequired[float | None]
+    mean: NotRequired[float]
     missing: NotRequired[float | None]
-    scale: NotRequired[float | None]
+    scale: NotRequired[float]
 
 
 class FilterCondition(TypedDict):
@@ -1189,11 +1142,11 @@ class GuardrailInput(TypedDict):
 
 class GuardrailUpdate(TypedDict):
     description: NotRequired[str | None]
-    expression: NotRequired[str | None]
+    expression: NotRequired[str]
     id: NotRequired[str]
     mode: NotRequired[Literal["hard", "soft"] | None]
     multiplier: NotRequired[float | None]
-    name: NotRequired[str | None]
+    name: NotRequired[str]
     priority: NotRequired[int | None]
     status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
 
@@ -1370,13 +1323,7 @@ class LogisticRegressionAlgorithmModel(TypedDict):
 class LogisticRegressionInput(TypedDict):
     calibrate: NotRequired[bool | None]
     features: list[FeatureInput]
-    intercept: NotRequired[float | None]
-
-
-class LogisticRegressionUpdate(TypedDict):
-    calibrate: NotRequired[bool | None]
-    features: NotRequired[list[FeatureInput] | None]
-    intercept: NotRequired[float | None]
+    intercept: NotRequired[float]
 
 
 Mandatory = TypedDict(
@@ -1479,36 +1426,6 @@ class MetricConditionInput(TypedDict):
     value: NotRequired[Any]
 
 
-class MetricConditionUpdate(TypedDict):
-    boost: NotRequired[float | None]
-    group: NotRequired[str | None]
-    metric: NotRequired[str | None]
-    multiplier: NotRequired[float | None]
-    operator: NotRequired[
-        Literal[
-            "eq",
-            "neq",
-            "gt",
-            "gte",
-            "lt",
-            "lte",
-            "in",
-            "not_in",
-            "contains",
-            "starts_with",
-            "exists",
-            "not_exists",
-            "between",
-            "not_contains",
-            "ends_with",
-            "any_of",
-            "all_of",
-        ]
-        | None
-    ]
-    value: NotRequired[Any]
-
-
 class Moved(TypedDict):
     after: int
     before: int
@@ -1526,8 +1443,8 @@ class MutualExclusionInput(TypedDict):
 
 
 class MutualExclusionUpdate(TypedDict):
-    lookbackDays: NotRequired[float | None]
-    offerIds: NotRequired[list[str] | None]
+    lookbackDays: NotRequired[float]
+    offerIds: NotRequired[list[str]]
 
 
 class NewCustomerToken(TypedDict):
@@ -1639,37 +1556,6 @@ class OfferAttributeInput(TypedDict):
     value: NotRequired[Any]
 
 
-class OfferAttributeUpdate(TypedDict):
-    boost: NotRequired[float | None]
-    field: NotRequired[str | None]
-    ignoreCase: NotRequired[bool | None]
-    multiplier: NotRequired[float | None]
-    onMissing: NotRequired[Literal["fail", "pass"] | None]
-    operator: NotRequired[
-        Literal[
-            "eq",
-            "neq",
-            "gt",
-            "gte",
-            "lt",
-            "lte",
-            "in",
-            "not_in",
-            "contains",
-            "starts_with",
-            "exists",
-            "not_exists",
-            "between",
-            "not_contains",
-            "ends_with",
-            "any_of",
-            "all_of",
-        ]
-        | None
-    ]
-    value: NotRequired[Any]
-
-
 class OfferBudget(TypedDict):
     costPerAction: float | None
     countOn: str
@@ -1721,7 +1607,7 @@ class Optimize(TypedDict):
 
 
 class OptimizeFlowNode(TypedDict):
-    config: NotRequired[Optimize | None]
+    config: Optimize
     id: str
     phase: int
     position: int
@@ -1767,8 +1653,8 @@ class OutcomeBasedUpdate(TypedDict):
     action: NotRequired[
         Literal["suppress_offer", "suppress_category", "suppress_all"] | None
     ]
-    lookbackDays: NotRequired[float | None]
-    outcomes: NotRequired[list[str] | None]
+    lookbackDays: NotRequired[float]
+    outcomes: NotRequired[list[str]]
 
 
 Pace: TypeAlias = Literal["spent", "early", "late", "fine", "unknown"]
@@ -1836,12 +1722,12 @@ class PlacementSlot(TypedDict):
 
 
 class PlacementUpdate(TypedDict):
-    channelId: NotRequired[str | None]
+    channelId: NotRequired[str]
     contentTypes: NotRequired[list[str] | None]
     description: NotRequired[str | None]
     id: NotRequired[str]
     key: NotRequired[str | None]
-    name: NotRequired[str | None]
+    name: NotRequired[str]
     status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
 
 
@@ -1927,7 +1813,7 @@ class PolicyMetricInput(TypedDict):
 
 class PolicyMetricUpdate(TypedDict):
     group: NotRequired[str | None]
-    metric: NotRequired[str | None]
+    metric: NotRequired[str]
     operator: NotRequired[
         Literal[
             "eq",
@@ -1948,7 +1834,6 @@ class PolicyMetricUpdate(TypedDict):
             "any_of",
             "all_of",
         ]
-        | None
     ]
     value: NotRequired[Any]
 
@@ -1981,12 +1866,6 @@ class PropensityThreshold(TypedDict):
 class PropensityThresholdInput(TypedDict):
     boost: NotRequired[float | None]
     minPropensity: float
-    multiplier: NotRequired[float | None]
-
-
-class PropensityThresholdUpdate(TypedDict):
-    boost: NotRequired[float | None]
-    minPropensity: NotRequired[float | None]
     multiplier: NotRequired[float | None]
 
 
@@ -2097,12 +1976,6 @@ class RecencyCheck(TypedDict):
 class RecencyCheckInput(TypedDict):
     boost: NotRequired[float | None]
     minDays: float
-    multiplier: NotRequired[float | None]
-
-
-class RecencyCheckUpdate(TypedDict):
-    boost: NotRequired[float | None]
-    minDays: NotRequired[float | None]
     multiplier: NotRequired[float | None]
 
 
@@ -2304,9 +2177,9 @@ class SchemaUpdate(TypedDict):
     description: NotRequired[str | None]
     displayName: NotRequired[str | None]
     entityType: NotRequired[Literal["customer", "reference"] | None]
-    fields: NotRequired[list[SchemaFieldInput] | None]
+    fields: NotRequired[list[SchemaFieldInput]]
     id: NotRequired[str]
-    name: NotRequired[str | None]
+    name: NotRequired[str]
     status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
 
 
@@ -2386,7 +2259,7 @@ class SegmentExclusionInput(TypedDict):
 
 
 class SegmentExclusionUpdate(TypedDict):
-    excludeSegments: NotRequired[list[str] | None]
+    excludeSegments: NotRequired[list[str]]
 
 
 class SegmentRequired(TypedDict):
@@ -2456,12 +2329,6 @@ class SegmentRequiredQualificationRuleInput(TypedDict):
     status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
 
 
-class SegmentRequiredUpdate(TypedDict):
-    boost: NotRequired[float | None]
-    multiplier: NotRequired[float | None]
-    requiredSegments: NotRequired[list[str] | None]
-
-
 class Selection(TypedDict):
     ids: NotRequired[list[str] | None]
     mode: NotRequired[Literal["all", "selected"] | None]
@@ -2480,7 +2347,7 @@ class SetProperties(TypedDict):
 
 
 class SetPropertiesFlowNode(TypedDict):
-    config: NotRequired[SetProperties | None]
+    config: SetProperties
     id: str
     phase: int
     position: int
@@ -2622,12 +2489,12 @@ class SiteUpdate(TypedDict):
     honorGpc: NotRequired[bool | None]
     hosts: NotRequired[list[str] | None]
     id: NotRequired[str]
-    kind: NotRequired[Literal["alloy", "kevel", "proffer"] | None]
+    kind: NotRequired[Literal["alloy", "kevel", "proffer"]]
     mergeOnSignIn: NotRequired[bool | None]
-    name: NotRequired[str | None]
+    name: NotRequired[str]
     orgId: NotRequired[str | None]
     publicUrl: NotRequired[str | None]
-    siteKey: NotRequired[str | None]
+    siteKey: NotRequired[str]
     slots: NotRequired[list[SiteSlotInput] | None]
     status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
     tcfVendorId: NotRequired[int | None]
@@ -2724,7 +2591,7 @@ class SubCategoryUpdate(TypedDict):
     categoryId: NotRequired[str | None]
     description: NotRequired[str | None]
     id: NotRequired[str]
-    name: NotRequired[str | None]
+    name: NotRequired[str]
     ordinal: NotRequired[int | None]
     status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
 
@@ -2823,11 +2690,7 @@ class ThompsonBanditAlgorithmModel(TypedDict):
 
 
 class ThompsonBanditInput(TypedDict):
-    priorWeight: NotRequired[float | None]
-
-
-class ThompsonBanditUpdate(TypedDict):
-    priorWeight: NotRequired[float | None]
+    priorWeight: NotRequired[float]
 
 
 class TimeWindow(TypedDict):
@@ -2867,7 +2730,7 @@ class TimeWindowContactPolicy(TypedDict):
 
 class TimeWindowContactPolicyInput(TypedDict):
     bypassable: NotRequired[bool | None]
-    config: NotRequired[ContactWindowInput | None]
+    config: ContactWindowInput
     description: NotRequired[str | None]
     name: str
     priority: NotRequired[int | None]
@@ -2950,12 +2813,6 @@ class UpliftModel(TypedDict):
 
 
 class UpliftModelInput(TypedDict):
-    features: NotRequired[list[StratumFeatureInput] | None]
-    learner: NotRequired[Literal["t", "x"] | None]
-    outcome: NotRequired[str | None]
-
-
-class UpliftModelUpdate(TypedDict):
     features: NotRequired[list[StratumFeatureInput] | None]
     learner: NotRequired[Literal["t", "x"] | None]
     outcome: NotRequired[str | None]
@@ -3241,7 +3098,7 @@ class BehavioralMetricUpdate(TypedDict):
     generation: NotRequired[int | None]
     groupBy: NotRequired[list[str] | None]
     id: NotRequired[str]
-    name: NotRequired[str | None]
+    name: NotRequired[str]
     outcomes: NotRequired[list[str] | None]
     per: NotRequired[Literal["lifetime", "day", "week", "month"] | CapHoursInput | None]
     status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
@@ -3399,7 +3256,7 @@ class CategorySuppressionContactPolicy(TypedDict):
 
 class CategorySuppressionContactPolicyInput(TypedDict):
     bypassable: NotRequired[bool | None]
-    config: NotRequired[CategorySuppressionInput | None]
+    config: CategorySuppressionInput
     description: NotRequired[str | None]
     name: str
     priority: NotRequired[int | None]
@@ -3428,13 +3285,13 @@ class CategoryUpdate(TypedDict):
     description: NotRequired[str | None]
     icon: NotRequired[str | None]
     id: NotRequired[str]
-    name: NotRequired[str | None]
+    name: NotRequired[str]
     ordinal: NotRequired[int | None]
     status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
 
 
 class ChampionChallengerAlgorithmModelInput(TypedDict):
-    config: NotRequired[ChampionChallengerInput | None]
+    config: ChampionChallengerInput
     description: NotRequired[str | None]
     key: NotRequired[str | None]
     modelType: Literal["champion_challenger"]
@@ -3453,7 +3310,7 @@ class CharacteristicInput(TypedDict):
     bins: list[PointBinInput]
     expression: str
     missing: NotRequired[float | None]
-    otherwise: NotRequired[float | None]
+    otherwise: NotRequired[float]
 
 
 class Compared(TypedDict):
@@ -3490,7 +3347,7 @@ class ContactPolicyUpdate(TypedDict):
     ]
     description: NotRequired[str | None]
     id: NotRequired[str]
-    name: NotRequired[str | None]
+    name: NotRequired[str]
     priority: NotRequired[int | None]
     ruleType: NotRequired[
         Literal[
@@ -3507,7 +3364,6 @@ class ContactPolicyUpdate(TypedDict):
             "category_suppression",
             "metric_condition",
         ]
-        | None
     ]
     scope: NotRequired[
         Literal[
@@ -3559,7 +3415,7 @@ class CooldownContactPolicy(TypedDict):
 
 class CooldownContactPolicyInput(TypedDict):
     bypassable: NotRequired[bool | None]
-    config: NotRequired[CooldownInput | None]
+    config: CooldownInput
     description: NotRequired[str | None]
     name: str
     priority: NotRequired[int | None]
@@ -3614,7 +3470,7 @@ class CrossChannelCapContactPolicy(TypedDict):
 
 class CrossChannelCapContactPolicyInput(TypedDict):
     bypassable: NotRequired[bool | None]
-    config: NotRequired[CrossChannelCapInput | None]
+    config: CrossChannelCapInput
     description: NotRequired[str | None]
     name: str
     priority: NotRequired[int | None]
@@ -3669,7 +3525,7 @@ class CustomerTotalCapContactPolicy(TypedDict):
 
 class CustomerTotalCapContactPolicyInput(TypedDict):
     bypassable: NotRequired[bool | None]
-    config: NotRequired[CustomerTotalCapInput | None]
+    config: CustomerTotalCapInput
     description: NotRequired[str | None]
     name: str
     priority: NotRequired[int | None]
@@ -3727,7 +3583,7 @@ class Enrich(TypedDict):
 
 
 class EnrichFlowNode(TypedDict):
-    config: NotRequired[Enrich | None]
+    config: Enrich
     id: str
     phase: int
     position: int
@@ -3847,7 +3703,7 @@ class ExpressionScore(TypedDict):
 
 
 class FilterFlowNode(TypedDict):
-    config: NotRequired[FilterGroupInput | None]
+    config: FilterGroupInput
     id: str
     phase: int
     position: int
@@ -3925,7 +3781,7 @@ class FrequencyCapContactPolicy(TypedDict):
 
 class FrequencyCapContactPolicyInput(TypedDict):
     bypassable: NotRequired[bool | None]
-    config: NotRequired[FrequencyCapInput | None]
+    config: FrequencyCapInput
     description: NotRequired[str | None]
     name: str
     priority: NotRequired[int | None]
@@ -4009,7 +3865,7 @@ class LearnedOffer(TypedDict):
 
 
 class LogisticRegressionAlgorithmModelInput(TypedDict):
-    config: NotRequired[LogisticRegressionInput | None]
+    config: LogisticRegressionInput
     description: NotRequired[str | None]
     key: NotRequired[str | None]
     modelType: Literal["logistic_regression"]
@@ -4049,7 +3905,7 @@ class MetricConditionContactPolicy(TypedDict):
 
 class MetricConditionContactPolicyInput(TypedDict):
     bypassable: NotRequired[bool | None]
-    config: NotRequired[PolicyMetricInput | None]
+    config: PolicyMetricInput
     description: NotRequired[str | None]
     name: str
     priority: NotRequired[int | None]
@@ -4159,7 +4015,7 @@ class MutualExclusionContactPolicy(TypedDict):
 
 class MutualExclusionContactPolicyInput(TypedDict):
     bypassable: NotRequired[bool | None]
-    config: NotRequired[MutualExclusionInput | None]
+    config: MutualExclusionInput
     description: NotRequired[str | None]
     name: str
     priority: NotRequired[int | None]
@@ -4268,10 +4124,6 @@ class OnlineLearnerInput(TypedDict):
     features: list[StratumFeatureInput]
 
 
-class OnlineLearnerUpdate(TypedDict):
-    features: NotRequired[list[StratumFeatureInput] | None]
-
-
 class OutcomeBasedContactPolicy(TypedDict):
     bypassable: bool | None
     config: OutcomeBased
@@ -4304,7 +4156,7 @@ class OutcomeBasedContactPolicy(TypedDict):
 
 class OutcomeBasedContactPolicyInput(TypedDict):
     bypassable: NotRequired[bool | None]
-    config: NotRequired[OutcomeBasedInput | None]
+    config: OutcomeBasedInput
     description: NotRequired[str | None]
     name: str
     priority: NotRequired[int | None]
@@ -4417,18 +4269,17 @@ class PropensityThresholdQualificationRuleInput(TypedDict):
 
 class QualificationRuleUpdate(TypedDict):
     config: NotRequired[
-        SegmentRequiredUpdate
-        | AttributeConditionUpdate
-        | ExpressionRuleUpdate
-        | PropensityThresholdUpdate
-        | RecencyCheckUpdate
-        | MetricConditionUpdate
-        | OfferAttributeUpdate
-        | None
+        SegmentRequiredInput
+        | AttributeConditionInput
+        | ExpressionRuleInput
+        | PropensityThresholdInput
+        | RecencyCheckInput
+        | MetricConditionInput
+        | OfferAttributeInput
     ]
     description: NotRequired[str | None]
     id: NotRequired[str]
-    name: NotRequired[str | None]
+    name: NotRequired[str]
     priority: NotRequired[int | None]
     ruleType: NotRequired[
         Literal[
@@ -4440,7 +4291,6 @@ class QualificationRuleUpdate(TypedDict):
             "metric_condition",
             "offer_attribute",
         ]
-        | None
     ]
     scope: NotRequired[
         Literal[
@@ -4665,26 +4515,17 @@ class ScorecardAlgorithmModel(TypedDict):
 
 
 class ScorecardInput(TypedDict):
-    basePoints: NotRequired[float | None]
+    basePoints: NotRequired[float]
     calibrate: NotRequired[bool | None]
     characteristics: list[CharacteristicInput]
-    pointsToDoubleOdds: NotRequired[float | None]
-    targetOdds: NotRequired[float | None]
-    targetPoints: NotRequired[float | None]
-
-
-class ScorecardUpdate(TypedDict):
-    basePoints: NotRequired[float | None]
-    calibrate: NotRequired[bool | None]
-    characteristics: NotRequired[list[CharacteristicInput] | None]
-    pointsToDoubleOdds: NotRequired[float | None]
-    targetOdds: NotRequired[float | None]
-    targetPoints: NotRequired[float | None]
+    pointsToDoubleOdds: NotRequired[float]
+    targetOdds: NotRequired[float]
+    targetPoints: NotRequired[float]
 
 
 class SegmentExclusionContactPolicyInput(TypedDict):
     bypassable: NotRequired[bool | None]
-    config: NotRequired[SegmentExclusionInput | None]
+    config: SegmentExclusionInput
     description: NotRequired[str | None]
     name: str
     priority: NotRequired[int | None]
@@ -4919,13 +4760,7 @@ class BayesianAlgorithmModel(TypedDict):
 class BayesianInput(TypedDict):
     calibrate: NotRequired[bool | None]
     predictors: list[PredictorInput]
-    prior: NotRequired[float | None]
-
-
-class BayesianUpdate(TypedDict):
-    calibrate: NotRequired[bool | None]
-    predictors: NotRequired[list[PredictorInput] | None]
-    prior: NotRequired[float | None]
+    prior: NotRequired[float]
 
 
 Budget = TypedDict(
@@ -5146,7 +4981,7 @@ class OfferUpdate(TypedDict):
     mandatoryReason: NotRequired[str | None]
     margin: NotRequired[float | None]
     metadata: NotRequired[dict[str, Any] | None]
-    name: NotRequired[str | None]
+    name: NotRequired[str]
     preferredSegments: NotRequired[list[str] | None]
     priority: NotRequired[int | None]
     productType: NotRequired[str | None]
@@ -5160,7 +4995,7 @@ class OfferUpdate(TypedDict):
 
 
 class OnlineLearnerAlgorithmModelInput(TypedDict):
-    config: NotRequired[OnlineLearnerInput | None]
+    config: OnlineLearnerInput
     description: NotRequired[str | None]
     key: NotRequired[str | None]
     modelType: Literal["online_learner"]
@@ -5191,7 +5026,7 @@ QualificationRuleInput: TypeAlias = (
 
 
 class ScorecardAlgorithmModelInput(TypedDict):
-    config: NotRequired[ScorecardInput | None]
+    config: ScorecardInput
     description: NotRequired[str | None]
     key: NotRequired[str | None]
     modelType: Literal["scorecard"]
@@ -5244,14 +5079,14 @@ AlgorithmModel: TypeAlias = (
 
 class AlgorithmModelUpdate(TypedDict):
     config: NotRequired[
-        ScorecardUpdate
-        | LogisticRegressionUpdate
-        | BayesianUpdate
-        | ThompsonBanditUpdate
-        | EpsilonGreedyUpdate
-        | OnlineLearnerUpdate
-        | ChampionChallengerUpdate
-        | UpliftModelUpdate
+        ScorecardInput
+        | LogisticRegressionInput
+        | BayesianInput
+        | ThompsonBanditInput
+        | EpsilonGreedyInput
+        | OnlineLearnerInput
+        | ChampionChallengerInput
+        | UpliftModelInput
         | None
     ]
     description: NotRequired[str | None]
@@ -5268,14 +5103,13 @@ class AlgorithmModelUpdate(TypedDict):
             "champion_challenger",
             "uplift",
         ]
-        | None
     ]
-    name: NotRequired[str | None]
+    name: NotRequired[str]
     status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
 
 
 class BayesianAlgorithmModelInput(TypedDict):
-    config: NotRequired[BayesianInput | None]
+    config: BayesianInput
     description: NotRequired[str | None]
     key: NotRequired[str | None]
     modelType: Literal["bayesian"]
@@ -5341,7 +5175,7 @@ Conditional = TypedDict(
 
 
 class ConditionalFlowNode(TypedDict):
-    config: NotRequired[Conditional | None]
+    config: Conditional
     id: str
     phase: int
     position: int
@@ -5360,8 +5194,8 @@ class DecisionFlowUpdate(TypedDict):
     description: NotRequired[str | None]
     draftConfig: NotRequired[FlowConfig | dict[str, Any] | None]
     id: NotRequired[str]
-    key: NotRequired[str | None]
-    name: NotRequired[str | None]
+    key: NotRequired[str]
+    name: NotRequired[str]
     status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
 
 

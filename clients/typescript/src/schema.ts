@@ -1985,14 +1985,14 @@ export interface components {
             limit?: number | null;
         };
         ActivityUpdate: {
-            collectionId?: string | null;
+            collectionId?: string;
             decisionFlowKey?: string | null;
             description?: string | null;
-            fallbackOfferId?: string | null;
+            fallbackOfferId?: string;
             id?: string;
             key?: string | null;
-            name?: string | null;
-            placementId?: string | null;
+            name?: string;
+            placementId?: string;
             status?: ("draft" | "active" | "paused" | "archived") | null;
         };
         AdobeAnswer: {
@@ -2046,12 +2046,13 @@ export interface components {
         AlgorithmModel: components["schemas"]["ScorecardAlgorithmModel"] | components["schemas"]["LogisticRegressionAlgorithmModel"] | components["schemas"]["BayesianAlgorithmModel"] | components["schemas"]["ThompsonBanditAlgorithmModel"] | components["schemas"]["EpsilonGreedyAlgorithmModel"] | components["schemas"]["OnlineLearnerAlgorithmModel"] | components["schemas"]["ChampionChallengerAlgorithmModel"] | components["schemas"]["UpliftAlgorithmModel"];
         AlgorithmModelInput: components["schemas"]["ScorecardAlgorithmModelInput"] | components["schemas"]["LogisticRegressionAlgorithmModelInput"] | components["schemas"]["BayesianAlgorithmModelInput"] | components["schemas"]["ThompsonBanditAlgorithmModelInput"] | components["schemas"]["EpsilonGreedyAlgorithmModelInput"] | components["schemas"]["OnlineLearnerAlgorithmModelInput"] | components["schemas"]["ChampionChallengerAlgorithmModelInput"] | components["schemas"]["UpliftAlgorithmModelInput"];
         AlgorithmModelUpdate: {
-            config?: components["schemas"]["ScorecardUpdate"] | components["schemas"]["LogisticRegressionUpdate"] | components["schemas"]["BayesianUpdate"] | components["schemas"]["ThompsonBanditUpdate"] | components["schemas"]["EpsilonGreedyUpdate"] | components["schemas"]["OnlineLearnerUpdate"] | components["schemas"]["ChampionChallengerUpdate"] | components["schemas"]["UpliftModelUpdate"] | null;
+            config?: components["schemas"]["ScorecardInput"] | components["schemas"]["LogisticRegressionInput"] | components["schemas"]["BayesianInput"] | components["schemas"]["ThompsonBanditInput"] | components["schemas"]["EpsilonGreedyInput"] | components["schemas"]["OnlineLearnerInput"] | components["schemas"]["ChampionChallengerInput"] | components["schemas"]["UpliftModelInput"] | null;
             description?: string | null;
             id?: string;
             key?: string | null;
-            modelType?: ("scorecard" | "logistic_regression" | "bayesian" | "thompson_bandit" | "epsilon_greedy" | "online_learner" | "champion_challenger" | "uplift") | null;
-            name?: string | null;
+            /** @enum {string} */
+            modelType?: "scorecard" | "logistic_regression" | "bayesian" | "thompson_bandit" | "epsilon_greedy" | "online_learner" | "champion_challenger" | "uplift";
+            name?: string;
             status?: ("draft" | "active" | "paused" | "archived") | null;
         };
         AllowDuplicates: {
@@ -2217,15 +2218,6 @@ export interface components {
             /** @default active */
             status?: ("draft" | "active" | "paused" | "archived") | null;
         };
-        AttributeConditionUpdate: {
-            attribute?: string | null;
-            boost?: number | null;
-            ignoreCase?: boolean | null;
-            multiplier?: number | null;
-            onMissing?: ("fail" | "pass") | null;
-            operator?: ("eq" | "neq" | "gt" | "gte" | "lt" | "lte" | "in" | "not_in" | "contains" | "starts_with" | "exists" | "not_exists" | "between" | "not_contains" | "ends_with" | "any_of" | "all_of") | null;
-            value?: unknown;
-        };
         Attributes: {
             items: components["schemas"]["Attribute"][];
             nextCursor: string | null;
@@ -2285,8 +2277,7 @@ export interface components {
             warnings?: string[];
         };
         BayesianAlgorithmModelInput: {
-            /** @default {} */
-            config?: components["schemas"]["BayesianInput"] | null;
+            config: components["schemas"]["BayesianInput"];
             /** @default  */
             description?: string | null;
             /** @default null */
@@ -2302,12 +2293,7 @@ export interface components {
             calibrate?: boolean | null;
             predictors: components["schemas"]["PredictorInput"][];
             /** @default 0.5 */
-            prior?: number | null;
-        };
-        BayesianUpdate: {
-            calibrate?: boolean | null;
-            predictors?: components["schemas"]["PredictorInput"][] | null;
-            prior?: number | null;
+            prior?: number;
         };
         BehavioralMetric: {
             /** @enum {string} */
@@ -2364,7 +2350,7 @@ export interface components {
             generation?: number | null;
             groupBy?: string[] | null;
             id?: string;
-            name?: string | null;
+            name?: string;
             outcomes?: string[] | null;
             per?: ("lifetime" | "day" | "week" | "month") | components["schemas"]["CapHoursInput"] | null;
             status?: ("draft" | "active" | "paused" | "archived") | null;
@@ -2483,8 +2469,7 @@ export interface components {
             flowKey: string;
         };
         CallFlowFlowNode: {
-            /** @default {} */
-            config?: components["schemas"]["CallFlow"] | null;
+            config: components["schemas"]["CallFlow"];
             id: string;
             phase: number;
             position: number;
@@ -2604,8 +2589,7 @@ export interface components {
         CategorySuppressionContactPolicyInput: {
             /** @default null */
             bypassable?: boolean | null;
-            /** @default {} */
-            config?: components["schemas"]["CategorySuppressionInput"] | null;
+            config: components["schemas"]["CategorySuppressionInput"];
             /** @default  */
             description?: string | null;
             name: string;
@@ -2626,7 +2610,7 @@ export interface components {
             lookbackDays: number;
         };
         CategorySuppressionUpdate: {
-            lookbackDays?: number | null;
+            lookbackDays?: number;
         };
         CategoryUpdate: {
             color?: string | null;
@@ -2634,7 +2618,7 @@ export interface components {
             description?: string | null;
             icon?: string | null;
             id?: string;
-            name?: string | null;
+            name?: string;
             ordinal?: number | null;
             status?: ("draft" | "active" | "paused" | "archived") | null;
         };
@@ -2669,8 +2653,7 @@ export interface components {
             warnings?: string[];
         };
         ChampionChallengerAlgorithmModelInput: {
-            /** @default {} */
-            config?: components["schemas"]["ChampionChallengerInput"] | null;
+            config: components["schemas"]["ChampionChallengerInput"];
             /** @default  */
             description?: string | null;
             /** @default null */
@@ -2685,12 +2668,7 @@ export interface components {
             challenger: string;
             champion: string;
             /** @default 0 */
-            percent?: number | null;
-        };
-        ChampionChallengerUpdate: {
-            challenger?: string | null;
-            champion?: string | null;
-            percent?: number | null;
+            percent?: number;
         };
         Change: {
             /** @default false */
@@ -2741,7 +2719,7 @@ export interface components {
             description?: string | null;
             id?: string;
             impressionMode?: ("explicit" | "implicit") | null;
-            name?: string | null;
+            name?: string;
             reservationSeconds?: number | null;
             status?: ("draft" | "active" | "paused" | "archived") | null;
         };
@@ -2757,7 +2735,7 @@ export interface components {
             /** @default null */
             missing?: number | null;
             /** @default 0 */
-            otherwise?: number | null;
+            otherwise?: number;
         };
         Chosen: {
             "@type"?: string | null;
@@ -2804,7 +2782,7 @@ export interface components {
             anyOf?: string[] | null;
             description?: string | null;
             id?: string;
-            name?: string | null;
+            name?: string;
             offerIds?: string[] | null;
             status?: ("draft" | "active" | "paused" | "archived") | null;
         };
@@ -2845,8 +2823,7 @@ export interface components {
             else?: components["schemas"]["FlowNode"][] | null;
         };
         ConditionalFlowNode: {
-            /** @default {} */
-            config?: components["schemas"]["Conditional"] | null;
+            config: components["schemas"]["Conditional"];
             id: string;
             phase: number;
             position: number;
@@ -2877,9 +2854,10 @@ export interface components {
             config?: components["schemas"]["FrequencyCapUpdate"] | components["schemas"]["CooldownUpdate"] | components["schemas"]["BudgetExhaustedUpdate"] | components["schemas"]["OutcomeBasedUpdate"] | components["schemas"]["SegmentExclusionUpdate"] | components["schemas"]["ContactWindowUpdate"] | components["schemas"]["MutualExclusionUpdate"] | components["schemas"]["CrossChannelCapUpdate"] | components["schemas"]["CustomerTotalCapUpdate"] | components["schemas"]["AllowOverrideUpdate"] | components["schemas"]["CategorySuppressionUpdate"] | components["schemas"]["PolicyMetricUpdate"] | null;
             description?: string | null;
             id?: string;
-            name?: string | null;
+            name?: string;
             priority?: number | null;
-            ruleType?: ("frequency_cap" | "cooldown" | "budget_exhausted" | "outcome_based" | "segment_exclusion" | "time_window" | "mutual_exclusion" | "cross_channel_cap" | "customer_total_cap" | "allow_override" | "category_suppression" | "metric_condition") | null;
+            /** @enum {string} */
+            ruleType?: "frequency_cap" | "cooldown" | "budget_exhausted" | "outcome_based" | "segment_exclusion" | "time_window" | "mutual_exclusion" | "cross_channel_cap" | "customer_total_cap" | "allow_override" | "category_suppression" | "metric_condition";
             scope?: ("global" | "segment" | "channel" | "category" | "subcategory" | "offer" | "creative" | "placement") | null;
             scopeId?: string | null;
             scopes?: components["schemas"]["ScopeInput"][] | null;
@@ -2937,8 +2915,7 @@ export interface components {
         CooldownContactPolicyInput: {
             /** @default null */
             bypassable?: boolean | null;
-            /** @default {} */
-            config?: components["schemas"]["CooldownInput"] | null;
+            config: components["schemas"]["CooldownInput"];
             /** @default  */
             description?: string | null;
             name: string;
@@ -2961,7 +2938,7 @@ export interface components {
             enforcement?: ("strict" | "soft") | null;
         };
         CooldownUpdate: {
-            cooldownHours?: number | null;
+            cooldownHours?: number;
             enforcement?: ("strict" | "soft") | null;
         };
         Count: {
@@ -3023,13 +3000,13 @@ export interface components {
             weight?: number | null;
         };
         CreativeUpdate: {
-            channelId?: string | null;
+            channelId?: string;
             content?: unknown;
             contentType?: string | null;
             description?: string | null;
             id?: string;
-            name?: string | null;
-            offerId?: string | null;
+            name?: string;
+            offerId?: string;
             personalization?: string[] | null;
             placementId?: string | null;
             split?: number | null;
@@ -3064,8 +3041,7 @@ export interface components {
         CrossChannelCapContactPolicyInput: {
             /** @default null */
             bypassable?: boolean | null;
-            /** @default {} */
-            config?: components["schemas"]["CrossChannelCapInput"] | null;
+            config: components["schemas"]["CrossChannelCapInput"];
             /** @default  */
             description?: string | null;
             name: string;
@@ -3090,8 +3066,8 @@ export interface components {
         };
         CrossChannelCapUpdate: {
             enforcement?: ("strict" | "soft") | null;
-            maxTotal?: number | null;
-            periodDays?: number | null;
+            maxTotal?: number;
+            periodDays?: number;
         };
         CustomField: {
             formula: string | null;
@@ -3159,8 +3135,7 @@ export interface components {
         CustomerTotalCapContactPolicyInput: {
             /** @default null */
             bypassable?: boolean | null;
-            /** @default {} */
-            config?: components["schemas"]["CustomerTotalCapInput"] | null;
+            config: components["schemas"]["CustomerTotalCapInput"];
             /** @default  */
             description?: string | null;
             name: string;
@@ -3188,8 +3163,9 @@ export interface components {
         };
         CustomerTotalCapUpdate: {
             enforcement?: ("strict" | "soft") | null;
-            maxTotal?: number | null;
-            periodType?: ("daily" | "weekly" | "monthly" | "alltime") | null;
+            maxTotal?: number;
+            /** @enum {string} */
+            periodType?: "daily" | "weekly" | "monthly" | "alltime";
             window?: ("rolling" | "calendar") | null;
         };
         DayRange: {
@@ -3242,8 +3218,8 @@ export interface components {
                 [key: string]: unknown;
             } | null;
             id?: string;
-            key?: string | null;
-            name?: string | null;
+            key?: string;
+            name?: string;
             status?: ("draft" | "active" | "paused" | "archived") | null;
         };
         Delivery: {
@@ -3332,8 +3308,7 @@ export interface components {
             sources: components["schemas"]["EnrichSource"][];
         };
         EnrichFlowNode: {
-            /** @default {} */
-            config?: components["schemas"]["Enrich"] | null;
+            config: components["schemas"]["Enrich"];
             id: string;
             phase: number;
             position: number;
@@ -3385,10 +3360,7 @@ export interface components {
         };
         EpsilonGreedyInput: {
             /** @default 0.1 */
-            epsilon?: number | null;
-        };
-        EpsilonGreedyUpdate: {
-            epsilon?: number | null;
+            epsilon?: number;
         };
         ErasedCustomer: {
             at: string;
@@ -3607,11 +3579,6 @@ export interface components {
             /** @default null */
             multiplier?: number | null;
         };
-        ExpressionRuleUpdate: {
-            boost?: number | null;
-            expression?: string | null;
-            multiplier?: number | null;
-        };
         ExpressionScore: {
             formula: string;
             /** @default null */
@@ -3657,11 +3624,11 @@ export interface components {
             coefficient: number;
             expression: string;
             /** @default 0 */
-            mean?: number | null;
+            mean?: number;
             /** @default null */
             missing?: number | null;
             /** @default 1 */
-            scale?: number | null;
+            scale?: number;
         };
         FilterCondition: {
             field: string;
@@ -3680,8 +3647,7 @@ export interface components {
             value?: unknown;
         };
         FilterFlowNode: {
-            /** @default {} */
-            config?: components["schemas"]["FilterGroupInput"] | null;
+            config: components["schemas"]["FilterGroupInput"];
             id: string;
             phase: number;
             position: number;
@@ -3854,8 +3820,7 @@ export interface components {
         FrequencyCapContactPolicyInput: {
             /** @default null */
             bypassable?: boolean | null;
-            /** @default {} */
-            config?: components["schemas"]["FrequencyCapInput"] | null;
+            config: components["schemas"]["FrequencyCapInput"];
             /** @default  */
             description?: string | null;
             name: string;
@@ -3975,11 +3940,11 @@ export interface components {
         };
         GuardrailUpdate: {
             description?: string | null;
-            expression?: string | null;
+            expression?: string;
             id?: string;
             mode?: ("hard" | "soft") | null;
             multiplier?: number | null;
-            name?: string | null;
+            name?: string;
             priority?: number | null;
             status?: ("draft" | "active" | "paused" | "archived") | null;
         };
@@ -4183,8 +4148,7 @@ export interface components {
             warnings?: string[];
         };
         LogisticRegressionAlgorithmModelInput: {
-            /** @default {} */
-            config?: components["schemas"]["LogisticRegressionInput"] | null;
+            config: components["schemas"]["LogisticRegressionInput"];
             /** @default  */
             description?: string | null;
             /** @default null */
@@ -4200,12 +4164,7 @@ export interface components {
             calibrate?: boolean | null;
             features: components["schemas"]["FeatureInput"][];
             /** @default 0 */
-            intercept?: number | null;
-        };
-        LogisticRegressionUpdate: {
-            calibrate?: boolean | null;
-            features?: components["schemas"]["FeatureInput"][] | null;
-            intercept?: number | null;
+            intercept?: number;
         };
         Mandatory: {
             from: string;
@@ -4288,8 +4247,7 @@ export interface components {
         MetricConditionContactPolicyInput: {
             /** @default null */
             bypassable?: boolean | null;
-            /** @default {} */
-            config?: components["schemas"]["PolicyMetricInput"] | null;
+            config: components["schemas"]["PolicyMetricInput"];
             /** @default  */
             description?: string | null;
             name: string;
@@ -4358,14 +4316,6 @@ export interface components {
             /** @default active */
             status?: ("draft" | "active" | "paused" | "archived") | null;
         };
-        MetricConditionUpdate: {
-            boost?: number | null;
-            group?: string | null;
-            metric?: string | null;
-            multiplier?: number | null;
-            operator?: ("eq" | "neq" | "gt" | "gte" | "lt" | "lte" | "in" | "not_in" | "contains" | "starts_with" | "exists" | "not_exists" | "between" | "not_contains" | "ends_with" | "any_of" | "all_of") | null;
-            value?: unknown;
-        };
         Moved: {
             after: number;
             before: number;
@@ -4397,8 +4347,7 @@ export interface components {
         MutualExclusionContactPolicyInput: {
             /** @default null */
             bypassable?: boolean | null;
-            /** @default {} */
-            config?: components["schemas"]["MutualExclusionInput"] | null;
+            config: components["schemas"]["MutualExclusionInput"];
             /** @default  */
             description?: string | null;
             name: string;
@@ -4420,8 +4369,8 @@ export interface components {
             offerIds: string[];
         };
         MutualExclusionUpdate: {
-            lookbackDays?: number | null;
-            offerIds?: string[] | null;
+            lookbackDays?: number;
+            offerIds?: string[];
         };
         NewCustomerToken: {
             customerId: string;
@@ -4596,15 +4545,6 @@ export interface components {
             /** @default active */
             status?: ("draft" | "active" | "paused" | "archived") | null;
         };
-        OfferAttributeUpdate: {
-            boost?: number | null;
-            field?: string | null;
-            ignoreCase?: boolean | null;
-            multiplier?: number | null;
-            onMissing?: ("fail" | "pass") | null;
-            operator?: ("eq" | "neq" | "gt" | "gte" | "lt" | "lte" | "in" | "not_in" | "contains" | "starts_with" | "exists" | "not_exists" | "between" | "not_contains" | "ends_with" | "any_of" | "all_of") | null;
-            value?: unknown;
-        };
         OfferBudget: {
             costPerAction: number | null;
             countOn: string;
@@ -4762,7 +4702,7 @@ export interface components {
             metadata?: {
                 [key: string]: unknown;
             } | null;
-            name?: string | null;
+            name?: string;
             preferredSegments?: string[] | null;
             priority?: number | null;
             productType?: string | null;
@@ -4793,8 +4733,7 @@ export interface components {
             warnings?: string[];
         };
         OnlineLearnerAlgorithmModelInput: {
-            /** @default {} */
-            config?: components["schemas"]["OnlineLearnerInput"] | null;
+            config: components["schemas"]["OnlineLearnerInput"];
             /** @default  */
             description?: string | null;
             /** @default null */
@@ -4807,9 +4746,6 @@ export interface components {
         };
         OnlineLearnerInput: {
             features: components["schemas"]["StratumFeatureInput"][];
-        };
-        OnlineLearnerUpdate: {
-            features?: components["schemas"]["StratumFeatureInput"][] | null;
         };
         Opened: {
             at: string;
@@ -4828,8 +4764,7 @@ export interface components {
             objectives: components["schemas"]["Objectives"];
         };
         OptimizeFlowNode: {
-            /** @default {} */
-            config?: components["schemas"]["Optimize"] | null;
+            config: components["schemas"]["Optimize"];
             id: string;
             phase: number;
             position: number;
@@ -4883,8 +4818,7 @@ export interface components {
         OutcomeBasedContactPolicyInput: {
             /** @default null */
             bypassable?: boolean | null;
-            /** @default {} */
-            config?: components["schemas"]["OutcomeBasedInput"] | null;
+            config: components["schemas"]["OutcomeBasedInput"];
             /** @default  */
             description?: string | null;
             name: string;
@@ -4909,8 +4843,8 @@ export interface components {
         };
         OutcomeBasedUpdate: {
             action?: ("suppress_offer" | "suppress_category" | "suppress_all") | null;
-            lookbackDays?: number | null;
-            outcomes?: string[] | null;
+            lookbackDays?: number;
+            outcomes?: string[];
         };
         /** @enum {string} */
         Pace: "spent" | "early" | "late" | "fine" | "unknown";
@@ -4990,12 +4924,12 @@ export interface components {
             placement: string;
         };
         PlacementUpdate: {
-            channelId?: string | null;
+            channelId?: string;
             contentTypes?: string[] | null;
             description?: string | null;
             id?: string;
             key?: string | null;
-            name?: string | null;
+            name?: string;
             status?: ("draft" | "active" | "paused" | "archived") | null;
         };
         PointBin: {
@@ -5038,8 +4972,9 @@ export interface components {
         };
         PolicyMetricUpdate: {
             group?: string | null;
-            metric?: string | null;
-            operator?: ("eq" | "neq" | "gt" | "gte" | "lt" | "lte" | "in" | "not_in" | "contains" | "starts_with" | "exists" | "not_exists" | "between" | "not_contains" | "ends_with" | "any_of" | "all_of") | null;
+            metric?: string;
+            /** @enum {string} */
+            operator?: "eq" | "neq" | "gt" | "gte" | "lt" | "lte" | "in" | "not_in" | "contains" | "starts_with" | "exists" | "not_exists" | "between" | "not_contains" | "ends_with" | "any_of" | "all_of";
             value?: unknown;
         };
         Predictor: {
@@ -5142,11 +5077,6 @@ export interface components {
             /** @default active */
             status?: ("draft" | "active" | "paused" | "archived") | null;
         };
-        PropensityThresholdUpdate: {
-            boost?: number | null;
-            minPropensity?: number | null;
-            multiplier?: number | null;
-        };
         PropositionRequest: {
             "xdm:activityId": string;
             /** @default 1 */
@@ -5172,12 +5102,13 @@ export interface components {
         QualificationRule: components["schemas"]["SegmentRequiredQualificationRule"] | components["schemas"]["AttributeConditionQualificationRule"] | components["schemas"]["ExpressionQualificationRule"] | components["schemas"]["PropensityThresholdQualificationRule"] | components["schemas"]["RecencyCheckQualificationRule"] | components["schemas"]["MetricConditionQualificationRule"] | components["schemas"]["OfferAttributeQualificationRule"];
         QualificationRuleInput: components["schemas"]["SegmentRequiredQualificationRuleInput"] | components["schemas"]["AttributeConditionQualificationRuleInput"] | components["schemas"]["ExpressionQualificationRuleInput"] | components["schemas"]["PropensityThresholdQualificationRuleInput"] | components["schemas"]["RecencyCheckQualificationRuleInput"] | components["schemas"]["MetricConditionQualificationRuleInput"] | components["schemas"]["OfferAttributeQualificationRuleInput"];
         QualificationRuleUpdate: {
-            config?: components["schemas"]["SegmentRequiredUpdate"] | components["schemas"]["AttributeConditionUpdate"] | components["schemas"]["ExpressionRuleUpdate"] | components["schemas"]["PropensityThresholdUpdate"] | components["schemas"]["RecencyCheckUpdate"] | components["schemas"]["MetricConditionUpdate"] | components["schemas"]["OfferAttributeUpdate"] | null;
+            config?: components["schemas"]["SegmentRequiredInput"] | components["schemas"]["AttributeConditionInput"] | components["schemas"]["ExpressionRuleInput"] | components["schemas"]["PropensityThresholdInput"] | components["schemas"]["RecencyCheckInput"] | components["schemas"]["MetricConditionInput"] | components["schemas"]["OfferAttributeInput"];
             description?: string | null;
             id?: string;
-            name?: string | null;
+            name?: string;
             priority?: number | null;
-            ruleType?: ("segment_required" | "attribute_condition" | "expression" | "propensity_threshold" | "recency_check" | "metric_condition" | "offer_attribute") | null;
+            /** @enum {string} */
+            ruleType?: "segment_required" | "attribute_condition" | "expression" | "propensity_threshold" | "recency_check" | "metric_condition" | "offer_attribute";
             scope?: ("global" | "segment" | "channel" | "category" | "subcategory" | "offer" | "creative" | "placement") | null;
             scopeId?: string | null;
             scopes?: components["schemas"]["ScopeInput"][] | null;
@@ -5333,11 +5264,6 @@ export interface components {
             stage?: ("eligibility" | "fit" | "match" | "ranking") | null;
             /** @default active */
             status?: ("draft" | "active" | "paused" | "archived") | null;
-        };
-        RecencyCheckUpdate: {
-            boost?: number | null;
-            minDays?: number | null;
-            multiplier?: number | null;
         };
         Recommend: {
             /** @default [] */
@@ -5653,9 +5579,9 @@ export interface components {
             description?: string | null;
             displayName?: string | null;
             entityType?: ("customer" | "reference") | null;
-            fields?: components["schemas"]["SchemaFieldInput"][] | null;
+            fields?: components["schemas"]["SchemaFieldInput"][];
             id?: string;
-            name?: string | null;
+            name?: string;
             status?: ("draft" | "active" | "paused" | "archived") | null;
         };
         Scope: {
@@ -5739,8 +5665,7 @@ export interface components {
             warnings?: string[];
         };
         ScorecardAlgorithmModelInput: {
-            /** @default {} */
-            config?: components["schemas"]["ScorecardInput"] | null;
+            config: components["schemas"]["ScorecardInput"];
             /** @default  */
             description?: string | null;
             /** @default null */
@@ -5753,24 +5678,16 @@ export interface components {
         };
         ScorecardInput: {
             /** @default 0 */
-            basePoints?: number | null;
+            basePoints?: number;
             /** @default false */
             calibrate?: boolean | null;
             characteristics: components["schemas"]["CharacteristicInput"][];
             /** @default 20 */
-            pointsToDoubleOdds?: number | null;
+            pointsToDoubleOdds?: number;
             /** @default 1 */
-            targetOdds?: number | null;
+            targetOdds?: number;
             /** @default 0 */
-            targetPoints?: number | null;
-        };
-        ScorecardUpdate: {
-            basePoints?: number | null;
-            calibrate?: boolean | null;
-            characteristics?: components["schemas"]["CharacteristicInput"][] | null;
-            pointsToDoubleOdds?: number | null;
-            targetOdds?: number | null;
-            targetPoints?: number | null;
+            targetPoints?: number;
         };
         SegmentExclusion: {
             excludeSegments: string[];
@@ -5797,8 +5714,7 @@ export interface components {
         SegmentExclusionContactPolicyInput: {
             /** @default null */
             bypassable?: boolean | null;
-            /** @default {} */
-            config?: components["schemas"]["SegmentExclusionInput"] | null;
+            config: components["schemas"]["SegmentExclusionInput"];
             /** @default  */
             description?: string | null;
             name: string;
@@ -5819,7 +5735,7 @@ export interface components {
             excludeSegments: string[];
         };
         SegmentExclusionUpdate: {
-            excludeSegments?: string[] | null;
+            excludeSegments?: string[];
         };
         SegmentRequired: {
             boost: number | null;
@@ -5872,11 +5788,6 @@ export interface components {
             /** @default active */
             status?: ("draft" | "active" | "paused" | "archived") | null;
         };
-        SegmentRequiredUpdate: {
-            boost?: number | null;
-            multiplier?: number | null;
-            requiredSegments?: string[] | null;
-        };
         Selection: {
             /** @default [] */
             ids?: string[] | null;
@@ -5906,8 +5817,7 @@ export interface components {
             };
         };
         SetPropertiesFlowNode: {
-            /** @default {} */
-            config?: components["schemas"]["SetProperties"] | null;
+            config: components["schemas"]["SetProperties"];
             id: string;
             phase: number;
             position: number;
@@ -6148,12 +6058,13 @@ export interface components {
             honorGpc?: boolean | null;
             hosts?: string[] | null;
             id?: string;
-            kind?: ("alloy" | "kevel" | "proffer") | null;
+            /** @enum {string} */
+            kind?: "alloy" | "kevel" | "proffer";
             mergeOnSignIn?: boolean | null;
-            name?: string | null;
+            name?: string;
             orgId?: string | null;
             publicUrl?: string | null;
-            siteKey?: string | null;
+            siteKey?: string;
             slots?: components["schemas"]["SiteSlotInput"][] | null;
             status?: ("draft" | "active" | "paused" | "archived") | null;
             tcfVendorId?: number | null;
@@ -6257,7 +6168,7 @@ export interface components {
             categoryId?: string | null;
             description?: string | null;
             id?: string;
-            name?: string | null;
+            name?: string;
             ordinal?: number | null;
             status?: ("draft" | "active" | "paused" | "archived") | null;
         };
@@ -6351,10 +6262,7 @@ export interface components {
         };
         ThompsonBanditInput: {
             /** @default 10 */
-            priorWeight?: number | null;
-        };
-        ThompsonBanditUpdate: {
-            priorWeight?: number | null;
+            priorWeight?: number;
         };
         TimeWindow: {
             end: string;
@@ -6382,8 +6290,7 @@ export interface components {
         TimeWindowContactPolicyInput: {
             /** @default null */
             bypassable?: boolean | null;
-            /** @default {} */
-            config?: components["schemas"]["ContactWindowInput"] | null;
+            config: components["schemas"]["ContactWindowInput"];
             /** @default  */
             description?: string | null;
             name: string;
@@ -6500,11 +6407,6 @@ export interface components {
             /** @default t */
             learner?: ("t" | "x") | null;
             /** @default conversion */
-            outcome?: string | null;
-        };
-        UpliftModelUpdate: {
-            features?: components["schemas"]["StratumFeatureInput"][] | null;
-            learner?: ("t" | "x") | null;
             outcome?: string | null;
         };
         UpliftOffer: {
