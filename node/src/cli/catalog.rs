@@ -43,7 +43,7 @@ enum CatalogCommand {
     Apply {
         /// File with the output of `export`, or a part of it.
         file: PathBuf,
-        /// Publish the flows that the file changes.
+        /// Publish the flows whose config in the file is not published yet.
         #[arg(long)]
         publish: bool,
         /// Delete the entities that are missing from the file. Nothing is written if customers have a history with one of them.
@@ -63,7 +63,10 @@ pub async fn run(args: CatalogArgs) -> anyhow::Result<()> {
     let client = Client::new(args.target)?;
     match args.command {
         CatalogCommand::Export => {
-            let authored = authored(&client).await?;
+            let mut authored = authored(&client).await?;
+            for flow in authored.get_mut(EntityKind::Flow.as_str()).into_iter().flatten() {
+                as_published(&client, flow).await?;
+            }
             Ok(writeln!(std::io::stdout().lock(), "{}", serde_json::to_string_pretty(&authored)?)?)
         }
         CatalogCommand::Diff { file, prune } => {
@@ -134,6 +137,28 @@ async fn authored(client: &Client) -> anyhow::Result<Catalog> {
         }
     }
     Ok(all)
+}
+
+/// Replaces a flow's draft with its published config, so that a copy of the catalog serves what this one serves.
+async fn as_published(client: &Client, flow: &mut Map<String, Value>) -> anyhow::Result<()> {
+    let path = format!("/decision-flows/{}/versions", segment(text(flow, "id")));
+    let versions: PageOf<Opaque> = typed(&client.get(&path).await?)?;
+    let key = text(flow, "key").to_owned();
+    if let Some(Opaque(version)) = versions.items.last() {
+        let published = &version["draftConfig"];
+        let draft = flow.insert("draftConfig".to_owned(), published.clone());
+        if draft.is_some_and(|draft| !draft.is_null() && draft != *published) {
+            eprintln!(
+                "warning: the flow {key:?} is exported as published. Its unpublished draft is left out, \
+                 and applying this file here would replace that draft"
+            );
+        }
+    } else if text(flow, "status") == Status::Paused.as_str() {
+        // `apply --publish` would publish the draft of a paused flow.
+        flow.insert("status".to_owned(), json!(Status::Draft.as_str()));
+        eprintln!("warning: the paused flow {key:?} was never published, so it is exported as a draft");
+    }
+    Ok(())
 }
 
 /// The changes that applying a file would make.

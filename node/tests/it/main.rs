@@ -12,6 +12,7 @@ mod demo_cluster;
 mod exclusion;
 mod exports;
 mod first_steps;
+mod flow_files;
 mod growth;
 mod imports;
 mod jwt;

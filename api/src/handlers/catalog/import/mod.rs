@@ -3,6 +3,8 @@
 //! An import first runs on a copy of the catalog, kind by kind in dependency order. A line whose id or name exists
 //! updates that entity, so repeating an import is harmless.
 
+mod publishing;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -11,7 +13,6 @@ use proffer_engine::catalog::write::probes::CustomerReads;
 use proffer_engine::catalog::{Catalog, Command, EntityKind, Op, TenantCatalog, TrailEntry};
 use proffer_engine::fields::fault::{Fault, Faults};
 use proffer_engine::keys::{CustomerId, Revision};
-use proffer_engine::model::Status;
 use proffer_engine::model::algorithm::ModelType;
 use proffer_engine::profile::command::patch::ProfilePatch;
 use proffer_engine::value::Value;
@@ -350,8 +351,10 @@ struct DryRun<'a> {
     revision: Revision,
     /// True if a line's nested objects replace the stored objects. By default they are merged.
     replace: bool,
-    /// True if the import also publishes the flows that it changes.
+    /// True if the import also publishes its flows.
     publish: bool,
+    /// The valid lines of flows, changed or not, each with the id of its flow.
+    flows: Vec<(String, Line)>,
     pace: &'a dyn Fn(),
 }
 
@@ -359,7 +362,7 @@ impl<'a> DryRun<'a> {
     fn of(ctx: &'a RequestContext, pace: &'a dyn Fn()) -> Result<Self, Problem> {
         let (view, replace, publish) = (&ctx.view, ctx.query.flag("replace")?, ctx.query.flag("publish")?);
         let catalog = Catalog::of_tenant(view.tenant.clone(), TenantCatalog::clone(&view.catalog));
-        Ok(DryRun { ctx, catalog, revision: Revision(view.revision.0 + 1), replace, publish, pace })
+        Ok(DryRun { ctx, catalog, revision: Revision(view.revision.0 + 1), replace, publish, flows: Vec::new(), pace })
     }
 
     fn tenant(&self) -> &TenantCatalog {
@@ -402,62 +405,6 @@ impl<'a> DryRun<'a> {
                 Writes::Rows(schema.clone())
             }
         })
-    }
-
-    /// Plans the publishing of the changed flows. Adds a line to `lines` for each command, so that the two stay paired.
-    fn plan_publishing(&mut self, lines: &mut Vec<Line>, tried: &mut Imported, bad: &mut BadLines) -> Vec<Command> {
-        let changed = tried.ids.iter().cloned().zip(lines.iter().cloned());
-        let mut waiting: Vec<_> = changed.filter(|(id, line)| self.is_to_publish(id, line)).collect();
-        let warnings = |plan: &Self| -> BTreeSet<String> {
-            let of = |id: &String| plan.tenant().warnings(EntityKind::Flow, id, &Value::Null, plan.ctx.now());
-            tried.ids.iter().flat_map(of).collect()
-        };
-        let (unpublished, mut commands) = (warnings(self), Vec::new());
-        // A flow can be published only after the flows that it calls, so refused flows get another round.
-        loop {
-            let (mut refused, count) = (Vec::new(), waiting.len());
-            waiting.retain(|(id, line)| match self.plan_publish(id, line) {
-                Ok(planned) => {
-                    lines.extend(planned.iter().map(|_| line.clone()));
-                    commands.extend(planned);
-                    false
-                }
-                Err(problem) => {
-                    refused.push((line.number, problem));
-                    true
-                }
-            });
-            if waiting.len() == count {
-                refused.into_iter().for_each(|(number, problem)| bad.add(number, problem.into_faults()));
-                break;
-            }
-        }
-        tried.all_warnings.retain(|warning| !unpublished.contains(warning));
-        tried.all_warnings.extend(warnings(self));
-        commands
-    }
-
-    /// Returns false for an archived flow, and for an exported flow that has no draft or is new and still a draft.
-    fn is_to_publish(&self, id: &str, line: &Line) -> bool {
-        let Some(flow) = self.tenant().flows().by_id(id) else { return false };
-        let is_new_draft =
-            !self.ctx.view.catalog.has_id(EntityKind::Flow, id) && status_of(line) == Some(Status::Draft);
-        let is_unfinished = flow.body.draft_config.is_null() || is_new_draft;
-        flow.body.status != Status::Archived && !(is_unfinished && line.members().contains_key("id"))
-    }
-
-    /// Publishes a flow, and pauses it again if its line says `paused`. Returns the commands.
-    fn plan_publish(&mut self, id: &str, line: &Line) -> Result<Vec<Command>, Problem> {
-        (self.pace)();
-        let mut ops = vec![Op::PublishFlow { id: id.to_owned() }];
-        if status_of(line) == Some(Status::Paused) {
-            let patch = Value::map([("status", Value::text(Status::Paused.as_str()))]);
-            ops.push(Op::Update { kind: EntityKind::Flow, id: id.to_owned(), patch, expected: None });
-        }
-        for op in &ops {
-            self.catalog.apply(self.revision, &self.ctx.trial_command(op.clone()))?;
-        }
-        Ok(ops.into_iter().map(|op| self.ctx.command(op)).collect())
     }
 
     /// Plans one command for each line that changes an entity.
@@ -522,6 +469,9 @@ impl<'a> DryRun<'a> {
         let changed = applied.map_err(|refusal| Problem::from(refusal).into_faults())?;
         tried.all_warnings.extend(self.tenant().warnings(kind, &changed.id, &as_copy(&line.value), self.ctx.now()));
         tried.reads.add(self.tenant(), kind, &changed.id, &line.value);
+        if kind == EntityKind::Flow {
+            self.flows.push((changed.id.clone(), line.clone()));
+        }
         let change = self.tenant().trail().last().expect("every change leaves an entry");
         if !tells_news(&change.before) && !tells_news(&change.after) {
             return Ok(None);
@@ -554,10 +504,6 @@ impl Change {
         let json = |value| serde_json::to_value(Json(value)).expect("a value is JSON");
         Change { line, id: entry.id.clone(), before: json(&entry.before), after: json(&entry.after) }
     }
-}
-
-fn status_of(line: &Line) -> Option<Status> {
-    Status::parse(line.members().get("status")?.as_text()?)
 }
 
 /// Returns true if `members` has more than `revision` and `updatedAt`, which every write changes.
