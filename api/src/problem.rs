@@ -403,9 +403,11 @@ impl From<Error> for Problem {
             Error::QuotaExceeded(table) if !table.expires() => Problem::QuotaExceeded(message),
             Error::KeysFull | Error::QuotaExceeded(_) => Problem::Busy { message, retry_after_ms: retry },
             Error::Overloaded { retry_after_ms } => Problem::Busy { message, retry_after_ms },
-            Error::Unavailable { .. } | Error::NotLed { .. } | Error::Expired | Error::Unknown => {
-                Problem::Unavailable { message, retry_after_ms: retry, outcome }
-            }
+            Error::Unavailable { .. }
+            | Error::NotLed { .. }
+            | Error::WrongShard { .. }
+            | Error::Expired
+            | Error::Unknown => Problem::Unavailable { message, retry_after_ms: retry, outcome },
             Error::Partial { applied, asked, cause, .. } => {
                 Problem::Partial { cause: Box::new((*cause).into()), applied, asked, lines: Vec::new() }
             }

@@ -74,6 +74,7 @@ fn color(kind: Kind) -> &'static str {
         Kind::Full => "#a16207",
         Kind::Corrupt => "#84cc16",
         Kind::Membership => "#14b8a6",
+        Kind::Scale => "#64748b",
     }
 }
 

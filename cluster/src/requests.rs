@@ -17,10 +17,10 @@ use proffer_engine::model::settings::currency::Amount;
 use proffer_engine::profile::command::decision::{Decision, RemovalReason};
 use proffer_engine::profile::command::trust::Trust;
 use proffer_engine::profile::command::{DecisionId, OptOut, Position};
+use proffer_engine::profile::slots::{SLOTS, Slot};
 use proffer_engine::profile::state::orders::OrderReport;
 use proffer_engine::profile::state::pages::PageKey;
 use proffer_engine::profile::state::{Exposure, InteractionHistory};
-use proffer_engine::profile::store::shard::CHUNKS;
 use proffer_engine::profile::tallies::evidence_rules::Provenance;
 use proffer_engine::profile::tallies::experiment_tally::PhasedTally;
 use proffer_engine::profile::tallies::receptions::FeatureBins;
@@ -193,6 +193,8 @@ pub struct GroupReport {
     pub renewing: Vec<u64>,
     /// The intended voters and learners, while they differ from the current ones.
     pub target: Option<(Vec<u64>, Vec<u64>)>,
+    /// The number of hash slots that the shard owns; 0 for the meta group.
+    pub slots: u16,
     /// The forced recovery that created the group's current generation, if there was one.
     pub recovery: Option<RecoveryReport>,
 }
@@ -204,6 +206,8 @@ pub struct Progress {
     pub lags: BTreeMap<u64, Option<u64>>,
     /// The groups whose members or leader have yet to change. Empty except in the meta leader's report.
     pub moving: Vec<Group>,
+    /// The number of hash slots that have yet to move to new shards. 0 except in the meta leader's report.
+    pub slots_to_move: u16,
 }
 
 /// A forced recovery: the group was re-created because its majority was permanently lost.
@@ -309,22 +313,30 @@ impl<View> Decided<View> {
     }
 }
 
-/// A position in the paged listing of a shard's customers.
+/// The rest of a paged listing: a range of hash slots. It stays valid while slots move between shards.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Listing {
-    pub(crate) shard: ShardId,
-    pub(crate) part: u16,
+    pub(crate) next: Slot,
+    pub(crate) end: u16,
 }
 
 impl Listing {
-    /// Returns the fraction of the shard that has been listed, from 0 to 1.
-    pub fn share(self) -> f64 {
-        f64::from(self.part) / CHUNKS as f64
+    /// The listing of all slots.
+    pub const WHOLE: Listing = Listing { next: Slot(0), end: SLOTS };
+
+    /// Parses a [cursor](Listing::cursor); `None` if it is not valid.
+    pub fn parse(cursor: &str) -> Option<Listing> {
+        cursor.parse().ok().filter(|next| *next < SLOTS).map(|next| Listing { next: Slot(next), ..Listing::WHOLE })
     }
 
-    /// Returns the position as a pagination cursor.
+    /// Returns the fraction of all slots that this listing has yet to read, from 0 to 1.
+    pub fn remaining(self) -> f64 {
+        f64::from(self.end - self.next.0) / f64::from(SLOTS)
+    }
+
+    /// Returns the position in a listing of all slots as a pagination cursor.
     pub fn cursor(self) -> String {
-        format!("{}.{}", self.shard.0, self.part)
+        self.next.0.to_string()
     }
 }
 
@@ -546,4 +558,14 @@ pub enum Operation {
     },
     /// Spreads leaderships evenly again, including manually transferred ones.
     Rebalance,
+    /// Adds shards, and moves an even share of the customers to each.
+    Scale {
+        /// The new number of shards.
+        shards: u16,
+    },
+    /// Sets the number of shards up to which the cluster scales by itself.
+    Autoscale {
+        /// The largest number of shards; 0 switches automatic scaling off.
+        max_shards: u16,
+    },
 }

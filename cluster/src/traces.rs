@@ -128,10 +128,15 @@ impl Traces {
         self.by_tenant.get(tenant).map_or_else(Vec::new, |kept| lock(&kept).iter().rev().cloned().collect())
     }
 
-    /// Returns each customer's newest traces up to a time. Records past [`EXPORTED_TRACE_BYTES_MAX`] are empty.
+    /// Returns each customer's newest traces up to a time, within the limits of an export.
     pub(crate) fn export(&self, tenant: &TenantId, customers: &[(CustomerId, Timestamp)]) -> Vec<KeptTrace> {
         let mut traces = self.of(tenant);
         traces.retain(|trace| customers.iter().any(|(id, until)| *id == trace.customer && trace.at <= *until));
+        Traces::limit_export(traces)
+    }
+
+    /// Keeps the first [`EXPORTED_TRACES_MAX`] traces, and empties the records past [`EXPORTED_TRACE_BYTES_MAX`].
+    pub(crate) fn limit_export(mut traces: Vec<KeptTrace>) -> Vec<KeptTrace> {
         traces.truncate(EXPORTED_TRACES_MAX);
         let mut bytes = 0;
         for trace in &mut traces {

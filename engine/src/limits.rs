@@ -115,6 +115,10 @@ pub const PROFILE_TRANSFER_BYTES: usize = 768 * 1_024;
 pub const PROPOSITIONS_PER_TAKE: usize = 10_000;
 /// Target size in memory of one piece of an encoded shard, in bytes. A single profile may exceed it.
 pub const PIECE_BYTES: usize = 1_024 * 1_024;
+/// The memory, in bytes, of the data that one handover moves between shards. A larger slot moves alone.
+pub const PARCEL_BYTES: usize = 4 * 1_024 * 1_024;
+/// The bytes of an encoded parcel that one command carries.
+pub const PARCEL_PART_BYTES: usize = 240 * 1_024;
 /// Maximum number of past revisions of a tenant's catalog that are kept for replaying decisions.
 pub const PAST_REVISIONS_MAX: usize = 1_000;
 /// Maximum memory for the replaced entities of past revisions, in bytes. They are stored with the catalog.

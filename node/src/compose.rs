@@ -21,11 +21,13 @@ use proffer_cluster::Handle;
 use proffer_cluster::client::erasure::ErasureList;
 use proffer_cluster::client::opt_outs::ExportedOptOut;
 use proffer_cluster::maintenance::backup::{Contents, Replayed};
+use proffer_cluster::ports::clock::Clock;
 use proffer_cluster::ports::disk::Disk;
 use proffer_cluster::ports::memory_disk::MemoryDisk;
 use proffer_cluster::ports::network::{Network, NoNetwork};
 use proffer_cluster::types::config::Begin;
 use proffer_cluster::types::error::StartError;
+use proffer_cluster::types::limits::{AUTOSCALE_SHARDS_MAX, CORES_PER_SHARD};
 use sha2::{Digest, Sha256};
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
@@ -46,8 +48,11 @@ use crate::listen::{ListenerRole, Server, StartupSwitch, serve};
 use crate::tls::{Pair, PeerFiles, PeerTls, follow};
 use crate::{bind, memory};
 
-/// Default number of shards of a new cluster.
-pub const DEFAULT_SHARDS: u16 = 16;
+/// Returns the number of shards of a new cluster on this machine. Fewer shards make each call cheaper, because more
+/// calls share a log entry, and the cluster adds shards when it needs them.
+pub fn default_shards() -> u16 {
+    (SystemClock.cores() / CORES_PER_SHARD).clamp(1, AUTOSCALE_SHARDS_MAX)
+}
 
 /// The configuration from which a node is assembled.
 #[derive(Debug)]
@@ -101,7 +106,7 @@ impl Composition {
             peer_files: None,
             advertise: None,
             advertise_peer: None,
-            cluster: cluster::Config { begin: Begin::Bootstrap { shards: DEFAULT_SHARDS }, ..Default::default() },
+            cluster: cluster::Config { begin: Begin::Bootstrap { shards: default_shards() }, ..Default::default() },
             data: None,
             first_key: FirstKey::Dev,
             jwks: None,
@@ -145,8 +150,9 @@ pub async fn restore(
     directory: &Path,
     erased: Option<ErasureList>,
     opt_outs: Vec<ExportedOptOut>,
+    shards: Option<u16>,
 ) -> anyhow::Result<(Contents, Replayed)> {
-    cluster::maintenance::backup::restore(ports_alone(directory)?, BufReader::new(backup), erased, opt_outs)
+    cluster::maintenance::backup::restore(ports_alone(directory)?, BufReader::new(backup), erased, opt_outs, shards)
         .await
         .map_err(offline_error)
 }

@@ -7,8 +7,10 @@ use std::sync::{Arc, Mutex};
 
 use proffer_chaos::checker;
 use proffer_cluster::Timing;
+use proffer_cluster::client::handle::Handle;
 use proffer_cluster::requests::Examined;
 use proffer_cluster::types::group::Group;
+use proffer_engine::profile::store::access::StateReader;
 use proffer_engine::time::Timestamp;
 use serde_json::{Value, json};
 
@@ -17,7 +19,7 @@ use crate::check::claims::Claims;
 use crate::check::{self, Invariant, Known, Seen, State};
 use crate::operator::{Operator, ask};
 use crate::sim::clock::BEGIN_MS;
-use crate::sim::faults::{Faults, Kind, groups};
+use crate::sim::faults::{Faults, Kind, groups, known_shards};
 use crate::sim::host::Reply;
 use crate::sim::seed::Draws;
 use crate::sim::simulation::Simulation;
@@ -78,7 +80,7 @@ pub struct Report {
 }
 
 /// The coverage goals that a batch must reach in at least one run. Otherwise it has not tested the critical cases.
-pub const SOMETIMES: [&str; 16] = [
+pub const SOMETIMES: [&str; 19] = [
     "the catalog's leader changed while units were in flight",
     "a shard's leader changed under load",
     "the last unit was sold while things went wrong",
@@ -95,6 +97,9 @@ pub const SOMETIMES: [&str; 16] = [
     "a node was removed for good",
     "a node with an empty disk replaced its predecessor",
     "a node with a full disk handed over a leadership",
+    "the cluster was scaled under load",
+    "a reservation moved to another shard",
+    "a leader changed during a handover",
 ];
 
 /// The same of a large batch: few runs come to it.
@@ -126,7 +131,7 @@ struct Run {
     invariants: Vec<Box<dyn Invariant>>,
     known: Known,
     report: Report,
-    groups: Vec<Group>,
+
     looks: Vec<Examination>,
     next_examination_ms: u64,
     metas_turn: bool,
@@ -165,7 +170,7 @@ pub fn run(plan: Plan, trace: Trace) -> Report {
         invariants: check::all(),
         known: Known::default(),
         report: Report { seed: plan.seed, nodes, shards, ..Report::default() },
-        groups: groups(shards),
+
         looks: Vec::new(),
         next_examination_ms: 0,
         metas_turn: false,
@@ -363,9 +368,9 @@ impl Run {
             let is_close = self.workload.excludes().is_some();
             self.next_examination_ms = now + if is_close { EXAMINE_CLOSELY_MS } else { EXAMINE_MS };
         }
-        let is_meta = self.metas_turn;
+        let (is_meta, groups) = (self.metas_turn, groups(known_shards(&self.sim)));
         for host in self.sim.hosts.iter().filter(|host| !host.is_paused(now)) {
-            for group in self.groups.iter().copied().filter(|group| (*group == Group::Meta) == is_meta) {
+            for group in groups.iter().copied().filter(|group| (*group == Group::Meta) == is_meta) {
                 if let Some(slot) = host.ask(move |handle| async move { handle.examine(group).await }) {
                     self.looks.push(Examination { host: host.number, start: host.starts, group, slot, asked_ms: now });
                 }
@@ -413,7 +418,21 @@ impl Run {
                 });
                 self.reach("a node with a full disk handed over a leadership", is_full == Some(true));
                 self.reach("a shard's leader changed under load", !is_meta && !over);
+                let is_handing_over =
+                    |handle: &Handle| handle.roster().scaled().is_some_and(|map| map.handover().is_some());
+                self.reach(
+                    "a leader changed during a handover",
+                    self.sim.host(seen.host).inspect(is_handing_over) == Some(true),
+                );
             }
+        }
+        if let State::Shard(state) = &*seen.state
+            && state.share().epoch > 0
+        {
+            self.reach("the cluster was scaled under load", !self.workload.is_over);
+            // Only a shard that has borrowed units, or refunded another's order, has spent fewer than none.
+            let has_borrowed = state.accounts().any(|(_, account)| account.spent() < 0 && account.reserved() > 0);
+            self.reach("a reservation moved to another shard", has_borrowed);
         }
         if let State::Meta(state) = &*seen.state {
             let accounts: Vec<_> = state.ledger().accounts().collect();

@@ -74,6 +74,8 @@ async fn what_an_operator_cannot_have_is_refused_with_a_reason() {
         ("/cluster/nodes/n1/remove", r#"{"reduceRedundancy": true}"#),
         ("/cluster/shards/99/transfer", r#"{"node": "n1"}"#),
         ("/cluster/shards/0/transfer", r#"{"node": "n9"}"#),
+        ("/cluster/scale", r#"{"shards": 1}"#),
+        ("/cluster/scale", r#"{"shards": 2}"#),
     ] {
         let reply = node.call_as(Role::Operator, "POST", path, body).await;
         assert_eq!(reply.status, StatusCode::CONFLICT, "{path}: {reply:?}");
@@ -84,6 +86,9 @@ async fn what_an_operator_cannot_have_is_refused_with_a_reason() {
         ("/cluster/shards/x/transfer", r#"{"node": "n1"}"#, "/path/shard"),
         ("/cluster/shards/0/transfer", r#"{"node": 1}"#, "/node"),
         ("/cluster/shards/0/transfer", "{}", "/node"),
+        ("/cluster/scale", r#"{"shards": 0}"#, "/shards"),
+        ("/cluster/scale", r#"{"shards": 257}"#, "/shards"),
+        ("/cluster/autoscale", r#"{"maxShards": 257}"#, "/maxShards"),
         ("/cluster/nodes/n1/remove", r#"{"force": true}"#, "/force"),
         ("/cluster/nodes/n1/remove?force=1", "", "/query/force"),
     ] {
@@ -94,6 +99,22 @@ async fn what_an_operator_cannot_have_is_refused_with_a_reason() {
             "{path} {body}"
         );
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn scaling_shows_its_progress_and_ends_with_even_shares() {
+    let node = Node::start().await;
+    operate(&node, "POST", "/cluster/autoscale", r#"{"maxShards": 0}"#).await;
+    operate(&node, "POST", "/cluster/scale", r#"{"shards": 3}"#).await;
+    for _ in 0..100 {
+        let listed = operate(&node, "GET", "/cluster/shards", "").await;
+        if listed["pending"] == json!([]) {
+            let slots: Vec<_> = listed["shards"].as_array().unwrap().iter().map(|shard| &shard["slots"]).collect();
+            return assert_eq!(json!([slots, listed["maxShards"]]), json!([[0, 1366, 1365, 1365], 0]));
+        }
+        tokio::time::sleep(std::time::Duration::from_millis(100)).await;
+    }
+    panic!("the scaling does not end");
 }
 
 #[tokio::test]

@@ -39,7 +39,7 @@ struct Args {
         long,
         value_enum,
         value_delimiter = ',',
-        default_value = "kill,pause,partition,restart,wipe,full,corrupt,membership"
+        default_value = "kill,pause,partition,restart,wipe,full,corrupt,membership,scale"
     )]
     nemesis: Vec<Kind>,
     /// Number of nodes.

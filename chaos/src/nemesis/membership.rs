@@ -1,5 +1,7 @@
 //! Nodes that come and go, and leaderships that are handed over.
 
+use std::time::Duration;
+
 use anyhow::Context;
 use serde_json::{Value, json};
 use tokio::time::sleep;
@@ -9,6 +11,10 @@ use crate::supervisor::Started;
 
 /// Number of leadership transfers in one fault.
 const TRANSFERS: usize = 6;
+/// The cluster is scaled up to this many shards.
+const SCALED_SHARDS_MAX: u64 = 256;
+/// A node is killed within this many milliseconds of a request to scale.
+const KILL_WITHIN_MS: u64 = 1_200;
 
 impl Nemesis {
     /// A node more, then one less, as a rule; else leaderships are handed over.
@@ -17,6 +23,20 @@ impl Nemesis {
             0 => self.hand_over().await,
             _ => self.exchange().await,
         }
+    }
+
+    /// Adds a shard, and kills nodes while it is founded or while slots move to it.
+    pub(super) async fn scale(&mut self) -> anyhow::Result<String> {
+        let shards = self.whole().await?["shards"].as_u64().context("the status has no number of shards")?;
+        if shards >= SCALED_SHARDS_MAX {
+            return self.kill_some().await;
+        }
+        self.say(format!("scale to {} shards", shards + 1));
+        // A refusal, because the last scaling still runs, changes nothing.
+        let asked = self.operator.once(&self.cluster, "/cluster/scale", &json!({"shards": shards + 1})).await;
+        sleep(Duration::from_millis(self.draw.u64(..KILL_WITHIN_MS))).await;
+        let killed = self.kill_some().await?;
+        Ok(format!("{} {} shards; {killed}", if asked.is_ok() { "scaled to" } else { "not scaled to" }, shards + 1))
     }
 
     async fn hand_over(&mut self) -> anyhow::Result<String> {

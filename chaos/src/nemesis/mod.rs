@@ -41,6 +41,8 @@ pub enum Kind {
     Corrupt,
     /// Add, drain and remove nodes, and transfer leaderships.
     Membership,
+    /// Add shards, and kill nodes while customers move to them.
+    Scale,
 }
 
 impl Kind {
@@ -55,6 +57,7 @@ impl Kind {
             Kind::Full => "full",
             Kind::Corrupt => "corrupt",
             Kind::Membership => "membership",
+            Kind::Scale => "scale",
         }
     }
 
@@ -62,7 +65,13 @@ impl Kind {
     fn destroys(self) -> bool {
         match self {
             Kind::Wipe | Kind::Corrupt => true,
-            Kind::Kill | Kind::Pause | Kind::Partition | Kind::Restart | Kind::Full | Kind::Membership => false,
+            Kind::Kill
+            | Kind::Pause
+            | Kind::Partition
+            | Kind::Restart
+            | Kind::Full
+            | Kind::Membership
+            | Kind::Scale => false,
         }
     }
 }
@@ -167,6 +176,7 @@ impl Nemesis {
             Kind::Full => self.fill_disk().await,
             Kind::Corrupt => self.flip_bits().await,
             Kind::Membership => self.change_members().await,
+            Kind::Scale => self.scale().await,
         }
     }
 

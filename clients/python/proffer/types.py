@@ -180,6 +180,10 @@ class AuditPage(TypedDict):
     nextCursor: str | None
 
 
+class Autoscale(TypedDict):
+    maxShards: int
+
+
 class BatchDecisions(TypedDict):
     dryRun: NotRequired[bool | None]
     includeVisitors: NotRequired[bool | None]
@@ -2126,6 +2130,10 @@ class Sample(TypedDict):
     limit: NotRequired[int | None]
     request: Any
     segment: NotRequired[str | None]
+
+
+class Scale(TypedDict):
+    shards: int
 
 
 class SchemaField(TypedDict):
@@ -4566,12 +4574,14 @@ class Shard(TypedDict):
     recovered: NotRequired[Recovered | None]
     renewing: list[str]
     shard: ShardName
+    slots: int
     target: Target | None
     term: int
     voters: list[str]
 
 
 class Shards(TypedDict):
+    maxShards: int
     pending: list[str]
     shards: list[Shard]
 

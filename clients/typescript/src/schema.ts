@@ -1574,6 +1574,23 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/cluster/autoscale": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Configure automatic scaling */
+        post: operations["postClusterAutoscale"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/cluster/backup": {
         parameters: {
             query?: never;
@@ -1704,6 +1721,23 @@ export interface paths {
         put?: never;
         /** Rebalance the cluster */
         post: operations["postClusterRebalance"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/cluster/scale": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Scale the cluster */
+        post: operations["postClusterScale"];
         delete?: never;
         options?: never;
         head?: never;
@@ -2241,6 +2275,9 @@ export interface components {
         AuditPage: {
             items: components["schemas"]["AuditEntry"][];
             nextCursor: string | null;
+        };
+        Autoscale: {
+            maxShards: number;
         };
         BadLine: {
             errors: components["schemas"]["FaultDocument"][];
@@ -5516,6 +5553,9 @@ export interface components {
             /** @default null */
             segment?: string | null;
         };
+        Scale: {
+            shards: number;
+        };
         Schedule: {
             daysOfWeek: number[];
             endDate: string | null;
@@ -5887,6 +5927,7 @@ export interface components {
             recovered?: components["schemas"]["Recovered"] | null;
             renewing: string[];
             shard: components["schemas"]["ShardName"];
+            slots: number;
             target: components["schemas"]["Target"] | null;
             term: number;
             voters: string[];
@@ -5898,6 +5939,7 @@ export interface components {
             shard: components["schemas"]["ShardName"];
         };
         Shards: {
+            maxShards: number;
             pending: string[];
             shards: components["schemas"]["Shard"][];
         };
@@ -11094,6 +11136,30 @@ export interface operations {
             default: components["responses"]["problem"];
         };
     };
+    postClusterAutoscale: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["Autoscale"];
+            };
+        };
+        responses: {
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Done"];
+                };
+            };
+            default: components["responses"]["problem"];
+        };
+    };
     getClusterBackup: {
         parameters: {
             query?: never;
@@ -11254,6 +11320,30 @@ export interface operations {
             cookie?: never;
         };
         requestBody?: never;
+        responses: {
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Done"];
+                };
+            };
+            default: components["responses"]["problem"];
+        };
+    };
+    postClusterScale: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["Scale"];
+            };
+        };
         responses: {
             200: {
                 headers: {

@@ -214,7 +214,7 @@ mod tests {
         let mut tasks = JoinSet::new();
         let fences = Fences::new(&context, &mut tasks);
         for fence in 1..=100 {
-            fences.raise(Revision(fence), Level::FIRST);
+            fences.raise(Revision(fence), Level::FIRST, 2);
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
         for shard in 0..2 {
@@ -233,7 +233,7 @@ mod tests {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
         assert!(asked(&context, 0).is_none(), "it has heard");
-        fences.raise(Revision(0), Level(2));
+        fences.raise(Revision(0), Level(2), 2);
         tokio::time::sleep(Duration::from_millis(1)).await;
         assert_eq!(asked(&context, 1).unwrap().0, [ShardOp::Level(Level(2))]);
     }

@@ -24,10 +24,12 @@ pub(super) struct Fences {
 struct News {
     fence: Revision,
     level: Level,
+    /// The number of shards.
+    shards: u16,
 }
 
 impl Fences {
-    /// Spawns one task for each shard into `tasks`. The tasks are idle until [`Fences::raise`] is called.
+    /// Spawns one task for each possible shard into `tasks`. The tasks are idle until [`Fences::raise`] is called.
     pub(super) fn new(context: &Context, tasks: &mut JoinSet<()>) -> Self {
         let fences = Fences { newest: watch::Sender::new(News::default()) };
         for shard in 0..context.shards.len() {
@@ -37,9 +39,13 @@ impl Fences {
     }
 
     /// Sends shards a fence and a feature level, if either is new. The fence must be committed and in force here.
-    pub(super) fn raise(&self, fence: Revision, level: Level) {
+    pub(super) fn raise(&self, fence: Revision, level: Level, shards: u16) {
         self.newest.send_if_modified(|newest| {
-            let raised = News { fence: fence.max(newest.fence), level: level.max(newest.level) };
+            let raised = News {
+                fence: fence.max(newest.fence),
+                level: level.max(newest.level),
+                shards: shards.max(newest.shards),
+            };
             std::mem::replace(newest, raised) != raised
         });
     }
@@ -49,7 +55,13 @@ async fn tell(context: Context, shard: usize, mut newest: watch::Receiver<News>)
     let id = ShardId(u16::try_from(shard).expect("at most 65,535 shards"));
     let mut known = News::default();
     loop {
-        let Ok(news) = newest.wait_for(|newest| *newest != known).await.map(|news| *news) else { return };
+        let Ok(news) = newest
+            .wait_for(|newest| id.0 < newest.shards && (newest.fence, newest.level) != (known.fence, known.level))
+            .await
+            .map(|news| *news)
+        else {
+            return;
+        };
         let fence = (news.fence > known.fence).then_some(ShardOp::Fence(news.fence));
         let level = (news.level > known.level).then_some(ShardOp::Level(news.level));
         if matches!(order(&context, id, fence.into_iter().chain(level).collect()).await, Ok(Ok(_))) {

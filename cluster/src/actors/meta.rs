@@ -244,13 +244,14 @@ impl MetaBody {
 
     /// Tells the shards of the newest exclusion, and starts to answer the calls whose catalog changes are in force.
     fn acknowledge(&mut self) {
+        let shards = self.leader().shards();
         if let Some(fence) = self.leader().fence_to_tell() {
             let level = self.leader().level();
-            self.fences.raise(fence, level);
+            self.fences.raise(fence, level, shards);
         }
         for ready in self.leader().acknowledgments() {
             // Its exclusion is committed, also if another leads by now.
-            ready.fence.into_iter().for_each(|fence| self.fences.raise(fence, Level::FIRST));
+            ready.fence.into_iter().for_each(|fence| self.fences.raise(fence, Level::FIRST, shards));
             task::spawn_in(&mut self.tasks, acknowledge(self.context.clone(), ready));
         }
     }

@@ -45,7 +45,7 @@ pub(crate) enum RootMsg {
 /// A group's state as recovered from disk, with the position of its last applied entry.
 pub(crate) enum Recovered {
     Meta(MetaState, Position),
-    Shard(ShardContext, ShardState, Position),
+    Shard(ShardContext, Box<ShardState>, Position),
 }
 
 impl Recovered {
@@ -144,7 +144,7 @@ pub(crate) async fn recover(
                 reason: "the cluster has no such shard".to_owned(),
             })?;
             let (state, at) = groups.recover_shard(shard).await?;
-            Ok(Recovered::Shard(context, state, at))
+            Ok(Recovered::Shard(context, Box::new(state), at))
         }
     }
 }
@@ -279,7 +279,7 @@ impl RootBody {
             }
             Recovered::Shard(context, state, applied) => {
                 let group = Group::Shard(context.leader.shard);
-                let start = ShardStart { context, groups, state, applied };
+                let start = ShardStart { context, groups, state: *state, applied };
                 let (actor, _) = Actor::spawn_linked(name(group), ShardActor, start, myself).await?;
                 self.groups.insert(actor.get_id(), group);
                 self.shards.insert(group, actor);

@@ -169,7 +169,8 @@ impl Actor for ShardActor {
         message: ShardMsg,
         body: &mut ShardBody,
     ) -> Result<(), ActorProcessingErr> {
-        body.leader.set_time(body.context.now());
+        let now = body.context.now();
+        body.leader.set_time(now);
         let violated = |violation| body.context.violated(violation);
         match message {
             ShardMsg::Work => body.is_work_queued = false,
@@ -219,6 +220,7 @@ impl Actor for ShardActor {
             }
         }
         body.run_batch(&myself);
+        body.context.inbox.meter.busy_us.add(now.instant.elapsed().as_micros() as u64);
         Ok(())
     }
 

@@ -18,6 +18,7 @@ use proffer_engine::value::Value;
 use crate::catalog::roster::{Configured, NodeInfo, NodeStanding, Recover};
 use crate::types::founding::Founding;
 use crate::types::group::Group;
+use crate::types::sharding::MapStep;
 
 /// A command in the meta group's log: an operation, with its time and the leader that proposed it.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
@@ -106,6 +107,17 @@ pub enum MetaOp {
     Level(Level),
     /// Update the price that pacing puts on one unit of each paced budget.
     Pace,
+    /// Add shards. They have no slots until handovers bring them some.
+    Scale {
+        /// The new number of shards.
+        shards: u16,
+        /// For each new shard, the nodes of its voters and the node that should lead.
+        placed: Vec<(BTreeSet<u64>, Option<u64>)>,
+    },
+    /// Record a step of the handover with this epoch.
+    Handover(u64, MapStep),
+    /// Set the number of shards up to which the cluster scales by itself.
+    Autoscale(u16),
 }
 
 /// A budget account to open: its id, its terms, and its timetable if it is paced.

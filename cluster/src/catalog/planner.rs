@@ -124,6 +124,22 @@ pub fn wanted(roster: &Roster, silent: &BTreeSet<u64>) -> Wanted {
     wanted
 }
 
+/// Returns the command that raises the number of shards, with the first placement of each new group. `gone` lists the
+/// unreachable nodes.
+///
+/// # Errors
+/// The reason why the cluster cannot be scaled.
+pub fn scale(roster: &Roster, count: u16, gone: &BTreeSet<u64>) -> Result<MetaOp, String> {
+    roster.check_scale(count)?;
+    let new = shards(&roster.with_unplaced(count), gone).split_off(&Group::Shard(ShardId(roster.shards())));
+    let is_alive = |voter: u64| !gone.contains(&voter);
+    check_quorums(&new, is_alive, |group| format!("too few nodes are up: {group} would have no quorum"))?;
+    Ok(MetaOp::Scale {
+        shards: count,
+        placed: new.into_values().map(|placed| (placed.voters, placed.leader)).collect(),
+    })
+}
+
 fn is_removing(record: &NodeRecord) -> bool {
     record.standing == NodeStanding::Removing
 }

@@ -20,6 +20,7 @@ use crate::catalog::roster::{Roster, SurvivingReplica};
 use crate::types::founding::Founding;
 use crate::types::group::Group;
 use crate::types::invariants::Violation;
+use crate::types::sharding::ShardMap;
 
 /// The meta group's state: catalog, ledger and roster. States that applied the same entries encode to the same bytes.
 #[derive(Clone, Debug, Default)]
@@ -77,8 +78,9 @@ impl MetaState {
 
     /// Prepares this state for a restore into a new cluster: keeps catalog, ledger and feature level, and drops the
     /// nodes.
-    pub(crate) fn in_another_cluster(self, founding: Founding) -> Self {
-        let roster = Arc::new(Roster::at_level(self.roster.level()));
+    pub(crate) fn in_another_cluster(mut self, founding: Founding) -> Self {
+        self.ledger.regroup(self.shards(), founding.shards);
+        let roster = Arc::new(self.roster.without_nodes());
         MetaState { founding: Some(founding), roster, ..self }
     }
 
@@ -203,6 +205,15 @@ impl MetaState {
                 applied_or_barred(self.arrange(|roster| roster.set_standing(*node, *standing)))
             }
             MetaOp::Forget { node } => applied_or_barred(self.arrange(|roster| roster.forget(*node))),
+            MetaOp::Scale { shards, placed } => {
+                let before = self.shards();
+                match self.arrange(|roster| roster.scale(*shards, placed, position.index)) {
+                    Ok(()) => MetaOutcome::Notices(self.welcome(before..*shards)),
+                    Err(reason) => MetaOutcome::Barred(reason),
+                }
+            }
+            MetaOp::Autoscale(shards) => applied_or_barred(self.arrange(|roster| roster.set_autoscale(*shards))),
+            MetaOp::Handover(epoch, step) => applied_or_barred(self.arrange(|roster| roster.hand_over(*epoch, step))),
         }
     }
 
@@ -291,8 +302,14 @@ impl MetaState {
         (0..self.shards()).filter(is_active).count() as u64
     }
 
-    fn shards(&self) -> u16 {
-        self.founding.map_or(0, |founding| founding.shards)
+    /// Returns the number of shards.
+    pub fn shards(&self) -> u16 {
+        self.roster.scaled().map_or(self.founding.map_or(0, |founding| founding.shards), |map| map.shards())
+    }
+
+    /// Returns the shard map.
+    pub fn shard_map(&self) -> Arc<ShardMap> {
+        self.roster.scaled().cloned().unwrap_or_else(|| Arc::new(ShardMap::even(self.shards())))
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use futures_util::future::{join_all, try_join_all};
+use futures_util::future::join_all;
 use proffer_engine::catalog::write::probes::Probe;
 use proffer_engine::keys::TenantId;
 use proffer_engine::profile::store::attributes::AttributeCounts;
@@ -10,7 +10,7 @@ use proffer_engine::profile::store::survey::Survey;
 use tokio::time::{Instant, timeout_at};
 
 use crate::client::handle::Handle;
-use crate::inbox::shard_request::{Lookup, Scan, ShardAnswer, ShardRequest};
+use crate::inbox::shard_request::{Lookup, Portion, Scan, ShardAnswer, ShardRequest};
 use crate::types::error::Error;
 use crate::types::limits::{ATTRIBUTES_PAGE, SURVEY_STEPS};
 
@@ -27,8 +27,8 @@ impl Handle {
     ) -> Result<(AttributeCounts, bool), Error> {
         let mut all = AttributeCounts::new();
         let scan = Scan::Attributes { tenant: tenant.clone(), after: after.to_owned() };
-        for answer in self.ask_all(ShardRequest::Scan(scan), deadline).await? {
-            let ShardAnswer::Attributes(counts) = answer else { return Err(Error::Unknown) };
+        for (_, answer) in self.scan_all(scan, deadline).await {
+            let ShardAnswer::Attributes(counts) = answer? else { return Err(Error::Unknown) };
             for (name, types) in counts {
                 let total = all.entry(name).or_default();
                 types.into_iter().for_each(|(of_type, count)| *total.entry(of_type).or_default() += count);
@@ -59,11 +59,13 @@ impl Handle {
 
     /// Searches profiles for the attributes, values and segments in `probes`, within a work limit and `deadline`.
     ///
-    /// The result is incomplete if a shard has no known leader or answers late.
+    /// The result is incomplete if a shard has no known leader, answers late, or is handing slots over.
     pub async fn survey(&self, tenant: &TenantId, probes: &[Probe], deadline: Instant) -> Survey {
-        let (client, steps) = (&self.inner.leader_client, SURVEY_STEPS / self.inner.router.all().count() as u32);
-        let request = &ShardRequest::Scan(Scan::Survey { tenant: tenant.clone(), probes: probes.to_vec(), steps });
-        let surveys = self.inner.router.all().map(|shard| async move {
+        let (client, map) = (&self.inner.leader_client, &self.local().shard_map());
+        let steps = SURVEY_STEPS / u32::from(map.shards());
+        let surveys = map.holders().map(|shard| async move {
+            let scan = Scan::Survey { tenant: tenant.clone(), probes: probes.to_vec(), steps };
+            let request = &ShardRequest::Scan(scan, Portion { slots: map.slots_of(shard), with_departed: false });
             if client.leader(shard.into()).is_some()
                 && let Ok(Ok(ShardAnswer::Survey(survey))) =
                     timeout_at(deadline, client.call(shard, request, deadline)).await
@@ -73,10 +75,5 @@ impl Handle {
             Survey::unanswered(probes.len())
         });
         join_all(surveys).await.into_iter().reduce(Survey::merged).unwrap_or_default()
-    }
-
-    pub(crate) async fn ask_all(&self, request: ShardRequest, deadline: Instant) -> Result<Vec<ShardAnswer>, Error> {
-        try_join_all(self.inner.router.all().map(|shard| self.inner.leader_client.call(shard, &request, deadline)))
-            .await
     }
 }

@@ -10,12 +10,14 @@ use proffer_engine::codec;
 use proffer_engine::keys::{CustomerId, Revision, ShardId, TenantId};
 use proffer_engine::profile::command::patch::ProfilePatch;
 use proffer_engine::profile::command::{PutRow, ShardOp};
+use proffer_engine::profile::slots::Slot;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::client::handle::Handle;
 use crate::inbox::shard_request::{Scan, ShardAnswer, ShardRequest, TrafficClass};
 use crate::requests::Listing;
+use crate::routing::wait_for_handover;
 use crate::types::error::Error;
 use crate::types::limits::{ENTRY_BYTES_MAX, PART_TIMEOUT, THROTTLED_PART_BYTES};
 use crate::types::task;
@@ -85,13 +87,8 @@ impl Handle {
         written.into_result(asked).map(|_| revision)
     }
 
-    /// Returns the start position of each shard's customer listing.
-    pub fn listings(&self) -> Vec<Listing> {
-        self.inner.router.all().map(|shard| Listing { shard, part: 0 }).collect()
-    }
-
-    /// Returns a page of a tenant's customers in one shard, optionally of one segment, and the position of the next
-    /// page. A customer who exists when their part of the shard is read is listed exactly once.
+    /// Returns a page of a tenant's customers, optionally of one segment, and the rest of the listing.
+    /// A customer who exists when their slot is read is listed exactly once.
     ///
     /// # Errors
     /// See [`Error`]: if the shard cannot answer in time.
@@ -104,15 +101,9 @@ impl Handle {
         deadline: Instant,
     ) -> Result<(Vec<CustomerId>, Option<Listing>), Error> {
         self.known(tenant)?;
-        let request = ShardRequest::Scan(Scan::Customers {
-            tenant: tenant.clone(),
-            segment: segment.map(str::to_owned),
-            include_visitors,
-            part: at.part,
-        });
-        let answer = self.inner.leader_client.call(at.shard, &request, deadline).await?;
-        let ShardAnswer::Customers(customers, part) = answer else { return Err(Error::Unknown) };
-        Ok((customers, part.map(|part| Listing { part, ..at })))
+        let scan = Scan::Customers { tenant: tenant.clone(), segment: segment.map(str::to_owned), include_visitors };
+        let read = |answer| if let ShardAnswer::Customers(page, next) = answer { Some((page, next)) } else { None };
+        self.scan_page(scan, at, read, deadline).await
     }
 
     /// Writes operations in chunks. Shards work in parallel, and each applies its chunks in order.
@@ -123,28 +114,41 @@ impl Handle {
         deadline: Instant,
     ) -> Result<usize, Error> {
         self.known(tenant)?;
-        let asked = ops.len();
-        let mut by_shard: BTreeMap<ShardId, Vec<(usize, ShardOp)>> = BTreeMap::new();
-        for (index, (customer, op)) in ops.into_iter().enumerate() {
-            by_shard.entry(self.inner.router.shard(tenant, &customer)).or_default().push((index, op));
-        }
-        // The writers end with this call. Otherwise a client could leave any number of them behind.
-        let mut writers = JoinSet::new();
-        for (shard, ops) in by_shard {
-            task::spawn_in(&mut writers, write_chunks(self.clone(), shard, tenant.clone(), ops, deadline));
-        }
-        let mut whole = Written::default();
-        while let Some(part) = writers.join_next().await {
-            let part = part.unwrap_or(Written { stopped: Some(Error::Unknown), ..Written::default() });
-            whole.applied += part.applied;
-            whole.refused.extend(part.refused);
-            // An unknown outcome wins, so that the caller is never told that nothing was applied.
-            whole.stopped =
-                part.stopped.clone().filter(|error| *error == Error::Unknown).or(whole.stopped).or(part.stopped);
+        let (asked, mut whole) = (ops.len(), Written::default());
+        let slotted =
+            |(index, (customer, op)): (usize, (CustomerId, ShardOp))| (index, self.local().slot(tenant, &customer), op);
+        let mut ops: Vec<Item> = ops.into_iter().enumerate().map(slotted).collect();
+        while !ops.is_empty() {
+            let (map, mut by_shard) = (self.local().shard_map(), BTreeMap::<ShardId, Vec<Item>>::new());
+            ops.drain(..).for_each(|item| by_shard.entry(map.owner(item.1)).or_default().push(item));
+            // The writers end with this call. Otherwise a client could leave any number of them behind.
+            let mut writers = JoinSet::new();
+            for (shard, ops) in by_shard {
+                task::spawn_in(&mut writers, write_chunks(self.clone(), shard, tenant.clone(), ops, deadline));
+            }
+            while let Some(part) = writers.join_next().await {
+                let (part, moved) =
+                    part.unwrap_or((Written { stopped: Some(Error::Unknown), ..Written::default() }, Vec::new()));
+                whole.applied += part.applied;
+                whole.refused.extend(part.refused);
+                // An unknown outcome wins, so that the caller is never told that nothing was applied.
+                whole.stopped =
+                    part.stopped.clone().filter(|error| *error == Error::Unknown).or(whole.stopped).or(part.stopped);
+                ops.extend(moved);
+            }
+            if whole.stopped.is_none() && !ops.is_empty() {
+                whole.stopped = wait_for_handover(Error::WrongShard { epoch: map.epoch() }, deadline).await.err();
+            }
+            if whole.stopped.is_some() {
+                break;
+            }
         }
         whole.into_result(asked)
     }
 }
+
+/// An operation of a bulk write, with its index in the whole write and its customer's slot.
+type Item = (usize, Slot, ShardOp);
 
 /// The result of a bulk write, or of one shard's share of it.
 #[derive(Default)]
@@ -209,13 +213,16 @@ pub(crate) fn next_part<T: Encode>(items: &mut Peekable<impl Iterator<Item = T>>
 }
 
 /// Sends one shard's share of a bulk write, waiting its turn while the shard is busy.
+///
+/// Stops at the first chunk with a slot that the shard does not hold. The operations that are then left are returned in
+/// their order, to be routed again.
 async fn write_chunks(
     handle: Handle,
     shard: ShardId,
     tenant: TenantId,
-    ops: Vec<(usize, ShardOp)>,
+    ops: Vec<Item>,
     deadline: Instant,
-) -> Written {
+) -> (Written, Vec<Item>) {
     let mut written = Written::default();
     let mut ops = ops.into_iter().peekable();
     while ops.peek().is_some() {
@@ -224,18 +231,39 @@ async fn write_chunks(
             None => (PART_BYTES, None),
             Some(throttle) => match throttle.acquire_within(Work::Part, deadline).await {
                 Ok(permit) => (THROTTLED_PART_BYTES, Some(permit)),
-                Err(error) => return Written { stopped: Some(error), ..written },
+                Err(error) => return (Written { stopped: Some(error), ..written }, Vec::new()),
             },
         };
         let deadline = deadline.min(Instant::now() + PART_TIMEOUT);
-        let (indices, chunk): (Vec<usize>, Vec<ShardOp>) = next_part(&mut ops, bytes).into_iter().unzip();
+        let (places, chunk): (Vec<(usize, Slot)>, Vec<ShardOp>) =
+            next_part(&mut ops, bytes).into_iter().map(|(index, slot, op)| ((index, slot), op)).unzip();
         let request = ShardRequest::Write { class: TrafficClass::Bulk(tenant.clone()), ops: chunk };
-        let result = handle.inner.leader_client.call(shard, &request, deadline).await.and_then(|answer| {
+        let mut result = handle.inner.leader_client.call(shard, &request, deadline).await.and_then(|answer| {
             if let ShardAnswer::Applied(applied) = answer { Ok(applied) } else { Err(Error::Unknown) }
         });
-        if !written.count(&indices, result) {
+        let moved = take_moved(&mut result, places.len());
+        if !written.count(&places.iter().map(|(index, _)| *index).collect::<Vec<_>>(), result) {
             break;
         }
+        if let (false, ShardRequest::Write { ops: chunk, .. }) = (moved.is_empty(), request) {
+            let refused =
+                moved.into_iter().filter_map(|at| Some((places.get(at)?.0, places.get(at)?.1, chunk.get(at)?.clone())));
+            return (written, refused.chain(ops).collect());
+        }
     }
-    written
+    (written, Vec::new())
+}
+
+/// Removes the refusals for slots that the shard does not hold from a chunk's result, and returns their positions.
+fn take_moved(result: &mut Result<usize, Error>, count: usize) -> Vec<usize> {
+    match result {
+        Err(Error::WrongShard { .. }) => {
+            *result = Ok(0);
+            (0..count).collect()
+        }
+        Err(Error::Partial { refused, .. }) => {
+            refused.extract_if(.., |(_, error)| matches!(error, Error::WrongShard { .. })).map(|(at, _)| at).collect()
+        }
+        Ok(_) | Err(_) => Vec::new(),
+    }
 }

@@ -1,5 +1,6 @@
 //! Calls about one customer. Any node takes them, and the leader of the customer's shard serves them (docs/adr/0046).
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 
@@ -60,8 +61,9 @@ impl Handle {
         // Once the shard has decided, its units are taken, whatever fails afterward.
         let doubt = |error: Error| if call.dry_run { error } else { error.in_doubt() };
         let (mut decide, mut tries) = (Arc::new(DecideRequest { request, call, assumed }), 0);
-        let inbox = self.local().inbox(self.shard_number(&view.tenant, &decide.request.customer))?;
-        let founder = inbox.founder();
+        let (local, slot) = (self.local(), self.local().slot(&view.tenant, &decide.request.customer));
+        let (shard, revision) = (local.owner(slot), self.revision());
+        let founder = local.inbox(shard)?.founder();
         loop {
             let request = |customer: &CustomerId| ShardRequest::Decide(decide_for(&decide, customer));
             let customer = &decide.request.customer;
@@ -79,7 +81,14 @@ impl Handle {
             };
             // A node that was stopped meanwhile may not know what has been excluded or recovered since.
             self.leased_for(&view.tenant, call.deadline).await.map_err(doubt)?;
-            inbox.check_generation(founder)?;
+            local.inbox(shard)?.check_generation(founder)?;
+            // If the slot has moved meanwhile, its new shard may have decided, and been force-recovered since.
+            let owner = local.owner(slot);
+            if owner != shard
+                && self.roster().recovery(owner.into()).is_some_and(|recovery| recovery.revision > revision)
+            {
+                return Err(Error::Unknown);
+            }
             if tries == EXCLUDED_TRIES || !self.excludes(&decided) {
                 return Ok(decided);
             }
@@ -164,7 +173,7 @@ impl Handle {
         if call.idempotency.is_none() {
             return Err(Error::Invalid("what happened needs an idempotency key".to_owned()));
         }
-        let erasure_digest = self.inner.router.digest(event.tenant(), event.customer());
+        let erasure_digest = self.local().slot_key.digest(event.tenant(), &event.customer().0);
         let record = Arc::new(RecordRequest { event, call, erasure_digest });
         let request = |customer: &CustomerId| ShardRequest::Record(record_for(&record, customer));
         let (_, result) = self
@@ -302,19 +311,19 @@ impl Handle {
         &self.local().traces
     }
 
-    /// Returns a profile's newest traces from the node that leads the profile's shard.
-    ///
-    /// # Errors
-    /// See [`Error`].
-    pub async fn traces_of(&self, found: &Found, deadline: Instant) -> Result<Vec<KeptTrace>, Error> {
+    /// Returns a profile's newest traces from all nodes that answer. A trace stays on the node that made the decision,
+    /// also after the profile's shard gets another leader or the profile moves to another shard.
+    pub async fn traces_of(&self, found: &Found, deadline: Instant) -> Vec<KeptTrace> {
         let interactions = found.profile.iter().flat_map(|profile| &profile.interactions);
         // Under an id that was merged into this one, somebody else may have been decided for since.
         let merged = interactions.flat_map(|history| history.merges.joined()).map(|from| (from.from.clone(), from.at));
         let customers = merged.chain([(found.customer.clone(), Timestamp::FOREVER)]).collect();
-        let request = ExportTraces { tenant: found.view.tenant.clone(), customers };
-        let shard = self.shard_number(&request.tenant, &found.customer);
-        let answer = self.inner.leader_client.call(shard, &request, deadline).await?;
-        if let Answer::Traces(traces) = answer { Ok(traces) } else { Err(Error::Unknown) }
+        let request = ToNode::ExportTraces(ExportTraces { tenant: found.view.tenant.clone(), customers });
+        let read = |answer| if let Answer::Traces(traces) = answer { Some(traces) } else { None };
+        let answers = self.gather(request, read, deadline).await.answers;
+        let mut traces: Vec<KeptTrace> = answers.into_iter().flat_map(|(_, traces)| traces).collect();
+        traces.sort_by_key(|trace| Reverse(trace.at));
+        Traces::limit_export(traces)
     }
 
     /// Applies an idempotent command to the profile with exactly this id, without following merges.
@@ -394,7 +403,7 @@ impl Handle {
     ) -> Result<CallResult, Error> {
         let client = &self.inner.leader_client;
         let call = CustomerCall { local: &client.local, view, retry, request: &|| request(customer) };
-        client.call(self.shard_number(&view.tenant, customer), &call, deadline).await
+        client.call_slot(client.local.slot(&view.tenant, customer), &call, deadline).await
     }
 }
 

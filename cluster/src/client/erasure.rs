@@ -10,9 +10,9 @@ use proffer_engine::time::Timestamp;
 use tokio::time::{Instant, sleep};
 
 use crate::client::handle::Handle;
-use crate::inbox::shard_request::{Scan, ShardAnswer, ShardRequest};
+use crate::inbox::shard_request::{Scan, ShardAnswer};
 use crate::raft::groups::RaftGroups;
-use crate::requests::Call;
+use crate::requests::{Call, Listing};
 use crate::types::error::Error;
 use crate::types::limits::FIRST_SCRUB_S;
 
@@ -46,25 +46,21 @@ impl Handle {
     /// # Errors
     /// If a shard does not answer in time.
     pub async fn erasures(&self, since: Timestamp, deadline: Instant) -> Result<ErasureList, Error> {
-        let mut all = Vec::new();
-        for shard in self.inner.router.all() {
-            let mut next = Some(0);
-            while let Some(part) = next {
-                let request = ShardRequest::Scan(Scan::Erasures { part, since });
-                let answer = self.inner.leader_client.call(shard, &request, deadline).await?;
-                let ShardAnswer::Erasures(some, rest) = answer else { return Err(Error::Unknown) };
-                all.extend(some);
-                next = rest;
-            }
+        let read = |answer| if let ShardAnswer::Erasures(page, next) = answer { Some((page, next)) } else { None };
+        let (mut all, mut next) = (Vec::new(), Some(Listing::WHOLE));
+        while let Some(at) = next {
+            let (page, rest) = self.scan_page(Scan::Erasures { since }, at, read, deadline).await?;
+            all.extend(page);
+            next = rest;
         }
-        Ok(ErasureList { key_id: self.inner.router.key_id(), erasures: all })
+        Ok(ErasureList { key_id: self.local().slot_key.fingerprint(), erasures: all })
     }
 
     /// Records a customer's erasure in the customer's shard, so that late outcomes cannot recreate the profile.
     ///
     /// Fails if the list of erasures is full, because a restore would bring an unrecorded customer back.
     pub(crate) async fn list_erasure(&self, tenant: &TenantId, id: &CustomerId, call: Call) -> Result<(), Error> {
-        let (digest, is_visitor) = (self.inner.router.digest(tenant, id), id.is_visitor());
+        let (digest, is_visitor) = (self.local().slot_key.digest(tenant, &id.0), id.is_visitor());
         self.write_one(tenant, id, ShardOp::ListErasure { tenant: tenant.clone(), digest, is_visitor }, call).await
     }
 }

@@ -1,13 +1,12 @@
 //! The results of experiments, summed over all shards.
 
-use futures_util::future::join_all;
 use proffer_engine::keys::TenantId;
 use proffer_engine::profile::tallies::experiments::{ExperimentId, Slice};
 use proffer_engine::profile::tallies::phases::Contest;
 use tokio::time::Instant;
 
 use crate::client::handle::Handle;
-use crate::inbox::shard_request::{Scan, ShardAnswer, ShardRequest};
+use crate::inbox::shard_request::{Scan, ShardAnswer};
 use crate::requests::ExperimentReport;
 use crate::types::error::Error;
 
@@ -30,10 +29,9 @@ impl Handle {
         self.known(tenant)?;
         let now = Instant::now();
         let patience = now + deadline.saturating_duration_since(now) * 4 / 5;
-        let request = &ShardRequest::Scan(Scan::Experiment { tenant: tenant.clone(), experiment, slice, contest });
-        let ask = async |shard| (shard, self.inner.leader_client.call(shard, request, patience).await);
+        let scan = Scan::Experiment { tenant: tenant.clone(), experiment, slice, contest };
         let mut report = ExperimentReport::default();
-        for (shard, answer) in join_all(self.inner.router.all().map(ask)).await {
+        for (shard, answer) in self.scan_all(scan, patience).await {
             match answer {
                 Ok(ShardAnswer::Experiment(tally)) => report.tally.add(&tally),
                 Ok(_) => report.unreachable.push(shard),
@@ -41,6 +39,8 @@ impl Handle {
                 Err(error) => return Err(error),
             }
         }
+        report.unreachable.sort_unstable();
+        report.unreachable.dedup();
         Ok(report)
     }
 }

@@ -55,7 +55,7 @@ pub struct Gauges {
 impl Handle {
     /// Returns this node's call counters for each shard, regardless of which node leads it now.
     pub fn meters(&self) -> impl Iterator<Item = &ShardMeter> {
-        self.local().shards.iter().map(|inbox| &inbox.meter)
+        self.local().inboxes().map(|(_, inbox)| &inbox.meter)
     }
 
     /// Returns the violations of invariants that this node has found since it started.
@@ -67,7 +67,7 @@ impl Handle {
     pub async fn gauges(&self) -> Gauges {
         let (inner, local, holdings) = (&self.inner, self.local(), self.holdings().await);
         let usage = self.local_usage().await;
-        let shards = inner.router.all().zip(&local.shards).filter(|(_, inbox)| inbox.is_up());
+        let shards = local.inboxes().filter(|(_, inbox)| inbox.is_up());
         Gauges {
             status: self.status(),
             is_leased: local.lease_holder.is_held(),

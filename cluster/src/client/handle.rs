@@ -28,12 +28,11 @@ use crate::learning::Learning;
 use crate::membership::step_down::StepDown;
 use crate::ports::spans::SpanPropagator;
 use crate::requests::{BudgetReport, Changed, Examined, LeaderLocation, Status};
-use crate::routing::{LeaderClient, Local};
+use crate::routing::{LeaderClient, Local, wait_for_handover};
 use crate::types::error::{Error, REMOVED};
 use crate::types::founding::Founding;
 use crate::types::group::Group;
 use crate::types::limits::{BUDGET_READS_MAX, CHANGE_BYTES_MAX, CHANGED_HERE_MS, PART_TIMEOUT, THROTTLED_PART_BYTES};
-use crate::types::sharding::Router;
 use crate::types::throttle::{Throttle, Work};
 
 /// A shared handle to a running node. The node runs until [`Handle::shutdown`] is called.
@@ -43,7 +42,6 @@ pub struct Handle {
 }
 
 pub(crate) struct Inner {
-    pub(crate) router: Router,
     pub(crate) learning: Arc<Learning>,
     pub(crate) leader_client: LeaderClient,
     /// The parameters that the cluster was created with.
@@ -61,14 +59,14 @@ pub(crate) struct Inner {
 
 impl std::fmt::Debug for Handle {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Handle").field("shards", &self.inner.router.shards()).finish_non_exhaustive()
+        f.debug_struct("Handle").field("node", &self.node()).finish_non_exhaustive()
     }
 }
 
 impl Inner {
-    /// Returns the groups that have no known leader.
+    /// Returns the groups that have no known leader. A new shard does not count until it has slots.
     pub(crate) fn unled(&self) -> Vec<Group> {
-        let all = std::iter::once(Group::Meta).chain(self.router.all().map(Group::Shard));
+        let all = std::iter::once(Group::Meta).chain(self.leader_client.local.shard_map().holders().map(Group::Shard));
         all.filter(|group| self.leader_client.locate(*group) == Ok(LeaderLocation::Nowhere)).collect()
     }
 }
@@ -105,7 +103,7 @@ impl Handle {
 
     /// Returns the cluster's random secret, which is the same on every node and never changes.
     pub fn secret(&self) -> [u8; 16] {
-        self.inner.router.secret()
+        self.inner.founding.secret
     }
 
     /// Returns the time span whose changes were lost in a restore from a backup; `None` if there was no restore.
@@ -332,13 +330,11 @@ impl Handle {
         deadline: Instant,
     ) -> Result<bool, Error> {
         self.known(tenant)?;
-        for shard in self.inner.router.all() {
-            let request = ShardRequest::Scan(Scan::History { tenant: tenant.clone(), scope, counts_outcomes });
-            if matches!(self.inner.leader_client.call(shard, &request, deadline).await?, ShardAnswer::Seen(true)) {
-                return Ok(true);
-            }
+        let answers = self.scan_all(Scan::History { tenant: tenant.clone(), scope, counts_outcomes }, deadline).await;
+        if answers.iter().any(|(_, answer)| *answer == Ok(ShardAnswer::Seen(true))) {
+            return Ok(true);
         }
-        Ok(false)
+        answers.into_iter().try_for_each(|(_, answer)| answer.map(drop)).map(|()| false)
     }
 
     /// Returns the state of an offer's global caps, from the ledger and all shard leaders. A shard whose totals are
@@ -356,8 +352,27 @@ impl Handle {
         deadline: Instant,
     ) -> Result<BudgetReport, Error> {
         self.known(tenant)?;
-        let mut sides = Sides::default();
-        let mut torn: BTreeSet<ShardId> = (0..self.inner.router.shards()).map(ShardId).collect();
+        let now = Instant::now();
+        let patience = if linearizable { deadline } else { now + deadline.saturating_duration_since(now) / 2 };
+        loop {
+            match self.read_budget(tenant, offer, linearizable, (patience, deadline)).await {
+                Err(refusal @ Error::WrongShard { .. }) => wait_for_handover(refusal, deadline).await?,
+                report => return report,
+            }
+        }
+    }
+
+    /// Makes one attempt of [`Handle::budget`]. Fails with [`Error::WrongShard`] if slots move meanwhile. After
+    /// `settled_by`, a shard whose slots are moving counts as unreachable.
+    async fn read_budget(
+        &self,
+        tenant: &TenantId,
+        offer: OfferKey,
+        linearizable: bool,
+        (settled_by, deadline): (Instant, Instant),
+    ) -> Result<BudgetReport, Error> {
+        let (mut sides, map) = (Sides::default(), self.local().shard_map());
+        let mut torn: BTreeSet<ShardId> = map.holders().collect();
         for _ in 0..BUDGET_READS_MAX {
             let request = MetaRequest::Budget { tenant: tenant.clone(), offer };
             if let MetaAnswer::Rows(rows) = self.inner.leader_client.call(Group::Meta, &request, deadline).await? {
@@ -368,12 +383,13 @@ impl Handle {
             let now = Instant::now();
             let patience = if linearizable { deadline } else { now + deadline.saturating_duration_since(now) / 2 };
             let asks = torn.into_iter().map(|shard| {
-                let request = ShardRequest::Lookup(tenant.clone(), Lookup::Held(accounts.clone()));
+                let request = ShardRequest::Lookup(tenant.clone(), Lookup::Held(accounts.clone(), map.slots_of(shard)));
                 async move { (shard, self.inner.leader_client.call(shard, &request, patience).await) }
             });
             for (shard, answer) in join_all(asks).await {
                 match answer {
                     Ok(ShardAnswer::Held(held)) => sides.put(shard, held),
+                    Err(refusal @ Error::WrongShard { .. }) if Instant::now() < settled_by => return Err(refusal),
                     Err(error) if !linearizable && error.retryable() => sides.put_reported(shard),
                     Ok(_) => {}
                     Err(error) => return Err(error),
@@ -433,7 +449,7 @@ impl Handle {
             reasons,
             remarks,
             revision: self.local().views.revision(),
-            shards: self.inner.router.shards(),
+            shards: self.local().shard_map().shards(),
         }
     }
 
@@ -448,9 +464,9 @@ impl Handle {
         self.inner.tasks.lock().expect("no holder panics").abort_all();
     }
 
-    /// Returns the shard that stores a customer's profile.
+    /// Returns the shard that stores a customer's profile, by this node's copy of the shard map.
     pub fn shard_number(&self, tenant: &TenantId, customer: &CustomerId) -> ShardId {
-        self.inner.router.shard(tenant, customer)
+        self.local().owner(self.local().slot(tenant, customer))
     }
 
     pub(crate) fn open(&self) -> Result<(), Error> {

@@ -89,7 +89,12 @@ impl Handle {
     }
 
     /// Sends a request to every node, including this node, and waits at most [`GATHER_TIMEOUT`] for the answers.
-    async fn gather<T>(&self, request: ToNode, read: fn(Answer) -> Option<T>, deadline: Instant) -> Gathered<T> {
+    pub(super) async fn gather<T>(
+        &self,
+        request: ToNode,
+        read: fn(Answer) -> Option<T>,
+        deadline: Instant,
+    ) -> Gathered<T> {
         let (client, patience) = (&self.inner.leader_client, deadline.min(Instant::now() + GATHER_TIMEOUT));
         let mut nodes = self.other_nodes();
         nodes.push(client.directory.own());

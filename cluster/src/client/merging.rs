@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures_util::future::try_join_all;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{StreamExt, TryFutureExt};
-use proffer_engine::keys::{CustomerId, ShardId, TenantId};
+use proffer_engine::keys::{CustomerId, TenantId};
 use proffer_engine::profile::apply::Refusal;
 use proffer_engine::profile::apply::merging::{OpenMerge, Unmergeable};
 use proffer_engine::profile::command::trust::Trust;
@@ -24,12 +24,10 @@ use crate::requests::Call;
 use crate::routing::{LeaderClient, repeat, soon};
 use crate::types::error::Error;
 use crate::types::limits::{MERGES_AT_ONCE, MERGES_ROUND_MS};
-use crate::types::sharding::Router;
 
 /// Drives merges of profiles from step to step.
 pub(crate) struct Merging {
     pub(crate) leader_client: LeaderClient,
-    pub(crate) router: Router,
 }
 
 /// Identifies one merge and its two profiles.
@@ -67,7 +65,8 @@ impl Merging {
             TrafficClass::Internal
         };
         let write = ShardRequest::Write { class, ops: vec![ShardOp::Merge(Box::new(merge))] };
-        let answer = self.leader_client.call(self.router.shard(of.tenant, at), &write, deadline).await?;
+        let answer =
+            self.leader_client.call_slot(self.leader_client.local.slot(of.tenant, at), &write, deadline).await?;
         if let ShardAnswer::Applied(_) = answer { Ok(()) } else { Err(Error::Unknown) }
     }
 
@@ -100,7 +99,10 @@ impl Merging {
         self.step(of, of.source, MergeStep::Seal { into: of.target.clone() }, deadline).await?;
         let request =
             ShardRequest::Lookup(of.tenant.clone(), Lookup::Transfer { customer: of.source.clone(), merge: of.merge });
-        let answer = self.leader_client.call(self.router.shard(of.tenant, of.source), &request, deadline).await?;
+        let answer = self
+            .leader_client
+            .call_slot(self.leader_client.local.slot(of.tenant, of.source), &request, deadline)
+            .await?;
         if let ShardAnswer::Transfer(transfer) = answer { Ok(transfer) } else { Err(Error::Unknown) }
     }
 
@@ -114,7 +116,10 @@ impl Merging {
     async fn resume_merge(&self, of: Pair<'_>, deadline: Instant) -> Result<(), Error> {
         let (tenant, customer, merge) = (of.tenant.clone(), of.target.clone(), of.merge);
         let request = ShardRequest::Lookup(tenant, Lookup::Arrival { customer, merge });
-        let answer = self.leader_client.call(self.router.shard(of.tenant, of.target), &request, deadline).await?;
+        let answer = self
+            .leader_client
+            .call_slot(self.leader_client.local.slot(of.tenant, of.target), &request, deadline)
+            .await?;
         let ShardAnswer::Arriving(arriving) = answer else { return Err(Error::Unknown) };
         match arriving {
             None => self.step(of, of.source, MergeStep::Reopen, deadline).await,
@@ -142,7 +147,7 @@ impl Merging {
                 };
             }
             let mut open = Vec::new();
-            for (inbox, shard) in self.leader_client.local.shards.iter().zip((0..).map(ShardId)) {
+            for (shard, inbox) in self.leader_client.local.inboxes() {
                 if inbox.is_merging()
                     && let Ok(state) = self.leader_client.local.state(shard, soon()).await
                 {
@@ -335,6 +340,6 @@ fn check_settled(arrivals: &[Arrival]) -> Result<(), Error> {
 
 impl Inner {
     pub(crate) fn merging(&self) -> Merging {
-        Merging { leader_client: self.leader_client.clone(), router: self.router }
+        Merging { leader_client: self.leader_client.clone() }
     }
 }

@@ -12,4 +12,5 @@ mod insights;
 pub(crate) mod merging;
 mod operations;
 pub mod opt_outs;
+mod scanning;
 pub mod usage;

@@ -45,6 +45,7 @@ impl Handle {
             leads: leads.get(&node).copied().unwrap_or(0),
             replicas: roster.replicas_of(node).count(),
         });
+        let slots = self.local().shard_map().counts();
         let groups = roster.groups().map(|(group, record)| {
             let leader = inner.leader_client.leader(group);
             let old: BTreeSet<u64> = record.now.voters.difference(&record.meant().voters).copied().collect();
@@ -56,6 +57,10 @@ impl Handle {
                 },
                 leader: leader.map(|(node, _)| node),
                 term: leader.map_or(0, |(_, term)| term),
+                slots: match group {
+                    Group::Meta => 0,
+                    Group::Shard(shard) => slots.get(usize::from(shard.0)).copied().unwrap_or(0),
+                },
                 voters: roster.nodes_of(&record.now.voters).into_iter().collect(),
                 learners: roster.nodes_of(&record.now.learners).into_iter().collect(),
                 renewing: roster.nodes_of(&old).intersection(&kept).copied().collect(),
@@ -85,7 +90,7 @@ impl Handle {
         };
         // The meta group goes first: a move that it calls finished has added its replicas before their lag is read.
         let meta = ask(Group::Meta).await;
-        let shards: Vec<_> = self.inner.router.all().map(|shard| ask(Group::Shard(shard))).collect();
+        let shards: Vec<_> = self.local().shard_map().all().map(|shard| ask(Group::Shard(shard))).collect();
         join_all(shards).await.into_iter().chain([meta]).flatten().collect()
     }
 

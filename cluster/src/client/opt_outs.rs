@@ -3,18 +3,18 @@
 use std::collections::BTreeMap;
 
 use proffer_engine::catalog::{EntityKind, TenantCatalog};
-use proffer_engine::keys::{CustomerId, ShardId, TenantId};
+use proffer_engine::keys::{CustomerId, TenantId};
 use proffer_engine::profile::apply::erasures::Erasure;
 use proffer_engine::profile::command::OptOut;
+use proffer_engine::profile::slots::SlotKey;
 use proffer_engine::time::Timestamp;
 use tokio::time::Instant;
 
 use crate::client::handle::Handle;
-use crate::inbox::shard_request::{Scan, ShardAnswer, ShardRequest};
+use crate::inbox::shard_request::{Scan, ShardAnswer};
 use crate::requests::Listing;
 use crate::types::error::Error;
 use crate::types::limits::ERASURE_SLACK_MS;
-use crate::types::sharding::Router;
 
 /// One line of an export of opt-outs.
 #[derive(Clone, Debug)]
@@ -44,13 +44,13 @@ impl ExportedOptOut {
 
 /// The time of each erased customer's last erasure.
 pub struct LastErasures {
-    router: Router,
+    key: SlotKey,
     times: BTreeMap<u64, Timestamp>,
 }
 
 impl LastErasures {
-    pub(crate) fn new(router: Router) -> Self {
-        LastErasures { router, times: BTreeMap::new() }
+    pub(crate) fn new(key: SlotKey) -> Self {
+        LastErasures { key, times: BTreeMap::new() }
     }
 
     pub(crate) fn add(&mut self, erasures: impl IntoIterator<Item = Erasure>) {
@@ -61,20 +61,13 @@ impl LastErasures {
 
     /// Returns the customer's erasure if it may be later than `exported_at`. An earlier erasure is ignored.
     pub fn after(&self, exported_at: Timestamp, tenant: &TenantId, customer: &CustomerId) -> Option<Erasure> {
-        let digest = self.router.digest(tenant, customer);
+        let digest = self.key.digest(tenant, &customer.0);
         let at = *self.times.get(&digest)?;
         (at.plus_ms(ERASURE_SLACK_MS) >= exported_at).then_some(Erasure { digest, at })
     }
 }
 
 impl Handle {
-    /// Parses a [cursor](Listing::cursor) into a position; `None` if the cursor is not valid for this cluster.
-    pub fn listing_at(&self, cursor: &str) -> Option<Listing> {
-        let (shard, part) = cursor.split_once('.')?;
-        let (shard, part) = (shard.parse().ok()?, part.parse::<u8>().ok()?);
-        (shard < self.inner.router.shards()).then(|| Listing { shard: ShardId(shard), part: part.into() })
-    }
-
     /// Returns a page of a tenant's opt-outs, and the position of the next page. A page covers at most one shard, so it may be empty.
     ///
     /// # Errors
@@ -82,15 +75,12 @@ impl Handle {
     pub async fn opt_outs(
         &self,
         tenant: &TenantId,
-        Listing { shard, part }: Listing,
+        at: Listing,
         deadline: Instant,
     ) -> Result<(Vec<(CustomerId, OptOut)>, Option<Listing>), Error> {
         self.known(tenant)?;
-        let request = ShardRequest::Scan(Scan::OptOuts { tenant: tenant.clone(), part });
-        let answer = self.inner.leader_client.call(shard, &request, deadline).await?;
-        let ShardAnswer::OptOuts(opt_outs, part) = answer else { return Err(Error::Unknown) };
-        let next_shard = || self.listings().into_iter().find(|next| next.shard > shard);
-        Ok((opt_outs, part.map(|part| Listing { shard, part }).or_else(next_shard)))
+        let read = |answer| if let ShardAnswer::OptOuts(page, next) = answer { Some((page, next)) } else { None };
+        self.scan_page(Scan::OptOuts { tenant: tenant.clone() }, at, read, deadline).await
     }
 
     /// Returns the erasures that may have come after an export at `exported_at`.
@@ -98,7 +88,7 @@ impl Handle {
     /// # Errors
     /// A shard does not answer in time.
     pub async fn erasures_after(&self, exported_at: Timestamp, deadline: Instant) -> Result<LastErasures, Error> {
-        let mut last = LastErasures::new(self.inner.router);
+        let mut last = LastErasures::new(self.local().slot_key);
         last.add(self.erasures(exported_at.plus_ms(-ERASURE_SLACK_MS), deadline).await?.erasures);
         Ok(last)
     }

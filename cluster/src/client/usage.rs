@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use proffer_engine::keys::TenantId;
 use proffer_engine::model::settings::quotas::{ShardTable, TableUse};
+use proffer_engine::profile::slots::SLOTS;
 use proffer_engine::profile::store::access::StateReader;
 use proffer_engine::profile::store::usage::Usage;
 use tokio::time::Instant;
@@ -47,29 +48,36 @@ impl Handle {
     /// A shard does not answer in time.
     pub async fn usage(&self, view: &TenantView, deadline: Instant) -> Result<Vec<TableUse>, Error> {
         let answers = self.ask_all(ShardRequest::Lookup(view.tenant.clone(), Lookup::Usage), deadline).await?;
-        let usage = |answer| if let ShardAnswer::Usage(usage) = answer { Ok(usage) } else { Err(Error::Unknown) };
+        let usage = |answer| {
+            if let ShardAnswer::Usage(usage, slots) = answer { Ok((usage, slots)) } else { Err(Error::Unknown) }
+        };
         Ok(self.tables(view, &answers.into_iter().map(usage).collect::<Result<Vec<_>, _>>()?))
     }
 
     /// Returns every tenant's use of each quota, counting only the shards that this node leads.
     pub(crate) async fn local_usage(&self) -> Vec<(TenantId, Vec<TableUse>)> {
         let deadline = Instant::now() + Duration::from_millis(HOLDINGS_WAIT_MS);
-        let states = join_all(self.inner.router.all().map(|shard| self.local().state(shard, deadline))).await;
+        let states = join_all(self.local().shard_map().all().map(|shard| self.local().state(shard, deadline))).await;
         let in_force = self.local().views.load();
         let tenants = in_force.tenants.iter().map(|(tenant, view)| {
-            let shards: Vec<_> = states.iter().flatten().map(|state| state.usage(tenant)).collect();
+            let shards: Vec<_> =
+                states.iter().flatten().map(|state| (state.usage(tenant), state.share().quota_slots())).collect();
             (tenant.clone(), self.tables(view, &shards))
         });
         tenants.collect()
     }
 
-    /// Returns a tenant's use of each table. The fullest shard is the first to refuse writes, so its use is reported.
-    fn tables(&self, view: &TenantView, shards: &[Usage]) -> Vec<TableUse> {
+    /// Returns a tenant's use of each table. The fullest shard is the first to refuse writes, so its use is reported,
+    /// scaled from its number of slots to all slots.
+    fn tables(&self, view: &TenantView, shards: &[(Usage, u16)]) -> Vec<TableUse> {
         let sharded = ShardTable::ALL.iter().map(|&table| {
-            let fullest = shards.iter().map(|usage| usage[table]).max().unwrap_or(0);
+            let scaled = |(usage, slots): &(Usage, u16)| match table.is_divided() {
+                true => usage[table].saturating_mul(SLOTS.into()) / u64::from(*slots).max(1),
+                false => usage[table],
+            };
             TableUse {
                 table: table.as_str(),
-                used: fullest * table.parts(self.inner.router.shards()),
+                used: shards.iter().map(scaled).max().unwrap_or(0),
                 limit: view.catalog.quotas().of(table),
             }
         });

@@ -168,6 +168,8 @@ impl MetaInbox {
                 self.ask_lease(LeaseRequest::Renew { renew, reply });
                 return grant.await.map(MetaAnswer::Granted).map_err(|_dropped| not_led());
             }
+            // A slot must not change hands between the snapshots of its two shards.
+            MetaRequest::Handover(..) if self.is_held() => return Err(Error::unavailable("a backup is being taken")),
             MetaRequest::Able { .. } | MetaRequest::Configured(_) => drop(self.send(request, deadline)?),
             _ => return answered(deadline, self.send(request, deadline)?).await,
         }
@@ -243,10 +245,15 @@ impl MetaInbox {
         self.wake_signal.ring();
     }
 
-    /// Pauses the booking of shard reports for a backup, until [`MetaInbox::let_reports_go`] or a timeout.
+    /// Pauses handovers and the booking of shard reports for a backup, until [`MetaInbox::let_reports_go`] or a timeout.
     /// `term` is this node's term as meta leader.
     pub(crate) fn hold_reports(&self, backup: u64, term: u64) {
         self.lock().hold = Some(Hold { backup, term, until: Instant::now() + Duration::from_millis(BACKUP_HOLD_MS) });
+    }
+
+    /// Returns true while a backup holds back shard reports and handovers.
+    pub(crate) fn is_held(&self) -> bool {
+        self.lock().is_held()
     }
 
     /// Resumes the booking of shard reports. Returns true if this backup's pause was unbroken, and in the same term.

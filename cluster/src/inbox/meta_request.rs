@@ -21,6 +21,7 @@ use crate::requests::{Changed, Operation, Spending};
 use crate::types::error::Error;
 use crate::types::group::Group;
 use crate::types::limits::ENTRY_OVERHEAD_BYTES;
+use crate::types::sharding::MapStep;
 
 /// A request to the leader of the meta group.
 #[derive(Clone, Debug, Encode, Decode)]
@@ -57,6 +58,8 @@ pub(crate) enum MetaRequest {
     Recover(Recover),
     /// Reads how much of each of a tenant's budgets is spent.
     Spending(TenantId),
+    /// Records a step of the handover with this epoch.
+    Handover(u64, MapStep),
 }
 
 /// The answer to a [`MetaRequest`].

@@ -20,6 +20,8 @@ pub const EMPTY_REASONS: [EmptyReason; 6] = [
 pub struct ShardMeter {
     /// The time that answered decisions spent in each of [`Stage::ALL`].
     pub stages: [Histogram; Stage::ALL.len()],
+    /// The time that the shard's actor has spent on its messages, in microseconds.
+    pub busy_us: Counter,
     /// The number of decisions answered.
     pub decided: Counter,
     /// The number of retries that were given their stored first answer.

@@ -9,9 +9,11 @@ use proffer_engine::catalog::write::probes::Probe;
 use proffer_engine::decide::request::Request;
 use proffer_engine::keys::{CustomerId, OfferKey, TenantId};
 use proffer_engine::profile::apply::erasures::Erasure;
+use proffer_engine::profile::command::handover::ParcelPart;
 use proffer_engine::profile::command::measuring::EventRequest;
 use proffer_engine::profile::command::trust::Trust;
 use proffer_engine::profile::command::{OptOut, ProfileTransfer, ShardOp};
+use proffer_engine::profile::slots::{Share, Slot, Slots};
 use proffer_engine::profile::state::merges::{Arriving, MergeId};
 use proffer_engine::profile::store::attributes::AttributeCounts;
 use proffer_engine::profile::store::survey::Survey;
@@ -41,9 +43,11 @@ pub(crate) enum ShardRequest {
     /// Performs a short read of the committed state, on the shard's actor.
     Lookup(TenantId, Lookup),
     /// Performs a long read of the committed state, on a background thread.
-    Scan(Scan),
+    Scan(Scan, Portion),
     /// Returns a copy of the committed state. Only tasks on the leader's own node may send this request.
     State,
+    /// Reads the progress of the current handover, with the part of the outgoing parcel that starts at this byte.
+    Handover(u64),
 }
 
 impl ShardRequest {
@@ -69,11 +73,34 @@ impl ShardRequest {
                 | Scan::Attributes { tenant, .. }
                 | Scan::Survey { tenant, .. }
                 | Scan::OptOuts { tenant, .. },
+                _,
             ) => Some(tenant),
             ShardRequest::Write { class: TrafficClass::Internal, .. }
             | ShardRequest::Notice(_)
-            | ShardRequest::Scan(Scan::Erasures { .. })
+            | ShardRequest::Scan(Scan::Erasures { .. }, _)
+            | ShardRequest::Handover(_)
             | ShardRequest::State => None,
+        }
+    }
+
+    /// Returns true if a shard with this share may serve the request. Each operation of a write is checked when it is
+    /// applied.
+    pub(crate) fn fits(&self, share: &Share) -> bool {
+        let holds = |tenant, customer: &CustomerId| share.slots.contains(share.key.slot(tenant, &customer.0));
+        match self {
+            ShardRequest::Decide(decide) => holds(&decide.request.tenant, &decide.request.customer),
+            ShardRequest::Record(record) => holds(record.event.tenant(), record.event.customer()),
+            ShardRequest::Profile { tenant, customer }
+            | ShardRequest::Lookup(tenant, Lookup::Transfer { customer, .. } | Lookup::Arrival { customer, .. }) => {
+                holds(tenant, customer)
+            }
+            ShardRequest::Scan(_, portion) => share.slots.covers(&portion.slots),
+            ShardRequest::Lookup(_, Lookup::Held(_, expected)) => *expected == share.slots,
+            ShardRequest::Lookup(_, Lookup::KnownNames(_) | Lookup::Usage | Lookup::Evidence(_))
+            | ShardRequest::Write { .. }
+            | ShardRequest::Notice(_)
+            | ShardRequest::Handover(_)
+            | ShardRequest::State => true,
         }
     }
 
@@ -87,14 +114,15 @@ impl ShardRequest {
             | ShardRequest::Profile { .. }
             | ShardRequest::Notice(_)
             | ShardRequest::Lookup(..)
-            | ShardRequest::Scan(_)
+            | ShardRequest::Scan(..)
+            | ShardRequest::Handover(_)
             | ShardRequest::State => Trust::Key,
         }
     }
 
     /// Returns true if the request may use only the bulk share of the inbox.
     pub(crate) fn is_bulk(&self) -> bool {
-        matches!(self, ShardRequest::Write { class: TrafficClass::Bulk(_), .. } | ShardRequest::Scan(_))
+        matches!(self, ShardRequest::Write { class: TrafficClass::Bulk(_), .. } | ShardRequest::Scan(..))
     }
 
     /// Returns the size of the request, as a number of commands of about equal cost.
@@ -184,7 +212,9 @@ pub struct Notice {
 #[derive(Clone, Debug, Encode, Decode)]
 pub(crate) enum Lookup {
     /// Reads the shard's share of the given budget accounts. Accounts unknown to the shard are left out.
-    Held(Vec<AccountId>),
+    ///
+    /// The shard must hold exactly the given slots, so that moving reservations are not missed or read twice.
+    Held(Vec<AccountId>, Slots),
     /// Reads the contents of a profile that is frozen as the source of a merge.
     Transfer { customer: CustomerId, merge: MergeId },
     /// Reads the progress of a merge into the given profile.
@@ -197,23 +227,42 @@ pub(crate) enum Lookup {
     Evidence(Option<OfferKey>),
 }
 
+/// The part of a shard that a scan reads.
+#[derive(Clone, Debug, Encode, Decode)]
+pub(crate) struct Portion {
+    /// The slots to read. The shard refuses the scan unless it holds all of them.
+    pub(crate) slots: Slots,
+    /// True to also read the experiment results of the shard's departed visitors, which belong to no slot.
+    pub(crate) with_departed: bool,
+}
+
+/// A shard's progress in the current handover.
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
+pub(crate) struct HandoverProgress {
+    pub(crate) generation: u64,
+    /// The epoch of the last handover that changed the shard's slots.
+    pub(crate) epoch: u64,
+    /// The requested part of the outgoing parcel, if there is such a parcel.
+    pub(crate) part: Option<ParcelPart>,
+}
+
 /// A long read of a shard's state, which runs on a background thread.
 #[derive(Clone, Debug, Encode, Decode)]
 pub(crate) enum Scan {
     /// Checks whether any customer has opted out of `scope` or, with `counts_outcomes`, has seen the scope's offer.
     History { tenant: TenantId, scope: OptOut, counts_outcomes: bool },
-    /// Lists a page of the tenant's customers in the shard, starting at `part`.
-    Customers { tenant: TenantId, segment: Option<String>, include_visitors: bool, part: u16 },
+    /// Lists a page of the tenant's customers.
+    Customers { tenant: TenantId, segment: Option<String>, include_visitors: bool },
     /// Sums the results of an experiment, or of a slice of it. `contest` compares a challenger model with the rest.
     Experiment { tenant: TenantId, experiment: ExperimentId, slice: Slice, contest: Option<Contest> },
     /// Counts the value types of each attribute, for a page of attribute names that sort after `after`.
     Attributes { tenant: TenantId, after: String },
-    /// Lists a page of all tenants' customer erasures at or after `since`, starting at `part`.
-    Erasures { part: u8, since: Timestamp },
+    /// Lists a page of all tenants' customer erasures at or after `since`.
+    Erasures { since: Timestamp },
     /// Searches profiles for the attributes, values and segments in `probes`, within `steps` steps of work.
     Survey { tenant: TenantId, probes: Vec<Probe>, steps: u32 },
-    /// Lists a page of the tenant's opt-outs, starting at `part`.
-    OptOuts { tenant: TenantId, part: u16 },
+    /// Lists a page of the tenant's opt-outs.
+    OptOuts { tenant: TenantId },
 }
 
 /// The answer to a [`ShardRequest`].
@@ -235,24 +284,26 @@ pub(crate) enum ShardAnswer {
     Arriving(Option<Arriving>),
     /// The requested attribute names that at least one profile has.
     Names(Vec<String>),
-    /// A tenant's use of its quotas on this shard.
-    Usage(Usage),
+    /// A tenant's use of its quotas on this shard, and the number of slots that the shard holds.
+    Usage(Usage, u16),
     /// True if a profile has the opt-out or history that [`Scan::History`] asked for.
     Seen(bool),
-    /// A page of customers, and the part of the shard where the next page starts.
-    Customers(Vec<CustomerId>, Option<u16>),
+    /// A page of customers, and the slot where the next page starts.
+    Customers(Vec<CustomerId>, Option<Slot>),
     /// The results of an experiment.
     Experiment(PhasedTally),
     /// The counts of value types for a page of attributes.
     Attributes(AttributeCounts),
-    /// A page of erasures, and the part where the next page starts.
-    Erasures(Vec<Erasure>, Option<u8>),
+    /// A page of erasures, and the slot where the next page starts.
+    Erasures(Vec<Erasure>, Option<Slot>),
     /// The result of a search of the profiles.
     Survey(Survey),
-    /// A page of opt-outs, and the part of the shard where the next page starts.
-    OptOuts(Vec<(CustomerId, OptOut)>, Option<u16>),
+    /// A page of opt-outs, and the slot where the next page starts.
+    OptOuts(Vec<(CustomerId, OptOut)>, Option<Slot>),
     /// A tenant's learning evidence, by period.
     Evidence(Vec<PeriodTally>),
+    /// The shard's progress in the current handover.
+    Handover(Box<HandoverProgress>),
 }
 
 /// A shard's share of one global cap in one period.

@@ -266,6 +266,7 @@ mod tests {
             shard: Some(ShardId(shard)),
             leader,
             term: 1,
+            slots: 1,
             voters: Vec::new(),
             learners: Vec::new(),
             renewing: Vec::new(),

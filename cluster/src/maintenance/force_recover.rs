@@ -5,13 +5,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use proffer_engine::keys::ShardId;
-use proffer_engine::profile::store::shard::ShardState;
+use proffer_engine::profile::store::handover::regroup;
 
 use crate::catalog::roster::SurvivingReplica;
 use crate::maintenance::offline::{replicas_of, unread};
 use crate::ports::Ports;
 use crate::ports::offload;
 use crate::raft::groups::RaftGroups;
+use crate::raft::{ReplicaNode, transplant};
 use crate::storage::identity::{self, Belonging};
 use crate::storage::identity_store::NodeIdentityStore;
 use crate::types::error::StartError;
@@ -29,6 +30,7 @@ pub async fn begin_alone(ports: Ports, accept_loss: bool, by: String) -> Result<
     let disk = Arc::clone(&ports.disk);
     let found = offload::try_call(&*ports.offload, move || identity::read_if_present(&*disk)).await.map_err(unread)?;
     let belonging = found.and_then(|identity| identity.cluster).ok_or_else(|| refused("this disk is of no cluster"))?;
+    // The roster may know of more shards. `MetaState::begin_alone` checks for those.
     let shards = belonging.founding.shards;
     let groups = std::iter::once(Group::Meta).chain((0..shards).map(ShardId).map(Group::Shard));
     let missing: Vec<String> =
@@ -42,6 +44,7 @@ pub async fn begin_alone(ports: Ports, accept_loss: bool, by: String) -> Result<
         )));
     }
     if !accept_loss {
+        let shards = belonging.assigned.len() - 1;
         return Err(refused(&format!(
             "node n{} would be the only one, with the catalog and {shards} shards as they lie here; what only other nodes knew is lost, and \
              none of their disks may ever run again. Nothing was done: accept that with --accept-loss",
@@ -62,28 +65,46 @@ async fn begin_generations(ports: &Ports, belonging: Belonging, by: String) -> R
         offload::try_call(&*ports.offload, move || identity::start(&*disk, &*entropy)).await.map_err(unread)?;
     let replicas = replicas_of(ports, identity.log, identity.notes.unsynced).await?;
     let identity_store = NodeIdentityStore::new(identity, Arc::clone(&ports.disk), Arc::clone(&ports.offload));
-    let Belonging { node, assigned, .. } = belonging;
-    let groups = RaftGroups::new(node, assigned.clone(), replicas.clone());
+    let Belonging { founding, node, assigned, .. } = belonging;
+    let groups = RaftGroups::new(node, founding, assigned.clone(), replicas.clone());
     let mut found = BTreeMap::new();
     for (group, replica) in &assigned {
         let last = groups.last_of(*replica, *group).await.map_err(unread)?;
-        let last = last.ok_or_else(|| refused(&format!("nothing of {group} lies here but its name")))?;
-        found.insert(*group, (*replica, last));
+        found.extend(last.map(|last| (*group, (*replica, last))));
     }
     let now = ports.clock.wall();
-    let (survivor, last) = found[&Group::Meta];
+    let (survivor, last) = *found.get(&Group::Meta).ok_or_else(|| refused("nothing of meta lies here but its name"))?;
     let (source, mut catalog) = groups.catalog_of(survivor).await.map_err(unread)?;
-    catalog.begin_alone(&SurvivingReplica { node, found, by }, now, last).map_err(|words| refused(&words))?;
+    catalog
+        .begin_alone(&SurvivingReplica { node, found: found.clone(), by }, now, last)
+        .map_err(|words| refused(&words))?;
     let roster = Arc::clone(catalog.roster());
     let spent_by = catalog.log_time().plus_ms(GENERATION_GRACE_MS);
-    for (group, recovery) in roster.recoveries() {
-        let Group::Shard(shard) = group else { continue };
-        let amend_state = |state: &mut ShardState| {
-            let fence = catalog.fence();
-            state.begin_generation(recovery.of.generation, (catalog.ledger(), shard), fence, spent_by);
+    // Each replica may lag by another number of handovers, so a slot's newest data may not be where the map says.
+    let (map, mut states) = (catalog.shard_map(), Vec::new());
+    for shard in map.all() {
+        states.push(match found.get(&shard.into()) {
+            Some((replica, _)) => groups.shard_of(shard, *replica).await.map_err(unread)?.1,
+            None => founding.empty_shard(shard),
+        });
+    }
+    regroup(&mut states, &map.all().map(|shard| map.slots_of(shard)).collect::<Vec<_>>(), map.epoch());
+    for (shard, mut state) in map.all().zip(states) {
+        let recovery = roster.recovery(Group::Shard(shard)).expect("every group was begun anew just now");
+        state.begin_generation(recovery.of.generation, (catalog.ledger(), shard), catalog.fence(), spent_by);
+        let (survivor, heir, term_floor) = (recovery.of.survivor, recovery.founder, recovery.term_floor());
+        let begun = if found.contains_key(&shard.into()) {
+            groups.force_recover_shard(shard, (survivor, heir), term_floor, |read| *read = state).await
+        } else {
+            transplant(
+                (heir, ReplicaNode { node }),
+                (term_floor, 1),
+                Box::new(move || state.encode_chunks().collect()),
+                &replicas,
+            )
+            .await
         };
-        let (survivor, heir) = (recovery.of.survivor, recovery.founder);
-        groups.force_recover_shard((survivor, heir), recovery.term_floor(), amend_state).await.map_err(unread)?;
+        begun.map_err(unread)?;
     }
     let recovery = roster.recovery(Group::Meta).expect("it was begun anew just now");
     let (heir, term_floor) = (recovery.founder, recovery.term_floor());

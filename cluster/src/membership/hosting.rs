@@ -11,15 +11,15 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::actors::root::Supervisor;
-use crate::catalog::roster::Roster;
+use crate::catalog::roster::{GroupRecord, Roster};
 use crate::inbox::meta_request::{MetaAnswer, MetaRequest};
 use crate::raft::groups::{Groups, RaftGroups};
 use crate::routing::LeaderClient;
-use crate::storage::identity::{Belonging, DiskIdentity};
+use crate::storage::identity::{Belonging, DiskIdentity, FIRST_REPLICAS};
 use crate::storage::identity_store::NodeIdentityStore;
 use crate::transport::Peers;
 use crate::types::group::Group;
-use crate::types::limits::{DELIVERY_MS, GENERATION_GRACE_MS, HOSTING_RETRY_MS, HOSTING_ROUND_MS};
+use crate::types::limits::{DELIVERY_MS, GENERATION_GRACE_MS, HANDOVER_RETRY_MS, HOSTING_RETRY_MS, HOSTING_ROUND_MS};
 
 /// Starts and destroys this node's replicas as the roster says.
 pub(crate) struct Hosting {
@@ -104,6 +104,9 @@ impl Hosting {
             }
         }
         self.note_alone(roster).await?;
+        if self.found_groups(roster).await {
+            patience = HANDOVER_RETRY_MS;
+        }
         if roster.given_up(self.node, &left).next().is_some() && !self.replace(&identity).await? {
             return begun.map(|()| HOSTING_RETRY_MS);
         }
@@ -130,6 +133,25 @@ impl Hosting {
                 Ok(false)
             }
         }
+    }
+
+    /// Starts the logs of the shards that scaling has added. Returns true if a replica here is not ready for that yet.
+    async fn found_groups(&self, roster: &Roster) -> bool {
+        let mut is_waiting = false;
+        for (group, id) in self.groups.assigned() {
+            let is_new = |record: &&GroupRecord| record.at.is_none() && record.now.voters.contains(&id);
+            let Some(record) = roster.group(group).filter(is_new) else { continue };
+            if id <= FIRST_REPLICAS || roster.recovery(group).is_some() {
+                continue;
+            }
+            match self.groups.replica(group).filter(|replica| replica.survey_replica().is_some()) {
+                Some(replica) => {
+                    replica.found(record.now.voters.iter().filter_map(|id| Some((*id, roster.node_of(*id)?)))).await
+                }
+                None => is_waiting = true,
+            }
+        }
+        is_waiting
     }
 
     /// Records on disk which groups have their only voter here, so that a later start never discards those replicas.
@@ -171,9 +193,10 @@ impl Hosting {
             let spent_by = catalog.log_time().max(recovery.at).plus_ms(GENERATION_GRACE_MS);
             let amend_state = |state: &mut ShardState| {
                 let fence = catalog.fence();
+                state.conform(&catalog.shard_map().expected_of(shard));
                 state.begin_generation(recovery.of.generation, (catalog.ledger(), shard), fence, spent_by);
             };
-            self.groups.force_recover_shard((survivor, heir), recovery.term_floor(), amend_state).await?;
+            self.groups.force_recover_shard(shard, (survivor, heir), recovery.term_floor(), amend_state).await?;
             self.change_belonging(|belonging| {
                 belonging.retire(group, survivor);
                 belonging.assigned.insert(group, heir);

@@ -58,7 +58,7 @@ impl LeaderClient {
     /// # Errors
     /// If the recovery failed, or its outcome is unknown.
     pub(crate) async fn recover(&self, ask: ToRecover, deadline: Instant) -> Result<MetaAnswer, Error> {
-        self.local.inbox(ask.shard)?;
+        self.local.check_shard(ask.shard)?;
         self.call(Group::Meta, &ask, deadline).await.map_err(without_meta)
     }
 

@@ -193,6 +193,20 @@ impl MembershipCoordinator {
                 let transfer = led_by(roster, group, record, Some(node), true);
                 Ok((format!("node n{node} is to lead {group}"), vec![transfer]))
             }
+            Operation::Scale { shards } => {
+                let words = format!(
+                    "scaling from {} to {shards} shards: `proffer cluster wait` returns when it is done",
+                    roster.shards()
+                );
+                Ok((words, vec![planner::scale(roster, shards, &gone)?]))
+            }
+            Operation::Autoscale { max_shards } => {
+                let words = match max_shards {
+                    0 => "automatic scaling is off".to_owned(),
+                    _ => format!("the cluster adds shards by itself, up to {max_shards}"),
+                };
+                Ok((words, vec![MetaOp::Autoscale(max_shards)]))
+            }
             Operation::Rebalance => {
                 let pinned = roster.groups().filter(|(_, record)| record.pinned);
                 let free = |(group, record): (Group, &GroupRecord)| led_by(roster, group, record, record.leader, false);

@@ -22,11 +22,13 @@ use crate::inbox::meta::MetaInbox;
 use crate::inbox::shard::ShardInbox;
 use crate::learning::Learning;
 use crate::lease::LeaseHolder;
+use crate::membership::autoscale::autoscale;
 use crate::membership::hosting::Hosting;
 use crate::membership::joining::{self, Admission, Newcomer};
 use crate::membership::peer_admission::RosterAdmission;
 use crate::membership::reconcile::{OwnStart, Reconcile};
 use crate::membership::replica_repair;
+use crate::membership::scaling::drive_handovers;
 use crate::membership::stale_disk_check::{StaleDiskCheck, testify};
 use crate::membership::step_down::StepDown;
 use crate::meta::failure_detector::Heartbeats;
@@ -52,9 +54,9 @@ use crate::types::fault_injection::{InjectedFault, is};
 use crate::types::founding::Founding;
 use crate::types::group::Group;
 use crate::types::invariants::Violations;
-use crate::types::limits::{DEGRADED_START_MS, START_UNLED_MS_MAX};
+use crate::types::limits::{DEGRADED_START_MS, SHARDS_MAX, START_UNLED_MS_MAX};
 use crate::types::memory::Memory;
-use crate::types::sharding::Router;
+use crate::types::sharding::ShardMap;
 use crate::types::task;
 
 /// Starts a node like [`launch`], then waits for the groups to have leaders.
@@ -126,7 +128,7 @@ pub async fn launch(config: Config, ports: Ports) -> Result<Handle, StartError> 
         // What cannot be read shows when it is recovered.
         reaches.extend(raft::reach(*replica, &replica_ports).await.ok().map(|reach| (*replica, reach)));
     }
-    let groups = RaftGroups::new(belonging.node, belonging.assigned.clone(), replica_ports);
+    let groups = RaftGroups::new(belonging.node, belonging.founding, belonging.assigned.clone(), replica_ports);
     let groups = Arc::new(groups.renewed_by(Arc::clone(&identity_store), given_up).begun_at(reaches));
     let whereabouts = Whereabouts::of(info.clone());
     let heartbeats = Arc::clone(&whereabouts.heartbeats);
@@ -207,23 +209,19 @@ async fn build(
     if let Begin::Bootstrap { shards } = config.begin
         && founding.shards != shards
     {
-        tracing::warn!(
-            asked = shards,
-            shards = founding.shards,
-            "ignoring --shards: the number of shards of an existing cluster cannot change"
-        );
+        tracing::warn!(asked = shards, "ignoring --shards: use `proffer cluster scale` for an existing cluster");
     }
-    let router = Router::new(founding.secret, founding.shards);
+
     let (views, meta) = (Arc::new(Views::default()), Arc::new(MetaInbox::default()));
     let lease_holder = Arc::new(LeaseHolder::new(Arc::clone(&ports.clock), Arc::clone(&views)));
-    let learning = Arc::new(Learning::new(founding.shards));
+    let learning = Arc::new(Learning::new(SHARDS_MAX));
     let (memory, violations) = (Arc::<Memory>::default(), Arc::<Violations>::default());
     let background = Arc::new(Background::new(Arc::clone(&ports.offload)));
-    let inboxes: Vec<_> = (0..founding.shards).map(|_| Arc::new(ShardInbox::new())).collect();
+    let inboxes: Vec<_> = (0..SHARDS_MAX).map(|_| Arc::new(ShardInbox::new())).collect();
     let context = inboxes.iter().zip((0..).map(ShardId)).map(|(inbox, shard)| ShardContext {
         leader: LeaderContext {
             shard,
-            shards: founding.shards,
+
             memory: Arc::clone(&memory),
             views: Arc::clone(&views),
             learning: Arc::clone(&learning),
@@ -244,7 +242,7 @@ async fn build(
     });
     let context: Vec<_> = context.collect();
     let mut recovered = Vec::new();
-    for group in std::iter::once(Group::Meta).chain(router.all().map(Group::Shard)) {
+    for group in std::iter::once(Group::Meta).chain((0..SHARDS_MAX).map(ShardId).map(Group::Shard)) {
         if !groups.holds(group) {
             continue;
         }
@@ -288,6 +286,8 @@ async fn build(
     let local = Local {
         notice: Default::default(),
         shards: inboxes,
+        slot_key: founding.slot_key(),
+        first_map: Arc::new(ShardMap::even(founding.shards)),
         meta,
         offload: Arc::clone(&ports.offload),
         groups,
@@ -314,7 +314,7 @@ async fn build(
     spawn_until_drained(drained.clone(), async move { merging.run(offload).await });
     let closing = AtomicBool::new(false);
     let tasks = Mutex::new(JoinSet::new());
-    let inner = Inner { router, learning, leader_client, founding, step_down: None, tasks, closing, drain, drained };
+    let inner = Inner { learning, leader_client, founding, step_down: None, tasks, closing, drain, drained };
     Ok(Built { inner, supervisor })
 }
 
@@ -417,6 +417,8 @@ fn meet(node: &mut Built, config: &Config, ports: &Ports, standing: Standing) {
     task::spawn_in(&mut tasks, routing::learn_from_others(leader_client.clone(), Arc::clone(&node.inner.learning)));
     task::spawn_in(&mut tasks, routing::gossip_leadership(leader_client.clone(), groups, info.boots));
     task::spawn_in(&mut tasks, node.inner.merging().run());
+    task::spawn_in(&mut tasks, drive_handovers(leader_client.clone()));
+    task::spawn_in(&mut tasks, autoscale(leader_client.clone(), Arc::clone(&ports.clock)));
     task::spawn_in(&mut tasks, joining::enroll(leader_client.clone(), info));
 }
 

@@ -24,4 +24,9 @@ pub trait Clock: Send + Sync + 'static {
     fn process_time(&self) -> Duration {
         Duration::ZERO
     }
+
+    /// Returns the number of cores that the process may use: the seconds of processor time that it can get each second.
+    fn cores(&self) -> u16 {
+        1
+    }
 }

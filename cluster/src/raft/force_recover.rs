@@ -166,16 +166,17 @@ async fn begin_with(
     ports.log.purge(group, last.index).await.map_err(|error| error.to_string())
 }
 
-/// Stores a state from a backup as the initial state of a group's first replica, whose log continues after `index`.
+/// Stores a state that comes from no replica of the group, such as a backup's, as the initial state of its only voter.
+/// The log continues after `index`, in terms above `term`.
 ///
 /// # Errors
 /// The disk failed.
 pub(crate) async fn transplant(
     (replica, host): (u64, ReplicaNode),
-    index: u64,
+    (term, index): (u64, u64),
     state: Pieces,
     ports: &ReplicaPorts,
 ) -> Result<(), String> {
-    let last = LogId::new(LeaderId { term: 1, node_id: replica }, index);
-    begin_with((replica, host), last, 1, state, ports).await
+    let last = LogId::new(LeaderId { term, node_id: replica }, index);
+    begin_with((replica, host), last, term, state, ports).await
 }

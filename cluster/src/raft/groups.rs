@@ -28,6 +28,7 @@ use crate::storage::log::gauges::LogGauges;
 use crate::storage::log::{GroupId, LogError};
 use crate::types::config::Durability;
 use crate::types::error::StartError;
+use crate::types::founding::Founding;
 use crate::types::group::Group;
 use crate::types::shard_command::Command as ShardEntry;
 
@@ -98,6 +99,7 @@ pub(crate) struct ConsistentSnapshot {
 /// This node's replicas of groups.
 pub(crate) struct RaftGroups {
     node: u64,
+    founding: Founding,
     ports: ReplicaPorts,
     /// The id of the replica assigned to this node, by group.
     assigned: Mutex<BTreeMap<Group, u64>>,
@@ -124,9 +126,18 @@ impl Hosted {
 
 impl RaftGroups {
     /// Creates the groups of a node that holds the given replicas.
-    pub(crate) fn new(node: u64, assigned: BTreeMap<Group, u64>, ports: ReplicaPorts) -> Self {
+    pub(crate) fn new(node: u64, founding: Founding, assigned: BTreeMap<Group, u64>, ports: ReplicaPorts) -> Self {
         let (assigned, hosted, given_up) = (Mutex::new(assigned), Mutex::default(), Mutex::default());
-        RaftGroups { node, ports, assigned, hosted, identity_store: None, given_up, begun_at: BTreeMap::new() }
+        RaftGroups {
+            node,
+            founding,
+            ports,
+            assigned,
+            hosted,
+            identity_store: None,
+            given_up,
+            begun_at: BTreeMap::new(),
+        }
     }
 
     /// Allows abandoning unrecoverable replicas. `given_up` lists the replicas that were abandoned at startup.
@@ -185,6 +196,7 @@ impl RaftGroups {
     /// If the survivor's data is unreadable, or the disk failed. The survivor's data is unchanged.
     pub(crate) async fn force_recover_shard(
         &self,
+        shard: ShardId,
         (survivor, heir): (u64, u64),
         term_floor: u64,
         amend_state: impl FnOnce(&mut ShardState),
@@ -192,16 +204,19 @@ impl RaftGroups {
         if RecoverySource::is_handed_on(heir, &self.ports).await? {
             return Ok(());
         }
-        let (source, mut state) = self.shard_of(survivor).await?;
+        let (source, mut state) = self.shard_of(shard, survivor).await?;
         amend_state(&mut state);
         let pieces = Box::new(move || state.encode_chunks().collect());
         source.hand_on(heir, ReplicaNode { node: self.node }, term_floor, pieces, &self.ports).await
     }
 
     /// Returns a shard's state from a stopped replica, with its whole log applied.
-    async fn shard_of(&self, survivor: u64) -> Result<(RecoverySource, ShardState), String> {
+    ///
+    /// # Errors
+    /// If the replica's data cannot be read.
+    pub(crate) async fn shard_of(&self, shard: ShardId, survivor: u64) -> Result<(RecoverySource, ShardState), String> {
         let mut source = RecoverySource::of(survivor, Kind::Shard, &self.ports).await?;
-        let mut state = shard_state(source.pieces())?;
+        let mut state = self.shard_state(shard, source.pieces())?;
         while let Some((position, commands)) = source.next_commands().await? {
             let Commands::Shard(commands) = commands else {
                 return Err("an entry of another kind of group".to_owned());
@@ -236,7 +251,7 @@ impl RaftGroups {
     pub(crate) async fn last_of(&self, replica: u64, group: Group) -> Result<Option<Position>, String> {
         match group {
             Group::Meta => self.catalog_of(replica).await.map(|(source, _)| source.last()),
-            Group::Shard(_) => self.shard_of(replica).await.map(|(source, _)| source.last()),
+            Group::Shard(shard) => self.shard_of(shard, replica).await.map(|(source, _)| source.last()),
         }
     }
 
@@ -320,11 +335,17 @@ impl RaftGroups {
     async fn recover<S>(
         &self,
         group: Group,
-        decode: fn(Option<Vec<Vec<u8>>>) -> Result<S, String>,
+        decode: impl FnOnce(Option<Vec<Vec<u8>>>) -> Result<S, String>,
     ) -> Result<(S, Position), StartError> {
         let failed = |reason| StartError::recovery(group, reason);
         let (pieces, position) = self.find(group).await.map_err(failed)?;
         Ok((decode(pieces).map_err(failed)?, position))
+    }
+
+    /// Decodes a shard's state from a snapshot's pieces. Without a snapshot, the state is empty.
+    fn shard_state(&self, shard: ShardId, pieces: Option<Vec<Vec<u8>>>) -> Result<ShardState, String> {
+        let Some(pieces) = pieces else { return Ok(self.founding.empty_shard(shard)) };
+        ShardState::decode_chunks(pieces).map_err(|error| error.to_string())
     }
 
     fn start(&self, group: Group, machine: AnyStateMachine) -> Arc<Replica> {
@@ -346,19 +367,13 @@ fn meta_state(pieces: Option<Vec<Vec<u8>>>) -> Result<MetaState, String> {
     MetaState::decode_chunks(pieces.into_iter()).map_err(|error| error.to_string())
 }
 
-/// Decodes a shard's state from a snapshot's pieces. Without a snapshot, the state is empty.
-fn shard_state(pieces: Option<Vec<Vec<u8>>>) -> Result<ShardState, String> {
-    let Some(pieces) = pieces else { return Ok(ShardState::new()) };
-    ShardState::decode_chunks(pieces).map_err(|error| error.to_string())
-}
-
 impl Groups for RaftGroups {
     fn recover_meta(&self) -> BoxFuture<'_, Result<(MetaState, Position), StartError>> {
         Box::pin(self.recover(Group::Meta, meta_state))
     }
 
     fn recover_shard(&self, shard: ShardId) -> BoxFuture<'_, Result<(ShardState, Position), StartError>> {
-        Box::pin(self.recover(Group::Shard(shard), shard_state))
+        Box::pin(self.recover(Group::Shard(shard), move |pieces| self.shard_state(shard, pieces)))
     }
 
     fn meta(&self, machine: Arc<dyn Replicated<MetaEntry, MetaOutcome>>) -> ProposeMeta {

@@ -60,6 +60,17 @@ pub(crate) enum StepError {
 }
 
 impl Replica {
+    /// Starts the log of a new group with its first `voters`, each a replica and its node. Every voter does this, so that
+    /// any majority can elect a leader. Does nothing once the replica has a log or has voted.
+    pub(crate) async fn found(&self, voters: impl Iterator<Item = (u64, u64)>) {
+        let voters: BTreeMap<_, _> = voters.map(|(replica, node)| (replica, ReplicaNode { node })).collect();
+        if let Some(raft) = self.raft()
+            && let Err(error) = raft.initialize(voters).await
+        {
+            tracing::debug!(replica = self.id, %error, "the group is already initialized");
+        }
+    }
+
     /// Returns the current configuration, if this replica leads.
     pub(crate) fn members(&self) -> Option<Members> {
         let raft = self.raft()?;

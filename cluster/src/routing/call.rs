@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use proffer_engine::keys::ShardId;
+use proffer_engine::profile::slots::Slot;
 use tokio::time::{Instant, sleep, timeout_at};
 use tracing::{Instrument, debug_span};
 
@@ -9,7 +11,7 @@ use super::{Answer, LeaderClient, Message, not_led};
 use crate::requests::LeaderLocation;
 use crate::types::error::Error;
 use crate::types::group::Group;
-use crate::types::limits::{BULK_WAIT_MS, LEADER_POLL_MS};
+use crate::types::limits::{BULK_WAIT_MS, LEADER_POLL_MS, REROUTE_MS};
 
 /// A request to the leader of a group.
 ///
@@ -59,12 +61,15 @@ pub(crate) enum Retry {
 enum Wait {
     Leader,
     Room,
+    Handover,
 }
 
 /// The retry state of one call.
 struct Attempts {
     retry: Retry,
     waits_for_room: bool,
+    /// True if the request follows its slot to another shard.
+    follows_slot: bool,
     /// True if an earlier attempt may have taken effect.
     in_doubt: bool,
 }
@@ -79,6 +84,10 @@ impl Attempts {
             Retry::Idempotent | Retry::Read => is_lost || matches!(error, Error::NotLed { .. }),
         };
         self.in_doubt |= is_lost && self.retry == Retry::Idempotent;
+        let is_moving = self.follows_slot && matches!(error, Error::WrongShard { .. });
+        if is_moving && left > Duration::from_millis(LEADER_POLL_MS) {
+            return Ok(Wait::Handover);
+        }
         // The call ends a little early, so that its caller still learns that nothing was begun.
         if may_repeat && left > Duration::from_millis(LEADER_POLL_MS) {
             return Ok(Wait::Leader);
@@ -94,6 +103,18 @@ impl Attempts {
     }
 }
 
+/// Pauses after a shard has refused a request of several slots with `refusal`, so that the caller can route it again.
+///
+/// # Errors
+/// `refusal`, if the deadline is near.
+pub(crate) async fn wait_for_handover(refusal: Error, deadline: Instant) -> Result<(), Error> {
+    if Instant::now() + Duration::from_millis(LEADER_POLL_MS) >= deadline {
+        return Err(refusal);
+    }
+    sleep(Duration::from_millis(REROUTE_MS)).await;
+    Ok(())
+}
+
 /// Repeats an idempotent sequence of requests by the rules of [`Retry::Idempotent`].
 ///
 /// # Errors
@@ -102,7 +123,8 @@ pub(crate) async fn repeat<T, F>(deadline: Instant, mut sequence: impl FnMut() -
 where
     F: Future<Output = Result<T, Error>>,
 {
-    let mut attempts = Attempts { retry: Retry::Idempotent, waits_for_room: false, in_doubt: false };
+    let mut attempts =
+        Attempts { retry: Retry::Idempotent, waits_for_room: false, follows_slot: false, in_doubt: false };
     loop {
         match sequence().await {
             Ok(result) => return Ok(result),
@@ -117,15 +139,44 @@ impl LeaderClient {
     ///
     /// # Errors
     /// [`Error::NotLed`] if no leader was found in time, [`Error::Unknown`] if an attempt may have taken effect, or the leader's own error.
-    pub(crate) async fn call<R: Request>(
-        &self,
+    pub(crate) fn call<'a, R: Request<Group: Sync>>(
+        &'a self,
         group: R::Group,
+        request: &'a R,
+        deadline: Instant,
+    ) -> impl Future<Output = Result<R::Answer, Error>> {
+        self.call_routed(move || group, false, request, deadline)
+    }
+
+    /// Sends a request to the leader of the shard that holds a hash slot. While the slot moves, the request waits, and
+    /// then goes to the slot's new shard.
+    ///
+    /// # Errors
+    /// As [`LeaderClient::call`], and [`Error::WrongShard`] if the move does not end in time.
+    pub(crate) fn call_slot<'a, R: Request<Group = ShardId>>(
+        &'a self,
+        slot: Slot,
+        request: &'a R,
+        deadline: Instant,
+    ) -> impl Future<Output = Result<R::Answer, Error>> {
+        self.call_routed(move || self.local.owner(slot), true, request, deadline)
+    }
+
+    async fn call_routed<R: Request>(
+        &self,
+        route: impl Fn() -> R::Group,
+        follows_slot: bool,
         request: &R,
         deadline: Instant,
     ) -> Result<R::Answer, Error> {
-        let mut attempts =
-            Attempts { retry: request.retry(), waits_for_room: request.waits_for_room(), in_doubt: false };
+        let mut attempts = Attempts {
+            retry: request.retry(),
+            waits_for_room: request.waits_for_room(),
+            follows_slot,
+            in_doubt: false,
+        };
         loop {
+            let group = route();
             let leader = self.locate(group.into())?;
             let result = match leader {
                 LeaderLocation::Here => request.serve(self, group, deadline).await,
@@ -147,6 +198,7 @@ impl LeaderClient {
             match attempts.failed(error, until.saturating_duration_since(Instant::now()))? {
                 Wait::Leader => self.wait_for_other_leader(group.into(), leader).await,
                 Wait::Room => sleep(Duration::from_millis(BULK_WAIT_MS)).await,
+                Wait::Handover => sleep(Duration::from_millis(REROUTE_MS)).await,
             }
         }
     }
@@ -181,7 +233,7 @@ mod tests {
     const BUSY: Error = Error::Overloaded { retry_after_ms: 7 };
 
     fn attempts(retry: Retry) -> Attempts {
-        Attempts { retry, waits_for_room: false, in_doubt: false }
+        Attempts { retry, waits_for_room: false, follows_slot: false, in_doubt: false }
     }
 
     #[test]

@@ -3,7 +3,8 @@
 use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwapOption;
-use proffer_engine::keys::ShardId;
+use proffer_engine::keys::{CustomerId, ShardId, TenantId};
+use proffer_engine::profile::slots::{Slot, SlotKey};
 use proffer_engine::profile::store::shard::ShardState;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
@@ -16,7 +17,7 @@ use crate::inbox::background::Background;
 use crate::inbox::meta::MetaInbox;
 use crate::inbox::meta_request::{MetaAnswer, MetaRequest};
 use crate::inbox::shard::ShardInbox;
-use crate::inbox::shard_request::{Lookup, Scan, ShardAnswer, ShardRequest, TrafficClass};
+use crate::inbox::shard_request::{Lookup, Portion, Scan, ShardAnswer, ShardRequest, TrafficClass};
 use crate::lease::LeaseHolder;
 use crate::ports::disk::Disk;
 use crate::ports::entropy::Entropy;
@@ -32,10 +33,16 @@ use crate::types::group::Group;
 use crate::types::invariants::Violations;
 use crate::types::limits::NOTICE_LIFE;
 use crate::types::memory::Memory;
+use crate::types::sharding::ShardMap;
 
 /// This node's inboxes, and the other local state that serves routed requests.
 pub(crate) struct Local {
+    /// The inbox of every shard that the cluster may ever have.
     pub(crate) shards: Vec<Arc<ShardInbox>>,
+    /// The key that maps customers to hash slots.
+    pub(crate) slot_key: SlotKey,
+    /// The shard map that the cluster was founded with.
+    pub(crate) first_map: Arc<ShardMap>,
     pub(crate) meta: Arc<MetaInbox>,
     pub(crate) offload: Arc<dyn Offload>,
     pub(crate) groups: Arc<dyn Groups>,
@@ -70,6 +77,31 @@ impl Local {
         (notice.1.elapsed() < NOTICE_LIFE).then(|| notice.0.clone())
     }
 
+    /// Returns this node's copy of the shard map. It may be out of date, in which case a shard refuses the call.
+    pub(crate) fn shard_map(&self) -> Arc<ShardMap> {
+        Arc::clone(self.roster.borrow().scaled().unwrap_or(&self.first_map))
+    }
+
+    /// Returns the shard that holds a slot, by this node's copy of the shard map.
+    pub(crate) fn owner(&self, slot: Slot) -> ShardId {
+        self.roster.borrow().scaled().unwrap_or(&self.first_map).owner(slot)
+    }
+
+    /// Returns a customer's hash slot.
+    pub(crate) fn slot(&self, tenant: &TenantId, customer: &CustomerId) -> Slot {
+        self.slot_key.slot(tenant, &customer.0)
+    }
+
+    /// Returns the inboxes of the shards that this node knows of.
+    pub(crate) fn inboxes(&self) -> impl Iterator<Item = (ShardId, &Arc<ShardInbox>)> {
+        self.shard_map().all().zip(&self.shards)
+    }
+
+    /// Fails with [`Error::NotFound`] unless this node knows of the shard.
+    pub(crate) fn check_shard(&self, shard: ShardId) -> Result<(), Error> {
+        if shard.0 < self.shard_map().shards() { Ok(()) } else { Err(Error::NotFound(format!("shard {}", shard.0))) }
+    }
+
     pub(crate) fn inbox(&self, shard: ShardId) -> Result<&Arc<ShardInbox>, Error> {
         let inbox = self.shards.get(usize::from(shard.0));
         inbox.ok_or_else(|| Error::NotFound(format!("shard {}", shard.0)))
@@ -92,7 +124,7 @@ impl Local {
     ) -> Result<ShardAnswer, Error> {
         let inbox = self.inbox(shard)?;
         match request {
-            ShardRequest::Scan(scan) => self.scan(inbox, scan, deadline).await,
+            ShardRequest::Scan(scan, portion) => self.scan(inbox, scan, portion, deadline).await,
             ShardRequest::Decide(_) | ShardRequest::State => {
                 Err(Error::Invalid("this is no request of the cluster to a shard".to_owned()))
             }
@@ -101,16 +133,23 @@ impl Local {
     }
 
     /// Runs a scan on a background thread, on a copy of the shard's committed state.
-    async fn scan(&self, inbox: &ShardInbox, scan: Scan, deadline: Instant) -> Result<ShardAnswer, Error> {
+    async fn scan(
+        &self,
+        inbox: &ShardInbox,
+        scan: Scan,
+        portion: Portion,
+        deadline: Instant,
+    ) -> Result<ShardAnswer, Error> {
         // Sums over all profiles run one at a time. A sum keeps its turn to its end, even if its caller has gone.
         let counting = if matches!(scan, Scan::Experiment { .. } | Scan::Attributes { .. } | Scan::Survey { .. }) {
             Some(timeout_at(deadline, inbox.begin_to_count()).await.map_err(|_late| Error::Expired)?)
         } else {
             None
         };
-        let state = inbox.call(ShardRequest::Scan(scan.clone()), deadline).await?.into_state()?;
+        let mut state = inbox.call(ShardRequest::Scan(scan.clone(), portion.clone()), deadline).await?.into_state()?;
         let run = move || {
             let _counting = counting;
+            state.narrow(&portion.slots, portion.with_departed);
             run_scan(&state, scan)
         };
         let answer = timeout_at(deadline, offload::call(&*self.offload, offload::Pool::Background, run)).await;
@@ -126,7 +165,7 @@ impl Local {
     pub(crate) async fn meta(&self, request: MetaRequest, deadline: Instant) -> Result<MetaAnswer, Error> {
         if let MetaRequest::Report { shard, .. } = request {
             // The ledger would grant units to a shard that does not exist.
-            self.inbox(shard)?;
+            self.check_shard(shard)?;
         }
         self.meta.call(request, deadline).await
     }
@@ -142,14 +181,17 @@ impl Request for ShardRequest {
             ShardRequest::Decide(_) | ShardRequest::Record(_) | ShardRequest::Write { .. } => Retry::IfNotApplied,
             // Its outcome stays unknown once the source has left. The merge then has to begin again.
             ShardRequest::Lookup(_, Lookup::Transfer { .. }) => Retry::IfNotApplied,
-            ShardRequest::Profile { .. } | ShardRequest::Lookup(..) | ShardRequest::Scan(_) => Retry::Read,
+            ShardRequest::Profile { .. }
+            | ShardRequest::Lookup(..)
+            | ShardRequest::Scan(..)
+            | ShardRequest::Handover(_) => Retry::Read,
         }
     }
 
     fn waits_for_room(&self) -> bool {
         matches!(
             self,
-            ShardRequest::Write { class: TrafficClass::Bulk(_), .. } | ShardRequest::Scan(Scan::Experiment { .. })
+            ShardRequest::Write { class: TrafficClass::Bulk(_), .. } | ShardRequest::Scan(Scan::Experiment { .. }, _)
         )
     }
 

@@ -30,6 +30,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
 use proffer_engine::codec;
+use proffer_engine::profile::command::ShardOp;
 use tokio::time::Instant;
 
 use crate::delivery::DeliveryQuery;
@@ -42,7 +43,7 @@ use crate::types::group::Group;
 use crate::types::limits::DELIVERY_MS;
 use crate::types::task;
 
-pub(crate) use call::{Request, Retry, repeat};
+pub(crate) use call::{Request, Retry, repeat, wait_for_handover};
 pub(crate) use carrier::PeerCarrier;
 pub(crate) use customer_call::{CallResult, CustomerCall, PeerCall, is_unchanged};
 pub(crate) use grantor::NearestGrantor;
@@ -151,6 +152,9 @@ impl LeaderClient {
 fn way_of(message: &Message) -> (Lane, Class) {
     match message {
         Message::Call(..) => (Lane::Control, Class::Call),
+        Message::Shard(_, ShardRequest::Write { ops, .. }) if matches!(ops[..], [ShardOp::Handover(_)]) => {
+            (Lane::Bulk, Class::Own)
+        }
         Message::Fetch(_)
         | Message::Node(
             ToNode::ExportTraces(_)
@@ -161,7 +165,9 @@ fn way_of(message: &Message) -> (Lane, Class) {
         // What a profile holds does not fit between heartbeats.
         Message::Shard(
             _,
-            ShardRequest::Write { class: TrafficClass::Bulk(_), .. } | ShardRequest::Lookup(_, Lookup::Transfer { .. }),
+            ShardRequest::Write { class: TrafficClass::Bulk(_), .. }
+            | ShardRequest::Lookup(_, Lookup::Transfer { .. })
+            | ShardRequest::Handover(_),
         )
         | Message::Meta(
             MetaRequest::Change(_) | MetaRequest::Budget { .. } | MetaRequest::Grants | MetaRequest::Spending(_),

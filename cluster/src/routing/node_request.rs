@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bincode::{Decode, Encode};
-use proffer_engine::keys::{CustomerId, ShardId, TenantId};
+use proffer_engine::keys::{CustomerId, TenantId};
 use proffer_engine::profile::command::Position;
 use proffer_engine::time::Timestamp;
 use tokio::time::Instant;
@@ -21,7 +21,7 @@ use crate::types::limits::LISTED_TRACES_MAX;
 /// A request to the leader of any Raft group. `backup` is the random id of a backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub(crate) enum ToLeader {
-    /// Hold back shard reports until the meta group's state is captured. Only the meta leader serves this.
+    /// Hold back shard reports and handovers until the meta group's state is captured. Only the meta leader serves this.
     Hold { backup: u64 },
     /// Capture the group's current state for a backup.
     Cut { backup: u64 },
@@ -58,28 +58,11 @@ pub(crate) enum ToNode {
     Console,
 }
 
-/// A request to a shard's leader for customers' traces. Each customer comes with the latest time to include.
+/// A request for the traces that a node keeps of some customers. Each customer comes with the latest time to include.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub(crate) struct ExportTraces {
     pub(crate) tenant: TenantId,
     pub(crate) customers: Vec<(CustomerId, Timestamp)>,
-}
-
-impl Request for ExportTraces {
-    type Group = ShardId;
-    type Answer = Answer;
-
-    fn retry(&self) -> Retry {
-        Retry::Read
-    }
-
-    async fn serve(&self, client: &LeaderClient, _: ShardId, deadline: Instant) -> Result<Answer, Error> {
-        ToNode::ExportTraces(self.clone()).serve(&client.local, deadline).await
-    }
-
-    fn message(&self, _: ShardId) -> Message {
-        Message::Node(ToNode::ExportTraces(self.clone()))
-    }
 }
 
 impl Request for ToLeader {
@@ -115,8 +98,10 @@ impl Request for ToLeader {
                 let roster = Arc::clone(&local.roster.borrow());
                 let leader = |group| client.leader(group).map(|(node, _)| node);
                 let moving = if group == Group::Meta { planner::pending(&roster, leader) } else { Vec::new() };
+                let slots_to_move =
+                    roster.scaled().filter(|_| group == Group::Meta).map_or(0, |map| map.slots_to_move());
                 let lags = local.groups.lags(group).await.ok_or_else(not_led)?;
-                Ok(Answer::Progress(Progress { lags, moving }))
+                Ok(Answer::Progress(Progress { lags, moving, slots_to_move }))
             }
         }
     }

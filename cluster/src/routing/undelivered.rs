@@ -25,7 +25,7 @@ pub(crate) async fn forward_undelivered(leader_client: LeaderClient) {
     leader_client.local.meta.when_not_led(ring());
     loop {
         wake_signal.notified().await;
-        for (inbox, shard) in leader_client.local.shards.iter().zip((0..).map(ShardId)) {
+        for (shard, inbox) in leader_client.local.inboxes() {
             for pending in inbox.take_internal_unless_led() {
                 task::spawn(forward(leader_client.clone(), shard, pending));
             }

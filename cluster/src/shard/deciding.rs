@@ -45,7 +45,7 @@ impl ShardLeader {
         let view = in_force.tenants.get(&request.tenant);
         let view = view.ok_or_else(|| Error::UnknownTenant(request.tenant.to_string()))?;
         let call = Call {
-            idempotency: decide.call.idempotency.map(|key| stored_key(key, leader)),
+            idempotency: decide.call.idempotency.map(|key| stored_key(key, leader, self.state.share())),
             is_excess: decide.call.is_excess || self.may_be_replay(decide.call.trust, view),
             ..decide.call
         };

@@ -122,7 +122,11 @@ impl EscrowClient {
                     self.note_returns(transfer.interactions.iter().flat_map(|history| history.orders.records()));
                 }
             }
-            ShardOp::Fence(_) | ShardOp::Level(_) | ShardOp::ListErasure { .. } | ShardOp::KeepUpEvidence { .. } => {}
+            ShardOp::Fence(_)
+            | ShardOp::Level(_)
+            | ShardOp::ListErasure { .. }
+            | ShardOp::KeepUpEvidence { .. }
+            | ShardOp::Handover(_) => {}
         }
     }
 

@@ -16,7 +16,7 @@ use proffer_engine::value::Value;
 
 use crate::inbox::dry_run::Inputs;
 use crate::inbox::pending::{CallStage, Served};
-use crate::inbox::shard_request::{Held, Lookup, Scan, ShardAnswer};
+use crate::inbox::shard_request::{HandoverProgress, Held, Lookup, Scan, ShardAnswer};
 use crate::requests::ProfileView;
 use crate::shard::leader::{ShardLeader, Step, refused};
 use crate::types::error::Error;
@@ -31,6 +31,13 @@ impl ShardLeader {
         }
         self.check_not_merged(&id, self.log_time())?;
         Ok(ShardAnswer::Profile(view_profile(&self.state, &id).map(Box::new)).into())
+    }
+
+    /// Reads the committed progress of the current handover, with the outgoing parcel's part that starts at `offset`.
+    pub(super) fn read_handover(&self, offset: u64) -> Step {
+        let (generation, epoch) = (self.state.generation(), self.state.share().epoch);
+        ShardAnswer::Handover(Box::new(HandoverProgress { generation, epoch, part: self.state.outgoing_part(offset) }))
+            .into()
     }
 
     /// Copies everything that a dry run reads.
@@ -84,7 +91,7 @@ fn view_profile(state: &ShardState, id: &ProfileId) -> Option<ProfileView> {
 pub(super) fn look_up(state: &ShardState, tenant: &TenantId, lookup: &Lookup) -> Result<ShardAnswer, Error> {
     let id = |customer: &CustomerId| ProfileId { tenant: tenant.clone(), customer: customer.clone() };
     Ok(match lookup {
-        Lookup::Held(accounts) => {
+        Lookup::Held(accounts, _) => {
             let held = accounts.iter().filter_map(|&account| {
                 let held = state.account(account)?;
                 Some(Held {
@@ -116,7 +123,7 @@ pub(super) fn look_up(state: &ShardState, tenant: &TenantId, lookup: &Lookup) ->
         Lookup::Evidence(offer) => {
             ShardAnswer::Evidence(state.evidence(tenant).map(|evidence| evidence.by_period(*offer)).unwrap_or_default())
         }
-        Lookup::Usage => ShardAnswer::Usage(state.usage(tenant)),
+        Lookup::Usage => ShardAnswer::Usage(state.usage(tenant), state.share().quota_slots()),
     })
 }
 
@@ -130,14 +137,13 @@ pub(crate) fn run_scan(state: &ShardState, scan: Scan) -> ShardAnswer {
                 matches!(scope, OptOut::Offer(offer) if is_seen(offer)) || state.has_opt_out(&tenant, scope),
             )
         }
-        Scan::OptOuts { tenant, part } => {
-            let (opt_outs, next) = state.opt_outs_of(&tenant, part, OPT_OUTS_PAGE);
+        Scan::OptOuts { tenant } => {
+            let (opt_outs, next) = state.opt_outs_of(&tenant, OPT_OUTS_PAGE);
             ShardAnswer::OptOuts(opt_outs, next)
         }
         Scan::Survey { tenant, probes, steps } => ShardAnswer::Survey(state.survey(&tenant, &probes, steps as usize)),
-        Scan::Customers { tenant, segment, include_visitors, part } => {
-            let (customers, next) =
-                state.customers_of(&tenant, segment.as_deref(), include_visitors, part, CUSTOMERS_PAGE);
+        Scan::Customers { tenant, segment, include_visitors } => {
+            let (customers, next) = state.customers_of(&tenant, segment.as_deref(), include_visitors, CUSTOMERS_PAGE);
             ShardAnswer::Customers(customers, next)
         }
         Scan::Experiment { tenant, experiment, slice, contest } => {
@@ -146,8 +152,8 @@ pub(crate) fn run_scan(state: &ShardState, scan: Scan) -> ShardAnswer {
         Scan::Attributes { tenant, after } => {
             ShardAnswer::Attributes(state.count_attributes(&tenant, &after, ATTRIBUTES_PAGE))
         }
-        Scan::Erasures { part, since } => {
-            let (erasures, next) = state.erasures(part, since, ERASURES_PAGE);
+        Scan::Erasures { since } => {
+            let (erasures, next) = state.erasures(since, ERASURES_PAGE);
             ShardAnswer::Erasures(erasures, next)
         }
     }

@@ -49,7 +49,8 @@ impl ShardLeader {
             CustomerEvent::Outcome(_) | CustomerEvent::Event(_) => event,
         };
         self.trim(id, view, leader);
-        let op = guarded(|| self.plan_event(event, stored_key(key, leader), call.provenance(), view));
+        let key = stored_key(key, leader, self.state.share());
+        let op = guarded(|| self.plan_event(event, key, call.provenance(), view));
         if matches!(op, Err(Error::Poisonous)) {
             self.panicked("planning what happened");
         }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use proffer_engine::decide::Situation;
 use proffer_engine::profile::command::decision::{Decision, EmptyReason, RemovalReason};
 use proffer_engine::profile::command::{Idempotency, Leader};
+use proffer_engine::profile::slots::Share;
 use proffer_engine::profile::state::keyed::Keyed;
 use proffer_engine::profile::store::access::{ProfileId, StateReader};
 use proffer_engine::time::Timestamp;
@@ -18,9 +19,11 @@ use crate::types::fault_injection::{InjectedFault, is};
 use crate::types::metrics::Times;
 
 /// Returns the stored form of an idempotency key: the key itself, unless a test has injected a fault.
-pub(super) fn stored_key(key: CallKey, leader: Leader) -> CallKey {
+pub(super) fn stored_key(key: CallKey, leader: Leader, share: &Share) -> CallKey {
     if is(InjectedFault::KeysForgottenOnFailover) {
         CallKey { key: key.key & !0xFFFF | u128::from(leader.term), ..key }
+    } else if is(InjectedFault::KeysLostInHandover) {
+        CallKey { key: key.key & !0xFFFF | u128::from(share.epoch), ..key }
     } else {
         key
     }

@@ -58,7 +58,7 @@ pub enum Reads {
 pub enum Begin {
     /// Creates a new cluster of one node.
     Bootstrap {
-        /// Number of shards, from 1 to 256. The number can never change.
+        /// Number of shards, from 1 to 256.
         shards: u16,
     },
     /// Joins an existing cluster through any of these node addresses.

@@ -111,6 +111,12 @@ pub enum Error {
     /// An order or refund does not fit the customer's earlier orders.
     #[error(transparent)]
     Order(OrderError),
+    /// The shard does not hold a slot that the call needs, because slots are moving. The call had no effect.
+    #[error("the customer's data is moving to another shard (epoch {epoch})")]
+    WrongShard {
+        /// The epoch of the shard's last handover.
+        epoch: u64,
+    },
 }
 
 impl Error {
@@ -159,6 +165,7 @@ impl Error {
             | Error::Moved { .. }
             | Error::Unmergeable(_)
             | Error::Order(_)
+            | Error::WrongShard { .. }
             | Error::Poisonous => Outcome::NotApplied,
         }
     }
@@ -175,7 +182,7 @@ impl Error {
             Error::Partial { cause, .. } => cause.retry_after_ms(),
             Error::KeysFull => Some(60_000),
             Error::QuotaExceeded(table) => table.expires().then_some(60_000),
-            Error::NotLed { .. } => Some(RETRY_AFTER_START_MS),
+            Error::NotLed { .. } | Error::WrongShard { .. } => Some(RETRY_AFTER_START_MS),
             Error::Expired | Error::Unknown => Some(100),
             _ => None,
         }
@@ -225,6 +232,7 @@ fn decode_error<D: Decoder>(from: &mut D, may_be_partial: bool) -> Result<Error,
         16 => Error::Poisonous,
         17 => Error::AnswerTooLarge,
         18 => Error::Order(Decode::decode(from)?),
+        19 => Error::WrongShard { epoch: Decode::decode(from)? },
         _ => return Err(DecodeError::Other("an unknown kind of error, or a partial failure inside another")),
     })
 }

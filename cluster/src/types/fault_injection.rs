@@ -1,6 +1,9 @@
 //! Deliberate faults, which prove that the simulator detects them (docs/testing.md). Each takes one line at its site,
 //! and compiles to nothing without the feature `planted`.
 
+use proffer_engine::profile::store::access::{StateReader, StateWriter};
+use proffer_engine::profile::store::shard::ShardState;
+
 /// A deliberate bug that a test can switch on, to prove that the simulator detects it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
@@ -40,11 +43,17 @@ pub enum InjectedFault {
     SaidOnce,
     /// A shard adds a budget unit's pacing price to an offer's score, instead of subtracting it.
     WorthAdded,
+    /// A shard answers for a customer whose slot it does not hold.
+    StaleRouteAccepted,
+    /// The donor of a handover frees the reserved units that it has given to the recipient.
+    EscrowCountedTwice,
+    /// A handover loses the idempotency keys of its customers.
+    KeysLostInHandover,
 }
 
 impl InjectedFault {
     /// All faults.
-    pub const ALL: [InjectedFault; 17] = [
+    pub const ALL: [InjectedFault; 20] = [
         InjectedFault::FenceSkipped,
         InjectedFault::AcknowledgedBeforeCommit,
         InjectedFault::AnsweredFromOverlay,
@@ -62,6 +71,9 @@ impl InjectedFault {
         InjectedFault::AddBeforeSubtract,
         InjectedFault::SaidOnce,
         InjectedFault::WorthAdded,
+        InjectedFault::StaleRouteAccepted,
+        InjectedFault::EscrowCountedTwice,
+        InjectedFault::KeysLostInHandover,
     ];
 }
 
@@ -92,6 +104,18 @@ pub fn inject(fault: InjectedFault) {
 #[cfg(feature = "planted")]
 pub(crate) fn is(fault: InjectedFault) -> bool {
     PLANTED.load(std::sync::atomic::Ordering::SeqCst) == fault as u8
+}
+
+/// Plants [`InjectedFault::EscrowCountedTwice`]: frees the units that `state` has lent since it was `before`.
+pub(crate) fn free_lent_units(before: &ShardState, state: &mut ShardState) {
+    for (id, account) in before.accounts() {
+        let lent = state.account(id).map_or(0, |after| account.reserved().saturating_sub(after.reserved()));
+        if lent > 0 {
+            let mut account = account.clone();
+            account.release(lent, state.log_time());
+            state.put_account(id, account);
+        }
+    }
 }
 
 /// Returns false: faults are disabled in this build.

@@ -3,15 +3,20 @@
 use std::hash::Hasher;
 
 use bincode::{Decode, Encode};
+use proffer_engine::keys::ShardId;
+use proffer_engine::profile::slots::SlotKey;
+use proffer_engine::profile::store::shard::ShardState;
 use proffer_engine::time::Span;
 use siphasher::sip::SipHasher13;
+
+use crate::types::sharding::ShardMap;
 
 /// The parameters that a cluster is created with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Founding {
     /// The secret key of the hash that maps customers to shards.
     pub secret: [u8; 16],
-    /// Number of shards.
+    /// Number of shards at the start. The shard map has the current number.
     pub shards: u16,
     /// The restore that created this cluster from a backup, if any. A restored cluster is distinct from the one that the backup was taken from.
     pub restored: Option<Restored>,
@@ -30,6 +35,16 @@ impl Founding {
     /// Creates the parameters of a new, empty cluster.
     pub fn new(secret: [u8; 16], shards: u16) -> Self {
         Founding { secret, shards, restored: None }
+    }
+
+    /// Returns the key that maps customers to hash slots.
+    pub fn slot_key(&self) -> SlotKey {
+        SlotKey(self.secret)
+    }
+
+    /// Returns the state that a shard's log starts from. A shard that is added later starts without slots.
+    pub(crate) fn empty_shard(&self, shard: ShardId) -> ShardState {
+        ShardState::holding(self.slot_key(), ShardMap::even(self.shards).slots_of(shard))
     }
 
     /// Returns the cluster's id, which distinguishes its nodes from other clusters'. As a SipHash-1-3 keyed with the

@@ -70,6 +70,20 @@ pub const WORK_NS_START: u64 = 20_000;
 pub const BULK_SHARE_DIVISOR: usize = 4;
 /// Time that a call waits before it looks up its shard's leader again, if it gets no update, in milliseconds.
 pub const LEADER_POLL_MS: u64 = 20;
+/// The pause before a call is routed again, after a shard has refused it because its slot is moving.
+pub const REROUTE_MS: u64 = 5;
+/// The pause before a failed step of a handover is tried again.
+pub const HANDOVER_RETRY_MS: u64 = 20;
+/// The number of shards up to which a cluster scales by itself, unless an operator sets another.
+pub const AUTOSCALE_SHARDS_MAX: u16 = 64;
+/// The interval at which a node checks whether a shard that it leads is too large or too busy.
+pub const AUTOSCALE_ROUND: Duration = Duration::from_secs(10);
+/// The number of consecutive rounds for which a shard must be too busy: three minutes.
+pub const AUTOSCALE_BUSY_ROUNDS: u32 = 18;
+/// The size of a shard's profiles and keys, in bytes, at which the cluster adds shards.
+pub const AUTOSCALE_BYTES: u64 = 1 << 30;
+/// The cores of the first node for each shard of a new cluster. A shard's actor does about a quarter of a call's work.
+pub const CORES_PER_SHARD: u16 = 4;
 /// The `Retry-After` value for a caller that was not admitted, in milliseconds.
 pub const RETRY_AFTER_BUSY_MS: u64 = 50;
 /// The `Retry-After` value while a component is starting, in milliseconds.

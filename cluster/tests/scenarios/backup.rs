@@ -30,7 +30,7 @@ use crate::types::group::Group;
 const LIMIT: u64 = 60;
 
 /// One that is sound, as the command line gets it.
-async fn take(node: &Handle) -> (Vec<u8>, Contents) {
+pub(super) async fn take(node: &Handle) -> (Vec<u8>, Contents) {
     for _ in 0..20 {
         let mut backup = node.back_up().await.unwrap();
         let mut file = Vec::new();
@@ -48,10 +48,10 @@ async fn take(node: &Handle) -> (Vec<u8>, Contents) {
 
 async fn restored(file: Vec<u8>, disk: &Arc<MemoryDisk>) -> Result<Contents, StartError> {
     let (ports, _) = ports(Arc::clone(disk) as _, 93);
-    restore(ports, Cursor::new(file), None, Vec::new()).await.map(|(contents, _)| contents)
+    restore(ports, Cursor::new(file), None, Vec::new(), None).await.map(|(contents, _)| contents)
 }
 
-async fn begin(name: &str, disk: &Arc<MemoryDisk>) -> Handle {
+pub(super) async fn begin(name: &str, disk: &Arc<MemoryDisk>) -> Handle {
     let (ports, _) = ports(Arc::clone(disk) as _, 94);
     let handle = launch(Config { node: name.to_owned(), ..Config::default() }, ports).await.unwrap();
     let settled = timeout(Duration::from_secs(60), handle.wait_until_started()).await;

@@ -236,6 +236,7 @@ impl Kept {
         let assigned = Belonging::founder(Founding::new([7; 16], 2)).assigned;
         let groups = RaftGroups::new(
             FOUNDER,
+            Founding::new([7; 16], 1),
             assigned,
             ReplicaPorts {
                 log: log.clone(),
@@ -255,6 +256,8 @@ impl Kept {
 
     pub(super) async fn shard(&self, shard: u16) -> Result<(Arc<Bare>, ProposeShard), StartError> {
         let (state, applied) = self.groups.recover_shard(ShardId(shard)).await?;
+        // The tests write any customer to any shard.
+        let state = if applied == Position::default() { ShardState::new() } else { state };
         let bare = Arc::new(Bare(Mutex::new((state, applied))));
         let propose = self.groups.shard(ShardId(shard), Arc::clone(&bare) as _);
         propose.leader().wait_for(Option::is_some).await.unwrap();

@@ -37,6 +37,10 @@ use crate::types::founding::Founding;
 use crate::types::group::Group;
 use crate::types::shard_command::Command as ShardEntry;
 
+fn founding() -> Founding {
+    Founding::new([7; 16], 4)
+}
+
 /// Groups in memory, each in bad company.
 struct HostileGroups {
     seed: u64,
@@ -64,8 +68,8 @@ impl Groups for HostileGroups {
         Box::pin(async move { Ok((MetaState::new(), Position::default())) })
     }
 
-    fn recover_shard(&self, _: ShardId) -> BoxFuture<'_, Result<(ShardState, Position), StartError>> {
-        Box::pin(async move { Ok((ShardState::new(), Position::default())) })
+    fn recover_shard(&self, shard: ShardId) -> BoxFuture<'_, Result<(ShardState, Position), StartError>> {
+        Box::pin(async move { Ok((founding().empty_shard(shard), Position::default())) })
     }
 
     fn meta(&self, machine: Arc<dyn Replicated<MetaEntry, MetaOutcome>>) -> ProposeMeta {
@@ -93,8 +97,8 @@ impl Groups for HostileGroups {
         Vec::new()
     }
 
-    fn holds(&self, _: Group) -> bool {
-        true
+    fn holds(&self, group: Group) -> bool {
+        group < Group::Shard(ShardId(founding().shards))
     }
 
     fn survey_replica(&self, _: Group) -> Option<ReplicaSurvey> {
@@ -165,9 +169,9 @@ async fn founded(seed: u64) -> (Arc<HostileGroups>, Handle) {
     let groups = Arc::new(HostileGroups { seed, heal: Mutex::default() });
     let (ports, _) = ports(Arc::new(MemoryDisk::new()), seed);
     let config = Config::founding(&format!("hostile-{seed}"), 4);
-    let founding = Founding::new([7; 16], 4);
+
     let whereabouts = Whereabouts::of(NodeInfo { disk: 1, boots: 1, ..NodeInfo::default() });
-    let handle = assemble(config, ports, Arc::clone(&groups) as _, founding, whereabouts).await.unwrap();
+    let handle = assemble(config, ports, Arc::clone(&groups) as _, founding(), whereabouts).await.unwrap();
     let commands = [
         command(Op::CreateTenant),
         offer("global", 90, vec![global_cap(GLOBAL_LIMIT)]),

@@ -23,6 +23,7 @@ mod recovery;
 mod references;
 mod renewal;
 mod roster;
+mod scaling;
 mod shard_bench;
 mod shard_effects;
 mod shard_leader;

@@ -313,7 +313,7 @@ async fn wherever_the_power_goes_what_is_left_is_handed_on_whole_and_goes_on_in_
         let node = Kept::on(&disk, LogOptions::default()).await;
         node.groups.unassign(Group::Shard(ShardId(0))).await;
         disk.fail_after(calls);
-        is_whole = node.groups.force_recover_shard((SURVIVOR, HEIR), FLOOR, amend_state).await.is_ok();
+        is_whole = node.groups.force_recover_shard(ShardId(0), (SURVIVOR, HEIR), FLOOR, amend_state).await.is_ok();
         failed += usize::from(!is_whole);
         disk.cut_power(|_, unsynced| unsynced.min(torn));
         // What ran before writes there no more.
@@ -322,7 +322,7 @@ async fn wherever_the_power_goes_what_is_left_is_handed_on_whole_and_goes_on_in_
         let (whole, _) = node.groups.recover_shard(ShardId(0)).await.unwrap();
         assert!(whole.profiles_of(&tenant()).count() >= 10, "the survivor is as it was");
         node.groups.unassign(Group::Shard(ShardId(0))).await;
-        node.groups.force_recover_shard((SURVIVOR, HEIR), FLOOR, amend_state).await.unwrap();
+        node.groups.force_recover_shard(ShardId(0), (SURVIVOR, HEIR), FLOOR, amend_state).await.unwrap();
         node.groups.assign(Group::Shard(ShardId(0)), HEIR);
         node.groups.destroy(SURVIVOR).await.unwrap();
         let (heir, propose) = node.shard(0).await.unwrap();

@@ -89,7 +89,7 @@ impl Bench {
         views.swap(compiler.publish(&meta, &views.load()).unwrap()).unwrap();
         let context = Context {
             shard: ShardId(0),
-            shards: 1,
+
             memory: Arc::default(),
             views: Arc::clone(&views),
             learning: Arc::new(Learning::new(1)),

@@ -25,7 +25,8 @@ pub struct EscrowAccount {
     granted_seen: u64,
     returned: u64,
     reserved: u64,
-    /// Spent units, net of refunds. Negative if the shard has refunded orders that merges brought from other shards.
+    /// Spent units, net of refunds and of loans ([`EscrowAccount::lend`]). Negative if the shard has borrowed units, or has
+    /// refunded orders that came from other shards.
     spent: i128,
     /// Spent units of a rolling cap, grouped by the time at which they become free again, earliest first.
     cooling: VecDeque<(Timestamp, u64)>,
@@ -295,11 +296,67 @@ impl EscrowAccount {
             self.spent += i128::from(amount);
             return;
         }
-        let due = self.cooled_at(now);
-        match self.cooling.back_mut() {
-            Some((last, units)) if *last >= due => *units += amount,
-            Some(_) | None => self.cooling.push_back((due, amount)),
+        self.cool(amount, self.cooled_at(now));
+    }
+
+    /// Keeps spent units of a rolling cap from being used again until `due`.
+    fn cool(&mut self, amount: u64, due: Timestamp) {
+        match self.cooling.binary_search_by_key(&due, |(end, _)| *end) {
+            Ok(index) => self.cooling[index].1 += amount,
+            Err(index) => self.cooling.insert(index, (due, amount)),
         }
+    }
+
+    /// Returns an account with the same terms and no units, for a shard that takes over some of this shard's customers.
+    pub(crate) fn for_another_shard(&self) -> Self {
+        let soft = self.soft.map(|soft| SoftTerms {
+            taken_elsewhere: soft.taken_elsewhere.saturating_add(self.granted_seen).saturating_add(self.minted),
+            returned_elsewhere: soft.returned_elsewhere.saturating_add(self.returned),
+            ..soft
+        });
+        EscrowAccount {
+            granted_seen: 0,
+            returned: 0,
+            reserved: 0,
+            spent: 0,
+            cooling: VecDeque::new(),
+            last_grant: 0,
+            recent: (Timestamp(i64::MIN), 0, 0),
+            minted: 0,
+            soft,
+            scored: Scored::default(),
+            ..*self
+        }
+    }
+
+    /// Lets the `amount` of a reservation follow its profile to the shard of `borrower`, and returns the amount that the
+    /// reservation holds there. The units count as spent here, and as negative spending there. So each shard's totals
+    /// with the ledger, and the sums over both shards, stay the same.
+    ///
+    /// A rolling cap lends nothing, because a forced recovery frees all of a shard's spent units after one window. Its
+    /// units count as spent here at `expires_at`, the last time at which the reservation can be confirmed.
+    pub(crate) fn lend(&mut self, amount: u64, expires_at: Timestamp, borrower: &mut EscrowAccount) -> u64 {
+        let amount = amount.min(self.reserved);
+        self.reserved -= amount;
+        if self.cooling_ms > 0 {
+            self.cool(amount, self.cooled_at(expires_at));
+            return 0;
+        }
+        self.spent += i128::from(amount);
+        borrower.reserved += amount;
+        borrower.spent -= i128::from(amount);
+        amount
+    }
+
+    /// Returns this account with the units and totals of another shard's account added. It keeps its own terms.
+    pub(crate) fn plus(mut self, other: &EscrowAccount) -> Self {
+        self.granted_seen += other.granted_seen;
+        self.returned += other.returned;
+        self.reserved += other.reserved;
+        self.spent += other.spent;
+        self.minted += other.minted;
+        other.cooling.iter().for_each(|(due, amount)| self.cool(*amount, *due));
+        self
     }
 
     /// Returns the time at which a unit that was spent at `spent_at` leaves the rolling window and is free again. The

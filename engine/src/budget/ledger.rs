@@ -2,6 +2,7 @@
 
 mod audit;
 mod pacing;
+mod shards;
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU64;
@@ -274,7 +275,10 @@ impl Given {
 
     /// Returns true if the shard's part of the account is settled, so that it no longer keeps the account from closing.
     fn is_over(&self) -> bool {
-        !self.loose && (self.granted == 0 && self.minted_seen == 0 || self.is_drained())
+        // A shard that was granted nothing can still hold reservations that came with their profiles.
+        let has_borrowed = self.last.is_some_and(|last| last.free > 0 || last.reserved > 0);
+        let is_unused = self.granted == 0 && self.minted_seen == 0 && !has_borrowed;
+        !self.loose && (is_unused || self.is_drained())
     }
 
     /// Returns true if the shard's last report shows no units in flight, free or reserved.

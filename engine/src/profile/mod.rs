@@ -13,4 +13,5 @@ mod tests;
 
 pub mod apply;
 pub mod command;
+pub mod slots;
 pub mod state;

@@ -27,6 +27,10 @@ impl Clock for SystemClock {
     fn process_time(&self) -> Duration {
         elapsed(ClockId::ProcessCPUTime)
     }
+
+    fn cores(&self) -> u16 {
+        std::thread::available_parallelism().map_or(1, |cores| u16::try_from(cores.get()).unwrap_or(u16::MAX))
+    }
 }
 
 fn elapsed(clock: ClockId) -> Duration {

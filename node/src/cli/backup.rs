@@ -11,6 +11,7 @@ use clap::Subcommand;
 use proffer_api::wire::erasures::Erasures;
 use proffer_cluster::client::erasure::ErasureList;
 use proffer_cluster::maintenance::backup::{ArchiveError, Contents, Replayed, check};
+use proffer_cluster::types::limits::SHARDS_MAX;
 use proffer_engine::calendar::iso;
 use tokio::time::sleep;
 
@@ -53,6 +54,9 @@ enum BackupCommand {
         /// The newest file that `proffer export opt-outs` wrote. Its opt-outs are added to those of the backup. Repeat the option for each tenant.
         #[arg(long, value_name = "FILE")]
         opt_outs: Vec<PathBuf>,
+        /// Number of shards of the new cluster. It may be smaller or larger than the backup's [default: as in the backup].
+        #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=i64::from(SHARDS_MAX)))]
+        shards: Option<u16>,
     },
     /// Write the list of erased customers, as hashes. Run it often and keep the file beside your backups.
     Erasures {
@@ -77,8 +81,8 @@ pub async fn run(args: BackupArgs) -> anyhow::Result<()> {
             }
             said
         }
-        BackupCommand::Restore { file, data, erasures, opt_outs } => {
-            restore(&file, &data, erasures.as_deref(), &opt_outs).await?
+        BackupCommand::Restore { file, data, erasures, opt_outs, shards } => {
+            restore(&file, &data, erasures.as_deref(), &opt_outs, shards).await?
         }
         BackupCommand::Erasures { file } => save_erasures(&Client::new(args.target)?, &file).await?,
     };
@@ -156,7 +160,13 @@ fn read_erasures(file: &Path) -> anyhow::Result<(ErasureList, Erasures)> {
     read.with_context(|| format!("{} is no list that `proffer backup erasures` wrote", file.display()))
 }
 
-async fn restore(file: &Path, data: &Path, erasures: Option<&Path>, opt_outs: &[PathBuf]) -> anyhow::Result<String> {
+async fn restore(
+    file: &Path,
+    data: &Path,
+    erasures: Option<&Path>,
+    opt_outs: &[PathBuf],
+    shards: Option<u16>,
+) -> anyhow::Result<String> {
     let backup = File::open(file).with_context(|| format!("cannot read {}", file.display()))?;
     let (list, document) = erasures.map(read_erasures).transpose()?.unzip();
     let mut lines = Vec::new();
@@ -164,7 +174,7 @@ async fn restore(file: &Path, data: &Path, erasures: Option<&Path>, opt_outs: &[
         lines.extend(read_opt_outs(file)?);
     }
     let exported_at = lines.iter().map(|line| line.exported_at).min();
-    let (contents, replayed) = compose::restore(backup, data, list, lines)
+    let (contents, replayed) = compose::restore(backup, data, list, lines, shards)
         .await
         .with_context(|| format!("cannot restore into {}", data.display()))?;
     let Replayed { left_out, opt_outs: added, opt_outs_of_erased, opt_outs_of_unknown } = replayed;
@@ -195,11 +205,12 @@ async fn restore(file: &Path, data: &Path, erasures: Option<&Path>, opt_outs: &[
         }
     };
     let data = data.display();
+    let shards = shards.map_or(String::new(), |shards| format!(" with a shard count of {shards}"));
     Ok(format!(
         "{}\n{erased}\n{consent}\n\
          WARNING: keys that were revoked or rotated since this backup work again with their old secrets. Revoke or rotate them again.\n\
          WARNING: emergency exclusions since this backup are undone. Repeat them before you let channels in.\n\
-         restored to {data}: start a node with --data {data}, and let others join with empty directories",
+         restored to {data}{shards}: start a node with --data {data}, and let others join with empty directories",
         summary(&contents)
     ))
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::Context;
 use clap::{Subcommand, ValueEnum};
 use hyper::{Method, StatusCode};
-use proffer_api::answers::cluster::{Done, Location, Recovered, Shards, Status};
+use proffer_api::answers::cluster::{Done, Location, Recovered, ShardName, Shards, Status};
 use proffer_api::answers::doctor::{Diagnosis, Replica};
 use proffer_api::answers::tenants;
 use proffer_api::wire::node::NodeName;
@@ -111,6 +111,18 @@ enum ClusterCommand {
     },
     /// Spread leaderships and replicas evenly.
     Rebalance,
+    /// Raise the number of shards. Customers move to the new shards in the background.
+    Scale {
+        /// The new number of shards, at most 256.
+        #[arg(long, value_name = "N")]
+        shards: u16,
+    },
+    /// Set the number of shards up to which the cluster scales by itself.
+    Autoscale {
+        /// The largest number of shards, at most 256. 0 switches automatic scaling off.
+        #[arg(long, value_name = "N")]
+        max_shards: u16,
+    },
     /// List the tenants, and the number of API keys of each.
     Tenants,
     /// Create a tenant. Then create its first key with `proffer keys create --of TENANT`.
@@ -161,6 +173,10 @@ impl ClusterCommand {
                 change(format!("/cluster/shards/{shard}/recover"), json!({"acceptLoss": accept_loss}))
             }
             ClusterCommand::Rebalance => change("/cluster/rebalance".to_owned(), none()),
+            ClusterCommand::Scale { shards } => change("/cluster/scale".to_owned(), json!({"shards": shards})),
+            ClusterCommand::Autoscale { max_shards } => {
+                change("/cluster/autoscale".to_owned(), json!({"maxShards": max_shards}))
+            }
             ClusterCommand::Tenants => read("/cluster/tenants"),
             ClusterCommand::AddTenant { name } => change("/cluster/tenants".to_owned(), json!({"tenant": name})),
         }
@@ -216,7 +232,7 @@ async fn wait(client: &Client, path: &str, seconds: u32, nodes: usize) -> anyhow
         loop {
             match client.call(Method::GET, path, &Value::Null).await {
                 Ok(answer) => {
-                    let Shards { shards, pending } = typed(&answer)?;
+                    let Shards { shards, pending, .. } = typed(&answer)?;
                     reasons = pending;
                     // Every node holds a replica of the meta group, which is listed first.
                     let members = shards.first().map_or(0, |meta| meta.lag.len());
@@ -290,8 +306,8 @@ fn names<'a>(nodes: impl IntoIterator<Item = &'a NodeName>) -> String {
     nodes.into_iter().map(NodeName::to_string).collect::<Vec<_>>().join(" ")
 }
 
-fn shards(Shards { shards, pending }: &Shards) -> String {
-    let mut table = new_table(&["shard", "leader", "term", "voters", "learners", "lag", "becoming"]);
+fn shards(Shards { shards, pending, max_shards }: &Shards) -> String {
+    let mut table = new_table(&["shard", "slots", "leader", "term", "voters", "learners", "lag", "becoming"]);
     for shard in shards {
         let becoming = shard.target.as_ref().map(|target| match target.learners.is_empty() {
             true => names(&target.voters),
@@ -301,6 +317,7 @@ fn shards(Shards { shards, pending }: &Shards) -> String {
         let lags = lagging.map(|(node, lag)| format!("{node}: {}", lag.map_or("?".to_owned(), |lag| lag.to_string())));
         table.add_row([
             shard.shard.to_string(),
+            cell(matches!(shard.shard, ShardName::Number(_)).then_some(shard.slots)),
             shard.leader.map_or("none".to_owned(), |node| node.to_string()),
             shard.term.to_string(),
             names(&shard.voters),
@@ -309,7 +326,10 @@ fn shards(Shards { shards, pending }: &Shards) -> String {
             cell(becoming),
         ]);
     }
-    let mut out = format!("{table}\n");
+    let mut out = match max_shards {
+        0 => format!("{table}\nautomatic scaling is off\n"),
+        _ => format!("{table}\nautomatic scaling: up to {max_shards} shards\n"),
+    };
     if !pending.is_empty() {
         out.push_str("the cluster has not settled; `proffer cluster wait` returns when it has\n");
     }
@@ -452,7 +472,7 @@ mod tests {
         {
             assert!(said.contains(part), "{part}: {said}");
         }
-        let answer = json!({"pending": [], "shards": [{"shard": "meta", "leader": null, "term": 4, "voters": ["n1"], "renewing": [],
+        let answer = json!({"pending": [], "maxShards": 32, "shards": [{"shard": "meta", "slots": 0, "leader": null, "term": 4, "voters": ["n1"], "renewing": [],
             "learners": ["n2"], "lag": {"n1": 0, "n2": 70, "n3": null}, "target": {"voters": ["n1", "n2", "n3"], "learners": ["n4"]},
             "recovered": {"generation": 2, "by": "admin of acme", "at": "2026-11-22T12:00:00Z"}}]});
         let said = shards(&typed(&answer).unwrap());
@@ -461,6 +481,7 @@ mod tests {
             "none",
             " n2: 70, n3: ? ",
             "n1 n2 n3 + n4",
+            "automatic scaling: up to 32 shards",
             "force-recovered by admin of acme at 2026-11-22T12:00:00Z: generation 2",
         ] {
             assert!(said.contains(part), "{part}: {said}");

@@ -9,11 +9,13 @@ use tokio::time::sleep;
 use crate::bind;
 use crate::cli::{cluster, demo, serve};
 use crate::client::typed;
-use crate::compose::DEFAULT_SHARDS;
 use crate::demo::{coffee, visitors};
 use crate::first_key::DEV_KEY;
 use crate::limits::{CLUSTER_NODES_MAX, CLUSTER_POLL, CLUSTER_READY_MAX};
 use crate::processes::{NodeProcess, addresses, start_all, stop_all, wait_whole};
+
+/// The number of shards, so that each node leads several.
+const SHARDS: u16 = 16;
 
 /// Arguments of `proffer demo-cluster`.
 #[derive(Debug, clap::Args)]
@@ -58,7 +60,7 @@ async fn show(args: &DemoClusterArgs, directory: &Path, nodes: &mut Vec<NodeProc
     for address in addresses.iter().flatten() {
         std::net::TcpListener::bind(address).map_err(|error| bind::explain(&error, *address, "--port PORT"))?;
     }
-    start_all(nodes, &addresses, DEFAULT_SHARDS, directory).await?;
+    start_all(nodes, &addresses, SHARDS, directory).await?;
     let last = nodes.last().context("there is at least one node")?;
     let client = last.client.clone();
     wait_whole(&client, nodes.len(), CLUSTER_READY_MAX).await?;

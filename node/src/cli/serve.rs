@@ -19,7 +19,7 @@ use proffer_cluster::types::limits::{ERASE_WITHIN_S, SHARDS_MAX};
 use proffer_engine::level::Level;
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::compose::{Composition, DEFAULT_SHARDS, Node};
+use crate::compose::{Composition, Node, default_shards};
 use crate::first_key::{DEV_KEY, FirstKey};
 use crate::jwks::Jwks;
 use crate::secrets::read_key;
@@ -77,7 +77,7 @@ pub struct ServeArgs {
     /// Join an existing cluster if the data directory is empty. Give the peer addresses of some of its nodes, separated by commas.
     #[arg(long, value_name = "PEER_ADDR", value_delimiter = ',')]
     pub join: Vec<String>,
-    /// Number of shards of a new cluster. It cannot be changed later [default: 16].
+    /// Number of shards of a new cluster. `proffer cluster scale` raises it later [default: one for every four cores].
     #[arg(long, value_name = "N", conflicts_with = "join", value_parser = clap::value_parser!(u16).range(1..=i64::from(SHARDS_MAX)))]
     pub shards: Option<u16>,
     /// Failure zone of this node. Replicas are spread across zones.
@@ -197,10 +197,10 @@ impl ServeArgs {
             return Ok(Begin::Join(self.join.clone()));
         }
         if self.bootstrap || self.dev {
-            return Ok(Begin::Bootstrap { shards: self.shards.unwrap_or(DEFAULT_SHARDS) });
+            return Ok(Begin::Bootstrap { shards: self.shards.unwrap_or_else(default_shards) });
         }
         if self.shards.is_some() {
-            bail!("the number of shards is fixed when a cluster is founded: give --shards with --bootstrap");
+            bail!("--shards applies only with --bootstrap: `proffer cluster scale` adds shards to an existing cluster");
         }
         if self.is_empty()? {
             let place = if self.ephemeral { "memory".to_owned() } else { self.data.display().to_string() };
@@ -419,7 +419,7 @@ mod tests {
         let (empty, full) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         std::fs::write(full.path().join("identity"), "").unwrap();
         let (empty, full) = (empty.path().display(), full.path().display());
-        assert_eq!(begin("--bootstrap"), Ok(Begin::Bootstrap { shards: 16 }));
+        assert_eq!(begin("--bootstrap"), Ok(Begin::Bootstrap { shards: default_shards() }));
         assert_eq!(begin("--dev --shards 4"), Ok(Begin::Bootstrap { shards: 4 }));
         let join = |addresses: &[&str]| Ok(Begin::Join(addresses.iter().map(ToString::to_string).collect()));
         assert_eq!(begin("--dev --join a:1,b:2 --join c:3"), join(&["a:1", "b:2", "c:3"]));

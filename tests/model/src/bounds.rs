@@ -2,7 +2,7 @@
 
 use clap::ValueEnum;
 
-use crate::{escrow, merges, moves};
+use crate::{escrow, handovers, merges, moves};
 
 /// The depth of the search.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -118,3 +118,13 @@ pub fn merges_without(rule: merges::Rule) -> merges::Bounds {
         }
     }
 }
+
+/// The bounds of the handovers.
+pub fn handovers(depth: Depth) -> Vec<handovers::Bounds> {
+    let bounds: &[(u16, u64)] =
+        if matches!(depth, Depth::Short) { &[(2, 0), (1, 1)] } else { &[(4, 0), (2, 1), (2, 2)] };
+    bounds.iter().map(|&(handovers, recoveries)| handovers::Bounds { handovers, recoveries }).collect()
+}
+
+/// Bounds within which each rule of the handovers is needed.
+pub const HANDOVERS_WITHOUT: handovers::Bounds = handovers::Bounds { handovers: 1, recoveries: 1 };

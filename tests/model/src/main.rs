@@ -9,6 +9,7 @@ use std::time::Duration;
 use clap::{Parser, ValueEnum};
 use proffer_model::bounds::{self, Depth};
 use proffer_model::escrow::{self, Escrow};
+use proffer_model::handovers::{self, Handovers};
 use proffer_model::merges::{self, Merges};
 use proffer_model::moves::{self, Moves};
 use stateright::{Checker, Expectation, HasDiscoveries, Model};
@@ -35,6 +36,9 @@ struct Arguments {
     /// Searches without this rule of the merges, and tells how it goes wrong.
     #[arg(long, value_enum)]
     merges_without: Option<merges::Rule>,
+    /// Searches without this rule of the handovers, and tells how it goes wrong.
+    #[arg(long, value_enum)]
+    handovers_without: Option<handovers::Rule>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -42,13 +46,16 @@ enum Which {
     Escrow,
     Moves,
     Merges,
+    Handovers,
 }
 
 fn main() -> std::io::Result<ExitCode> {
-    let Arguments { only, depth, threads, escrow_without, moves_without, merges_without } = Arguments::parse();
+    let Arguments { only, depth, threads, escrow_without, moves_without, merges_without, handovers_without } =
+        Arguments::parse();
     let mut is_well = true;
     let is_searched = |which| only.is_none_or(|only| only == which);
-    let is_any_named = escrow_without.is_some() || moves_without.is_some() || merges_without.is_some();
+    let is_any_named =
+        escrow_without.is_some() || moves_without.is_some() || merges_without.is_some() || handovers_without.is_some();
     if !is_any_named {
         if is_searched(Which::Escrow) {
             for bounds in bounds::escrow(depth) {
@@ -58,6 +65,11 @@ fn main() -> std::io::Result<ExitCode> {
         if is_searched(Which::Moves) {
             for bounds in bounds::moves(depth) {
                 is_well &= search(Moves { bounds, left_out: None }, threads)?;
+            }
+        }
+        if is_searched(Which::Handovers) {
+            for bounds in bounds::handovers(depth) {
+                is_well &= search(Handovers { bounds, left_out: None }, threads)?;
             }
         }
         if is_searched(Which::Merges) {
@@ -83,6 +95,12 @@ fn main() -> std::io::Result<ExitCode> {
         if is_rule_searched(Which::Merges, merges_without.is_some()) {
             let model = Merges { bounds: bounds::merges_without(rule), left_out: Some(rule) };
             is_well &= miss(&rule, model, threads, merges_without.is_some())?;
+        }
+    }
+    for rule in handovers::Rule::ALL.into_iter().filter(|rule| handovers_without.is_none_or(|only| only == *rule)) {
+        if is_rule_searched(Which::Handovers, handovers_without.is_some()) {
+            let model = Handovers { bounds: bounds::HANDOVERS_WITHOUT, left_out: Some(rule) };
+            is_well &= miss(&rule, model, threads, handovers_without.is_some())?;
         }
     }
     Ok(if is_well { ExitCode::SUCCESS } else { ExitCode::FAILURE })

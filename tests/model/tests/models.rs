@@ -5,6 +5,7 @@ use std::hash::Hash;
 
 use proffer_model::bounds::{self, Depth};
 use proffer_model::escrow::{self, Escrow};
+use proffer_model::handovers::{self, Handovers};
 use proffer_model::merges::{self, Merges};
 use proffer_model::moves::{self, Moves};
 use stateright::{Checker, Expectation, HasDiscoveries, Model};
@@ -75,6 +76,21 @@ fn every_rule_of_the_escrow_that_is_left_out_is_missed() {
 fn every_rule_of_the_moves_that_is_left_out_is_missed() {
     for rule in moves::Rule::ALL {
         let found = amiss(Moves { bounds: bounds::moves_without(rule), left_out: Some(rule) });
+        eprintln!("without {rule:?}: not {found:?}");
+        assert!(found.is_some(), "nothing is amiss without {rule:?}");
+    }
+}
+
+#[test]
+fn handovers_hold() {
+    bounds::handovers(Depth::Short).into_iter().for_each(|bounds| holds(Handovers { bounds, left_out: None }));
+}
+
+#[test]
+#[ignore = "slow: ops/test-long runs it"]
+fn every_rule_of_the_handovers_that_is_left_out_is_missed() {
+    for rule in handovers::Rule::ALL {
+        let found = amiss(Handovers { bounds: bounds::HANDOVERS_WITHOUT, left_out: Some(rule) });
         eprintln!("without {rule:?}: not {found:?}");
         assert!(found.is_some(), "nothing is amiss without {rule:?}");
     }

@@ -25,6 +25,10 @@ const RETURNED_MS: u64 = 5_000;
 /// Opt-outs that are read back at the end, spread over the run.
 const OPT_OUTS_READ: usize = 16;
 
+fn slots_to_move(handle: &Handle) -> u16 {
+    handle.roster().scaled().map_or(0, |map| map.slots_to_move())
+}
+
 impl Run {
     /// Mended, the cluster works: all nodes serve, everything is sold, nothing is under way.
     pub(super) fn come_to_rest(&mut self) {
@@ -34,12 +38,12 @@ impl Run {
         }
         self.workload.is_over = true;
         let until = self.sim.now_ms + SETTLED_MS_MAX;
-        while !(self.is_whole() && self.faults.removing.is_none() && self.workload.is_quiet()) {
+        while !(self.is_whole() && !self.is_scaling() && self.faults.removing.is_none() && self.workload.is_quiet()) {
             self.step();
             if self.sim.now_ms > until {
                 let mut reasons = Vec::new();
                 for host in &self.sim.hosts {
-                    let reason = host.inspect(|handle| handle.status().reasons);
+                    let reason = host.inspect(|handle| (handle.status().reasons, slots_to_move(handle)));
                     reasons.push(format!("h{}: {reason:?}", host.number));
                 }
                 self.violated(format!("mended, the cluster did not come to rest within 30 s: {}", reasons.join("; ")));
@@ -66,6 +70,11 @@ impl Run {
         self.read_all();
         self.check_visitors();
         self.compare_all();
+    }
+
+    fn is_scaling(&self) -> bool {
+        let mut there = self.sim.hosts.iter().filter(|host| !self.faults.harmed.contains(&host.number));
+        there.any(|host| host.inspect(slots_to_move).is_some_and(|slots| slots > 0))
     }
 
     /// Checks that a node that has joined with an emptied disk replaces its predecessor by `until_ms`, without an operator.

@@ -9,6 +9,7 @@ use proffer_cluster::catalog::keyring::Identity;
 use proffer_cluster::catalog::roster::NodeStanding;
 use proffer_cluster::requests::{ClusterReport, GroupReport, NodeReport, Operation, Progress, RecoveryReport};
 use proffer_cluster::types::group::Group;
+use proffer_cluster::types::limits::SHARDS_MAX;
 use proffer_engine::calendar::iso;
 use proffer_engine::keys::{CustomerId, ShardId};
 use proffer_engine::record;
@@ -90,11 +91,14 @@ impl From<NodeReport> for Node {
 
 /// The Raft groups of the cluster.
 #[derive(schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub struct Shards {
     /// The catalog's Raft group, followed by the Raft group of each shard.
     pub shards: Vec<Shard>,
     /// The reasons why the cluster is not stable yet. Empty when all replicas have caught up and none is being moved.
     pub pending: Vec<String>,
+    /// The number of shards up to which the cluster scales by itself; 0 if automatic scaling is off.
+    pub max_shards: u16,
 }
 
 /// A Raft group and its members.
@@ -106,6 +110,8 @@ pub struct Shard {
     pub leader: Option<NodeName>,
     /// Current Raft term.
     pub term: u64,
+    /// Number of hash slots that the shard owns, out of 4,096. Each slot holds an equal share of the customers. 0 for `meta`.
+    pub slots: u16,
     /// The voting members of the Raft group.
     pub voters: Vec<NodeName>,
     /// Nodes that replicate the log without a vote.
@@ -172,6 +178,7 @@ impl Shard {
             shard: report.shard.map_or(ShardName::Meta(META.into()), |shard| ShardName::Number(shard.0)),
             leader: report.leader.map(NodeName),
             term: report.term,
+            slots: report.slots,
             voters: names(report.voters),
             learners: names(report.learners),
             renewing: names(report.renewing),
@@ -202,6 +209,8 @@ fn pending(report: &ClusterReport, progress: &BTreeMap<Group, Progress>) -> Vec<
         let states = states.into_iter().filter(|(holds, _)| *holds);
         reasons.extend(states.map(|(_, state)| format!("{} {state}", NodeName(node.node))));
     }
+    let slots = progress.get(&Group::Meta).map_or(0, |meta| meta.slots_to_move);
+    reasons.extend((slots > 0).then(|| format!("scaling: {slots} hash slots have yet to move")));
     let moving = progress.get(&Group::Meta).map_or(&[][..], |meta| &meta.moving);
     for group in
         std::iter::once(Group::Meta).chain(report.groups.iter().filter_map(|group| group.shard).map(Group::Shard))
@@ -261,6 +270,22 @@ record! {
 }
 
 record! {
+    /// A request to raise the number of shards.
+    pub struct Scale {
+        /// The new number of shards, at most 256. It must be larger than the current number.
+        pub shards: u16 => "shards",
+    }
+}
+
+record! {
+    /// The settings of automatic scaling.
+    pub struct Autoscale {
+        /// The number of shards up to which the cluster scales by itself, at most 256. 0 switches automatic scaling off.
+        pub max_shards: u16 => "maxShards",
+    }
+}
+
+record! {
     /// A request to transfer a shard's leadership.
     pub struct Transfer {
         /// The node that should become leader.
@@ -292,7 +317,7 @@ pub async fn shards(ctx: Arc<RequestContext>) -> HandlerResult {
     let report = ctx.handle().report();
     let pending = pending(&report, &progress);
     let shards = report.groups.into_iter().map(|group| Shard::new(group, &progress)).collect();
-    Ok(json_ok(&Shards { shards, pending }))
+    Ok(json_ok(&Shards { shards, pending, max_shards: ctx.handle().roster().autoscale() }))
 }
 
 /// `GET /cluster/locate?customerId=`: finds the shard of a customer of the caller's tenant.
@@ -349,6 +374,24 @@ pub async fn recover(ctx: Arc<RequestContext>) -> HandlerResult {
 /// `POST /cluster/rebalance`: spreads the leaderships of shards evenly over the nodes.
 pub async fn rebalance(ctx: Arc<RequestContext>) -> HandlerResult {
     operate(&ctx, Operation::Rebalance).await
+}
+
+/// `POST /cluster/scale`: adds shards, and starts to move customers to them.
+pub async fn scale(ctx: Arc<RequestContext>) -> HandlerResult {
+    let Scale { shards } = typed(&ctx.json()?)?;
+    if !(1..=SHARDS_MAX).contains(&shards) {
+        return Err(Problem::invalid("/shards", format!("must be from 1 to {SHARDS_MAX}")));
+    }
+    operate(&ctx, Operation::Scale { shards }).await
+}
+
+/// `POST /cluster/autoscale`: sets the number of shards up to which the cluster scales by itself.
+pub async fn autoscale(ctx: Arc<RequestContext>) -> HandlerResult {
+    let Autoscale { max_shards } = typed(&ctx.json()?)?;
+    if max_shards > SHARDS_MAX {
+        return Err(Problem::invalid("/maxShards", format!("must be from 0 to {SHARDS_MAX}")));
+    }
+    operate(&ctx, Operation::Autoscale { max_shards }).await
 }
 
 fn node(ctx: &RequestContext) -> Result<u64, Problem> {
@@ -412,6 +455,7 @@ mod tests {
             replicas: 0,
         });
         let groups = groups.iter().map(|voters| GroupReport {
+            slots: 1,
             shard: None,
             leader: None,
             term: 0,

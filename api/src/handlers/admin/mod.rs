@@ -206,6 +206,23 @@ pub(crate) fn cluster_routes(routes: Routes) -> Routes {
                 .description("Spreads the leaderships evenly over the nodes, including transferred ones."),
             cluster::rebalance,
         )
+        .on(
+            done("/cluster/scale")
+                .summary("Scale the cluster")
+                .description(
+                    "Raises the number of shards while the cluster serves. Customers move to the new shards in the \
+                     background, and `GET /cluster/shards` shows the progress.",
+                )
+                .request(Takes::Whole(cluster::Scale::shape)),
+            cluster::scale,
+        )
+        .on(
+            done("/cluster/autoscale")
+                .summary("Configure automatic scaling")
+                .description("Sets the number of shards up to which the cluster scales by itself. 0 switches that off.")
+                .request(Takes::Whole(cluster::Autoscale::shape)),
+            cluster::autoscale,
+        )
         .tag(tags::TENANTS)
         .on(
             route("GET", "/cluster/tenants", OPERATE)

@@ -41,7 +41,7 @@ pub(super) struct OptOutPage(PageOf<ExportedLine>);
 /// `GET /opt-outs`: lists a page of all opt-outs. Omits opt-outs of deleted entities, which an import would refuse.
 pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
     let (handle, tenant) = (ctx.handle(), ctx.tenant());
-    let at = handle.listing_at(ctx.query.get("cursor").unwrap_or("0.0"));
+    let at = ctx.query.get("cursor").map_or(Some(Listing::WHOLE), Listing::parse);
     let at = at.ok_or_else(|| Problem::invalid("/query/cursor", "must be the nextCursor of an earlier page"))?;
     let exported_at = iso(handle.time()?);
     let (opt_outs, next) = handle.opt_outs(tenant, at, ctx.deadline).await?;

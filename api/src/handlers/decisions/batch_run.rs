@@ -230,9 +230,9 @@ pub(super) enum Step {
 /// A batch run in progress. Dropping it cancels the decisions in flight.
 pub(super) struct BatchRun {
     spec: Arc<BatchSpec>,
-    /// One cursor per shard for listing customers. Shards take turns, which spreads the load evenly.
+    /// One listing of customers for each range of slots on a shard. They take turns, which spreads the load evenly.
     listings: VecDeque<Listing>,
-    shards: usize,
+
     waiting: VecDeque<CustomerId>,
     deciding: JoinSet<(CustomerId, Fate)>,
     begun: u64,
@@ -253,7 +253,7 @@ impl BatchRun {
         let listings = VecDeque::from(spec.ctx.handle().listings());
         BatchRun {
             spec: Arc::new(spec),
-            shards: listings.len(),
+
             listings,
             waiting: VecDeque::new(),
             deciding: JoinSet::new(),
@@ -283,7 +283,7 @@ impl BatchRun {
         {
             let (mut customers, next) = self.spec.list(at).await.map_err(|problem| self.break_off(problem))?;
             if self.spec.most.is_some() {
-                // Each part of a shard is listed by id: its first ones are the oldest customers, or all of one kind.
+                // Each slot is listed by id: its first ones are the oldest customers, or all of one kind.
                 customers.sort_by_cached_key(|customer| xxh3_64(customer.0.as_bytes()));
             }
             self.waiting.extend(customers);
@@ -330,8 +330,7 @@ impl BatchRun {
 
     fn progress(&self) -> Progress {
         let BatchRun { decided, failed, .. } = *self;
-        let under_way: f64 = self.listings.iter().map(|at| at.share()).sum();
-        let listed = ((self.shards - self.listings.len()) as f64 + under_way) / self.shards as f64;
+        let listed = 1.0 - self.listings.iter().map(|at| at.remaining()).sum::<f64>();
         let sampled = self.spec.most.map_or(0.0, |most| self.begun as f64 / most as f64);
         Progress { decided, failed, share: listed.max(sampled) }
     }

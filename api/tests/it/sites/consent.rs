@@ -84,8 +84,9 @@ async fn the_pages_of_a_large_export_list_each_opt_out_once() {
     let shop = Shop::plain().await;
     let lines: Vec<_> = (0..12_000).map(|number| json!({"customerId": format!("c{number}"), "scope": "all"})).collect();
     shop.import_opt_outs(&lines).await;
+    let first_shard = shop.node.handle.report().groups[1].slots;
     let first = shop.node.ok("GET", "/api/v1/opt-outs", "").await;
-    assert!(first["nextCursor"].as_str().unwrap().starts_with("0."), "a shard has several pages");
+    assert!(first["nextCursor"].as_str().unwrap().parse::<u16>().unwrap() < first_shard, "a shard has several pages");
     let exported = shop.exported().await;
     assert_eq!((exported.len(), summary(&exported)), (lines.len(), summary(&lines)));
 }

@@ -123,7 +123,7 @@ impl Roster {
     }
 
     /// Returns the id of a group's replica on a node, and creates the replica if there is none.
-    fn place(&mut self, group: Group, node: u64, index: u64) -> u64 {
+    pub(super) fn place(&mut self, group: Group, node: u64, index: u64) -> u64 {
         self.replica_on(group, node).unwrap_or_else(|| {
             let replica = self.next_id(index);
             self.replicas.insert(replica, ReplicaRecord { group, node });

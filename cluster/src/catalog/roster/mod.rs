@@ -1,15 +1,17 @@
 //! The roster (docs/adr/0012): the nodes of the cluster, the replicas on them, and the current and target members of each group. It is a pure part of
 //! the meta group's state; only that group's entries change it.
 //!
-//! `change` and `recover` apply those entries, and `stored` defines the roster's encoding.
+//! `change`, `recover` and `scale` apply those entries, and `stored` defines the roster's encoding.
 
 pub(crate) mod change;
 mod recover;
+mod scale;
 mod stored;
 #[cfg(test)]
 pub(crate) mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use bincode::{Decode, Encode};
 use proffer_engine::keys::Revision;
@@ -19,6 +21,7 @@ use proffer_engine::time::Timestamp;
 
 use crate::types::group::Group;
 use crate::types::limits::TERMS_PER_GENERATION;
+use crate::types::sharding::ShardMap;
 
 /// The description that a node gives of itself when it joins and at each start.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
@@ -186,13 +189,17 @@ pub struct Roster {
     able: BTreeMap<u64, Level>,
     /// Maps an old node to the new node that joined at its peer address, until the old node restarts.
     successors: BTreeMap<u64, u64>,
+    /// The shard map; `None` while the cluster has the shards that it was founded with.
+    scaled: Option<Arc<ShardMap>>,
+    /// The number of shards up to which the cluster scales by itself; `None` for the default.
+    autoscale: Option<u16>,
     last_id: u64,
 }
 
 impl Roster {
-    /// Creates a roster with no nodes, for a cluster at this feature level.
-    pub(super) fn at_level(level: Level) -> Self {
-        Roster { level, ..Roster::default() }
+    /// Returns a roster with no nodes, and with this roster's feature level and settings.
+    pub(super) fn without_nodes(&self) -> Self {
+        Roster { level: self.level, autoscale: self.autoscale, ..Roster::default() }
     }
 
     /// Returns all nodes, ordered by id.
@@ -317,6 +324,11 @@ impl Roster {
     /// Returns the highest feature level that all nodes support. O(nodes).
     pub fn able_all(&self) -> Level {
         self.nodes.keys().map(|node| self.able(*node)).min().unwrap_or_default()
+    }
+
+    /// Returns the shard map; `None` while the cluster has the shards that it was founded with.
+    pub fn scaled(&self) -> Option<&Arc<ShardMap>> {
+        self.scaled.as_ref()
     }
 
     /// Returns the highest replica id ever assigned.

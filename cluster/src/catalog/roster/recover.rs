@@ -1,6 +1,7 @@
 //! Recovery of a group that permanently lost its majority: one new replica replaces all its replicas.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use proffer_engine::keys::Revision;
 use proffer_engine::time::Timestamp;
@@ -46,17 +47,25 @@ impl Roster {
         let groups: Vec<Group> = self.groups.keys().copied().collect();
         let mut anew = Vec::new();
         for group in groups {
-            let (survivor, last) = *found.get(&group).ok_or_else(|| format!("nothing of {group} lies here"))?;
             let generation = self.generation(group) + 1;
+            let (survivor, last) = found.get(&group).copied().unwrap_or_default();
             let recover = Recover { group, generation, survivor, last, by: by.clone() };
-            if self.check_recover(&recover)? != *node {
-                return Err(format!("replica {survivor} of {group} is another node's"));
+            let has_no_slots = |shard| self.scaled.as_ref().is_some_and(|map| map.slots_of(shard).is_empty());
+            match (found.contains_key(&group), group) {
+                // A new shard has no data yet, and may not have reached this node.
+                (false, Group::Shard(shard)) if has_no_slots(shard) => {}
+                (false, _) => return Err(format!("nothing of {group} lies here")),
+                (true, _) if self.check_recover(&recover)? != *node => {
+                    return Err(format!("replica {survivor} of {group} is another node's"));
+                }
+                (true, _) => {}
             }
             anew.push(recover);
         }
         for recover in &anew {
             self.begin_anew(*node, recover, at, revision);
         }
+        self.scaled.iter_mut().for_each(|map| Arc::make_mut(map).end_handover());
         for (other, record) in std::mem::take(&mut self.nodes) {
             if other == *node {
                 self.nodes.insert(other, record);

@@ -1,5 +1,7 @@
 //! The roster's encoding: its rows in order, in pieces of bounded size.
 
+use std::sync::Arc;
+
 use bincode::{Decode, Encode};
 use proffer_engine::codec::{self, DecodeError};
 use proffer_engine::level::Level;
@@ -7,6 +9,7 @@ use proffer_engine::level::Level;
 use super::{GroupRecord, NodeRecord, Recovery, ReplicaRecord, Roster};
 use crate::catalog::stored::{decode_rows, encode_rows};
 use crate::types::group::Group;
+use crate::types::sharding::ShardMap;
 
 /// One stored row of the roster.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
@@ -20,6 +23,8 @@ enum Part {
     Level(Level),
     Able(u64, Level),
     Successor(u64, u64),
+    Scaled(Arc<ShardMap>),
+    Autoscale(u16),
 }
 
 impl Roster {
@@ -28,7 +33,11 @@ impl Roster {
         let tables = [self.nodes.len(), self.replicas.len(), self.groups.len(), self.removed.len()];
         let later =
             [self.recovered.len(), usize::from(self.level > Level::FIRST), self.able.len(), self.successors.len()];
-        tables.into_iter().chain(later).sum::<usize>() as u64
+        tables
+            .into_iter()
+            .chain(later)
+            .chain([self.scaled.is_some(), self.autoscale.is_some()].map(usize::from))
+            .sum::<usize>() as u64
     }
 
     fn parts(&self) -> impl Iterator<Item = Part> + '_ {
@@ -40,7 +49,16 @@ impl Roster {
         let level = (self.level > Level::FIRST).then_some(Part::Level(self.level));
         let able = self.able.iter().map(|(node, level)| Part::Able(*node, *level));
         let successors = self.successors.iter().map(|(old, new)| Part::Successor(*old, *new));
-        nodes.chain(replicas).chain(groups).chain(removed).chain(recovered).chain(level).chain(able).chain(successors)
+        nodes
+            .chain(replicas)
+            .chain(groups)
+            .chain(removed)
+            .chain(recovered)
+            .chain(level)
+            .chain(able)
+            .chain(successors)
+            .chain(self.scaled.clone().map(Part::Scaled))
+            .chain(self.autoscale.map(Part::Autoscale))
     }
 
     /// Encodes the roster as pieces, which must be decoded in order.
@@ -75,6 +93,8 @@ impl Roster {
             Part::Level(level) => std::mem::replace(&mut self.level, level) == Level::FIRST,
             Part::Able(node, level) => self.able.insert(node, level).is_none(),
             Part::Successor(old, new) => self.successors.insert(old, new).is_none(),
+            Part::Scaled(map) => self.scaled.replace(map).is_none(),
+            Part::Autoscale(shards) => self.autoscale.replace(shards).is_none(),
         }
     }
 }

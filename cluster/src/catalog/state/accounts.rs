@@ -1,5 +1,7 @@
 //! Opens accounts, keeps them in line with the catalog, and tells the shards.
 
+use std::ops::Range;
+
 use proffer_engine::budget::ledger::{Account, AccountState, Terms};
 use proffer_engine::budget::message::{AccountId, EscrowMessage};
 use proffer_engine::catalog::CapDefinition;
@@ -68,7 +70,7 @@ impl MetaState {
         accounts.filter(|(_, account)| account.state() == AccountState::Open).map(|(id, _)| id).collect()
     }
 
-    /// Opens budget accounts. A large budget grants each shard a first share at once; a small one grants on request.
+    /// Opens budget accounts, and tells the shards.
     pub(super) fn open(&mut self, accounts: &[Opened]) -> Vec<(ShardId, EscrowMessage)> {
         let shards = self.shards();
         let mut notices = Vec::new();
@@ -82,18 +84,38 @@ impl MetaState {
                 }
                 continue;
             }
-            let for_all = !terms.soft && terms.limit / terms.unit.max(1) >= 4 * u64::from(shards);
-            for shard in (0..shards).map(ShardId) {
-                let message = if for_all && !self.roster.is_unborn(Group::Shard(shard)) {
-                    self.ledger.grant(*id, shard, 0, self.active_shards(), self.log_time.max(terms.span.from)).ok()
-                } else {
-                    self.message(*id, shard)
-                };
-                notices.extend(message.map(|message| (shard, message)));
-            }
+            self.give_first_shares(*id, 0..shards, &mut notices);
             self.forget_closed_before(*id);
         }
         notices
+    }
+
+    /// Tells new shards of every open account.
+    pub(super) fn welcome(&mut self, shards: Range<u16>) -> Vec<(ShardId, EscrowMessage)> {
+        self.ledger.add_shards(shards.clone());
+        let open = self.ledger.accounts().filter(|(_, account)| account.state() == AccountState::Open);
+        let mut notices = Vec::new();
+        for id in open.map(|(id, _)| id).collect::<Vec<_>>() {
+            self.give_first_shares(id, shards.clone(), &mut notices);
+        }
+        notices
+    }
+
+    /// Tells shards of an account that is new to them. A large pool grants each a first share at once; a small one
+    /// grants on request.
+    fn give_first_shares(&mut self, id: AccountId, shards: Range<u16>, notices: &mut Vec<(ShardId, EscrowMessage)>) {
+        let Some(account) = self.ledger.account(id) else { return };
+        let for_all =
+            !account.is_soft() && account.pool() / i128::from(account.unit()) >= 4 * i128::from(self.shards());
+        let (from, active) = (self.log_time.max(account.span().from), self.active_shards());
+        for shard in shards.map(ShardId) {
+            let message = if for_all && !self.roster.is_unborn(Group::Shard(shard)) {
+                self.ledger.grant(id, shard, 0, active, from).ok()
+            } else {
+                self.message(id, shard)
+            };
+            notices.extend(message.map(|message| (shard, message)));
+        }
     }
 
     /// Grants an account's remaining units to the shards that have run out.

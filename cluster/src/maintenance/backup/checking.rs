@@ -7,6 +7,7 @@ use proffer_engine::budget::escrow::EscrowAccount;
 use proffer_engine::budget::ledger::AccountState;
 use proffer_engine::keys::ShardId;
 use proffer_engine::limits::MERGED_MS;
+use proffer_engine::profile::slots::Slots;
 use proffer_engine::profile::state::merges::{Arriving, MergeId, Merges};
 use proffer_engine::profile::store::access::StateReader;
 use proffer_engine::profile::store::shard::ShardState;
@@ -72,6 +73,10 @@ pub(super) struct Checker {
     /// All merges known to source profiles (`sources`) and to target profiles (`targets`).
     sources: BTreeSet<MergeId>,
     targets: BTreeMap<MergeId, Arriving>,
+    /// The slots that the shards hold.
+    held: Slots,
+    /// The contents of outgoing parcels. They count unless their recipient has them too.
+    packed: Vec<ShardState>,
 }
 
 fn torn(what: String) -> ArchiveError {
@@ -83,7 +88,17 @@ impl Checker {
         let Manifest { founding, taken_at } = manifest;
         let contents = Contents { cluster: founding.cluster_id(), taken_at, profiles: 0, groups: Vec::new() };
         let (left, arrived, sources, targets) = Default::default();
-        Checker { manifest, catalog: None, contents, left, arrived, sources, targets }
+        Checker {
+            manifest,
+            catalog: None,
+            contents,
+            left,
+            arrived,
+            sources,
+            targets,
+            held: Slots::none(),
+            packed: Vec::new(),
+        }
     }
 
     /// Decodes the next part, and checks its consistency with the earlier parts.
@@ -111,8 +126,12 @@ impl Checker {
         let state = ShardState::decode_chunks(pieces).map_err(|error| ArchiveError::Corrupt(error.to_string()))?;
         let state = Box::new(state);
         self.compare(shard, &state)?;
-        self.note_merges(&state);
-        self.contents.profiles += state.profile_count();
+        if !self.held.intersection(&state.share().slots).is_empty() {
+            return Err(torn("a slot that was moving is in two shards".to_owned()));
+        }
+        self.held = self.held.union(&state.share().slots);
+        self.note_profiles(&state);
+        self.packed.extend(state.outgoing());
         Ok(State::Shard(state))
     }
 
@@ -142,7 +161,8 @@ impl Checker {
         Ok(())
     }
 
-    fn note_merges(&mut self, state: &ShardState) {
+    fn note_profiles(&mut self, state: &ShardState) {
+        self.contents.profiles += state.profile_count();
         let since = self.manifest.taken_at.plus_ms(-BACKUP_MERGES_MS);
         for tenant in state.tenants() {
             for merges in state.profiles_of(tenant).filter_map(|(_, profile)| profile.merges()) {
@@ -163,10 +183,20 @@ impl Checker {
     }
 
     /// Returns the contents of the backup, once all its parts were read.
-    pub(super) fn finish(self) -> Result<Contents, ArchiveError> {
-        let expected = usize::from(self.manifest.founding.shards) + 1;
+    pub(super) fn finish(mut self) -> Result<Contents, ArchiveError> {
+        let expected =
+            usize::from(self.catalog.as_ref().map_or(self.manifest.founding.shards, |catalog| catalog.shards())) + 1;
         if self.contents.groups.len() != expected {
             return Err(torn(format!("it has {} of {expected} groups", self.contents.groups.len())));
+        }
+        for parcel in std::mem::take(&mut self.packed) {
+            if !self.held.covers(&parcel.share().slots) {
+                self.held = self.held.union(&parcel.share().slots);
+                self.note_profiles(&parcel);
+            }
+        }
+        if self.held != Slots::all() {
+            return Err(torn("a slot that was moving is in no shard".to_owned()));
         }
         let has_come = |merge: &MergeId| self.targets.get(merge).is_some_and(|of| *of != Arriving::Expected);
         if !self.left.iter().all(has_come) {

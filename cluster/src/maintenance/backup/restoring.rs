@@ -5,12 +5,15 @@ use std::io::Read;
 use std::sync::Arc;
 
 use proffer_engine::catalog::Catalog;
+use proffer_engine::keys::ShardId;
 use proffer_engine::profile::store::access::ProfileId;
+use proffer_engine::profile::store::handover::regroup;
 use proffer_engine::profile::store::shard::ShardState;
 use proffer_engine::time::{Span, Timestamp};
 
 use super::archive::{ArchiveError, Manifest, Reader};
 use super::checking::{Checker, Contents, State};
+use crate::catalog::state::MetaState;
 use crate::client::erasure::ErasureList;
 use crate::client::opt_outs::{ExportedOptOut, LastErasures};
 use crate::maintenance::offline::{replicas_of, unread};
@@ -22,8 +25,8 @@ use crate::storage::identity::{self, Belonging, DiskIdentity, FOUNDER, Notes, fi
 use crate::types::error::StartError;
 use crate::types::founding::{Founding, Restored};
 use crate::types::group::Group;
-use crate::types::limits::{ERASURE_SLACK_MS, REVISIONS_LOST_MAX};
-use crate::types::sharding::Router;
+use crate::types::limits::{ERASURE_SLACK_MS, REVISIONS_LOST_MAX, SHARDS_MAX};
+use crate::types::sharding::ShardMap;
 
 /// Counts of the changes that a restore made to its backup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -67,8 +70,9 @@ impl Replayed {
     }
 }
 
-/// Restores a backup into an empty directory, omitting the customers in `erased` and adding `opt_outs`. Returns the
-/// backup's contents. No node can start from the directory until the last write, which stores its identity.
+/// Restores a backup into an empty directory, omitting the customers in `erased` and adding `opt_outs`. The new
+/// cluster has `shards` shards, or else as many as the backup. Returns the backup's contents. No node can start from the
+/// directory until the last write, which stores its identity.
 ///
 /// # Errors
 /// [`StartError::Config`] if the directory is not empty or the backup is invalid; [`StartError::Recovery`] if the disk
@@ -78,7 +82,11 @@ pub async fn restore(
     from: impl Read + Send + 'static,
     erased: Option<ErasureList>,
     opt_outs: Vec<ExportedOptOut>,
+    shards: Option<u16>,
 ) -> Result<(Contents, Replayed), StartError> {
+    if shards.is_some_and(|shards| !(1..=SHARDS_MAX).contains(&shards)) {
+        return Err(StartError::Config(format!("shards must be from 1 to {SHARDS_MAX}")));
+    }
     let disk = Arc::clone(&ports.disk);
     let there = offload::try_call(&*ports.offload, move || disk.list()).await.map_err(unread)?;
     if let Some(name) = there.first() {
@@ -88,64 +96,50 @@ pub async fn restore(
     }
     let unsound = |error: ArchiveError| StartError::Config(error.to_string());
     let opened = offload::call(&*ports.offload, Pool::Bulk, move || Reader::open(from)).await;
-    let mut reader = opened.map_err(unread)?.map_err(unsound)?;
+    let reader = opened.map_err(unread)?.map_err(unsound)?;
     let Manifest { founding, taken_at } = reader.manifest;
-    let (router, mut replayed) = (Router::new(founding.secret, founding.shards), Replayed::default());
-    if erased.as_ref().is_some_and(|list| list.key_id != router.key_id()) {
+    let key = founding.slot_key();
+    if erased.as_ref().is_some_and(|list| list.key_id != key.fingerprint()) {
         return Err(StartError::Config("the list of erasures is of another cluster than the backup".to_owned()));
     }
-    let (mut last, mut catalog) = (LastErasures::new(router), Catalog::new());
+    let read = offload::call(&*ports.offload, Pool::Bulk, move || read_states(reader)).await;
+    let (contents, catalog, mut states) = read.map_err(unread)?.map_err(unsound)?;
+
+    let lost = Span { from: taken_at, until: ports.clock.wall().max(taken_at) };
+    let restored = Some(Restored { number: ports.entropy.u64(), lost });
+    let founding = Founding { restored, shards: shards.unwrap_or(catalog.shards()), ..founding };
+    let map = ShardMap::even(founding.shards);
+    regroup(&mut states, &map.all().map(|shard| map.slots_of(shard)).collect::<Vec<_>>(), 0);
+
+    let (mut last, mut replayed) = (LastErasures::new(key), Replayed::default());
     last.add(erased.iter().flat_map(|list| &list.erasures).copied());
-    let mut lines = BTreeMap::<Group, Vec<_>>::new();
-    for line in opt_outs {
-        lines.entry(Group::Shard(router.shard(&line.tenant, &line.customer))).or_default().push(line);
-    }
     let since = erased
         .into_iter()
         .flat_map(|list| list.erasures)
         .filter(|erasure| erasure.at.plus_ms(ERASURE_SLACK_MS) >= taken_at);
     let digests: BTreeSet<u64> = since.map(|erasure| erasure.digest).collect();
-    let lost = Span { from: taken_at, until: ports.clock.wall().max(taken_at) };
-    let founding = Founding { restored: Some(Restored { number: ports.entropy.u64(), lost }), ..founding };
-    let mut checker = Checker::new(reader.manifest);
-    let replicas = replicas_of(&ports, None, false).await?;
-    let assigned: Vec<(Group, u64)> = first_replicas(founding.shards).collect();
-    for (group, replica) in assigned {
-        let next = move || {
-            let taken =
-                reader.next().and_then(|part| part.map(|part| Ok((part.position, checker.take(part)?))).transpose());
-            (reader, checker, taken)
-        };
-        let (read, checked, taken) = offload::call(&*ports.offload, Pool::Bulk, next).await.map_err(unread)?;
-        (reader, checker) = (read, checked);
-        let Some((position, state)) = taken.map_err(unsound)? else {
-            // Groups are missing: the checker says so.
-            return checker.finish().map(|contents| (contents, replayed)).map_err(unsound);
-        };
-        let (index, pieces): (u64, Pieces) = match state {
-            State::Catalog(state) => {
-                catalog = state.catalog().clone();
-                let state = state.in_another_cluster(founding);
-                (position.index + REVISIONS_LOST_MAX, Box::new(move || state.encode_chunks().collect()))
-            }
-            State::Shard(mut state) => {
-                state.forget_generations();
-                // An export may be older than the backup.
-                last.add(state.erasures(0, Timestamp(0), usize::MAX).0);
-                replayed.left_out +=
-                    state.erase_where(|id| digests.get(&router.digest(&id.tenant, &id.customer)).copied());
-                replayed.add_opt_outs(&mut state, &catalog, lines.remove(&group).unwrap_or_default(), &last);
-                (position.index, Box::new(move || state.encode_chunks().collect()))
-            }
-        };
-        let begun = transplant((replica, ReplicaNode { node: FOUNDER }), index, pieces, &replicas).await;
+    let mut lines = BTreeMap::<ShardId, Vec<_>>::new();
+    for line in opt_outs {
+        lines.entry(map.owner(key.slot(&line.tenant, &line.customer.0))).or_default().push(line);
+    }
+    for (shard, state) in map.all().zip(&mut states) {
+        state.forget_generations();
+        // An export may be older than the backup.
+        last.add(state.erasures(Timestamp(0), usize::MAX).0);
+        replayed.left_out += state.erase_where(|id| digests.get(&key.digest(&id.tenant, &id.customer.0)).copied());
+        replayed.add_opt_outs(state, catalog.catalog(), lines.remove(&shard).unwrap_or_default(), &last);
+    }
+
+    let (replicas, catalog) = (replicas_of(&ports, None, false).await?, catalog.in_another_cluster(founding));
+    let meta: Pieces = Box::new(move || catalog.encode_chunks().collect());
+    let shards = states.into_iter().map(|state| -> Pieces { Box::new(move || state.encode_chunks().collect()) });
+    let groups: Vec<_> = first_replicas(founding.shards).zip(std::iter::once(meta).chain(shards)).collect();
+    for (number, ((group, replica), pieces)) in groups.into_iter().enumerate() {
+        let entry = contents.groups.get(number).map_or(1, |group| group.entry);
+        let index = if group == Group::Meta { entry + REVISIONS_LOST_MAX } else { entry };
+        let begun = transplant((replica, ReplicaNode { node: FOUNDER }), (1, index), pieces, &replicas).await;
         begun.map_err(|reason| unread(format!("{group}: {reason}")))?;
     }
-    let end = offload::call(&*ports.offload, Pool::Bulk, move || reader.next().map(|more| more.is_none())).await;
-    if !end.map_err(unread)?.map_err(unsound)? {
-        return Err(StartError::Config("the backup has more groups than its cluster".to_owned()));
-    }
-    let contents = checker.finish().map_err(unsound)?;
     let log = replicas.log.id();
     replicas.log.close().await.map_err(unread)?;
     let disk_id = u128::from(ports.entropy.u64()) << 64 | u128::from(ports.entropy.u64());
@@ -156,4 +150,16 @@ pub async fn restore(
     let disk = Arc::clone(&ports.disk);
     offload::try_call(&*ports.offload, move || identity::remember(&*disk, &identity)).await.map_err(unread)?;
     Ok((contents, replayed))
+}
+
+/// Reads and checks a whole backup. Returns its contents, the meta group's state and each shard's state.
+fn read_states(mut reader: Reader<impl Read>) -> Result<(Contents, MetaState, Vec<ShardState>), ArchiveError> {
+    let (mut checker, mut catalog, mut shards) = (Checker::new(reader.manifest), MetaState::new(), Vec::new());
+    while let Some(part) = reader.next()? {
+        match checker.take(part)? {
+            State::Catalog(state) => catalog = *state,
+            State::Shard(state) => shards.push(*state),
+        }
+    }
+    Ok((checker.finish()?, catalog, shards))
 }

@@ -58,7 +58,7 @@ impl Handle {
             Ok(Part { group, node, position, fetched: 0 })
         };
         // The ledger after everything that was granted out of it.
-        let shards = try_join_all(self.inner.router.all().map(|shard| cut(Group::Shard(shard)))).await?;
+        let shards = try_join_all(self.local().shard_map().all().map(|shard| cut(Group::Shard(shard)))).await?;
         let mut parts = VecDeque::from(shards);
         parts.push_front(cut(Group::Meta).await?);
         Ok(Backup { leader_client, number, writer: Some(writer), first: Some(first), parts })

@@ -193,6 +193,9 @@ impl MetaLeader {
             MetaRequest::Replace { disk, given_up } => {
                 self.coordinator.queue(Queued::Op(MetaOp::Replace { disk, given_up }), reply);
             }
+            MetaRequest::Handover(epoch, step) => {
+                self.coordinator.queue(Queued::Op(MetaOp::Handover(epoch, step)), reply)
+            }
             MetaRequest::Configured(report) => self.coordinator.queue(Queued::Report(report), reply),
             MetaRequest::Recover(recover) => self.coordinator.queue(Queued::Recover(recover), reply),
             MetaRequest::Operate(operation) => self.coordinator.queue(Queued::Operate(operation), reply),

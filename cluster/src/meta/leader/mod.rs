@@ -45,6 +45,7 @@ use crate::types::limits::{ENTRY_CHECK_TIME, LEDGER_ROUND_MS};
 #[derive(Clone)]
 pub(crate) struct Context {
     pub(crate) inbox: Arc<MetaInbox>,
+    /// The inbox of every shard that the cluster may ever have.
     pub(crate) shards: Vec<Arc<ShardInbox>>,
     pub(crate) views: Arc<Views>,
     pub(crate) violations: Arc<Violations>,
@@ -263,6 +264,11 @@ impl MetaLeader {
     pub(crate) fn fence_to_tell(&self) -> Option<Revision> {
         let fence = self.state.fence();
         (self.leader.is_some() && fence <= self.context.views.revision()).then_some(fence)
+    }
+
+    /// Returns the number of shards.
+    pub(crate) fn shards(&self) -> u16 {
+        self.state.shards()
     }
 
     /// Returns the applied feature level. The replica must stop if this release does not support it.

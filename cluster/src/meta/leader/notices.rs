@@ -59,7 +59,7 @@ impl MetaLeader {
         unheard.retain(|id| {
             let before = again.len();
             let Some(account) = self.state.ledger().account(*id) else { return false };
-            for shard in (0..self.context.shards.len()).map(|shard| ShardId(shard as u16)) {
+            for shard in (0..self.state.shards()).map(ShardId) {
                 let Some(message) = self.state.message(*id, shard) else { continue };
                 let report = account.reports().find(|(of, _)| *of == shard).map(|(_, report)| report);
                 if report.is_none_or(|report| !has_heard(report, &message)) {

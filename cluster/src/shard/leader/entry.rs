@@ -107,8 +107,8 @@ impl ShardLeader {
 
     /// Returns the quotas and the memory pressure that limit a tenant's writes to this shard.
     pub(in crate::shard) fn allowance<'a>(&self, view: &'a TenantView) -> Allowance<'a> {
-        let (shards, pressure) = (self.context.shards, self.context.memory.pressure());
-        Allowance { quotas: view.catalog.quotas(), shards, pressure }
+        let (slots, pressure) = (self.state.share().quota_slots(), self.context.memory.pressure());
+        Allowance { quotas: view.catalog.quotas(), slots, pressure }
     }
 
     /// Returns true if an anonymous call could be an undetected replay, and so must not count as evidence for learning.
@@ -193,7 +193,8 @@ impl ShardLeader {
             }
             Proposed::Applied(committed) => {
                 let as_expected = entry.iter().map(|proposal| &proposal.expected).eq(&committed.results);
-                let through = entry.last().map(|proposal| proposal.sequence).filter(|_| as_expected);
+                let through =
+                    entry.last().map(|proposal| proposal.sequence).filter(|_| as_expected && !self.is_overlay_stale);
                 for (proposal, outcome) in entry.into_iter().zip(committed.results) {
                     self.finish(proposal.pending, &proposal.command, outcome);
                 }
@@ -254,7 +255,7 @@ impl ShardLeader {
         let Some(mut pending) = pending else { return };
         let result = match (&pending.request, std::mem::take(&mut pending.stage), outcome) {
             (ShardRequest::Write { .. }, _, Outcome::Refused(refusal)) => {
-                if !pending.has_caller() {
+                if !pending.has_caller() && !matches!(refusal, Refusal::WrongShard { .. }) {
                     tracing::warn!(shard = self.context.shard.0, %refusal, "the cluster's own command was refused");
                 }
                 Err(refused(&refusal))
@@ -329,6 +330,7 @@ impl ShardLeader {
     /// Rebuilds the overlay of uncommitted changes from the proposed entry. Restarts all calls that depended on it.
     pub(super) fn start_over(&mut self) {
         self.overlay.clear();
+        self.is_overlay_stale = false;
         // Names that only the overlay knew lose their numbers.
         self.caches.forget_names();
         self.queued_bytes = 0;
@@ -359,6 +361,7 @@ pub(in crate::shard) fn refused(refusal: &Refusal) -> Error {
         Refusal::ProfileTooLarge | Refusal::Malformed(_) => Error::Invalid(refusal.to_string()),
         // A move is over in a moment. A caller that waits for a leader also waits for this.
         Refusal::Moving => Error::NotLed { reason: refusal.to_string() },
+        Refusal::WrongShard { epoch } => Error::WrongShard { epoch: *epoch },
         Refusal::Moved { into } => Error::Moved { into: into.clone() },
         Refusal::Order(why) => Error::Order(*why),
         Refusal::Unmergeable(why) => Error::Unmergeable(why.to_string()),

@@ -18,6 +18,7 @@ use std::sync::Arc;
 use proffer_engine::budget::escrow::EscrowReport;
 use proffer_engine::keys::{Revision, ShardId};
 use proffer_engine::profile::apply::{Outcome, apply};
+use proffer_engine::profile::command::handover::HandoverStep;
 use proffer_engine::profile::command::{Leader, Position, ShardOp};
 use proffer_engine::profile::store::access::{ProfileId, StateReader};
 use proffer_engine::profile::store::overlay::Overlay;
@@ -37,7 +38,7 @@ use crate::shard::escrow_client::EscrowClient;
 use crate::shard::plan::{Caches, PlanJob};
 use crate::shard::reading::look_up;
 use crate::types::error::Error;
-use crate::types::fault_injection::{InjectedFault, is};
+use crate::types::fault_injection::{InjectedFault, free_lent_units, is};
 use crate::types::group::Group;
 use crate::types::invariants::{Invariant, Violation};
 use crate::types::limits::{
@@ -52,8 +53,7 @@ use crate::types::timing::Timing;
 #[derive(Clone)]
 pub(crate) struct Context {
     pub(crate) shard: ShardId,
-    /// The number of shards in the cluster.
-    pub(crate) shards: u16,
+
     pub(crate) memory: Arc<Memory>,
     pub(crate) views: Arc<Views>,
     pub(crate) learning: Arc<Learning>,
@@ -110,6 +110,8 @@ pub(crate) struct ShardLeader {
     /// The time when something in the shard's state next expires.
     due: Option<Timestamp>,
     pub(super) overlay: Overlay,
+    /// True from the commit of a handover step until the overlay is rebuilt. No call may start meanwhile.
+    is_overlay_stale: bool,
     /// This replica's id and Raft term; `None` while the replica does not lead.
     leader: Option<Leader>,
     /// The time when this replica lost leadership, if it did.
@@ -147,6 +149,7 @@ impl ShardLeader {
             state,
             applied,
             overlay: Overlay::new(),
+            is_overlay_stale: false,
             leader: None,
             lost_at: None,
             ready: VecDeque::new(),
@@ -184,9 +187,10 @@ impl ShardLeader {
         self.leader.is_some()
     }
 
-    /// Returns true if no new call may start, because this replica does not lead or too many commands are queued.
+    /// Returns true if no new call may start, because this replica does not lead, too many commands are queued, or
+    /// the overlay must be rebuilt first.
     pub(crate) fn is_held_up(&self) -> bool {
-        self.leader.is_none() || self.queued_bytes >= QUEUED_BYTES_MAX
+        self.leader.is_none() || self.queued_bytes >= QUEUED_BYTES_MAX || self.is_overlay_stale
     }
 
     /// Returns true if no call is under way.
@@ -203,9 +207,15 @@ impl ShardLeader {
     /// Starts or restarts a call. Only a request that [needs a seed](ShardRequest::needs_seed) reads `seed`.
     pub(crate) fn begin(&mut self, mut pending: Box<Pending>, seed: u64) {
         let Some(leader) = self.leader else { return self.answer(pending, Err(not_led())) };
+        if self.is_overlay_stale {
+            return self.ready.push_back(pending);
+        }
         pending.time(Stage::Decide);
         if pending.deadline.is_some_and(|deadline| deadline <= self.now.instant) {
             return self.answer(pending, Err(Error::Expired));
+        }
+        if !pending.request.fits(self.state.share()) && !is(InjectedFault::StaleRouteAccepted) {
+            return self.answer(pending, Err(Error::WrongShard { epoch: self.state.share().epoch }));
         }
         let stage = std::mem::take(&mut pending.stage);
         let step = match &mut pending.request {
@@ -216,7 +226,8 @@ impl ShardLeader {
             ShardRequest::Write { ops, .. } => return self.write(std::mem::take(ops), pending, leader),
             ShardRequest::Notice(notice) => Ok(self.receive(std::mem::take(notice), leader)),
             ShardRequest::Lookup(tenant, lookup) => look_up(&self.state, tenant, lookup).map(Step::from),
-            ShardRequest::Scan(_) | ShardRequest::State => {
+            ShardRequest::Handover(offset) => Ok(self.read_handover(*offset)),
+            ShardRequest::Scan(..) | ShardRequest::State => {
                 Ok(Step::Answer(Served::State(Box::new(self.state.clone()))))
             }
         };
@@ -246,7 +257,14 @@ impl ShardLeader {
         pending.deadline = None;
         let revision = self.context.views.revision();
         match <[ShardOp; 1]>::try_from(ops) {
-            Ok([op]) => self.apply_and_queue(pending, op, revision, false, leader),
+            Ok([mut op]) => {
+                if let ShardOp::Handover(step) = &mut op
+                    && let HandoverStep::Pack { slots, .. } = &mut **step
+                {
+                    *slots = self.state.slots_per_parcel(*slots);
+                }
+                self.apply_and_queue(pending, op, revision, false, leader);
+            }
             Err(ops) if ops.is_empty() => self.answer(pending, Ok(Served::Answer(ShardAnswer::Applied(0)))),
             Err(ops) => {
                 for (part, op) in pending.split(ops.len()).zip(ops) {
@@ -279,12 +297,19 @@ impl ShardLeader {
             self.escrow_client.note(&self.state, command);
             let is_kept =
                 !is(InjectedFault::EscrowPerNode) || self.leads() || !matches!(command.op, ShardOp::Escrow { .. });
+            let before = (is(InjectedFault::EscrowCountedTwice) && is_handover(command)).then(|| self.state.clone());
             outcomes.push(if is_kept { apply(&mut self.state, position, command) } else { Outcome::Done });
+            before.inspect(|before| free_lent_units(before, &mut self.state));
         }
         self.check_growth("the fence", fence.0, self.state.fence().0)?;
         (self.applied, self.due) = (position, self.state.next_due());
         if self.state.tenants().len() > tenants {
             self.review_evidence_soon();
+        }
+        if commands.iter().any(is_handover) {
+            self.is_overlay_stale = true;
+            // Reserved units may have come or gone.
+            self.escrow_client.report_all(&self.state);
         }
         if !is_ours {
             // The overlay was built on the state before this entry.
@@ -430,6 +455,10 @@ impl ShardLeader {
         pending.request = ShardRequest::internal_write(vec![op]);
         self.ready.push_back(pending);
     }
+}
+
+fn is_handover(command: &Command) -> bool {
+    matches!(command.op, ShardOp::Handover(_))
 }
 
 impl From<ShardAnswer> for Step {

@@ -108,10 +108,10 @@ impl ShardTable {
         self.evicts() || matches!(self, ShardTable::VisitorOptOuts | ShardTable::SiteOutcomeKeys)
     }
 
-    /// Returns the number of equal parts into which the table's quota is divided: one per shard. The quota of names is
-    /// not divided, because every shard needs the same names.
-    pub fn parts(self, shards: u16) -> u64 {
-        if self == ShardTable::Names { 1 } else { shards.into() }
+    /// Returns true if the table's quota is divided among the shards by their shares of the customers. The quota of
+    /// names is not divided, because every shard needs the same names.
+    pub fn is_divided(self) -> bool {
+        self != ShardTable::Names
     }
 }
 

@@ -6,6 +6,7 @@ use crate::keys::{CustomerId, TenantId};
 use crate::limits::ERASURE_LISTED_MS;
 use crate::profile::apply::draft::Draft;
 use crate::profile::command::{Merge, MergeStep};
+use crate::profile::slots::Slot;
 use crate::profile::state::Profile;
 use crate::profile::state::merges::Merges;
 use crate::profile::store::access::{ProfileId, StateReader};
@@ -61,12 +62,11 @@ impl<L: StateReader> Draft<'_, L> {
 }
 
 impl ShardState {
-    /// Returns a page of about `enough` erasures of all tenants at or after `since`, and the cursor of the next page.
-    /// `first` is this page's cursor, from 0.
-    pub fn erasures(&self, first: u8, since: Timestamp, enough: usize) -> (Vec<Erasure>, Option<u8>) {
-        read_page(first..=u8::MAX, enough, |prefix| {
+    /// Returns about `enough` erasures of all tenants at or after `since`, and the first slot that was not read.
+    pub fn erasures(&self, since: Timestamp, enough: usize) -> (Vec<Erasure>, Option<Slot>) {
+        read_page(self.share.slots.iter(), enough, |slot| {
             let lists = self.tenants.iter().flat_map(|tenant| LISTS.map(|kind| &tenant.keys[kind as usize]));
-            let entries = lists.flat_map(move |list| list.with_prefix(prefix));
+            let entries = lists.flat_map(move |list| list.in_slot(slot));
             let erasures = entries.map(|KeyEntry { digest, tag, until }| Erasure {
                 digest,
                 at: until.plus_ms(i64::from(tag) * ERASURE_TICK_MS - ERASURE_LISTED_MS),

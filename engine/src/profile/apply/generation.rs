@@ -6,9 +6,8 @@ use std::sync::Arc;
 use crate::budget::escrow::EscrowAccount;
 use crate::budget::ledger::Ledger;
 use crate::keys::{Revision, ShardId};
-use crate::profile::command::TakeAccount;
-use crate::profile::state::orders::Counter;
-use crate::profile::store::shard::{Escrow, ShardState};
+use crate::profile::store::escrow::Escrow;
+use crate::profile::store::shard::ShardState;
 use crate::time::Timestamp;
 
 impl ShardState {
@@ -34,16 +33,7 @@ impl ShardState {
     ) {
         self.generation = generation;
         self.fence = self.fence.max(fence);
-        self.change_holders(|history| {
-            for held in history.reservations.iter_mut() {
-                if let TakeAccount::Global { amount, .. } = &mut held.account {
-                    *amount = 0;
-                }
-            }
-            for order in &mut history.orders.0 {
-                order.entries.retain(|entry| !matches!(entry.counter, Counter::GlobalCap(..)));
-            }
-        });
+        self.forfeit_units();
         let escrow = Arc::make_mut(&mut self.escrow);
         let Escrow { accounts: known, closed_below, .. } = std::mem::take(escrow);
         escrow.closed_below = closed_below;

@@ -143,6 +143,12 @@ pub enum Refusal {
     /// An order or refund does not fit the customer's earlier orders.
     #[error(transparent)]
     Order(#[from] OrderError),
+    /// The shard does not hold the customer's slot. The caller must route the command again.
+    #[error("the shard does not hold the customer's slot at epoch {epoch}")]
+    WrongShard {
+        /// The epoch of the shard's last handover.
+        epoch: u64,
+    },
 }
 
 /// Applies the command at log `position`. A refusal changes nothing, not even log time. The cost depends on the
@@ -152,6 +158,9 @@ pub fn apply(state: &mut ShardState, position: Position, command: &ShardCommand)
         Ok((draft, outcome)) => {
             let now = draft.now();
             draft.finish().commit(state, now);
+            if let ShardOp::Handover(step) = &command.op {
+                state.hand_over(step);
+            }
             outcome
         }
         Err(refusal) => Outcome::Refused(refusal),
@@ -183,6 +192,10 @@ fn run<L: StateReader>(
 ) -> Result<Outcome, Refusal> {
     if command.leader != position.leader {
         return Err(Refusal::WrongLeader);
+    }
+    let share = draft.reader().share();
+    if command.op.slot(&share.key).is_some_and(|slot| !share.slots.contains(slot)) {
+        return Err(Refusal::WrongShard { epoch: share.epoch });
     }
     let need = draft.reader().fence();
     if was_decided(&command.op) && command.revision < need {
@@ -230,6 +243,8 @@ fn run<L: StateReader>(
         ShardOp::Level(to) => draft.writes.level = Some(*to),
         ShardOp::Escrow { generation, messages } => receive_all(draft, *generation, messages),
         ShardOp::Merge(merge) => draft.merge(merge)?,
+        // Only the committed state changes. The leader rebuilds its overlay afterward.
+        ShardOp::Handover(_) => {}
     }
     Ok(Outcome::Done)
 }
@@ -245,6 +260,7 @@ fn was_decided(op: &ShardOp) -> bool {
         | ShardOp::ListErasure { .. }
         | ShardOp::TrimHistory { .. }
         | ShardOp::KeepUpEvidence { .. }
+        | ShardOp::Handover(_)
         | ShardOp::Merge(_) => false,
         ShardOp::PutProfile(_)
         | ShardOp::PutRow(_)

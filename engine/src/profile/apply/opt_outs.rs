@@ -5,11 +5,12 @@ use crate::model::settings::quotas::Quotas;
 use crate::profile::apply::draft::Draft;
 use crate::profile::command::trust::Caller;
 use crate::profile::command::{OptOut, ShardOp};
+use crate::profile::slots::Slot;
 use crate::profile::state::Profile;
 use crate::profile::state::merges::{Away, Leaving, Merges, unlink};
 use crate::profile::store::access::ProfileId;
 use crate::profile::store::read_page;
-use crate::profile::store::shard::{CHUNKS, ShardState};
+use crate::profile::store::shard::ShardState;
 use crate::time::Timestamp;
 
 impl Profile {
@@ -23,10 +24,9 @@ impl Profile {
 }
 
 impl ShardState {
-    /// Returns a tenant's opt-outs in one of the shard's [`CHUNKS`] parts. Every table that holds opt-outs must be
-    /// listed here.
-    fn opt_outs_in(&self, tenant: &TenantId, part: usize) -> impl Iterator<Item = (&str, OptOut)> {
-        self.entries_in(tenant, part).flat_map(|entry| {
+    /// Returns a tenant's opt-outs in one slot. Every table that holds opt-outs must be listed here.
+    fn opt_outs_in(&self, tenant: &TenantId, slot: Slot) -> impl Iterator<Item = (&str, OptOut)> {
+        self.entries_in(tenant, slot).flat_map(|entry| {
             // A backup from before a merge still has the merged id as a customer, who must get the later opt-outs too.
             let merged = entry.profile.merges().into_iter().flat_map(Merges::joined).map(|arrival| &arrival.from);
             let ids = std::iter::once(&*entry.customer).chain(merged.filter(|id| !id.is_visitor()).map(|id| &*id.0));
@@ -34,22 +34,16 @@ impl ShardState {
         })
     }
 
-    /// Returns a page of about `enough` opt-outs of a tenant, and the cursor of the next page. `first` is this page's
-    /// cursor, from 0.
-    pub fn opt_outs_of(
-        &self,
-        tenant: &TenantId,
-        first: u16,
-        enough: usize,
-    ) -> (Vec<(CustomerId, OptOut)>, Option<u16>) {
-        read_page(first..CHUNKS as u16, enough, |part| {
-            self.opt_outs_in(tenant, part.into()).map(|(customer, opt_out)| (CustomerId::new(customer), opt_out))
+    /// Returns about `enough` opt-outs of a tenant, and the first slot that was not read.
+    pub fn opt_outs_of(&self, tenant: &TenantId, enough: usize) -> (Vec<(CustomerId, OptOut)>, Option<Slot>) {
+        read_page(self.used_slots(), enough, |slot| {
+            self.opt_outs_in(tenant, slot).map(|(customer, opt_out)| (CustomerId::new(customer), opt_out))
         })
     }
 
     /// Returns true if any id of the tenant has this opt-out. O(profiles · log).
     pub fn has_opt_out(&self, tenant: &TenantId, scope: OptOut) -> bool {
-        (0..CHUNKS).any(|part| self.opt_outs_in(tenant, part).any(|(_, opt_out)| opt_out == scope))
+        self.used_slots().any(|slot| self.opt_outs_in(tenant, slot).any(|(_, opt_out)| opt_out == scope))
     }
 
     /// Adds an opt-out to `id`, without following aliases or checking quotas. Call this only before replicas start.

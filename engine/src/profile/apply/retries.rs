@@ -17,20 +17,6 @@ const FLAG_BITS: u32 = 4;
 /// Bounds the rounding of expiry times: a key is kept at most 1/`BUCKETS_MIN` longer than requested.
 const BUCKETS_MIN: i64 = 16;
 
-fn digest(id: &ProfileId, call: &Idempotency) -> u64 {
-    xxh3_64_with_seed(&call.key.to_le_bytes(), xxh3_64(id.customer.0.as_bytes()))
-}
-
-fn impression_digest(id: &ProfileId, (decision, rank): (DecisionId, u16)) -> u64 {
-    let proposition = u128::from(decision.0) << 16 | u128::from(rank);
-    xxh3_64_with_seed(&proposition.to_le_bytes(), !xxh3_64(id.customer.0.as_bytes()))
-}
-
-/// Returns the digest under which [`Draft::close_day`] stores a day. It uses rank 0, which no proposition has.
-fn day_digest(id: &ProfileId, day: Day) -> u64 {
-    impression_digest(id, (DecisionId(day.0.into()), 0))
-}
-
 fn body_bits(call: &Idempotency) -> u16 {
     (call.body as u16) << FLAG_BITS
 }
@@ -42,6 +28,25 @@ fn bucket_end(until: Timestamp, now: Timestamp) -> Timestamp {
 }
 
 impl<L: StateReader> Draft<'_, L> {
+    /// Returns the digest of one of a customer's keys. It lies in the customer's slot, and so moves with the profile.
+    fn digest_of(&self, id: &ProfileId, key: u128, seed: u64) -> u64 {
+        let slot = self.reader().share().key.slot(&id.tenant, &id.customer.0);
+        slot.digest(xxh3_64_with_seed(&key.to_le_bytes(), seed))
+    }
+
+    fn digest(&self, id: &ProfileId, call: &Idempotency) -> u64 {
+        self.digest_of(id, call.key, xxh3_64(id.customer.0.as_bytes()))
+    }
+
+    fn impression_digest(&self, id: &ProfileId, (decision, rank): (DecisionId, u16)) -> u64 {
+        self.digest_of(id, u128::from(decision.0) << 16 | u128::from(rank), !xxh3_64(id.customer.0.as_bytes()))
+    }
+
+    /// Returns the digest under which [`Draft::close_day`] stores a day. It uses rank 0, which no proposition has.
+    fn day_digest(&self, id: &ProfileId, day: Day) -> u64 {
+        self.impression_digest(id, (DecisionId(day.0.into()), 0))
+    }
+
     /// Returns the stored answer if the call is a retry. This also works after the profile was merged or erased.
     ///
     /// # Errors
@@ -52,7 +57,7 @@ impl<L: StateReader> Draft<'_, L> {
         id: &ProfileId,
         call: &Idempotency,
     ) -> Result<Option<Responded>, Refusal> {
-        let digest = digest(id, call);
+        let digest = self.digest(id, call);
         let find = |kind| self.reader().key(&id.tenant, kind, digest, self.now());
         // A page and a server may report the same outcome.
         let of_site = || (kind == KeyKind::Outcome).then_some(KeyKind::SiteOutcome).and_then(find);
@@ -76,7 +81,7 @@ impl<L: StateReader> Draft<'_, L> {
             | u16::from(answer.over_cap) << 2
             | u16::from(answer.exceeds_order) << 3;
         let entry = KeyEntry {
-            digest: digest(id, call),
+            digest: self.digest(id, call),
             tag: body_bits(call) | flags,
             until: bucket_end(call.until, self.now()),
         };
@@ -89,7 +94,7 @@ impl<L: StateReader> Draft<'_, L> {
     /// day. The record lasts through the following day.
     pub(crate) fn close_day(&mut self, id: &ProfileId, day: Day) {
         let until = bucket_end(Timestamp((i64::from(day.0) + 2) * DAY_MS), self.now());
-        let entry = KeyEntry { digest: day_digest(id, day), tag: 0, until };
+        let entry = KeyEntry { digest: self.day_digest(id, day), tag: 0, until };
         self.writes.keys.push((id.tenant.clone(), KeyKind::SiteOutcome, entry));
     }
 
@@ -97,7 +102,7 @@ impl<L: StateReader> Draft<'_, L> {
     /// its limit, and [`Draft::close_day`] must not have been called for the day.
     pub(crate) fn may_count(&self, id: &ProfileId, provenance: Provenance, day: Day) -> bool {
         let is_closed =
-            || self.reader().key(&id.tenant, KeyKind::SiteOutcome, day_digest(id, day), self.now()).is_some();
+            || self.reader().key(&id.tenant, KeyKind::SiteOutcome, self.day_digest(id, day), self.now()).is_some();
         !(provenance.is_excess || provenance.trust.is_anonymous() && is_closed())
     }
 
@@ -105,7 +110,7 @@ impl<L: StateReader> Draft<'_, L> {
     /// The click is used for learning only if the impression was.
     pub(crate) fn keep_impression(&mut self, id: &ProfileId, proposition: (DecisionId, u16), is_evidence: bool) {
         let until = bucket_end(self.now().plus_ms(DAY_MS), self.now());
-        let entry = KeyEntry { digest: impression_digest(id, proposition), tag: is_evidence.into(), until };
+        let entry = KeyEntry { digest: self.impression_digest(id, proposition), tag: is_evidence.into(), until };
         self.writes.keys.push((id.tenant.clone(), KeyKind::SiteOutcome, entry));
     }
 
@@ -113,7 +118,7 @@ impl<L: StateReader> Draft<'_, L> {
     /// `None` if the proposition has no stored impression.
     pub(crate) fn kept_impression(&self, id: &ProfileId, proposition: (DecisionId, u16)) -> Option<bool> {
         let tag =
-            self.reader().key(&id.tenant, KeyKind::SiteOutcome, impression_digest(id, proposition), self.now())?;
+            self.reader().key(&id.tenant, KeyKind::SiteOutcome, self.impression_digest(id, proposition), self.now())?;
         Some(tag == 1)
     }
 }

@@ -12,6 +12,7 @@ use crate::profile::apply::Refusal;
 use crate::profile::apply::draft::Draft;
 use crate::profile::command::trust::{Evictions, Trust};
 use crate::profile::command::{MergeStep, ShardOp};
+use crate::profile::slots::SLOTS;
 use crate::profile::state::Profile;
 use crate::profile::store::access::{ProfileId, StateReader};
 use crate::profile::store::overlay::View;
@@ -110,6 +111,7 @@ impl ShardOp {
             | ShardOp::Fence(_)
             | ShardOp::Escrow { .. }
             | ShardOp::Lapse(_)
+            | ShardOp::Handover(_)
             | ShardOp::Level(_) => None,
         }
     }
@@ -121,8 +123,8 @@ impl ShardOp {
 pub struct Allowance<'a> {
     /// The quotas of the command's tenant.
     pub quotas: &'a Quotas,
-    /// The number of shards that share the quotas.
-    pub shards: u16,
+    /// The number of hash slots that the shard holds, which determines its part of each quota.
+    pub slots: u16,
     /// The shortage of memory on this node.
     pub pressure: Pressure,
 }
@@ -250,7 +252,8 @@ impl Allowance<'_> {
 
     /// Returns this shard's part of a quota.
     fn share(&self, table: ShardTable) -> u64 {
-        self.quotas.of(table).div_ceil(table.parts(self.shards))
+        let (quota, slots) = (self.quotas.of(table), if table.is_divided() { self.slots } else { SLOTS });
+        (u128::from(quota) * u128::from(slots)).div_ceil(SLOTS.into()) as u64
     }
 
     fn limit(&self, table: ShardTable, priority: Priority, has_key: bool) -> u64 {

@@ -2,6 +2,7 @@
 //! that replicas need neither a clock nor the catalog.
 
 pub mod decision;
+pub mod handover;
 pub mod measuring;
 pub mod patch;
 pub mod planning;
@@ -23,8 +24,10 @@ use crate::model::settings::Sentiment;
 use crate::model::settings::currency::Amount;
 use crate::primitives::counting::Window;
 use crate::profile::command::decision::{Decision, Ghost};
+use crate::profile::command::handover::HandoverStep;
 use crate::profile::command::patch::ProfilePatch;
 use crate::profile::command::trust::Caller;
+use crate::profile::slots::{Slot, SlotKey};
 use crate::profile::state::merges::MergeId;
 use crate::profile::state::metrics::{MetricUpdates, Series};
 use crate::profile::state::orders::Order;
@@ -147,6 +150,35 @@ pub enum ShardOp {
         /// The change to the tenant's evidence.
         upkeep: Box<Upkeep>,
     },
+    /// Move hash slots to or from this shard.
+    Handover(Box<HandoverStep>),
+}
+
+impl ShardOp {
+    /// Returns the slot of the customer that the operation is about; `None` for an operation on the whole shard.
+    pub fn slot(&self, key: &SlotKey) -> Option<Slot> {
+        let (tenant, customer) = match self {
+            ShardOp::PutProfile(put) => (&put.tenant, &put.customer),
+            ShardOp::PutRow(put) => (&put.tenant, &put.customer),
+            ShardOp::Take(take) => (&take.tenant, &take.customer),
+            ShardOp::Respond(respond) => (&respond.tenant, &respond.customer),
+            ShardOp::Release(release) => (&release.tenant, &release.customer),
+            ShardOp::Event(event) => (&event.tenant, &event.customer),
+            ShardOp::Merge(merge) => (&merge.tenant, &merge.customer),
+            ShardOp::DeleteProfile { tenant, customer, .. }
+            | ShardOp::PatchProfile { tenant, customer, .. }
+            | ShardOp::TrimHistory { tenant, customer, .. } => (tenant, customer),
+            ShardOp::ListErasure { digest, .. } => return Some(Slot::of(*digest)),
+            ShardOp::Tick
+            | ShardOp::Lapse(_)
+            | ShardOp::Fence(_)
+            | ShardOp::Level(_)
+            | ShardOp::Escrow { .. }
+            | ShardOp::KeepUpEvidence { .. }
+            | ShardOp::Handover(_) => return None,
+        };
+        Some(key.slot(tenant, &customer.0))
+    }
 }
 
 /// Replaces the attributes or segments of a profile.

@@ -9,6 +9,7 @@ use crate::budget::worth::Quote;
 use crate::keys::{CapKey, CustomerId, Revision, TenantId};
 use crate::level::Level;
 use crate::limits::OPEN_AHEAD_MS;
+use crate::profile::slots::Share;
 use crate::profile::state::Profile;
 use crate::profile::state::view::{EscrowView, Free, Subject};
 use crate::profile::store::key_table::{KeyEntry, KeyKind};
@@ -47,6 +48,8 @@ pub trait StateReader {
     fn generation(&self) -> u64;
     /// Returns the feature level that commands are applied at.
     fn level(&self) -> Level;
+    /// Returns the hash slots that the shard holds.
+    fn share(&self) -> &Share;
     /// Returns a profile; `None` for an unknown customer.
     fn profile(&self, id: &ProfileId) -> Option<&Profile>;
     /// Returns an escrow account by id.

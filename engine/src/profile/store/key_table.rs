@@ -2,7 +2,7 @@
 //! (docs/adr/0043).
 //!
 //! An entry is a 64-bit digest with a 16-bit tag. Entries with the same expiry form a bucket, which is dropped whole.
-//! The first byte of the digest picks a page of the bucket and is not stored, so an entry takes 9 bytes.
+//! The digest's slot picks a page of the bucket and is not stored, so an entry takes 9 bytes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,6 +11,7 @@ use bincode::{Decode, Encode};
 
 use crate::limits::PIECE_BYTES;
 use crate::model::settings::quotas::ShardTable;
+use crate::profile::slots::Slot;
 use crate::time::Timestamp;
 
 /// The key tables that a shard has for each tenant.
@@ -46,7 +47,7 @@ impl KeyKind {
 /// One entry of a key table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KeyEntry {
-    /// The hash of the key. Its values must be evenly distributed.
+    /// The hash of the key. It must lie in its customer's slot, and be evenly distributed within the slot.
     pub digest: u64,
     /// The 16-bit value stored for the key.
     pub tag: u16,
@@ -54,10 +55,13 @@ pub struct KeyEntry {
     pub until: Timestamp,
 }
 
-/// A stored entry: the last 7 bytes of the digest, then the tag. Both are big-endian.
+/// A stored entry: the digest without its slot in 7 bytes, then the tag. Both are big-endian.
 type Packed = [u8; 9];
 
-const SUFFIX_BITS: u32 = 56;
+/// The size of a stored entry.
+pub(super) const KEY_BYTES: u64 = size_of::<Packed>() as u64;
+
+const SUFFIX_BITS: u32 = u64::BITS - Slot::BITS;
 
 fn suffix(&[a, b, c, d, e, f, g, _, _]: &Packed) -> u64 {
     u64::from_be_bytes([0, a, b, c, d, e, f, g])
@@ -67,8 +71,8 @@ fn tag(&[.., high, low]: &Packed) -> u16 {
     u16::from_be_bytes([high, low])
 }
 
-/// The entries that share one expiry time, in sorted pages by the first byte of the digest.
-type Bucket = BTreeMap<u8, Arc<Vec<Packed>>>;
+/// The entries that share one expiry time, in one sorted page for each slot.
+type Bucket = BTreeMap<Slot, Arc<Vec<Packed>>>;
 
 /// A table of hashed keys that expire in buckets of time. A clone shares all pages.
 #[derive(Clone, Debug, Default)]
@@ -81,7 +85,7 @@ pub(crate) struct KeyTable {
 #[derive(Debug, Encode, Decode)]
 pub(crate) struct StoredKeys {
     until: Timestamp,
-    prefix: u8,
+    slot: Slot,
     entries: Vec<Packed>,
 }
 
@@ -102,16 +106,17 @@ impl KeyTable {
     /// Returns the tag of a digest that has not expired. It searches one page of each bucket.
     pub(crate) fn get(&self, digest: u64, now: Timestamp) -> Option<u16> {
         self.buckets.iter().rev().take_while(|(until, _)| now < **until).find_map(|(_, bucket)| {
-            let page = bucket.get(&digest.to_be_bytes()[0])?;
+            let page = bucket.get(&Slot::of(digest))?;
             search(page, digest).ok().map(|index| tag(&page[index]))
         })
     }
 
     /// Adds an entry, or replaces its tag. O(page).
     pub(crate) fn insert(&mut self, entry: KeyEntry) {
-        let ([prefix, a, b, c, d, e, f, g], [high, low]) = (entry.digest.to_be_bytes(), entry.tag.to_be_bytes());
+        let ([_, a, b, c, d, e, f, g], [high, low]) =
+            (Slot(0).digest(entry.digest).to_be_bytes(), entry.tag.to_be_bytes());
         let packed = [a, b, c, d, e, f, g, high, low];
-        let page = self.page_mut(entry.until, prefix);
+        let page = self.page_mut(entry.until, Slot::of(entry.digest));
         match search(page, entry.digest) {
             Ok(index) => page[index] = packed,
             Err(index) => {
@@ -125,8 +130,8 @@ impl KeyTable {
         }
     }
 
-    fn page_mut(&mut self, until: Timestamp, prefix: u8) -> &mut Vec<Packed> {
-        Arc::make_mut(Arc::make_mut(self.buckets.entry(until).or_default()).entry(prefix).or_default())
+    fn page_mut(&mut self, until: Timestamp, slot: Slot) -> &mut Vec<Packed> {
+        Arc::make_mut(Arc::make_mut(self.buckets.entry(until).or_default()).entry(slot).or_default())
     }
 
     /// Returns the expiry of the oldest bucket.
@@ -141,15 +146,21 @@ impl KeyTable {
         }
     }
 
-    /// Returns the entries whose digest begins with `prefix`.
-    pub(crate) fn with_prefix(&self, prefix: u8) -> impl Iterator<Item = KeyEntry> {
+    /// Drops the entries of a slot.
+    pub(crate) fn remove_slot(&mut self, slot: Slot) {
+        self.buckets.retain(|_, bucket| {
+            if bucket.contains_key(&slot) {
+                self.len -= Arc::make_mut(bucket).remove(&slot).map_or(0, |page| page.len() as u64);
+            }
+            !bucket.is_empty()
+        });
+    }
+
+    /// Returns the entries of a slot.
+    pub(crate) fn in_slot(&self, slot: Slot) -> impl Iterator<Item = KeyEntry> {
         self.buckets.iter().flat_map(move |(&until, bucket)| {
-            let entries = bucket.get(&prefix).into_iter().flat_map(|page| page.iter());
-            entries.map(move |entry| KeyEntry {
-                digest: u64::from(prefix) << SUFFIX_BITS | suffix(entry),
-                tag: tag(entry),
-                until,
-            })
+            let entries = bucket.get(&slot).into_iter().flat_map(|page| page.iter());
+            entries.map(move |entry| KeyEntry { digest: slot.digest(suffix(entry)), tag: tag(entry), until })
         })
     }
 
@@ -158,11 +169,11 @@ impl KeyTable {
         let pages = self
             .buckets
             .iter()
-            .flat_map(|(&until, bucket)| bucket.iter().map(move |(&prefix, page)| (until, prefix, page)));
-        let mut parts = pages.flat_map(|(until, prefix, page)| {
+            .flat_map(|(&until, bucket)| bucket.iter().map(move |(&slot, page)| (until, slot, page)));
+        let mut parts = pages.flat_map(|(until, slot, page)| {
             page.chunks(PIECE_BYTES / size_of::<Packed>()).map(move |part| StoredKeys {
                 until,
-                prefix,
+                slot,
                 entries: part.to_vec(),
             })
         });
@@ -179,9 +190,9 @@ impl KeyTable {
     }
 
     /// Appends deserialized entries to the table. Returns false if there are none, or if they are out of order.
-    pub(crate) fn restore(&mut self, StoredKeys { until, prefix, entries }: StoredKeys) -> bool {
+    pub(crate) fn restore(&mut self, StoredKeys { until, slot, entries }: StoredKeys) -> bool {
         self.len += entries.len() as u64;
-        let page = self.page_mut(until, prefix);
+        let page = self.page_mut(until, slot);
         page.reserve_exact(entries.len());
         page.extend(&entries);
         !entries.is_empty() && page.is_sorted_by(|left, right| suffix(left) < suffix(right))
@@ -199,7 +210,8 @@ mod tests {
     fn a_key_takes_less_than_ten_bytes() {
         let mut table = KeyTable::default();
         for number in 0..100_000_u64 {
-            table.insert(KeyEntry { digest: xxh3_64(&number.to_le_bytes()), tag: 0, until: Timestamp(1) });
+            // A sixteenth of all slots.
+            table.insert(KeyEntry { digest: xxh3_64(&number.to_le_bytes()) >> 4, tag: 0, until: Timestamp(1) });
         }
         let places: usize = table.buckets[&Timestamp(1)].values().map(|page| page.capacity()).sum();
         assert_eq!(table.len(), 100_000);
@@ -209,7 +221,7 @@ mod tests {
     proptest! {
         #[test]
         fn a_table_answers_like_a_map_also_after_expiry_and_storage(
-            entries in prop::collection::btree_map(prop_oneof![0..1_u64 << 57, 0..9_u64, u64::MAX - 9..], (any::<u16>(), 0..4_i64), 0..200),
+            entries in prop::collection::btree_map(prop_oneof![0..1_u64 << 53, 0..9_u64, u64::MAX - 9..], (any::<u16>(), 0..4_i64), 0..200),
             now in 0..4_i64,
         ) {
             let (mut table, mut restored) = (KeyTable::default(), KeyTable::default());

@@ -2,9 +2,12 @@
 
 pub mod access;
 pub mod attributes;
+pub(super) mod escrow;
 mod experiments;
+pub mod handover;
 pub mod key_table;
 pub mod overlay;
+mod parcel;
 pub mod shard;
 pub mod stored;
 pub mod survey;

@@ -16,6 +16,7 @@ use crate::profile::apply::draft::Writes;
 use crate::profile::apply::usage::Allowance;
 use crate::profile::apply::{Outcome, Refusal, prepare};
 use crate::profile::command::{Position, ShardCommand};
+use crate::profile::slots::Share;
 use crate::profile::state::Profile;
 use crate::profile::store::access::{Due, ProfileId, StateReader, StateWriter, TallyUpdate};
 use crate::profile::store::key_table::{KeyEntry, KeyKind};
@@ -227,6 +228,10 @@ impl StateReader for View<'_> {
 
     fn generation(&self) -> u64 {
         self.base.generation()
+    }
+
+    fn share(&self) -> &Share {
+        self.base.share()
     }
 
     fn level(&self) -> Level {

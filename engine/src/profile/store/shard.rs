@@ -6,16 +6,18 @@ use std::sync::Arc;
 
 use hashbrown::HashTable;
 use immutable_chunkmap::set::Set;
-use xxhash_rust::xxh3::Xxh3;
 
 use crate::budget::escrow::{EscrowAccount, EscrowReport};
 use crate::budget::message::AccountId;
 use crate::keys::{CapKey, CustomerId, Revision, TenantId};
 use crate::level::Level;
 use crate::model::settings::quotas::ShardTable;
+use crate::profile::slots::{Share, Slot, SlotKey, Slots};
 use crate::profile::state::{InteractionHistory, Profile};
 use crate::profile::store::access::{Due, ProfileId, StateReader, StateWriter, TallyUpdate};
+use crate::profile::store::escrow::Escrow;
 use crate::profile::store::key_table::{KeyEntry, KeyKind, KeyTable};
+use crate::profile::store::parcel::Parcels;
 use crate::profile::store::read_page;
 use crate::profile::store::symbols::Symbols;
 use crate::profile::store::usage::Usage;
@@ -23,10 +25,7 @@ use crate::profile::tallies::departed::Departed;
 use crate::profile::tallies::evidence::Evidence;
 use crate::time::{Day, Timestamp};
 
-/// The number of chunks in a shard. Snapshots share chunks, and a write copies only the chunk that it changes.
-pub const CHUNKS: usize = 256;
-
-/// A shard's committed state. A clone is O(chunks). Equal command sequences give equal encoded bytes.
+/// A shard's committed state. A clone is O(slots). Equal command sequences give equal encoded bytes.
 #[derive(Clone, Debug)]
 pub struct ShardState {
     pub(crate) log_time: Timestamp,
@@ -37,10 +36,12 @@ pub struct ShardState {
     pub(crate) tenants: Vec<Tenant>,
     pub(crate) numbers: BTreeMap<TenantId, u32>,
     pub(crate) escrow: Arc<Escrow>,
-    chunks: Box<[Arc<Chunk>]>,
-    /// The earliest expiry time in each chunk, or [`Timestamp::FOREVER`]. The times are contiguous in memory, because
-    /// every log entry scans them.
-    chunks_due: Box<[Timestamp]>,
+    pub(crate) share: Share,
+    pub(crate) parcels: Parcels,
+    /// The profiles, by slot. Clones share chunks, and a write copies only the chunk that it changes.
+    chunks: BTreeMap<Slot, Arc<Chunk>>,
+    /// The earliest expiry time in each chunk that has one.
+    chunks_due: BTreeSet<(Timestamp, Slot)>,
     /// The earliest time at which an entry expires in any tenant's tables of idempotency keys and erasures.
     keys_due: Option<Timestamp>,
     profiles: u64,
@@ -63,19 +64,7 @@ pub(crate) struct Tenant {
     pub(crate) departed: Departed,
 }
 
-/// The shard's escrow accounts.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Escrow {
-    pub(crate) accounts: BTreeMap<AccountId, EscrowAccount>,
-    /// By tenant and cap: accounts below this ordinal are closed, so that a late message cannot reopen one.
-    pub(crate) closed_below: BTreeMap<(u32, CapKey), u32>,
-    /// The accounts, sorted by the time when they are next due.
-    due: BTreeSet<(Timestamp, AccountId)>,
-    /// The XOR of the hashes of each account's [standing](EscrowAccount::standing). Decisions use it as a cache key.
-    stamp: u64,
-}
-
-/// One chunk of a shard: the profiles whose hash starts with the chunk's number.
+/// The profiles of one slot.
 #[derive(Clone, Debug, Default)]
 struct Chunk {
     /// The profiles, by hash of tenant and customer. No result may depend on the iteration order.
@@ -93,8 +82,8 @@ pub(crate) struct Entry {
 }
 
 impl Entry {
-    fn hash(&self, tenants: &[Tenant]) -> u64 {
-        hash_of(&tenants[self.tenant as usize].id, &self.customer)
+    fn hash(&self, key: &SlotKey, tenants: &[Tenant]) -> u64 {
+        locate(key, &tenants[self.tenant as usize].id, &self.customer).1
     }
 
     fn is(&self, tenant: u32, customer: &str) -> bool {
@@ -104,6 +93,25 @@ impl Entry {
 
 impl Default for ShardState {
     fn default() -> Self {
+        Self::holding(SlotKey::default(), Slots::all())
+    }
+}
+
+/// Returns a profile's slot, and its hash in the slot's table.
+fn locate(key: &SlotKey, tenant: &TenantId, customer: &str) -> (Slot, u64) {
+    let digest = key.digest(tenant, customer);
+    // The table tells entries apart by their leading bits, in which the digests of a slot are equal.
+    (Slot::of(digest), digest.wrapping_mul(0x9E37_79B9_7F4A_7C15))
+}
+
+impl ShardState {
+    /// Returns an empty shard that holds all slots.
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Returns an empty shard that holds the given slots.
+    pub fn holding(key: SlotKey, slots: Slots) -> Self {
         ShardState {
             log_time: Timestamp(i64::MIN),
             fence: Revision(0),
@@ -112,47 +120,62 @@ impl Default for ShardState {
             tenants: Vec::new(),
             numbers: BTreeMap::new(),
             escrow: Arc::default(),
-            chunks: (0..CHUNKS).map(|_| Arc::default()).collect(),
-            chunks_due: [Timestamp::FOREVER; CHUNKS].into(),
+            share: Share { key, slots, epoch: 0 },
+            parcels: Parcels::default(),
+            chunks: BTreeMap::new(),
+            chunks_due: BTreeSet::new(),
             keys_due: None,
             profiles: 0,
             merging: BTreeSet::new(),
         }
-    }
-}
-
-/// Returns the hash that places a profile in its shard. It must never change: it decides the order of a tick.
-fn hash_of(tenant: &TenantId, customer: &str) -> u64 {
-    let mut hasher = Xxh3::new();
-    hasher.update(tenant.0.as_bytes());
-    hasher.update(&[0]);
-    hasher.update(customer.as_bytes());
-    hasher.digest()
-}
-
-fn chunk_of(hash: u64) -> usize {
-    (hash >> 56) as usize
-}
-
-impl ShardState {
-    /// Returns an empty shard.
-    pub fn new() -> Self {
-        Self::default()
     }
 
     /// Returns a copy of the shard's state that holds no profile except `id`. Unlike a clone, the copy shares no table
     /// of profiles with the original, so that writes to the original need not copy those tables.
     #[must_use]
     pub fn excerpt(&self, id: &ProfileId) -> Self {
-        let mut copy = self.clone();
-        copy.chunks.fill(Arc::default());
-        copy.chunks_due.fill(Timestamp::FOREVER);
+        let mut copy = ShardState {
+            tenants: self.tenants.clone(),
+            numbers: self.numbers.clone(),
+            escrow: Arc::clone(&self.escrow),
+            share: self.share.clone(),
+            parcels: Parcels::default(),
+            chunks: BTreeMap::new(),
+            chunks_due: BTreeSet::new(),
+            merging: BTreeSet::new(),
+            ..*self
+        };
         if let Some((&tenant, profile)) = self.numbers.get(&id.tenant).zip(self.profile(id)) {
-            let hash = hash_of(&id.tenant, &id.customer.0);
+            let (slot, hash) = locate(&self.share.key, &id.tenant, &id.customer.0);
             let entry = Entry { tenant, customer: (*id.customer.0).into(), profile: profile.clone() };
-            Arc::make_mut(&mut copy.chunks[chunk_of(hash)]).table.insert_unique(hash, Box::new(entry), |_| hash);
+            Arc::make_mut(copy.chunks.entry(slot).or_default()).table.insert_unique(hash, Box::new(entry), |_| hash);
         }
         copy
+    }
+
+    /// Narrows a copy of the state to `slots`, for a scan. Without `with_departed`, it also drops the experiment results
+    /// of departed visitors, which belong to no slot. Commands must not be applied to the result.
+    pub fn narrow(&mut self, slots: &Slots, with_departed: bool) {
+        self.chunks.retain(|slot, _| slots.contains(*slot));
+        self.share.slots = self.share.slots.intersection(slots);
+        if !with_departed {
+            self.tenants.iter_mut().for_each(|tenant| tenant.departed = Departed::default());
+        }
+    }
+
+    /// Stops holding `slots`, and drops their profiles and keys. Leaves the escrow accounts as they are.
+    pub(crate) fn drop_slots(&mut self, slots: &Slots) {
+        for slot in slots.iter() {
+            let ids = self.sorted_chunk(slot).into_iter().map(|entry| (entry.tenant, entry.customer.clone()));
+            for (tenant, customer) in ids.collect::<Vec<_>>() {
+                self.put_entry(tenant, &customer, Profile::default());
+            }
+            self.chunks.remove(&slot);
+            let tables = self.tenants.iter_mut().flat_map(|tenant| &mut tenant.keys);
+            tables.filter(|table| table.len() > 0).for_each(|table| Arc::make_mut(table).remove_slot(slot));
+        }
+        self.share.slots = self.share.slots.without(slots);
+        self.find_keys_due();
     }
 
     pub(crate) fn tenant(&self, id: &TenantId) -> Option<&Tenant> {
@@ -179,15 +202,15 @@ impl ShardState {
         !self.merging.is_empty()
     }
 
-    /// Returns the time when a `Tick` next has work to do. O(chunks).
+    /// Returns the time when a `Tick` next has work to do.
     pub fn next_due(&self) -> Option<Timestamp> {
-        let profiles = self.chunks_due.iter().copied().min().filter(|at| *at < Timestamp::FOREVER).into_iter();
+        let profiles = self.chunks_due.first().map(|(at, _)| *at).filter(|at| *at < Timestamp::FOREVER).into_iter();
         profiles.chain(self.escrow.due.first().map(|(at, _)| *at)).chain(self.keys_due).min()
     }
 
-    /// Returns the chunks that have a profile due at `now`. O(chunks), without reading the others.
+    /// Returns the chunks that have a profile due at `now`.
     fn chunks_due_at(&self, now: Timestamp) -> impl Iterator<Item = &Chunk> {
-        self.chunks_due.iter().zip(&self.chunks).filter(move |(due, _)| **due <= now).map(|(_, chunk)| &**chunk)
+        self.chunks_due.iter().take_while(move |(due, _)| *due <= now).map(|(_, slot)| &*self.chunks[slot])
     }
 
     /// Returns the time at which the first `most` expiries of profiles and accounts were due, to split a backlog.
@@ -237,38 +260,43 @@ impl ShardState {
 
     /// Returns all profiles, in an order that may differ between replicas. Use it only where order does not matter.
     pub(crate) fn unsorted(&self) -> impl Iterator<Item = &Entry> {
-        self.chunks.iter().flat_map(|chunk| chunk.table.iter().map(Box::as_ref))
+        self.chunks.values().flat_map(|chunk| chunk.table.iter().map(Box::as_ref))
     }
 
-    /// Returns the profiles of one chunk, sorted by tenant number and customer id.
-    pub(crate) fn sorted_chunk(&self, chunk: usize) -> Vec<&Entry> {
-        let mut entries: Vec<&Entry> = self.chunks[chunk].table.iter().map(Box::as_ref).collect();
+    /// Returns the slots that may have profiles, in ascending order.
+    pub(crate) fn used_slots(&self) -> impl Iterator<Item = Slot> {
+        self.chunks.keys().copied()
+    }
+
+    /// Returns the profiles of one slot, sorted by tenant number and customer id.
+    pub(crate) fn sorted_chunk(&self, slot: Slot) -> Vec<&Entry> {
+        let mut entries: Vec<&Entry> =
+            self.chunks.get(&slot).into_iter().flat_map(|chunk| &chunk.table).map(Box::as_ref).collect();
         entries.sort_unstable_by(|left, right| (left.tenant, &left.customer).cmp(&(right.tenant, &right.customer)));
         entries
     }
 
-    /// Returns one tenant's profiles in one chunk, sorted by customer id.
-    pub(crate) fn entries_in(&self, tenant: &TenantId, chunk: usize) -> impl Iterator<Item = &Entry> {
+    /// Returns one tenant's profiles in one slot, sorted by customer id.
+    pub(crate) fn entries_in(&self, tenant: &TenantId, slot: Slot) -> impl Iterator<Item = &Entry> {
         let number = self.numbers.get(tenant).copied();
-        self.sorted_chunk(chunk).into_iter().filter(move |entry| Some(entry.tenant) == number)
+        self.sorted_chunk(slot).into_iter().filter(move |entry| Some(entry.tenant) == number)
     }
 
     /// Returns all profiles of a tenant, in an order that depends only on their ids.
     pub fn profiles_of(&self, tenant: &TenantId) -> impl Iterator<Item = (CustomerId, &Profile)> {
-        let entries = (0..CHUNKS).flat_map(|chunk| self.entries_in(tenant, chunk));
+        let entries = self.used_slots().flat_map(|slot| self.entries_in(tenant, slot));
         entries.map(|entry| (CustomerId::new(&entry.customer), &entry.profile))
     }
 
-    /// Lists a tenant's customers, optionally those in one segment. Reads whole chunks from `part` on until it has
-    /// `enough`, and also returns the chunk to continue with. O(profiles in those chunks · log).
+    /// Lists a tenant's customers, optionally those in one segment. Reads whole slots until it has `enough`, and also
+    /// returns the first slot that it did not read. O(profiles in those slots · log).
     pub fn customers_of(
         &self,
         tenant: &TenantId,
         segment: Option<&str>,
         include_visitors: bool,
-        part: u16,
         enough: usize,
-    ) -> (Vec<CustomerId>, Option<u16>) {
+    ) -> (Vec<CustomerId>, Option<Slot>) {
         let Some(symbols) = self.symbols(tenant) else { return (Vec::new(), None) };
         let segment = segment.map(|name| symbols.find_ignoring_case(name));
         let is_meant = |entry: &&Entry| {
@@ -277,8 +305,8 @@ impl ShardState {
             let is_wanted = entry.profile.visitor.is_none() || include_visitors && entry.profile.has_data();
             is_in && is_wanted && entry.profile.check_active(self.log_time).is_ok()
         };
-        read_page(part..CHUNKS as u16, enough, |chunk| {
-            self.entries_in(tenant, chunk.into()).filter(is_meant).map(|entry| CustomerId::new(&entry.customer))
+        read_page(self.used_slots(), enough, |slot| {
+            self.entries_in(tenant, slot).filter(is_meant).map(|entry| CustomerId::new(&entry.customer))
         })
     }
 
@@ -303,11 +331,9 @@ impl ShardState {
     /// Stores or removes one profile, and updates the indexes of due times, visitors and usage.
     pub(crate) fn put_entry(&mut self, tenant: u32, customer: &str, profile: Profile) {
         let Tenant { id, symbols, usage, visitors, .. } = &mut self.tenants[tenant as usize];
-        let hash = hash_of(id, customer);
-        let old = self.chunks[chunk_of(hash)]
-            .table
-            .find(hash, |entry| entry.is(tenant, customer))
-            .map(|entry| &entry.profile);
+        let (slot, hash) = locate(&self.share.key, id, customer);
+        let chunk = Arc::make_mut(self.chunks.entry(slot).or_default());
+        let old = chunk.table.find(hash, |entry| entry.is(tenant, customer)).map(|entry| &entry.profile);
         usage.replace(customer, old, &profile);
         let (before, after) = (old.and_then(Profile::idle_since), profile.idle_since());
         if before != after {
@@ -318,27 +344,26 @@ impl ShardState {
         if !profile.has_symbols_of(old) {
             Arc::make_mut(symbols).replace_uses(old, &profile);
         }
-        let tenants = &self.tenants;
-        let chunk = Arc::make_mut(&mut self.chunks[chunk_of(hash)]);
-        let slot = chunk.table.entry(hash, |entry| entry.is(tenant, customer), |entry| entry.hash(tenants));
+        let (key, tenants) = (&self.share.key, &self.tenants);
+        let place = chunk.table.entry(hash, |entry| entry.is(tenant, customer), |entry| entry.hash(key, tenants));
         let due = profile.due();
         if profile.is_merging() {
             self.merging.insert((tenant, Box::from(customer)));
         } else if !self.merging.is_empty() {
             self.merging.remove(&(tenant, Box::from(customer)));
         }
-        let old = match slot {
-            hashbrown::hash_table::Entry::Occupied(mut slot) if !profile.is_empty() => {
-                Some(std::mem::replace(&mut slot.get_mut().profile, profile))
+        let old = match place {
+            hashbrown::hash_table::Entry::Occupied(mut place) if !profile.is_empty() => {
+                Some(std::mem::replace(&mut place.get_mut().profile, profile))
             }
-            hashbrown::hash_table::Entry::Occupied(slot) => {
+            hashbrown::hash_table::Entry::Occupied(place) => {
                 self.profiles -= 1;
-                Some(slot.remove().0.profile)
+                Some(place.remove().0.profile)
             }
             hashbrown::hash_table::Entry::Vacant(_) if profile.is_empty() => None,
-            hashbrown::hash_table::Entry::Vacant(slot) => {
+            hashbrown::hash_table::Entry::Vacant(place) => {
                 self.profiles += 1;
-                slot.insert(Box::new(Entry { tenant, customer: Box::from(customer), profile }));
+                place.insert(Box::new(Entry { tenant, customer: Box::from(customer), profile }));
                 None
             }
         };
@@ -347,6 +372,8 @@ impl ShardState {
         if old_due == due {
             return;
         }
+        let first_due = |chunk: &Chunk| chunk.due.first_key_value().map(|((at, _), _)| (*at, slot));
+        let was_first = first_due(chunk);
         if let Some(at) = old_due
             && let std::collections::btree_map::Entry::Occupied(mut count) = chunk.due.entry((at, hash))
         {
@@ -358,12 +385,15 @@ impl ShardState {
         if let Some(at) = due {
             *chunk.due.entry((at, hash)).or_default() += 1;
         }
-        self.chunks_due[chunk_of(hash)] = chunk.due.first_key_value().map_or(Timestamp::FOREVER, |((at, _), _)| *at);
+        if first_due(chunk) != was_first {
+            was_first.iter().for_each(|due| _ = self.chunks_due.remove(due));
+            self.chunks_due.extend(first_due(chunk));
+        }
     }
 
     /// Applies `change`, which must not alter expiry times, to each history with reservations or orders. O(profiles).
-    pub(crate) fn change_holders(&mut self, change: impl Fn(&mut InteractionHistory)) {
-        for chunk in &mut self.chunks {
+    pub(crate) fn change_holders(&mut self, mut change: impl FnMut(&mut InteractionHistory)) {
+        for chunk in self.chunks.values_mut() {
             let holds = |entry: &Entry| {
                 entry
                     .profile
@@ -386,42 +416,9 @@ impl ShardState {
 
     /// Frees the unused capacity of the profile tables after a bulk load.
     pub(crate) fn shrink(&mut self) {
-        let tenants = &self.tenants;
-        for chunk in &mut self.chunks {
-            Arc::make_mut(chunk).table.shrink_to_fit(|entry| entry.hash(tenants));
-        }
-    }
-}
-
-fn stamp_of(id: AccountId, account: Option<&EscrowAccount>) -> u64 {
-    account.map_or(0, |account| xxhash_rust::xxh3::xxh3_64(&crate::codec::encode(&(id, account.standing()))))
-}
-
-impl Escrow {
-    pub(crate) fn put(&mut self, id: AccountId, account: EscrowAccount) {
-        let (due, standing) = (account.due(), account.standing());
-        let old = self.accounts.insert(id, account);
-        if old.as_ref().map(EscrowAccount::standing) != Some(standing) {
-            self.stamp ^= stamp_of(id, old.as_ref()) ^ stamp_of(id, self.accounts.get(&id));
-        }
-        self.reindex(id, old.as_ref(), due);
-    }
-
-    /// Removes an account, and permanently closes its period and all earlier periods of the same cap.
-    pub(crate) fn forget(&mut self, id: AccountId) {
-        let old = self.accounts.remove(&id);
-        self.stamp ^= stamp_of(id, old.as_ref());
-        self.reindex(id, old.as_ref(), None);
-        let below = self.closed_below.entry((id.tenant, id.cap)).or_default();
-        *below = (*below).max(id.ordinal.saturating_add(1));
-    }
-
-    fn reindex(&mut self, id: AccountId, old: Option<&EscrowAccount>, due: Option<Timestamp>) {
-        if let Some(at) = old.and_then(EscrowAccount::due) {
-            self.due.remove(&(at, id));
-        }
-        if let Some(at) = due {
-            self.due.insert((at, id));
+        let (key, tenants) = (&self.share.key, &self.tenants);
+        for chunk in self.chunks.values_mut() {
+            Arc::make_mut(chunk).table.shrink_to_fit(|entry| entry.hash(key, tenants));
         }
     }
 }
@@ -439,14 +436,18 @@ impl StateReader for ShardState {
         self.generation
     }
 
+    fn share(&self) -> &Share {
+        &self.share
+    }
+
     fn level(&self) -> Level {
         self.level
     }
 
     fn profile(&self, id: &ProfileId) -> Option<&Profile> {
         let tenant = *self.numbers.get(&id.tenant)?;
-        let hash = hash_of(&id.tenant, &id.customer.0);
-        let entry = self.chunks[chunk_of(hash)].table.find(hash, |entry| entry.is(tenant, &id.customer.0))?;
+        let (slot, hash) = locate(&self.share.key, &id.tenant, &id.customer.0);
+        let entry = self.chunks.get(&slot)?.table.find(hash, |entry| entry.is(tenant, &id.customer.0))?;
         Some(&entry.profile)
     }
 
@@ -489,10 +490,9 @@ impl StateReader for ShardState {
         let mut profiles = Vec::new();
         for chunk in self.chunks_due_at(now) {
             for ((at, hash), _) in chunk.due.range(..=(now, u64::MAX)) {
-                let lapsing = chunk
-                    .table
-                    .iter_hash(*hash)
-                    .filter(|entry| entry.profile.due() == Some(*at) && entry.hash(&self.tenants) == *hash);
+                let lapsing = chunk.table.iter_hash(*hash).filter(|entry| {
+                    entry.profile.due() == Some(*at) && entry.hash(&self.share.key, &self.tenants) == *hash
+                });
                 profiles.extend(lapsing.map(|entry| self.id_of(entry.tenant, &entry.customer)));
             }
         }
@@ -574,7 +574,7 @@ mod tests {
         /// segments and rows, and the lists inside its interaction history.
         pub(crate) fn interaction_bytes(&self, id: &ProfileId) -> usize {
             let Some(profile) = self.profile(id) else { return 0 };
-            let chunk = &self.chunks[chunk_of(hash_of(&id.tenant, &id.customer.0))];
+            let chunk = &self.chunks[&self.share.key.slot(&id.tenant, &id.customer.0)];
             let slot = chunk.table.allocation_size().div_ceil(chunk.table.len());
             // The tenant's number takes a whole word, by alignment; it is part of the id.
             let given = size_of_val(&profile.attributes) + size_of_val(&profile.segments) + size_of_val(&profile.rows);

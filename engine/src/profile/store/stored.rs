@@ -11,9 +11,12 @@ use crate::codec::{DecodeError, decode, encode_stored};
 use crate::keys::{CapKey, Revision, TenantId};
 use crate::level::Level;
 use crate::limits::PIECE_BYTES;
+use crate::profile::command::handover::ParcelPart;
+use crate::profile::slots::{Share, Slot};
 use crate::profile::state::Profile;
 use crate::profile::store::key_table::{KeyKind, StoredKeys};
-use crate::profile::store::shard::{CHUNKS, Entry, ShardState, Tenant};
+use crate::profile::store::parcel::Parcel;
+use crate::profile::store::shard::{Entry, ShardState, Tenant};
 use crate::profile::tallies::counts::Counts;
 use crate::profile::tallies::departed::Cell;
 use crate::profile::tallies::evidence::{Evidence, Head, Period};
@@ -28,6 +31,8 @@ enum Piece {
         fence: Revision,
         generation: u64,
         level: Level,
+        share: Share,
+        forfeited_through: u64,
     },
     /// A tenant and its evidence metadata. Later pieces refer to a tenant by its index among the `Tenant` pieces.
     Tenant {
@@ -60,6 +65,10 @@ enum Piece {
     Closed(Vec<((u32, CapKey), u32)>),
     /// A batch of profiles, as (tenant number, customer id, profile).
     Profiles(Vec<(u32, Box<str>, Profile)>),
+    /// A part of the parcel that the shard is handing over.
+    Outgoing(ParcelPart),
+    /// A part of the parcel that the shard is receiving.
+    Incoming(ParcelPart),
     /// The last piece. A stored shard that lacks this piece is truncated.
     End {
         profiles: u64,
@@ -79,13 +88,15 @@ pub enum RestoreError {
 
 impl ShardState {
     /// Encodes the state as pieces of about [`PIECE_BYTES`], which must be read in the same order. Call it on a clone
-    /// to let the shard keep running. Only one chunk is copied at a time.
+    /// to let the shard keep running. Only one slot is copied at a time.
     pub fn encode_chunks(&self) -> impl Iterator<Item = Vec<u8>> + '_ {
         let header = Piece::Header {
             log_time: self.log_time,
             fence: self.fence,
             generation: self.generation,
             level: self.level,
+            share: self.share.clone(),
+            forfeited_through: self.parcels.forfeited_through,
         };
         let tenants = self.tenants.iter().zip(0..).flat_map(|(tenant, number)| pieces_of(tenant, number));
         let accounts: Vec<(AccountId, EscrowAccount)> =
@@ -94,8 +105,10 @@ impl ShardState {
         let closed: Vec<((u32, CapKey), u32)> =
             self.escrow.closed_below.iter().map(|(cap, ordinal)| (*cap, *ordinal)).collect();
         let closed = closed.chunks(ITEMS_PER_PIECE).map(<[_]>::to_vec).map(Piece::Closed).collect::<Vec<_>>();
-        let head = std::iter::once(header).chain(tenants).chain(accounts).chain(closed);
-        let profiles = (0..CHUNKS).flat_map(|chunk| self.encode_profiles(chunk));
+        let outgoing = self.parcels.outgoing.iter().flat_map(Parcel::parts).map(Piece::Outgoing);
+        let incoming = self.parcels.incoming.iter().flat_map(Parcel::parts).map(Piece::Incoming);
+        let head = std::iter::once(header).chain(tenants).chain(accounts).chain(closed).chain(outgoing).chain(incoming);
+        let profiles = self.used_slots().flat_map(|slot| self.encode_profiles(slot));
         let end = std::iter::once(Piece::End { profiles: self.profile_count() });
         head.map(write).chain(profiles).chain(end.map(write))
     }
@@ -108,10 +121,12 @@ impl ShardState {
         let mut state = ShardState::new();
         let mut pieces = pieces.into_iter();
         let first = pieces.next().ok_or(RestoreError::Broken("no header"))?;
-        let Piece::Header { log_time, fence, generation, level } = read(first.as_ref())? else {
+        let Piece::Header { log_time, fence, generation, level, share, forfeited_through } = read(first.as_ref())?
+        else {
             return Err(RestoreError::Broken("does not start with a header"));
         };
         (state.log_time, state.fence, state.generation, state.level) = (log_time, fence, generation, level);
+        (state.share, state.parcels.forfeited_through) = (share, forfeited_through);
         let mut ended = false;
         for piece in pieces {
             if ended {
@@ -173,6 +188,8 @@ impl ShardState {
                         state.put_entry(tenant, &customer, profile);
                     }
                 }
+                Piece::Outgoing(part) => Parcel::collect(&mut state.parcels.outgoing, &part),
+                Piece::Incoming(part) => Parcel::collect(&mut state.parcels.incoming, &part),
                 Piece::End { profiles } => {
                     if profiles != state.profile_count() {
                         return Err(RestoreError::Broken("profiles are missing"));
@@ -202,11 +219,11 @@ impl ShardState {
         self.tenants.get_mut(tenant as usize).ok_or(RestoreError::Broken("a piece of an unknown tenant"))
     }
 
-    fn encode_profiles(&self, chunk: usize) -> impl Iterator<Item = Vec<u8>> + '_ {
+    fn encode_profiles(&self, slot: Slot) -> impl Iterator<Item = Vec<u8>> + '_ {
         let weight =
             |entry: &&Entry| size_of::<(u32, Box<str>, Profile)>() + entry.customer.len() + entry.profile.weight();
         let stored = |entry: &Entry| (entry.tenant, entry.customer.clone(), entry.profile.clone());
-        let batches = batches(self.sorted_chunk(chunk), weight).into_iter();
+        let batches = batches(self.sorted_chunk(slot), weight).into_iter();
         batches.map(move |entries| write(Piece::Profiles(entries.into_iter().map(stored).collect())))
     }
 }

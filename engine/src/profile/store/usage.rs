@@ -7,6 +7,7 @@ use bincode::{Decode, Encode};
 use crate::limits::OPT_OUTS_PER_ENTRY;
 use crate::model::settings::quotas::ShardTable;
 use crate::profile::state::Profile;
+use crate::profile::store::key_table::{KEY_BYTES, KeyKind};
 
 /// The number of entries or bytes that a tenant uses in each [`ShardTable`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
@@ -27,6 +28,13 @@ impl IndexMut<ShardTable> for Usage {
 }
 
 impl Usage {
+    /// Returns about how much memory the profiles and keys take, in bytes.
+    pub fn bytes(&self) -> u64 {
+        let keys: u64 = KeyKind::ALL.into_iter().map(|kind| self[kind.table()]).sum();
+        let profiles = [ShardTable::ProfileBytes, ShardTable::DecisionKeyBytes, ShardTable::VisitorBytes];
+        keys * KEY_BYTES + profiles.into_iter().map(|table| self[table]).sum::<u64>()
+    }
+
     /// Updates the usage when profile `old` is replaced by `new`. O(values of both profiles).
     pub(crate) fn replace(&mut self, customer: &str, old: Option<&Profile>, new: &Profile) {
         old.into_iter().flat_map(|old| sizes(customer, old)).for_each(|(table, size)| self[table] -= size);

@@ -65,6 +65,15 @@ impl Departed {
         }
     }
 
+    /// Adds the sums of another shard.
+    pub(crate) fn absorb(&mut self, other: &Departed) {
+        for (cell, tally) in &other.0 {
+            let mut tally = *tally;
+            self.0.get(cell).into_iter().for_each(|known| tally.add(known));
+            self.0.insert_cow(*cell, tally);
+        }
+    }
+
     /// Returns the sums for one query, over the sources and days that `is_counted` accepts. O(sums).
     pub(crate) fn tally(
         &self,

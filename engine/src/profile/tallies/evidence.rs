@@ -139,10 +139,14 @@ impl Evidence {
         });
     }
 
-    /// Counts one customer of an experiment for uplift models. Skips the customer if the counter for the stratum does
-    /// not exist yet, and either the tenant has `STRATA_PER_TENANT` counters or `seen` is a conversion.
+    /// Counts one customer of an experiment for uplift models. Skips the customer if the stratum has no counter, and the
+    /// tenant has `STRATA_PER_TENANT` counters.
+    ///
+    /// A conversion without a counter was enrolled on another shard, or while the table was full. It counts only while
+    /// the table is at most half full, so that skipped customers do not bias the rate.
     pub fn try_out(&mut self, seen: &Contribution) {
-        let has_room = self.strata.contains(&seen.place) || !seen.converted && self.strata.len() < STRATA_PER_TENANT;
+        let room = if seen.converted { STRATA_PER_TENANT / 2 } else { STRATA_PER_TENANT };
+        let has_room = self.strata.contains(&seen.place) || self.strata.len() < room;
         if let Some(period) = self.period_for(seen.source, seen.day).filter(|_| has_room) {
             self.strata.insert(seen.place);
             self.count(period, |counts, times| add_at(&mut counts.strata, seen.place, seen.cohorts(), times));
@@ -271,6 +275,21 @@ impl Evidence {
         let parts =
             self.periods.iter().flat_map(move |(period, counts)| counts.split(most).map(|part| (*period, part)));
         (self.head.clone(), parts)
+    }
+
+    /// Returns the settings and the keys of the online learners, for a shard that takes over some of the customers.
+    pub(crate) fn without_counts(&self) -> Self {
+        Evidence::of_head(Head { changes: 0, ..self.head.clone() })
+    }
+
+    /// Adds the evidence of another shard. Evidence without counts also takes the other's settings.
+    pub(crate) fn absorb(&mut self, other: &Evidence) {
+        if self.periods.is_empty() {
+            (self.head.rules, self.head.aged_on) = (other.head.rules.clone(), other.head.aged_on);
+        }
+        self.head.changes = self.head.changes.saturating_add(other.head.changes);
+        self.head.receptions.absorb(&other.head.receptions);
+        other.periods.iter().for_each(|(period, counts)| self.restore(*period, counts));
     }
 
     /// Creates evidence from stored metadata, without counts. [`Evidence::restore`] adds the counts.

@@ -110,6 +110,17 @@ impl Receptions {
         (places, evicted)
     }
 
+    /// Adds the keys of another shard while there is room, so that a click counts here although its impression counted
+    /// there.
+    pub(crate) fn absorb(&mut self, other: &Receptions) {
+        for (place, day) in &other.0 {
+            if self.0.len() < RECEPTIONS_PER_TENANT || self.0.contains_key(place) {
+                let last_shown = self.0.entry(*place).or_default();
+                *last_shown = (*day).max(*last_shown);
+            }
+        }
+    }
+
     /// Returns true if there is room for the counter `new`. A full table first drops counters that have long been idle,
     /// and those of the model's other versions that were not used today.
     fn has_room(&mut self, new: Reception, day: Day, evicted: &mut Vec<Reception>) -> bool {

@@ -293,7 +293,7 @@ fn a_shard_that_was_begun_anew_is_stored_with_its_generation() {
     let mut state = ShardState::new();
     state.begin_generation(3, (&crate::budget::ledger::Ledger::default(), ShardId(0)), Revision(7), Timestamp(5));
     let pieces: Vec<Vec<u8>> = state.encode_chunks().collect();
-    assert!(pieces[0].ends_with(&encode(&(Revision(7), 3_u64, Level::FIRST))));
+    assert!(pieces[0].ends_with(&encode(&(Revision(7), 3_u64, Level::FIRST, state.share(), 0_u64))));
     let restored = ShardState::decode_chunks(&pieces).unwrap();
     assert_eq!((restored.generation(), restored.hash()), (3, state.hash()));
     let doubled = [&pieces[..1], &pieces[..]].concat();

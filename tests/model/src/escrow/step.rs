@@ -15,6 +15,7 @@ use proffer_engine::profile::apply::Outcome;
 use proffer_engine::profile::command::{
     CapTake, CountEvent, DecisionId, Leader, Position, Release, ShardOp, Take, TakeAccount, TakenProposition,
 };
+use proffer_engine::profile::slots::Share;
 use proffer_engine::profile::store::access::StateReader;
 use proffer_engine::profile::store::shard::ShardState;
 use proffer_engine::time::Timestamp;
@@ -337,8 +338,9 @@ const ROUNDS: usize = 5;
 /// Returns the state with another generation number, but without the other changes of a new generation.
 fn as_it_was(state: ShardState, generation: u64) -> ShardState {
     let mut pieces: Vec<Vec<u8>> = state.encode_chunks().collect();
-    // The header piece: its tag, log time, fence, generation and level.
-    let mut header: (u32, Timestamp, Revision, u64, Level) = decode("a header", &pieces[0]).expect("it comes first");
+    // The header piece: its tag, log time, fence, generation, level, share and forfeited epoch.
+    let mut header: (u32, Timestamp, Revision, u64, Level, Share, u64) =
+        decode("a header", &pieces[0]).expect("it comes first");
     header.3 = generation;
     pieces[0] = encode(&header);
     ShardState::decode_chunks(pieces).expect("a shard may be of any generation")

@@ -13,6 +13,7 @@ use stateright::{Model, Property};
 
 pub use rules::Rule;
 pub use state::{State, Step};
+pub(crate) use state::{impression_of, run};
 
 /// The bounds of the search.
 #[derive(Clone, Debug)]

@@ -68,7 +68,7 @@ fn number(customer: &CustomerId) -> usize {
     (0..CUSTOMERS).find(|number| id(*number).customer == *customer).expect("there are no others")
 }
 
-fn run(state: &mut ShardState, op: ShardOp) -> Outcome {
+pub(crate) fn run(state: &mut ShardState, op: ShardOp) -> Outcome {
     let command = ShardCommand { now: NOW, leader: LEADER, revision: Revision(1), op, caller: Default::default() };
     apply(state, Position { leader: LEADER, index: 1 }, &command)
 }
@@ -78,8 +78,7 @@ fn merge(at: usize, merge: MergeId, step: MergeStep) -> Merge {
     Merge { tenant, customer, merge, step }
 }
 
-fn impression(customer: usize, key: u64) -> ShardOp {
-    let ProfileId { tenant, customer } = id(customer);
+pub(crate) fn impression_of(ProfileId { tenant, customer }: ProfileId, key: u64) -> ShardOp {
     ShardOp::Respond(Box::new(Respond {
         tenant,
         customer,
@@ -203,7 +202,7 @@ impl Merges {
                 run(&mut state.shards[into], ShardOp::Merge(Box::new(expect)));
             }
             Step::Show(customer) => {
-                let outcome = run(&mut state.shards[customer], impression(customer, state.shown + 1));
+                let outcome = run(&mut state.shards[customer], impression_of(id(customer), state.shown + 1));
                 state.shown += u64::from(outcome == Outcome::Responded(Responded::default()));
             }
             Step::GoOn(customer, merge) => self.go_on(state, customer, merge),

@@ -1,13 +1,14 @@
 //! The total that all shards have spent from an account never exceeds the largest limit it ever had (promise 1). Spent units stay spent while their
 //! account is open, so the latest observations of the shards can be added up, whenever each was made. Limits are only sampled. The check reports
 //! nothing if a limit came and went between two samples, or if a shard knows a newer one. Refunds lower what is spent, so `check_orders`
-//! checks the refunded cap instead.
+//! checks the refunded cap instead. A handover moves spent units between shards, so observations count only while their slots fit together.
 
 use std::collections::BTreeMap;
 
 use proffer_cluster::types::group::Group;
 use proffer_engine::budget::message::AccountId;
 use proffer_engine::model::offer::CountOn;
+use proffer_engine::profile::slots::Slots;
 use proffer_engine::profile::store::access::StateReader;
 
 use crate::check::{Invariant, Seen, State};
@@ -25,6 +26,8 @@ struct Account {
     is_refunded: bool,
     /// By shard: at which entry, and how much.
     spent: BTreeMap<Group, (u64, i128)>,
+    /// By shard: the slots that it held at that entry.
+    slots: BTreeMap<Group, Slots>,
 }
 
 /// The invariant that total spending never exceeds an account's largest limit.
@@ -61,8 +64,14 @@ impl Invariant for CapsHold {
                     account.reported = account.reported.max(held.report(id, state.log_time()).version);
                     let newest = account.spent.entry(seen.group).or_default();
                     *newest = (*newest).max((seen.position.index, held.spent()));
+                    if newest.0 == seen.position.index {
+                        account.slots.insert(seen.group, state.share().slots.clone());
+                    }
+                    let held = account.slots.values().fold(Slots::none(), |all, slots| all.union(slots));
+                    let fit = held == Slots::all() && account.slots.values().map(Slots::len).sum::<u16>() == held.len();
                     let spent: i128 = account.spent.values().map(|(_, spent)| spent).sum();
                     if let Some(limit) = account.limit
+                        && fit
                         && spent > limit.into()
                         && !account.is_refunded
                         && !account.is_soft

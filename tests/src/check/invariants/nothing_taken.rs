@@ -13,8 +13,8 @@ use crate::check::{Invariant, Seen, State};
 /// Entries of a shard at which it is remembered what was reserved of an account.
 const REMEMBERED_MAX: usize = 64;
 
-/// The amount that a shard had reserved from an account, and the fence in its log, by log entry.
-type Reserved = BTreeMap<u64, (u64, u64)>;
+/// The amount that a shard had reserved from an account, after the fence in its log and its epoch, by log entry.
+type Reserved = BTreeMap<u64, (u64, u64, u64)>;
 
 /// The invariant that no entry after the fence of an exclusion takes a unit of the excluded offer.
 #[derive(Default)]
@@ -30,10 +30,11 @@ impl NothingTaken {
         let (Some(fence), Some(reserved)) = (self.excluded.get(&id), self.reserved.get(&(id, group))) else {
             return Ok(());
         };
-        let behind: Vec<_> = reserved.iter().filter(|(_, (fenced, _))| fenced >= fence).collect();
+        let behind: Vec<_> = reserved.iter().filter(|(_, (fenced, ..))| fenced >= fence).collect();
         for pair in behind.windows(2) {
-            let [(earlier, (_, before)), (later, (_, after))] = pair else { continue };
-            if after > before {
+            let [(earlier, (_, epoch, before)), (later, (_, next, after))] = pair else { continue };
+            // A handover brings reservations that were made elsewhere.
+            if after > before && epoch == next {
                 return Err(format!(
                     "{group} behind fence {fence}: {before} units of {id:?} were reserved at entry {earlier}, and {after} at entry {later}"
                 ));
@@ -70,7 +71,7 @@ impl Invariant for NothingTaken {
             State::Shard(state) => {
                 for (id, held) in state.accounts() {
                     let reserved = self.reserved.entry((id, seen.group)).or_default();
-                    reserved.insert(seen.position.index, (state.fence().0, held.reserved()));
+                    reserved.insert(seen.position.index, (state.fence().0, state.share().epoch, held.reserved()));
                     if reserved.len() > REMEMBERED_MAX {
                         reserved.pop_first();
                     }

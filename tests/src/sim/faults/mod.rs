@@ -21,6 +21,9 @@ use crate::tell;
 /// Nodes are heard to have shown what they showed for so long.
 const SHOWN_MS: u64 = 3_000;
 
+/// An operator scales a cluster up to this many shards.
+const SCALED_SHARDS_MAX: u16 = 9;
+
 /// Something that is to be undone.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Undo {
@@ -82,6 +85,8 @@ pub struct Faults {
     /// No more hosts than this.
     hosts_max: usize,
     copies: BTreeMap<usize, Arc<SimDisk>>,
+    /// Draws when the operator scales the cluster; `None` in a run without scaling.
+    scaling: Option<Draws>,
 }
 
 impl Faults {
@@ -111,6 +116,7 @@ impl Faults {
             plots: Vec::new(),
             hosts_max: (hosts + 2).min(7),
             copies: BTreeMap::new(),
+            scaling: Some(Draws::new(seed, "scaling", 0)).filter(|draws| draws.below(2) == 0),
         }
     }
 
@@ -123,6 +129,7 @@ impl Faults {
     pub fn tick(&mut self, sim: &mut Simulation) {
         self.undo_due(sim, sim.now_ms);
         self.go_on(sim);
+        self.scale_now_and_then(sim);
         if self.next_ms == 0 {
             self.next_ms = sim.now_ms + self.draws.between(1, self.pause_ms);
         }
@@ -135,6 +142,16 @@ impl Faults {
             && self.strike(sim, kind)
         {
             *self.struck.entry(kind).or_default() += 1;
+        }
+    }
+
+    /// Has the operator add one or two shards about every two seconds, whatever else is going wrong.
+    fn scale_now_and_then(&mut self, sim: &Simulation) {
+        let Some(draws) = self.scaling.as_ref().filter(|draws| draws.below(2_000) == 0) else { return };
+        let shards = known_shards(sim) + 1 + u16::from(draws.below(3) == 0);
+        if shards <= SCALED_SHARDS_MAX {
+            tell!(sim, "the cluster is to have {shards} shards");
+            self.orders.push(("/cluster/scale".to_owned(), serde_json::json!({"shards": shards})));
         }
     }
 
@@ -469,6 +486,11 @@ fn leaders(sim: &Simulation, draws: &Draws) -> Option<(usize, usize)> {
         .filter(|host| *host != meta)
         .collect();
     Some((meta, draws.pick(&shards).copied()?))
+}
+
+/// Returns the largest number of shards that a running node knows of.
+pub fn known_shards(sim: &Simulation) -> u16 {
+    sim.hosts.iter().filter_map(|host| host.inspect(|handle| handle.roster().shards())).max().unwrap_or(0)
 }
 
 /// All groups of a cluster of so many shards.

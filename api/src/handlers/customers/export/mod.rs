@@ -38,7 +38,7 @@ use crate::wire::value::Number;
 /// `GET /api/v1/profiles/{customerId}/export`: returns all stored data about a customer.
 pub async fn export(ctx: Arc<RequestContext>) -> HandlerResult {
     let found = ctx.handle().find_profile(ctx.tenant(), &customer(&ctx)?, ctx.deadline).await?;
-    let traces = ctx.handle().traces_of(&found, ctx.deadline).await?;
+    let traces = ctx.handle().traces_of(&found, ctx.deadline).await;
     let Found { customer, profile, view } = found;
     let profile = match profile {
         Some(profile) => profile,

@@ -48,7 +48,11 @@ pub(super) fn answers() -> [Answer; 6] {
             buckets: vec![Bucket { window: Window::Day, since: Timestamp(1), total, counts }],
             last_proposed: vec![(OfferKey(6), Timestamp(2))],
         }),
-        Answer::Progress(Progress { lags: [(1, Some(2)), (3, None)].into(), moving: vec![Group::Meta] }),
+        Answer::Progress(Progress {
+            lags: [(1, Some(2)), (3, None)].into(),
+            moving: vec![Group::Meta],
+            slots_to_move: 4,
+        }),
         Answer::Console(Some("u".to_owned())),
         Answer::Days(DaysReport { since: Timestamp(1), days: vec![day] }),
     ]

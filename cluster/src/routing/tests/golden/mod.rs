@@ -3,6 +3,7 @@
 mod bytes;
 mod insights;
 mod learning;
+mod names;
 
 use std::sync::Arc;
 
@@ -27,6 +28,7 @@ use proffer_engine::profile::command::OptOut;
 use proffer_engine::profile::command::decision::{Decision, FlowChoice, RemovalReason};
 use proffer_engine::profile::command::measuring::EventRequest;
 use proffer_engine::profile::command::{DecisionId, Leader, Position, ShardOp};
+use proffer_engine::profile::slots::{Slot, Slots};
 use proffer_engine::profile::state::merges::{Arriving, MergeId};
 use proffer_engine::profile::store::attributes::AttributeType;
 use proffer_engine::profile::store::survey::Survey;
@@ -42,7 +44,8 @@ use crate::catalog::roster::{Configured, Members, NodeInfo, Recover};
 use crate::catalog::view::TenantSet;
 use crate::inbox::meta_request::{LedgerRow, MetaAnswer, MetaRequest};
 use crate::inbox::shard_request::{
-    CustomerEvent, DecideRequest, Held, Lookup, Notice, RecordRequest, Scan, ShardAnswer, ShardRequest, TrafficClass,
+    CustomerEvent, DecideRequest, HandoverProgress, Held, Lookup, Notice, Portion, RecordRequest, Scan, ShardAnswer,
+    ShardRequest, TrafficClass,
 };
 use crate::learning::Mark;
 use crate::lease::{Grant, Renew, Report};
@@ -56,6 +59,7 @@ use crate::storage::identity::Reach;
 use crate::traces::KeptTrace;
 use crate::types::error::Error;
 use crate::types::group::Group;
+use crate::types::sharding::MapStep;
 
 const ACCOUNT: AccountId = AccountId { tenant: 1, cap: CapKey(2), ordinal: 3 };
 const SPAN: Span = Span { from: Timestamp(0), until: Timestamp(1_000) };
@@ -105,89 +109,6 @@ fn info() -> NodeInfo {
 
 fn shard(request: ShardRequest) -> Message {
     Message::Shard(ShardId(5), request)
-}
-
-/// Returns the name of a message's kind. The match forces anyone who adds a kind to add its golden bytes, one sample for each kind.
-fn name(message: &Message) -> &'static str {
-    match message {
-        Message::Leading(_) => "leading",
-        Message::Shard(_, request) => match request {
-            ShardRequest::Decide(_) => "decide",
-            ShardRequest::Record(record) => match record.event {
-                CustomerEvent::Outcome(_) => "outcome",
-                CustomerEvent::Event(_) => "event",
-            },
-            ShardRequest::Profile { .. } => "profile",
-            ShardRequest::Write { class: TrafficClass::Internal, .. } => "internal write",
-            ShardRequest::Write { class: TrafficClass::Interactive(..), .. } => "write",
-            ShardRequest::Write { class: TrafficClass::Bulk(_), .. } => "bulk write",
-            ShardRequest::Notice(_) => "notice",
-            ShardRequest::Lookup(_, Lookup::Held(_)) => "held",
-            ShardRequest::Lookup(_, Lookup::Transfer { .. }) => "profile transfer",
-            ShardRequest::Lookup(_, Lookup::Arrival { .. }) => "arrival",
-            ShardRequest::Lookup(_, Lookup::KnownNames(_)) => "known names",
-            ShardRequest::Lookup(_, Lookup::Usage) => "usage",
-            ShardRequest::Lookup(_, Lookup::Evidence(_)) => "evidence",
-            ShardRequest::Scan(Scan::History { .. }) => "history",
-            ShardRequest::Scan(Scan::Customers { .. }) => "customers",
-            ShardRequest::Scan(Scan::Experiment { .. }) => "experiment",
-            ShardRequest::Scan(Scan::Attributes { .. }) => "attributes",
-            ShardRequest::Scan(Scan::Erasures { .. }) => "erasures",
-            ShardRequest::Scan(Scan::Survey { .. }) => "survey",
-            ShardRequest::Scan(Scan::OptOuts { .. }) => "opt-outs",
-            ShardRequest::State => "state",
-        },
-        Message::Meta(request) => match request {
-            MetaRequest::Report { .. } => "report",
-            MetaRequest::Change(_) => "change",
-            MetaRequest::Budget { .. } => "budget",
-            MetaRequest::Enroll(_) => "enroll",
-            MetaRequest::Replace { .. } => "replace",
-            MetaRequest::Able { .. } => "able",
-            MetaRequest::Configured(_) => "configured",
-            MetaRequest::Operate(operation) => match operation {
-                Operation::Drain { .. } => "drain",
-                Operation::Undrain { .. } => "undrain",
-                Operation::Remove { .. } => "remove",
-                Operation::Transfer { .. } => "transfer",
-                Operation::Rebalance => "rebalance",
-            },
-            MetaRequest::Renew(_) => "renew",
-            MetaRequest::InForce(_) => "in force",
-            MetaRequest::Everywhere(..) => "everywhere",
-            MetaRequest::Grants => "granted",
-            MetaRequest::Holdings => "holdings",
-            MetaRequest::Spending(_) => "spending",
-            MetaRequest::Over(_) => "over",
-            MetaRequest::Recover(_) => "new generation",
-        },
-        Message::Relay { to: Recipient::Node(_), .. } => "relay to node",
-        Message::Relay { to: Recipient::Leader(_), .. } => "relay to leader",
-        Message::Recover(_) => "recover",
-        Message::Reached(_) => "reached",
-        Message::Learn(_) => "learn",
-        Message::Leader(_, request) => match request {
-            ToLeader::Hold { .. } => "hold",
-            ToLeader::Cut { .. } => "cut",
-            ToLeader::Mark => "mark",
-            ToLeader::Progress => "progress",
-        },
-        Message::Node(request) => match request {
-            ToNode::Condition => "condition",
-            ToNode::Hash { .. } => "hash",
-            ToNode::Fetch { .. } => "fetch",
-            ToNode::Survey(_) => "survey",
-            ToNode::ExportTraces(_) => "export traces",
-            ToNode::ForgetTraces { .. } => "forget traces",
-            ToNode::ListTraces(_) => "list traces",
-            ToNode::FindTrace { .. } => "find trace",
-            ToNode::Delivery(_) => "delivery",
-            ToNode::Days(_) => "days",
-            ToNode::Console => "console",
-        },
-        Message::Call(..) => "call",
-        Message::Fetch(_) => "fetch answer",
-    }
 }
 
 pub(crate) fn messages() -> Vec<Message> {
@@ -245,7 +166,7 @@ pub(crate) fn messages() -> Vec<Message> {
     let record = |event| shard(ShardRequest::Record(Arc::new(RecordRequest { event, call, erasure_digest: 7 })));
     let write = |class| shard(ShardRequest::Write { class, ops: vec![ShardOp::Fence(Revision(9))] });
     let lookup = |lookup| shard(ShardRequest::Lookup(tenant(), lookup));
-    let scan = |scan| shard(ShardRequest::Scan(scan));
+    let scan = |scan| shard(ShardRequest::Scan(scan, Portion { slots: Slots::all(), with_departed: true }));
     let actor = Actor::system("a");
     let command = Command { tenant: tenant(), actor, at: Timestamp(8), op: Op::CreateTenant };
     let in_force =
@@ -264,20 +185,21 @@ pub(crate) fn messages() -> Vec<Message> {
         write(TrafficClass::Interactive(tenant(), Default::default())),
         write(TrafficClass::Bulk(tenant())),
         shard(ShardRequest::Notice(Notice { generation: 1, messages: vec![escrow], booked: vec![report()] })),
-        lookup(Lookup::Held(vec![ACCOUNT])),
+        lookup(Lookup::Held(vec![ACCOUNT], Slots::all())),
         lookup(Lookup::Transfer { customer: customer("c"), merge: MergeId(9) }),
         lookup(Lookup::Arrival { customer: customer("c"), merge: MergeId(9) }),
         lookup(Lookup::KnownNames(vec!["age".to_owned()])),
         lookup(Lookup::Usage),
         lookup(Lookup::Evidence(Some(OfferKey(6)))),
         scan(Scan::History { tenant: tenant(), scope: OptOut::Offer(OfferKey(6)), counts_outcomes: true }),
-        scan(Scan::Customers { tenant: tenant(), segment: Some("s".to_owned()), include_visitors: true, part: 7 }),
+        scan(Scan::Customers { tenant: tenant(), segment: Some("s".to_owned()), include_visitors: true }),
         scan(Scan::Experiment { tenant: tenant(), experiment: ExperimentId(9), slice, contest }),
         scan(Scan::Attributes { tenant: tenant(), after: "age".to_owned() }),
-        scan(Scan::Erasures { part: 2, since: Timestamp(1) }),
-        scan(Scan::OptOuts { tenant: tenant(), part: 7 }),
+        scan(Scan::Erasures { since: Timestamp(1) }),
+        scan(Scan::OptOuts { tenant: tenant() }),
         scan(Scan::Survey { tenant: tenant(), probes: vec![Probe::Segment("s".to_owned())], steps: 9 }),
         shard(ShardRequest::State),
+        shard(ShardRequest::Handover(7)),
         Message::Meta(MetaRequest::Report { shard: ShardId(5), generation: 1, reports: vec![report()] }),
         Message::Meta(MetaRequest::Change(vec![command])),
         Message::Meta(MetaRequest::Budget { tenant: tenant(), offer: OfferKey(6) }),
@@ -290,6 +212,9 @@ pub(crate) fn messages() -> Vec<Message> {
         operate(Operation::Remove { node: 3, reduce_redundancy: true }),
         operate(Operation::Transfer { group: GROUP, node: 3 }),
         operate(Operation::Rebalance),
+        operate(Operation::Scale { shards: 9 }),
+        operate(Operation::Autoscale { max_shards: 9 }),
+        Message::Meta(MetaRequest::Handover(4, MapStep::Assign { slots: Slots::all(), generation: 1 })),
         Message::Meta(MetaRequest::Renew(Renew { report: in_force, wall: Timestamp(5), known: None })),
         Message::Meta(MetaRequest::InForce(in_force)),
         Message::Meta(MetaRequest::Everywhere(Revision(7), TenantSet::of([2]))),
@@ -381,7 +306,8 @@ fn name_of(answer: &Result<Answer, Error>) -> &'static str {
                 ShardAnswer::Attributes(_) => "attributes",
                 ShardAnswer::Names(_) => "names",
                 ShardAnswer::Survey(_) => "survey",
-                ShardAnswer::Usage(_) => "usage",
+                ShardAnswer::Usage(..) => "usage",
+                ShardAnswer::Handover(_) => "handover",
                 ShardAnswer::Evidence(_) => "evidence",
                 ShardAnswer::Erasures(..) => "erasures",
                 ShardAnswer::OptOuts(..) => "opt-outs",
@@ -397,6 +323,7 @@ fn name_of(answer: &Result<Answer, Error>) -> &'static str {
             Error::Invalid(_) => "invalid",
             Error::KeyReused => "key reused",
             Error::KeysFull => "keys full",
+            Error::WrongShard { .. } => "wrong shard",
             Error::Overloaded { .. } => "overloaded",
             Error::Unavailable { .. } => "unavailable",
             Error::NotLed { .. } => "not led",
@@ -475,15 +402,16 @@ pub(crate) fn answers() -> Vec<Result<Answer, Error>> {
         of_shard(ShardAnswer::Applied(3)),
         of_shard(ShardAnswer::Held(vec![held])),
         of_shard(ShardAnswer::Seen(true)),
-        of_shard(ShardAnswer::Customers(vec![CustomerId::new("c")], Some(8))),
+        of_shard(ShardAnswer::Customers(vec![CustomerId::new("c")], Some(Slot(8)))),
         of_shard(ShardAnswer::Experiment(phases())),
         of_shard(ShardAnswer::Attributes([("age".to_owned(), [(AttributeType::Number, 2)].into())].into())),
         of_shard(ShardAnswer::Names(vec!["age".to_owned()])),
         of_shard(ShardAnswer::Survey(Survey::unanswered(1))),
-        of_shard(ShardAnswer::Usage(Default::default())),
+        of_shard(ShardAnswer::Usage(Default::default(), 9)),
+        of_shard(ShardAnswer::Handover(Box::new(HandoverProgress { generation: 1, epoch: 4, part: None }))),
         of_shard(ShardAnswer::Evidence(Vec::new())),
         of_shard(ShardAnswer::Erasures(vec![Erasure { digest: 9, at: Timestamp(1) }], None)),
-        of_shard(ShardAnswer::OptOuts(vec![(CustomerId::new("c"), OptOut::All)], Some(7))),
+        of_shard(ShardAnswer::OptOuts(vec![(CustomerId::new("c"), OptOut::All)], Some(Slot(7)))),
         of_shard(ShardAnswer::Transfer(Box::default())),
         of_shard(ShardAnswer::Arriving(Some(Arriving::Received))),
         Err(Error::Partial {
@@ -498,6 +426,7 @@ pub(crate) fn answers() -> Vec<Result<Answer, Error>> {
         Err(Error::Invalid(why())),
         Err(Error::KeyReused),
         Err(Error::KeysFull),
+        Err(Error::WrongShard { epoch: 4 }),
         Err(Error::Overloaded { retry_after_ms: 7 }),
         Err(Error::Unavailable { reason: why(), retry_after_ms: 7 }),
         Err(Error::NotLed { reason: why() }),
@@ -582,5 +511,5 @@ fn table<T: bincode::Encode + bincode::Decode<()>>(said: &[T], name: impl Fn(&T)
 
 #[test]
 fn bytes_of_protocol_1() {
-    assert_eq!([table(&messages(), name), table(&answers(), name_of)], [MESSAGES, ANSWERS]);
+    assert_eq!([table(&messages(), names::name), table(&answers(), name_of)], [MESSAGES, ANSWERS]);
 }

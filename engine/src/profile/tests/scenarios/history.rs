@@ -1,6 +1,7 @@
 //! A profile's history stays small, and still counts every impression.
 
 use super::*;
+use crate::profile::slots::{SLOTS, SlotKey};
 
 #[test]
 fn impressions_older_than_every_window_still_count_for_ever() {
@@ -70,9 +71,12 @@ fn a_profile_with_ten_impressions_is_small() {
     const PROFILES: u32 = 20_000;
     let mut fixture = Fixture::new();
     let start = fixture.now;
-    for number in 0..PROFILES {
+    // These fill a sixteenth of the slots, as in a cluster of 320,000 profiles.
+    let customers = (0..).map(|number| format!("c{number:07}"));
+    let customers = customers.filter(|id| SlotKey::default().slot(&ann().tenant, id).0 < SLOTS / 16);
+    for (number, customer) in (0..PROFILES).zip(customers) {
         fixture.now = start;
-        let id = ProfileId { tenant: ann().tenant, customer: CustomerId::new(format!("c{number:07}")) };
+        let id = ProfileId { tenant: ann().tenant, customer: CustomerId::new(customer) };
         let attributes = (0..5).map(|index| (format!("a{index}"), Value::Number(f64::from(number)))).collect();
         let segments = Some(vec!["s1".to_owned(), "s2".to_owned()]);
         let (tenant, customer) = (id.tenant.clone(), id.customer.clone());

@@ -6,7 +6,7 @@ mod overload;
 use proffer_cluster::types::limits::SHARDS_MAX;
 
 use crate::cli::bench::up_to;
-use crate::compose::DEFAULT_SHARDS;
+use crate::compose::default_shards;
 use crate::limits::{BENCH_CLIENTS_MAX, BENCH_OFFERS_MAX, BENCH_SECONDS_MAX};
 
 #[derive(Clone, Copy, Debug, clap::Subcommand)]
@@ -17,7 +17,7 @@ pub(super) enum Bench {
         #[arg(long, default_value_t = 10_000, value_parser = up_to::<usize>(BENCH_OFFERS_MAX))]
         offers: usize,
         /// Number of shards. Fewer shards give larger log entries.
-        #[arg(long, default_value_t = DEFAULT_SHARDS, value_parser = up_to::<u16>(SHARDS_MAX.into()))]
+        #[arg(long, default_value_t = default_shards(), value_parser = up_to::<u16>(SHARDS_MAX.into()))]
         shards: u16,
         /// Number of concurrent clients.
         #[arg(long, default_value_t = 64, value_parser = up_to::<usize>(BENCH_CLIENTS_MAX))]
