@@ -1,4 +1,4 @@
-//! What flows serve after `proffer catalog export` and `proffer catalog apply --publish`.
+//! Tests that flows serve the same offers after `proffer catalog export` and `proffer catalog apply --publish`.
 
 use serde_json::{Value, json};
 

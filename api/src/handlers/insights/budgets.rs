@@ -29,7 +29,7 @@ pub struct Budgets<'a> {
     pub items: Vec<BudgetEntry<'a>>,
     /// The number of all paced and exhausted budgets of active offers.
     pub total: usize,
-    /// How well pacing spent the budgets yesterday: the sum of the scores of the offers that were chosen, compared with
+    /// The quality of yesterday's pacing: the sum of the scores of the offers that were chosen, compared with
     /// an estimate of the highest sum that any choice within the same budgets could have reached.
     /// Null if there is no paced budget or no sampled decision.
     pub yesterday: Option<Certificate>,
