@@ -13,6 +13,7 @@ use proffer_engine::keys::{CapKey, OfferKey, Revision, ShardId, TenantId};
 use proffer_engine::model::Status;
 use proffer_engine::model::offer::CapScope;
 use proffer_engine::profile::command::Position;
+use proffer_engine::profile::store::shard::ShardState;
 use proffer_engine::time::Timestamp;
 
 use crate::catalog::command::{Change, MetaCommand, MetaOp, MetaOutcome, is_exclusion};
@@ -20,7 +21,7 @@ use crate::catalog::roster::{Roster, SurvivingReplica};
 use crate::types::founding::Founding;
 use crate::types::group::Group;
 use crate::types::invariants::Violation;
-use crate::types::sharding::ShardMap;
+use crate::types::sharding::{MapStep, ShardMap};
 
 /// The meta group's state: catalog, ledger and roster. States that applied the same entries encode to the same bytes.
 #[derive(Clone, Debug, Default)]
@@ -78,8 +79,9 @@ impl MetaState {
 
     /// Prepares this state for a restore into a new cluster: keeps catalog, ledger and feature level, and drops the
     /// nodes.
-    pub(crate) fn in_another_cluster(mut self, founding: Founding) -> Self {
+    pub(crate) fn in_another_cluster(mut self, founding: Founding, shards: &[ShardState]) -> Self {
         self.ledger.regroup(self.shards(), founding.shards);
+        shards.iter().zip(0..).for_each(|(state, shard)| self.ledger.set_loans(ShardId(shard), state.accounts()));
         let roster = Arc::new(self.roster.without_nodes());
         MetaState { founding: Some(founding), roster, ..self }
     }
@@ -213,8 +215,19 @@ impl MetaState {
                 }
             }
             MetaOp::Autoscale(shards) => applied_or_barred(self.arrange(|roster| roster.set_autoscale(*shards))),
-            MetaOp::Handover(epoch, step) => applied_or_barred(self.arrange(|roster| roster.hand_over(*epoch, step))),
+            MetaOp::Handover(epoch, step) => applied_or_barred(self.hand_over(*epoch, step)),
         }
+    }
+
+    /// Applies a step of a handover to the shard map, and records its loans in the ledger.
+    fn hand_over(&mut self, epoch: u64, step: &MapStep) -> Result<(), String> {
+        self.arrange(|roster| roster.hand_over(epoch, step))?;
+        if let MapStep::Assign { loans, .. } = step
+            && let Some(handover) = self.roster.scaled().and_then(|map| map.handover())
+        {
+            self.ledger.lend(loans, handover.donor, handover.recipient);
+        }
+        Ok(())
     }
 
     /// Applies `change` to the roster, completely or not at all. An unchanged roster keeps its `Arc`.

@@ -201,7 +201,7 @@ mod tests {
         let pieces: Vec<Vec<u8>> = spread_out(1, 1).encode_chunks().collect();
         let found: String = pieces[1].iter().map(|byte| format!("{byte:02x}")).collect();
         let (keys, terms) = ("01000000", "fc40420f00fdfffffffffffffffffdfeffffffffffffff010000");
-        let (shard, report) = ("0100fc90d003000000", "01000000fc90d0030000fc8fd003000002");
+        let (shard, report) = ("0100fc90d00300000000", "01000000fc90d0030000fc8fd003000002");
         let (wish_minted_version_soft, as_of_pacing) = ("00000000", "0a00");
         let (is_loose, starving, is_soft, version, pacer) = ("00", "00", "00", "00", "00");
         let rest = format!("{is_loose}{starving}{is_soft}{version}{pacer}");

@@ -87,8 +87,8 @@ mod tests {
     const ACCOUNT: AccountId = AccountId { tenant: 0, cap: CapKey(4), ordinal: 0 };
 
     fn row(limit: u64, totals: [(u16, u64, u64, u64); 2]) -> LedgerRow {
-        let totals =
-            totals.map(|(shard, granted, returned, minted)| (ShardId(shard), Totals { granted, returned, minted }));
+        let totals = totals
+            .map(|(shard, granted, returned, minted)| (ShardId(shard), Totals { granted, returned, minted, lent: 0 }));
         let out: u64 = totals.iter().map(|(_, totals)| totals.granted + totals.minted - totals.returned).sum();
         let pool = i64::try_from(limit).unwrap() - i64::try_from(out).unwrap();
         LedgerRow {

@@ -50,8 +50,13 @@ impl LeaderClient {
                 (map.epoch(), MapStep::Finish)
             }
         };
+        let is_last = step == MapStep::Finish && map.next_move().is_none();
         match self.local.meta.call(MetaRequest::Handover(epoch, step), soon()).await? {
             MetaAnswer::Barred(reason) => Err(Error::unavailable(reason)),
+            _ if is_last => {
+                tracing::info!(shards = map.shards(), "the cluster is scaled");
+                Ok(())
+            }
             _ => Ok(()),
         }
     }
@@ -63,7 +68,7 @@ impl LeaderClient {
         self.order(donor, HandoverStep::Pack { epoch, slots }).await?;
         let HandoverProgress { generation, part, .. } = self.progress_of(donor, NO_BYTES).await?;
         let label = part.map(|part| part.label).filter(|label| label.epoch == epoch).ok_or(Error::Unknown)?;
-        Ok(MapStep::Assign { slots: label.slots, generation })
+        Ok(MapStep::Assign { slots: label.slots, loans: label.loans, generation })
     }
 
     /// Copies the donor's parcel to the recipient, part by part.

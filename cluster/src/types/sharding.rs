@@ -1,6 +1,7 @@
 //! The shard map, which gives each hash slot to a shard, and the moves that keep the shares even (docs/adr/0061).
 
 use bincode::{Decode, Encode};
+use proffer_engine::budget::message::AccountId;
 use proffer_engine::keys::ShardId;
 use proffer_engine::profile::slots::{SLOTS, Slot, Slots};
 use proffer_engine::profile::store::handover::Expected;
@@ -51,6 +52,8 @@ pub enum MapStep {
     Assign {
         /// The slots in the donor's parcel.
         slots: Slots,
+        /// The units of rolling global caps in the parcel, which the ledger records.
+        loans: Vec<(AccountId, u64)>,
         /// The generation of the donor that packed them.
         generation: u64,
     },
@@ -169,7 +172,7 @@ impl ShardMap {
     ) -> Result<(), String> {
         let next = self.next_move();
         match (step, &mut self.handover, next) {
-            (MapStep::Assign { slots, generation }, None, Some(Move { donor, recipient, slots: most }))
+            (MapStep::Assign { slots, generation, .. }, None, Some(Move { donor, recipient, slots: most }))
                 if epoch == self.epoch + 1
                     && *generation == generation_of(donor)
                     && slots.len() <= most
@@ -201,7 +204,11 @@ mod tests {
     fn hand_over(map: &mut ShardMap) -> Option<Move> {
         let (next, epoch) = (map.next_move()?, map.epoch() + 1);
         let slots = map.slots_of(next.donor).iter().rev().take(next.slots.into()).collect();
-        for step in [MapStep::Assign { slots, generation: 0 }, MapStep::Confirm { generation: 0 }, MapStep::Finish] {
+        for step in [
+            MapStep::Assign { slots, loans: Vec::new(), generation: 0 },
+            MapStep::Confirm { generation: 0 },
+            MapStep::Finish,
+        ] {
             map.advance(epoch, &step, |_| 0).unwrap();
         }
         Some(next)
@@ -226,7 +233,8 @@ mod tests {
     fn a_step_out_of_turn_or_of_a_lost_generation_is_refused() {
         let mut map = ShardMap::even(1);
         map.grow(2);
-        let assign = |generation| MapStep::Assign { slots: [Slot(9)].into_iter().collect(), generation };
+        let assign =
+            |generation| MapStep::Assign { slots: [Slot(9)].into_iter().collect(), loans: Vec::new(), generation };
         let confirm = |generation| MapStep::Confirm { generation };
         let steps = [
             (1, confirm(1), false),

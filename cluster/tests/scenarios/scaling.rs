@@ -44,6 +44,11 @@ async fn with_reservations(name: &'static str, nodes: usize, cap: Value) -> (Clu
     (cluster, decisions)
 }
 
+fn rolling_cap() -> Value {
+    let (per, window) = (("per", Value::text("day")), ("window", Value::text("rolling")));
+    object([("scope", Value::text("global")), ("limit", Value::Number(LIMIT as f64)), per, window])
+}
+
 async fn scale(node: &Handle, shards: u16) -> Result<String, String> {
     node.operate(Operation::Scale { shards }, soon()).await.unwrap()
 }
@@ -88,6 +93,17 @@ async fn check_nothing_is_lost(node: &Handle, decisions: &[Decided]) {
         sleep(Duration::from_millis(if taken == 0 { 400 } else { 0 })).await;
     }
     assert_eq!(sold + CUSTOMERS, LIMIT as usize);
+}
+
+/// Starts a node alone on `disk`, and returns the units of rolling caps that each shard has lent.
+async fn loans_at(name: &str, disk: &Arc<MemoryDisk>) -> Vec<i128> {
+    let (node, mut loans) = (begin(name, disk).await, Vec::new());
+    for shard in (0..node.status().shards).map(ShardId) {
+        let state = node.local().state(shard, soon()).await.unwrap();
+        loans.push(state.accounts().map(|(_, account)| account.lent()).sum());
+    }
+    node.shutdown().await;
+    loans
 }
 
 /// Slows all links, so that each step of a handover takes simulated time.
@@ -237,13 +253,27 @@ async fn one_surviving_disk_keeps_every_profile_whenever_it_stopped_during_scali
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_forced_recovery_after_scaling_or_a_restore_keeps_the_loans_of_a_rolling_cap() {
+    let (cluster, _) = with_reservations("scaled-rolling-lost", 1, rolling_cap()).await;
+    scale(cluster.node(1), 5).await.unwrap();
+    until("scaled", || is_scaled(cluster.node(1), 5)).await;
+    let (file, restored) = (Cursor::new(take(cluster.node(1)).await.0), Arc::new(MemoryDisk::new()));
+    restore(ports(Arc::clone(&restored) as _, 93).0, file, None, Vec::new(), Some(7)).await.unwrap();
+    for (name, disk) in [("scaled", Arc::new(cluster.disk(1).copy())), ("restored", restored)] {
+        let before = loans_at(&format!("rolling-{name}"), &disk).await;
+        assert!(before[0] > 0 && before.iter().sum::<i128>() == 0, "{name}: {before:?}");
+        begin_alone(ports(Arc::clone(&disk) as _, 95).0, true, "test".to_owned()).await.unwrap();
+        assert_eq!(loans_at(&format!("rolling-{name}-recovered"), &disk).await, before);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_moving_reservation_of_a_rolling_cap_frees_its_unit_once() {
-    let (per, window) = (("per", Value::text("day")), ("window", Value::text("rolling")));
-    let cap = object([("scope", Value::text("global")), ("limit", Value::Number(LIMIT as f64)), per, window]);
-    let (cluster, decisions) = with_reservations("scaled-rolling", 1, cap).await;
+    let (cluster, decisions) = with_reservations("scaled-rolling", 1, rolling_cap()).await;
     let node = cluster.node(1);
     scale(node, 5).await.unwrap();
     until("scaled", || is_scaled(node, 5)).await;
+    assert_eq!(used(node).await, (CUSTOMERS as u64, 0));
     for (number, first) in decisions.iter().enumerate() {
         let shown = impression(node, number, key_of(node, "one"), Some((first.id, first.at)), 2).await.unwrap();
         assert!(!shown.late && !shown.over_cap);

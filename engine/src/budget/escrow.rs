@@ -126,17 +126,19 @@ impl EscrowAccount {
     /// ledger's totals (`given`) show as granted and not returned, so all such units count as spent at `spent_by`.
     /// `known` is the surviving copy of the account; only its end time and its total of minted units are used.
     pub fn inherit(message: &EscrowMessage, given: Totals, known: Option<&EscrowAccount>, spent_by: Timestamp) -> Self {
-        let Totals { granted, returned, minted } = given;
+        let Totals { granted, returned, minted, lent } = given;
         let mut account =
             EscrowAccount::open(&EscrowMessage { granted: 0, recall: Recall::Nothing, ..*message }, spent_by);
         if let Some(known) = known {
             account.span.until = account.span.until.min(known.span.until);
         }
         account.minted = minted.max(known.map_or(0, |known| known.minted));
-        // As much as may be out is held, and then spent as any unit is: a rolling cap's cools.
+        // Lent units stay lent. All others are reserved and then spent, so that a rolling cap frees them after one window.
         account.granted_seen = granted;
         account.returned = returned;
-        account.spent = account.out().min(0);
+        // The shard may have minted the units that it lent, and not reported them.
+        account.minted += if lent > 0 { units(lent - account.out()) } else { 0 };
+        account.spent = account.out().min(lent);
         account.reserved = account.free();
         account.confirm(account.reserved, spent_by);
         account.recent = (Timestamp(i64::MIN), 0, 0);
@@ -332,20 +334,33 @@ impl EscrowAccount {
     /// Lets the `amount` of a reservation follow its profile to the shard of `borrower`, and returns the amount that the
     /// reservation holds there. The units count as spent here, and as negative spending there. So each shard's totals
     /// with the ledger, and the sums over both shards, stay the same.
-    ///
-    /// A rolling cap lends nothing, because a forced recovery frees all of a shard's spent units after one window. Its
-    /// units count as spent here at `expires_at`, the last time at which the reservation can be confirmed.
-    pub(crate) fn lend(&mut self, amount: u64, expires_at: Timestamp, borrower: &mut EscrowAccount) -> u64 {
+    pub(crate) fn lend(&mut self, amount: u64, borrower: &mut EscrowAccount) -> u64 {
         let amount = amount.min(self.reserved);
         self.reserved -= amount;
-        if self.cooling_ms > 0 {
-            self.cool(amount, self.cooled_at(expires_at));
-            return 0;
-        }
-        self.spent += i128::from(amount);
         borrower.reserved += amount;
-        borrower.spent -= i128::from(amount);
+        self.book_loan(amount, borrower);
         amount
+    }
+
+    /// Like [`EscrowAccount::lend`], for the units that an order spent at `spent_at` and that are still inside a rolling
+    /// window. The order's new shard can then refund them.
+    pub(crate) fn lend_cooling(&mut self, amount: u64, spent_at: Timestamp, borrower: &mut EscrowAccount) {
+        let due = self.cooled_at(spent_at);
+        let Some((_, units)) = self.cooling.iter_mut().find(|(end, _)| *end == due) else { return };
+        let amount = amount.min(*units);
+        *units -= amount;
+        borrower.cool(amount, due);
+        self.book_loan(amount, borrower);
+    }
+
+    fn book_loan(&mut self, amount: u64, borrower: &mut EscrowAccount) {
+        self.spent += i128::from(amount);
+        borrower.spent -= i128::from(amount);
+    }
+
+    /// Returns the units of a rolling cap that the shard has lent, minus those that it has borrowed; 0 for other caps.
+    pub fn lent(&self) -> i128 {
+        if self.cooling_ms > 0 { self.spent } else { 0 }
     }
 
     /// Returns this account with the units and totals of another shard's account added. It keeps its own terms.

@@ -82,6 +82,8 @@ struct Given {
     granted: u64,
     returned_seen: u64,
     minted_seen: u64,
+    /// See [`Totals::lent`].
+    lent: i128,
     last: Option<EscrowReport>,
     /// True if the ledger cannot rely on the shard's totals, because the cap is or was soft, or because the totals are
     /// being rechecked after a contradictory report. Cleared when the shard reports, under the current terms, that it
@@ -195,10 +197,7 @@ impl Account {
 
     /// Returns the totals that the ledger has exchanged with each shard.
     pub fn totals(&self) -> impl Iterator<Item = (ShardId, Totals)> + '_ {
-        self.shards.iter().map(|(shard, given)| {
-            let Given { granted, returned_seen, minted_seen, .. } = *given;
-            (*shard, Totals { granted, returned: returned_seen, minted: minted_seen })
-        })
+        self.shards.iter().map(|(shard, given)| (*shard, given.totals()))
     }
 
     /// Returns the units by which the shards exceed a lowered or soft limit.
@@ -261,9 +260,16 @@ pub struct Totals {
     pub returned: u64,
     /// Total units that the shard has reported as counted without a grant.
     pub minted: u64,
+    /// Units of a rolling cap that the shard has lent to other shards, minus those that it has borrowed. A forced recovery
+    /// frees a shard's units after one window, and must leave these out.
+    pub lent: i128,
 }
 
 impl Given {
+    fn totals(&self) -> Totals {
+        Totals { granted: self.granted, returned: self.returned_seen, minted: self.minted_seen, lent: self.lent }
+    }
+
     fn out(&self) -> i128 {
         i128::from(self.granted) + i128::from(self.minted_seen) - i128::from(self.returned_seen)
     }
@@ -499,8 +505,7 @@ impl Ledger {
 
     /// Returns the totals given to a shard from an account, or `None` if there is no such account.
     pub fn given(&self, id: AccountId, shard: ShardId) -> Option<Totals> {
-        let given = self.accounts.get(&id)?.shards.get(&shard).copied().unwrap_or_default();
-        Some(Totals { granted: given.granted, returned: given.returned_seen, minted: given.minted_seen })
+        Some(self.accounts.get(&id)?.shards.get(&shard).map(Given::totals).unwrap_or_default())
     }
 
     /// Starts a new generation of a shard that permanently lost its majority. Units that were granted and not returned

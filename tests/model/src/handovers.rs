@@ -169,7 +169,9 @@ impl Handovers {
             (None, None) => [None, None, None],
             (None, Some(next)) => {
                 let (epoch, most) = (epoch + 1, next.slots.min(self.slots_per_handover()));
-                let assign = |slots| Mail::Map(epoch, MapStep::Assign { slots, generation: donor.generation() });
+                let assign = |slots| {
+                    Mail::Map(epoch, MapStep::Assign { slots, loans: Vec::new(), generation: donor.generation() })
+                };
                 let early = receive(epoch).filter(|_| !self.keeps(Rule::ReceivedWhenAssigned));
                 [
                     Some(Mail::Shard(0, HandoverStep::Pack { epoch, slots: most })),

@@ -130,7 +130,7 @@ pub async fn restore(
         replayed.add_opt_outs(state, catalog.catalog(), lines.remove(&shard).unwrap_or_default(), &last);
     }
 
-    let (replicas, catalog) = (replicas_of(&ports, None, false).await?, catalog.in_another_cluster(founding));
+    let (replicas, catalog) = (replicas_of(&ports, None, false).await?, catalog.in_another_cluster(founding, &states));
     let meta: Pieces = Box::new(move || catalog.encode_chunks().collect());
     let shards = states.into_iter().map(|state| -> Pieces { Box::new(move || state.encode_chunks().collect()) });
     let groups: Vec<_> = first_replicas(founding.shards).zip(std::iter::once(meta).chain(shards)).collect();

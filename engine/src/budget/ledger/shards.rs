@@ -3,7 +3,8 @@
 use std::ops::Range;
 
 use super::{Given, Ledger};
-use crate::budget::escrow::EscrowReport;
+use crate::budget::escrow::{EscrowAccount, EscrowReport};
+use crate::budget::message::AccountId;
 use crate::keys::ShardId;
 
 impl Ledger {
@@ -13,6 +14,25 @@ impl Ledger {
         for account in self.accounts.values_mut().filter(|account| account.shards.values().any(|given| given.loose)) {
             for shard in shards.clone().map(ShardId) {
                 account.shards.entry(shard).or_default().loose = true;
+            }
+        }
+    }
+
+    /// Records that a handover takes `loans`, units of rolling caps, from one shard to another.
+    pub fn lend(&mut self, loans: &[(AccountId, u64)], donor: ShardId, recipient: ShardId) {
+        for (id, amount) in loans {
+            let Some(account) = self.accounts.get_mut(id) else { continue };
+            account.shards.entry(donor).or_default().lent += i128::from(*amount);
+            account.shards.entry(recipient).or_default().lent -= i128::from(*amount);
+        }
+    }
+
+    /// Replaces the recorded loans of a stopped shard with those that its `accounts` show.
+    pub fn set_loans<'a>(&mut self, shard: ShardId, accounts: impl Iterator<Item = (AccountId, &'a EscrowAccount)>) {
+        for (id, held) in accounts {
+            let Some(account) = self.accounts.get_mut(&id) else { continue };
+            if held.lent() != 0 || account.shards.contains_key(&shard) {
+                account.shards.entry(shard).or_default().lent = held.lent();
             }
         }
     }
@@ -37,6 +57,7 @@ impl Given {
         self.granted += other.granted;
         self.returned_seen += other.returned_seen;
         self.minted_seen += other.minted_seen;
+        self.lent += other.lent;
         self.loose |= other.loose;
         self.last = match (self.last, other.last) {
             (Some(own), Some(other)) => Some(EscrowReport {

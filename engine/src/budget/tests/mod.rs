@@ -1,3 +1,4 @@
 //! Tests of the ledger and the escrow together.
 
 mod conservation;
+mod loans;

@@ -2,6 +2,7 @@
 
 use bincode::{Decode, Encode};
 
+use crate::budget::message::AccountId;
 use crate::profile::slots::Slots;
 
 /// A shard's step in a handover. A step that is repeated or comes too late changes nothing.
@@ -30,6 +31,8 @@ pub struct ParcelLabel {
     pub epoch: u64,
     /// The slots in the parcel.
     pub slots: Slots,
+    /// The units of rolling global caps that the parcel takes from its donor, by account.
+    pub loans: Vec<(AccountId, u64)>,
     /// The size of the parcel, in bytes.
     pub length: u64,
     /// XXH3-64 of the parcel. A force-recovered donor packs other bytes under the same epoch.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::budget::escrow::EscrowAccount;
+use crate::budget::escrow::{EscrowAccount, units};
 use crate::budget::message::AccountId;
 use crate::keys::Symbol;
 use crate::limits::PARCEL_BYTES;
@@ -91,12 +91,14 @@ impl ShardState {
 
     /// Turns `slots` into the outgoing parcel. Its bytes are the pieces of their state, each after its length.
     fn pack(&mut self, epoch: u64, slots: Slots) {
-        let mut bytes = Vec::new();
-        for piece in self.split_off(&slots).encode_chunks() {
+        let (part, mut bytes) = (self.split_off(&slots), Vec::new());
+        let loans = part.accounts().map(|(id, account)| (id, units(-account.lent())));
+        let loans = loans.filter(|(_, amount)| *amount > 0).collect();
+        for piece in part.encode_chunks() {
             bytes.extend((piece.len() as u32).to_le_bytes());
             bytes.extend(piece);
         }
-        let label = ParcelLabel { epoch, slots, length: bytes.len() as u64, checksum: xxh3_64(&bytes) };
+        let label = ParcelLabel { epoch, slots, loans, length: bytes.len() as u64, checksum: xxh3_64(&bytes) };
         self.parcels.outgoing = Some(Parcel { label, bytes: Arc::new(bytes) });
         self.share.epoch = epoch;
     }
@@ -117,8 +119,16 @@ impl ShardState {
                 if let TakeAccount::Global { account: id, amount } = &mut held.account
                     && let (Some(mut lender), Some(borrower)) = (self.account(*id).cloned(), borrowers.get_mut(id))
                 {
-                    *amount = lender.lend(*amount, held.expires_at, borrower);
+                    *amount = lender.lend(*amount, borrower);
                     self.put_account(*id, lender);
+                }
+            }
+            for entry in history.orders.0.iter().flat_map(|order| &order.entries) {
+                if let Counter::GlobalCap(id, amount) = entry.counter
+                    && let (Some(mut lender), Some(borrower)) = (self.account(id).cloned(), borrowers.get_mut(&id))
+                {
+                    lender.lend_cooling(amount, entry.at, borrower);
+                    self.put_account(id, lender);
                 }
             }
         });

@@ -214,7 +214,10 @@ pub(crate) fn messages() -> Vec<Message> {
         operate(Operation::Rebalance),
         operate(Operation::Scale { shards: 9 }),
         operate(Operation::Autoscale { max_shards: 9 }),
-        Message::Meta(MetaRequest::Handover(4, MapStep::Assign { slots: Slots::all(), generation: 1 })),
+        Message::Meta(MetaRequest::Handover(
+            4,
+            MapStep::Assign { slots: Slots::all(), loans: Vec::new(), generation: 1 },
+        )),
         Message::Meta(MetaRequest::Renew(Renew { report: in_force, wall: Timestamp(5), known: None })),
         Message::Meta(MetaRequest::InForce(in_force)),
         Message::Meta(MetaRequest::Everywhere(Revision(7), TenantSet::of([2]))),
@@ -359,7 +362,7 @@ pub(crate) fn answers() -> Vec<Result<Answer, Error>> {
         limit: 100,
         pool: -1,
         pacer: None,
-        totals: [(ShardId(5), Totals { granted: 10, returned: 1, minted: 5 })].into(),
+        totals: [(ShardId(5), Totals { granted: 10, returned: 1, minted: 5, lent: -2 })].into(),
         reports: [(ShardId(5), report())].into(),
     };
     let remains = ReplicaSurvey { replica: 11, last: Some(AT), term: 2, voters: vec![[11, 12].into()], leads: true };
