@@ -51,6 +51,8 @@ fn node(encoder: &mut MetricsEncoder<'_>, app: &App, gauges: &Gauges) -> Result<
     encoder.counters("proffer_invariant_violations", "Violations of invariants that the node has found.", rows)?;
     let help = "Raft groups without a leader, as far as the node knows.";
     encoder.gauge("proffer_groups_leaderless", help, gauges.unled as u64)?;
+    let help = "Hash slots that have yet to move to new shards.";
+    encoder.gauge("proffer_scaling_slots_left", help, u64::from(gauges.slots_to_move))?;
     let help = "Number of arbitrary nodes that the cluster can lose now and stay available.";
     encoder.gauge("proffer_spare_nodes", help, spare_nodes(&report) as u64)?;
     encoder.gauge("proffer_members", "Nodes in the cluster, up or down.", report.nodes.len() as u64)?;

@@ -28,6 +28,8 @@ pub struct Gauges {
     pub clock_ahead_ms: Option<i64>,
     /// The number of groups without a leader, as far as the node knows.
     pub unled: usize,
+    /// The number of hash slots that have yet to move to new shards.
+    pub slots_to_move: u16,
     /// The number of tenants whose newest catalog cannot be compiled.
     pub broken: usize,
     /// The gauges of the shards that the node leads.
@@ -73,6 +75,7 @@ impl Handle {
             is_leased: local.lease_holder.is_held(),
             clock_ahead_ms: local.lease_holder.clock().own_ahead(),
             unled: inner.unled().len(),
+            slots_to_move: local.shard_map().slots_to_move(),
             broken: local.views.load().broken.len(),
             shards: shards.map(|(shard, inbox)| inbox.gauges(shard)).collect(),
             catalog_open: local.meta.open_calls(),

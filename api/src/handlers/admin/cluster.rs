@@ -11,6 +11,7 @@ use proffer_cluster::requests::{ClusterReport, GroupReport, NodeReport, Operatio
 use proffer_cluster::types::group::Group;
 use proffer_cluster::types::limits::SHARDS_MAX;
 use proffer_engine::calendar::iso;
+use proffer_engine::fields::shape::Limit::Range;
 use proffer_engine::keys::{CustomerId, ShardId};
 use proffer_engine::record;
 
@@ -273,7 +274,7 @@ record! {
     /// A request to raise the number of shards.
     pub struct Scale {
         /// The new number of shards, at most 256. It must be larger than the current number.
-        pub shards: u16 => "shards",
+        pub shards: u16 => "shards"; Range(1.0, SHARDS_MAX as f64),
     }
 }
 
@@ -281,7 +282,7 @@ record! {
     /// The settings of automatic scaling.
     pub struct Autoscale {
         /// The number of shards up to which the cluster scales by itself, at most 256. 0 switches automatic scaling off.
-        pub max_shards: u16 => "maxShards",
+        pub max_shards: u16 => "maxShards"; Range(0.0, SHARDS_MAX as f64),
     }
 }
 
