@@ -30,9 +30,11 @@ pub const LOG_STATE_BYTES_MAX: usize = 16 * 1024;
 pub const LOG_GROUPS_MAX: usize = 1_024;
 /// Ratio of new log bytes to the last snapshot's size at which a snapshot is due (Ongaro's thesis, section 5.1.2).
 pub const LOG_BYTES_PER_SNAPSHOT_BYTE: u64 = 2;
-/// Sets the minimum log size for a snapshot that is due because of the last snapshot's size:
-/// [`LOG_BYTES_BEFORE_SNAPSHOT`] divided by this number, which is 2 MiB.
-pub const SNAPSHOT_EARLIEST_DIVISOR: u64 = 32;
+/// Log bytes that a node's groups write together before small snapshots are due: [`LOG_BYTES_BEFORE_SNAPSHOT`] divided by
+/// this number, which is 32 MiB.
+pub const SNAPSHOT_EARLIEST_DIVISOR: u64 = 2;
+/// Maximum bytes of snapshots that a group writes for each byte of log. Otherwise the cost of a write would grow with the shard.
+pub const SNAPSHOT_BYTES_PER_LOG_BYTE_MAX: u64 = 4;
 /// Bytes of obsolete (purged) log entries that a node leaves on disk for each byte of the snapshot that it would have
 /// to write to free them.
 pub const PURGED_BYTES_PER_SNAPSHOT_BYTE: u64 = 8;
@@ -92,6 +94,8 @@ pub const RETRY_AFTER_START_MS: u64 = 1_000;
 pub const BULK_WAIT_MS: u64 = 2;
 /// Maximum number of calls that a shard handles in one batch, before it checks its mailbox again.
 pub const BATCH_REQUESTS_MAX: usize = 16;
+/// Number of times that a shard's actor lets ready tasks run before it closes a log entry.
+pub const GATHER_ROUNDS: usize = 3;
 /// Maximum size of a log entry that a leader builds from waiting commands.
 pub const ENTRY_BYTES_MAX: usize = 256 * 1024;
 /// Maximum number of commands in one log entry.
@@ -297,9 +301,14 @@ pub const BEHIND_MS: u64 = 5;
 pub const RECENT_BYTES_MAX: usize = 1024 * 1024;
 /// Maximum bytes of log entries in one message to a follower. A single larger entry is still sent.
 pub const APPEND_BYTES_MAX: usize = 1024 * 1024;
-/// Time that a shard's commit notification waits to be sent with the next entries, in milliseconds. Followers serve no reads, and heartbeats carry
-/// the notification too.
+/// Maximum number of log entries in one message to a follower.
+pub const APPEND_ENTRIES_MAX: usize = 300;
+
+/// Time that a shard's follower may go without news of commits, in milliseconds. Followers serve no reads, and heartbeats carry the news too.
 pub const COMMIT_NEWS_MS: u64 = 20;
+/// Time that a follower waits for further entries when the commit did not need its last answer, in milliseconds. If a faster follower
+/// stalls, commits wait for up to two such pauses.
+pub const SPARE_FOLLOWER_PAUSE_MS: u64 = 10;
 /// Maximum number of writes that wait in one replica's queue.
 pub const APPENDS_WAITING_MAX: usize = 256;
 /// Maximum bytes of snapshot data in one message.

@@ -335,6 +335,10 @@ async fn a_larger_state_takes_its_next_snapshot_later_also_after_a_restart() {
     // The earliest snapshot is due after 2,000 bytes.
     let options = LogOptions { sizes: LogSizes { snapshot: 64_000, ..LogSizes::default() }, ..LogOptions::default() };
     let node = Kept::on(&disk, options).await;
+    // The node's 16 groups share that allowance.
+    for group in 100..115 {
+        node.log.append(GroupId(group), 1, vec![0]).await.unwrap();
+    }
     let (_, propose) = node.shard(0).await.unwrap();
     for number in 0..400 {
         put(&propose, number).await;

@@ -228,7 +228,7 @@ impl Writer {
             Durability::Fsync => true,
             Durability::Memory => requests.iter().any(|request| request.op.is_synced()),
         };
-        let mut batch = self.encode(requests);
+        let mut batch = self.encode(requests, bytes);
         if batch.changes.is_empty() && !must_roll {
             for (done, _room) in batch.done {
                 answer(done, Ok(()));
@@ -264,12 +264,12 @@ impl Writer {
         self.remove_unneeded().await
     }
 
-    /// Encodes requests as a batch. Invalid requests are refused here.
-    fn encode(&self, requests: Vec<Request>) -> Batch {
+    /// Encodes requests, whose records take `bytes`, as a batch. Invalid requests are refused here.
+    fn encode(&self, requests: Vec<Request>, bytes: usize) -> Batch {
         let shared = lock(&self.shared);
         let mut plan = Plan::new(&shared.index);
         let segment_id = SegmentId { log_id: self.log_id, segment: self.active.segment };
-        let mut batch = Batch { bytes: Vec::new(), changes: Vec::new(), done: Vec::new() };
+        let mut batch = Batch { bytes: Vec::with_capacity(MARK_BYTES + bytes), changes: Vec::new(), done: Vec::new() };
         format::write_mark(&mut batch.bytes, segment_id, self.active.len, self.active.synced);
         let mut write = |group, index, kind, payload: &[u8], state| {
             let offset = self.active.len + batch.bytes.len() as u64;

@@ -382,17 +382,20 @@ async fn refusals_write_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_log_outgrows_a_snapshot_at_twice_its_size_but_between_2_and_64_mib() {
+async fn a_log_outgrows_a_snapshot_by_the_snapshots_size_and_the_number_of_groups() {
     const MIB: u64 = 1024 * 1024;
     let host = Host::new();
     let log = host.open().await;
-    for index in 1..=64 {
+    for group in 10..13 {
+        log.append(GroupId(group), 1, vec![3]).await.unwrap();
+    }
+    for index in 1..=70 {
         log.append(A, index, vec![3; LOG_RECORD_BYTES_MAX]).await.unwrap();
-        for (snapshot_bytes, due_at) in [(0, 2), (5 * MIB, 10), (500 * MIB, 64)] {
+        for (snapshot_bytes, due_at) in [(0, 8), (5 * MIB, 10), (100 * MIB, 64), (272 * MIB, 68)] {
             assert_eq!(log.has_outgrown(A, None, snapshot_bytes), index >= due_at, "{index} MiB, {snapshot_bytes}");
         }
     }
-    assert!(!log.has_outgrown(A, Some(63), 0) && !log.has_outgrown(B, None, 0));
+    assert!(!log.has_outgrown(A, Some(69), 0) && !log.has_outgrown(B, None, 0));
     let largest_read = log.read(A, 1, 65).await.unwrap().len();
     assert_eq!(largest_read, 1, "a read is no larger than a message to a follower");
 }
