@@ -5,7 +5,6 @@ use proffer_engine::budget::message::{AccountId, EscrowMessage, Recall};
 use proffer_engine::budget::worth::{Quote, Worth};
 use proffer_engine::catalog::{EntityKind, Op};
 use proffer_engine::model::offer::{OfferKind, Pacing};
-use proffer_engine::profile::store::access::StateWriter;
 use proffer_engine::profile::store::shard::ShardState;
 use proffer_engine::value::Value;
 

@@ -6,7 +6,6 @@ use std::time::Instant;
 
 use proffer_engine::keys::TenantId;
 use proffer_engine::model::settings::quotas::Quotas;
-use proffer_engine::profile::store::access::StateWriter;
 use proffer_engine::profile::store::key_table::{KeyEntry, KeyKind};
 use proffer_engine::profile::store::shard::ShardState;
 use proffer_engine::time::{HOUR_MS, Timestamp};

@@ -217,7 +217,7 @@ fn wall_clock(local: &ZonedDateTime) -> (u8, u16) {
 
 /// Formats an instant as ISO 8601 in UTC.
 pub fn iso(at: Timestamp) -> String {
-    to_jiff(at).to_string()
+    jiff::fmt::temporal::DateTimePrinter::new().timestamp_to_string(&to_jiff(at))
 }
 
 choice! {

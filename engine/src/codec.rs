@@ -1,9 +1,12 @@
 //! The binary format of log entries, snapshots and peer messages (bincode 2, docs/adr/0003).
 
 use std::cell::Cell;
+use std::sync::Arc;
 
 use bincode::Decode;
-use bincode::config::{Configuration, Fixint, Limit, LittleEndian, Varint};
+use bincode::config::{Config, Configuration, Fixint, Limit, LittleEndian, Varint};
+use bincode::de::Decoder;
+use bincode::de::read::Reader;
 use bincode::enc::write::SizeWriter;
 use bincode::enc::{Encode, EncoderImpl};
 
@@ -42,6 +45,11 @@ pub fn encode<T: Encode>(value: &T) -> Vec<u8> {
     bincode::encode_to_vec(value, bincode::config::standard()).expect("all stored types are encodable")
 }
 
+/// Returns the length of the bytes that [`encode`] gives for `value`. O(size), without allocating.
+pub fn encoded_len<T: Encode>(value: &T) -> usize {
+    size_with(value, bincode::config::standard())
+}
+
 /// Encodes a piece of stored state, and checks that it can be decoded again.
 ///
 /// # Panics
@@ -61,7 +69,11 @@ pub fn encode_stored<T: Encode + Decode<()>>(what: &'static str, value: &T) -> V
 
 /// Returns the bytes that [`decode`] counts against its size limit for `value`. O(size), without allocating.
 pub fn decoded_size<T: Encode>(value: &T) -> usize {
-    let mut encoder = EncoderImpl::new(SizeWriter::default(), FULL_WIDTH);
+    size_with(value, FULL_WIDTH)
+}
+
+fn size_with<T: Encode>(value: &T, config: impl Config) -> usize {
+    let mut encoder = EncoderImpl::new(SizeWriter::default(), config);
     value.encode(&mut encoder).expect("all stored types are encodable");
     encoder.into_writer().bytes_written
 }
@@ -78,6 +90,17 @@ pub fn decode<T: Decode<()>>(what: &'static str, bytes: &[u8]) -> Result<T, Deco
     } else {
         Err(DecodeError { what, reason: format!("{} bytes left over", bytes.len() - used) })
     }
+}
+
+/// Decodes a text into an `Arc` with one allocation. bincode's own decoder builds a `String` first.
+pub(crate) fn decode_text<D: Decoder>(decoder: &mut D) -> Result<Arc<str>, bincode::error::DecodeError> {
+    use bincode::error::DecodeError::{UnexpectedEnd, Utf8};
+    let length = usize::decode(decoder)?;
+    decoder.claim_bytes_read(length)?;
+    let bytes = decoder.reader().peek_read(length).ok_or(UnexpectedEnd { additional: length })?;
+    let text = str::from_utf8(bytes).map_err(|inner| Utf8 { inner })?.into();
+    decoder.reader().consume(length);
+    Ok(text)
 }
 
 thread_local! {

@@ -7,7 +7,7 @@ use bincode::de::Decoder;
 use bincode::error::{AllowedEnumVariants, DecodeError};
 use bincode::{Decode, Encode};
 
-use crate::codec::Nesting;
+use crate::codec::{Nesting, decode_text};
 
 /// A JSON value. Numbers are finite `f64`: code that builds a value from external input rejects NaN and infinities.
 /// Cloning is O(1), because text, lists and maps are shared.
@@ -113,7 +113,7 @@ impl<Context> Decode<Context> for Value {
             0 => Value::Null,
             1 => Value::Bool(Decode::decode(decoder)?),
             2 => Value::Number(Decode::decode(decoder)?),
-            3 => Value::Text(Decode::decode(decoder)?),
+            3 => Value::Text(decode_text(decoder)?),
             4 => {
                 let _level = Nesting::enter()?;
                 Value::List(Decode::decode(decoder)?)

@@ -369,7 +369,7 @@ impl<'a> Words<'a> {
 
     /// Returns a creative's content, with its placeholders filled in.
     pub fn content(self, chosen: &'a Proposition, offer: &Offer, creative: &'a Creative) -> Content<'a> {
-        if template::placeholders(&creative.content).is_empty() {
+        if !template::has_placeholders(&creative.content) {
             return Content(Cow::Borrowed(&creative.content));
         }
         let computed = self.personalization(chosen);

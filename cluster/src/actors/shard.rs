@@ -30,7 +30,7 @@ use crate::shard::leader::{Context, Effect, Now, ShardLeader};
 use crate::shard::plan::PlanJob;
 use crate::types::config::Reads;
 use crate::types::invariants::{Violation, Violations};
-use crate::types::limits::{BATCH_REQUESTS_MAX, CONFIRM_MS_MAX, EVIDENCE_REVIEW_DELAY, LEASE_RETRY_MS};
+use crate::types::limits::{BATCH_REQUESTS_MAX, CONFIRM_MS_MAX, EVIDENCE_REVIEW_DELAY, GATHER_ROUNDS, LEASE_RETRY_MS};
 use crate::types::task;
 
 /// Messages of a shard's actor.
@@ -133,6 +133,8 @@ pub(crate) struct ShardBody {
     posting: Posting,
     /// True while a quorum is being asked to confirm this replica's leadership.
     confirming: bool,
+    /// True if this replica held the read lease at its last batch.
+    may_read: bool,
     /// True if the actor has sent itself a `Work` message that is still in the mailbox.
     is_work_queued: bool,
 }
@@ -157,8 +159,17 @@ impl Actor for ShardActor {
         });
         let leader = ShardLeader::new(context.leader.clone(), state, applied, context.now());
         let (alarm, posting) = Default::default();
-        let mut body =
-            ShardBody { leader, context, propose, proposals, alarm, posting, confirming: false, is_work_queued: false };
+        let mut body = ShardBody {
+            leader,
+            context,
+            propose,
+            proposals,
+            alarm,
+            posting,
+            confirming: false,
+            may_read: false,
+            is_work_queued: false,
+        };
         body.publish_state()?;
         Ok(body)
     }
@@ -219,8 +230,20 @@ impl Actor for ShardActor {
                 return Ok(());
             }
         }
+        let mut begun = now.instant;
         body.run_batch(&myself);
-        body.context.inbox.meter.busy_us.add(now.instant.elapsed().as_micros() as u64);
+        // Before the actor closes an entry, it lets the ready tasks run. Their calls then share the entry and its syncs.
+        for _ in 0..GATHER_ROUNDS {
+            if !body.leader.can_add_to_next_entry() {
+                break;
+            }
+            body.note_busy(begun);
+            tokio::task::yield_now().await;
+            begun = Instant::now();
+            body.run_batch(&myself);
+        }
+        body.finish_turn(&myself);
+        body.note_busy(begun);
         Ok(())
     }
 
@@ -314,19 +337,28 @@ impl ShardBody {
         });
     }
 
+    fn note_busy(&self, since: Instant) {
+        self.context.inbox.meter.busy_us.add(since.elapsed().as_micros() as u64);
+    }
+
+    /// Starts a batch of calls, if this replica may read its state.
     fn run_batch(&mut self, myself: &ActorRef<ShardMsg>) {
         self.perform_effects();
         // The lease is checked before the state is read, so the state is at least as new as the check.
-        let may_read = match self.context.reads {
+        self.may_read = match self.context.reads {
             Reads::Lease => self.leader.leads() && self.propose.may_read(),
             Reads::Quorum => {
                 self.confirm(myself);
                 false
             }
         };
-        if may_read {
+        if self.may_read {
             self.begin_some();
         }
+    }
+
+    /// Proposes the queued commands, and arranges the actor's next wake-up.
+    fn finish_turn(&mut self, myself: &ActorRef<ShardMsg>) {
         if let Some(reason) = self.propose.stuck() {
             self.leader.refuse_queued(&reason);
         }
@@ -344,12 +376,12 @@ impl ShardBody {
         self.perform_effects();
         // From here on, a new call wakes the actor again.
         let has_more = self.context.inbox.rearm() || !self.leader.ready().is_empty();
-        if has_more && !self.is_work_queued && may_read && !self.leader.is_held_up() {
+        if has_more && !self.is_work_queued && self.may_read && !self.leader.is_held_up() {
             self.is_work_queued = true;
             let _ = myself.cast(ShardMsg::Work);
         }
         let ring = myself.clone();
-        let lacks_lease = !may_read && self.context.reads == Reads::Lease && self.leader.leads();
+        let lacks_lease = !self.may_read && self.context.reads == Reads::Lease && self.leader.leads();
         let again = lacks_lease.then(|| Instant::now() + Duration::from_millis(LEASE_RETRY_MS));
         let next = [self.leader.next_timer(), self.posting.due(), again].into_iter().flatten().min();
         self.alarm.set(next, move || drop(ring.cast(ShardMsg::Ring)));

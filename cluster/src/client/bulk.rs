@@ -203,7 +203,7 @@ pub(crate) fn next_part<T: Encode>(items: &mut Peekable<impl Iterator<Item = T>>
     let mut bytes = 0;
     let next = || {
         items.next_if(|item| {
-            let size = codec::encode(item).len();
+            let size = codec::encoded_len(item);
             let fits = bytes == 0 || bytes + size <= bytes_max;
             bytes += if fits { size } else { 0 };
             fits

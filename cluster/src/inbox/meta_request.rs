@@ -93,10 +93,10 @@ impl MetaRequest {
     /// Estimates the bytes of memory that the request holds while it waits. O(size of the request).
     pub(crate) fn bytes(&self) -> usize {
         if let MetaRequest::Change(commands) = self {
-            return commands.iter().map(|command| codec::encode(command).len() + ENTRY_OVERHEAD_BYTES).sum();
+            return commands.iter().map(|command| codec::encoded_len(command) + ENTRY_OVERHEAD_BYTES).sum();
         }
         // The other requests are small, and must get in beside a large change.
-        if let MetaRequest::Configured(report) = self { codec::encode(report).len() } else { 0 }
+        if let MetaRequest::Configured(report) = self { codec::encoded_len(report) } else { 0 }
     }
 }
 

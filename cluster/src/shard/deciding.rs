@@ -89,7 +89,7 @@ impl ShardLeader {
                 decide: Arc::clone(decide),
                 attempts: attempts.clone(),
                 state: state.excerpt(&params.id),
-                overlay: overlay.clone(),
+                overlay: overlay.excerpt(&params.id),
                 view: Arc::clone(view),
                 revision,
                 params,

@@ -338,6 +338,9 @@ impl EscrowClient {
     /// Marks the global accounts of a profile's reservations as touched and possibly freed. Every operation on a profile first removes its expired
     /// reservations.
     fn note_held(&mut self, state: &ShardState, tenant: &TenantId, customer: &CustomerId) {
+        if state.accounts().next().is_none() {
+            return;
+        }
         let id = ProfileId { tenant: tenant.clone(), customer: customer.clone() };
         let Some(interactions) = state.profile(&id).and_then(|profile| profile.interactions.as_ref()) else { return };
         for account in interactions.reservations.iter().filter_map(|held| global(&held.account)) {

@@ -197,7 +197,7 @@ impl Planner<'_> {
         };
         let take = take_of(&view.snapshot, reader.subject(id), binding, &held, &request, &decision, &at, taking);
         let inputs = (explain != Explain::Off).then(|| {
-            let (state, overlay) = (state.excerpt(id), overlay.clone());
+            let (state, overlay) = (state.excerpt(id), overlay.excerpt(id));
             let request = Request { explain, ..request };
             let masked = attempts.masked.clone();
             let (view, learned) = (Arc::clone(view), Arc::clone(learned));

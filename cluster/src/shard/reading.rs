@@ -30,7 +30,7 @@ impl ShardLeader {
             return Ok(Step::Wait(CallStage::AwaitsCommit(last, None)));
         }
         self.check_not_merged(&id, self.log_time())?;
-        Ok(ShardAnswer::Profile(view_profile(&self.state, &id).map(Box::new)).into())
+        Ok(ShardAnswer::Profile(view_profile(&self.state, &id, self.log_time()).map(Box::new)).into())
     }
 
     /// Reads the committed progress of the current handover, with the outgoing parcel's part that starts at `offset`.
@@ -68,10 +68,11 @@ impl ShardLeader {
     }
 }
 
-fn view_profile(state: &ShardState, id: &ProfileId) -> Option<ProfileView> {
+fn view_profile(state: &ShardState, id: &ProfileId, now: Timestamp) -> Option<ProfileView> {
     let (profile, symbols) = state.profile(id).zip(state.symbols(&id.tenant))?;
     let mut profile = profile.clone();
     profile.unpack_opt_outs();
+    profile.hide_expired_reservations(now);
     let named = |named: &[(Symbol, Value)]| {
         named.iter().map(|(symbol, value)| (Arc::clone(symbols.name(*symbol)), value.clone())).collect::<Vec<_>>()
     };

@@ -1,7 +1,7 @@
 //! Deliberate faults, which prove that the simulator detects them (docs/testing.md). Each takes one line at its site,
 //! and compiles to nothing without the feature `planted`.
 
-use proffer_engine::profile::store::access::{StateReader, StateWriter};
+use proffer_engine::profile::store::access::StateReader;
 use proffer_engine::profile::store::shard::ShardState;
 
 /// A deliberate bug that a test can switch on, to prove that the simulator detects it.

@@ -210,12 +210,12 @@ impl Bench {
         self.views.tenant(&tenant()).unwrap().catalog.offers().key_of(id).unwrap()
     }
 
-    /// Commits a grant of one unit of an offer's global cap, and returns the ledger's message.
-    pub(super) fn grant_one(&mut self, offer: OfferKey) -> EscrowMessage {
+    /// Commits a grant of units of an offer's first cap, and returns the ledger's message.
+    pub(super) fn grant(&mut self, offer: OfferKey, granted: u64) -> EscrowMessage {
         let view = self.views.tenant(&tenant()).unwrap();
         let message = EscrowMessage {
             account: AccountId { tenant: view.number, cap: view.catalog.caps(offer)[0].cap, ordinal: 0 },
-            granted: 1,
+            granted,
             span: Span::ALWAYS,
             unit: 1,
             cooling_ms: 0,

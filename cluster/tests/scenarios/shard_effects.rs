@@ -51,7 +51,7 @@ async fn a_call_past_its_deadline_yields_an_error_and_no_entry() {
 #[tokio::test(start_paused = true)]
 async fn a_decision_without_units_yields_a_report_and_a_timer() {
     let mut bench = Bench::new(vec![offer("scarce", 90, vec![global_cap(10)])]);
-    let account = bench.grant_one(bench.offer("scarce")).account;
+    let account = bench.grant(bench.offer("scarce"), 1).account;
     let (pending, _caller) = Pending::new(decision(1, Call::until(soon())), None);
     bench.leader.begin(pending, 1);
     assert!(effects(&mut bench).is_empty(), "the first decision takes the unit");

@@ -20,6 +20,13 @@ use crate::types::error::Error;
 use crate::types::limits::{ENTRY_BYTES_MAX, OWN_RETRY_MS, PROPOSE_TRIES, TICK_DUE_MAX, WAITERS_SWEEP_MS};
 use crate::types::timing::Timing;
 
+/// Returns a shard with many units of a global cap. Only the reservations of such a cap need a tick.
+fn with_escrow() -> Bench {
+    let mut bench = Bench::new(vec![offer("one", 50, vec![global_cap(1_000_000), profile_cap(1)])]);
+    bench.grant(bench.offer("one"), 1_000_000);
+    bench
+}
+
 fn full() -> Proposed<Outcome> {
     Proposed::NotApplied("the disk is full".to_owned())
 }
@@ -119,7 +126,7 @@ async fn a_name_that_was_taken_back_leaves_no_trace_in_decisions() {
 
 #[tokio::test(start_paused = true)]
 async fn reservations_that_expire_one_after_another_share_a_tick() {
-    let (mut bench, step) = (capped(), Duration::from_millis(1));
+    let (mut bench, step) = (with_escrow(), Duration::from_millis(1));
     for customer in 0..200 {
         drop(bench.decide(customer, Call::until(soon())));
         bench.run_until_idle();
@@ -138,7 +145,7 @@ async fn reservations_that_expire_one_after_another_share_a_tick() {
 
 #[tokio::test(start_paused = true)]
 async fn ticks_share_the_entries_of_steady_decisions() {
-    let (mut bench, step) = (capped(), Duration::from_millis(10));
+    let (mut bench, step) = (with_escrow(), Duration::from_millis(10));
     for customer in 0..20 {
         drop(bench.decide(customer, Call::until(soon())));
         bench.run_until_idle();
@@ -160,7 +167,7 @@ async fn ticks_share_the_entries_of_steady_decisions() {
 #[tokio::test(start_paused = true)]
 async fn a_tick_that_the_log_did_not_take_waits_a_second() {
     for refusal in [full(), moved(Some(LED))] {
-        let mut bench = capped();
+        let mut bench = with_escrow();
         let held = bench.decide(1, Call::until(soon()));
         bench.run_until_idle();
         assert_eq!(held.decided().decision.propositions.len(), 1);
@@ -351,7 +358,7 @@ async fn callers_that_are_gone_make_room_though_the_log_says_nothing() {
 
 #[tokio::test(start_paused = true)]
 async fn what_fell_due_in_a_downtime_lapses_in_parts() {
-    let mut bench = capped();
+    let mut bench = with_escrow();
     let customers = 2 * TICK_DUE_MAX + 500;
     for batch in 0..customers.div_ceil(200) {
         for number in 0..200.min(customers - batch * 200) {
@@ -395,7 +402,7 @@ async fn what_fell_due_in_a_downtime_lapses_in_parts() {
 async fn a_decision_waits_twenty_milliseconds_for_units_and_no_time_where_there_are_none() {
     let mut bench = Bench::new(vec![offer("scarce", 90, vec![global_cap(10)]), offer("plain", 50, vec![])]);
     let scarce = bench.offer("scarce");
-    let message = bench.grant_one(scarce);
+    let message = bench.grant(scarce, 1);
     let proposes = |caller: Caller| {
         let decision = caller.decided().decision;
         (decision.propositions.iter().any(|proposition| proposition.offer == scarce), decision.remarks.budget_limited)

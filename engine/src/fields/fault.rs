@@ -102,7 +102,11 @@ impl Faults {
 
     /// Appends `name` to the current JSON pointer, escaped as RFC 6901 says.
     fn descend(&mut self, name: &str) {
+        self.path.reserve(STEP_CHARS_MAX);
         self.path.push('/');
+        if name.len() <= STEP_CHARS_MAX && !name.bytes().any(|byte| matches!(byte, b'~' | b'/')) {
+            return self.path.push_str(name);
+        }
         for character in name.chars().take(STEP_CHARS_MAX) {
             match character {
                 '~' => self.path.push_str("~0"),

@@ -27,7 +27,7 @@ use proffer_engine::profile::state::view::{EscrowView, Free, Instant};
 use proffer_engine::profile::state::{
     BucketingId, CapUse, Exposure, InteractionHistory, Named, OutcomeRecord, PolicyHold, Profile, Reservation, Used,
 };
-use proffer_engine::profile::store::access::{ProfileId, StateReader, StateWriter};
+use proffer_engine::profile::store::access::{ProfileId, StateReader};
 use proffer_engine::profile::store::shard::ShardState;
 use proffer_engine::profile::store::symbols::Symbols;
 use proffer_engine::profile::tallies::evidence::Tally;

@@ -6,7 +6,7 @@ use proffer_engine::keys::{ChannelKey, CustomerId, Revision};
 use proffer_engine::profile::apply::apply;
 use proffer_engine::profile::command::measuring::{EventRequest, measure_event};
 use proffer_engine::profile::command::{Idempotency, Leader, Position, ShardCommand};
-use proffer_engine::profile::store::access::{ProfileId, StateReader, StateWriter};
+use proffer_engine::profile::store::access::{ProfileId, StateReader};
 use proffer_engine::profile::store::shard::ShardState;
 use proffer_engine::time::{DAY_MS, HOUR_MS, Timestamp};
 use proffer_engine::value::Value;

@@ -208,7 +208,7 @@ impl MetaLeader {
 
     pub(super) fn enqueue(&mut self, op: MetaOp, part: Part, now: Timestamp, leader: Leader, space: &mut Space) {
         let command = Arc::new(MetaCommand { now, leader, op });
-        space.take(codec::encode(&*command).len() + ENTRY_OVERHEAD_BYTES);
+        space.take(codec::encoded_len(&*command) + ENTRY_OVERHEAD_BYTES);
         self.in_flight.push((command, part));
     }
 }

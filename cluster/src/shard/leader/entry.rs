@@ -41,6 +41,17 @@ pub(super) struct Proposal {
     joined: bool,
 }
 
+/// The state of the proposed entry's writes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum EntryStage {
+    /// The overlay has the writes as they were proposed, so the commit can take them from there.
+    Prepared,
+    /// The overlay was rebuilt since the proposal, so the commit must run the commands again.
+    Rerun,
+    /// The committed state has the writes.
+    Applied,
+}
+
 impl Proposal {
     /// Returns the command's call, reset for another attempt.
     fn into_call(self) -> Option<Box<Pending>> {
@@ -79,7 +90,7 @@ impl ShardLeader {
                     last.joined = joins;
                 }
                 pending.time(Stage::Commit);
-                let (pending, bytes) = (Some(pending), codec::encode(&*command).len() + ENTRY_OVERHEAD_BYTES);
+                let (pending, bytes) = (Some(pending), codec::encoded_len(&*command) + ENTRY_OVERHEAD_BYTES);
                 self.queued_bytes += bytes;
                 self.queued.push_back(Proposal { command, pending, sequence, expected, bytes, joined: false });
             }
@@ -156,6 +167,11 @@ impl ShardLeader {
         }
     }
 
+    /// Returns true if an entry is ready to be proposed, and has room for more commands.
+    pub(crate) fn can_add_to_next_entry(&self) -> bool {
+        self.in_flight.is_empty() && !self.queued.is_empty() && self.queued_bytes < ENTRY_BYTES_MAX
+    }
+
     /// Returns the next log entry to propose; `None` if nothing is queued or an earlier entry awaits its commit.
     pub(crate) fn next_entry(&mut self) -> Option<(Vec<Command>, Leader)> {
         let leader = self.leader?;
@@ -173,6 +189,7 @@ impl ShardLeader {
             self.in_flight.extend(self.queued.pop_front());
         }
         self.queued_bytes -= bytes;
+        self.in_flight_stage = EntryStage::Prepared;
         if is(InjectedFault::AcknowledgedBeforeCommit) {
             for index in 0..self.in_flight.len() {
                 let Proposal { command, pending, expected, .. } = &mut self.in_flight[index];
@@ -181,6 +198,16 @@ impl ShardLeader {
             }
         }
         Some((self.in_flight.iter().map(|proposal| Arc::clone(&proposal.command)).collect(), leader))
+    }
+
+    /// Moves the writes of the proposed entry from the overlay to the committed state, and returns its outcomes.
+    pub(super) fn commit_in_flight(&mut self) -> Vec<Outcome> {
+        let (mut proposals, escrow_client) = (self.in_flight.iter(), &mut self.escrow_client);
+        let through = self.in_flight.last().map(|last| last.sequence).unwrap_or_default();
+        self.overlay.commit(&mut self.state, through, |state| {
+            proposals.next().inspect(|proposal| escrow_client.note(state, &proposal.command));
+        });
+        self.in_flight.iter().map(|proposal| proposal.expected.clone()).collect()
     }
 
     /// Handles the log's result for the entry that was last proposed.
@@ -192,17 +219,13 @@ impl ShardLeader {
                 return Err(self.violation(format!("an entry of {commands} commands has {outcomes} outcomes")));
             }
             Proposed::Applied(committed) => {
-                let as_expected = entry.iter().map(|proposal| &proposal.expected).eq(&committed.results);
-                let through =
-                    entry.last().map(|proposal| proposal.sequence).filter(|_| as_expected && !self.is_overlay_stale);
+                let is_current = self.in_flight_stage == EntryStage::Applied && !self.is_overlay_stale;
+                let through = entry.last().map(|proposal| proposal.sequence).filter(|_| is_current);
                 for (proposal, outcome) in entry.into_iter().zip(committed.results) {
                     self.finish(proposal.pending, &proposal.command, outcome);
                 }
                 match through {
-                    Some(through) => {
-                        self.overlay.commit(through);
-                        self.release(through);
-                    }
+                    Some(through) => self.release(through),
                     None => self.start_over(),
                 }
             }
@@ -337,6 +360,10 @@ impl ShardLeader {
         let readers = self.waiting.extract_if(.., |pending| matches!(pending.stage, CallStage::AwaitsCommit(..)));
         let again = self.queued.drain(..).filter_map(Proposal::into_call).chain(readers);
         self.ready = again.chain(self.ready.drain(..)).collect();
+        if self.in_flight_stage == EntryStage::Applied {
+            return;
+        }
+        self.in_flight_stage = EntryStage::Rerun;
         let Some(leader) = self.leader else { return };
         let position = Position { leader, index: self.applied.index };
         for proposal in &mut self.in_flight {

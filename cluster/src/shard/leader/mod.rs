@@ -26,8 +26,8 @@ use proffer_engine::profile::store::shard::ShardState;
 use proffer_engine::time::{Day, Timestamp};
 use tokio::time::{Duration, Instant};
 
-use self::entry::Proposal;
 pub(super) use self::entry::refused;
+use self::entry::{EntryStage, Proposal};
 use crate::catalog::view::Views;
 use crate::inbox::dry_run::Draft;
 use crate::inbox::pending::{CallStage, Pending, Served};
@@ -110,7 +110,7 @@ pub(crate) struct ShardLeader {
     /// The time when something in the shard's state next expires.
     due: Option<Timestamp>,
     pub(super) overlay: Overlay,
-    /// True from the commit of a handover step until the overlay is rebuilt. No call may start meanwhile.
+    /// True from the commit of an entry that bypassed the overlay until the overlay is rebuilt. No call may start meanwhile.
     is_overlay_stale: bool,
     /// This replica's id and Raft term; `None` while the replica does not lead.
     leader: Option<Leader>,
@@ -126,6 +126,7 @@ pub(crate) struct ShardLeader {
     queued_bytes: usize,
     /// The commands of the proposed log entry that awaits its result. There is at most one such entry.
     in_flight: Vec<Proposal>,
+    in_flight_stage: EntryStage,
     effects: Vec<Effect>,
     pub(super) caches: Caches,
     pub(super) escrow_client: EscrowClient,
@@ -157,6 +158,7 @@ impl ShardLeader {
             queued: VecDeque::new(),
             queued_bytes: 0,
             in_flight: Vec::new(),
+            in_flight_stage: EntryStage::Applied,
             effects: Vec::new(),
             caches: Caches::default(),
             escrow_client: EscrowClient::new(now.instant),
@@ -292,26 +294,26 @@ impl ShardLeader {
         self.check_growth("the applied index", self.applied.index + 1, position.index)?;
         let is_ours =
             self.in_flight.iter().map(|proposal| Arc::as_ptr(&proposal.command)).eq(commands.iter().map(Arc::as_ptr));
-        let mut outcomes = Vec::with_capacity(commands.len());
-        for command in commands {
-            self.escrow_client.note(&self.state, command);
-            let is_kept =
-                !is(InjectedFault::EscrowPerNode) || self.leads() || !matches!(command.op, ShardOp::Escrow { .. });
-            let before = (is(InjectedFault::EscrowCountedTwice) && is_handover(command)).then(|| self.state.clone());
-            outcomes.push(if is_kept { apply(&mut self.state, position, command) } else { Outcome::Done });
-            before.inspect(|before| free_lent_units(before, &mut self.state));
-        }
+        let is_prepared =
+            is_ours && self.in_flight_stage == EntryStage::Prepared && self.leader == Some(position.leader);
+        let outcomes = if is_prepared && self.overlay.can_commit() && !commands.iter().any(is_handover) {
+            self.commit_in_flight()
+        } else {
+            self.is_overlay_stale = true;
+            commands.iter().map(|command| self.run(position, command)).collect()
+        };
         self.check_growth("the fence", fence.0, self.state.fence().0)?;
         (self.applied, self.due) = (position, self.state.next_due());
         if self.state.tenants().len() > tenants {
             self.review_evidence_soon();
         }
         if commands.iter().any(is_handover) {
-            self.is_overlay_stale = true;
             // Reserved units may have come or gone.
             self.escrow_client.report_all(&self.state);
         }
-        if !is_ours {
+        if is_ours {
+            self.in_flight_stage = EntryStage::Applied;
+        } else {
             // The overlay was built on the state before this entry.
             self.start_over();
         }
@@ -320,6 +322,18 @@ impl ShardLeader {
             self.give_back();
         }
         Ok(outcomes)
+    }
+
+    /// Runs a committed command whose writes the overlay does not have.
+    fn run(&mut self, position: Position, command: &Command) -> Outcome {
+        self.escrow_client.note(&self.state, command);
+        if is(InjectedFault::EscrowPerNode) && !self.leads() && matches!(command.op, ShardOp::Escrow { .. }) {
+            return Outcome::Done;
+        }
+        let before = (is(InjectedFault::EscrowCountedTwice) && is_handover(command)).then(|| self.state.clone());
+        let outcome = apply(&mut self.state, position, command);
+        before.inspect(|before| free_lent_units(before, &mut self.state));
+        outcome
     }
 
     /// Replaces the state with a snapshot from another replica.

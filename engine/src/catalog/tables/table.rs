@@ -61,7 +61,11 @@ const SPELLINGS_READ_MAX: usize = 64;
 /// Returns a hash that is equal for names that differ only in case, or in the kind and amount of white space around
 /// words.
 fn spelling(name: &str) -> u64 {
-    xxh3_64(fold_case(name).split_whitespace().collect::<Vec<_>>().join(" ").as_bytes())
+    let folded = fold_case(name);
+    if !folded.contains(char::is_whitespace) {
+        return xxh3_64(folded.as_bytes());
+    }
+    xxh3_64(folded.split_whitespace().collect::<Vec<_>>().join(" ").as_bytes())
 }
 
 impl<K: TableKey, T> Default for Table<K, T> {

@@ -60,7 +60,7 @@ fn check(schema: &Schema, row: &ReferenceRow, faults: &mut Faults) {
     if schema.fields[row.len().min(schema.fields.len())..].iter().any(|field| field.is_unique) {
         faults.add("lacks the unique field");
     }
-    if codec::encode(row).len() > limits::ATTRIBUTE_BYTES {
+    if codec::encoded_len(row) > limits::ATTRIBUTE_BYTES {
         faults.add(format!("must have at most {} bytes", limits::ATTRIBUTE_BYTES));
     }
 }

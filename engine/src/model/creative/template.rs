@@ -71,6 +71,16 @@ pub fn placeholders(content: &Value) -> BTreeSet<&str> {
     }
 }
 
+/// Returns true if `content` has a placeholder. Allocates nothing for content without double braces.
+pub fn has_placeholders(content: &Value) -> bool {
+    match content {
+        Value::Text(text) => text.contains("{{") && !placeholders(content).is_empty(),
+        Value::List(items) => items.iter().any(has_placeholders),
+        Value::Map(members) => members.values().any(has_placeholders),
+        Value::Null | Value::Bool(_) | Value::Number(_) => false,
+    }
+}
+
 /// Returns true if a placeholder is just the name of a custom field. Its value is looked up, and needs no program.
 pub fn is_field(source: &str) -> bool {
     source.chars().all(unicode_ident::is_xid_continue)

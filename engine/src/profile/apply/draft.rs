@@ -11,25 +11,27 @@ use crate::profile::apply::Refusal;
 use crate::profile::command::TakeAccount;
 use crate::profile::command::trust::Trust;
 use crate::profile::state::Profile;
-use crate::profile::store::access::{ProfileId, StateReader, StateWriter, TallyUpdate};
+use crate::profile::store::access::{ProfileId, StateReader, TallyUpdate};
 use crate::profile::store::key_table::{KeyEntry, KeyKind};
+use crate::profile::store::shard::ShardState;
 use crate::time::Timestamp;
 
 /// The changes that a command is about to make.
 #[derive(Debug)]
 pub(crate) struct Draft<'a, L> {
     reader: &'a L,
-    now: Timestamp,
     pub(crate) writes: Writes,
     /// The trust level of the call that the command serves.
     pub(crate) trust: Trust,
 }
 
 /// The writes of one command, detached from the state that the command read.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Writes {
+    /// Log time of the command.
+    pub(crate) now: Timestamp,
     pub(crate) profiles: Vec<(ProfileId, Profile)>,
-    accounts: BTreeMap<AccountId, EscrowAccount>,
+    pub(crate) accounts: BTreeMap<AccountId, EscrowAccount>,
     pub(crate) forgotten: Vec<AccountId>,
     pub(crate) keys: Vec<(TenantId, KeyKind, KeyEntry)>,
     pub(crate) names: Option<(TenantId, Vec<Arc<str>>)>,
@@ -40,7 +42,7 @@ pub(crate) struct Writes {
 
 impl<'a, L: StateReader> Draft<'a, L> {
     pub(crate) fn new(reader: &'a L, now: Timestamp) -> Self {
-        Draft { reader, now, writes: Writes::default(), trust: Trust::default() }
+        Draft { reader, writes: Writes { now, ..Writes::default() }, trust: Trust::default() }
     }
 
     pub(crate) fn reader(&self) -> &'a L {
@@ -49,7 +51,7 @@ impl<'a, L: StateReader> Draft<'a, L> {
 
     /// Log time of the command.
     pub(crate) fn now(&self) -> Timestamp {
-        self.now
+        self.writes.now
     }
 
     pub(crate) fn finish(self) -> Writes {
@@ -69,12 +71,12 @@ impl<'a, L: StateReader> Draft<'a, L> {
     /// The profile was merged into another, or is being merged.
     pub(crate) fn open_active(&mut self, id: &ProfileId) -> Result<Profile, Refusal> {
         let profile = self.open_profile(id);
-        profile.check_active(self.now)?;
+        profile.check_active(self.now())?;
         Ok(profile)
     }
 
     pub(crate) fn store_profile(&mut self, id: ProfileId, mut profile: Profile) {
-        profile.make_room(self.now);
+        profile.make_room(self.now());
         profile.tidy();
         self.writes.profiles.push((id, profile));
     }
@@ -87,7 +89,7 @@ impl<'a, L: StateReader> Draft<'a, L> {
     pub(crate) fn account(&mut self, id: AccountId) -> Option<&mut EscrowAccount> {
         if !self.writes.accounts.contains_key(&id) {
             let mut account = self.reader.account(id)?.clone();
-            account.advance_time(self.now);
+            account.advance_time(self.now());
             self.writes.accounts.insert(id, account);
         }
         self.writes.accounts.get_mut(&id)
@@ -105,7 +107,7 @@ impl<'a, L: StateReader> Draft<'a, L> {
     /// Returns a reserved unit to its global account. A unit of a profile cap is freed by removing its reservation.
     pub(crate) fn give_back(&mut self, account: TakeAccount) {
         if let TakeAccount::Global { account, amount } = account {
-            let now = self.now;
+            let now = self.now();
             if let Some(held) = self.account(account) {
                 held.release(amount, now);
             }
@@ -114,32 +116,32 @@ impl<'a, L: StateReader> Draft<'a, L> {
 }
 
 impl Writes {
-    /// Applies all writes to `writer`, and advances its log time to `now`.
-    pub(crate) fn commit<C: StateWriter>(self, writer: &mut C, now: Timestamp) {
-        writer.advance(now);
+    /// Applies all writes to `state`, and advances its log time.
+    pub(crate) fn commit(self, state: &mut ShardState) {
+        state.advance(self.now);
         if let Some(fence) = self.fence {
-            writer.raise_fence(fence);
+            state.raise_fence(fence);
         }
         if let Some(level) = self.level {
-            writer.raise_level(level);
+            state.raise_level(level);
         }
         if let Some((tenant, names)) = &self.names {
-            writer.intern(tenant, names);
+            state.intern(tenant, names);
         }
         for (tenant, kind, entry) in self.keys {
-            writer.put_key(&tenant, kind, entry);
+            state.put_key(&tenant, kind, entry);
         }
         for (id, profile) in self.profiles {
-            writer.put_profile(&id, profile);
+            state.put_profile(&id, profile);
         }
         for (id, account) in self.accounts {
-            writer.put_account(id, account);
+            state.put_account(id, account);
         }
         for id in self.forgotten {
-            writer.forget_account(id);
+            state.forget_account(id);
         }
         for (tenant, update) in &self.tallies {
-            writer.update_tallies(tenant, update);
+            state.update_tallies(tenant, update);
         }
     }
 }

@@ -4,7 +4,7 @@ use bincode::{Decode, Encode};
 
 use crate::keys::{CustomerId, TenantId};
 use crate::limits::ERASURE_LISTED_MS;
-use crate::profile::apply::draft::Draft;
+use crate::profile::apply::draft::{Draft, Writes};
 use crate::profile::command::{Merge, MergeStep};
 use crate::profile::slots::Slot;
 use crate::profile::state::Profile;
@@ -77,11 +77,10 @@ impl ShardState {
 
     /// Adds another cluster's erasure to the list, with its original time. Call this only before replicas start.
     pub fn relist_erasure(&mut self, id: &ProfileId, Erasure { digest, at }: Erasure) {
-        let now = self.log_time;
         // Listing rounds the time up, and `at` is rounded already.
         let mut draft = Draft::new(&*self, at.plus_ms(-1));
         draft.list_erasure(&id.tenant, digest, id.customer.is_visitor());
-        draft.finish().commit(self, now);
+        Writes { now: self.log_time, ..draft.finish() }.commit(self);
     }
 
     /// Erases each customer for whom `erased` returns a digest, and adds them to the erasure list. Returns their
@@ -101,7 +100,7 @@ impl ShardState {
         for (ProfileId { tenant, customer }, merge) in mentions {
             let mut draft = Draft::new(&*self, now);
             if draft.merge(&Merge { tenant, customer, merge, step: MergeStep::Forget }).is_ok() {
-                draft.finish().commit(self, now);
+                draft.finish().commit(self);
             }
         }
         let mut draft = Draft::new(&*self, now);
@@ -109,7 +108,7 @@ impl ShardState {
             draft.list_erasure(&id.tenant, digest, id.customer.is_visitor());
             draft.erase(id);
         }
-        draft.finish().commit(self, now);
+        draft.finish().commit(self);
         count
     }
 }

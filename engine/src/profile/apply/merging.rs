@@ -5,7 +5,7 @@
 use bincode::{Decode, Encode};
 use xxhash_rust::xxh3::xxh3_128;
 
-use crate::codec::encode;
+use crate::codec::encoded_len;
 use crate::keys::{CustomerId, Symbol, TenantId};
 use crate::limits::{MERGED_MS, MERGES_PER_PROFILE, PROFILE_TRANSFER_BYTES};
 use crate::profile::apply::draft::Draft;
@@ -238,7 +238,7 @@ impl<L: StateReader> Draft<'_, L> {
         interactions.merges.change(|known| known.away = Some(away));
         let no_names = Symbols::default();
         let symbols = self.reader().symbols(&merge.tenant).map_or(&no_names, AsRef::as_ref);
-        if encode(&ProfileTransfer::of(profile, symbols)).len() > PROFILE_TRANSFER_BYTES {
+        if encoded_len(&ProfileTransfer::of(profile, symbols)) > PROFILE_TRANSFER_BYTES {
             return Err(Refusal::ProfileTooLarge);
         }
         Ok(())

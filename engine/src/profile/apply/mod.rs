@@ -22,7 +22,7 @@ use bincode::{Decode, Encode};
 
 use crate::budget::escrow::EscrowAccount;
 use crate::budget::message::EscrowMessage;
-use crate::codec::encode;
+use crate::codec::encoded_len;
 use crate::expr::compare::fold_case;
 use crate::keys::{CapKey, CustomerId, OfferKey, Revision, Symbol, TenantId};
 use crate::limits::{
@@ -156,8 +156,7 @@ pub enum Refusal {
 pub fn apply(state: &mut ShardState, position: Position, command: &ShardCommand) -> Outcome {
     match prepare(&*state, position, command) {
         Ok((draft, outcome)) => {
-            let now = draft.now();
-            draft.finish().commit(state, now);
+            draft.finish().commit(state);
             if let ShardOp::Handover(step) = &command.op {
                 state.hand_over(step);
             }
@@ -320,12 +319,12 @@ fn receive<L: StateReader>(draft: &mut Draft<'_, L>, message: &EscrowMessage) {
 /// Returns true if these attributes or columns are within the size limits of a profile or row. Callers use this to
 /// validate input before they write.
 pub fn are_values_storable(values: &[(String, Value)]) -> bool {
-    values.len() <= ATTRIBUTES_PER_PROFILE && encode(&values).len() <= ATTRIBUTE_BYTES
+    values.len() <= ATTRIBUTES_PER_PROFILE && encoded_len(&values) <= ATTRIBUTE_BYTES
 }
 
 /// Returns true if a profile can hold these segments.
 pub fn are_segments_storable(segments: &[String]) -> bool {
-    segments.len() <= SEGMENTS_PER_PROFILE && encode(&segments).len() <= ATTRIBUTE_BYTES
+    segments.len() <= SEGMENTS_PER_PROFILE && encoded_len(&segments) <= ATTRIBUTE_BYTES
 }
 
 fn put_profile<L: StateReader>(draft: &mut Draft<'_, L>, put: &PutProfile) -> Result<(), Refusal> {

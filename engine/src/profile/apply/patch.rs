@@ -1,6 +1,6 @@
 //! Applies a [`ProfilePatch`].
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use crate::expr::compare::fold_case;
 use crate::keys::{CustomerId, Symbol, TenantId};
@@ -29,7 +29,7 @@ impl<L: StateReader> Draft<'_, L> {
         }
         let mut profile = self.open_active(&id)?;
         let mut names = Names::of(self.reader(), tenant);
-        profile.attributes = patch.attributes_of(&profile, &mut names)?;
+        profile.attributes = patch.attributes_of(std::mem::take(&mut profile.attributes), &mut names)?;
         profile.segments = patch.segments_of(&profile, &mut names)?;
         if patch.opt_outs != SetPatch::default() {
             let interactions = profile.interactions.get_or_insert_default();
@@ -47,18 +47,22 @@ impl<L: StateReader> Draft<'_, L> {
 }
 
 impl ProfilePatch {
-    fn attributes_of(&self, profile: &Profile, names: &mut Names<'_>) -> Result<Named, Refusal> {
-        let mut all: BTreeMap<Symbol, Value> =
-            profile.attributes.iter().filter(|_| !self.clear_attributes).cloned().collect();
+    fn attributes_of(&self, before: Named, names: &mut Names<'_>) -> Result<Named, Refusal> {
+        let mut all = if self.clear_attributes { Vec::new() } else { before.into_vec() };
+        if all.is_empty() {
+            all.reserve_exact(self.attributes.len());
+        }
         for (name, patch) in &self.attributes {
-            if !patch.is_null() {
-                let value = all.entry(names.symbol(name)?).or_default();
-                *value = value.merge_patch(patch);
-            } else if let Some(symbol) = names.find(name) {
-                all.remove(&symbol);
+            let symbol = if patch.is_null() { names.find(name) } else { Some(names.symbol(name)?) };
+            let Some(symbol) = symbol else { continue };
+            match all.binary_search_by_key(&symbol, |(known, _)| *known) {
+                Ok(index) if patch.is_null() => _ = all.remove(index),
+                Ok(index) => all[index].1 = all[index].1.merge_patch(patch),
+                Err(_) if patch.is_null() => {}
+                Err(index) => all.insert(index, (symbol, Value::Null.merge_patch(patch))),
             }
         }
-        Ok(all.into_iter().collect())
+        Ok(all.into())
     }
 
     fn segments_of(&self, profile: &Profile, names: &mut Names<'_>) -> Result<Box<[Symbol]>, Refusal> {

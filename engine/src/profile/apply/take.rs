@@ -153,6 +153,9 @@ impl<L: StateReader> Draft<'_, L> {
         if let Some(superseded) = take.supersedes {
             interactions.release(self, superseded, &[]);
         }
+        // A stored profile has no spare capacity. Growing to the exact size saves a second copy when it is stored.
+        interactions.reservations.reserve_exact(take.propositions.iter().map(|one| one.takes.len()).sum());
+        interactions.decisions.reserve_exact(1);
         interactions.decisions.push(DecisionRecord {
             decision: take.decision,
             at: self.now(),

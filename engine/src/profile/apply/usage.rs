@@ -1,6 +1,6 @@
 //! Checks a command's writes against its tenant's quotas (docs/reference/limits.md).
 
-use crate::codec::encode;
+use crate::codec::encoded_len;
 use crate::keys::TenantId;
 use crate::limits::{
     ATTRIBUTE_BYTES, ATTRIBUTES_PER_PROFILE, EVICTIONS_PER_COMMAND, INTERACTIONS_PER_PROFILE, KEYED_BYTES_PER_PROFILE,
@@ -35,7 +35,7 @@ fn lengths(profile: &Profile, priority: Priority) -> [(usize, usize); 10] {
         (history.map_or(0, |of| of.merges.arrivals().len()), MERGES_PER_PROFILE),
         (profile.attributes.len(), ATTRIBUTES_PER_PROFILE),
         (profile.segments.len(), SEGMENTS_PER_PROFILE),
-        (if has_values { encode(&profile.attributes).len() } else { 0 }, ATTRIBUTE_BYTES),
+        (if has_values { encoded_len(&profile.attributes) } else { 0 }, ATTRIBUTE_BYTES),
         (if has_values { profile.value_weight() } else { 0 }, VALUE_BYTES_PER_PROFILE),
     ]
 }

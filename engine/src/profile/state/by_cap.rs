@@ -55,6 +55,10 @@ impl<T: OfCap> ByCap<T> {
         self.0.extract_if(.., |one| goes(one)).collect()
     }
 
+    pub(crate) fn reserve_exact(&mut self, more: usize) {
+        self.0.reserve_exact(more);
+    }
+
     pub(crate) fn shrink_to_fit(&mut self) {
         self.0.shrink_to_fit();
     }

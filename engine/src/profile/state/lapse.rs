@@ -2,7 +2,7 @@
 
 use crate::limits::RETENTION_MS;
 use crate::profile::apply::draft::Draft;
-use crate::profile::command::{Counted, DecisionId};
+use crate::profile::command::{Counted, DecisionId, TakeAccount};
 use crate::profile::state::merges::unlink;
 use crate::profile::state::{DecisionRecord, Due, Exposure, InteractionHistory, Lapsed, Profile, Reservation, Used};
 use crate::profile::store::access::StateReader;
@@ -41,6 +41,16 @@ impl Profile {
             interactions.mandatory = None;
         }
         self.prune_buckets(now);
+    }
+
+    /// Removes the expired reservations and policy holds from a copy of a profile that is shown to a caller. The stored
+    /// profile may keep them until its next command.
+    pub fn hide_expired_reservations(&mut self, now: Timestamp) {
+        let Some(interactions) = self.interactions.as_mut() else { return };
+        for held in interactions.reservations.take(|held| held.expires_at <= now) {
+            interactions.note_lapsed(&held);
+        }
+        interactions.policy_holds.retain(|hold| now < hold.expires_at);
     }
 
     /// Returns the next time when a tick must visit the profile: to return units, or to drop keys, experiments, merge
@@ -139,13 +149,13 @@ impl Profile {
 
 impl InteractionHistory {
     fn find_due(&self) -> Due {
-        let held = self.reservations.iter().map(|held| held.expires_at);
-        let holds = self.policy_holds.iter().map(|hold| hold.expires_at);
+        // Other reservations and policy holds limit only this profile, and stop counting at their expiry without a tick.
+        let global = self.reservations.iter().filter(|held| matches!(held.account, TakeAccount::Global { .. }));
+        let held = global.map(|held| held.expires_at);
         let keyed = self.keyed.iter().map(|keyed| keyed.until);
         let decisions = self.decisions.iter().map(|record| record.until);
         let marks = self.pages.iter().map(|given| given.until).chain(self.orders.0.iter().map(|order| order.until));
         Due(held
-            .chain(holds)
             .chain(marks)
             .chain(keyed)
             .chain(decisions)

@@ -3,7 +3,7 @@
 //! A value's weight is an upper bound on the bytes that [`codec::decode`](crate::codec::decode) claims for it. Each
 //! list item weighs its size in memory plus the weight of the data that it owns.
 
-use crate::codec::{MAX_ENCODED_BYTES, encode};
+use crate::codec::{MAX_ENCODED_BYTES, encoded_len};
 use crate::keys::{OfferKey, Symbol};
 use crate::limits::{
     ANSWERS_PER_PROFILE, ATTRIBUTE_BYTES, ATTRIBUTES_PER_PROFILE, EXPERIMENTS_PER_PROFILE, EXPOSURES_PER_PROFILE,
@@ -97,7 +97,7 @@ impl Profile {
     /// Returns true if attributes, segments or rows are past a limit.
     pub(crate) fn has_too_many_values(&self) -> bool {
         self.attributes.len() > ATTRIBUTES_PER_PROFILE
-            || encode(&self.attributes).len() > ATTRIBUTE_BYTES
+            || encoded_len(&self.attributes) > ATTRIBUTE_BYTES
             || self.segments.len() > SEGMENTS_PER_PROFILE
             || self.rows.len() > ROWS_PER_PROFILE
             || self.value_weight() > VALUE_BYTES_PER_PROFILE

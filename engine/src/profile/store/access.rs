@@ -1,4 +1,4 @@
-//! The interface through which commands read and write a shard. The committed state and the leader's pending view both
+//! The interface through which commands read a shard. The committed state and the leader's pending view both
 //! implement it, and the same `apply` runs on both.
 
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use crate::limits::OPEN_AHEAD_MS;
 use crate::profile::slots::Share;
 use crate::profile::state::Profile;
 use crate::profile::state::view::{EscrowView, Free, Subject};
-use crate::profile::store::key_table::{KeyEntry, KeyKind};
+use crate::profile::store::key_table::KeyKind;
 use crate::profile::store::symbols::Symbols;
 use crate::profile::store::usage::Usage;
 use crate::profile::tallies::evidence::{Observation, Upkeep};
@@ -81,30 +81,8 @@ pub trait StateReader {
     }
 }
 
-/// Write access to a shard's state. Only `apply` uses it, once the command can no longer be refused.
-pub trait StateWriter {
-    /// Advances log time.
-    fn advance(&mut self, to: Timestamp);
-    /// Raises the oldest catalog revision that commands may be decided under.
-    fn raise_fence(&mut self, to: Revision);
-    /// Raises the feature level.
-    fn raise_level(&mut self, to: Level);
-    /// Stores a profile, or deletes it if it is empty.
-    fn put_profile(&mut self, id: &ProfileId, profile: Profile);
-    /// Stores an entry in one of a tenant's key tables.
-    fn put_key(&mut self, tenant: &TenantId, kind: KeyKind, entry: KeyEntry);
-    /// Stores an escrow account.
-    fn put_account(&mut self, id: AccountId, account: EscrowAccount);
-    /// Removes an account, and permanently closes its period and all earlier periods of the same cap.
-    fn forget_account(&mut self, id: AccountId);
-    /// Assigns symbols to new names.
-    fn intern(&mut self, tenant: &TenantId, names: &[Arc<str>]);
-    /// Updates a tenant's tallies. The leader's pending view skips this, because no command reads them.
-    fn update_tallies(&mut self, tenant: &TenantId, update: &TallyUpdate);
-}
-
 /// A change to a tenant's counters for learning and experiments.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub enum TallyUpdate {
     /// Counts an impression or a positive outcome as evidence for learning.
     Observation(Observation),

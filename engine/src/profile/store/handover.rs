@@ -17,7 +17,7 @@ use crate::profile::command::handover::{HandoverStep, ParcelLabel, ParcelPart};
 use crate::profile::slots::{Slot, Slots};
 use crate::profile::state::Profile;
 use crate::profile::state::orders::Counter;
-use crate::profile::store::access::{StateReader, StateWriter};
+use crate::profile::store::access::StateReader;
 use crate::profile::store::key_table::{KeyEntry, KeyKind};
 use crate::profile::store::parcel::{Parcel, Parcels};
 use crate::profile::store::shard::{Entry, ShardState};

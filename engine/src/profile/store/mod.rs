@@ -13,6 +13,7 @@ pub mod stored;
 pub mod survey;
 pub mod symbols;
 pub mod usage;
+mod writing;
 
 /// Reads whole `parts` until there are `enough` items. Returns the items, and the first part that was not read.
 pub(crate) fn read_page<P: Copy, I: Iterator>(

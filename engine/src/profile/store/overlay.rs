@@ -1,10 +1,10 @@
 //! The leader's view of its shard: the committed state, plus the effects of proposed commands that have not committed
 //! yet.
 //!
-//! `apply` is deterministic, so a pending value equals the value that will be committed. The overlay drops a value once
-//! the last command that wrote it has committed.
+//! The overlay keeps the writes of each pending command. When the command commits, those writes move to the committed
+//! state, so the leader runs a command only once. `apply` is deterministic, so followers reach the same state.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use crate::budget::escrow::EscrowAccount;
@@ -18,12 +18,15 @@ use crate::profile::apply::{Outcome, Refusal, prepare};
 use crate::profile::command::{Position, ShardCommand};
 use crate::profile::slots::Share;
 use crate::profile::state::Profile;
-use crate::profile::store::access::{Due, ProfileId, StateReader, StateWriter, TallyUpdate};
+use crate::profile::store::access::{Due, ProfileId, StateReader};
 use crate::profile::store::key_table::{KeyEntry, KeyKind};
 use crate::profile::store::shard::ShardState;
 use crate::profile::store::symbols::Symbols;
 use crate::profile::store::usage::Usage;
 use crate::time::Timestamp;
+
+/// Maximum weight of the pending profiles that later commands have replaced, in bytes.
+const REPLACED_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// The number of a pending command, in the order of proposal. One [`Overlay`] never reuses a number.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -33,15 +36,22 @@ pub struct Sequence(pub u64);
 #[derive(Clone, Debug, Default)]
 pub struct Overlay {
     last: Sequence,
-    committed: Sequence,
+    /// The writes of the pending commands, oldest first. The newest has the number `last`.
+    pending: VecDeque<Writes>,
+    /// The weight of the pending profiles that a later command has replaced, by the command that wrote them.
+    replaced: BTreeMap<Sequence, usize>,
+    /// The sum of `replaced`.
+    replaced_bytes: usize,
+    /// True if a replaced profile was dropped to save memory, so that `pending` cannot be committed.
+    is_incomplete: bool,
     log_time: Option<Touched<Timestamp>>,
     fence: Option<Touched<Revision>>,
     level: Option<Touched<Level>>,
     /// Each tenant's use of the profile tables. The use of names and keys is computed on demand.
     usage: BTreeMap<TenantId, Touched<Usage>>,
     keys: BTreeMap<(TenantId, KeyKind), BTreeMap<u64, Touched<KeyEntry>>>,
-    /// The changed profiles; `None` for a removed profile.
-    profiles: BTreeMap<ProfileId, Touched<Option<Profile>>>,
+    /// The changed profiles, each with its index in the writes of the last command that changed it.
+    profiles: BTreeMap<ProfileId, Touched<usize>>,
     /// The changed escrow accounts; `None` for a closed account.
     accounts: BTreeMap<AccountId, Touched<Option<EscrowAccount>>>,
     /// The last pending command that changed an escrow account in a way that decisions can see. Until that command
@@ -52,14 +62,14 @@ pub struct Overlay {
 }
 
 /// A value, and the last pending command that wrote it.
-#[derive(Clone, Debug)]
+#[derive(Clone, Copy, Debug)]
 struct Touched<T> {
     by: Sequence,
     value: T,
 }
 
-/// The log time, writes and outcome of a command, or its refusal.
-type Prepared = Result<(Timestamp, Writes, Outcome), Refusal>;
+/// The writes and the outcome of a command, or its refusal.
+type Prepared = Result<(Writes, Outcome), Refusal>;
 
 impl Overlay {
     /// Returns an overlay without pending commands.
@@ -71,7 +81,7 @@ impl Overlay {
     /// changes nothing and must not be proposed.
     pub fn apply(&mut self, base: &ShardState, position: Position, command: &ShardCommand) -> (Sequence, Outcome) {
         let view = self.view(base);
-        let prepared = prepare(&view, position, command).map(|(draft, outcome)| (draft.now(), draft.finish(), outcome));
+        let prepared = prepare(&view, position, command).map(|(draft, outcome)| (draft.finish(), outcome));
         self.push(base, prepared)
     }
 
@@ -95,7 +105,7 @@ impl Overlay {
                 draft.evict(tenant, &evictions);
                 command.caller.evictions = Some(Box::new(evictions));
             }
-            Ok((draft.now(), draft.finish(), outcome))
+            Ok((draft.finish(), outcome))
         });
         self.push(base, checked)
     }
@@ -103,14 +113,85 @@ impl Overlay {
     /// Stores the writes of a prepared command under the next sequence number, unless the command was refused.
     fn push(&mut self, base: &ShardState, prepared: Prepared) -> (Sequence, Outcome) {
         match prepared {
-            Ok((now, writes, outcome)) => {
-                let sequence = Sequence(self.last.0 + 1);
-                writes.commit(&mut OverlayWriter { base, overlay: self, sequence }, now);
-                self.last = sequence;
-                (sequence, outcome)
+            Ok((writes, outcome)) => {
+                self.last.0 += 1;
+                self.pending.push_back(writes);
+                for place in self.index_profiles(base) {
+                    self.note_replaced(&place);
+                }
+                self.index_rest(base);
+                (self.last, outcome)
             }
             Err(refusal) => (self.last, Outcome::Refused(refusal)),
         }
+    }
+
+    /// Makes the names and profiles of the newest pending command visible. Returns the places of the pending profiles
+    /// that the command replaces.
+    fn index_profiles(&mut self, base: &ShardState) -> Vec<Touched<usize>> {
+        let Overlay { last, pending, profiles, usage, symbols, .. } = self;
+        let (mut places, Some(writes)) = (Vec::new(), pending.back()) else { return Vec::new() };
+        if let Some((tenant, names)) = &writes.names {
+            let symbols = symbols_mut(symbols, base, tenant, *last);
+            names.iter().for_each(|name| _ = symbols.intern(name));
+        }
+        for (index, (id, profile)) in writes.profiles.iter().enumerate() {
+            let replaced = profiles.insert(id.clone(), Touched { by: *last, value: index });
+            let old = replaced.as_ref().map_or_else(|| base.profile(id), |place| written(pending, *last, place));
+            places.extend(replaced);
+            let usage =
+                usage.entry(id.tenant.clone()).or_insert_with(|| Touched { by: *last, value: base.usage(&id.tenant) });
+            usage.by = *last;
+            usage.value.replace(&id.customer.0, old, profile);
+            if !profile.has_symbols_of(old) {
+                symbols_mut(symbols, base, &id.tenant, *last).replace_uses(old, profile);
+            }
+        }
+        places
+    }
+
+    /// Counts a replaced profile. Drops it if there are too many, as in a burst of calls about one large profile.
+    fn note_replaced(&mut self, place: &Touched<usize>) {
+        let index = index_of(&self.pending, self.last, place.by);
+        let (_, profile) = &mut self.pending[index].profiles[place.value];
+        if self.is_incomplete || self.replaced_bytes + profile.weight() > REPLACED_BYTES_MAX {
+            (*profile, self.is_incomplete) = (Profile::default(), true);
+        } else {
+            self.replaced_bytes += profile.weight();
+            *self.replaced.entry(place.by).or_default() += profile.weight();
+        }
+    }
+
+    /// Makes the other writes of the newest pending command visible, except tallies, which no command reads.
+    fn index_rest(&mut self, base: &ShardState) {
+        let (by, Some(writes)) = (self.last, self.pending.back()) else { return };
+        self.log_time = Some(Touched { by, value: writes.now });
+        if let Some(fence) = writes.fence {
+            self.fence = Some(Touched { by, value: self.view(base).fence().max(fence) });
+        }
+        if let Some(level) = writes.level {
+            self.level = Some(Touched { by, value: self.view(base).level().max(level) });
+        }
+        for (tenant, kind, entry) in &writes.keys {
+            self.keys.entry((tenant.clone(), *kind)).or_default().insert(entry.digest, Touched { by, value: *entry });
+        }
+        for (id, account) in &writes.accounts {
+            if self.view(base).account(*id).map(EscrowAccount::standing) != Some(account.standing()) {
+                self.restocked = Some(by);
+            }
+            self.accounts.insert(*id, Touched { by, value: Some(account.clone()) });
+        }
+        for id in &writes.forgotten {
+            self.restocked = Some(by);
+            self.accounts.insert(*id, Touched { by, value: None });
+            let below = self.view(base).closed_below(id.tenant, id.cap).max(id.ordinal.saturating_add(1));
+            self.closed_below.insert((id.tenant, id.cap), Touched { by, value: below });
+        }
+    }
+
+    /// Returns the profiles that pending commands have changed; `None` for a removed profile.
+    fn changed_profiles(&self) -> impl Iterator<Item = (&ProfileId, Option<&Profile>)> {
+        self.profiles.iter().map(|(id, place)| (id, written(&self.pending, self.last, place)))
     }
 
     /// Returns the view that a decision reads: the committed state overlaid with all pending changes.
@@ -118,10 +199,48 @@ impl Overlay {
         View { base, overlay: self }
     }
 
-    /// Drops the values last written by commands up to `through`, which are now in the committed state.
-    pub fn commit(&mut self, through: Sequence) {
-        self.committed = self.committed.max(through);
+    /// Returns true if [`Overlay::commit`] may be called. Otherwise, committed commands must run again on the committed
+    /// state, and the overlay must be cleared.
+    pub fn can_commit(&self) -> bool {
+        !self.is_incomplete
+    }
+
+    /// Returns a copy that holds no profile except `id`, for use with [`ShardState::excerpt`].
+    #[must_use]
+    pub fn excerpt(&self, id: &ProfileId) -> Self {
+        let mut copy = Overlay {
+            pending: VecDeque::new(),
+            replaced: BTreeMap::new(),
+            is_incomplete: true,
+            profiles: BTreeMap::new(),
+            usage: self.usage.clone(),
+            keys: self.keys.clone(),
+            accounts: self.accounts.clone(),
+            closed_below: self.closed_below.clone(),
+            symbols: self.symbols.clone(),
+            ..*self
+        };
+        if let Some(place) = self.profiles.get(id) {
+            let profile = written(&self.pending, self.last, place).cloned().unwrap_or_default();
+            copy.pending.push_back(Writes { profiles: vec![(id.clone(), profile)], ..Writes::default() });
+            copy.profiles.insert(id.clone(), Touched { by: self.last, value: 0 });
+        }
+        copy
+    }
+
+    /// Moves the writes of the pending commands up to `through` to `base`, because those commands have committed. `base`
+    /// must not have changed in any other way since the oldest of them was applied. `before_each` gets the state
+    /// before each command.
+    pub fn commit(&mut self, base: &mut ShardState, through: Sequence, mut before_each: impl FnMut(&ShardState)) {
+        assert!(self.can_commit(), "the overlay lacks some writes");
+        let committed = self.pending.len().saturating_sub(self.last.0.saturating_sub(through.0) as usize);
+        for writes in self.pending.drain(..committed) {
+            before_each(base);
+            writes.commit(base);
+        }
         let stays = |by: Sequence| by > through;
+        self.replaced.retain(|by, _| stays(*by));
+        self.replaced_bytes = self.replaced.values().sum();
         self.log_time = self.log_time.take().filter(|touched| stays(touched.by));
         self.fence = self.fence.take().filter(|touched| stays(touched.by));
         self.level = self.level.take().filter(|touched| stays(touched.by));
@@ -139,7 +258,7 @@ impl Overlay {
 
     /// Drops all pending changes, after a refusal, a change of leader or a snapshot. Sequence numbers keep rising.
     pub fn clear(&mut self) {
-        *self = Overlay { last: self.last, committed: self.last, ..Overlay::default() };
+        *self = Overlay { last: self.last, ..Overlay::default() };
     }
 
     /// Returns the number of the last command. A reader of the view waits until that command has committed.
@@ -149,7 +268,7 @@ impl Overlay {
 
     /// Returns true if no command is pending.
     pub fn is_empty(&self) -> bool {
-        self.committed >= self.last
+        self.pending.is_empty()
     }
 
     /// Returns the last pending command that wrote this profile. An answer that read the profile must wait for that
@@ -164,35 +283,35 @@ impl Overlay {
     }
 }
 
+/// Returns the index of the command `by` in the pending writes, which end with the command `last`.
+fn index_of(pending: &VecDeque<Writes>, last: Sequence, by: Sequence) -> usize {
+    pending.len() - 1 - (last.0 - by.0) as usize
+}
+
+/// Returns the profile at a place in the pending writes; `None` if that write removes the profile.
+fn written<'a>(pending: &'a VecDeque<Writes>, last: Sequence, place: &Touched<usize>) -> Option<&'a Profile> {
+    let (_, profile) = &pending[index_of(pending, last, place.by)].profiles[place.value];
+    (!profile.is_empty()).then_some(profile)
+}
+
+/// Returns the pending names of a tenant, for the command `by` to change.
+fn symbols_mut<'a>(
+    pending: &'a mut BTreeMap<TenantId, Touched<Arc<Symbols>>>,
+    base: &ShardState,
+    tenant: &TenantId,
+    by: Sequence,
+) -> &'a mut Symbols {
+    let committed = || Touched { by, value: base.symbols(tenant).cloned().unwrap_or_default() };
+    let touched = pending.entry(tenant.clone()).or_insert_with(committed);
+    touched.by = by;
+    Arc::make_mut(&mut touched.value)
+}
+
 /// A read-only view of the committed state with all pending changes applied.
 #[derive(Clone, Copy, Debug)]
 pub struct View<'a> {
     base: &'a ShardState,
     overlay: &'a Overlay,
-}
-
-/// Writes one command's changes into the overlay.
-struct OverlayWriter<'a> {
-    base: &'a ShardState,
-    overlay: &'a mut Overlay,
-    sequence: Sequence,
-}
-
-impl OverlayWriter<'_> {
-    fn view(&self) -> View<'_> {
-        View { base: self.base, overlay: self.overlay }
-    }
-
-    fn symbols_mut(&mut self, tenant: &TenantId) -> &mut Symbols {
-        let committed = || Touched { by: self.sequence, value: self.base.symbols(tenant).cloned().unwrap_or_default() };
-        let touched = self.overlay.symbols.entry(tenant.clone()).or_insert_with(committed);
-        touched.by = self.sequence;
-        Arc::make_mut(&mut touched.value)
-    }
-
-    fn touch<T>(&self, value: T) -> Touched<T> {
-        Touched { by: self.sequence, value }
-    }
 }
 
 impl<'a> View<'a> {
@@ -202,8 +321,8 @@ impl<'a> View<'a> {
         let ids = known.into_iter().flatten().map(|(_, id)| ProfileId { tenant: tenant.clone(), customer: id.clone() });
         let committed = ids.filter(move |id| !self.overlay.profiles.contains_key(id));
         let pending = std::iter::once_with(move || {
-            let own = self.overlay.profiles.iter().filter(|(id, _)| id.tenant == *tenant);
-            let visits = own.filter_map(|(id, touched)| Some((touched.value.as_ref()?.idle_since()?, id)));
+            let own = self.overlay.changed_profiles().filter(|(id, _)| id.tenant == *tenant);
+            let visits = own.filter_map(|(id, profile)| Some((profile?.idle_since()?, id)));
             visits.collect::<BTreeSet<_>>().into_iter().map(|(_, id)| id.clone())
         });
         committed.chain(pending.flatten()).filter_map(move |id| self.find_profile(&id).map(|profile| (id, profile)))
@@ -211,7 +330,7 @@ impl<'a> View<'a> {
 
     fn find_profile(self, id: &ProfileId) -> Option<&'a Profile> {
         match self.overlay.profiles.get(id) {
-            Some(touched) => touched.value.as_ref(),
+            Some(place) => written(&self.overlay.pending, self.overlay.last, place),
             None => self.base.profile(id),
         }
     }
@@ -299,12 +418,10 @@ impl StateReader for View<'_> {
         due.profiles.retain(|id| !self.overlay.profiles.contains_key(id));
         due.accounts.retain(|id| !self.overlay.accounts.contains_key(id));
         let is_due = |at: Option<Timestamp>| at.is_some_and(|at| at <= now);
-        let profiles = self.overlay.profiles.iter();
-        due.profiles.extend(
-            profiles
-                .filter(|(_, touched)| is_due(touched.value.as_ref().and_then(Profile::due)))
-                .map(|(id, _)| id.clone()),
-        );
+        let profiles = self.overlay.changed_profiles().filter(|(_, profile)| is_due(profile.and_then(Profile::due)));
+        due.profiles.extend(profiles.map(|(id, _)| id.clone()));
+        // Released units go back to the ledger in this order, which must be that of the followers.
+        due.profiles.sort_unstable();
         let accounts = self.overlay.accounts.iter();
         due.accounts.extend(
             accounts
@@ -313,68 +430,4 @@ impl StateReader for View<'_> {
         );
         due
     }
-}
-
-impl StateWriter for OverlayWriter<'_> {
-    fn advance(&mut self, to: Timestamp) {
-        self.overlay.log_time = Some(self.touch(self.view().log_time().max(to)));
-    }
-
-    fn raise_fence(&mut self, to: Revision) {
-        self.overlay.fence = Some(self.touch(self.view().fence().max(to)));
-    }
-
-    fn raise_level(&mut self, to: Level) {
-        self.overlay.level = Some(self.touch(self.view().level().max(to)));
-    }
-
-    fn put_profile(&mut self, id: &ProfileId, profile: Profile) {
-        let replaced = self.overlay.profiles.remove(id);
-        let old = replaced.as_ref().map_or_else(|| self.base.profile(id), |touched| touched.value.as_ref());
-        let usage = self
-            .overlay
-            .usage
-            .entry(id.tenant.clone())
-            .or_insert_with(|| Touched { by: self.sequence, value: self.base.usage(&id.tenant) });
-        usage.by = self.sequence;
-        usage.value.replace(&id.customer.0, old, &profile);
-        if !profile.has_symbols_of(old) {
-            self.symbols_mut(&id.tenant).replace_uses(old, &profile);
-        }
-        let value = (!profile.is_empty()).then_some(profile);
-        let touched = self.touch(value);
-        self.overlay.profiles.insert(id.clone(), touched);
-    }
-
-    fn put_account(&mut self, id: AccountId, account: EscrowAccount) {
-        if self.view().account(id).map(EscrowAccount::standing) != Some(account.standing()) {
-            self.overlay.restocked = Some(self.sequence);
-        }
-        let touched = self.touch(Some(account));
-        self.overlay.accounts.insert(id, touched);
-    }
-
-    fn forget_account(&mut self, id: AccountId) {
-        self.overlay.restocked = Some(self.sequence);
-        let removed = self.touch(None);
-        self.overlay.accounts.insert(id, removed);
-        let below = self.view().closed_below(id.tenant, id.cap).max(id.ordinal.saturating_add(1));
-        let touched = self.touch(below);
-        self.overlay.closed_below.insert((id.tenant, id.cap), touched);
-    }
-
-    fn intern(&mut self, tenant: &TenantId, names: &[Arc<str>]) {
-        let symbols = self.symbols_mut(tenant);
-        for name in names {
-            symbols.intern(name);
-        }
-    }
-
-    fn put_key(&mut self, tenant: &TenantId, kind: KeyKind, entry: KeyEntry) {
-        let touched = self.touch(entry);
-        self.overlay.keys.entry((tenant.clone(), kind)).or_default().insert(entry.digest, touched);
-    }
-
-    /// Does nothing: no command reads evidence, and only committed evidence is published.
-    fn update_tallies(&mut self, _: &TenantId, _: &TallyUpdate) {}
 }

@@ -14,16 +14,16 @@ use crate::level::Level;
 use crate::model::settings::quotas::ShardTable;
 use crate::profile::slots::{Share, Slot, SlotKey, Slots};
 use crate::profile::state::{InteractionHistory, Profile};
-use crate::profile::store::access::{Due, ProfileId, StateReader, StateWriter, TallyUpdate};
+use crate::profile::store::access::{Due, ProfileId, StateReader};
 use crate::profile::store::escrow::Escrow;
-use crate::profile::store::key_table::{KeyEntry, KeyKind, KeyTable};
+use crate::profile::store::key_table::{KeyKind, KeyTable};
 use crate::profile::store::parcel::Parcels;
 use crate::profile::store::read_page;
 use crate::profile::store::symbols::Symbols;
 use crate::profile::store::usage::Usage;
 use crate::profile::tallies::departed::Departed;
 use crate::profile::tallies::evidence::Evidence;
-use crate::time::{Day, Timestamp};
+use crate::time::Timestamp;
 
 /// A shard's committed state. A clone is O(slots). Equal command sequences give equal encoded bytes.
 #[derive(Clone, Debug)]
@@ -38,12 +38,12 @@ pub struct ShardState {
     pub(crate) escrow: Arc<Escrow>,
     pub(crate) share: Share,
     pub(crate) parcels: Parcels,
-    /// The profiles, by slot. Clones share chunks, and a write copies only the chunk that it changes.
+    /// The profiles, by slot. Clones share chunks and profiles. A write copies only the table of the chunk that it changes.
     chunks: BTreeMap<Slot, Arc<Chunk>>,
     /// The earliest expiry time in each chunk that has one.
     chunks_due: BTreeSet<(Timestamp, Slot)>,
     /// The earliest time at which an entry expires in any tenant's tables of idempotency keys and erasures.
-    keys_due: Option<Timestamp>,
+    pub(super) keys_due: Option<Timestamp>,
     profiles: u64,
     /// The profiles that are part of an unfinished merge, as (tenant number, customer id).
     merging: BTreeSet<(u32, Box<str>)>,
@@ -68,7 +68,7 @@ pub(crate) struct Tenant {
 #[derive(Clone, Debug, Default)]
 struct Chunk {
     /// The profiles, by hash of tenant and customer. No result may depend on the iteration order.
-    table: HashTable<Box<Entry>>,
+    table: HashTable<Arc<Entry>>,
     /// The number of profiles with data that expires, by expiry time and hash.
     due: BTreeMap<(Timestamp, u64), u32>,
 }
@@ -148,7 +148,7 @@ impl ShardState {
         if let Some((&tenant, profile)) = self.numbers.get(&id.tenant).zip(self.profile(id)) {
             let (slot, hash) = locate(&self.share.key, &id.tenant, &id.customer.0);
             let entry = Entry { tenant, customer: (*id.customer.0).into(), profile: profile.clone() };
-            Arc::make_mut(copy.chunks.entry(slot).or_default()).table.insert_unique(hash, Box::new(entry), |_| hash);
+            Arc::make_mut(copy.chunks.entry(slot).or_default()).table.insert_unique(hash, Arc::new(entry), |_| hash);
         }
         copy
     }
@@ -260,7 +260,7 @@ impl ShardState {
 
     /// Returns all profiles, in an order that may differ between replicas. Use it only where order does not matter.
     pub(crate) fn unsorted(&self) -> impl Iterator<Item = &Entry> {
-        self.chunks.values().flat_map(|chunk| chunk.table.iter().map(Box::as_ref))
+        self.chunks.values().flat_map(|chunk| chunk.table.iter().map(Arc::as_ref))
     }
 
     /// Returns the slots that may have profiles, in ascending order.
@@ -271,7 +271,7 @@ impl ShardState {
     /// Returns the profiles of one slot, sorted by tenant number and customer id.
     pub(crate) fn sorted_chunk(&self, slot: Slot) -> Vec<&Entry> {
         let mut entries: Vec<&Entry> =
-            self.chunks.get(&slot).into_iter().flat_map(|chunk| &chunk.table).map(Box::as_ref).collect();
+            self.chunks.get(&slot).into_iter().flat_map(|chunk| &chunk.table).map(Arc::as_ref).collect();
         entries.sort_unstable_by(|left, right| (left.tenant, &left.customer).cmp(&(right.tenant, &right.customer)));
         entries
     }
@@ -334,6 +334,7 @@ impl ShardState {
         let (slot, hash) = locate(&self.share.key, id, customer);
         let chunk = Arc::make_mut(self.chunks.entry(slot).or_default());
         let old = chunk.table.find(hash, |entry| entry.is(tenant, customer)).map(|entry| &entry.profile);
+        let old_due = old.and_then(Profile::due);
         usage.replace(customer, old, &profile);
         let (before, after) = (old.and_then(Profile::idle_since), profile.idle_since());
         if before != after {
@@ -352,22 +353,24 @@ impl ShardState {
         } else if !self.merging.is_empty() {
             self.merging.remove(&(tenant, Box::from(customer)));
         }
-        let old = match place {
+        let entry = |profile| Arc::new(Entry { tenant, customer: Box::from(customer), profile });
+        match place {
             hashbrown::hash_table::Entry::Occupied(mut place) if !profile.is_empty() => {
-                Some(std::mem::replace(&mut place.get_mut().profile, profile))
+                match Arc::get_mut(place.get_mut()) {
+                    Some(unshared) => unshared.profile = profile,
+                    None => *place.get_mut() = entry(profile),
+                }
             }
             hashbrown::hash_table::Entry::Occupied(place) => {
                 self.profiles -= 1;
-                Some(place.remove().0.profile)
+                place.remove();
             }
-            hashbrown::hash_table::Entry::Vacant(_) if profile.is_empty() => None,
+            hashbrown::hash_table::Entry::Vacant(_) if profile.is_empty() => {}
             hashbrown::hash_table::Entry::Vacant(place) => {
                 self.profiles += 1;
-                place.insert(Box::new(Entry { tenant, customer: Box::from(customer), profile }));
-                None
+                place.insert(entry(profile));
             }
-        };
-        let old_due = old.as_ref().and_then(Profile::due);
+        }
 
         if old_due == due {
             return;
@@ -404,14 +407,22 @@ impl ShardState {
             if !chunk.table.iter().any(|entry| holds(entry)) {
                 continue;
             }
-            let entries = Arc::make_mut(chunk).table.iter_mut();
-            let interactions = entries.filter_map(|entry| entry.profile.interactions.as_mut());
+            let entries = Arc::make_mut(chunk).table.iter_mut().filter(|entry| holds(entry));
+            let interactions = entries.filter_map(|entry| Arc::make_mut(entry).profile.interactions.as_mut());
             interactions.for_each(|interactions| change(interactions));
         }
     }
 
     pub(crate) fn find_keys_due(&mut self) {
         self.keys_due = self.tenants.iter().flat_map(|tenant| &tenant.keys).filter_map(|table| table.due()).min();
+    }
+
+    /// Makes room for `count` more profiles in the slot of a customer, before a bulk load.
+    pub(crate) fn reserve(&mut self, tenant: u32, customer: &str, count: usize) {
+        let (key, tenants) = (&self.share.key, &self.tenants);
+        let Some(tenant) = tenants.get(tenant as usize) else { return };
+        let chunk = self.chunks.entry(key.slot(&tenant.id, customer)).or_default();
+        Arc::make_mut(chunk).table.reserve(count, |entry| entry.hash(key, tenants));
     }
 
     /// Frees the unused capacity of the profile tables after a bulk load.
@@ -503,68 +514,6 @@ impl StateReader for ShardState {
     }
 }
 
-impl StateWriter for ShardState {
-    fn advance(&mut self, to: Timestamp) {
-        self.log_time = self.log_time.max(to);
-        if self.keys_due.is_some_and(|due| due <= to) {
-            let tables = self.tenants.iter_mut().flat_map(|tenant| &mut tenant.keys);
-            tables
-                .filter(|table| table.due().is_some_and(|due| due <= to))
-                .for_each(|table| Arc::make_mut(table).expire(to));
-            self.find_keys_due();
-        }
-    }
-
-    fn put_key(&mut self, tenant: &TenantId, kind: KeyKind, entry: KeyEntry) {
-        let number = self.number_of(tenant);
-        Arc::make_mut(&mut self.tenants[number as usize].keys[kind as usize]).insert(entry);
-        self.keys_due = Some(self.keys_due.map_or(entry.until, |due| due.min(entry.until)));
-    }
-
-    fn raise_fence(&mut self, to: Revision) {
-        self.fence = self.fence.max(to);
-    }
-
-    fn raise_level(&mut self, to: Level) {
-        self.level = self.level.max(to);
-    }
-
-    fn put_profile(&mut self, id: &ProfileId, profile: Profile) {
-        if profile.is_empty() && !self.numbers.contains_key(&id.tenant) {
-            return;
-        }
-        let tenant = self.number_of(&id.tenant);
-        self.put_entry(tenant, &id.customer.0, profile);
-    }
-
-    fn put_account(&mut self, id: AccountId, account: EscrowAccount) {
-        Arc::make_mut(&mut self.escrow).put(id, account);
-    }
-
-    fn forget_account(&mut self, id: AccountId) {
-        Arc::make_mut(&mut self.escrow).forget(id);
-    }
-
-    fn intern(&mut self, tenant: &TenantId, names: &[Arc<str>]) {
-        let number = self.number_of(tenant);
-        let symbols = Arc::make_mut(&mut self.tenants[number as usize].symbols);
-        for name in names {
-            symbols.intern(name);
-        }
-    }
-
-    fn update_tallies(&mut self, tenant: &TenantId, update: &TallyUpdate) {
-        let number = self.number_of(tenant);
-        let Tenant { evidence, departed, .. } = &mut self.tenants[number as usize];
-        match update {
-            TallyUpdate::Observation(seen) => Arc::make_mut(evidence).observe(seen),
-            TallyUpdate::Contribution(seen) => Arc::make_mut(evidence).try_out(seen),
-            TallyUpdate::Departure(part) => departed.add(part, self.log_time),
-            TallyUpdate::Upkeep(upkeep) => Arc::make_mut(evidence).keep_up(upkeep, Day::of(self.log_time)),
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -578,7 +527,7 @@ mod tests {
             let slot = chunk.table.allocation_size().div_ceil(chunk.table.len());
             // The tenant's number takes a whole word, by alignment; it is part of the id.
             let given = size_of_val(&profile.attributes) + size_of_val(&profile.segments) + size_of_val(&profile.rows);
-            let fixed = size_of::<Entry>() - given - size_of::<Box<str>>() - size_of::<u64>();
+            let fixed = 2 * size_of::<usize>() + size_of::<Entry>() - given - size_of::<Box<str>>() - size_of::<u64>();
             let interactions = profile.interactions.as_ref().map_or(0, |interactions| size_of_val(&**interactions));
             fixed + slot + size_of_val(&*profile.exposures) + interactions
         }

@@ -7,7 +7,7 @@ use xxhash_rust::xxh3::Xxh3;
 
 use crate::budget::escrow::EscrowAccount;
 use crate::budget::message::AccountId;
-use crate::codec::{DecodeError, decode, encode_stored};
+use crate::codec::{DecodeError, decode, encode, encode_stored};
 use crate::keys::{CapKey, Revision, TenantId};
 use crate::level::Level;
 use crate::limits::PIECE_BYTES;
@@ -23,9 +23,9 @@ use crate::profile::tallies::evidence::{Evidence, Head, Period};
 use crate::profile::tallies::experiment_tally::PhaseTally;
 use crate::time::Timestamp;
 
-/// One piece of an encoded shard.
+/// One piece of an encoded shard. Its profiles are borrowed for writing, and owned after reading.
 #[derive(Debug, Encode, Decode)]
-enum Piece {
+enum Piece<P = (u32, Box<str>, Profile)> {
     Header {
         log_time: Timestamp,
         fence: Revision,
@@ -64,7 +64,7 @@ enum Piece {
     Accounts(Vec<(AccountId, EscrowAccount)>),
     Closed(Vec<((u32, CapKey), u32)>),
     /// A batch of profiles, as (tenant number, customer id, profile).
-    Profiles(Vec<(u32, Box<str>, Profile)>),
+    Profiles(Vec<P>),
     /// A part of the parcel that the shard is handing over.
     Outgoing(ParcelPart),
     /// A part of the parcel that the shard is receiving.
@@ -88,7 +88,7 @@ pub enum RestoreError {
 
 impl ShardState {
     /// Encodes the state as pieces of about [`PIECE_BYTES`], which must be read in the same order. Call it on a clone
-    /// to let the shard keep running. Only one slot is copied at a time.
+    /// to let the shard keep running.  It copies no profile.
     pub fn encode_chunks(&self) -> impl Iterator<Item = Vec<u8>> + '_ {
         let header = Piece::Header {
             log_time: self.log_time,
@@ -174,6 +174,9 @@ impl ShardState {
                 }
                 Piece::Closed(closed) => Arc::make_mut(&mut state.escrow).closed_below.extend(closed),
                 Piece::Profiles(profiles) => {
+                    if let Some((tenant, customer, _)) = profiles.first() {
+                        state.reserve(*tenant, customer, profiles.len());
+                    }
                     for (tenant, customer, mut profile) in profiles {
                         let known = state.tenants.get(tenant as usize).map(|tenant| tenant.symbols.names());
                         let names = known.ok_or(RestoreError::Broken("a profile of an unknown tenant"))?;
@@ -222,9 +225,11 @@ impl ShardState {
     fn encode_profiles(&self, slot: Slot) -> impl Iterator<Item = Vec<u8>> + '_ {
         let weight =
             |entry: &&Entry| size_of::<(u32, Box<str>, Profile)>() + entry.customer.len() + entry.profile.weight();
-        let stored = |entry: &Entry| (entry.tenant, entry.customer.clone(), entry.profile.clone());
-        let batches = batches(self.sorted_chunk(slot), weight).into_iter();
-        batches.map(move |entries| write(Piece::Profiles(entries.into_iter().map(stored).collect())))
+        // A weight is an upper bound on the decoded size, and the heaviest profile is decodable. So every piece is.
+        batches(self.sorted_chunk(slot), weight).into_iter().map(|entries| {
+            let stored = entries.iter().map(|entry| (entry.tenant, &entry.customer, &entry.profile));
+            encode(&Piece::Profiles(stored.collect()))
+        })
     }
 }
 

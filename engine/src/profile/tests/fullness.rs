@@ -16,7 +16,7 @@ use crate::profile::command::decision::{Decision, FlowChoice, Funnel, Ghost, Pro
 use crate::profile::command::*;
 use crate::profile::state::keyed::Keyed;
 use crate::profile::state::*;
-use crate::profile::store::access::{ProfileId, StateReader, StateWriter, TallyUpdate};
+use crate::profile::store::access::{ProfileId, StateReader, TallyUpdate};
 use crate::profile::store::shard::ShardState;
 use crate::profile::tallies::evidence::Observation;
 use crate::time::{DAY_MS, Timestamp};

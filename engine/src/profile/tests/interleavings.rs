@@ -149,8 +149,10 @@ impl Fixture {
         for (sequence, command, foreseen) in shard.waiting.drain(..count.min(shard.waiting.len())) {
             shard.index += 1;
             let position = Position { leader: LEADER, index: shard.index };
-            assert_eq!(apply(&mut shard.base, position, &command), foreseen);
-            shard.overlay.commit(sequence);
+            let mut follower = shard.base.clone();
+            assert_eq!(apply(&mut follower, position, &command), foreseen);
+            shard.overlay.commit(&mut shard.base, sequence, |_| {});
+            assert_eq!((shard.base.hash(), shard.base.next_due()), (follower.hash(), follower.next_due()));
         }
         for (customer, account) in (0..CUSTOMERS).map(|customer| (profile_id(customer), ACCOUNT)) {
             if shard.waiting.is_empty() {

@@ -17,7 +17,7 @@ use crate::profile::command::planning::{Proposed, RespondRequest, plan_respond};
 use crate::profile::command::{DecisionId, Idempotency, Position, ShardCommand, ShardOp, Take, TakeAccount};
 use crate::profile::state::Profile;
 use crate::profile::state::view::{Instant, Subject};
-use crate::profile::store::access::{ProfileId, StateReader, StateWriter};
+use crate::profile::store::access::{ProfileId, StateReader};
 use crate::profile::store::shard::ShardState;
 use crate::snapshot::Binding;
 use crate::time::Timestamp;

@@ -2,6 +2,7 @@
 
 mod evidence;
 mod history;
+mod pending;
 
 use std::sync::Arc;
 
