@@ -10,6 +10,7 @@
 //! * `marks` keeps states for comparison between replicas. `gauges` reports a replica's progress.
 
 mod appender;
+mod batching;
 mod force_recover;
 pub mod gauges;
 pub(crate) mod groups;

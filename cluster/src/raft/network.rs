@@ -4,8 +4,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::stream::unfold;
-use futures_util::{Stream, StreamExt};
+use futures_util::Stream;
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
 use openraft::network::{RPCOption, RPCTypes, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential};
@@ -14,8 +13,8 @@ use openraft::raft::{
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::type_config::alias::SnapshotOf;
-use tokio::time::{Instant, timeout_at};
 
+use super::batching::Batching;
 use super::machine::SnapshotFile;
 use super::pace::Pace;
 use super::parts::Packer;
@@ -63,8 +62,7 @@ pub(super) struct Network {
     pub(super) pace: Arc<Pace>,
     /// Time allowed for entries to become durable on the receiver.
     pub(super) append_within: Duration,
-    /// Maximum time that a commit-only update waits for entries to be sent with.
-    pub(super) news_within: Duration,
+    pub(super) batching: Batching,
 }
 
 /// The client that sends Raft messages to one replica.
@@ -110,26 +108,6 @@ fn senseless(answer: &RaftAnswer) -> RPCError<Types> {
     broken(format!("an answer to something else: {answer:?}"))
 }
 
-/// Skips redundant append requests. A request without entries only carries the commit index, so it waits up to
-/// `news_within`, and is dropped if another request follows.
-fn worth_sending<S>(requests: S, news_within: Duration) -> BoxStream<'static, AppendEntriesRequest<Types>>
-where
-    S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static,
-{
-    Box::pin(unfold(requests.fuse(), move |mut requests| async move {
-        let mut request = requests.next().await?;
-        if request.entries.is_empty() && !news_within.is_zero() {
-            let until = Instant::now() + news_within;
-            while request.entries.is_empty()
-                && let Ok(Some(next)) = timeout_at(until, requests.next()).await
-            {
-                request = next;
-            }
-        }
-        Some((request, requests))
-    }))
-}
-
 impl RaftNetworkV2<Types> for ReplicaClient {
     type SnapshotData = SnapshotFile;
 
@@ -141,7 +119,7 @@ impl RaftNetworkV2<Types> for ReplicaClient {
     where
         S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static,
     {
-        let requests = worth_sending(requests, self.network.news_within);
+        let requests = self.network.batching.clone().apply_to(requests);
         stream_append_sequential(self, requests, option)
     }
 

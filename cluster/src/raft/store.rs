@@ -39,6 +39,11 @@ impl Applied {
         self.next.store(last.map_or(0, |last| last.index + 1), Ordering::SeqCst);
     }
 
+    /// Returns true if the entry at `index` is applied.
+    pub(super) fn includes(&self, index: u64) -> bool {
+        index < self.next.load(Ordering::SeqCst)
+    }
+
     /// Returns the reason why this replica must stop, if any.
     pub(super) fn breach(&self) -> Option<String> {
         let next = self.next.load(Ordering::SeqCst);

@@ -1,7 +1,7 @@
 //! The openraft configuration, shared by all groups of the node.
 
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use bincode::{Decode, Encode};
 use openraft::impls::leader_id_adv::LeaderId;
@@ -143,12 +143,13 @@ impl GroupCommand for ShardEntry {
 #[derive(Clone)]
 pub(crate) struct Proposal {
     encoded: Arc<[u8]>,
-    proposed: Option<Commands>,
+    /// The decoded commands, until they are applied. Freeing them then is cheap, because they are still in the cache.
+    proposed: Option<Arc<Mutex<Option<Commands>>>>,
 }
 
 impl Proposal {
     pub(super) fn new(commands: Commands) -> Self {
-        Proposal { encoded: commands.encode().into(), proposed: Some(commands) }
+        Proposal { encoded: commands.encode().into(), proposed: Some(Arc::new(Mutex::new(Some(commands)))) }
     }
 
     /// Wraps encoded commands that were read from the log or received from another replica.
@@ -162,7 +163,8 @@ impl Proposal {
 
     /// Returns the commands, decoding them unless this replica proposed them.
     pub(super) fn commands(self, kind: Kind) -> Result<Commands, DecodeError> {
-        self.proposed.map_or_else(|| Commands::decode(kind, &self.encoded), Ok)
+        let proposed = self.proposed.and_then(|kept| kept.lock().expect("no holder panics").take());
+        proposed.map_or_else(|| Commands::decode(kind, &self.encoded), Ok)
     }
 }
 

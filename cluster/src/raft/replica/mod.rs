@@ -18,6 +18,7 @@ use tokio::sync::{Mutex as AsyncMutex, OnceCell, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
+use super::batching::Batching;
 use super::force_recover::ReplicaSurvey;
 use super::machine::{AnyStateMachine, RaftMachine, SnapshotStore, size_of_pieces};
 use super::marks::Marks;
@@ -38,7 +39,7 @@ use crate::storage::log::{GroupId, Log};
 use crate::storage::snapshots::{SnapshotError, Snapshots};
 use crate::types::config::Durability;
 use crate::types::fault_injection::{InjectedFault, is};
-use crate::types::limits::{COMMIT_NEWS_MS, SNAPSHOT_INSTALL_MS};
+use crate::types::limits::{APPEND_ENTRIES_MAX, SNAPSHOT_INSTALL_MS};
 use crate::types::task;
 use crate::types::timing::Timing;
 
@@ -265,18 +266,15 @@ impl Replica {
             return Err("its newest sound snapshot ends before its log begins".to_owned());
         }
         store.agree_with(found).await.map_err(|error| error.to_string())?;
-        let news_within = match machine {
-            // Writers wait until every node decides by what they wrote.
-            AnyStateMachine::Meta(_) => Duration::ZERO,
-            AnyStateMachine::Shard(_) => Duration::from_millis(COMMIT_NEWS_MS),
-        };
+        // Writers of the catalog wait until every node decides by what they wrote.
+        let batching = Batching::new(Arc::clone(&self.applied), !machine.is_meta());
         // It is built once.
         let _ = self.store.set(store.clone());
         let (applied, marks) = (Arc::clone(&self.applied), Arc::clone(&self.marks));
         let machine = RaftMachine::new(machine, self.snapshot_store.clone(), snapshot, applied, marks);
         let ReplicaPorts { carrier, offload, pace, .. } = self.ports.clone();
         let append_within = self.ports.timing.longest_election();
-        let network = Network { own: self.id, carrier, offload, pace, append_within, news_within };
+        let network = Network { own: self.id, carrier, offload, pace, append_within, batching };
         let config = config(self.ports.timing).map_err(|error| error.to_string())?;
         // Everything that openraft draws, in this task and those it spawns, comes from this seed.
         let seed = self.ports.entropy.u64();
@@ -570,6 +568,7 @@ fn config(timing: Timing) -> Result<Config, openraft::ConfigError> {
         election_timeout_min: timing.election_min_ms(),
         election_timeout_max: timing.election_max_ms(),
         install_snapshot_timeout: SNAPSHOT_INSTALL_MS,
+        max_payload_entries: APPEND_ENTRIES_MAX as u64,
         // Snapshots are made and logs purged when we say so.
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: u64::MAX,
