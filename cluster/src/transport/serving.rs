@@ -2,10 +2,15 @@
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::convert::identity;
+use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use tokio::task::AbortHandle;
+use futures_util::future::{AbortHandle, Abortable};
+use futures_util::stream::poll_fn;
+use futures_util::{FutureExt, StreamExt};
+use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use super::framing::Ended;
@@ -13,6 +18,7 @@ use super::load::{Load, Slot};
 use super::outbox::{Outbox, Outgoing};
 use super::wire::{Failure, Message};
 use super::{Class, Hello, Request, Service};
+use crate::ports::BoxFuture;
 use crate::types::task;
 
 /// The incoming requests in progress on one connection.
@@ -22,31 +28,27 @@ pub(super) struct Serving {
     outbox: Outbox,
     load: Arc<Load>,
     working: Mutex<BTreeMap<u64, Work>>,
+    /// The queue of the one task that drives all forwarded calls of this connection.
+    calls: mpsc::UnboundedSender<BoxFuture<'static, ()>>,
 }
 
 struct Work {
     class: Class,
     slot: Slot,
-    /// The task that handles the request; `None` while it is being spawned.
-    task: Option<AbortHandle>,
-}
-
-impl Work {
-    fn abort(self) {
-        if let Some(task) = self.task {
-            task.abort();
-        }
-    }
+    handle: AbortHandle,
 }
 
 impl Serving {
     pub(super) fn new(from: Hello, service: Arc<dyn Service>) -> Arc<Self> {
+        let (calls, mut queue) = mpsc::unbounded_channel();
+        task::spawn(poll_fn(move |context| queue.poll_recv(context)).for_each_concurrent(None, identity));
         Arc::new(Serving {
             from: Arc::new(from),
             service,
             outbox: Outbox::default(),
             load: Arc::default(),
             working: Mutex::default(),
+            calls,
         })
     }
 
@@ -67,7 +69,7 @@ impl Serving {
             Message::Cancel { id } => {
                 let canceled = self.working().remove(&id);
                 if let Some(work) = canceled {
-                    work.abort();
+                    work.handle.abort();
                 } else {
                     self.outbox.withdraw(id);
                 }
@@ -88,25 +90,26 @@ impl Serving {
                 Class::Own | Class::Call => self.outbox.refuse(id, class, Failure::Busy),
             };
         };
+        let (handle, registration) = AbortHandle::new_pair();
         match self.working().entry(id) {
             Entry::Occupied(_) => return Err(Ended::Breach(format!("request {id} is under way already"))),
             Entry::Vacant(place) => {
-                place.insert(Work { class, slot, task: None });
+                place.insert(Work { class, slot, handle });
             }
         }
         let guard = AnswerGuard { serving: Arc::clone(self), id };
-        // Noted before, so that it finds itself whenever it ends; not under the lock, which it takes if it ends here and now, as in a
-        // runtime that is closing.
-        let task = task::spawn(async move {
+        // The work is listed before it starts, and starts without the lock, which its guard takes when it ends.
+        let work = async move {
             let AnswerGuard { serving, id } = &guard;
             let request = Request { class, lane: serving.from.lane, within, body };
             let answer = timeout(within, serving.service.serve(&serving.from, request)).await;
             serving.finish(*id, answer.map_err(|_| Failure::Late));
-        });
-        match self.working().get_mut(&id) {
-            Some(work) => work.task = Some(task.abort_handle()),
-            // It is answered, or nobody waits any more.
-            None => task.abort(),
+        };
+        let work = Abortable::new(AssertUnwindSafe(work).catch_unwind(), registration).map(drop);
+        match class {
+            // A forwarded call only passes to a shard's inbox and back, which needs no task of its own. `load` bounds the queue.
+            Class::Call => drop(self.calls.send(work.boxed())),
+            Class::Raft | Class::Own => drop(task::spawn(work)),
         }
         Ok(())
     }
@@ -128,7 +131,7 @@ impl Serving {
     pub(super) fn end(&self) {
         let working = std::mem::take(&mut *self.working());
         for work in working.into_values() {
-            work.abort();
+            work.handle.abort();
         }
     }
 }

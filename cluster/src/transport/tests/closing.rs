@@ -23,15 +23,17 @@ fn a_request_that_comes_when_the_runtime_is_closing_stops_nobody() {
         address: "n2".to_owned(),
         about: Vec::new(),
     };
-    let serving = Serving::new(hello, Arc::new(Activity::default()));
+
     let (done, ended) = mpsc::channel();
     std::thread::spawn(move || {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).build().unwrap();
         let handle = runtime.handle().clone();
         drop(runtime);
         let _inside = handle.enter();
-        let request = Message::Request { id: 1, class: Class::Own, within_ms: 1_000 };
-        done.send(serving.hear(request, b"hang".to_vec()).is_ok()).unwrap();
+        let serving = Serving::new(hello, Arc::new(Activity::default()));
+        let request = |(id, class)| Message::Request { id, class, within_ms: 1_000 };
+        let requests = [(1, Class::Own), (2, Class::Call)].map(request);
+        done.send(requests.into_iter().all(|request| serving.hear(request, b"hang".to_vec()).is_ok())).unwrap();
     });
     assert_eq!(ended.recv_timeout(Duration::from_secs(20)), Ok(true));
 }
