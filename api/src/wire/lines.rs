@@ -76,23 +76,32 @@ impl BadLines {
 /// Parses an NDJSON body. Lines that are not JSON objects go to `bad`. Calls `pace` before each line. O(bytes).
 pub fn read(body: &[u8], bad: &mut BadLines, pace: &dyn Fn()) -> Vec<Line> {
     let mut lines = Vec::new();
+    read_each(body, bad, pace, |line, _| lines.push(line));
+    lines
+}
+
+/// Like [`read`], but passes each line to `take` as soon as it is parsed.
+pub fn read_each(body: &[u8], bad: &mut BadLines, pace: &dyn Fn(), mut take: impl FnMut(Line, &mut BadLines)) {
+    let mut count = 0;
     for (index, text) in body.split(|byte| *byte == b'\n').enumerate() {
         let number = index + 1;
         if text.iter().all(u8::is_ascii_whitespace) {
             continue;
         }
-        if lines.len() >= BULK_LINES_MAX {
+        if count >= BULK_LINES_MAX {
             bad.add(number, vec![whole_line(format!("more than {BULK_LINES_MAX} lines"))]);
             break;
         }
         pace();
         match value::read(text) {
-            Ok(value @ Value::Map(_)) => lines.push(Line { number, value }),
+            Ok(value @ Value::Map(_)) => {
+                count += 1;
+                take(Line { number, value }, bad);
+            }
             Ok(other) => bad.add(number, vec![whole_line(format!("must be an object, not {}", other.kind()))]),
             Err(problem) => bad.add(number, vec![whole_line(problem.detail())]),
         }
     }
-    lines
 }
 
 fn whole_line(message: String) -> Fault {

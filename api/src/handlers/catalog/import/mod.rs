@@ -3,11 +3,13 @@
 //! An import first runs on a copy of the catalog, kind by kind in dependency order. A line whose id or name exists
 //! updates that entity, so repeating an import is harmless.
 
+mod profile_lines;
 mod publishing;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use self::profile_lines::{read_profile, read_profiles};
 use futures_util::future::join_all;
 use proffer_engine::catalog::write::probes::CustomerReads;
 use proffer_engine::catalog::{Catalog, Command, EntityKind, Op, TenantCatalog, TrailEntry};
@@ -26,7 +28,6 @@ use crate::handlers::catalog::patch::{as_copy, patch_of};
 use crate::handlers::catalog::rows;
 use crate::handlers::catalog::writing::{part_written, write_entities, write_opt_outs, write_rows};
 use crate::handlers::customers::preferences;
-use crate::handlers::customers::profiles::{self, Replaces};
 use crate::handlers::pausing::run_with_pauses;
 use crate::handlers::warnings;
 use crate::limits::{BULK_LINES_MAX, CATALOG_DEPTH_MAX, IMPORT_CHANGES_MAX};
@@ -74,6 +75,8 @@ pub(crate) struct Batch {
     /// True if errors locate a line by kind and number, instead of by number alone.
     names_kind: bool,
     pub(crate) lines: Vec<Line>,
+    /// The patches of profile lines that were read while they were parsed. Such lines keep only their numbers.
+    patches: Option<Vec<(CustomerId, ProfilePatch)>>,
 }
 
 /// The result of importing the lines of one kind.
@@ -138,8 +141,14 @@ pub async fn import(ctx: Arc<RequestContext>) -> HandlerResult {
     check_role(&ctx, std::slice::from_ref(&kind))?;
     let plan = run_with_pauses(&ctx, move |ctx, pace| {
         let mut bad = BadLines::default();
-        let lines = lines::read(ctx.bytes(Accepted::Lines)?, &mut bad, pace);
-        Plan::of(ctx, vec![Batch { name, kind, names_kind: false, lines }], bad, dry_run, pace)
+        let body = ctx.bytes(Accepted::Lines)?;
+        let (lines, patches) = if kind == Kind::Profiles {
+            let (lines, patches) = read_profiles(ctx, body, dry_run, &mut bad, pace)?;
+            (lines, Some(patches))
+        } else {
+            (lines::read(body, &mut bad, pace), None)
+        };
+        Plan::of(ctx, vec![Batch { name, kind, names_kind: false, lines, patches }], bad, dry_run, pace)
     })
     .await?;
     let (mut imported, revision) = plan.carry_out(&ctx).await?;
@@ -185,7 +194,13 @@ pub(crate) fn read_catalog(body: &[u8], bad: &mut BadLines) -> Result<Vec<Batch>
         match (Kind::parse(name), items) {
             (Some(kind), Value::List(items)) => {
                 bad.of_kind(name);
-                batches.push(Batch { name: name.to_string(), kind, names_kind: true, lines: read_items(items, bad) });
+                batches.push(Batch {
+                    name: name.to_string(),
+                    kind,
+                    names_kind: true,
+                    lines: read_items(items, bad),
+                    patches: None,
+                });
             }
             (Some(_), other) => faults.add_at(name, format!("must be a list, not {}", other.kind())),
             (None, _) => {
@@ -285,7 +300,7 @@ impl Plan {
             let held = commands.iter_mut().zip(&batch.lines);
             let held = held.filter_map(|(command, line)| Some((activation.hold(command)?, line.clone())));
             let (commands, lines) = held.unzip();
-            let held = Batch { name: batch.name.clone(), kind: batch.kind.clone(), lines, ..*batch };
+            let held = Batch { name: batch.name.clone(), kind: batch.kind.clone(), lines, patches: None, ..*batch };
             last.push((held, Writes::Entities(commands)));
         }
         self.batches.append(&mut last);
@@ -390,7 +405,10 @@ impl<'a> DryRun<'a> {
                 }
                 Writes::Entities(commands)
             }
-            Kind::Profiles => Writes::Profiles(self.plan_profiles(&batch.lines, bad)),
+            Kind::Profiles => Writes::Profiles(batch.patches.take().unwrap_or_else(|| {
+                let paced = batch.lines.iter().inspect(|_| (self.pace)());
+                paced.filter_map(|line| read_profile(self.ctx, line, self.replace, bad)).collect()
+            })),
             Kind::OptOuts if self.replace => {
                 return Err(Problem::invalid("/query/replace", "is not for opt-outs: an import never lifts one"));
             }
@@ -483,19 +501,6 @@ impl<'a> DryRun<'a> {
         }
         tried.ids.push(changed.id);
         Ok(Some(command))
-    }
-
-    fn plan_profiles(&self, lines: &[Line], bad: &mut BadLines) -> Vec<(CustomerId, ProfilePatch)> {
-        let replaces = if self.replace { Replaces::Both } else { Replaces::Nothing };
-        let read = |line: &Line, faults: &mut Faults| {
-            if line.members().get("customerId").is_none_or(Value::is_null) {
-                faults.add_at("customerId", "is required");
-            }
-            let (customer, patch) = profiles::read_patch(self.ctx, &line.value, replaces, faults)?;
-            Some((customer?, patch))
-        };
-        let paced = lines.iter().inspect(|_| (self.pace)());
-        paced.filter_map(|line| bad.check(line.number, |faults| read(line, faults))).collect()
     }
 }
 
