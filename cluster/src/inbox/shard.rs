@@ -380,9 +380,9 @@ mod tests {
     #[test]
     fn no_more_wait_than_may() {
         let inbox = open_inbox();
-        assert_eq!(admitted(&inbox, interactive, "a", 1_000), SHARD_WAITING_MAX);
+        assert_eq!(admitted(&inbox, interactive, "a", 2_000), SHARD_WAITING_MAX);
         assert!(inbox.next().is_some());
-        assert_eq!(admitted(&inbox, interactive, "a", 1_000), 1, "room is given back");
+        assert_eq!(admitted(&inbox, interactive, "a", 2_000), 1, "room is given back");
     }
 
     #[test]
@@ -400,31 +400,38 @@ mod tests {
     #[test]
     fn bulk_keeps_to_its_share_and_leaves_the_rest() {
         let inbox = open_inbox();
-        assert_eq!(admitted(&inbox, TrafficClass::Bulk, "a", 1_000), SHARD_WAITING_MAX / BULK_SHARE_DIVISOR);
-        assert!(admitted(&inbox, interactive, "b", 1_000) >= SHARD_WAITING_MAX / 2);
+        assert_eq!(admitted(&inbox, TrafficClass::Bulk, "a", 2_000), SHARD_WAITING_MAX / BULK_SHARE_DIVISOR);
+        assert!(admitted(&inbox, interactive, "b", 2_000) >= SHARD_WAITING_MAX / 2);
     }
 
     #[test]
     fn one_tenant_cannot_take_all_room_while_another_waits() {
         let inbox = open_inbox();
         assert!(inbox.send(request("small")).is_ok());
-        assert_eq!(admitted(&inbox, interactive, "big", 1_000), SHARD_WAITING_MAX / 2);
+        assert_eq!(admitted(&inbox, interactive, "big", 2_000), SHARD_WAITING_MAX / 2);
         assert!(inbox.send(request("small")).is_ok());
     }
 
     #[test]
     fn a_tenant_gets_into_a_full_queue_and_waits_for_one_call_of_another() {
         let inbox = open_inbox();
-        admitted(&inbox, interactive, "big", 1_000);
+        admitted(&inbox, interactive, "big", 2_000);
         inbox.send(write(interactive(TenantId::new("small")), 2)).unwrap();
         assert_eq!([(); 3].map(|()| inbox.next().unwrap().request.command_count()), [1, 2, 1]);
+    }
+
+    #[test]
+    fn a_burst_of_ordinary_calls_is_not_shed() {
+        let inbox = open_inbox();
+        inbox.command_ns.store(2 * WORK_NS_START, Ordering::Relaxed);
+        assert_eq!(admitted(&inbox, interactive, "a", 256), 256);
     }
 
     #[test]
     fn estimated_work_binds_before_the_count_does() {
         let inbox = open_inbox();
         inbox.command_ns.store(SHARD_WORK_NS_MAX / 4, Ordering::Relaxed);
-        assert_eq!(admitted(&inbox, interactive, "a", 1_000), 4);
+        assert_eq!(admitted(&inbox, interactive, "a", 2_000), 4);
     }
 
     #[test]
@@ -433,7 +440,7 @@ mod tests {
         inbox.command_ns.store(2 * SHARD_WORK_NS_MAX, Ordering::Relaxed);
         assert_eq!(admitted(&inbox, TrafficClass::Bulk, "a", 2), 1);
         inbox.command_ns.store(SHARD_WORK_NS_MAX / 4, Ordering::Relaxed);
-        assert_eq!(admitted(&inbox, interactive, "a", 1_000), 4);
+        assert_eq!(admitted(&inbox, interactive, "a", 2_000), 4);
     }
 
     #[test]

@@ -54,7 +54,7 @@ pub const SNAPSHOTS_KEPT: usize = 2;
 pub const FILE_NAME_BYTES_MAX: usize = 100;
 
 /// Most calls that may wait for one shard.
-pub const SHARD_WAITING_MAX: usize = 256;
+pub const SHARD_WAITING_MAX: usize = 1_024;
 /// Maximum number of admitted and unanswered calls on one shard.
 pub const SHARD_OPEN_MAX: usize = 4_096;
 /// Interval between sweeps that drop abandoned calls, in milliseconds.
@@ -64,12 +64,12 @@ pub const WAITERS_SWEEP_MS: u64 = 1_000;
 pub const TICK_INTERVAL: Duration = Duration::from_millis(50);
 /// Delay before a leader proposes its internal commands again after the log rejected one, in milliseconds.
 pub const OWN_RETRY_MS: u64 = 1_000;
-/// Most estimated work that may wait for one shard, in nanoseconds: 5 ms.
-pub const SHARD_WORK_NS_MAX: u64 = 5_000_000;
+/// Most estimated work that may wait for one shard, in nanoseconds: 20 ms. One shard may get all calls of a cluster.
+pub const SHARD_WORK_NS_MAX: u64 = 20_000_000;
 /// Initial estimate of the work for one command, in nanoseconds.
 pub const WORK_NS_START: u64 = 20_000;
 /// Bulk writes may use a shard's queue capacity divided by this number.
-pub const BULK_SHARE_DIVISOR: usize = 4;
+pub const BULK_SHARE_DIVISOR: usize = 16;
 /// Time that a call waits before it looks up its shard's leader again, if it gets no update, in milliseconds.
 pub const LEADER_POLL_MS: u64 = 20;
 /// The pause before a call is routed again, after a shard has refused it because its slot is moving.
