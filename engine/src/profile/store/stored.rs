@@ -88,7 +88,7 @@ pub enum RestoreError {
 
 impl ShardState {
     /// Encodes the state as pieces of about [`PIECE_BYTES`], which must be read in the same order. Call it on a clone
-    /// to let the shard keep running.  It copies no profile.
+    /// to let the shard keep running. It copies no profile.
     pub fn encode_chunks(&self) -> impl Iterator<Item = Vec<u8>> + '_ {
         let header = Piece::Header {
             log_time: self.log_time,
