@@ -104,8 +104,11 @@ async fn what_an_operator_cannot_have_is_refused_with_a_reason() {
 #[tokio::test(start_paused = true)]
 async fn scaling_shows_its_progress_and_ends_with_even_shares() {
     let node = Node::start().await;
+    let reached = operate(&node, "POST", "/cluster/autoscale", r#"{"maxShards": 1}"#).await;
+    assert!(reached["message"].as_str().unwrap().contains("adds no more"), "{reached}");
     operate(&node, "POST", "/cluster/autoscale", r#"{"maxShards": 0}"#).await;
     operate(&node, "POST", "/cluster/scale", r#"{"shards": 3}"#).await;
+    assert!(operate(&node, "GET", "/cluster/status", "").await["slotsToMove"].as_u64() > Some(0));
     for _ in 0..100 {
         let listed = operate(&node, "GET", "/cluster/shards", "").await;
         if listed["pending"] == json!([]) {

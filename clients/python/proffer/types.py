@@ -2537,6 +2537,7 @@ class Status(TypedDict):
     reasons: list[str]
     redundancy: str
     shards: int
+    slotsToMove: int
 
 
 class Stored(TypedDict):

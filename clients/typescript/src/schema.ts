@@ -6157,6 +6157,7 @@ export interface components {
             reasons: string[];
             redundancy: string;
             shards: number;
+            slotsToMove: number;
         };
         Stored: {
             dryRun: boolean;

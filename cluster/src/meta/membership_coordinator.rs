@@ -203,6 +203,9 @@ impl MembershipCoordinator {
             Operation::Autoscale { max_shards } => {
                 let words = match max_shards {
                     0 => "automatic scaling is off".to_owned(),
+                    _ if max_shards <= roster.shards() => {
+                        format!("the cluster has {} shards, and adds no more by itself", roster.shards())
+                    }
                     _ => format!("the cluster adds shards by itself, up to {max_shards}"),
                 };
                 Ok((words, vec![MetaOp::Autoscale(max_shards)]))

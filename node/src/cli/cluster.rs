@@ -117,11 +117,11 @@ enum ClusterCommand {
         #[arg(long, value_name = "N")]
         shards: u16,
     },
-    /// Set the number of shards up to which the cluster scales by itself.
+    /// Show or set the number of shards up to which the cluster scales by itself.
     Autoscale {
         /// The largest number of shards, at most 256. 0 switches automatic scaling off.
         #[arg(long, value_name = "N")]
-        max_shards: u16,
+        max_shards: Option<u16>,
     },
     /// List the tenants, and the number of API keys of each.
     Tenants,
@@ -158,7 +158,9 @@ impl ClusterCommand {
         let none = || json!({});
         match self {
             ClusterCommand::Status => read("/cluster/status"),
-            ClusterCommand::Shards | ClusterCommand::Wait { .. } => read("/cluster/shards"),
+            ClusterCommand::Shards | ClusterCommand::Wait { .. } | ClusterCommand::Autoscale { max_shards: None } => {
+                read("/cluster/shards")
+            }
             ClusterCommand::Doctor => read("/cluster/doctor"),
             ClusterCommand::Locate { customer } => read(&format!("/cluster/locate?customerId={}", segment(customer))),
             ClusterCommand::Drain { node } => change(format!("/cluster/nodes/{node}/drain"), none()),
@@ -174,7 +176,7 @@ impl ClusterCommand {
             }
             ClusterCommand::Rebalance => change("/cluster/rebalance".to_owned(), none()),
             ClusterCommand::Scale { shards } => change("/cluster/scale".to_owned(), json!({"shards": shards})),
-            ClusterCommand::Autoscale { max_shards } => {
+            ClusterCommand::Autoscale { max_shards: Some(max_shards) } => {
                 change("/cluster/autoscale".to_owned(), json!({"maxShards": max_shards}))
             }
             ClusterCommand::Tenants => read("/cluster/tenants"),
@@ -188,6 +190,7 @@ impl ClusterCommand {
             ClusterCommand::Status => status(&typed(answer)?),
             ClusterCommand::Shards => shards(&typed(answer)?),
             ClusterCommand::Wait { .. } => "every replica has caught up, and no move is pending\n".to_owned(),
+            ClusterCommand::Autoscale { max_shards: None } => autoscale(typed::<Shards>(answer)?.max_shards),
             ClusterCommand::Doctor => diagnosis(&typed(answer)?),
             ClusterCommand::Locate { .. } => location(&typed(answer)?),
             ClusterCommand::Tenants => tenants(&typed(answer)?),
@@ -293,6 +296,9 @@ pub fn status(status: &Status) -> String {
          catalog: revision {catalog_revision}, led by {leader}\n{nodes}\n"
     );
     // Writing to a String cannot fail.
+    if status.slots_to_move > 0 {
+        let _ = writeln!(out, "scaling: {} hash slots have yet to move", status.slots_to_move);
+    }
     for reason in &status.reasons {
         let _ = writeln!(out, "{} says: {reason}", status.node);
     }
@@ -326,10 +332,7 @@ fn shards(Shards { shards, pending, max_shards }: &Shards) -> String {
             cell(becoming),
         ]);
     }
-    let mut out = match max_shards {
-        0 => format!("{table}\nautomatic scaling is off\n"),
-        _ => format!("{table}\nautomatic scaling: up to {max_shards} shards\n"),
-    };
+    let mut out = format!("{table}\n{}", autoscale(*max_shards));
     if !pending.is_empty() {
         out.push_str("the cluster has not settled; `proffer cluster wait` returns when it has\n");
     }
@@ -340,6 +343,13 @@ fn shards(Shards { shards, pending, max_shards }: &Shards) -> String {
         }
     }
     out
+}
+
+fn autoscale(max_shards: u16) -> String {
+    match max_shards {
+        0 => "automatic scaling is off\n".to_owned(),
+        _ => format!("automatic scaling: up to {max_shards} shards\n"),
+    }
 }
 
 fn diagnosis(diagnosis: &Diagnosis) -> String {
@@ -424,6 +434,8 @@ mod tests {
             ("recover --shard 7", Method::POST, "/cluster/shards/7/recover", json!({"acceptLoss": false})),
             ("recover --shard 7 --accept-loss", Method::POST, "/cluster/shards/7/recover", json!({"acceptLoss": true})),
             ("rebalance", Method::POST, "/cluster/rebalance", json!({})),
+            ("autoscale", Method::GET, "/cluster/shards", Value::Null),
+            ("autoscale --max-shards 0", Method::POST, "/cluster/autoscale", json!({"maxShards": 0})),
             ("tenants", Method::GET, "/cluster/tenants", Value::Null),
             ("add-tenant acme", Method::POST, "/cluster/tenants", json!({"tenant": "acme"})),
         ] {
@@ -463,13 +475,20 @@ mod tests {
     #[test]
     fn answers_are_tables() {
         let answer = json!({"cluster": "c0ffee", "node": "n1", "metaLeader": "n2", "catalogRevision": 9, "shards": 4,
-            "isReady": false, "redundancy": "one node", "reasons": ["no leader for shard 3"], "nodes": [
+            "slotsToMove": 12, "isReady": false, "redundancy": "one node", "reasons": ["no leader for shard 3"], "nodes": [
             {"node": "n1", "zone": "a", "httpAddress": "h:1", "peerAddress": "h:2", "standing": "up", "isUp": true, "canWrite": false, "leads": 3, "replicas": 5},
             {"node": "n2", "zone": "b", "httpAddress": "i:1", "peerAddress": "i:2", "standing": "draining", "isUp": false, "canWrite": true, "leads": 0, "replicas": 2}]});
         let said = status(&typed(&answer).unwrap());
-        for part in
-            ["one node", "led by n2", "draining, down", "disk full", "h:1", "no leader for shard 3", "recovery.md"]
-        {
+        for part in [
+            "one node",
+            "led by n2",
+            "draining, down",
+            "disk full",
+            "h:1",
+            "no leader for shard 3",
+            "12 hash slots",
+            "recovery.md",
+        ] {
             assert!(said.contains(part), "{part}: {said}");
         }
         let answer = json!({"pending": [], "maxShards": 32, "shards": [{"shard": "meta", "slots": 0, "leader": null, "term": 4, "voters": ["n1"], "renewing": [],

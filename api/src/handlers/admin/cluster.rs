@@ -40,6 +40,8 @@ pub struct Status {
     pub meta_leader: Option<NodeName>,
     /// Number of shards.
     pub shards: u16,
+    /// Number of hash slots that have yet to move to a new shard; 0 unless the cluster is scaling.
+    pub slots_to_move: u16,
     /// Number of nodes that may fail without an outage, as text: `none`, `one node`, `two nodes` and so on.
     pub redundancy: String,
     /// All nodes of the cluster.
@@ -306,6 +308,7 @@ pub async fn status(ctx: Arc<RequestContext>) -> HandlerResult {
         catalog_revision: health.revision.0,
         meta_leader: report.meta_leader.map(NodeName),
         shards: health.shards,
+        slots_to_move: ctx.handle().roster().scaled().map_or(0, |map| map.slots_to_move()),
         redundancy: in_words(spare_nodes(&report)),
         nodes: report.nodes.into_iter().map(Node::from).collect(),
     };
