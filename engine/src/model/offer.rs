@@ -6,7 +6,7 @@ use bincode::{Decode, Encode};
 
 use crate::fields::fault::Faults;
 use crate::fields::moment::{MinuteOfDay, Moment};
-use crate::fields::record::{Field, choice, default_is_empty, read_member, record, refuse_unknown};
+use crate::fields::record::{Field, bounded, choice, default_is_empty, read_member, record, refuse_unknown};
 use crate::fields::shape::{Declaration, Member, Shape};
 use crate::keys::Micros;
 use crate::model::{Percent, Ref, Status};
@@ -231,16 +231,16 @@ pub enum CapPer {
     Hours(u32),
 }
 
+bounded! {
+    /// The length of a cap's period in hours, up to a year.
+    pub struct CapHours(u32): 1..=8_760;
+}
+
 impl Field for CapPer {
     fn read(value: &Value, faults: &mut Faults) -> Option<Self> {
         if let Some(members) = value.as_map() {
             refuse_unknown(members, &["hours"], faults);
-            let hours = read_member::<u32>(members, "hours", None, faults)?;
-            if !(1..=8_760).contains(&hours) {
-                faults.add_at("hours", "must be from 1 to 8760");
-                return None;
-            }
-            return Some(CapPer::Hours(hours));
+            return read_member(members, "hours", None, faults).map(|CapHours(hours)| CapPer::Hours(hours));
         }
         let per = match value.as_text() {
             Some("lifetime") => Some(CapPer::Lifetime),
@@ -263,7 +263,7 @@ impl Field for CapPer {
     }
 
     fn shape() -> Shape {
-        let members = || vec![Member::required("hours", Shape::whole(1.0, 8_760.0))];
+        let members = || vec![Member::required("hours", CapHours::shape())];
         let hours = Declaration { path: concat!(module_path!(), "::CapHours"), docs: "", members };
         Shape::Either(vec![Shape::Words(vec!["lifetime", "day", "week", "month"]), Shape::Object(hours)])
     }

@@ -278,6 +278,7 @@ impl ServeArgs {
             (None, None, None) => None,
             _ => bail!("--jwks, --jwt-issuer and --jwt-audience go together"),
         };
+        let begin = self.begin()?;
         Ok(Composition {
             listen: self.listen,
             admin: self.admin,
@@ -291,7 +292,7 @@ impl ServeArgs {
             first_key: self.first_key()?,
             jwks,
             cluster: Config {
-                begin: self.begin()?,
+                begin,
                 zone: self.zone.clone(),
                 durability: self.durability,
                 reads: self.reads,
