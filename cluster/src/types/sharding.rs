@@ -30,6 +30,8 @@ pub struct Handover {
     pub recipient: ShardId,
     /// The slots that move.
     pub slots: Slots,
+    /// The units of rolling global caps that move with the slots, by account.
+    pub loans: Vec<(AccountId, u64)>,
     /// True once the recipient has the slots' data, so that the donor may drop it.
     pub is_received: bool,
 }
@@ -142,10 +144,12 @@ impl ShardMap {
     /// Returns the slots that a force-recovered shard must hold.
     pub fn expected_of(&self, shard: ShardId) -> Expected {
         let open = self.handover.as_ref().filter(|handover| !handover.is_received);
+        let given = open.filter(|handover| handover.donor == shard);
         Expected {
             epoch: self.epoch,
             slots: self.slots_of(shard),
-            outgoing: open.filter(|handover| handover.donor == shard).map(|handover| handover.slots.clone()),
+            outgoing: given.map(|handover| handover.slots.clone()),
+            loans: given.map(|handover| handover.loans.clone()).unwrap_or_default(),
             incoming: open.filter(|handover| handover.recipient == shard).map(|handover| handover.slots.clone()),
         }
     }
@@ -172,14 +176,15 @@ impl ShardMap {
     ) -> Result<(), String> {
         let next = self.next_move();
         match (step, &mut self.handover, next) {
-            (MapStep::Assign { slots, generation, .. }, None, Some(Move { donor, recipient, slots: most }))
+            (MapStep::Assign { slots, loans, generation }, None, Some(Move { donor, recipient, slots: most }))
                 if epoch == self.epoch + 1
                     && *generation == generation_of(donor)
                     && slots.len() <= most
                     && slots.iter().all(|slot| u16::from(self.owners[usize::from(slot.0)]) == donor.0) =>
             {
                 slots.iter().for_each(|slot| self.owners[usize::from(slot.0)] = recipient.0 as u8);
-                self.handover = Some(Handover { donor, recipient, slots: slots.clone(), is_received: false });
+                let (slots, loans) = (slots.clone(), loans.clone());
+                self.handover = Some(Handover { donor, recipient, slots, loans, is_received: false });
                 self.epoch = epoch;
             }
             (MapStep::Confirm { generation }, Some(handover), _)

@@ -353,6 +353,12 @@ impl EscrowAccount {
         self.book_loan(amount, borrower);
     }
 
+    /// Takes over `amount` units of a rolling cap that their lender has already booked as lent, and that were spent at `spent_at`.
+    pub(crate) fn borrow_spent(&mut self, amount: u64, spent_at: Timestamp) {
+        self.cool(amount, self.cooled_at(spent_at));
+        self.spent -= i128::from(amount);
+    }
+
     fn book_loan(&mut self, amount: u64, borrower: &mut EscrowAccount) {
         self.spent += i128::from(amount);
         borrower.spent -= i128::from(amount);

@@ -268,8 +268,10 @@ impl Model for Handovers {
             Step::Recover { shard, lags } => {
                 let mut survivor = if lags { &state.earlier.as_ref()?[shard] } else { &state.shards[shard] }.clone();
                 let (id, generation) = (ShardId(shard as u16), state.shards[shard].generation() + 1);
-                survivor.conform(&state.map.expected_of(id));
+                let expected = state.map.expected_of(id);
+                survivor.conform(&expected);
                 survivor.begin_generation(generation, (&Ledger::default(), id), Revision(1), Timestamp(5));
+                survivor.pack_again(&expected, Timestamp(5));
                 next.earlier.as_mut()?[shard] = survivor.clone();
                 next.shards[shard] = survivor;
                 next.earlier.take_if(|_| state.recoveries() + 1 == self.bounds.recoveries);

@@ -3,7 +3,12 @@
 use crate::budget::escrow::EscrowAccount;
 use crate::budget::ledger::{Ledger, Terms};
 use crate::budget::message::AccountId;
-use crate::keys::{CapKey, ShardId};
+use crate::keys::{CapKey, Revision, ShardId};
+use crate::profile::command::handover::HandoverStep;
+use crate::profile::slots::{Slot, SlotKey, Slots};
+use crate::profile::store::access::StateReader;
+use crate::profile::store::handover::Expected;
+use crate::profile::store::shard::ShardState;
 use crate::time::{DAY_MS, Span, Timestamp};
 
 const ACCOUNT: AccountId = AccountId { tenant: 0, cap: CapKey(1), ordinal: 0 };
@@ -43,4 +48,21 @@ fn a_forced_recovery_of_either_shard_frees_each_unit_once() {
         accounts.iter_mut().for_each(|account| account.advance_time(AFTER_THE_WINDOW));
         assert_eq!(accounts.map(|account| account.free()), [5, 5], "shard {lost} was lost");
     }
+}
+
+#[test]
+fn a_forced_recovery_of_the_donor_before_its_parcel_arrives_frees_each_unit_once() {
+    let (ledger, moving) = (after_handover().0, Slots::from_iter([Slot(7)]));
+    let (slots, loans) = (Slots::all().without(&moving), vec![(ACCOUNT, 5)]);
+    let expected = Expected { epoch: 1, slots, outgoing: Some(moving), loans, incoming: None };
+    // The survivor lags so far behind that it does not know the account.
+    let (mut donor, mut recipient) = (ShardState::new(), ShardState::holding(SlotKey::default(), Slots::none()));
+    donor.conform(&expected);
+    donor.begin_generation(1, (&ledger, SHARDS[0]), Revision(1), NOW);
+    donor.pack_again(&expected, NOW);
+    recipient.hand_over(&HandoverStep::Receive(donor.outgoing_part(0).unwrap()));
+    let mut accounts = [donor, recipient].map(|shard| shard.account(ACCOUNT).unwrap().clone());
+    assert_eq!(accounts.each_ref().map(EscrowAccount::free), [0, 0]);
+    accounts.iter_mut().for_each(|account| account.advance_time(AFTER_THE_WINDOW));
+    assert_eq!(accounts.map(|account| account.free()), [5, 5]);
 }

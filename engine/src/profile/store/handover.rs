@@ -22,6 +22,7 @@ use crate::profile::store::key_table::{KeyEntry, KeyKind};
 use crate::profile::store::parcel::{Parcel, Parcels};
 use crate::profile::store::shard::{Entry, ShardState};
 use crate::profile::tallies::evidence::Evidence;
+use crate::time::Timestamp;
 
 /// The slots that the shard map expects of a force-recovered shard.
 #[derive(Clone, Debug)]
@@ -32,6 +33,8 @@ pub struct Expected {
     pub slots: Slots,
     /// The slots that the map has taken from the shard, and that their recipient may not have yet.
     pub outgoing: Option<Slots>,
+    /// The units of rolling global caps that the ledger has recorded as lent with `outgoing`, by account.
+    pub loans: Vec<(AccountId, u64)>,
     /// The part of `slots` that is still on its way from its donor.
     pub incoming: Option<Slots>,
 }
@@ -63,7 +66,8 @@ impl ShardState {
         match step {
             HandoverStep::Pack { epoch, slots } if *epoch > self.share.epoch => {
                 let slots = self.share.slots.iter().rev().take(usize::from(*slots)).collect();
-                self.pack(*epoch, slots);
+                let part = self.split_off(&slots);
+                self.pack(*epoch, &part);
             }
             HandoverStep::Receive(part) if part.label.epoch > self.share.epoch => {
                 Parcel::collect(&mut self.parcels.incoming, part);
@@ -201,9 +205,9 @@ impl ShardState {
     /// Makes the survivor of a forced recovery hold exactly the expected slots. The survivor may lag behind the shard
     /// map: it drops slots that the shard has given away, and takes slots that it lacks as empty.
     ///
-    /// Call [`ShardState::begin_generation`] next, which rebuilds the escrow accounts.
+    /// Call [`ShardState::begin_generation`] next, which rebuilds the escrow accounts, and then [`ShardState::pack_again`].
     pub fn conform(&mut self, expected: &Expected) {
-        let Expected { epoch, slots, outgoing, incoming } = expected;
+        let Expected { epoch, slots, outgoing, incoming, .. } = expected;
         self.recall_parcel(&Slots::none(), 0);
         let awaited = incoming.as_ref().filter(|_| self.share.epoch < *epoch);
         let none = Slots::none();
@@ -212,10 +216,19 @@ impl ShardState {
         self.share.slots = held;
         self.share.epoch = epoch - u64::from(awaited.is_some());
         self.parcels.forfeited_through = if awaited.is_some() { *epoch } else { 0 };
-        if let Some(outgoing) = outgoing {
-            self.forfeit_units();
-            self.pack(*epoch, outgoing.clone());
+    }
+
+    /// Packs the slots that a force-recovered donor still owes their recipient. The parcel has the loans of the lost one,
+    /// as units that were spent at `spent_by`, so that a rolling cap gets them back after one window.
+    pub fn pack_again(&mut self, expected: &Expected, spent_by: Timestamp) {
+        let Some(outgoing) = &expected.outgoing else { return };
+        let mut part = self.split_off(outgoing);
+        for (id, amount) in &expected.loans {
+            let Some(mut borrower) = part.account(*id).cloned() else { continue };
+            borrower.borrow_spent(*amount, spent_by);
+            part.put_account(*id, borrower);
         }
+        self.pack(expected.epoch, &part);
     }
 }
 
