@@ -3,12 +3,12 @@
 use std::cell::Cell;
 use std::sync::Arc;
 
-use bincode::Decode;
 use bincode::config::{Config, Configuration, Fixint, Limit, LittleEndian, Varint};
 use bincode::de::Decoder;
 use bincode::de::read::Reader;
 use bincode::enc::write::SizeWriter;
 use bincode::enc::{Encode, EncoderImpl};
+use bincode::{BorrowDecode, Decode};
 
 use crate::limits::DECODED_LEVELS_MAX;
 
@@ -83,8 +83,24 @@ fn size_with<T: Encode>(value: &T, config: impl Config) -> usize {
 /// # Errors
 /// Fails if the bytes are corrupt, are left over, or exceed [`MAX_ENCODED_BYTES`]. The error names `what`.
 pub fn decode<T: Decode<()>>(what: &'static str, bytes: &[u8]) -> Result<T, DecodeError> {
-    let (value, used) = bincode::decode_from_slice::<T, _>(bytes, CONFIG)
-        .map_err(|error| DecodeError { what, reason: error.to_string() })?;
+    whole(what, bytes, bincode::decode_from_slice(bytes, CONFIG))
+}
+
+/// Like [`decode`], for a `T` that borrows its texts from `bytes`.
+pub(crate) fn decode_borrowed<'a, T: BorrowDecode<'a, ()>>(
+    what: &'static str,
+    bytes: &'a [u8],
+) -> Result<T, DecodeError> {
+    whole(what, bytes, bincode::borrow_decode_from_slice(bytes, CONFIG))
+}
+
+/// Returns a decoded value if it took all of `bytes`.
+fn whole<T>(
+    what: &'static str,
+    bytes: &[u8],
+    decoded: Result<(T, usize), bincode::error::DecodeError>,
+) -> Result<T, DecodeError> {
+    let (value, used) = decoded.map_err(|error| DecodeError { what, reason: error.to_string() })?;
     if used == bytes.len() {
         Ok(value)
     } else {

@@ -2,6 +2,7 @@
 //! duplicate members and too deep nesting. The writer prints whole numbers without a fraction.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::fmt;
 use std::sync::Arc;
 
@@ -144,10 +145,12 @@ impl<'de> Visitor<'de> for Nested {
         let inner = self.inner()?;
         let mut map: Members = BTreeMap::new();
         while let Some(name) = members.next_key_seed(Name)? {
-            if map.contains_key(&name) {
-                return Err(A::Error::custom(format!("member {name:?} appears twice")));
-            }
-            map.insert(name, members.next_value_seed(inner)?);
+            match map.entry(name) {
+                Entry::Vacant(place) => place.insert(members.next_value_seed(inner)?),
+                Entry::Occupied(known) => {
+                    return Err(A::Error::custom(format!("member {:?} appears twice", known.key())));
+                }
+            };
         }
         Ok(Value::Map(Arc::new(map)))
     }

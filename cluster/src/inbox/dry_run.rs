@@ -13,7 +13,7 @@ use proffer_engine::learn::Learned;
 use proffer_engine::limits::EXPLANATION_BUDGETS;
 use proffer_engine::profile::apply::Outcome;
 use proffer_engine::profile::command::decision::{Decision, Explanation, Proposition};
-use proffer_engine::profile::command::patch::ProfilePatch;
+use proffer_engine::profile::command::patch::{PackedValues, ProfilePatch};
 use proffer_engine::profile::command::{DecisionId, Leader, Position, ShardCommand, ShardOp};
 use proffer_engine::profile::state::view::{EscrowView, Instant as Moment};
 use proffer_engine::profile::store::access::{ProfileId, StateReader};
@@ -167,7 +167,7 @@ impl Inputs {
         let op = ShardOp::PatchProfile {
             tenant,
             customer,
-            patch: Box::new(ProfilePatch { attributes, ..Default::default() }),
+            patch: Box::new(ProfilePatch { attributes: PackedValues::of(&attributes), ..Default::default() }),
         };
         let position = Position { leader: Leader { term: 0, replica: 0 }, index: 0 };
         let command = ShardCommand {

@@ -11,7 +11,7 @@ use proffer_engine::decide::request::Explain;
 use proffer_engine::keys::ShardId;
 use proffer_engine::profile::command::PutProfile;
 use proffer_engine::profile::command::decision::RemovalReason;
-use proffer_engine::profile::command::patch::ProfilePatch;
+use proffer_engine::profile::command::patch::{PackedValues, ProfilePatch};
 use proffer_engine::profile::store::shard::ShardState;
 use proffer_engine::value::Value;
 use tokio::time::Instant;
@@ -248,7 +248,7 @@ async fn bulk_profiles_are_all_applied_and_visible() {
     let (_, handle) = with_tenant("bulk", 4).await;
     let writes: Vec<_> = (0..2_000)
         .map(|number| {
-            let attributes = vec![("number".to_owned(), Value::Number(number as f64))];
+            let attributes = PackedValues::of(&[("number", Value::Number(number as f64))]);
             (customer(number), ProfilePatch { attributes, ..ProfilePatch::default() })
         })
         .collect();

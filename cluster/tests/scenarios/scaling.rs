@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use proffer_engine::catalog::command::Op;
 use proffer_engine::keys::{Revision, ShardId};
-use proffer_engine::profile::command::patch::ProfilePatch;
+use proffer_engine::profile::command::patch::{PackedValues, ProfilePatch};
 use proffer_engine::time::Timestamp;
 use proffer_engine::value::Value;
 use tokio::time::{Instant, sleep, timeout};
@@ -151,7 +151,7 @@ async fn calls_and_scans_wait_for_moving_slots_and_count_each_customer_once() {
             assert!(impression(node, number, key_of(node, "one"), first, 2).await.unwrap().duplicate);
         }));
         let patch = |age: usize| ProfilePatch {
-            attributes: vec![("age".to_owned(), Value::Number(age as f64))],
+            attributes: PackedValues::of(&[("age", Value::Number(age as f64))]),
             ..Default::default()
         };
         let patches = [0, rounds + 1]

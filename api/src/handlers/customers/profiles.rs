@@ -11,7 +11,7 @@ use proffer_engine::keys::CustomerId;
 use proffer_engine::limits::ATTRIBUTE_BYTES;
 use proffer_engine::profile::apply::{are_segments_storable, are_values_storable};
 use proffer_engine::profile::command::measuring::values;
-use proffer_engine::profile::command::patch::{ProfilePatch, SetPatch};
+use proffer_engine::profile::command::patch::{PackedValues, ProfilePatch, SetPatch};
 use proffer_engine::profile::command::{Idempotency, OptOut, PutProfile as ProfileWrite};
 use proffer_engine::profile::state::metrics;
 use proffer_engine::time::Timestamp;
@@ -110,16 +110,16 @@ fn profile_write(
     let given = |member: &str| value.as_map().is_some_and(|members| members.contains_key(member));
     let attributes = body.attributes.map(|attributes| attributes.0).unwrap_or_default();
     let segments = body.segments.map(|segments| segments.0).unwrap_or_default();
-    let attributes: Option<Vec<_>> =
-        given("attributes").then(|| attributes.into_iter().map(|(name, value)| (name.to_string(), value)).collect());
     let segments: Option<Vec<_>> = given("segments").then(|| segments.iter().map(ToString::to_string).collect());
-    check_parts(ctx, attributes.as_deref().unwrap_or_default(), segments.as_deref().unwrap_or_default(), &mut faults);
+    check_parts(ctx, &attributes, segments.as_deref().unwrap_or_default(), &mut faults);
     Problem::check(faults)?;
+    let attributes =
+        given("attributes").then(|| attributes.into_iter().map(|(name, value)| (name.to_string(), value)).collect());
     Ok(ProfileWrite { tenant: ctx.tenant().clone(), customer, attributes, segments })
 }
 
 /// Validates the sizes of the attributes and segments, and the customer's time zone attribute.
-fn check_parts(ctx: &RequestContext, attributes: &[(String, Value)], segments: &[String], faults: &mut Faults) {
+fn check_parts(ctx: &RequestContext, attributes: &[(Arc<str>, Value)], segments: &[String], faults: &mut Faults) {
     if !are_values_storable(attributes) {
         faults.add_at("attributes", TOO_LARGE);
     }
@@ -127,7 +127,7 @@ fn check_parts(ctx: &RequestContext, attributes: &[(String, Value)], segments: &
         faults.add_at("segments", TOO_LARGE);
     }
     if let Some(name) = ctx.view.catalog.settings().zone_attribute()
-        && let Some((_, zone)) = attributes.iter().find(|(known, zone)| *known == name && !zone.is_missing())
+        && let Some((_, zone)) = attributes.iter().find(|(known, zone)| **known == *name && !zone.is_missing())
         && zone.as_text().and_then(|zone| ctx.view.snapshot.calendar().in_zone(zone)).is_none()
     {
         let message = "must be an IANA time zone such as Europe/Berlin: settings.customerTimeZoneAttribute names it";
@@ -199,16 +199,11 @@ pub fn read_patch(
     let clears =
         |member: &str, is_replaced: bool| members.get(member).is_some_and(|given| is_replaced || given.is_null());
     let owned = |names: Names| names.0.into_iter().map(|name| name.to_string());
+    let attributes = body.attributes.unwrap_or_default().0;
     let patch = ProfilePatch {
         idempotency: None,
         clear_attributes: clears("attributes", replaces == Replaces::Both),
-        attributes: body
-            .attributes
-            .unwrap_or_default()
-            .0
-            .into_iter()
-            .map(|(name, value)| (name.to_string(), value))
-            .collect(),
+        attributes: PackedValues::of(&attributes),
         segments: SetPatch {
             clear: clears("segments", replaces != Replaces::Nothing),
             remove: owned(body.remove_segments).collect(),
@@ -216,7 +211,7 @@ pub fn read_patch(
         },
         opt_outs: SetPatch::default(),
     };
-    check_parts(ctx, &patch.attributes, &patch.segments.add, faults);
+    check_parts(ctx, &attributes, &patch.segments.add, faults);
     if !are_segments_storable(&patch.segments.remove) {
         faults.add_at("removeSegments", TOO_LARGE);
     }

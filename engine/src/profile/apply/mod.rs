@@ -318,7 +318,7 @@ fn receive<L: StateReader>(draft: &mut Draft<'_, L>, message: &EscrowMessage) {
 
 /// Returns true if these attributes or columns are within the size limits of a profile or row. Callers use this to
 /// validate input before they write.
-pub fn are_values_storable(values: &[(String, Value)]) -> bool {
+pub fn are_values_storable(values: &[(impl Encode, Value)]) -> bool {
     values.len() <= ATTRIBUTES_PER_PROFILE && encoded_len(&values) <= ATTRIBUTE_BYTES
 }
 

@@ -29,14 +29,19 @@ impl<L: StateReader> Draft<'_, L> {
         }
         let mut profile = self.open_active(&id)?;
         let mut names = Names::of(self.reader(), tenant);
-        profile.attributes = patch.attributes_of(std::mem::take(&mut profile.attributes), &mut names)?;
-        profile.segments = patch.segments_of(&profile, &mut names)?;
+        let values = patch.attributes.unpack().map_err(|error| Refusal::Malformed(error.to_string()))?;
+        let has_grown = !values.is_empty() || !patch.segments.add.is_empty();
+        let before = if patch.clear_attributes { Named::default() } else { std::mem::take(&mut profile.attributes) };
+        profile.attributes = merged(before, values, &mut names)?;
+        if patch.segments != SetPatch::default() {
+            profile.segments = patch.segments_of(&profile, &mut names)?;
+        }
         if patch.opt_outs != SetPatch::default() {
             let interactions = profile.interactions.get_or_insert_default();
             interactions.opt_outs.retain(|known| !patch.opt_outs.clear && !patch.opt_outs.remove.contains(known));
             patch.opt_outs.add.iter().for_each(|opt_out| interactions.bar(*opt_out));
         }
-        let has_grown = !patch.attributes.is_empty() || !patch.segments.add.is_empty();
+
         if has_grown && profile.has_too_many_values() || profile.opt_outs().len() > INTERACTIONS_PER_PROFILE {
             return Err(Refusal::ProfileTooLarge);
         }
@@ -46,25 +51,27 @@ impl<L: StateReader> Draft<'_, L> {
     }
 }
 
-impl ProfilePatch {
-    fn attributes_of(&self, before: Named, names: &mut Names<'_>) -> Result<Named, Refusal> {
-        let mut all = if self.clear_attributes { Vec::new() } else { before.into_vec() };
-        if all.is_empty() {
-            all.reserve_exact(self.attributes.len());
-        }
-        for (name, patch) in &self.attributes {
-            let symbol = if patch.is_null() { names.find(name) } else { Some(names.symbol(name)?) };
-            let Some(symbol) = symbol else { continue };
-            match all.binary_search_by_key(&symbol, |(known, _)| *known) {
-                Ok(index) if patch.is_null() => _ = all.remove(index),
-                Ok(index) => all[index].1 = all[index].1.merge_patch(patch),
-                Err(_) if patch.is_null() => {}
-                Err(index) => all.insert(index, (symbol, Value::Null.merge_patch(patch))),
-            }
-        }
-        Ok(all.into())
+/// Applies `values` to attributes as a JSON Merge Patch.
+fn merged(before: Named, values: Vec<(&str, Value)>, names: &mut Names<'_>) -> Result<Named, Refusal> {
+    let mut all = before.into_vec();
+    if all.is_empty() {
+        all.reserve_exact(values.len());
     }
+    for (name, patch) in values {
+        let symbol = if patch.is_null() { names.find(name) } else { Some(names.symbol(name)?) };
+        let Some(symbol) = symbol else { continue };
+        match all.binary_search_by_key(&symbol, |(known, _)| *known) {
+            Ok(index) if patch.is_null() => _ = all.remove(index),
+            Ok(index) => all[index].1 = all[index].1.merge_patch(&patch),
+            Err(_) if patch.is_null() => {}
+            Err(index) if patch.as_map().is_none() => all.insert(index, (symbol, patch)),
+            Err(index) => all.insert(index, (symbol, Value::Null.merge_patch(&patch))),
+        }
+    }
+    Ok(all.into())
+}
 
+impl ProfilePatch {
     fn segments_of(&self, profile: &Profile, names: &mut Names<'_>) -> Result<Box<[Symbol]>, Refusal> {
         let SetPatch { clear, remove, add } = &self.segments;
         let mut all: Vec<Symbol> = profile.segments.iter().filter(|_| !clear).copied().collect();

@@ -1,7 +1,10 @@
 //! Partial updates of a profile, which keep everything that they do not name.
 
+use std::ops::Deref;
+
 use bincode::{Decode, Encode};
 
+use crate::codec::{self, DecodeError};
 use crate::profile::command::{Idempotency, OptOut};
 use crate::value::Value;
 
@@ -11,13 +14,32 @@ pub struct ProfilePatch {
     /// Removes all attributes first.
     pub clear_attributes: bool,
     /// A JSON Merge Patch of the attributes. A null value removes the attribute.
-    pub attributes: Vec<(String, Value)>,
+    pub attributes: PackedValues,
     /// The change to the segments. Names ignore case.
     pub segments: SetPatch<String>,
     /// The change to the opt-outs.
     pub opt_outs: SetPatch<OptOut>,
     /// An optional idempotency key, so that a late retry does not undo later writes.
     pub idempotency: Option<Idempotency>,
+}
+
+/// Named values in their binary encoding. A patch is copied, measured and sent several times, and read once on each replica.
+#[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
+pub struct PackedValues(Vec<u8>);
+
+impl PackedValues {
+    /// Packs pairs of name and value.
+    pub fn of<N: Deref<Target = str> + Encode>(values: &[(N, Value)]) -> Self {
+        PackedValues(if values.is_empty() { Vec::new() } else { codec::encode(&values) })
+    }
+
+    /// Returns the pairs of name and value, in their order.
+    ///
+    /// # Errors
+    /// The bytes came from another node, and are not a list of such pairs.
+    pub fn unpack(&self) -> Result<Vec<(&str, Value)>, DecodeError> {
+        if self.0.is_empty() { Ok(Vec::new()) } else { codec::decode_borrowed("the values of a patch", &self.0) }
+    }
 }
 
 /// A change to a set: first `clear`, then `remove`, then `add`.

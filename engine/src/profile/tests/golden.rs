@@ -13,7 +13,7 @@ use crate::profile::apply::{Outcome, apply};
 use crate::profile::command::decision::{
     Arm, Decision, FlowChoice, Funnel, Ghost, Proposition, PropositionKind, Remarks, SlotOutcome,
 };
-use crate::profile::command::patch::{ProfilePatch, SetPatch};
+use crate::profile::command::patch::{PackedValues, ProfilePatch, SetPatch};
 use crate::profile::command::*;
 use crate::profile::state::merges::{MergeId, Merges};
 use crate::profile::state::metrics::{Feed, Group, MetricUpdates, Metrics, Trigger};
@@ -209,7 +209,7 @@ pub(crate) fn commands() -> Vec<(&'static str, ShardOp)> {
                 tenant: tenant.clone(),
                 customer: customer.clone(),
                 patch: Box::new(ProfilePatch {
-                    attributes: vec![("vip".to_owned(), Value::Bool(true))],
+                    attributes: PackedValues::of(&[("vip", Value::Bool(true))]),
                     opt_outs: SetPatch { clear: true, ..SetPatch::default() },
                     ..ProfilePatch::default()
                 }),
