@@ -40,6 +40,8 @@ impl Handle {
 
     /// Returns the attribute names that no profile has. Checks only the first few hundred `names`. O(shards · names).
     ///
+    /// Returns none if slots have moved meanwhile, because their profiles may have been on no shard that answered.
+    ///
     /// # Errors
     /// If a shard does not answer in time.
     pub async fn unknown_attributes(
@@ -50,11 +52,13 @@ impl Handle {
     ) -> Result<Vec<String>, Error> {
         let mut names: Vec<String> = names.into_iter().take(ATTRIBUTES_PAGE).collect();
         let request = ShardRequest::Lookup(tenant.clone(), Lookup::KnownNames(names.clone()));
+        let before = self.local().shard_map();
         for answer in self.ask_all(request, deadline).await? {
             let ShardAnswer::Names(known) = answer else { return Err(Error::Unknown) };
             names.retain(|name| known.binary_search(name).is_err());
         }
-        Ok(names)
+        let is_settled = before.slots_to_move() == 0 && before == self.local().shard_map();
+        Ok(if is_settled { names } else { Vec::new() })
     }
 
     /// Searches profiles for the attributes, values and segments in `probes`, within a work limit and `deadline`.

@@ -181,6 +181,28 @@ async fn calls_and_scans_wait_for_moving_slots_and_count_each_customer_once() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_attribute_is_never_unknown_while_its_only_profile_moves() {
+    let cluster = Cluster::of("scaled-names", 3).await;
+    let (node, tenant) = (cluster.node(1), &tenant());
+    let changed = change(node, command(Op::CreateTenant)).await;
+    node.wait_everywhere(None, changed.revision, soon()).await.unwrap();
+    let names = || (0..CUSTOMERS).map(|number| format!("a{number}"));
+    let patch = |name: String| ProfilePatch {
+        attributes: PackedValues::of(&[(name, Value::Bool(true))]),
+        ..Default::default()
+    };
+    node.patch_profiles(tenant, (0..).map(customer).zip(names().map(patch)).collect(), soon()).await.unwrap();
+    slow_down(&cluster);
+    scale(node, 8).await.unwrap();
+    while !is_scaled(node, 8) {
+        assert_eq!(node.unknown_attributes(tenant, names().collect(), soon()).await, Ok(Vec::new()));
+        sleep(Duration::from_millis(1)).await;
+    }
+    let unknown = node.unknown_attributes(tenant, names().chain(["b".to_owned()]).collect(), soon()).await;
+    assert_eq!(unknown, Ok(vec!["b".to_owned()]));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_power_cut_of_all_nodes_at_any_step_of_a_handover_loses_nothing() {
     let (mut cluster, decisions) = with_reservations("scaled-cut", 3, global_cap(LIMIT)).await;
     slow_down(&cluster);
