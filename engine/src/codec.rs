@@ -45,6 +45,14 @@ pub fn encode<T: Encode>(value: &T) -> Vec<u8> {
     bincode::encode_to_vec(value, bincode::config::standard()).expect("all stored types are encodable")
 }
 
+/// Like [`encode`], for a large value. It copies the bytes to their exact size afterward, instead of measuring `value` first.
+pub(crate) fn encode_in_one_pass<T: Encode>(value: &T) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    bincode::encode_into_std_write(value, &mut bytes, bincode::config::standard())
+        .expect("all stored types are encodable");
+    bytes.as_slice().into()
+}
+
 /// Returns the length of the bytes that [`encode`] gives for `value`. O(size), without allocating.
 pub fn encoded_len<T: Encode>(value: &T) -> usize {
     size_with(value, bincode::config::standard())

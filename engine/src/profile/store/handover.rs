@@ -90,12 +90,12 @@ impl ShardState {
         let weight = |entry: &Entry| size_of::<Entry>() + entry.customer.len() + entry.profile.weight();
         let tables = self.tenants.iter().flat_map(|tenant| &tenant.keys);
         let keys: usize = tables.map(|table| table.in_slot(slot).count()).sum();
-        self.sorted_chunk(slot).into_iter().map(weight).sum::<usize>() + keys * size_of::<KeyEntry>()
+        self.whole_chunk(slot).into_iter().map(weight).sum::<usize>() + keys * size_of::<KeyEntry>()
     }
 
-    /// Turns `slots` into the outgoing parcel. Its bytes are the pieces of their state, each after its length.
-    fn pack(&mut self, epoch: u64, slots: Slots) {
-        let (part, mut bytes) = (self.split_off(&slots), Vec::new());
+    /// Makes `part` the outgoing parcel. Its bytes are the pieces of that state, each after its length.
+    fn pack(&mut self, epoch: u64, part: &ShardState) {
+        let (slots, mut bytes) = (part.share.slots.clone(), Vec::new());
         let loans = part.accounts().map(|(id, account)| (id, units(-account.lent())));
         let loans = loans.filter(|(_, amount)| *amount > 0).collect();
         for piece in part.encode_chunks() {
@@ -160,12 +160,18 @@ impl ShardState {
     /// Starts to hold `slots`, with the profiles and keys that `from` has in them. No quota applies. Log time, fence
     /// and feature level rise to those of `from`, so that they never go back for a customer.
     fn copy_slots(&mut self, from: &ShardState, slots: &Slots) {
+        let mut renames = BTreeMap::new();
         for slot in slots.iter() {
-            for entry in from.sorted_chunk(slot) {
+            let entries = from.whole_chunk(slot);
+            self.reserve(slot, entries.len());
+            for entry in entries {
                 let source = &from.tenants[entry.tenant as usize];
                 let tenant = self.number_of(&source.id);
                 let symbols = Arc::make_mut(&mut self.tenants[tenant as usize].symbols);
-                let profile = renamed(&entry.profile, |symbol| symbols.intern(source.symbols.name(symbol)));
+                let known = renames.entry(tenant).or_insert_with(|| vec![None; source.symbols.len()]);
+                let profile = renamed(&entry.profile, |symbol| {
+                    *known[symbol.0 as usize].get_or_insert_with(|| symbols.intern(source.symbols.name(symbol)))
+                });
                 self.put_entry(tenant, &entry.customer, profile);
             }
             for (tenant, kind) in from.tenants.iter().flat_map(|tenant| KeyKind::ALL.map(|kind| (tenant, kind))) {

@@ -97,6 +97,12 @@ impl Default for ShardState {
     }
 }
 
+/// Reads `items` and discards them, to bring their memory into the processor's cache. The reads of such a short loop
+/// overlap, while a longer loop over cold profiles waits for each read in turn.
+fn prefetch<T>(items: impl Iterator<Item = T>) {
+    items.for_each(|item| _ = std::hint::black_box(item));
+}
+
 /// Returns a profile's slot, and its hash in the slot's table.
 fn locate(key: &SlotKey, tenant: &TenantId, customer: &str) -> (Slot, u64) {
     let digest = key.digest(tenant, customer);
@@ -272,7 +278,24 @@ impl ShardState {
     pub(crate) fn sorted_chunk(&self, slot: Slot) -> Vec<&Entry> {
         let mut entries: Vec<&Entry> =
             self.chunks.get(&slot).into_iter().flat_map(|chunk| &chunk.table).map(Arc::as_ref).collect();
+        prefetch(entries.iter().map(|entry| entry.customer.bytes().next()));
         entries.sort_unstable_by(|left, right| (left.tenant, &left.customer).cmp(&(right.tenant, &right.customer)));
+        entries
+    }
+
+    /// Like [`ShardState::sorted_chunk`], for a caller that reads each profile whole.
+    pub(crate) fn whole_chunk(&self, slot: Slot) -> Vec<&Entry> {
+        let entries = self.sorted_chunk(slot);
+        let profiles = || entries.iter().map(|entry| &entry.profile);
+        let histories = || profiles().filter_map(|profile| profile.interactions.as_deref());
+        prefetch(profiles().map(|of| (of.attributes.first().map(|(name, _)| *name), of.segments.first().copied())));
+        prefetch(profiles().flat_map(|of| &of.attributes).map(|(_, value)| value.as_text()?.bytes().next()));
+        prefetch(histories().map(|of| of.decisions.len()));
+        prefetch(
+            histories().map(|of| {
+                (of.decisions.first().map(|first| first.at), of.reservations.first().map(|first| first.rank))
+            }),
+        );
         entries
     }
 
@@ -417,12 +440,12 @@ impl ShardState {
         self.keys_due = self.tenants.iter().flat_map(|tenant| &tenant.keys).filter_map(|table| table.due()).min();
     }
 
-    /// Makes room for `count` more profiles in the slot of a customer, before a bulk load.
-    pub(crate) fn reserve(&mut self, tenant: u32, customer: &str, count: usize) {
+    /// Makes room for `count` more profiles in a slot, before a bulk load.
+    pub(crate) fn reserve(&mut self, slot: Slot, count: usize) {
         let (key, tenants) = (&self.share.key, &self.tenants);
-        let Some(tenant) = tenants.get(tenant as usize) else { return };
-        let chunk = self.chunks.entry(key.slot(&tenant.id, customer)).or_default();
-        Arc::make_mut(chunk).table.reserve(count, |entry| entry.hash(key, tenants));
+        if count > 0 {
+            Arc::make_mut(self.chunks.entry(slot).or_default()).table.reserve(count, |entry| entry.hash(key, tenants));
+        }
     }
 
     /// Frees the unused capacity of the profile tables after a bulk load.

@@ -7,7 +7,7 @@ use xxhash_rust::xxh3::Xxh3;
 
 use crate::budget::escrow::EscrowAccount;
 use crate::budget::message::AccountId;
-use crate::codec::{DecodeError, decode, encode, encode_stored};
+use crate::codec::{DecodeError, decode, encode_in_one_pass, encode_stored};
 use crate::keys::{CapKey, Revision, TenantId};
 use crate::level::Level;
 use crate::limits::PIECE_BYTES;
@@ -174,8 +174,10 @@ impl ShardState {
                 }
                 Piece::Closed(closed) => Arc::make_mut(&mut state.escrow).closed_below.extend(closed),
                 Piece::Profiles(profiles) => {
-                    if let Some((tenant, customer, _)) = profiles.first() {
-                        state.reserve(*tenant, customer, profiles.len());
+                    if let Some((tenant, customer, _)) = profiles.first()
+                        && let Some(tenant) = state.tenants.get(*tenant as usize)
+                    {
+                        state.reserve(state.share.key.slot(&tenant.id, customer), profiles.len());
                     }
                     for (tenant, customer, mut profile) in profiles {
                         let known = state.tenants.get(tenant as usize).map(|tenant| tenant.symbols.names());
@@ -226,9 +228,9 @@ impl ShardState {
         let weight =
             |entry: &&Entry| size_of::<(u32, Box<str>, Profile)>() + entry.customer.len() + entry.profile.weight();
         // A weight is an upper bound on the decoded size, and the heaviest profile is decodable. So every piece is.
-        batches(self.sorted_chunk(slot), weight).into_iter().map(|entries| {
+        batches(self.whole_chunk(slot), weight).into_iter().map(|entries| {
             let stored = entries.iter().map(|entry| (entry.tenant, &entry.customer, &entry.profile));
-            encode(&Piece::Profiles(stored.collect()))
+            encode_in_one_pass(&Piece::Profiles(stored.collect()))
         })
     }
 }
