@@ -15,7 +15,7 @@ use crate::ports::clock::Clock;
 use crate::requests::Operation;
 use crate::routing::{LeaderClient, soon};
 use crate::types::group::Group;
-use crate::types::limits::{AUTOSCALE_BUSY_ROUNDS, AUTOSCALE_BYTES, AUTOSCALE_ROUND};
+use crate::types::limits::{AUTOSCALE_BUSY_ROUNDS, AUTOSCALE_BYTES, AUTOSCALE_FAST_GROWTH_BYTES, AUTOSCALE_ROUND};
 
 /// The share of the time that a shard's actor must be busy to limit throughput.
 const BUSY_SHARE: f64 = 0.8;
@@ -35,9 +35,14 @@ struct Round {
     led: BTreeMap<ShardId, (u64, f64)>,
 }
 
-/// The number of consecutive rounds in which each shard has limited throughput.
+/// The observations that a node keeps from one round to the next.
 #[derive(Debug, Default)]
-struct Streaks(BTreeMap<ShardId, u32>);
+struct Streaks {
+    /// The number of consecutive rounds in which each shard has limited throughput.
+    busy: BTreeMap<ShardId, u32>,
+    /// The size of each shard in the last round, in bytes.
+    bytes: BTreeMap<ShardId, u64>,
+}
 
 impl Streaks {
     /// Returns the number of shards to scale to and the reason; `None` if no more shards are needed or allowed.
@@ -45,17 +50,25 @@ impl Streaks {
         // A node that leads no shard has idle cores too.
         let has_idle_cores = round.used_cores < IDLE_BELOW * f64::from(round.cores) || round.shards < round.nodes;
         let busy = round.led.iter().filter(|(_, (_, busy))| *busy >= BUSY_SHARE && has_idle_cores);
-        self.0 = busy.map(|(shard, _)| (*shard, self.0.get(shard).map_or(1, |rounds| rounds + 1))).collect();
-        let (most, reason) = if round.led.values().any(|(bytes, _)| *bytes >= AUTOSCALE_BYTES) {
-            (round.max_shards, "a shard is large")
-        } else if self.0.values().any(|rounds| *rounds >= AUTOSCALE_BUSY_ROUNDS) {
+        self.busy = busy.map(|(shard, _)| (*shard, self.busy.get(shard).map_or(1, |rounds| rounds + 1))).collect();
+        let before =
+            std::mem::replace(&mut self.bytes, round.led.iter().map(|(shard, (bytes, _))| (*shard, *bytes)).collect());
+        let large = || self.bytes.iter().filter(|(_, bytes)| **bytes >= AUTOSCALE_BYTES);
+        let grows_fast = large()
+            .any(|(shard, bytes)| before.get(shard).is_some_and(|was| was + AUTOSCALE_FAST_GROWTH_BYTES <= *bytes));
+        let (factor, most, reason) = if grows_fast {
+            // Two doublings in a row would move twice as many customers.
+            (4, round.max_shards, "a shard is large and grows fast")
+        } else if large().next().is_some() {
+            (2, round.max_shards, "a shard is large")
+        } else if self.busy.values().any(|rounds| *rounds >= AUTOSCALE_BUSY_ROUNDS) {
             // More shards than cores do not help, not even against one customer who gets all the calls.
-            (round.max_shards.min(round.nodes.saturating_mul(round.cores)), "a shard limits throughput")
+            (2, round.max_shards.min(round.nodes.saturating_mul(round.cores)), "a shard limits throughput")
         } else {
             return None;
         };
-        self.0.clear();
-        Some(((2 * round.shards).min(most), reason)).filter(|(shards, _)| *shards > round.shards)
+        self.busy.clear();
+        Some(((factor * round.shards).min(most), reason)).filter(|(shards, _)| *shards > round.shards)
     }
 }
 
@@ -112,6 +125,14 @@ mod tests {
         assert_eq!(first_request(|_| round(AUTOSCALE_BYTES - 1, 0.0)), None);
         for (max_shards, expected) in [(64, Some((1, 8))), (6, Some((1, 6))), (4, None), (0, None)] {
             assert_eq!(first_request(|_| Round { max_shards, ..round(AUTOSCALE_BYTES, 0.0) }), expected);
+        }
+    }
+
+    #[test]
+    fn a_large_shard_that_grows_fast_quadruples_the_shards() {
+        for (growth, shards) in [(AUTOSCALE_FAST_GROWTH_BYTES, 16), (AUTOSCALE_FAST_GROWTH_BYTES - 1, 8)] {
+            let growing = |number| round(AUTOSCALE_BYTES - growth * 3 + growth * u64::from(number), 0.0);
+            assert_eq!(first_request(growing), Some((3, shards)));
         }
     }
 

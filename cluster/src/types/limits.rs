@@ -84,6 +84,8 @@ pub const AUTOSCALE_ROUND: Duration = Duration::from_secs(10);
 pub const AUTOSCALE_BUSY_ROUNDS: u32 = 18;
 /// The size of a shard's profiles and keys, in bytes, at which the cluster adds shards.
 pub const AUTOSCALE_BYTES: u64 = 1 << 30;
+/// A large shard that has grown by this many bytes in one round would be large again within minutes of a doubling.
+pub const AUTOSCALE_FAST_GROWTH_BYTES: u64 = AUTOSCALE_BYTES / 32;
 /// The cores of the first node for each shard of a new cluster. A shard's actor does about a quarter of a call's work.
 pub const CORES_PER_SHARD: u16 = 4;
 /// The `Retry-After` value for a caller that was not admitted, in milliseconds.
