@@ -9,18 +9,15 @@ use tokio::sync::{oneshot, watch};
 use crate::catalog::command::{self, MetaOutcome};
 use crate::catalog::state::MetaState;
 use crate::ports::BoxFuture;
-use crate::ports::propose::{Gone, InstallError, Machine, Pieces, Replicated};
+use crate::ports::propose::{Captured, Gone, InstallError, Machine, Pieces, ReplayTime, Replicated};
 use crate::types::shard_command;
 
 /// The replicated state of a group.
-pub(crate) trait GroupState: Sized + Send + 'static {
+pub(crate) trait GroupState: Captured + Sized + 'static {
     /// A command in the group's log.
     type Command: Send;
     /// The result of applying a command.
     type Outcome: Send;
-
-    /// Encodes the state as the pieces of a snapshot.
-    fn encode(&self) -> Vec<Vec<u8>>;
 
     /// Decodes the state from the pieces of a snapshot.
     fn decode(pieces: Vec<Vec<u8>>) -> Result<Self, String>;
@@ -30,22 +27,20 @@ impl GroupState for ShardState {
     type Command = shard_command::Command;
     type Outcome = Outcome;
 
-    fn encode(&self) -> Vec<Vec<u8>> {
-        self.encode_chunks().collect()
-    }
-
     fn decode(pieces: Vec<Vec<u8>>) -> Result<Self, String> {
         Self::decode_chunks(pieces).map_err(|error| error.to_string())
+    }
+}
+
+impl Captured for MetaState {
+    fn encode(&self) -> Box<dyn Iterator<Item = Vec<u8>> + '_> {
+        Box::new(self.encode_chunks())
     }
 }
 
 impl GroupState for MetaState {
     type Command = command::Command;
     type Outcome = MetaOutcome;
-
-    fn encode(&self) -> Vec<Vec<u8>> {
-        self.encode_chunks().collect()
-    }
 
     fn decode(pieces: Vec<Vec<u8>>) -> Result<Self, String> {
         Self::decode_chunks(pieces.into_iter()).map_err(|error| error.to_string())
@@ -71,6 +66,7 @@ pub(super) struct LogAdapter<S: GroupState, M> {
     pub(super) actor: ActorRef<M>,
     /// Wraps a log message in the actor's message type.
     pub(super) wrap: fn(LogMsg<S>) -> M,
+    pub(super) replay_time: ReplayTime,
 }
 
 impl<S: GroupState, M: Message> LogAdapter<S, M> {
@@ -103,10 +99,7 @@ impl<S: GroupState, M: Message> Machine<S::Command, S::Outcome> for LogAdapter<S
 
 impl<S: GroupState, M: Message> Replicated<S::Command, S::Outcome> for LogAdapter<S, M> {
     fn share(&self) -> BoxFuture<'_, Result<Pieces, Gone>> {
-        Box::pin(async move {
-            let state = self.ask(LogMsg::Share).await?;
-            Ok(Box::new(move || state.encode()) as Pieces)
-        })
+        Box::pin(async move { Ok(Box::new(self.ask(LogMsg::Share).await?) as Pieces) })
     }
 
     fn install(&self, position: Position, pieces: Vec<Vec<u8>>) -> BoxFuture<'_, Result<(), InstallError>> {
@@ -118,5 +111,9 @@ impl<S: GroupState, M: Message> Replicated<S::Command, S::Outcome> for LogAdapte
 
     fn abandon(&self, reason: &str) {
         let _ = self.send(LogMsg::Abandon(reason.to_owned()));
+    }
+
+    fn replay_time(&self) -> ReplayTime {
+        self.replay_time.clone()
     }
 }

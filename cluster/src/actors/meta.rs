@@ -9,6 +9,7 @@ use proffer_engine::profile::command::{Leader, Position};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 
 use crate::actors::acknowledge::acknowledge;
 use crate::actors::check_level;
@@ -21,7 +22,7 @@ use crate::catalog::state::MetaState;
 use crate::meta::leader::{Context, MetaLeader};
 use crate::ports::fatal::Fatal;
 use crate::ports::offload::{self, Lost, Offload, Pool};
-use crate::ports::propose::Proposed;
+use crate::ports::propose::{Proposed, ReplayTime};
 use crate::raft::groups::{Groups, ProposeMeta};
 use crate::types::task;
 
@@ -65,6 +66,7 @@ pub(crate) struct MetaBody {
     tasks: JoinSet<()>,
     fences: Fences,
     alarm: Alarm,
+    replay_time: ReplayTime,
     /// True if the actor has sent itself a `Work` message that is still in the mailbox.
     is_work_queued: bool,
 }
@@ -76,7 +78,9 @@ impl Actor for MetaActor {
 
     async fn pre_start(&self, myself: ActorRef<MetaMsg>, start: MetaStart) -> Result<MetaBody, ActorProcessingErr> {
         let MetaStart { context, groups, offload, fatal, state, applied } = start;
-        let adapter = Arc::new(LogAdapter { actor: myself.clone(), wrap: MetaMsg::Log });
+        let replay_time = ReplayTime::default();
+        let adapter =
+            Arc::new(LogAdapter { actor: myself.clone(), wrap: MetaMsg::Log, replay_time: replay_time.clone() });
         let propose = groups.meta(Arc::clone(&adapter) as _);
         let mut tasks = JoinSet::new();
         let leads = propose.leader();
@@ -107,6 +111,7 @@ impl Actor for MetaActor {
             tasks,
             fences,
             alarm: Alarm::default(),
+            replay_time,
             is_work_queued: false,
         })
     }
@@ -121,7 +126,12 @@ impl Actor for MetaActor {
             MetaMsg::Work => body.is_work_queued = false,
             MetaMsg::Log(LogMsg::Apply { position, commands, reply }) => {
                 let is_long = commands.iter().any(|command| command.is_change());
-                let outcomes = body.run_step(is_long, move |leader| leader.apply(position, &commands)).await?;
+                let apply = move |leader: &mut MetaLeader| {
+                    let begun = Instant::now();
+                    (leader.apply(position, &commands), begun.elapsed())
+                };
+                let (outcomes, took) = body.run_step(is_long, apply).await?;
+                body.replay_time.add(took);
                 check_level(body.leader().level(), body.context.can)?;
                 // Whoever proposed may have gone; the entry is applied all the same.
                 let _ = reply.send(outcomes);

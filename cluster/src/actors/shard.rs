@@ -24,7 +24,7 @@ use crate::inbox::shard_request::ShardRequest;
 use crate::learning::Posting;
 use crate::ports::clock::Clock;
 use crate::ports::entropy::Entropy;
-use crate::ports::propose::Proposed;
+use crate::ports::propose::{Proposed, ReplayTime};
 use crate::raft::groups::{Groups, ProposeShard};
 use crate::shard::leader::{Context, Effect, Now, ShardLeader};
 use crate::shard::plan::PlanJob;
@@ -131,6 +131,7 @@ pub(crate) struct ShardBody {
     proposals: JoinSet<()>,
     alarm: Alarm,
     posting: Posting,
+    replay_time: ReplayTime,
     /// True while a quorum is being asked to confirm this replica's leadership.
     confirming: bool,
     /// True if this replica held the read lease at its last batch.
@@ -146,7 +147,9 @@ impl Actor for ShardActor {
 
     async fn pre_start(&self, myself: ActorRef<ShardMsg>, start: ShardStart) -> Result<ShardBody, ActorProcessingErr> {
         let ShardStart { context, groups, state, applied } = start;
-        let adapter = Arc::new(LogAdapter { actor: myself.clone(), wrap: ShardMsg::Log });
+        let replay_time = ReplayTime::default();
+        let adapter =
+            Arc::new(LogAdapter { actor: myself.clone(), wrap: ShardMsg::Log, replay_time: replay_time.clone() });
         let propose = groups.shard(context.leader.shard, Arc::clone(&adapter) as _);
         let mut proposals = JoinSet::new();
         let leads = propose.leader();
@@ -166,6 +169,7 @@ impl Actor for ShardActor {
             proposals,
             alarm,
             posting,
+            replay_time,
             confirming: false,
             may_read: false,
             is_work_queued: false,
@@ -187,6 +191,7 @@ impl Actor for ShardActor {
             ShardMsg::Work => body.is_work_queued = false,
             ShardMsg::Log(LogMsg::Apply { position, commands, reply }) => {
                 let outcomes = body.leader.apply(position, &commands).map_err(violated)?;
+                body.replay_time.add(now.instant.elapsed() + body.leader.take_overlay_time());
                 body.publish_state()?;
                 // The proposer may have gone. The entry is applied all the same.
                 let _ = reply.send(outcomes);

@@ -96,13 +96,7 @@ async fn begin_generations(ports: &Ports, belonging: Belonging, by: String) -> R
         let begun = if found.contains_key(&shard.into()) {
             groups.force_recover_shard(shard, (survivor, heir), term_floor, |read| *read = state).await
         } else {
-            transplant(
-                (heir, ReplicaNode { node }),
-                (term_floor, 1),
-                Box::new(move || state.encode_chunks().collect()),
-                &replicas,
-            )
-            .await
+            transplant((heir, ReplicaNode { node }), (term_floor, 1), Box::new(state), &replicas).await
         };
         begun.map_err(unread)?;
     }

@@ -1,6 +1,10 @@
 //! Proposing commands to a group's log. This is the only way to change replicated state.
 
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
 use proffer_engine::profile::command::{Leader, Position};
+use proffer_engine::profile::store::shard::ShardState;
 use tokio::sync::watch;
 
 use super::BoxFuture;
@@ -77,8 +81,27 @@ pub trait Machine<C, R>: Send + Sync + 'static {
 #[error("the state machine is gone")]
 pub struct Gone;
 
-/// A function that encodes a captured state as byte chunks. It runs off the threads that make decisions.
-pub type Pieces = Box<dyn FnOnce() -> Vec<Vec<u8>> + Send>;
+/// A state that can be encoded as byte chunks.
+pub trait Captured: Send {
+    /// Encodes the state one piece at a time, so that a large state is never in memory twice.
+    fn encode(&self) -> Box<dyn Iterator<Item = Vec<u8>> + '_>;
+}
+
+/// Pieces that are encoded already.
+impl Captured for Vec<Vec<u8>> {
+    fn encode(&self) -> Box<dyn Iterator<Item = Vec<u8>> + '_> {
+        Box::new(self.iter().cloned())
+    }
+}
+
+impl Captured for ShardState {
+    fn encode(&self) -> Box<dyn Iterator<Item = Vec<u8>> + '_> {
+        Box::new(self.encode_chunks())
+    }
+}
+
+/// A captured state. It is encoded off the threads that make decisions.
+pub type Pieces = Box<dyn Captured>;
 
 /// A state machine that can export its state and install another replica's state, as replication requires.
 ///
@@ -92,6 +115,39 @@ pub trait Replicated<C, R>: Machine<C, R> {
 
     /// Signals that the log has stopped for good. The state machine's owner must then recover the machine.
     fn abandon(&self, reason: &str);
+
+    /// Returns the gauge to which the machine adds the time that its commands take. By default, they take none.
+    fn replay_time(&self) -> ReplayTime {
+        ReplayTime::default()
+    }
+}
+
+/// The time that the commands since a group's last snapshot took to run. A restart needs about as long to replay them.
+#[derive(Clone, Debug, Default)]
+pub struct ReplayTime(Arc<Mutex<(Duration, Duration)>>);
+
+impl ReplayTime {
+    /// Adds the time of some commands.
+    pub fn add(&self, took: Duration) {
+        let (total, recent) = &mut *self.0.lock().expect("no holder panics");
+        (*total, *recent) = (*total + took, *recent + took);
+    }
+
+    /// Returns the sum.
+    pub fn total(&self) -> Duration {
+        self.0.lock().expect("no holder panics").0
+    }
+
+    /// Returns the time that was added since the previous call.
+    pub fn take_recent(&self) -> Duration {
+        std::mem::take(&mut self.0.lock().expect("no holder panics").1)
+    }
+
+    /// Subtracts the time of the commands that a new snapshot covers.
+    pub fn subtract(&self, covered: Duration) {
+        let (total, _) = &mut *self.0.lock().expect("no holder panics");
+        *total = total.saturating_sub(covered);
+    }
 }
 
 /// The reason that a state was not installed.

@@ -206,8 +206,7 @@ impl RaftGroups {
         }
         let (source, mut state) = self.shard_of(shard, survivor).await?;
         amend_state(&mut state);
-        let pieces = Box::new(move || state.encode_chunks().collect());
-        source.hand_on(heir, ReplicaNode { node: self.node }, term_floor, pieces, &self.ports).await
+        source.hand_on(heir, ReplicaNode { node: self.node }, term_floor, Box::new(state), &self.ports).await
     }
 
     /// Returns a shard's state from a stopped replica, with its whole log applied.
@@ -266,8 +265,7 @@ impl RaftGroups {
         term_floor: u64,
         state: MetaState,
     ) -> Result<(), String> {
-        let pieces = Box::new(move || state.encode_chunks().collect());
-        source.hand_on(heir, ReplicaNode { node: self.node }, term_floor, pieces, &self.ports).await
+        source.hand_on(heir, ReplicaNode { node: self.node }, term_floor, Box::new(state), &self.ports).await
     }
 
     /// Starts a new log segment. See [`Log::roll`](crate::storage::log::Log::roll).
@@ -420,7 +418,8 @@ impl Groups for RaftGroups {
             let (position, pieces, installs) = replica.examine().await?;
             let term = replica.leading_term();
             let (id, began, log_end) = (replica.id(), replica.began(), replica.log_end()?);
-            let pieces = offload::call(&*self.ports.offload, Pool::Bulk, pieces).await.ok()?;
+            let pieces =
+                offload::call(&*self.ports.offload, Pool::Bulk, move || pieces.encode().collect()).await.ok()?;
             Some(Examined { replica: id, began, position, log_end, installs, leads_in_term: term, pieces })
         })
     }
@@ -451,7 +450,7 @@ impl Groups for RaftGroups {
             let pieces = self.replica(group)?.at_mark(mark, deadline).await?;
             let hash = move || {
                 let mut hash = Xxh3::new();
-                pieces().iter().for_each(|piece| hash.update(piece));
+                pieces.encode().for_each(|piece| hash.update(&piece));
                 hash.digest128()
             };
             offload::call(&*self.ports.offload, Pool::Bulk, hash).await.ok()

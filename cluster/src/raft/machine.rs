@@ -4,6 +4,7 @@
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use futures_util::{Stream, StreamExt};
 use openraft::OptionalSend;
@@ -18,7 +19,7 @@ use super::stored::{decode_meta, encode_meta};
 use super::types::{Commands, Kind, LogId, Payload, Results, SnapshotMeta, StoredMembership, Types, position_of};
 use crate::catalog::command::{Command as MetaEntry, MetaOutcome};
 use crate::ports::offload::{self, Offload, Pool};
-use crate::ports::propose::{Gone, InstallError, Pieces, Replicated};
+use crate::ports::propose::{Gone, InstallError, Pieces, ReplayTime, Replicated};
 use crate::storage::log::GroupId;
 use crate::storage::snapshots::Snapshots;
 use crate::types::shard_command::Command as ShardEntry;
@@ -61,6 +62,13 @@ impl AnyStateMachine {
         match self {
             AnyStateMachine::Meta(machine) => machine.share().await,
             AnyStateMachine::Shard(machine) => machine.share().await,
+        }
+    }
+
+    pub(super) fn replay_time(&self) -> ReplayTime {
+        match self {
+            AnyStateMachine::Meta(machine) => machine.replay_time(),
+            AnyStateMachine::Shard(machine) => machine.replay_time(),
         }
     }
 
@@ -172,8 +180,17 @@ impl SnapshotStore {
         let _one = self.building.lock().await;
         let (snapshots, group, bytes) = (self.snapshots.clone(), self.group, encode_meta(meta));
         let index = meta.last_log_id.map_or(0, |last| last.index);
-        let write = move || snapshots.write(group, index, &bytes, pieces()).map_err(io::Error::other);
-        let written = offload::call(&*self.offload, Pool::Bulk, write).await.map_err(io::Error::other)??;
+        let write = move || {
+            let mut draft = snapshots.begin(group, index, &bytes)?;
+            pieces.encode().try_for_each(|piece| draft.push(&piece))?;
+            // While the copy lives, the group's writes must copy what they change. The sync does not need it.
+            drop(pieces);
+            draft.keep()
+        };
+        let written = offload::call(&*self.offload, Pool::Bulk, write)
+            .await
+            .map_err(io::Error::other)?
+            .map_err(io::Error::other)?;
         self.bytes.store(written.bytes, Ordering::Relaxed);
         Ok(())
     }
@@ -223,6 +240,9 @@ pub(super) struct Build {
     /// The state to encode. The lock only makes the builder `Sync`, as openraft requires.
     pieces: Mutex<Option<Result<Pieces, Gone>>>,
     current: Arc<Mutex<Option<SnapshotMeta>>>,
+    replay_time: ReplayTime,
+    /// The part of `replay_time` that the snapshot saves.
+    covered: Duration,
 }
 
 impl RaftSnapshotBuilder<Types> for Build {
@@ -241,6 +261,7 @@ impl RaftSnapshotBuilder<Types> for Build {
             let current = self.current.lock().expect("no holder panics").clone();
             return Ok(self.snapshot_store.kept(&current.unwrap_or_default()));
         }
+        self.replay_time.subtract(self.covered);
         *self.current.lock().expect("no holder panics") = Some(self.meta.clone());
         Ok(self.snapshot_store.kept(&self.meta))
     }
@@ -298,7 +319,15 @@ impl RaftStateMachine<Types> for RaftMachine {
         let meta = SnapshotMeta { last_log_id: self.applied, last_membership: self.members.clone() };
         // No entry is applied before this returns, so state and description belong together.
         let pieces = Mutex::new(Some(self.machine.share().await));
-        Build { snapshot_store: self.snapshot_store.clone(), meta, pieces, current: Arc::clone(&self.current) }
+        let (replay_time, current) = (self.machine.replay_time(), Arc::clone(&self.current));
+        Build {
+            snapshot_store: self.snapshot_store.clone(),
+            meta,
+            pieces,
+            current,
+            covered: replay_time.total(),
+            replay_time,
+        }
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: SnapshotFile) -> io::Result<()> {
@@ -307,6 +336,7 @@ impl RaftStateMachine<Types> for RaftMachine {
             self.machine.install(position_of(last), pieces).await.map_err(io::Error::other)?;
         }
         self.installs += 1;
+        self.machine.replay_time().subtract(Duration::MAX);
         self.applied = meta.last_log_id;
         self.progress.note(self.applied);
         self.members = meta.last_membership.clone();
@@ -324,7 +354,6 @@ impl RaftStateMachine<Types> for RaftMachine {
 #[cfg(test)]
 mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
-    use std::time::Duration;
 
     use super::*;
     use crate::ports::memory_disk::MemoryDisk;
@@ -365,8 +394,7 @@ mod tests {
         };
         let stores: Vec<SnapshotStore> = (1..=3).map(snapshot_store).collect();
         let meta = SnapshotMeta::default();
-        let writes =
-            stores.iter().map(|snapshot_store| snapshot_store.write(&meta, Box::new(|| vec![b"piece".to_vec()])));
+        let writes = stores.iter().map(|snapshot_store| snapshot_store.write(&meta, Box::new(vec![b"piece".to_vec()])));
         for written in futures_util::future::join_all(writes).await {
             written.unwrap();
         }

@@ -72,12 +72,12 @@ mod tests {
         let marks = Arc::new(Marks::default());
         let (early, ()) = tokio::join!(marks.at(mark(7), soon()), async {
             sleep(Duration::from_millis(50)).await;
-            marks.keep(mark(7), Box::new(|| vec![vec![1]]));
+            marks.keep(mark(7), Box::new(vec![vec![1]]));
         });
-        assert_eq!(early.unwrap()(), [[1]]);
+        assert_eq!(early.unwrap().encode().collect::<Vec<_>>(), [[1]]);
         assert!(marks.at(mark(7), soon()).await.is_none(), "it was taken");
-        marks.keep(mark(8), Box::new(Vec::new));
-        marks.keep(mark(9), Box::new(Vec::new));
+        marks.keep(mark(8), Box::new(Vec::new()));
+        marks.keep(mark(9), Box::new(Vec::new()));
         assert!(marks.at(mark(8), soon()).await.is_none(), "another came after it");
         assert!(marks.at(mark(10), soon()).await.is_none(), "it is not there yet");
         sleep(Duration::from_millis(MARK_KEPT_MS)).await;

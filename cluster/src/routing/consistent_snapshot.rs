@@ -49,7 +49,8 @@ impl ConsistentSnapshots {
         let pieces = match kept {
             HeldState::Encoded(pieces) => pieces,
             HeldState::Shared(pieces) => {
-                Arc::new(offload::call(offload, Pool::Bulk, pieces).await.map_err(|_lost| Error::Poisonous)?)
+                let encode = move || pieces.encode().collect();
+                Arc::new(offload::call(offload, Pool::Bulk, encode).await.map_err(|_lost| Error::Poisonous)?)
             }
         };
         let mut bytes = 0;
@@ -83,12 +84,12 @@ mod tests {
         let (half, group) = (vec![7; BACKUP_BATCH_BYTES / 2], Group::Meta);
         let pieces = vec![half.clone(), half.clone(), vec![8]];
         let state = pieces.clone();
-        snapshots.keep(1, group, Box::new(move || state));
+        snapshots.keep(1, group, Box::new(state));
         let fetch = async |from| snapshots.fetch(&InlineOffload, (1, group), from).await;
         assert_eq!(fetch(0).await.unwrap(), (pieces[..2].to_vec(), 1));
         assert_eq!(fetch(2).await.unwrap(), (pieces[2..].to_vec(), 0));
         assert!(fetch(0).await.is_err());
-        snapshots.keep(1, group, Box::new(|| vec![vec![1]]));
+        snapshots.keep(1, group, Box::new(vec![vec![1]]));
         sleep(Duration::from_millis(BACKUP_KEPT_MS + 1)).await;
         assert!(fetch(0).await.is_err());
     }

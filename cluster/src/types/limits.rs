@@ -30,15 +30,21 @@ pub const LOG_STATE_BYTES_MAX: usize = 16 * 1024;
 pub const LOG_GROUPS_MAX: usize = 1_024;
 /// Ratio of new log bytes to the last snapshot's size at which a snapshot is due (Ongaro's thesis, section 5.1.2).
 pub const LOG_BYTES_PER_SNAPSHOT_BYTE: u64 = 2;
-/// Log bytes that a node's groups write together before small snapshots are due: [`LOG_BYTES_BEFORE_SNAPSHOT`] divided by
-/// this number, which is 32 MiB.
-pub const SNAPSHOT_EARLIEST_DIVISOR: u64 = 2;
-/// Maximum bytes of snapshots that a group writes for each byte of log. Otherwise the cost of a write would grow with the shard.
-pub const SNAPSHOT_BYTES_PER_LOG_BYTE_MAX: u64 = 4;
+
+/// Time that a node's groups may together need to replay their logs before snapshots are due. Few bytes can take long, such
+/// as many small writes to one large profile.
+pub const REPLAY_TIME_MAX: Duration = Duration::from_secs(2);
+/// Replay time that a large group tolerates for each byte of its snapshot, in nanoseconds. Writing that byte takes a fraction of it.
+pub const REPLAY_NS_PER_SNAPSHOT_BYTE: u64 = 100;
+/// The same for a quiet group, which has time for a snapshot.
+pub const QUIET_REPLAY_NS_PER_SNAPSHOT_BYTE: u64 = 10;
+/// A group is quiet if its commands took less than this between two checks for due snapshots.
+pub const QUIET_BELOW: Duration = Duration::from_millis(SNAPSHOT_ROUND_MS / 100);
 /// Bytes of obsolete (purged) log entries that a node leaves on disk for each byte of the snapshot that it would have
 /// to write to free them.
 pub const PURGED_BYTES_PER_SNAPSHOT_BYTE: u64 = 8;
-/// Log bytes since a group's last snapshot that make the next snapshot due, regardless of the snapshot's size.
+/// Log bytes that a node's groups write together before small snapshots are due. A group writes more than this between
+/// two snapshots only if its snapshot is larger.
 pub const LOG_BYTES_BEFORE_SNAPSHOT: u64 = 64 * 1024 * 1024;
 /// Log bytes of the whole node above which the group that holds the oldest segment is due for a snapshot too.
 pub const LOG_BYTES_BEFORE_UNPINNING: u64 = 2 * 1024 * 1024 * 1024;

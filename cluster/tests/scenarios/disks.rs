@@ -204,7 +204,7 @@ impl Machine<ShardEntry, Outcome> for Bare {
 impl Replicated<ShardEntry, Outcome> for Bare {
     fn share(&self) -> BoxFuture<'_, Result<Pieces, Gone>> {
         let state = self.0.lock().unwrap().0.clone();
-        let pieces: Pieces = Box::new(move || state.encode_chunks().collect());
+        let pieces: Pieces = Box::new(state);
         Box::pin(async move { Ok(pieces) })
     }
 
@@ -333,7 +333,7 @@ async fn a_snapshot_ahead_of_its_log_is_gone_on_from_in_memory_only() {
 async fn a_larger_state_takes_its_next_snapshot_later_also_after_a_restart() {
     let (disk, shard) = (Arc::new(MemoryDisk::new()), Group::Shard(ShardId(0)));
     // The earliest snapshot is due after 2,000 bytes.
-    let options = LogOptions { sizes: LogSizes { snapshot: 64_000, ..LogSizes::default() }, ..LogOptions::default() };
+    let options = LogOptions { sizes: LogSizes { snapshot: 32_000, ..LogSizes::default() }, ..LogOptions::default() };
     let node = Kept::on(&disk, options).await;
     // The node's 16 groups share that allowance.
     for group in 100..115 {

@@ -131,8 +131,8 @@ pub async fn restore(
     }
 
     let (replicas, catalog) = (replicas_of(&ports, None, false).await?, catalog.in_another_cluster(founding, &states));
-    let meta: Pieces = Box::new(move || catalog.encode_chunks().collect());
-    let shards = states.into_iter().map(|state| -> Pieces { Box::new(move || state.encode_chunks().collect()) });
+    let meta: Pieces = Box::new(catalog);
+    let shards = states.into_iter().map(|state| -> Pieces { Box::new(state) });
     let groups: Vec<_> = first_replicas(founding.shards).zip(std::iter::once(meta).chain(shards)).collect();
     for (number, ((group, replica), pieces)) in groups.into_iter().enumerate() {
         let entry = contents.groups.get(number).map_or(1, |group| group.entry);

@@ -8,13 +8,26 @@ use openraft::async_runtime::WatchReceiver;
 use super::{Replica, Running};
 use crate::raft::store::Store;
 use crate::raft::types::LogId;
-use crate::types::limits::SNAPSHOT_WORTH_BYTES;
+use crate::types::limits::{
+    QUIET_BELOW, QUIET_REPLAY_NS_PER_SNAPSHOT_BYTE, REPLAY_NS_PER_SNAPSHOT_BYTE, REPLAY_TIME_MAX, SNAPSHOT_WORTH_BYTES,
+};
 
 impl Replica {
-    /// Returns true if the group's log has outgrown its snapshot, or prevents the removal of old log segments.
+    /// Returns true if the group's log has outgrown its snapshot, is slow to replay, or prevents the removal of old log
+    /// segments. Call it once in each round of checks.
     pub(crate) fn is_snapshot_due(&self) -> bool {
-        let store = &self.snapshot_store;
-        self.ports.log.has_outgrown(store.group, self.snapshot_index(), store.newest_bytes()) || self.pins_log()
+        let (log, store) = (&self.ports.log, &self.snapshot_store);
+        let is_quiet = self.replay_time.take_recent() < QUIET_BELOW;
+        let ns_per_byte = if is_quiet { QUIET_REPLAY_NS_PER_SNAPSHOT_BYTE } else { REPLAY_NS_PER_SNAPSHOT_BYTE };
+        let by_size = Duration::from_nanos(store.newest_bytes() * ns_per_byte);
+        log.has_outgrown(store.group, self.snapshot_index(), store.newest_bytes())
+            || self.replay_time.total() >= by_size.max(self.replay_share())
+            || self.pins_log()
+    }
+
+    /// Returns this group's share of the time that the node may need to replay its logs.
+    fn replay_share(&self) -> Duration {
+        REPLAY_TIME_MAX / self.ports.log.group_count()
     }
 
     /// Returns true if a snapshot of this group would free old log segments. False while a purge waits for a follower.
@@ -54,6 +67,7 @@ impl Replica {
                 newest.index >= applied.index
             } else {
                 log.bytes_after(group, Some(newest.index)) < SNAPSHOT_WORTH_BYTES
+                    && self.replay_time.total() < self.replay_share()
             }
         };
         if let Some(newest) = newest.filter(is_current) {

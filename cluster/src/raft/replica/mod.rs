@@ -32,7 +32,7 @@ use super::types::{
 };
 use crate::ports::entropy::Entropy;
 use crate::ports::offload::{self, Offload};
-use crate::ports::propose::{Committed, Pieces, Propose, Proposed};
+use crate::ports::propose::{Committed, Pieces, Propose, Proposed, ReplayTime};
 use crate::ports::{BoxFuture, Ports};
 use crate::storage::identity::Reach;
 use crate::storage::log::{GroupId, Log};
@@ -131,6 +131,7 @@ pub(crate) struct Replica {
     pub(super) is_leaving: AtomicBool,
     /// The index through which the log was last asked to be purged.
     purge_asked: AtomicU64,
+    replay_time: ReplayTime,
     tasks: Mutex<Vec<JoinHandle<()>>>,
 }
 
@@ -205,6 +206,7 @@ impl Replica {
             receiving: AsyncMutex::default(),
             is_leaving: AtomicBool::new(false),
             purge_asked: AtomicU64::new(0),
+            replay_time: machine.replay_time(),
             tasks: Mutex::default(),
         });
         let task = task::spawn(Arc::clone(&replica).run(machine, found.snapshot, first_members));

@@ -17,7 +17,7 @@ use super::super::{
 use crate::ports::BoxFuture;
 use crate::ports::entropy::Entropy;
 use crate::ports::memory_disk::MemoryDisk;
-use crate::ports::propose::{Gone, InstallError, Machine, Pieces, Propose, Proposed, Replicated};
+use crate::ports::propose::{Gone, InstallError, Machine, Pieces, Propose, Proposed, ReplayTime, Replicated};
 use crate::ports::testing::{InlineOffload, RecordedFatal, SeededEntropy};
 use crate::storage::log::{Log, LogOptions, LogPorts};
 use crate::storage::snapshots::Snapshots;
@@ -30,6 +30,7 @@ pub(super) struct Marks {
     pub(super) applied: Arc<Mutex<Vec<(u64, i64)>>>,
     /// The reason for each time it was given up.
     pub(super) abandoned: Arc<Mutex<Vec<String>>>,
+    pub(super) replay_time: ReplayTime,
 }
 
 impl Marks {
@@ -54,10 +55,9 @@ impl Machine<Command, Outcome> for Marks {
 impl Replicated<Command, Outcome> for Marks {
     fn share(&self) -> BoxFuture<'_, Result<Pieces, Gone>> {
         let applied = self.applied.lock().unwrap().clone();
-        let pieces: Pieces = Box::new(move || {
-            let piece = |(index, mark): &(u64, i64)| [index.to_le_bytes(), mark.to_le_bytes()].concat();
-            std::iter::once(b"marks".to_vec()).chain(applied.iter().map(piece)).collect()
-        });
+        let piece = |(index, mark): &(u64, i64)| [index.to_le_bytes(), mark.to_le_bytes()].concat();
+        let pieces: Pieces =
+            Box::new(Vec::from_iter(std::iter::once(b"marks".to_vec()).chain(applied.iter().map(piece))));
         Box::pin(async move { Ok(pieces) })
     }
 
@@ -68,6 +68,10 @@ impl Replicated<Command, Outcome> for Marks {
 
     fn abandon(&self, reason: &str) {
         self.abandoned.lock().unwrap().push(reason.to_owned());
+    }
+
+    fn replay_time(&self) -> ReplayTime {
+        self.replay_time.clone()
     }
 }
 

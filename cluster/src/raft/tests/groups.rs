@@ -16,6 +16,7 @@ use super::fixture::{Group, Host};
 use crate::ports::entropy::Entropy;
 use crate::ports::propose::Proposed;
 use crate::ports::testing::SeededEntropy;
+use crate::types::limits::REPLAY_TIME_MAX;
 use crate::types::timing::Timing;
 
 /// Proposes marks one after the other; gives those that were applied.
@@ -216,6 +217,45 @@ async fn a_snapshot_that_takes_long_is_waited_for_at_rest() {
     drop(another);
     keeping.await.unwrap().unwrap();
     assert!(replica.snapshot_index().is_some());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_short_log_that_is_slow_to_replay_makes_a_snapshot_due() {
+    let group = Group::of(1, 8).await;
+    propose_all(&group, 0..30).await;
+    let (replica, replay_time) = (group.replica(1), &group.hosts[&1].marks.replay_time);
+    replay_time.add(REPLAY_TIME_MAX / 2);
+    assert!(!replica.is_snapshot_due());
+    replay_time.add(REPLAY_TIME_MAX / 2);
+    assert!(replica.is_snapshot_due());
+    replica.keep_snapshot().await.unwrap();
+    assert!(!replica.is_snapshot_due());
+
+    propose_all(&group, [30]).await;
+    replay_time.add(REPLAY_TIME_MAX);
+    replica.keep_snapshot().await.unwrap();
+    assert!(!replica.is_snapshot_due(), "one slow entry is worth a snapshot");
+
+    replica.snapshot_store.bytes.store(100_000_000, std::sync::atomic::Ordering::Relaxed);
+    replay_time.add(REPLAY_TIME_MAX);
+    assert!(!replica.is_snapshot_due(), "a large group waits while it is busy");
+    assert!(replica.is_snapshot_due(), "a round later it is quiet");
+}
+
+#[tokio::test(start_paused = true)]
+async fn commits_go_on_without_a_long_pause_when_either_follower_is_cut_off() {
+    let group = Group::of(3, 9).await;
+    let leader = group.led_by(|_| true).await;
+    for follower in (1..=3).filter(|replica| *replica != leader.replica) {
+        propose_all(&group, 0..200).await;
+        group.wires.cut(leader.replica, follower);
+        let begun = tokio::time::Instant::now();
+        assert_eq!(propose_all(&group, 0..20).await.len(), 20);
+        // An entry takes two of the simulated clock's milliseconds. A pause before each would add 200.
+        assert!(begun.elapsed() < Duration::from_millis(80), "{:?} without replica {follower}", begun.elapsed());
+        group.wires.heal();
+    }
+    group.agreed(440).await;
 }
 
 #[tokio::test(start_paused = true)]

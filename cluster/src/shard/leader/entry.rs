@@ -12,6 +12,7 @@ use proffer_engine::profile::command::trust::{Caller, Trust};
 use proffer_engine::profile::command::{Leader, Position, ShardCommand, ShardOp};
 use proffer_engine::profile::store::access::{ProfileId, StateReader};
 use proffer_engine::profile::store::overlay::Sequence;
+use tokio::time::Instant;
 
 use super::{Effect, ShardLeader};
 use crate::catalog::view::TenantView;
@@ -81,11 +82,13 @@ impl ShardLeader {
         let revision = if is(InjectedFault::FenceSkipped) { Revision(u64::MAX) } else { revision };
         let caller = Caller { trust: pending.request.trust(), ..Caller::default() };
         let mut command = ShardCommand { now: self.log_time(), leader, revision, op, caller };
+        let begun = Instant::now();
         let (ran, command) = (self.apply_speculatively(&mut command, leader), Arc::new(command));
         match ran {
             Err(error) => self.answer(pending, Err(error)),
             Ok((_, Outcome::Refused(refusal))) => self.reconsider(rewind(pending, &command), refusal),
             Ok((sequence, expected)) => {
+                self.overlay_time += begun.elapsed();
                 if let Some(last) = self.queued.back_mut() {
                     last.joined = joins;
                 }

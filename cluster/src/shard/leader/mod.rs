@@ -112,6 +112,8 @@ pub(crate) struct ShardLeader {
     pub(super) overlay: Overlay,
     /// True from the commit of an entry that bypassed the overlay until the overlay is rebuilt. No call may start meanwhile.
     is_overlay_stale: bool,
+    /// The time that commands have taken in the overlay since the last [`ShardLeader::take_overlay_time`].
+    overlay_time: Duration,
     /// This replica's id and Raft term; `None` while the replica does not lead.
     leader: Option<Leader>,
     /// The time when this replica lost leadership, if it did.
@@ -151,6 +153,7 @@ impl ShardLeader {
             applied,
             overlay: Overlay::new(),
             is_overlay_stale: false,
+            overlay_time: Duration::ZERO,
             leader: None,
             lost_at: None,
             ready: VecDeque::new(),
@@ -182,6 +185,11 @@ impl ShardLeader {
     /// Returns the committed state.
     pub(crate) fn state(&self) -> &ShardState {
         &self.state
+    }
+
+    /// Returns the time that commands have taken in the overlay since the last call. Their commit does not run them again.
+    pub(crate) fn take_overlay_time(&mut self) -> Duration {
+        std::mem::take(&mut self.overlay_time)
     }
 
     /// Returns true if this replica leads.

@@ -51,8 +51,7 @@ use crate::storage::log::gauges::LogGauges;
 use crate::types::config::{Durability, LogSizes};
 use crate::types::limits::{
     LOG_BATCH_BYTES_MAX, LOG_BYTES_PER_SNAPSHOT_BYTE, LOG_QUEUE_BYTES_MAX, LOG_QUEUE_REQUESTS_MAX, LOG_READ_BYTES_MAX,
-    LOG_RECORD_BYTES_MAX, LOG_STATE_BYTES_MAX, PURGED_BYTES_PER_SNAPSHOT_BYTE, SNAPSHOT_BYTES_PER_LOG_BYTE_MAX,
-    SNAPSHOT_EARLIEST_DIVISOR,
+    LOG_RECORD_BYTES_MAX, LOG_STATE_BYTES_MAX, PURGED_BYTES_PER_SNAPSHOT_BYTE,
 };
 use crate::types::metrics::Histogram;
 use crate::types::task;
@@ -418,13 +417,18 @@ impl Log {
 
     /// Returns true if the group's log has outgrown its newest snapshot, which ends at index `newest` and has `snapshot_bytes`. O(1).
     ///
-    /// The threshold is twice the snapshot's size, but at least the group's share of half of [`LogSizes::snapshot`], and at
-    /// most all of that size. This bounds the replay at startup. A much larger snapshot waits for a quarter of its own size.
+    /// The threshold is twice the snapshot's size, but at least the group's share of [`LogSizes::snapshot`], and at
+    /// most all of that size. This bounds the replay at startup. A larger snapshot waits for its own size.
     pub fn has_outgrown(&self, group: GroupId, newest: Option<u64>, snapshot_bytes: u64) -> bool {
         let most = self.options.sizes.snapshot;
-        let least = most / SNAPSHOT_EARLIEST_DIVISOR / self.lock().index.groups.len().max(1) as u64;
+        let least = most / u64::from(self.group_count());
         let enough = (snapshot_bytes * LOG_BYTES_PER_SNAPSHOT_BYTE).clamp(least, most);
-        self.bytes_after(group, newest) >= enough.max(snapshot_bytes / SNAPSHOT_BYTES_PER_LOG_BYTE_MAX)
+        self.bytes_after(group, newest) >= enough.max(snapshot_bytes)
+    }
+
+    /// Returns the number of groups in the log, and 1 if there is none.
+    pub(crate) fn group_count(&self) -> u32 {
+        self.lock().index.groups.len().max(1) as u32
     }
 
     /// Returns true if the log is too long, and this group's entries prevent removing its oldest segment. O(groups).
