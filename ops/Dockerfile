@@ -1,13 +1,14 @@
 # An image of one node: docker build -f ops/Dockerfile -t proffer .
 FROM rust:1.95-trixie AS build
-RUN apt-get update && apt-get install --yes --no-install-recommends cmake jq musl-tools && rustup target add "$(uname -m)-unknown-linux-musl"
+RUN apt-get update && apt-get install --yes --no-install-recommends cmake jq musl-tools python3 \
+    && rustup target add "$(uname -m)-unknown-linux-musl" && rustup component add llvm-tools
 RUN cargo install --locked cargo-deny@0.19.0
 WORKDIR /source
 COPY . .
 RUN target=$(uname -m)-unknown-linux-musl \
-    && cargo build --profile dist --locked --package proffer-node --target "$target" \
+    && ops/build "$target" \
     && ops/licenses "$target" >THIRD-PARTY-LICENSES \
-    && mv "target/$target/dist/proffer" / && mkdir /data
+    && mv target/dist/proffer / && mkdir /data
 
 FROM scratch
 LABEL org.opencontainers.image.licenses=Apache-2.0
