@@ -127,17 +127,17 @@ impl Handle {
                 task::spawn_in(&mut writers, write_chunks(self.clone(), shard, tenant.clone(), ops, deadline));
             }
             while let Some(part) = writers.join_next().await {
-                let (part, moved) =
+                let (part, postponed) =
                     part.unwrap_or((Written { stopped: Some(Error::Unknown), ..Written::default() }, Vec::new()));
                 whole.applied += part.applied;
                 whole.refused.extend(part.refused);
                 // An unknown outcome wins, so that the caller is never told that nothing was applied.
                 whole.stopped =
                     part.stopped.clone().filter(|error| *error == Error::Unknown).or(whole.stopped).or(part.stopped);
-                ops.extend(moved);
+                ops.extend(postponed);
             }
             if whole.stopped.is_none() && !ops.is_empty() {
-                whole.stopped = wait_for_handover(Error::WrongShard { epoch: map.epoch() }, deadline).await.err();
+                whole.stopped = wait_for_handover(Error::Expired, deadline).await.err();
             }
             if whole.stopped.is_some() {
                 break;
@@ -214,8 +214,8 @@ pub(crate) fn next_part<T: Encode>(items: &mut Peekable<impl Iterator<Item = T>>
 
 /// Sends one shard's share of a bulk write, waiting its turn while the shard is busy.
 ///
-/// Stops at the first chunk with a slot that the shard does not hold. The operations that are then left are returned in
-/// their order, to be routed again.
+/// Stops at the first chunk with a slot that the shard does not hold, or that the shard has interrupted. The operations
+/// that are then left are returned in their order, to be routed again.
 async fn write_chunks(
     handle: Handle,
     shard: ShardId,
@@ -241,28 +241,30 @@ async fn write_chunks(
         let mut result = handle.inner.leader_client.call(shard, &request, deadline).await.and_then(|answer| {
             if let ShardAnswer::Applied(applied) = answer { Ok(applied) } else { Err(Error::Unknown) }
         });
-        let moved = take_moved(&mut result, places.len());
+        let postponed = take_postponed(&mut result, places.len());
         if !written.count(&places.iter().map(|(index, _)| *index).collect::<Vec<_>>(), result) {
             break;
         }
-        if let (false, ShardRequest::Write { ops: chunk, .. }) = (moved.is_empty(), request) {
-            let refused =
-                moved.into_iter().filter_map(|at| Some((places.get(at)?.0, places.get(at)?.1, chunk.get(at)?.clone())));
+        if let (false, ShardRequest::Write { ops: chunk, .. }) = (postponed.is_empty(), request) {
+            let refused = postponed
+                .into_iter()
+                .filter_map(|at| Some((places.get(at)?.0, places.get(at)?.1, chunk.get(at)?.clone())));
             return (written, refused.chain(ops).collect());
         }
     }
     (written, Vec::new())
 }
 
-/// Removes the refusals for slots that the shard does not hold from a chunk's result, and returns their positions.
-fn take_moved(result: &mut Result<usize, Error>, count: usize) -> Vec<usize> {
+/// Removes the refusals of operations that must be sent again from a chunk's result, and returns their positions.
+fn take_postponed(result: &mut Result<usize, Error>, count: usize) -> Vec<usize> {
     match result {
         Err(Error::WrongShard { .. }) => {
             *result = Ok(0);
             (0..count).collect()
         }
         Err(Error::Partial { refused, .. }) => {
-            refused.extract_if(.., |(_, error)| matches!(error, Error::WrongShard { .. })).map(|(at, _)| at).collect()
+            let is_postponed = |error: &Error| matches!(error, Error::WrongShard { .. } | Error::Overloaded { .. });
+            refused.extract_if(.., |(_, error)| is_postponed(error)).map(|(at, _)| at).collect()
         }
         Ok(_) | Err(_) => Vec::new(),
     }

@@ -100,6 +100,8 @@ pub const RETRY_AFTER_BUSY_MS: u64 = 50;
 pub const RETRY_AFTER_START_MS: u64 = 1_000;
 /// Time that a bulk write waits before it retries a busy shard, in milliseconds.
 pub const BULK_WAIT_MS: u64 = 2;
+/// Time after which a shard interrupts a bulk write to serve other calls. A few bytes can take long, if their profiles are large.
+pub const BULK_TURN: Duration = Duration::from_millis(20);
 /// Maximum number of calls that a shard handles in one batch, before it checks its mailbox again.
 pub const BATCH_REQUESTS_MAX: usize = 16;
 /// Number of times that a shard's actor lets ready tasks run before it closes a log entry.

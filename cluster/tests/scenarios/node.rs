@@ -243,6 +243,24 @@ async fn a_call_past_its_deadline_is_not_begun_and_strangers_are_told_so() {
     assert!(matches!(refused, Err(Error::Refused(_))), "{refused:?}");
 }
 
+/// Runs on the real clock, because the paused one stands still while a command runs. A slower machine only adds turns.
+#[tokio::test]
+async fn a_slow_bulk_write_takes_turns_and_keeps_its_order() {
+    let (_, handle) = with_tenant("slow-bulk", 1).await;
+    let deadline = Instant::now() + Duration::from_secs(120);
+    let patch = |value| {
+        (customer(0), ProfilePatch { attributes: PackedValues::of(&[("o", value)]), ..ProfilePatch::default() })
+    };
+    let large = Value::map((0..8_000).map(|number| (format!("{number:x}"), Value::Bool(true))));
+    handle.patch_profiles(&tenant(), vec![patch(large)], deadline).await.unwrap();
+    let entries = || handle.local().inbox(ShardId(0)).unwrap().meter.entries.get();
+    let (before, patches) = (entries(), (0..300).map(|number| patch(object([("n", Value::Number(number.into()))]))));
+    assert_eq!(handle.patch_profiles(&tenant(), patches.collect(), deadline).await, Ok(300));
+    assert!(entries() > before + 1, "the patches would fit into one entry");
+    let profile = handle.get_profile(&tenant(), &customer(0), deadline).await.unwrap().unwrap();
+    assert_eq!(profile.attributes[0].1.as_map().unwrap()["n"], Value::Number(299.0));
+}
+
 #[tokio::test(start_paused = true)]
 async fn bulk_profiles_are_all_applied_and_visible() {
     let (_, handle) = with_tenant("bulk", 4).await;

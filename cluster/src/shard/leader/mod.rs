@@ -42,7 +42,8 @@ use crate::types::fault_injection::{InjectedFault, free_lent_units, is};
 use crate::types::group::Group;
 use crate::types::invariants::{Invariant, Violation};
 use crate::types::limits::{
-    EVIDENCE_REVIEW_DELAY, EVIDENCE_REVIEW_INTERVAL, EVIDENCE_TRIM_PAUSE, QUEUED_BYTES_MAX, TICK_DUE_MAX, TICK_INTERVAL,
+    BULK_TURN, BULK_WAIT_MS, EVIDENCE_REVIEW_DELAY, EVIDENCE_REVIEW_INTERVAL, EVIDENCE_TRIM_PAUSE, QUEUED_BYTES_MAX,
+    TICK_DUE_MAX, TICK_INTERVAL,
 };
 use crate::types::memory::Memory;
 use crate::types::metrics::Stage;
@@ -261,7 +262,7 @@ impl ShardLeader {
         }
     }
 
-    /// Proposes each operation of a write.
+    /// Proposes each operation of a write. A bulk write that takes long gets its remaining operations back as overloaded.
     fn write(&mut self, ops: Vec<ShardOp>, mut pending: Box<Pending>, leader: Leader) {
         // A write that has begun does not expire.
         pending.deadline = None;
@@ -277,8 +278,15 @@ impl ShardLeader {
             }
             Err(ops) if ops.is_empty() => self.answer(pending, Ok(Served::Answer(ShardAnswer::Applied(0)))),
             Err(ops) => {
+                let until = pending.request.is_bulk().then(|| Instant::now() + BULK_TURN);
+                let mut is_turn_over = false;
                 for (part, op) in pending.split(ops.len()).zip(ops) {
-                    self.apply_and_queue(part, op, revision, false, leader);
+                    if is_turn_over {
+                        self.answer(part, Err(Error::Overloaded { retry_after_ms: BULK_WAIT_MS }));
+                    } else {
+                        self.apply_and_queue(part, op, revision, false, leader);
+                        is_turn_over = until.is_some_and(|until| until <= Instant::now());
+                    }
                 }
             }
         }
