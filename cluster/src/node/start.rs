@@ -209,7 +209,10 @@ async fn build(
     if let Begin::Bootstrap { shards } = config.begin
         && founding.shards != shards
     {
-        tracing::warn!(asked = shards, "ignoring --shards: use `proffer cluster scale` for an existing cluster");
+        tracing::warn!(
+            asked = shards,
+            "the cluster keeps its shards: --shards and its default apply only to a new cluster; see `proffer cluster scale`"
+        );
     }
 
     let (views, meta) = (Arc::new(Views::default()), Arc::new(MetaInbox::default()));

@@ -223,7 +223,7 @@ fn pending(report: &ClusterReport, progress: &BTreeMap<Group, Progress>) -> Vec<
             reasons.push(format!("{name}: no leader answers"));
             continue;
         };
-        reasons.extend(moving.contains(&group).then(|| format!("{name}: a move is pending")));
+        reasons.extend(moving.contains(&group).then(|| format!("{name}: a replica or the leadership has yet to move")));
         reasons.extend(lags.iter().filter(|(_, lag)| **lag != Some(0)).map(|(node, lag)| match lag {
             Some(lag) => format!("{name}: the replica on {} lacks {lag} entries", NodeName(*node)),
             None => format!("{name}: the replica on {} does not answer", NodeName(*node)),
@@ -410,7 +410,10 @@ pub fn caller(ctx: &RequestContext) -> String {
 
 async fn operate(ctx: &RequestContext, operation: Operation) -> HandlerResult {
     tracing::warn!(by = caller(ctx), ?operation, "an operator requested a cluster operation");
-    operation_response(ctx.handle().operate(operation, ctx.deadline).await?)
+    let done = ctx.handle().operate(operation, ctx.deadline).await?;
+    operation_response(
+        done.inspect_err(|reason| tracing::warn!(by = caller(ctx), reason, "the cluster operation was refused")),
+    )
 }
 
 /// Converts the result of a cluster operation to a response: 200 with a message, or 409 with the refusal.
