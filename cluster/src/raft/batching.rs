@@ -7,6 +7,7 @@ use futures_util::stream::{Fuse, unfold};
 use futures_util::{Stream, StreamExt};
 use openraft::base::BoxStream;
 use openraft::raft::AppendEntriesRequest;
+use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::store::Applied;
@@ -23,12 +24,14 @@ const SPARE_PAUSE: Duration = Duration::from_millis(SPARE_FOLLOWER_PAUSE_MS);
 pub(super) struct Batching {
     /// The progress of the leader's state machine.
     applied: Arc<Applied>,
+    /// Held by the follower that pauses. Two followers can each find that the other was faster, and must not both pause.
+    pause: Arc<Mutex<()>>,
     is_enabled: bool,
 }
 
 impl Batching {
     pub(super) fn new(applied: Arc<Applied>, is_enabled: bool) -> Self {
-        Batching { applied, is_enabled }
+        Batching { applied, pause: Arc::default(), is_enabled }
     }
 
     /// Returns the requests to send to one follower. Poll the stream only after the follower has answered the last one.
@@ -42,6 +45,7 @@ impl Batching {
         let follower = Follower {
             requests: requests.fuse(),
             applied: self.applied,
+            pause: self.pause,
             sent: None,
             told: None,
             news_due: Instant::now(),
@@ -54,6 +58,7 @@ impl Batching {
 struct Follower<S> {
     requests: Fuse<S>,
     applied: Arc<Applied>,
+    pause: Arc<Mutex<()>>,
     /// The first index of the previous request, unless that request was empty or large enough to be part of a backlog.
     sent: Option<u64>,
     /// The commit index that the follower was last told.
@@ -65,7 +70,9 @@ struct Follower<S> {
 impl<S: Stream<Item = Request> + Unpin> Follower<S> {
     async fn next(&mut self) -> Option<Request> {
         // Others formed the majority without this follower. It gets the next entries together, and syncs them once.
-        if self.sent.is_some_and(|first| self.applied.includes(first)) {
+        if self.sent.is_some_and(|first| self.applied.includes(first))
+            && let Ok(_only) = self.pause.try_lock()
+        {
             sleep(SPARE_PAUSE).await;
         }
         let mut request = self.requests.next().await?;
@@ -112,18 +119,27 @@ mod tests {
     /// Takes requests as (entries, commit index), from a leader that has applied `applied`. Returns those that are sent, as
     /// (milliseconds since the start, number of entries, commit index).
     async fn sent(requests: &[(Range<u64>, u64)], applied: u64) -> Vec<(u64, usize, u64)> {
+        sent_by(batching(applied), requests).await
+    }
+
+    fn batching(applied: u64) -> Batching {
+        let progress = Arc::new(Applied::default());
+        progress.note(Some(id(applied)));
+        Batching::new(progress, true)
+    }
+
+    async fn sent_by(batching: Batching, requests: &[(Range<u64>, u64)]) -> Vec<(u64, usize, u64)> {
         let request = |(entries, committed): (Range<u64>, u64)| Request {
             vote: Vote { leader_id: leader_id(LEADER), committed: true },
             prev_log_id: None,
             entries: entries.map(|index| Entry { log_id: id(index), payload: Payload::Blank }).collect(),
             leader_commit: Some(id(committed)),
         };
-        let (progress, begun) = (Arc::new(Applied::default()), Instant::now());
-        progress.note(Some(id(applied)));
+        let begun = Instant::now();
         let requests: Vec<_> = requests.iter().cloned().map(request).collect();
         let describe =
             |sent: Request| (begun.elapsed().as_millis() as u64, sent.entries.len(), sent.leader_commit.unwrap().index);
-        Batching::new(progress, true).apply_to(stream::iter(requests)).map(describe).collect().await
+        batching.apply_to(stream::iter(requests)).map(describe).collect().await
     }
 
     #[tokio::test(start_paused = true)]
@@ -136,6 +152,13 @@ mod tests {
     async fn a_spare_follower_pauses_until_a_commit_needs_it() {
         let requests = [(5..6, 4), (6..9, 8), (9..10, 8), (10..11, 9)];
         assert_eq!(sent(&requests, 8).await, [(0, 1, 4), (10, 3, 8), (20, 1, 8), (20, 1, 8)]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn two_followers_never_pause_at_once() {
+        let (leader, requests) = (batching(5), [(5..6, 4), (6..7, 5)]);
+        let (first, second) = tokio::join!(sent_by(leader.clone(), &requests), sent_by(leader, &requests));
+        assert_eq!((first[1].0, second[1].0), (10, 0));
     }
 
     #[tokio::test(start_paused = true)]
