@@ -121,7 +121,7 @@ pub enum Durability {
 pub struct LogSizes {
     /// Target size of a log segment. A batch that would exceed this size starts a new segment.
     pub segment: u64,
-    /// Number of bytes that a group may append to the log after its newest snapshot, before the next snapshot is due.
+    /// Number of bytes that all groups together may append to the log before small snapshots are due.
     pub snapshot: u64,
     /// Total log size above which each group with entries in the oldest segment takes a snapshot, so that the segment
     /// can be deleted.

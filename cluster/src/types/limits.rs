@@ -43,14 +43,15 @@ pub const QUIET_BELOW: Duration = Duration::from_millis(SNAPSHOT_ROUND_MS / 100)
 /// Bytes of obsolete (purged) log entries that a node leaves on disk for each byte of the snapshot that it would have
 /// to write to free them.
 pub const PURGED_BYTES_PER_SNAPSHOT_BYTE: u64 = 8;
-/// Log bytes that a node's groups write together before small snapshots are due. A group writes more than this between
-/// two snapshots only if its snapshot is larger.
+/// Log bytes that a node's groups write together before small snapshots are due.
 pub const LOG_BYTES_BEFORE_SNAPSHOT: u64 = 64 * 1024 * 1024;
 /// Log bytes of the whole node above which the group that holds the oldest segment is due for a snapshot too.
 pub const LOG_BYTES_BEFORE_UNPINNING: u64 = 2 * 1024 * 1024 * 1024;
 
 /// Largest chunk of a snapshot file.
 pub const SNAPSHOT_CHUNK_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// Bytes of a snapshot file after which the file is synced. The log's syncs wait behind a large sync on the same disk.
+pub const SNAPSHOT_SYNC_BYTES: usize = 2 * 1024 * 1024;
 /// Maximum size of the caller's metadata in a snapshot's header.
 pub const SNAPSHOT_META_BYTES_MAX: usize = 64 * 1024;
 /// Number of snapshots kept for each group: the newest, and one older as a fallback.

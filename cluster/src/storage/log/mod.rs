@@ -417,13 +417,10 @@ impl Log {
 
     /// Returns true if the group's log has outgrown its newest snapshot, which ends at index `newest` and has `snapshot_bytes`. O(1).
     ///
-    /// The threshold is twice the snapshot's size, but at least the group's share of [`LogSizes::snapshot`], and at
-    /// most all of that size. This bounds the replay at startup. A larger snapshot waits for its own size.
+    /// The threshold is twice the snapshot's size, but at least the group's share of [`LogSizes::snapshot`].
     pub fn has_outgrown(&self, group: GroupId, newest: Option<u64>, snapshot_bytes: u64) -> bool {
-        let most = self.options.sizes.snapshot;
-        let least = most / u64::from(self.group_count());
-        let enough = (snapshot_bytes * LOG_BYTES_PER_SNAPSHOT_BYTE).clamp(least, most);
-        self.bytes_after(group, newest) >= enough.max(snapshot_bytes)
+        let least = self.options.sizes.snapshot / u64::from(self.group_count());
+        self.bytes_after(group, newest) >= least.max(snapshot_bytes * LOG_BYTES_PER_SNAPSHOT_BYTE)
     }
 
     /// Returns the number of groups in the log, and 1 if there is none.

@@ -25,7 +25,7 @@ use format::{Hashing, Header};
 use crate::ports::disk::{Disk, DiskError};
 use crate::ports::fatal::Fatal;
 use crate::storage::log::GroupId;
-use crate::types::limits::{SNAPSHOT_META_BYTES_MAX, SNAPSHOTS_KEPT};
+use crate::types::limits::{SNAPSHOT_META_BYTES_MAX, SNAPSHOT_SYNC_BYTES, SNAPSHOTS_KEPT};
 
 /// The description of a snapshot file's contents.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -155,7 +155,8 @@ impl Snapshots {
         }
         self.disk.create(&temporary)?;
         let header = Header { group: group.0, last_index, meta: meta.to_vec() };
-        let mut draft = Draft { snapshots: self.clone(), temporary: temporary.clone(), name, header, file: None };
+        let mut draft =
+            Draft { snapshots: self.clone(), temporary: temporary.clone(), name, header, file: None, unsynced: 0 };
         draft.file = Some(Hashing::begin(Arc::clone(&self.disk), temporary, &draft.header)?);
         Ok(draft)
     }
@@ -259,6 +260,8 @@ pub struct Draft {
     header: Header,
     /// The open file; `None` once the snapshot is complete.
     file: Option<Hashing>,
+    /// The bytes of the chunks since the last sync.
+    unsynced: usize,
 }
 
 impl fmt::Debug for Draft {
@@ -271,9 +274,15 @@ impl Draft {
     /// Appends a chunk to the snapshot, unless the chunk is empty.
     ///
     /// # Errors
-    /// See [`SnapshotError`].
+    /// See [`SnapshotError`]. A failed sync also ends the node.
     pub fn push(&mut self, chunk: &[u8]) -> Result<(), SnapshotError> {
-        self.file.as_mut().expect("it is not kept yet").push(chunk)
+        self.file.as_mut().expect("it is not kept yet").push(chunk)?;
+        self.unsynced += chunk.len();
+        if self.unsynced >= SNAPSHOT_SYNC_BYTES {
+            self.snapshots.synced(self.snapshots.disk.sync_data(&self.temporary))?;
+            self.unsynced = 0;
+        }
+        Ok(())
     }
 
     /// Completes the snapshot durably, and keeps only the group's two newest snapshots.

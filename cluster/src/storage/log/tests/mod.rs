@@ -391,7 +391,7 @@ async fn a_log_outgrows_a_snapshot_by_the_snapshots_size_and_the_number_of_group
     }
     for index in 1..=70 {
         log.append(A, index, vec![3; LOG_RECORD_BYTES_MAX]).await.unwrap();
-        for (snapshot_bytes, due_at) in [(0, 16), (10 * MIB, 20), (50 * MIB, 64), (68 * MIB, 68)] {
+        for (snapshot_bytes, due_at) in [(0, 16), (10 * MIB, 20), (34 * MIB, 68)] {
             assert_eq!(log.has_outgrown(A, None, snapshot_bytes), index >= due_at, "{index} MiB, {snapshot_bytes}");
         }
     }

@@ -109,6 +109,18 @@ fn a_full_disk_costs_nothing_and_a_failed_sync_the_node() {
 }
 
 #[test]
+fn a_large_snapshot_is_synced_while_it_is_written() {
+    let (disk, _, snapshots) = snapshots();
+    let (mut draft, file) = (snapshots.begin(G, 10, b"").unwrap(), format!("{}.tmp", name(G, 10)));
+    let before = disk.syncs();
+    for _ in 0..5 {
+        draft.push(&vec![1; SNAPSHOT_SYNC_BYTES / 2]).unwrap();
+        assert!(disk.len(&file).unwrap() < (disk.synced_len(&file) + SNAPSHOT_SYNC_BYTES) as u64);
+    }
+    assert_eq!(disk.syncs() - before, 2);
+}
+
+#[test]
 fn what_is_too_large_is_refused() {
     let (disk, _, snapshots) = snapshots();
     let meta = vec![0; SNAPSHOT_META_BYTES_MAX + 1];
