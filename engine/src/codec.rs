@@ -1,6 +1,6 @@
 //! The binary format of log entries, snapshots and peer messages (bincode 2, docs/adr/0003).
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 
 use bincode::config::{Config, Configuration, Fixint, Limit, LittleEndian, Varint};
@@ -9,8 +9,9 @@ use bincode::de::read::Reader;
 use bincode::enc::write::SizeWriter;
 use bincode::enc::{Encode, EncoderImpl};
 use bincode::{BorrowDecode, Decode};
+use xxhash_rust::xxh3::xxh3_64;
 
-use crate::limits::DECODED_LEVELS_MAX;
+use crate::limits::{DECODED_LEVELS_MAX, RECENT_TEXTS, SHARED_TEXT_BYTES};
 
 /// Maximum size in bytes of an encoded value, equal to the size of one peer frame. [`decode`] counts the size in memory
 /// ([`decoded_size`], plus the space reserved for list items), so it may reject a smaller encoding too.
@@ -116,19 +117,32 @@ fn whole<T>(
     }
 }
 
-/// Decodes a text into an `Arc` with one allocation. bincode's own decoder builds a `String` first.
+/// Decodes a text into an `Arc` with at most one allocation. bincode's own decoder builds a `String` first.
+///
+/// A short text shares the memory of an equal one that this thread has decoded recently. Many profiles have the same
+/// country or tier, and such a text would otherwise take as much memory as the rest of its attribute.
 pub(crate) fn decode_text<D: Decoder>(decoder: &mut D) -> Result<Arc<str>, bincode::error::DecodeError> {
     use bincode::error::DecodeError::{UnexpectedEnd, Utf8};
     let length = usize::decode(decoder)?;
     decoder.claim_bytes_read(length)?;
     let bytes = decoder.reader().peek_read(length).ok_or(UnexpectedEnd { additional: length })?;
-    let text = str::from_utf8(bytes).map_err(|inner| Utf8 { inner })?.into();
+    let allocate = || str::from_utf8(bytes).map(Arc::from).map_err(|inner| Utf8 { inner });
+    let text = if length > SHARED_TEXT_BYTES {
+        allocate()?
+    } else {
+        RECENT.with_borrow_mut(|recent| match &mut recent[xxh3_64(bytes) as usize % RECENT_TEXTS] {
+            Some(known) if known.as_bytes() == bytes => Ok(Arc::clone(known)),
+            place => allocate().map(|text| Arc::clone(place.insert(text))),
+        })?
+    };
     decoder.reader().consume(length);
     Ok(text)
 }
 
 thread_local! {
     static LEVELS: Cell<usize> = const { Cell::new(0) };
+    /// The short texts that [`decode_text`] has read last, by their hash.
+    static RECENT: RefCell<Vec<Option<Arc<str>>>> = RefCell::new(vec![None; RECENT_TEXTS]);
 }
 
 /// A guard for one level of nesting while a recursive type is decoded. It keeps hostile bytes from overflowing the
@@ -163,6 +177,20 @@ mod tests {
     use crate::model::flow::branch::{CallFlow, Conditional};
     use crate::model::flow::{FlowNode, Node};
     use crate::value::Value;
+
+    #[test]
+    fn equal_short_texts_share_their_memory_and_others_keep_their_content() {
+        let read = |text: &str| {
+            let Ok(Value::Text(read)) = decode("a text", &encode(&Value::text(text))) else {
+                panic!("{text} is no text")
+            };
+            assert_eq!(*read, *text);
+            read
+        };
+        assert!(Arc::ptr_eq(&read("gold"), &read("gold")));
+        // These collide in the table of recent texts.
+        (0..2 * RECENT_TEXTS).for_each(|number| _ = read(&format!("{number:05}")));
+    }
 
     #[test]
     fn decoded_size_is_what_reading_counts() {

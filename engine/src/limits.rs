@@ -304,3 +304,8 @@ pub const SITE_KEY_BYTES_MAX: usize = 64;
 pub const SITE_ITEMS_MAX: usize = 200;
 /// Maximum length of a site's origin, scope or selector, in characters.
 pub const SITE_TEXT_CHARS_MAX: usize = 512;
+
+/// Longest text, in bytes, that shares its memory with equal texts when it is decoded.
+pub const SHARED_TEXT_BYTES: usize = 16;
+/// Number of recently decoded texts that each thread keeps for that sharing.
+pub const RECENT_TEXTS: usize = 4_096;
