@@ -34,7 +34,7 @@ use crate::limits::{
 use crate::problem::Problem;
 use crate::response::{CATALOG_REVISION, FailedRoute, Pause};
 use crate::wire::resolve;
-use crate::wire::value::parsed_bytes;
+use crate::wire::value::fits_when_parsed;
 
 /// A handler of any route.
 type Handler = dyn Fn(Arc<RequestContext>) -> BoxFuture<'static, HandlerResult> + Send + Sync;
@@ -201,7 +201,7 @@ async fn work(ctx: RequestContext, route: &Route, handler: &Handler) -> Result<R
     if route.weight == Weight::Bulk {
         let is_catalog = matches!(route.contract.takes, Takes::Catalog) && access::allows(WRITE, &ctx.identity.roles);
         let limit = if is_catalog { PARSED_CATALOG_BYTES_MAX } else { PARSED_BYTES_MAX };
-        if parsed_bytes(&ctx.body) > limit {
+        if !fits_when_parsed(&ctx.body, limit) {
             return Err(Problem::invalid(
                 "",
                 format!(

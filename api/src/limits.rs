@@ -125,7 +125,7 @@ pub const RECOMMENDATION_ID_BYTES_MAX: usize = 8 * 1024;
 /// Longest idempotency key, in bytes.
 pub const IDEMPOTENCY_KEY_BYTES_MAX: usize = 256;
 /// Maximum number of attributes in one request or profile. Context values have the same limit.
-pub const ATTRIBUTES_MAX: usize = 1_000;
+pub const ATTRIBUTES_MAX: usize = proffer_engine::limits::ATTRIBUTES_PER_PROFILE;
 /// Maximum number of offers, and of creatives, that a request may exclude.
 pub const EXCLUDES_MAX: usize = 1_000;
 /// Maximum length in bytes of a name, such as that of an attribute, a segment or a session.

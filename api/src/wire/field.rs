@@ -9,7 +9,7 @@ use proffer_engine::fields::fault::Faults;
 use proffer_engine::fields::record::Field;
 use proffer_engine::fields::shape::Shape;
 use proffer_engine::limits::{LIST_ITEMS_MAX, REQUEST_TEXT_BYTES_MAX};
-use proffer_engine::value::Value;
+use proffer_engine::value::{Members, Value};
 
 use crate::limits::{ATTRIBUTES_MAX, CUSTOMER_ID_BYTES_MAX, EXCLUDES_MAX, NAME_BYTES_MAX, PROPOSITIONS_LIMIT_MAX};
 
@@ -155,7 +155,7 @@ fn fits(name: &str) -> bool {
 
 /// The members of a JSON object, sorted by name. At most 1,000 are allowed.
 #[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
-pub struct NamedValues(pub Vec<(Arc<str>, Value)>);
+pub struct NamedValues(pub Arc<Members>);
 
 impl Field for NamedValues {
     fn read(value: &Value, faults: &mut Faults) -> Option<Self> {
@@ -174,11 +174,11 @@ impl Field for NamedValues {
         if faults.count() > before {
             return None;
         }
-        Some(NamedValues(members.iter().map(|(name, value)| (Arc::clone(name), value.clone())).collect()))
+        Some(NamedValues(Arc::clone(members)))
     }
 
     fn write(&self) -> Value {
-        Value::map(self.0.iter().cloned())
+        Value::Map(Arc::clone(&self.0))
     }
 
     fn shape() -> Shape {
@@ -206,7 +206,8 @@ impl Field for Facts {
         for (name, _) in named.iter().filter(|(_, value)| !is_short(value)) {
             faults.add_at(name, format!("is too long: a list has at most {LIST_ITEMS_MAX} items, a text at most {REQUEST_TEXT_BYTES_MAX} bytes"));
         }
-        (faults.count() == before).then_some(Facts(named))
+        (faults.count() == before)
+            .then(|| Facts(named.iter().map(|(name, value)| (Arc::clone(name), value.clone())).collect()))
     }
 
     fn write(&self) -> Value {

@@ -82,9 +82,9 @@ pub fn read(body: &[u8], bad: &mut BadLines, pace: &dyn Fn()) -> Vec<Line> {
 
 /// Like [`read`], but passes each line to `take` as soon as it is parsed.
 pub fn read_each(body: &[u8], bad: &mut BadLines, pace: &dyn Fn(), mut take: impl FnMut(Line, &mut BadLines)) {
-    let mut count = 0;
-    for (index, text) in body.split(|byte| *byte == b'\n').enumerate() {
-        let number = index + 1;
+    let (mut count, mut start) = (0, 0);
+    for (end, number) in memchr::memchr_iter(b'\n', body).chain([body.len()]).zip(1..) {
+        let text = &body[std::mem::replace(&mut start, end + 1)..end];
         if text.iter().all(u8::is_ascii_whitespace) {
             continue;
         }

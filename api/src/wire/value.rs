@@ -1,6 +1,7 @@
 //! Converts between JSON and [`Value`]. The reader refuses, with line and column, numbers that an `f64` cannot hold,
 //! duplicate members and too deep nesting. The writer prints whole numbers without a fraction.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::fmt;
@@ -26,12 +27,33 @@ pub fn read(bytes: &[u8]) -> Result<Value, Problem> {
 /// # Errors
 /// [`Problem::Malformed`] with line and column.
 pub fn read_nested(bytes: &[u8], levels: usize) -> Result<Value, Problem> {
-    let mut reader = serde_json::Deserializer::from_slice(bytes);
-    let read = Nested { left: levels, most: levels }.deserialize(&mut reader).and_then(|value| {
-        reader.end()?;
-        Ok(value)
-    });
-    read.map_err(|error| malformed(&error))
+    let (mut reader, has_large_number) = (serde_json::Deserializer::from_slice(bytes), Cell::new(false));
+    let nested = Nested { left: levels, most: levels, has_large_number: &has_large_number };
+    let read = nested.deserialize(&mut reader).and_then(|value| reader.end().map(|()| value));
+    let value = read.map_err(|error| malformed(&error))?;
+    if has_large_number.get() { check_digits(bytes).map(|()| value) } else { Ok(value) }
+}
+
+/// Refuses valid JSON with a number whose whole part an `f64` cannot hold. Rounding a 20-digit card number would name
+/// another card. A number with an exponent is a measurement, and may be rounded. The parser hides a number's digits.
+fn check_digits(json: &[u8]) -> Result<(), Problem> {
+    for (text, line) in String::from_utf8_lossy(json).split('\n').zip(1..) {
+        // With the escapes blanked, each quote begins or ends a string.
+        let text = text.replace(r"\\", "__").replace(r#"\""#, "__");
+        let outside_strings = text.split('"').step_by(2);
+        for word in
+            outside_strings.flat_map(|part| part.split(|of: char| !of.is_ascii_alphanumeric() && !"+-.".contains(of)))
+        {
+            let digits = word.split('.').next().unwrap_or(word);
+            let held = word.parse::<f64>().ok().filter(|held| held.abs() >= WHOLE_MAX && !word.contains(['e', 'E']));
+            if held.is_some_and(|held| format!("{held:.0}") != digits) {
+                let column = word.as_ptr().addr() - text.as_ptr().addr() + word.len();
+                let message = format!("the number {word} would lose digits: send it as text");
+                return Err(Problem::Malformed { line, column, message });
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Maximum nesting depth of a response. It exceeds that of a request, because responses wrap stored documents.
@@ -45,14 +67,22 @@ pub struct Opaque(#[serde(deserialize_with = "read_opaque")] pub serde_json::Val
 
 /// Reads the content of an [`Opaque`].
 pub(crate) fn read_opaque<'de, D: Deserializer<'de>>(deserializer: D) -> Result<serde_json::Value, D::Error> {
-    let value = Nested { left: ANSWER_DEPTH_MAX, most: ANSWER_DEPTH_MAX }.deserialize(deserializer)?;
+    let nested = Nested { left: ANSWER_DEPTH_MAX, most: ANSWER_DEPTH_MAX, has_large_number: &Cell::new(false) };
+    let value = nested.deserialize(deserializer)?;
     serde_json::to_value(Json(&value)).map_err(D::Error::custom)
 }
 
-/// Estimates the bytes of memory that `json` takes once parsed, excluding string contents. O(bytes), no allocation.
-pub fn parsed_bytes(json: &[u8]) -> usize {
-    /// Estimated size of a parsed object: one B-tree node, which holds up to 11 members.
-    const OBJECT_BYTES: usize = 512;
+/// Estimated size of a parsed object: one B-tree node, which holds up to 11 members.
+const OBJECT_BYTES: usize = 512;
+
+/// Returns true if `json` takes at most about `limit` bytes of memory once parsed. O(bytes), no allocation.
+pub fn fits_when_parsed(json: &[u8], limit: usize) -> bool {
+    let at_most = memchr::memchr_iter(b'{', json).count() * OBJECT_BYTES + json.len() * size_of::<Value>();
+    at_most <= limit || parsed_bytes(json) <= limit
+}
+
+/// Estimates the bytes of memory that `json` takes once parsed, excluding string contents.
+fn parsed_bytes(json: &[u8]) -> usize {
     let (mut bytes, mut total) = (json.iter(), 0);
     while let Some(byte) = bytes.next() {
         total += match byte {
@@ -79,12 +109,14 @@ fn malformed(error: &serde_json::Error) -> Problem {
 
 /// Deserializes a JSON value within a remaining nesting depth.
 #[derive(Clone, Copy)]
-struct Nested {
+struct Nested<'a> {
     left: usize,
     most: usize,
+    /// Set once a number is read that may have lost whole digits.
+    has_large_number: &'a Cell<bool>,
 }
 
-impl Nested {
+impl Nested<'_> {
     fn inner<E: serde::de::Error>(self) -> Result<Self, E> {
         let left = self.left.checked_sub(1);
         let inner = left.map(|left| Nested { left, ..self });
@@ -92,7 +124,7 @@ impl Nested {
     }
 }
 
-impl<'de> DeserializeSeed<'de> for Nested {
+impl<'de> DeserializeSeed<'de> for Nested<'_> {
     type Value = Value;
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Value, D::Error> {
@@ -100,7 +132,7 @@ impl<'de> DeserializeSeed<'de> for Nested {
     }
 }
 
-impl<'de> Visitor<'de> for Nested {
+impl<'de> Visitor<'de> for Nested<'_> {
     type Value = Value;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -116,14 +148,15 @@ impl<'de> Visitor<'de> for Nested {
     }
 
     fn visit_i64<E: serde::de::Error>(self, number: i64) -> Result<Value, E> {
-        whole(number.into())
+        self.visit_f64(number as f64)
     }
 
     fn visit_u64<E: serde::de::Error>(self, number: u64) -> Result<Value, E> {
-        whole(number.into())
+        self.visit_f64(number as f64)
     }
 
     fn visit_f64<E: serde::de::Error>(self, number: f64) -> Result<Value, E> {
+        self.has_large_number.update(|has| has || number.abs() >= WHOLE_MAX);
         // Adding 0 makes 0 of -0, which is written as 0: what is read again is what was kept.
         if number.is_finite() { Ok(Value::Number(number + 0.0)) } else { Err(E::custom("number out of range")) }
     }
@@ -154,16 +187,6 @@ impl<'de> Visitor<'de> for Nested {
         }
         Ok(Value::Map(Arc::new(map)))
     }
-}
-
-/// Converts an integer to an `f64` only if that is exact. Rounding a 17-digit account number would name another
-/// account.
-fn whole<E: serde::de::Error>(number: i128) -> Result<Value, E> {
-    let held = number as f64;
-    if held as i128 == number {
-        return Ok(Value::Number(held));
-    }
-    Err(E::custom(format!("the number {number} would lose digits: send it as text")))
 }
 
 /// Reads a member's name without an intermediate `String`.
@@ -304,10 +327,25 @@ mod tests {
 
     #[test]
     fn whole_numbers_keep_their_digits_or_are_refused() {
-        for exact in ["9007199254740992", "-9007199254740992", "18446744073709549568", "0", "-0"] {
+        for exact in [
+            "9007199254740992",
+            "-9007199254740992",
+            "18446744073709549568",
+            "0",
+            "-0",
+            "9007199254740992.0",
+            "6.02e23",
+            r#"[1e20, "\\", "\" 9007199254740993"]"#,
+        ] {
             assert!(read(exact.as_bytes()).is_ok(), "{exact}");
         }
-        for inexact in ["9007199254740993", "-9007199254740993", "18446744073709551615"] {
+        for inexact in [
+            "9007199254740993",
+            "-9007199254740993",
+            "18446744073709551615",
+            "9007199254740993.0",
+            "89490200001234567891",
+        ] {
             let refused = read(format!("{{\"account\": {inexact}}}").as_bytes());
             let Err(Problem::Malformed { line: 1, message, .. }) = refused else { panic!("{inexact}: {refused:?}") };
             assert!(message.contains("lose digits"), "{message}");
@@ -316,6 +354,8 @@ mod tests {
 
     #[test]
     fn malformed_json_names_line_and_column() {
+        let (line, column, _) = place("[\"a\\\"\",\n 9007199254740993]");
+        assert_eq!((line, column), (2, 17));
         assert_eq!((place("{\n  \"a\": x\n}").0, place("{\n  \"a\": x\n}").1), (2, 8));
         assert_eq!(place("").0, 1);
         assert_eq!(place("{} x"), (1, 4, "trailing characters".to_owned()));

@@ -9,13 +9,13 @@ use proffer_engine::fields::fault::Faults;
 use proffer_engine::fields::record::Field;
 use proffer_engine::keys::CustomerId;
 use proffer_engine::limits::ATTRIBUTE_BYTES;
-use proffer_engine::profile::apply::{are_segments_storable, are_values_storable};
+use proffer_engine::profile::apply::are_segments_storable;
 use proffer_engine::profile::command::measuring::values;
 use proffer_engine::profile::command::patch::{PackedValues, ProfilePatch, SetPatch};
 use proffer_engine::profile::command::{Idempotency, OptOut, PutProfile as ProfileWrite};
 use proffer_engine::profile::state::metrics;
 use proffer_engine::time::Timestamp;
-use proffer_engine::value::Value;
+use proffer_engine::value::{Members, Value};
 use serde::ser::{Serialize, SerializeMap, Serializer};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -114,25 +114,27 @@ fn profile_write(
     check_parts(ctx, &attributes, segments.as_deref().unwrap_or_default(), &mut faults);
     Problem::check(faults)?;
     let attributes =
-        given("attributes").then(|| attributes.into_iter().map(|(name, value)| (name.to_string(), value)).collect());
+        given("attributes").then(|| attributes.iter().map(|(name, value)| (name.to_string(), value.clone())).collect());
     Ok(ProfileWrite { tenant: ctx.tenant().clone(), customer, attributes, segments })
 }
 
-/// Validates the sizes of the attributes and segments, and the customer's time zone attribute.
-fn check_parts(ctx: &RequestContext, attributes: &[(Arc<str>, Value)], segments: &[String], faults: &mut Faults) {
-    if !are_values_storable(attributes) {
+/// Validates the sizes of the attributes and segments, and the customer's time zone attribute. Returns the attributes packed.
+fn check_parts(ctx: &RequestContext, attributes: &Members, segments: &[String], faults: &mut Faults) -> PackedValues {
+    let packed = PackedValues::of_members(attributes);
+    if packed.is_too_large() {
         faults.add_at("attributes", TOO_LARGE);
     }
     if !are_segments_storable(segments) {
         faults.add_at("segments", TOO_LARGE);
     }
     if let Some(name) = ctx.view.catalog.settings().zone_attribute()
-        && let Some((_, zone)) = attributes.iter().find(|(known, zone)| **known == *name && !zone.is_missing())
+        && let Some(zone) = attributes.get(&*name).filter(|zone| !zone.is_missing())
         && zone.as_text().and_then(|zone| ctx.view.snapshot.calendar().in_zone(zone)).is_none()
     {
         let message = "must be an IANA time zone such as Europe/Berlin: settings.customerTimeZoneAttribute names it";
         faults.within("attributes", |faults| faults.add_at(&name, message));
     }
+    packed
 }
 
 /// Applies a JSON Merge Patch to a profile.
@@ -199,22 +201,17 @@ pub fn read_patch(
     let clears =
         |member: &str, is_replaced: bool| members.get(member).is_some_and(|given| is_replaced || given.is_null());
     let owned = |names: Names| names.0.into_iter().map(|name| name.to_string());
-    let attributes = body.attributes.unwrap_or_default().0;
-    let patch = ProfilePatch {
-        idempotency: None,
-        clear_attributes: clears("attributes", replaces == Replaces::Both),
-        attributes: PackedValues::of(&attributes),
-        segments: SetPatch {
-            clear: clears("segments", replaces != Replaces::Nothing),
-            remove: owned(body.remove_segments).collect(),
-            add: owned(body.segments.unwrap_or_default()).chain(owned(body.add_segments)).collect(),
-        },
-        opt_outs: SetPatch::default(),
+    let segments = SetPatch {
+        clear: clears("segments", replaces != Replaces::Nothing),
+        remove: owned(body.remove_segments).collect(),
+        add: owned(body.segments.unwrap_or_default()).chain(owned(body.add_segments)).collect(),
     };
-    check_parts(ctx, &attributes, &patch.segments.add, faults);
-    if !are_segments_storable(&patch.segments.remove) {
+    let attributes = check_parts(ctx, &body.attributes.unwrap_or_default().0, &segments.add, faults);
+    if !are_segments_storable(&segments.remove) {
         faults.add_at("removeSegments", TOO_LARGE);
     }
+    let clear_attributes = clears("attributes", replaces == Replaces::Both);
+    let patch = ProfilePatch { clear_attributes, attributes, segments, ..ProfilePatch::default() };
     Some((body.customer_id.map(|id| CustomerId(id.0)), patch))
 }
 

@@ -5,8 +5,9 @@ use std::ops::Deref;
 use bincode::{Decode, Encode};
 
 use crate::codec::{self, DecodeError};
+use crate::limits::ATTRIBUTE_BYTES;
 use crate::profile::command::{Idempotency, OptOut};
-use crate::value::Value;
+use crate::value::{Members, Value};
 
 /// A partial update of one profile. Applying a patch twice has the same effect as applying it once.
 #[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
@@ -31,6 +32,16 @@ impl PackedValues {
     /// Packs pairs of name and value.
     pub fn of<N: Deref<Target = str> + Encode>(values: &[(N, Value)]) -> Self {
         PackedValues(if values.is_empty() { Vec::new() } else { codec::encode(&values) })
+    }
+
+    /// Packs the members of an object.
+    pub fn of_members(members: &Members) -> Self {
+        PackedValues(if members.is_empty() { Vec::new() } else { codec::encode(members) })
+    }
+
+    /// Returns true if the values have more bytes than a profile's attributes may have.
+    pub fn is_too_large(&self) -> bool {
+        self.0.len() > ATTRIBUTE_BYTES
     }
 
     /// Returns the pairs of name and value, in their order.

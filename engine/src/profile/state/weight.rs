@@ -96,11 +96,13 @@ impl Profile {
 
     /// Returns true if attributes, segments or rows are past a limit.
     pub(crate) fn has_too_many_values(&self) -> bool {
+        // The weight is quicker to find than the encoded length, and is never less.
+        let weight = self.value_weight();
         self.attributes.len() > ATTRIBUTES_PER_PROFILE
-            || encoded_len(&self.attributes) > ATTRIBUTE_BYTES
+            || weight > ATTRIBUTE_BYTES && encoded_len(&self.attributes) > ATTRIBUTE_BYTES
             || self.segments.len() > SEGMENTS_PER_PROFILE
             || self.rows.len() > ROWS_PER_PROFILE
-            || self.value_weight() > VALUE_BYTES_PER_PROFILE
+            || weight > VALUE_BYTES_PER_PROFILE
     }
 }
 

@@ -368,6 +368,10 @@ impl ShardState {
         if !profile.has_symbols_of(old) {
             Arc::make_mut(symbols).replace_uses(old, &profile);
         }
+        if chunk.table.len() == chunk.table.capacity() {
+            // The table grows, and hashes each id again.
+            prefetch(chunk.table.iter().map(|entry| entry.customer.bytes().next()));
+        }
         let (key, tenants) = (&self.share.key, &self.tenants);
         let place = chunk.table.entry(hash, |entry| entry.is(tenant, customer), |entry| entry.hash(key, tenants));
         let due = profile.due();
