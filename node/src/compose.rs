@@ -195,6 +195,11 @@ pub struct Node {
 const TOKEN_KEY_CONTEXT: &[u8] = b"proffer recommendation id v1";
 
 impl Node {
+    /// Returns the cluster's number of shards.
+    pub fn shards(&self) -> u16 {
+        self.handle.roster().shards()
+    }
+
     /// Starts a node. Returns once the node can make decisions, or after [`SETTLE_MAX`]. Health probes are answered
     /// during startup.
     ///

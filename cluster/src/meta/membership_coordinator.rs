@@ -204,7 +204,7 @@ impl MembershipCoordinator {
                 let words = match max_shards {
                     0 => "automatic scaling is off".to_owned(),
                     _ if max_shards <= roster.shards() => {
-                        format!("the cluster has {} shards, and adds no more by itself", roster.shards())
+                        format!("the cluster adds no more shards by itself: it has {}", roster.shards())
                     }
                     _ => format!("the cluster adds shards by itself, up to {max_shards}"),
                 };

@@ -206,14 +206,6 @@ async fn build(
     place: NodePosition,
 ) -> Result<Built, StartError> {
     let NodePosition { founding, node, whereabouts, peer_links } = place;
-    if let Begin::Bootstrap { shards } = config.begin
-        && founding.shards != shards
-    {
-        tracing::warn!(
-            asked = shards,
-            "the cluster keeps its shards: --shards and its default apply only to a new cluster; see `proffer cluster scale`"
-        );
-    }
 
     let (views, meta) = (Arc::new(Views::default()), Arc::new(MetaInbox::default()));
     let lease_holder = Arc::new(LeaseHolder::new(Arc::clone(&ports.clock), Arc::clone(&views)));

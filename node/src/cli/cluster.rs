@@ -190,7 +190,7 @@ impl ClusterCommand {
             ClusterCommand::Status => status(&typed(answer)?),
             ClusterCommand::Shards => shards(&typed(answer)?),
             ClusterCommand::Wait { .. } => "every replica has caught up, and no move is pending\n".to_owned(),
-            ClusterCommand::Autoscale { max_shards: None } => autoscale(typed::<Shards>(answer)?.max_shards),
+            ClusterCommand::Autoscale { max_shards: None } => autoscale(&typed(answer)?),
             ClusterCommand::Doctor => diagnosis(&typed(answer)?),
             ClusterCommand::Locate { .. } => location(&typed(answer)?),
             ClusterCommand::Tenants => tenants(&typed(answer)?),
@@ -215,6 +215,9 @@ pub async fn run(args: ClusterArgs) -> anyhow::Result<()> {
     let mut out = std::io::stdout().lock();
     match args.output {
         Output::Table => write!(out, "{}", args.command.render(&answer)?),
+        Output::Json if matches!(args.command, ClusterCommand::Autoscale { max_shards: None }) => {
+            writeln!(out, "{:#}", json!({"maxShards": typed::<Shards>(&answer)?.max_shards}))
+        }
         Output::Json => writeln!(out, "{}", serde_json::to_string_pretty(&answer)?),
     }
     .context("cannot write the answer")?;
@@ -312,7 +315,7 @@ fn names<'a>(nodes: impl IntoIterator<Item = &'a NodeName>) -> String {
     nodes.into_iter().map(NodeName::to_string).collect::<Vec<_>>().join(" ")
 }
 
-fn shards(Shards { shards, pending, max_shards }: &Shards) -> String {
+fn shards(all @ Shards { shards, pending, .. }: &Shards) -> String {
     let mut table = new_table(&["shard", "slots", "leader", "term", "voters", "learners", "lag", "becoming"]);
     for shard in shards {
         let becoming = shard.target.as_ref().map(|target| match target.learners.is_empty() {
@@ -332,7 +335,7 @@ fn shards(Shards { shards, pending, max_shards }: &Shards) -> String {
             cell(becoming),
         ]);
     }
-    let mut out = format!("{table}\n{}", autoscale(*max_shards));
+    let mut out = format!("{table}\n{}", autoscale(all));
     if !pending.is_empty() {
         out.push_str("the cluster has not settled; `proffer cluster wait` returns when it has\n");
     }
@@ -345,10 +348,12 @@ fn shards(Shards { shards, pending, max_shards }: &Shards) -> String {
     out
 }
 
-fn autoscale(max_shards: u16) -> String {
-    match max_shards {
+fn autoscale(Shards { shards, max_shards, .. }: &Shards) -> String {
+    // The list includes the catalog's group.
+    match usize::from(*max_shards) {
         0 => "automatic scaling is off\n".to_owned(),
-        _ => format!("automatic scaling: up to {max_shards} shards\n"),
+        limit if limit < shards.len() => format!("automatic scaling: the limit of {limit} is reached\n"),
+        limit => format!("automatic scaling: up to {limit} shards\n"),
     }
 }
 
@@ -505,6 +510,11 @@ mod tests {
         ] {
             assert!(said.contains(part), "{part}: {said}");
         }
+        let mut two_shards: Shards =
+            typed(&json!({"pending": [], "maxShards": 2, "shards": vec![&answer["shards"][0]; 3]})).unwrap();
+        assert!(autoscale(&two_shards).contains("the limit of 2 is reached"));
+        two_shards.max_shards = 3;
+        assert!(autoscale(&two_shards).contains("up to 3"));
         let answer = json!({
             "findings": ["n2 differs from the other replicas"],
             "nodes": [{"node": "n1", "answers": true, "clockAheadMs": -2, "diskFreeBytes": 3 << 20}, {"node": "n4", "answers": false, "clockAheadMs": null}],

@@ -11,9 +11,8 @@ use proffer_cluster::requests::{ClusterReport, GroupReport, NodeReport, Operatio
 use proffer_cluster::types::group::Group;
 use proffer_cluster::types::limits::SHARDS_MAX;
 use proffer_engine::calendar::iso;
-use proffer_engine::fields::shape::Limit::Range;
 use proffer_engine::keys::{CustomerId, ShardId};
-use proffer_engine::record;
+use proffer_engine::{bounded, record};
 
 use crate::context::request::{HandlerResult, RequestContext, typed};
 use crate::problem::Problem;
@@ -272,11 +271,21 @@ record! {
     }
 }
 
+bounded! {
+    /// A number of shards, from 1 to 256.
+    pub struct ShardCount(u16): 1..=SHARDS_MAX;
+}
+
+bounded! {
+    /// A limit on the number of shards, from 0 to 256.
+    pub struct ShardLimit(u16): 0..=SHARDS_MAX;
+}
+
 record! {
     /// A request to raise the number of shards.
     pub struct Scale {
         /// The new number of shards, at most 256. It must be larger than the current number.
-        pub shards: u16 => "shards"; Range(1.0, SHARDS_MAX as f64),
+        pub shards: ShardCount => "shards",
     }
 }
 
@@ -284,7 +293,7 @@ record! {
     /// The settings of automatic scaling.
     pub struct Autoscale {
         /// The number of shards up to which the cluster scales by itself, at most 256. 0 switches automatic scaling off.
-        pub max_shards: u16 => "maxShards"; Range(0.0, SHARDS_MAX as f64),
+        pub max_shards: ShardLimit => "maxShards",
     }
 }
 
@@ -382,19 +391,13 @@ pub async fn rebalance(ctx: Arc<RequestContext>) -> HandlerResult {
 
 /// `POST /cluster/scale`: adds shards, and starts to move customers to them.
 pub async fn scale(ctx: Arc<RequestContext>) -> HandlerResult {
-    let Scale { shards } = typed(&ctx.json()?)?;
-    if !(1..=SHARDS_MAX).contains(&shards) {
-        return Err(Problem::invalid("/shards", format!("must be from 1 to {SHARDS_MAX}")));
-    }
+    let Scale { shards: ShardCount(shards) } = typed(&ctx.json()?)?;
     operate(&ctx, Operation::Scale { shards }).await
 }
 
 /// `POST /cluster/autoscale`: sets the number of shards up to which the cluster scales by itself.
 pub async fn autoscale(ctx: Arc<RequestContext>) -> HandlerResult {
-    let Autoscale { max_shards } = typed(&ctx.json()?)?;
-    if max_shards > SHARDS_MAX {
-        return Err(Problem::invalid("/maxShards", format!("must be from 0 to {SHARDS_MAX}")));
-    }
+    let Autoscale { max_shards: ShardLimit(max_shards) } = typed(&ctx.json()?)?;
     operate(&ctx, Operation::Autoscale { max_shards }).await
 }
 
