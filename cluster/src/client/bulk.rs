@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use crate::client::handle::Handle;
 use crate::inbox::shard_request::{Scan, ShardAnswer, ShardRequest, TrafficClass};
 use crate::requests::Listing;
-use crate::routing::wait_for_handover;
+use crate::routing::pause_before_rerouting;
 use crate::types::error::Error;
 use crate::types::limits::{ENTRY_BYTES_MAX, PART_TIMEOUT, THROTTLED_PART_BYTES};
 use crate::types::task;
@@ -137,7 +137,7 @@ impl Handle {
                 ops.extend(postponed);
             }
             if whole.stopped.is_none() && !ops.is_empty() {
-                whole.stopped = wait_for_handover(Error::Expired, deadline).await.err();
+                whole.stopped = pause_before_rerouting(Error::Expired, deadline).await.err();
             }
             if whole.stopped.is_some() {
                 break;

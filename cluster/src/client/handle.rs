@@ -28,7 +28,7 @@ use crate::learning::Learning;
 use crate::membership::step_down::StepDown;
 use crate::ports::spans::SpanPropagator;
 use crate::requests::{BudgetReport, Changed, Examined, LeaderLocation, Status};
-use crate::routing::{LeaderClient, Local, wait_for_handover};
+use crate::routing::{LeaderClient, Local, pause_before_rerouting};
 use crate::types::error::{Error, REMOVED};
 use crate::types::founding::Founding;
 use crate::types::group::Group;
@@ -356,7 +356,7 @@ impl Handle {
         let patience = if linearizable { deadline } else { now + deadline.saturating_duration_since(now) / 2 };
         loop {
             match self.read_budget(tenant, offer, linearizable, (patience, deadline)).await {
-                Err(refusal @ Error::WrongShard { .. }) => wait_for_handover(refusal, deadline).await?,
+                Err(refusal @ Error::WrongShard { .. }) => pause_before_rerouting(refusal, deadline).await?,
                 report => return report,
             }
         }

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use crate::client::handle::Handle;
 use crate::inbox::shard_request::{Portion, Scan, ShardAnswer, ShardRequest};
 use crate::requests::Listing;
-use crate::routing::wait_for_handover;
+use crate::routing::pause_before_rerouting;
 use crate::types::error::Error;
 
 impl Handle {
@@ -32,9 +32,10 @@ impl Handle {
                 let request = ShardRequest::Scan(scan.clone(), portion);
                 async move {
                     match self.inner.leader_client.call(shard, &request, deadline).await {
-                        Err(refusal @ Error::WrongShard { .. }) => {
-                            wait_for_handover(refusal, deadline).await.err().map(|error| (shard, slots, Err(error)))
-                        }
+                        Err(refusal @ Error::WrongShard { .. }) => pause_before_rerouting(refusal, deadline)
+                            .await
+                            .err()
+                            .map(|error| (shard, slots, Err(error))),
                         result => Some((shard, slots, result)),
                     }
                 }
@@ -64,7 +65,7 @@ impl Handle {
             let after = Slot(at.next.0 + slots.len());
             let request = ShardRequest::Scan(scan.clone(), Portion { slots, with_departed: false });
             match self.inner.leader_client.call(shard, &request, deadline).await {
-                Err(refusal @ Error::WrongShard { .. }) => wait_for_handover(refusal, deadline).await?,
+                Err(refusal @ Error::WrongShard { .. }) => pause_before_rerouting(refusal, deadline).await?,
                 answer => {
                     let (page, next) = read(answer?).ok_or(Error::Unknown)?;
                     return Ok((

@@ -37,14 +37,14 @@ struct Round {
 
 /// The observations that a node keeps from one round to the next.
 #[derive(Debug, Default)]
-struct Streaks {
+struct History {
     /// The number of consecutive rounds in which each shard has limited throughput.
     busy: BTreeMap<ShardId, u32>,
     /// The size of each shard in the last round, in bytes.
     bytes: BTreeMap<ShardId, u64>,
 }
 
-impl Streaks {
+impl History {
     /// Returns the number of shards to scale to and the reason; `None` if no more shards are needed or allowed.
     fn judge(&mut self, round: &Round) -> Option<(u16, &'static str)> {
         // A node that leads no shard has idle cores too.
@@ -74,7 +74,7 @@ impl Streaks {
 
 /// Asks for more shards whenever a shard that this node leads needs them. Runs until its task is dropped.
 pub(crate) async fn autoscale(client: LeaderClient, clock: Arc<dyn Clock>) {
-    let (local, mut streaks) = (&client.local, Streaks::default());
+    let (local, mut history) = (&client.local, History::default());
     let busy_us = || -> Vec<u64> { local.shards.iter().map(|inbox| inbox.meter.busy_us.get()).collect() };
     loop {
         let (begun, process_time, was_busy) = (Instant::now(), clock.process_time(), busy_us());
@@ -91,7 +91,7 @@ pub(crate) async fn autoscale(client: LeaderClient, clock: Arc<dyn Clock>) {
         }
         let (shards, max_shards, nodes) = (roster.shards(), roster.autoscale(), roster.nodes().count() as u16);
         if let Some((shards, reason)) =
-            streaks.judge(&Round { shards, max_shards, nodes, cores: clock.cores(), used_cores, led })
+            history.judge(&Round { shards, max_shards, nodes, cores: clock.cores(), used_cores, led })
         {
             let answer = client.call(Group::Meta, &MetaRequest::Operate(Operation::Scale { shards }), soon()).await;
             tracing::warn!(shards, reason, answer = ?answer.and_then(MetaAnswer::into_verdict), "asked to scale the cluster");
@@ -116,8 +116,8 @@ mod tests {
 
     /// Returns the first round that asks for shards, counted from 1, and the number that it asks for.
     fn first_request(rounds: impl Fn(u32) -> Round) -> Option<(u32, u16)> {
-        let mut streaks = Streaks::default();
-        (1..100).find_map(|number| Some((number, streaks.judge(&rounds(number))?.0)))
+        let mut history = History::default();
+        (1..100).find_map(|number| Some((number, history.judge(&rounds(number))?.0)))
     }
 
     #[test]

@@ -124,28 +124,35 @@ pub trait Replicated<C, R>: Machine<C, R> {
 
 /// The time that the commands since a group's last snapshot took to run. A restart needs about as long to replay them.
 #[derive(Clone, Debug, Default)]
-pub struct ReplayTime(Arc<Mutex<(Duration, Duration)>>);
+pub struct ReplayTime(Arc<Mutex<CommandTimes>>);
+
+#[derive(Debug, Default)]
+struct CommandTimes {
+    total: Duration,
+    /// The time since the last [`ReplayTime::take_recent`].
+    recent: Duration,
+}
 
 impl ReplayTime {
     /// Adds the time of some commands.
     pub fn add(&self, took: Duration) {
-        let (total, recent) = &mut *self.0.lock().expect("no holder panics");
+        let CommandTimes { total, recent } = &mut *self.0.lock().expect("no holder panics");
         (*total, *recent) = (*total + took, *recent + took);
     }
 
     /// Returns the sum.
     pub fn total(&self) -> Duration {
-        self.0.lock().expect("no holder panics").0
+        self.0.lock().expect("no holder panics").total
     }
 
     /// Returns the time that was added since the previous call.
     pub fn take_recent(&self) -> Duration {
-        std::mem::take(&mut self.0.lock().expect("no holder panics").1)
+        std::mem::take(&mut self.0.lock().expect("no holder panics").recent)
     }
 
     /// Subtracts the time of the commands that a new snapshot covers.
     pub fn subtract(&self, covered: Duration) {
-        let (total, _) = &mut *self.0.lock().expect("no holder panics");
+        let total = &mut self.0.lock().expect("no holder panics").total;
         *total = total.saturating_sub(covered);
     }
 }

@@ -103,11 +103,11 @@ impl Attempts {
     }
 }
 
-/// Pauses after a shard has refused a request of several slots with `refusal`, so that the caller can route it again.
+/// Pauses before the caller routes a request of several slots again, after a shard has refused or interrupted it.
 ///
 /// # Errors
 /// `refusal`, if the deadline is near.
-pub(crate) async fn wait_for_handover(refusal: Error, deadline: Instant) -> Result<(), Error> {
+pub(crate) async fn pause_before_rerouting(refusal: Error, deadline: Instant) -> Result<(), Error> {
     if Instant::now() + Duration::from_millis(LEADER_POLL_MS) >= deadline {
         return Err(refusal);
     }

@@ -269,9 +269,7 @@ impl Model for Handovers {
                 let mut survivor = if lags { &state.earlier.as_ref()?[shard] } else { &state.shards[shard] }.clone();
                 let (id, generation) = (ShardId(shard as u16), state.shards[shard].generation() + 1);
                 let expected = state.map.expected_of(id);
-                survivor.conform(&expected);
-                survivor.begin_generation(generation, (&Ledger::default(), id), Revision(1), Timestamp(5));
-                survivor.pack_again(&expected, Timestamp(5));
+                survivor.force_recover(&expected, generation, (&Ledger::default(), id), Revision(1), Timestamp(5));
                 next.earlier.as_mut()?[shard] = survivor.clone();
                 next.shards[shard] = survivor;
                 next.earlier.take_if(|_| state.recoveries() + 1 == self.bounds.recoveries);

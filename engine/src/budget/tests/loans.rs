@@ -57,9 +57,7 @@ fn a_forced_recovery_of_the_donor_before_its_parcel_arrives_frees_each_unit_once
     let expected = Expected { epoch: 1, slots, outgoing: Some(moving), loans, incoming: None };
     // The survivor lags so far behind that it does not know the account.
     let (mut donor, mut recipient) = (ShardState::new(), ShardState::holding(SlotKey::default(), Slots::none()));
-    donor.conform(&expected);
-    donor.begin_generation(1, (&ledger, SHARDS[0]), Revision(1), NOW);
-    donor.pack_again(&expected, NOW);
+    donor.force_recover(&expected, 1, (&ledger, SHARDS[0]), Revision(1), NOW);
     recipient.hand_over(&HandoverStep::Receive(donor.outgoing_part(0).unwrap()));
     let mut accounts = [donor, recipient].map(|shard| shard.account(ACCOUNT).unwrap().clone());
     assert_eq!(accounts.each_ref().map(EscrowAccount::free), [0, 0]);

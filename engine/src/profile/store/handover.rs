@@ -9,8 +9,9 @@ use std::sync::Arc;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::budget::escrow::{EscrowAccount, units};
+use crate::budget::ledger::Ledger;
 use crate::budget::message::AccountId;
-use crate::keys::Symbol;
+use crate::keys::{Revision, ShardId, Symbol};
 use crate::limits::PARCEL_BYTES;
 use crate::profile::command::TakeAccount;
 use crate::profile::command::handover::{HandoverStep, ParcelLabel, ParcelPart};
@@ -208,11 +209,23 @@ impl ShardState {
         }
     }
 
+    /// Like [`ShardState::begin_generation`], for a survivor that may lag behind the shard map or a running handover.
+    pub fn force_recover(
+        &mut self,
+        expected: &Expected,
+        generation: u64,
+        ledger: (&Ledger, ShardId),
+        fence: Revision,
+        spent_by: Timestamp,
+    ) {
+        self.conform(expected);
+        self.begin_generation(generation, ledger, fence, spent_by);
+        self.pack_again(expected, spent_by);
+    }
+
     /// Makes the survivor of a forced recovery hold exactly the expected slots. The survivor may lag behind the shard
     /// map: it drops slots that the shard has given away, and takes slots that it lacks as empty.
-    ///
-    /// Call [`ShardState::begin_generation`] next, which rebuilds the escrow accounts, and then [`ShardState::pack_again`].
-    pub fn conform(&mut self, expected: &Expected) {
+    fn conform(&mut self, expected: &Expected) {
         let Expected { epoch, slots, outgoing, incoming, .. } = expected;
         self.recall_parcel(&Slots::none(), 0);
         let awaited = incoming.as_ref().filter(|_| self.share.epoch < *epoch);
@@ -226,7 +239,7 @@ impl ShardState {
 
     /// Packs the slots that a force-recovered donor still owes their recipient. The parcel has the loans of the lost one,
     /// as units that were spent at `spent_by`, so that a rolling cap gets them back after one window.
-    pub fn pack_again(&mut self, expected: &Expected, spent_by: Timestamp) {
+    fn pack_again(&mut self, expected: &Expected, spent_by: Timestamp) {
         let Some(outgoing) = &expected.outgoing else { return };
         let mut part = self.split_off(outgoing);
         for (id, amount) in &expected.loans {
@@ -243,7 +256,7 @@ impl ShardState {
 /// `states` are the shards in order. Slots move only to shards with higher numbers, so the last shard that has a slot
 /// has its newest data. A slot that no shard has starts empty. If there are fewer shares than states, shard
 /// `i % shares.len()` takes the escrow accounts and tallies of shard `i`, as in
-/// [`Ledger::regroup`](crate::budget::ledger::Ledger::regroup).
+/// [`Ledger::regroup`].
 pub fn regroup(states: &mut Vec<ShardState>, shares: &[Slots], epoch: u64) {
     let forfeited_through = states.iter().map(|state| state.parcels.forfeited_through).max().unwrap_or(0);
     let mut taken = Slots::none();
