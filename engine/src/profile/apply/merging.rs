@@ -256,10 +256,11 @@ impl<L: StateReader> Draft<'_, L> {
         self.trust = arrival.trust;
         let mut names = Names::of(self.reader(), &merge.tenant);
         let mut other = transfer.unpack(profile, &mut names)?;
-        let fresh = names.fresh();
         other.lapse(self);
         profile.inherit_buckets(&other, &from);
         profile.take_in(other, key_scope(&from))?;
+        names.check_bytes(profile)?;
+        let fresh = names.fresh();
         profile.prune_buckets(self.now());
         if let Some(history) = &mut profile.interactions {
             self.unite_orders(history);

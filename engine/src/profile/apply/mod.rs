@@ -441,6 +441,23 @@ impl<'a> Names<'a> {
         Ok(sorted.into_iter().collect())
     }
 
+    /// Refuses a profile whose attributes or segments exceed [`ATTRIBUTE_BYTES`]. It measures them with their names, as
+    /// [`are_values_storable`] measures a request. Symbols would not do, because their sizes differ between shards.
+    pub(crate) fn check_bytes(&self, profile: &Profile) -> Result<(), Refusal> {
+        let name_bytes = |symbol: Symbol| {
+            let known =
+                self.known.and_then(|known| known.names().get(symbol.0 as usize)).filter(|name| !name.is_empty());
+            let fresh = || self.fresh.iter().find(|(_, fresh)| **fresh == symbol).map(|(name, _)| name);
+            known.or_else(fresh).map_or(0, encoded_len)
+        };
+        let Profile { attributes, segments, .. } = profile;
+        let of_attributes: usize =
+            attributes.iter().map(|(symbol, value)| name_bytes(*symbol) + encoded_len(value)).sum();
+        let of_segments: usize = segments.iter().copied().map(name_bytes).sum();
+        let most = (encoded_len(&attributes.len()) + of_attributes).max(encoded_len(&segments.len()) + of_segments);
+        if most <= ATTRIBUTE_BYTES { Ok(()) } else { Err(Refusal::ProfileTooLarge) }
+    }
+
     pub(crate) fn fresh(self) -> Option<(TenantId, Vec<Arc<str>>)> {
         let by_symbol: BTreeMap<_, _> = self.fresh.into_iter().map(|(name, symbol)| (symbol, name)).collect();
         (!by_symbol.is_empty()).then(|| (self.tenant, by_symbol.into_values().collect()))

@@ -45,6 +45,9 @@ impl<L: StateReader> Draft<'_, L> {
         if has_grown && profile.has_too_many_values() || profile.opt_outs().len() > INTERACTIONS_PER_PROFILE {
             return Err(Refusal::ProfileTooLarge);
         }
+        if has_grown {
+            names.check_bytes(&profile)?;
+        }
         self.writes.names = names.fresh();
         self.store_profile(id, profile);
         Ok(())

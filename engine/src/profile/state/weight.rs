@@ -3,10 +3,10 @@
 //! A value's weight is an upper bound on the bytes that [`codec::decode`](crate::codec::decode) claims for it. Each
 //! list item weighs its size in memory plus the weight of the data that it owns.
 
-use crate::codec::{MAX_ENCODED_BYTES, encoded_len};
+use crate::codec::MAX_ENCODED_BYTES;
 use crate::keys::{OfferKey, Symbol};
 use crate::limits::{
-    ANSWERS_PER_PROFILE, ATTRIBUTE_BYTES, ATTRIBUTES_PER_PROFILE, EXPERIMENTS_PER_PROFILE, EXPOSURES_PER_PROFILE,
+    ANSWERS_PER_PROFILE, ATTRIBUTES_PER_PROFILE, EXPERIMENTS_PER_PROFILE, EXPOSURES_PER_PROFILE,
     INTERACTIONS_PER_PROFILE, KEYED_BYTES_PER_PROFILE, MANDATORY_PER_PROFILE, MERGES_PER_PROFILE,
     METRIC_BUCKETS_PER_SERIES, METRIC_GROUP_BYTES, METRIC_SERIES_PER_PROFILE, MODELS_MAX, OLDER_PER_PROFILE,
     OUTCOMES_PER_EXPERIMENT, REACTIONS_PER_EXPERIMENT, ROLLING_TIMES_PER_PROFILE, ROWS_PER_PROFILE,
@@ -96,13 +96,10 @@ impl Profile {
 
     /// Returns true if attributes, segments or rows are past a limit.
     pub(crate) fn has_too_many_values(&self) -> bool {
-        // The weight is quicker to find than the encoded length, and is never less.
-        let weight = self.value_weight();
         self.attributes.len() > ATTRIBUTES_PER_PROFILE
-            || weight > ATTRIBUTE_BYTES && encoded_len(&self.attributes) > ATTRIBUTE_BYTES
             || self.segments.len() > SEGMENTS_PER_PROFILE
             || self.rows.len() > ROWS_PER_PROFILE
-            || weight > VALUE_BYTES_PER_PROFILE
+            || self.value_weight() > VALUE_BYTES_PER_PROFILE
     }
 }
 

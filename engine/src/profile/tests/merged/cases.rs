@@ -2,6 +2,9 @@
 
 use super::*;
 use crate::codec::{decode, encode};
+use crate::limits::ATTRIBUTE_BYTES;
+use crate::profile::apply::{are_segments_storable, are_values_storable};
+use crate::profile::command::patch::{PackedValues, ProfilePatch, SetPatch};
 
 /// Both in one shard; what becomes of each step.
 fn merge_within(state: &mut ShardState, now: Timestamp, merge: u64, from: &str, into: &str) -> Result<(), Refusal> {
@@ -48,8 +51,6 @@ fn the_known_profiles_attributes_win_the_others_fill_gaps_and_segments_unite() {
 #[test]
 fn an_alias_that_ends_keeps_only_its_own_opt_outs() {
     use crate::profile::command::OptOut;
-    use crate::profile::command::patch::{ProfilePatch, SetPatch};
-
     let mut state = ShardState::new();
     for (who, opt_out) in [("anonymous", OptOut::Offer(crate::keys::OfferKey(1))), ("ann", OptOut::All)] {
         let ProfileId { tenant, customer } = id(who);
@@ -266,4 +267,26 @@ fn a_restore_removes_the_mention_of_an_erased_alias() {
     assert_eq!(state.erase_where(|erased| (*erased == id("older")).then_some(7)), 1);
     let arrivals = state.profile(&id("ann")).unwrap().merges().unwrap().arrivals();
     assert_eq!(Vec::from_iter(arrivals.iter().map(|arrival| &*arrival.from.0)), ["old"]);
+}
+
+#[test]
+fn patches_and_merges_fill_a_profile_exactly_as_far_as_one_write_may() {
+    let (mut state, name) = (ShardState::new(), |number: usize| format!("{number:0200}"));
+    let write = |state: &mut ShardState, who: &str, patch| {
+        let ProfileId { tenant, customer } = id(who);
+        run(state, START, ShardOp::PatchProfile { tenant, customer, patch: Box::new(patch) }) == Outcome::Done
+    };
+    let set = |values: &[(String, Value)]| ProfilePatch { attributes: PackedValues::of(values), ..Default::default() };
+    let (mut values, mut segments) = (Vec::new(), Vec::new());
+    for number in 0..ATTRIBUTE_BYTES / 200 + 1 {
+        values.push((name(number), Value::Bool(true)));
+        assert_eq!(write(&mut state, "ann", set(&values[number..])), are_values_storable(&values), "{number}");
+        segments.push(name(number));
+        let mut patch = ProfilePatch::default();
+        patch.segments.add.push(name(number));
+        assert_eq!(write(&mut state, "bob", patch), are_segments_storable(&segments), "{number}");
+    }
+    assert!(!are_values_storable(&values) && !are_segments_storable(&segments));
+    assert!(write(&mut state, "anonymous", set(&[(name(1_000), Value::Bool(true))])));
+    assert_eq!(merge_within(&mut state, START, 1, "anonymous", "ann"), Err(Refusal::ProfileTooLarge));
 }
