@@ -46,7 +46,8 @@ fn check_digits(json: &[u8]) -> Result<(), Problem> {
         {
             let digits = word.split('.').next().unwrap_or(word);
             let held = word.parse::<f64>().ok().filter(|held| held.abs() >= WHOLE_MAX && !word.contains(['e', 'E']));
-            if held.is_some_and(|held| format!("{held:.0}") != digits) {
+            // JavaScript prints the shortest digits that identify the number, padded with zeros. Those read back the same.
+            if held.is_some_and(|held| format!("{held:.0}") != digits && held.to_string() != digits) {
                 let column = word.as_ptr().addr() - text.as_ptr().addr() + word.len();
                 let message = format!("the number {word} would lose digits: send it as text");
                 return Err(Problem::Malformed { line, column, message });
@@ -335,6 +336,7 @@ mod tests {
             "-0",
             "9007199254740992.0",
             "6.02e23",
+            "-123456789012300000000",
             r#"[1e20, "\\", "\" 9007199254740993"]"#,
         ] {
             assert!(read(exact.as_bytes()).is_ok(), "{exact}");
