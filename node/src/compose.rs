@@ -195,9 +195,9 @@ pub struct Node {
 const TOKEN_KEY_CONTEXT: &[u8] = b"proffer recommendation id v1";
 
 impl Node {
-    /// Returns the cluster's number of shards.
-    pub fn shards(&self) -> u16 {
-        self.handle.roster().shards()
+    /// Returns the cluster's number of shards; `None` while the node has not read the catalog.
+    pub fn shards(&self) -> Option<u16> {
+        Some(self.handle.roster().shards()).filter(|shards| *shards > 0)
     }
 
     /// Starts a node. Returns once the node can make decisions, or after [`SETTLE_MAX`]. Health probes are answered

@@ -328,7 +328,7 @@ async fn an_export_has_the_traces_of_every_node_that_decided_for_the_customer() 
 async fn a_count_that_is_not_larger_or_a_second_scaling_is_refused() {
     let cluster = Cluster::of("scale-refused", 3).await;
     let node = cluster.node(1);
-    for (shards, reason) in [(3, "already has 3"), (2, "backup restore --shards"), (257, "at most 256")] {
+    for (shards, reason) in [(3, "is already 3"), (2, "backup restore --shards"), (257, "at most 256")] {
         assert!(scale(node, shards).await.unwrap_err().contains(reason), "{shards}");
     }
     assert_eq!(node.roster().scaled(), None);

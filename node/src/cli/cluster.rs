@@ -184,6 +184,15 @@ impl ClusterCommand {
         }
     }
 
+    /// Returns the part of the node's answer that `--output json` prints.
+    fn as_json(&self, answer: &Value) -> Value {
+        match self {
+            ClusterCommand::Autoscale { max_shards: None } => json!({"maxShards": answer["maxShards"]}),
+            ClusterCommand::Autoscale { max_shards } => json!({"maxShards": max_shards, "message": answer["message"]}),
+            _ => answer.clone(),
+        }
+    }
+
     /// Formats the node's answer to this command as human-readable text.
     fn render(&self, answer: &Value) -> anyhow::Result<String> {
         Ok(match self {
@@ -215,10 +224,7 @@ pub async fn run(args: ClusterArgs) -> anyhow::Result<()> {
     let mut out = std::io::stdout().lock();
     match args.output {
         Output::Table => write!(out, "{}", args.command.render(&answer)?),
-        Output::Json if matches!(args.command, ClusterCommand::Autoscale { max_shards: None }) => {
-            writeln!(out, "{:#}", json!({"maxShards": typed::<Shards>(&answer)?.max_shards}))
-        }
-        Output::Json => writeln!(out, "{}", serde_json::to_string_pretty(&answer)?),
+        Output::Json => writeln!(out, "{:#}", args.command.as_json(&answer)),
     }
     .context("cannot write the answer")?;
     anyhow::ensure!(
@@ -295,7 +301,7 @@ pub fn status(status: &Status) -> String {
     let Status { cluster, shards, redundancy, catalog_revision, .. } = status;
     let leader = status.meta_leader.map_or("no node".to_owned(), |node| node.to_string());
     let mut out = format!(
-        "cluster {cluster} · {shards} shards · redundancy: {redundancy}\n\
+        "cluster {cluster} · shards: {shards} · redundancy: {redundancy}\n\
          catalog: revision {catalog_revision}, led by {leader}\n{nodes}\n"
     );
     // Writing to a String cannot fail.

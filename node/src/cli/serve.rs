@@ -348,8 +348,12 @@ pub async fn run(args: &ServeArgs) -> anyhow::Result<()> {
     // Whoever reads that it listens may stop it at once.
     let stopped = stop_signal();
     announce(&node, args.dev)?;
-    if args.shards.is_some_and(|asked| asked != node.shards()) {
-        tracing::warn!(shards = node.shards(), "--shards applies only to a new cluster; see `proffer cluster scale`");
+    if let Some((asked, shards)) = args.shards.zip(node.shards())
+        && asked != shards
+    {
+        tracing::warn!(
+            "--shards {asked} is ignored, because the cluster exists and has {shards}; see `proffer cluster scale`"
+        );
     }
     if let Some(url) = &node.console_url {
         eprintln!("the console is at {url}");

@@ -39,7 +39,7 @@ impl Roster {
             1.. => Err(format!(
                 "the cluster is still scaling to {now} shards: `proffer cluster wait` returns when it is done"
             )),
-            0 if shards == now => Err(format!("the cluster already has {now} shards")),
+            0 if shards == now => Err(format!("the number of shards is already {now}")),
             0 if shards < now => Err(format!(
                 "the cluster has {now} shards: only `proffer backup restore --shards` can lower that number"
             )),
