@@ -30,7 +30,7 @@ impl Handle {
     /// Patches many profiles of one tenant, and returns the number applied. A customer's patches apply in order.
     ///
     /// # Errors
-    /// [`Error::Partial`] says how many were applied and which were refused; repeating is harmless.
+    /// [`Error::Partial`] says how many were applied and which were refused.
     pub async fn patch_profiles(
         &self,
         tenant: &TenantId,
@@ -46,7 +46,7 @@ impl Handle {
     /// Upserts rows of a customer schema, which the caller has validated. Returns the number applied.
     ///
     /// # Errors
-    /// [`Error::Partial`] says how many were applied and which were refused; repeating is harmless.
+    /// [`Error::Partial`] says how many were applied and which were refused.
     pub async fn put_rows(&self, tenant: &TenantId, rows: Vec<PutRow>, deadline: Instant) -> Result<usize, Error> {
         let ops = rows.into_iter().map(|row| (row.customer.clone(), ShardOp::PutRow(row)));
         self.write_bulk(tenant, ops.collect(), deadline).await
@@ -56,7 +56,7 @@ impl Handle {
     /// node. `command` wraps an operation in a catalog command.
     ///
     /// # Errors
-    /// [`Error::Partial`] says how many were applied and which were refused; repeating is harmless.
+    /// [`Error::Partial`] says how many were applied and which were refused.
     pub async fn put_reference_rows(
         &self,
         command: impl Fn(Op) -> Command,

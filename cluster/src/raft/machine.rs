@@ -183,7 +183,7 @@ impl SnapshotStore {
         let write = move || {
             let mut draft = snapshots.begin(group, index, &bytes)?;
             pieces.encode().try_for_each(|piece| draft.push(&piece))?;
-            // While the copy lives, the group's writes must copy what they change. The sync does not need it.
+            // While the copy lives, the group's writes must copy what they change. The last sync and the removals do not need it.
             drop(pieces);
             draft.keep()
         };
