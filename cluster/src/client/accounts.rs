@@ -34,6 +34,15 @@ impl Sides {
         self.put(shard, reported);
     }
 
+    /// Fills in the last reports of the ledger's shards that are not among `asked`, because this node's shard map is older
+    /// than the ledger. Such a shard can have returned units that came with its profiles, and the pool counts those.
+    /// Returns true if there is such a shard.
+    pub(crate) fn put_others_reported(&mut self, asked: &BTreeSet<ShardId>) -> bool {
+        let reporting: BTreeSet<ShardId> = self.ledger.iter().flat_map(|row| row.reports.keys().copied()).collect();
+        reporting.difference(asked).for_each(|shard| self.put_reported(*shard));
+        !reporting.is_subset(asked)
+    }
+
     /// Returns the shards whose totals contradict the ledger's, because the two were read at different times: one side
     /// shows units as received that the other does not yet show as sent.
     pub(crate) fn torn(&self) -> BTreeSet<ShardId> {
@@ -89,8 +98,9 @@ mod tests {
     fn row(limit: u64, totals: [(u16, u64, u64, u64); 2]) -> LedgerRow {
         let totals = totals
             .map(|(shard, granted, returned, minted)| (ShardId(shard), Totals { granted, returned, minted, lent: 0 }));
-        let out: u64 = totals.iter().map(|(_, totals)| totals.granted + totals.minted - totals.returned).sum();
-        let pool = i64::try_from(limit).unwrap() - i64::try_from(out).unwrap();
+        let (out, back) =
+            totals.iter().fold((0, 0), |(out, back), (_, of)| (out + of.granted + of.minted, back + of.returned));
+        let pool = i64::try_from(limit + back).unwrap() - i64::try_from(out).unwrap();
         LedgerRow {
             pacer: None,
             account: ACCOUNT,
@@ -116,6 +126,23 @@ mod tests {
         }
     }
 
+    fn last_report() -> EscrowReport {
+        EscrowReport {
+            account: ACCOUNT,
+            granted_seen: 3,
+            returned: 1,
+            free: 1,
+            reserved: 0,
+            spent: 1,
+            wish: 0,
+            minted: 0,
+            version: 0,
+            soft: None,
+            as_of: Timestamp(7),
+            pacing: None,
+        }
+    }
+
     fn sides(ledger: LedgerRow, shards: [Held; 2]) -> Sides {
         let mut sides = Sides { ledger: vec![ledger], ..Sides::default() };
         for (shard, held) in (0..).map(ShardId).zip(shards) {
@@ -126,8 +153,8 @@ mod tests {
 
     fn total(report: &BudgetReport) -> i64 {
         let account = &report.accounts[0];
-        let held: u64 = account.shards.iter().map(|shard| shard.free + shard.reserved + shard.spent as u64).sum();
-        account.pool + i64::try_from(account.in_flight + held).unwrap()
+        let held: i128 = account.shards.iter().map(|shard| i128::from(shard.free + shard.reserved) + shard.spent).sum();
+        account.pool + i64::try_from(i128::from(account.in_flight) + held).unwrap()
     }
 
     #[test]
@@ -152,21 +179,7 @@ mod tests {
     #[test]
     fn a_shard_that_cannot_be_asked_is_told_of_by_its_last_report_and_the_sum_holds() {
         let mut row = row(10, [(0, 4, 1, 0), (1, 5, 0, 0)]);
-        let report = EscrowReport {
-            account: ACCOUNT,
-            granted_seen: 3,
-            returned: 1,
-            free: 1,
-            reserved: 0,
-            spent: 1,
-            wish: 0,
-            minted: 0,
-            version: 0,
-            soft: None,
-            as_of: Timestamp(7),
-            pacing: None,
-        };
-        row.reports.insert(ShardId(0), report);
+        row.reports.insert(ShardId(0), last_report());
         let mut sides = Sides { ledger: vec![row], ..Sides::default() };
         sides.put(ShardId(1), vec![held(5, 0, 0, 2)]);
         sides.put_reported(ShardId(0));
@@ -174,6 +187,18 @@ mod tests {
         let report = sides.report();
         assert_eq!((report.accounts[0].shards[0].as_of, report.accounts[0].in_flight), (Timestamp(7), 1));
         assert_eq!(total(&report), 10);
+    }
+
+    #[test]
+    fn a_new_shard_that_was_not_asked_keeps_the_sum_after_it_has_returned_borrowed_units() {
+        let mut row = row(10, [(0, 4, 0, 0), (1, 0, 2, 0)]);
+        let report = EscrowReport { granted_seen: 0, returned: 2, free: 0, spent: -2, ..last_report() };
+        row.reports.insert(ShardId(1), report);
+        let mut sides = Sides { ledger: vec![row], ..Sides::default() };
+        sides.put(ShardId(0), vec![held(4, 0, 0, 3)]);
+        assert!(sides.put_others_reported(&[ShardId(0)].into()));
+        assert!(sides.torn().is_empty());
+        assert_eq!(total(&sides.report()), 10);
     }
 
     #[test]

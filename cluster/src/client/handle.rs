@@ -372,11 +372,16 @@ impl Handle {
         (settled_by, deadline): (Instant, Instant),
     ) -> Result<BudgetReport, Error> {
         let (mut sides, map) = (Sides::default(), self.local().shard_map());
-        let mut torn: BTreeSet<ShardId> = map.holders().collect();
+        let holders: BTreeSet<ShardId> = map.holders().collect();
+        let mut torn = holders.clone();
         for _ in 0..BUDGET_READS_MAX {
             let request = MetaRequest::Budget { tenant: tenant.clone(), offer };
             if let MetaAnswer::Rows(rows) = self.inner.leader_client.call(Group::Meta, &request, deadline).await? {
                 sides.ledger = rows;
+            }
+            if sides.put_others_reported(&holders) {
+                // An earlier answer of a donor could be from before its handover.
+                torn.clone_from(&holders);
             }
             let accounts: Vec<_> = sides.ledger.iter().map(|row| row.account).collect();
             // There is to be time for another read after a shard that does not answer.
