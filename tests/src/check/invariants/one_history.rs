@@ -21,7 +21,9 @@ impl Invariant for OneHistory {
 
     fn check(&mut self, seen: &Seen) -> Result<(), String> {
         let (group, index) = (seen.group, seen.position.index);
-        let now = (seen.position.leader, seen.hash, seen.host);
+        // A replica that has applied nothing reports index 0 too, without the founder's id.
+        let leader = if index == 0 { Leader::default() } else { seen.position.leader };
+        let now = (leader, seen.hash, seen.host);
         let known = *self.known.entry((group, index)).or_insert(now);
         if (known.0, known.1) == (now.0, now.1) {
             return Ok(());

@@ -214,7 +214,11 @@ impl Faults {
     /// wrong within the length of a lease.
     fn may_mislead(&self, sim: &Simulation) -> bool {
         let leave = self.gone.len() + usize::from(self.removing.is_some());
-        2 * (self.misled() + 1) < sim.hosts.len() - leave
+        // Only the clocks of the catalog's voters count, and a host that has just joined has no vote yet.
+        let groups =
+            sim.hosts.iter().filter_map(|host| host.inspect(|handle| handle.report())).flat_map(|report| report.groups);
+        let voters = groups.filter(|group| group.shard.is_none()).map(|group| group.voters.len()).min().unwrap_or(0);
+        2 * (self.misled() + 1) < voters.min(sim.hosts.len() - leave)
     }
 
     /// Clocks that are wrong, or have been within the length of a lease.
