@@ -214,6 +214,7 @@ mod tests {
             soft: Some(7),
             as_of: Timestamp(8),
             pacing: None,
+            net_loans: 0,
         };
         let members = Members { voters: [2].into(), learners: [3].into() };
         let at = Position { leader: Leader { term: 4, replica: 5 }, index: 6 };
@@ -235,7 +236,7 @@ mod tests {
             ),
             (
                 MetaOp::Settle { generation: 0, shard: ShardId(5), reports: vec![report] },
-                &[3, 0, 5, 1, 1, 2, 3, 10, 1, 2, 3, 8, 0, 5, 6, 1, 7, 16, 0],
+                &[3, 0, 5, 1, 1, 2, 3, 10, 1, 2, 3, 8, 0, 5, 6, 1, 7, 16, 0, 0],
             ),
             (MetaOp::EndPeriods, &[4]),
             (MetaOp::Enroll(info), &[5, 1, 2, 3, b'a', b':', b'1', 3, b'b', b':', b'2', 1, b'z']),
@@ -250,7 +251,7 @@ mod tests {
             (MetaOp::Recover(recover), &[11, 1, 1, 1, 5, 2, 3, 4, 2, b'm', b'e']),
             (
                 MetaOp::Settle { generation: 8, shard: ShardId(5), reports: vec![report] },
-                &[3, 8, 5, 1, 1, 2, 3, 10, 1, 2, 3, 8, 0, 5, 6, 1, 7, 16, 0],
+                &[3, 8, 5, 1, 1, 2, 3, 10, 1, 2, 3, 8, 0, 5, 6, 1, 7, 16, 0, 0],
             ),
             (MetaOp::Able { disk: 3, level: Level(2) }, &[12, 3, 2]),
             (MetaOp::Level(Level(2)), &[13, 2]),

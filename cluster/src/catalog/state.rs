@@ -396,6 +396,7 @@ mod tests {
                 soft: None,
                 as_of: Timestamp(0),
                 pacing: None,
+                net_loans: 0,
             };
             let op = MetaOp::Settle { generation: 0, shard: ShardId(shard), reports: vec![report] };
             let MetaOutcome::Notices(notices) = self.apply(op) else { panic!("nothing was told") };

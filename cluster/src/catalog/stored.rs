@@ -130,6 +130,7 @@ mod tests {
                 soft: None,
                 as_of: now,
                 pacing: None,
+                net_loans: 0,
             };
             ledger.see(shard, report, now).unwrap();
         }
@@ -202,9 +203,9 @@ mod tests {
         let found: String = pieces[1].iter().map(|byte| format!("{byte:02x}")).collect();
         let (keys, terms) = ("01000000", "fc40420f00fdfffffffffffffffffdfeffffffffffffff010000");
         let (shard, report) = ("0100fc90d00300000000", "01000000fc90d0030000fc8fd003000002");
-        let (wish_minted_version_soft, as_of_pacing) = ("00000000", "0a00");
+        let (wish_minted_version_soft, as_of_pacing_loans) = ("00000000", "0a0000");
         let (is_loose, starving, is_soft, version, pacer) = ("00", "00", "00", "00", "00");
         let rest = format!("{is_loose}{starving}{is_soft}{version}{pacer}");
-        assert_eq!(found, format!("{keys}{terms}{shard}{report}{wish_minted_version_soft}{as_of_pacing}{rest}"));
+        assert_eq!(found, format!("{keys}{terms}{shard}{report}{wish_minted_version_soft}{as_of_pacing_loans}{rest}"));
     }
 }

@@ -15,6 +15,8 @@ use crate::requests::{AccountReport, BudgetReport, ShardReport};
 pub(crate) struct Sides {
     pub(crate) ledger: Vec<LedgerRow>,
     held: BTreeMap<(AccountId, ShardId), Held>,
+    /// True if a last report stands in for a shard.
+    has_reports: bool,
 }
 
 impl Sides {
@@ -26,12 +28,14 @@ impl Sides {
     /// Fills in an unreachable shard's holdings from its last report to the ledger.
     pub(crate) fn put_reported(&mut self, shard: ShardId) {
         let reported = self.ledger.iter().filter_map(|row| {
-            let EscrowReport { account, granted_seen, returned, minted, free, reserved, spent, as_of, .. } =
-                *row.reports.get(&shard)?;
-            Some(Held { account, granted_seen, returned, minted, free, reserved, spent, as_of })
+            let EscrowReport {
+                account, granted_seen, returned, minted, free, reserved, spent, as_of, net_loans, ..
+            } = *row.reports.get(&shard)?;
+            Some(Held { account, granted_seen, returned, minted, free, reserved, spent, as_of, net_loans })
         });
         let reported = reported.collect();
         self.put(shard, reported);
+        self.has_reports = true;
     }
 
     /// Fills in the last reports of the ledger's shards that are not among `asked`, because this node's shard map is older
@@ -47,9 +51,9 @@ impl Sides {
     /// shows units as received that the other does not yet show as sent.
     pub(crate) fn torn(&self) -> BTreeSet<ShardId> {
         let pairs = self.ledger.iter().flat_map(|row| {
-            let known = self.held.range((row.account, ShardId(0))..=(row.account, ShardId(u16::MAX)));
-            let known =
-                known.map(|((_, shard), held)| (*shard, row.totals.get(shard).copied().unwrap_or_default(), held));
+            let known = self
+                .held_of(row.account)
+                .map(|(shard, held)| (shard, row.totals.get(&shard).copied().unwrap_or_default(), held));
             known.filter(|(_, seen, held)| {
                 seen.granted < held.granted_seen || held.returned < seen.returned || held.minted < seen.minted
             })
@@ -57,12 +61,28 @@ impl Sides {
         pairs.map(|(shard, ..)| shard).collect()
     }
 
+    /// Returns true if a last report is from before a handover that another shard already shows, or the reverse. The units
+    /// that moved would then be missing from `spent`, or count as spent although they are reserved.
+    pub(crate) fn straddles_handover(&self) -> bool {
+        let is_unbalanced = |row: &LedgerRow| {
+            // A shard that has forgotten a closed account has reported its loans.
+            let mut loans: BTreeMap<_, _> = row.reports.iter().map(|(shard, last)| (*shard, last.net_loans)).collect();
+            loans.extend(self.held_of(row.account).map(|(shard, held)| (shard, held.net_loans)));
+            loans.values().sum::<i128>() != 0
+        };
+        self.has_reports && self.ledger.iter().any(is_unbalanced)
+    }
+
+    fn held_of(&self, account: AccountId) -> impl Iterator<Item = (ShardId, &Held)> {
+        let held = self.held.range((account, ShardId(0))..=(account, ShardId(u16::MAX)));
+        held.map(|((_, shard), held)| (*shard, held))
+    }
+
     pub(crate) fn report(self) -> BudgetReport {
         let accounts = self.ledger.iter().map(|row| {
             let (mut held_units, mut in_flight, mut untold) = (Vec::new(), 0, 0);
             let shards = row.totals.keys().copied();
-            let known = self.held.range((row.account, ShardId(0))..=(row.account, ShardId(u16::MAX)));
-            let shards: BTreeSet<ShardId> = shards.chain(known.map(|((_, shard), _)| *shard)).collect();
+            let shards: BTreeSet<ShardId> = shards.chain(self.held_of(row.account).map(|(shard, _)| shard)).collect();
             for shard in shards {
                 let seen = row.totals.get(&shard).copied().unwrap_or_default();
                 let Some(held) = self.held.get(&(row.account, shard)) else {
@@ -123,6 +143,7 @@ mod tests {
             reserved: 0,
             spent: spent.into(),
             as_of: Timestamp(1),
+            net_loans: 0,
         }
     }
 
@@ -140,6 +161,7 @@ mod tests {
             soft: None,
             as_of: Timestamp(7),
             pacing: None,
+            net_loans: 0,
         }
     }
 
@@ -199,6 +221,21 @@ mod tests {
         assert!(sides.put_others_reported(&[ShardId(0)].into()));
         assert!(sides.torn().is_empty());
         assert_eq!(total(&sides.report()), 10);
+    }
+
+    #[test]
+    fn a_last_report_from_before_a_handover_does_not_fit_the_recipient() {
+        // Two reservations have moved from shard 0 to shard 1, which has confirmed them.
+        let recipient = Held { net_loans: -2, ..held(0, 0, 0, 0) };
+        let before = EscrowReport { granted_seen: 4, returned: 0, free: 1, reserved: 2, spent: 1, ..last_report() };
+        let after = EscrowReport { reserved: 0, spent: 3, net_loans: 2, ..before };
+        for (report, straddles) in [(before, true), (after, false)] {
+            let mut sides = Sides { ledger: vec![row(10, [(0, 4, 0, 0), (1, 0, 0, 0)])], ..Sides::default() };
+            sides.ledger[0].reports.insert(ShardId(0), report);
+            sides.put(ShardId(1), vec![recipient]);
+            sides.put_reported(ShardId(0));
+            assert_eq!(sides.straddles_handover(), straddles);
+        }
     }
 
     #[test]

@@ -343,7 +343,8 @@ impl Handle {
     /// An unreachable shard is represented by its last report, unless `linearizable` is set.
     ///
     /// # Errors
-    /// [`Error::Unavailable`] if units move faster than they can be read; and see [`Error`].
+    /// [`Error::Unavailable`] if units move faster than they can be read, or if a last report is from before a handover;
+    /// and see [`Error`].
     pub async fn budget(
         &self,
         tenant: &TenantId,
@@ -401,6 +402,11 @@ impl Handle {
                 }
             }
             torn = sides.torn();
+            if sides.straddles_handover() {
+                return Err(Error::unavailable(
+                    "units have moved between shards, and a shard has not reported that yet",
+                ));
+            }
             if torn.is_empty() {
                 return Ok(sides.report());
             }

@@ -327,6 +327,7 @@ mod tests {
             soft: None,
             as_of: Timestamp(0),
             pacing: None,
+            net_loans: 0,
         }
     }
 

@@ -317,4 +317,5 @@ pub(crate) struct Held {
     pub(crate) reserved: u64,
     pub(crate) spent: i128,
     pub(crate) as_of: Timestamp,
+    pub(crate) net_loans: i128,
 }

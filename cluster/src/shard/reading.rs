@@ -104,6 +104,7 @@ pub(super) fn look_up(state: &ShardState, tenant: &TenantId, lookup: &Lookup) ->
                     reserved: held.reserved(),
                     spent: held.spent(),
                     as_of: state.log_time(),
+                    net_loans: held.net_loans(),
                 })
             });
             ShardAnswer::Held(held.collect())

@@ -261,6 +261,7 @@ async fn a_shard_hears_of_a_grant_only_after_its_commit() {
         soft: None,
         as_of: Timestamp(NOON),
         pacing: None,
+        net_loans: 0,
     };
     bench.shard.take_internal_unless_led();
     bench.inbox.report(ShardId(0), 0, vec![wish]);

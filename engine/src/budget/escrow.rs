@@ -43,6 +43,8 @@ pub struct EscrowAccount {
     quote: Option<Quote>,
     /// The number and the scores of the units taken while the account was paced.
     scored: Scored,
+    /// See [`EscrowReport::net_loans`].
+    net_loans: i128,
 }
 
 /// A shard's report to the ledger about an account. It holds only totals, so it may be lost, duplicated or reordered.
@@ -73,6 +75,9 @@ pub struct EscrowReport {
     pub as_of: Timestamp,
     /// The pacing figures, if the shard knows that the account is paced.
     pub pacing: Option<PacingReport>,
+    /// Units that the shard has lent in handovers, minus those that it has borrowed. The sum over all shards is 0 unless
+    /// a handover lies between their reports.
+    pub net_loans: i128,
 }
 
 /// Converts a signed sum to units. A sum of reports from different times can be negative, which gives 0.
@@ -94,7 +99,7 @@ impl EscrowReport {
             let EscrowReport { granted_seen, returned, free, reserved, spent, minted, version, pacing, .. } = *report;
             (granted_seen, returned, free, reserved, spent, minted, version, pacing, report.soft.is_some())
         };
-        self.account == booked.account && of(self) == of(booked)
+        (self.account, self.net_loans) == (booked.account, booked.net_loans) && of(self) == of(booked)
     }
 }
 
@@ -117,6 +122,7 @@ impl EscrowAccount {
             soft: message.soft,
             quote: message.quote,
             scored: Scored::default(),
+            net_loans: 0,
         };
         account.receive(message, now);
         account
@@ -124,13 +130,14 @@ impl EscrowAccount {
 
     /// Creates the account for a shard after a forced recovery. The lost replicas may have spent every unit that the
     /// ledger's totals (`given`) show as granted and not returned, so all such units count as spent at `spent_by`.
-    /// `known` is the surviving copy of the account; only its end time and its total of minted units are used.
+    /// `known` is the surviving copy of the account; only its end time, minted units and loans are used.
     pub fn inherit(message: &EscrowMessage, given: Totals, known: Option<&EscrowAccount>, spent_by: Timestamp) -> Self {
         let Totals { granted, returned, minted, lent } = given;
         let mut account =
             EscrowAccount::open(&EscrowMessage { granted: 0, recall: Recall::Nothing, ..*message }, spent_by);
         if let Some(known) = known {
             account.span.until = account.span.until.min(known.span.until);
+            account.net_loans = known.net_loans;
         }
         account.minted = minted.max(known.map_or(0, |known| known.minted));
         // Lent units stay lent. All others are reserved and then spent, so that a rolling cap frees them after one window.
@@ -252,6 +259,11 @@ impl EscrowAccount {
         self.spent + i128::from(self.cooling_units())
     }
 
+    /// Returns [`EscrowReport::net_loans`].
+    pub fn net_loans(&self) -> i128 {
+        self.net_loans
+    }
+
     /// Returns the total units returned to the ledger.
     pub fn returned(&self) -> u64 {
         self.returned
@@ -327,6 +339,7 @@ impl EscrowAccount {
             minted: 0,
             soft,
             scored: Scored::default(),
+            net_loans: 0,
             ..*self
         }
     }
@@ -357,11 +370,14 @@ impl EscrowAccount {
     pub(crate) fn borrow_spent(&mut self, amount: u64, spent_at: Timestamp) {
         self.cool(amount, self.cooled_at(spent_at));
         self.spent -= i128::from(amount);
+        self.net_loans -= i128::from(amount);
     }
 
     fn book_loan(&mut self, amount: u64, borrower: &mut EscrowAccount) {
         self.spent += i128::from(amount);
         borrower.spent -= i128::from(amount);
+        self.net_loans += i128::from(amount);
+        borrower.net_loans -= i128::from(amount);
     }
 
     /// Returns the units of a rolling cap that the shard has lent, minus those that it has borrowed; 0 for other caps.
@@ -376,6 +392,7 @@ impl EscrowAccount {
         self.reserved += other.reserved;
         self.spent += other.spent;
         self.minted += other.minted;
+        self.net_loans += other.net_loans;
         other.cooling.iter().for_each(|(due, amount)| self.cool(*amount, *due));
         self
     }
@@ -449,6 +466,7 @@ impl EscrowAccount {
             soft: self.soft.map(|soft| soft.taken_elsewhere),
             as_of: now,
             pacing: self.quote.map(|quote| PacingReport { quote: quote.number, scored: self.scored }),
+            net_loans: self.net_loans,
         }
     }
 

@@ -529,6 +529,7 @@ impl Ledger {
                 soft: None,
                 as_of: now,
                 pacing: None,
+                net_loans: given.last.map_or(0, |last| last.net_loans),
             });
             Self::close_if_drained(account);
         }

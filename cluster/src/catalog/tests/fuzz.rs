@@ -127,6 +127,7 @@ fn ops() -> Vec<MetaOp> {
         soft: None,
         as_of: Timestamp(5),
         pacing: None,
+        net_loans: 0,
     };
     vec![
         MetaOp::Found(Founding::new([1; 16], 2)),

@@ -67,6 +67,7 @@ impl Given {
                 reserved: own.reserved + other.reserved,
                 spent: own.spent + other.spent,
                 minted: own.minted + other.minted,
+                net_loans: own.net_loans + other.net_loans,
                 ..own
             }),
             (own, other) => own.or(other),

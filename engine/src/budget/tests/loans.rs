@@ -32,6 +32,7 @@ fn after_handover() -> (Ledger, [EscrowAccount; 2]) {
 #[test]
 fn the_recipient_can_release_and_refund_at_once() {
     let (_, [donor, mut recipient]) = after_handover();
+    assert_eq!([&donor, &recipient].map(|account| account.report(ACCOUNT, NOW).net_loans), [5, -5]);
     recipient.release(3, NOW);
     recipient.refund(2, NOW, NOW);
     assert_eq!((recipient.free(), recipient.returned(), donor.spent() + recipient.spent()), (3, 2, 0));

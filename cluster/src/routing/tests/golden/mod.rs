@@ -99,6 +99,7 @@ fn report() -> EscrowReport {
         soft: Some(7),
         as_of: Timestamp(8),
         pacing: None,
+        net_loans: 0,
     }
 }
 
@@ -345,6 +346,7 @@ fn name_of(answer: &Result<Answer, Error>) -> &'static str {
 
 pub(crate) fn answers() -> Vec<Result<Answer, Error>> {
     let held = Held {
+        net_loans: 0,
         account: ACCOUNT,
         granted_seen: 10,
         returned: 1,
