@@ -194,6 +194,22 @@ async fn a_token_fills_at_most_half_of_its_customers_attributes() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn names_count_toward_the_half_that_a_token_may_fill() {
+    let shop = open().await;
+    let token = shop.token("23", json!({"profileAccess": true})).await;
+    let ten_kilobytes =
+        |round: usize| Value::Object((0..50).map(|number| (format!("{round}{number:0>190}"), json!(1))).collect());
+    let mut stored = 0;
+    for round in 0..7 {
+        stored += usize::from(
+            shop.post(&format!("/udb/23/custom?userKey={token}"), ten_kilobytes(round)).await.status == 204,
+        );
+    }
+    assert_eq!(stored, 3);
+    shop.node.ok("PATCH", "/api/v1/profiles/ann", &json!({"attributes": ten_kilobytes(7)}).to_string()).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn pages_stop_taking_memory_before_calls_with_a_key_do() {
     let shop = open().await;
     shop.node.handle.memory().set(85, 100);

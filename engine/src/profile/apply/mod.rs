@@ -441,9 +441,18 @@ impl<'a> Names<'a> {
         Ok(sorted.into_iter().collect())
     }
 
-    /// Refuses a profile whose attributes or segments exceed [`ATTRIBUTE_BYTES`]. It measures them with their names, as
-    /// [`are_values_storable`] measures a request. Symbols would not do, because their sizes differ between shards.
+    /// Refuses a profile whose attributes or segments exceed [`ATTRIBUTE_BYTES`].
     pub(crate) fn check_bytes(&self, profile: &Profile) -> Result<(), Refusal> {
+        if self.bytes(profile).iter().all(|bytes| *bytes <= ATTRIBUTE_BYTES) {
+            Ok(())
+        } else {
+            Err(Refusal::ProfileTooLarge)
+        }
+    }
+
+    /// Returns the bytes of a profile's attributes and of its segments. They are measured with their names, as
+    /// [`are_values_storable`] measures a request. Symbols would not do, because their sizes differ between shards.
+    fn bytes(&self, profile: &Profile) -> [usize; 2] {
         let name_bytes = |symbol: Symbol| {
             let known =
                 self.known.and_then(|known| known.names().get(symbol.0 as usize)).filter(|name| !name.is_empty());
@@ -454,8 +463,7 @@ impl<'a> Names<'a> {
         let of_attributes: usize =
             attributes.iter().map(|(symbol, value)| name_bytes(*symbol) + encoded_len(value)).sum();
         let of_segments: usize = segments.iter().copied().map(name_bytes).sum();
-        let most = (encoded_len(&attributes.len()) + of_attributes).max(encoded_len(&segments.len()) + of_segments);
-        if most <= ATTRIBUTE_BYTES { Ok(()) } else { Err(Refusal::ProfileTooLarge) }
+        [encoded_len(&attributes.len()) + of_attributes, encoded_len(&segments.len()) + of_segments]
     }
 
     pub(crate) fn fresh(self) -> Option<(TenantId, Vec<Arc<str>>)> {

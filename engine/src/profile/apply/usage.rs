@@ -1,6 +1,5 @@
 //! Checks a command's writes against its tenant's quotas (docs/reference/limits.md).
 
-use crate::codec::encoded_len;
 use crate::keys::TenantId;
 use crate::limits::{
     ATTRIBUTE_BYTES, ATTRIBUTES_PER_PROFILE, EVICTIONS_PER_COMMAND, INTERACTIONS_PER_PROFILE, KEYED_BYTES_PER_PROFILE,
@@ -8,8 +7,8 @@ use crate::limits::{
     VISITOR_BYTES_STEP,
 };
 use crate::model::settings::quotas::{Quotas, ShardTable};
-use crate::profile::apply::Refusal;
 use crate::profile::apply::draft::Draft;
+use crate::profile::apply::{Names, Refusal};
 use crate::profile::command::trust::{Evictions, Trust};
 use crate::profile::command::{MergeStep, ShardOp};
 use crate::profile::slots::SLOTS;
@@ -22,10 +21,11 @@ use crate::profile::store::overlay::View;
 const IMPRESSION_BYTES: u64 = 2_048;
 
 /// Returns the length and the limit of each part of a profile that refuses calls when it is full.
-fn lengths(profile: &Profile, priority: Priority) -> [(usize, usize); 10] {
+fn lengths(profile: &Profile, priority: Priority, names: &Names<'_>) -> [(usize, usize); 11] {
     let history = profile.interactions.as_deref();
     let held = history.map_or(0, |of| of.reservations.len());
     let has_values = matches!(priority, Priority::Data | Priority::Transfer);
+    let [attribute_bytes, segment_bytes] = if has_values { names.bytes(profile) } else { [0, 0] };
     [
         (history.map_or(0, |of| of.keyed.len()), INTERACTIONS_PER_PROFILE),
         (profile.keyed_bytes() as usize, KEYED_BYTES_PER_PROFILE as usize),
@@ -35,7 +35,8 @@ fn lengths(profile: &Profile, priority: Priority) -> [(usize, usize); 10] {
         (history.map_or(0, |of| of.merges.arrivals().len()), MERGES_PER_PROFILE),
         (profile.attributes.len(), ATTRIBUTES_PER_PROFILE),
         (profile.segments.len(), SEGMENTS_PER_PROFILE),
-        (if has_values { encoded_len(&profile.attributes) } else { 0 }, ATTRIBUTE_BYTES),
+        (attribute_bytes, ATTRIBUTE_BYTES),
+        (segment_bytes, ATTRIBUTE_BYTES),
         (if has_values { profile.value_weight() } else { 0 }, VALUE_BYTES_PER_PROFILE),
     ]
 }
@@ -165,7 +166,7 @@ impl Allowance<'_> {
         for (id, profile) in &writes.profiles {
             after.replace(&id.customer.0, reader.profile(id), profile);
             if !has_key {
-                check_half_of_profile(reader.profile(id), profile, priority)?;
+                check_half_of_profile(draft, id, profile, priority)?;
             }
         }
         let grows = |table| after[table] > before[table];
@@ -270,9 +271,18 @@ impl Allowance<'_> {
 }
 
 /// Refuses a write without an API key that grows a part of a profile beyond half of its limit.
-fn check_half_of_profile(old: Option<&Profile>, new: &Profile, priority: Priority) -> Result<(), Refusal> {
-    let before = |part: usize| old.map_or(0, |old| lengths(old, priority)[part].0);
-    let mut parts = lengths(new, priority).into_iter().enumerate();
+fn check_half_of_profile(
+    draft: &Draft<'_, View<'_>>,
+    id: &ProfileId,
+    new: &Profile,
+    priority: Priority,
+) -> Result<(), Refusal> {
+    let (old, mut names) = (draft.reader().profile(id), Names::of(draft.reader(), &id.tenant));
+    for fresh in draft.writes.names.iter().flat_map(|(_, fresh)| fresh) {
+        names.symbol(fresh)?;
+    }
+    let before = |part: usize| old.map_or(0, |old| lengths(old, priority, &names)[part].0);
+    let mut parts = lengths(new, priority, &names).into_iter().enumerate();
     match parts.any(|(part, (length, limit))| length > limit / 2 && length > before(part)) {
         true if priority == Priority::Traffic => Err(Refusal::QuotaExceeded(ShardTable::ProfileBytes)),
         true => Err(Refusal::ProfileTooLarge),
