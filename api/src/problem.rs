@@ -188,7 +188,7 @@ impl Problem {
     /// Returns the problem's type, as the last segment of its stable URI, and the title of that type.
     fn type_and_title(&self) -> (&'static str, &'static str) {
         match self {
-            Problem::Malformed { .. } => ("malformed-json", "The body is not well-formed JSON."),
+            Problem::Malformed { .. } => ("malformed-json", "The body's JSON cannot be read."),
             Problem::Invalid(_) => ("invalid", "The request is invalid."),
             Problem::InvalidLines { .. } => ("invalid-lines", "Lines of the body are invalid; nothing was stored."),
             Problem::Unauthenticated(_) => ("unauthenticated", "A valid API key or token is required."),
