@@ -25,7 +25,7 @@ use crate::profile::state::{
 use crate::profile::tallies::experiments::{Opened, Participation, Reaction};
 use crate::profile::tallies::phases::Side;
 use crate::time::Timestamp;
-use crate::value::Value;
+use crate::value::{Members, Value};
 
 /// The largest decoded size, in bytes, of an interaction history that is within its limits.
 const INTERACTION_BYTES_MAX: usize = size_of::<InteractionHistory>()
@@ -140,10 +140,19 @@ fn beyond(value: &Value) -> usize {
     match value {
         Value::Null | Value::Bool(_) | Value::Number(_) => 0,
         Value::Text(text) => text.len(),
-        Value::List(items) => items.iter().map(|item| size_of::<Value>() + beyond(item)).sum(),
-        Value::Map(members) => {
-            let place = size_of::<(std::sync::Arc<str>, Value)>();
-            members.iter().map(|(name, value)| place + name.len() + beyond(value)).sum()
-        }
+        Value::List(items) => of_list(items),
+        Value::Map(members) => of_members(members),
     }
+}
+
+// The recursion is in these two functions, so that the compiler can inline `beyond`.
+#[inline(never)]
+fn of_list(items: &[Value]) -> usize {
+    items.iter().map(|item| size_of::<Value>() + beyond(item)).sum()
+}
+
+#[inline(never)]
+fn of_members(members: &Members) -> usize {
+    let place = size_of::<(std::sync::Arc<str>, Value)>();
+    members.iter().map(|(name, value)| place + name.len() + beyond(value)).sum()
 }
