@@ -1,5 +1,6 @@
 //! [`Value`]: the one dynamic value that authored objects, attributes, rows and expressions share.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -26,6 +27,19 @@ pub enum Value {
     List(Arc<[Value]>),
     /// An object with string keys, sorted by their bytes.
     Map(Arc<BTreeMap<Arc<str>, Value>>),
+}
+
+/// A borrowed [`Value`] that is not a list or an object. It has the binary encoding of that value.
+#[derive(Clone, Debug, PartialEq, Encode)]
+pub enum Scalar<'a> {
+    /// See [`Value::Null`].
+    Null,
+    /// See [`Value::Bool`].
+    Bool(bool),
+    /// See [`Value::Number`].
+    Number(f64),
+    /// See [`Value::Text`].
+    Text(Cow<'a, str>),
 }
 
 /// The members of a [`Value::Map`].

@@ -149,7 +149,8 @@ impl Field for Names {
     }
 }
 
-fn fits(name: &str) -> bool {
+/// Returns true if `name` has a valid length.
+pub(crate) fn fits(name: &str) -> bool {
     !name.is_empty() && name.len() <= NAME_BYTES_MAX
 }
 

@@ -76,12 +76,12 @@ impl BadLines {
 /// Parses an NDJSON body. Lines that are not JSON objects go to `bad`. Calls `pace` before each line. O(bytes).
 pub fn read(body: &[u8], bad: &mut BadLines, pace: &dyn Fn()) -> Vec<Line> {
     let mut lines = Vec::new();
-    read_each(body, bad, pace, |line, _| lines.push(line));
+    split(body, bad, pace, |number, text, bad| lines.extend(parse(number, text, bad)));
     lines
 }
 
-/// Like [`read`], but passes each line to `take` as soon as it is parsed.
-pub fn read_each(body: &[u8], bad: &mut BadLines, pace: &dyn Fn(), mut take: impl FnMut(Line, &mut BadLines)) {
+/// Passes the number and the text of each line that is not blank to `take`. Calls `pace` before each line.
+pub fn split(body: &[u8], bad: &mut BadLines, pace: &dyn Fn(), mut take: impl FnMut(usize, &[u8], &mut BadLines)) {
     let (mut count, mut start) = (0, 0);
     for (end, number) in memchr::memchr_iter(b'\n', body).chain([body.len()]).zip(1..) {
         let text = &body[std::mem::replace(&mut start, end + 1)..end];
@@ -93,15 +93,20 @@ pub fn read_each(body: &[u8], bad: &mut BadLines, pace: &dyn Fn(), mut take: imp
             break;
         }
         pace();
-        match value::read(text) {
-            Ok(value @ Value::Map(_)) => {
-                count += 1;
-                take(Line { number, value }, bad);
-            }
-            Ok(other) => bad.add(number, vec![whole_line(format!("must be an object, not {}", other.kind()))]),
-            Err(problem) => bad.add(number, vec![whole_line(problem.detail())]),
-        }
+        count += 1;
+        take(number, text, bad);
     }
+}
+
+/// Parses one line. A line that is not a JSON object goes to `bad`.
+pub fn parse(number: usize, text: &[u8], bad: &mut BadLines) -> Option<Line> {
+    let message = match value::read(text) {
+        Ok(value @ Value::Map(_)) => return Some(Line { number, value }),
+        Ok(other) => format!("must be an object, not {}", other.kind()),
+        Err(problem) => problem.detail(),
+    };
+    bad.add(number, vec![whole_line(message)]);
+    None
 }
 
 fn whole_line(message: String) -> Fault {

@@ -8,6 +8,7 @@ pub mod comparison;
 pub mod erasures;
 pub mod event;
 pub mod field;
+pub mod flat_profile;
 pub mod lines;
 pub mod node;
 pub mod opt_outs;

@@ -281,7 +281,7 @@ impl Serialize for Rounded<'_> {
 pub struct Number(pub f64);
 
 /// The largest whole number up to which an `f64` is exact. Numbers up to it print as integers.
-const WHOLE_MAX: f64 = 9_007_199_254_740_992.0;
+pub(crate) const WHOLE_MAX: f64 = 9_007_199_254_740_992.0;
 
 impl Serialize for Number {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {

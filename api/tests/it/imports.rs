@@ -174,3 +174,66 @@ async fn an_invalid_schema_is_reported_instead_of_its_absence() {
     let reply = node.call("POST", "/api/v1/import", &body.to_string()).await;
     assert_eq!((reply.status, &reply.json()["lines"][0]["kind"]), (StatusCode::BAD_REQUEST, &json!("schemas")));
 }
+
+/// Lines that the reader of flat profiles takes, and lines that it must leave to the general reader.
+fn profile_lines() -> Vec<String> {
+    let with_attributes = [
+        r#"{"b": 1, "a": -2.5, "ab": true, "text": "é \"x\"\n", "gone": null, "zero": -0.0, "empty": ""}"#,
+        r#"{"zone": "Europe/Berlin"}"#,
+        r#"{"zone": "Berlin"}"#,
+        r#"{"zone": 1}"#,
+        r#"{"zone": ""}"#,
+        r#"{"a": 1, "b": 2, "a": 3}"#,
+        r#"{"a": 1, "\u0061": 3}"#,
+        r#"{"": 1}"#,
+        r#"{"a": [1], "b": {"c": null}}"#,
+        r#"{"a": 9007199254740993}"#,
+        r#"{"a": 1e300}"#,
+        "{}",
+        "null",
+        "[]",
+    ];
+    let many =
+        |count: usize, suffix: &str| (0..count).map(|n| format!("\"{n}\"{suffix}")).collect::<Vec<_>>().join(",");
+    let others = [
+        r#""segments": ["b", "a", "B"]"#.to_owned(),
+        r#""segments": []"#.to_owned(),
+        r#""segments": null"#.to_owned(),
+        r#""segments": [""]"#.to_owned(),
+        r#""removeSegments": ["old"]"#.to_owned(),
+        r#""segments": [], "segments": []"#.to_owned(),
+        r#""unknown": 1"#.to_owned(),
+        format!(r#""segments": [{}]"#, many(1_001, "")),
+        format!(r#""attributes": {{{}}}"#, many(1_001, ":1")),
+        format!(r#""attributes": {{"{}": 1}}"#, "n".repeat(257)),
+        format!(r#""attributes": {{"a": "{}"}}"#, "x".repeat(70_000)),
+    ];
+    let members = with_attributes.map(|attributes| format!(r#""attributes": {attributes}"#)).into_iter().chain(others);
+    let ids = [String::new(), "null".to_owned(), "c".repeat(257)].map(|id| format!(r#"{{"customerId": "{id}"}}"#));
+    let lines = members.map(|members| format!(r#"{{"customerId": "ann", {members}}}"#));
+    lines.chain(ids).chain([r#"["ann"]"#.to_owned()]).collect()
+}
+
+#[tokio::test]
+async fn both_readers_of_profile_lines_give_the_same_result() {
+    let node = Node::start().await;
+    node.ok("PUT", "/api/v1/settings", r#"{"customerTimeZoneAttribute": "zone"}"#).await;
+    for line in profile_lines() {
+        for query in ["", "?replace=true", "?dryRun=true"] {
+            let mut results = Vec::new();
+            // Only the general reader takes a line that starts with a space.
+            for body in [line.clone(), format!(" {line}")] {
+                node.ok(
+                    "PUT",
+                    "/api/v1/profiles/ann",
+                    r#"{"attributes": {"gone": 1, "kept": 2}, "segments": ["old"]}"#,
+                )
+                .await;
+                let status = node.call("POST", &format!("/api/v1/import/profiles{query}"), &body).await.status;
+                let profile = node.call("GET", "/api/v1/profiles/ann", "").await.json();
+                results.push((status, profile["attributes"].clone(), profile["segments"].clone()));
+            }
+            assert_eq!(results[0], results[1], "{query} {line:.200}");
+        }
+    }
+}

@@ -2,11 +2,12 @@
 
 use proffer_engine::keys::CustomerId;
 use proffer_engine::profile::command::patch::ProfilePatch;
-use proffer_engine::value::Value;
+use proffer_engine::value::{Scalar, Value};
 
 use crate::context::request::RequestContext;
 use crate::handlers::customers::profiles::{Replaces, read_patch};
 use crate::problem::Problem;
+use crate::wire::flat_profile::FlatProfile;
 use crate::wire::lines::{self, BadLines, Line};
 
 /// Reads an NDJSON body of profiles line by line, so that only one parsed line is in memory at a time. Returns the lines
@@ -19,9 +20,20 @@ pub(super) fn read_profiles(
     pace: &dyn Fn(),
 ) -> Result<(Vec<Line>, Vec<(CustomerId, ProfilePatch)>), Problem> {
     let (replace, mut numbered, mut patches) = (ctx.query.flag("replace")?, Vec::new(), Vec::new());
-    lines::read_each(body, bad, pace, |line, bad| {
-        patches.extend(read_profile(ctx, &line, replace, bad).filter(|_| !dry_run));
-        numbered.push(Line { number: line.number, value: Value::Null });
+    let zone_attribute = ctx.view.catalog.settings().zone_attribute();
+    let has_valid_zone =
+        |profile: &FlatProfile<'_>| match zone_attribute.as_ref().and_then(|name| profile.attribute(name)) {
+            Some(Scalar::Text(zone)) => ctx.view.snapshot.calendar().in_zone(zone).is_some(),
+            other => other.is_none(),
+        };
+    lines::split(body, bad, pace, |number, text, bad| {
+        if let Some(profile) = FlatProfile::read(text).filter(has_valid_zone) {
+            patches.extend((!dry_run).then(|| profile.into_patch(replace)));
+        } else {
+            let Some(line) = lines::parse(number, text, bad) else { return };
+            patches.extend(read_profile(ctx, &line, replace, bad).filter(|_| !dry_run));
+        }
+        numbered.push(Line { number, value: Value::Null });
     });
     Ok((numbered, patches))
 }
