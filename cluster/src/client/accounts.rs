@@ -15,8 +15,6 @@ use crate::requests::{AccountReport, BudgetReport, ShardReport};
 pub(crate) struct Sides {
     pub(crate) ledger: Vec<LedgerRow>,
     held: BTreeMap<(AccountId, ShardId), Held>,
-    /// True if a last report stands in for a shard.
-    has_reports: bool,
 }
 
 impl Sides {
@@ -35,7 +33,6 @@ impl Sides {
         });
         let reported = reported.collect();
         self.put(shard, reported);
-        self.has_reports = true;
     }
 
     /// Fills in the last reports of the ledger's shards that are not among `asked`, because this node's shard map is older
@@ -70,7 +67,7 @@ impl Sides {
             loans.extend(self.held_of(row.account).map(|(shard, held)| (shard, held.net_loans)));
             loans.values().sum::<i128>() != 0
         };
-        self.has_reports && self.ledger.iter().any(is_unbalanced)
+        self.ledger.iter().any(is_unbalanced)
     }
 
     fn held_of(&self, account: AccountId) -> impl Iterator<Item = (ShardId, &Held)> {

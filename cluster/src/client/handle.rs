@@ -374,7 +374,7 @@ impl Handle {
     ) -> Result<BudgetReport, Error> {
         let (mut sides, map) = (Sides::default(), self.local().shard_map());
         let holders: BTreeSet<ShardId> = map.holders().collect();
-        let mut torn = holders.clone();
+        let (mut torn, mut has_unreachable) = (holders.clone(), false);
         for _ in 0..BUDGET_READS_MAX {
             let request = MetaRequest::Budget { tenant: tenant.clone(), offer };
             if let MetaAnswer::Rows(rows) = self.inner.leader_client.call(Group::Meta, &request, deadline).await? {
@@ -396,13 +396,16 @@ impl Handle {
                 match answer {
                     Ok(ShardAnswer::Held(held)) => sides.put(shard, held),
                     Err(refusal @ Error::WrongShard { .. }) if Instant::now() < settled_by => return Err(refusal),
-                    Err(error) if !linearizable && error.retryable() => sides.put_reported(shard),
+                    Err(error) if !linearizable && error.retryable() => {
+                        sides.put_reported(shard);
+                        has_unreachable = true;
+                    }
                     Ok(_) => {}
                     Err(error) => return Err(error),
                 }
             }
             torn = sides.torn();
-            if sides.straddles_handover() {
+            if has_unreachable && sides.straddles_handover() {
                 return Err(Error::unavailable(
                     "units have moved between shards, and a shard has not reported that yet",
                 ));
