@@ -237,3 +237,13 @@ async fn both_readers_of_profile_lines_give_the_same_result() {
         }
     }
 }
+
+#[tokio::test]
+async fn an_import_that_replaces_keeps_the_nulls_inside_objects() {
+    let node = Node::start().await;
+    let line = r#"{"customerId": "ann", "attributes": {"address": {"floor": null}}}"#;
+    for (query, address) in [("", json!({})), ("?replace=true", json!({"floor": null}))] {
+        node.ok("POST", &format!("/api/v1/import/profiles{query}"), line).await;
+        assert_eq!(node.ok("GET", "/api/v1/profiles/ann", "").await["attributes"]["address"], address);
+    }
+}

@@ -32,7 +32,7 @@ impl<L: StateReader> Draft<'_, L> {
         let values = patch.attributes.unpack().map_err(|error| Refusal::Malformed(error.to_string()))?;
         let has_grown = !values.is_empty() || !patch.segments.add.is_empty();
         let before = if patch.clear_attributes { Named::default() } else { std::mem::take(&mut profile.attributes) };
-        profile.attributes = merged(before, values, &mut names)?;
+        profile.attributes = merged(before, values, patch.clear_attributes, &mut names)?;
         if patch.segments != SetPatch::default() {
             profile.segments = patch.segments_of(&profile, &mut names)?;
         }
@@ -54,8 +54,8 @@ impl<L: StateReader> Draft<'_, L> {
     }
 }
 
-/// Applies `values` to attributes as a JSON Merge Patch.
-fn merged(before: Named, values: Vec<(&str, Value)>, names: &mut Names<'_>) -> Result<Named, Refusal> {
+/// Applies `values` to attributes as a JSON Merge Patch. If the values replace all attributes, objects keep their null members.
+fn merged(before: Named, values: Vec<(&str, Value)>, replaces: bool, names: &mut Names<'_>) -> Result<Named, Refusal> {
     let mut all = before.into_vec();
     if all.is_empty() {
         all.reserve_exact(values.len());
@@ -67,7 +67,7 @@ fn merged(before: Named, values: Vec<(&str, Value)>, names: &mut Names<'_>) -> R
             Ok(index) if patch.is_null() => _ = all.remove(index),
             Ok(index) => all[index].1 = all[index].1.merge_patch(&patch),
             Err(_) if patch.is_null() => {}
-            Err(index) if patch.as_map().is_none() => all.insert(index, (symbol, patch)),
+            Err(index) if replaces || patch.as_map().is_none() => all.insert(index, (symbol, patch)),
             Err(index) => all.insert(index, (symbol, Value::Null.merge_patch(&patch))),
         }
     }
