@@ -210,7 +210,7 @@ impl Problem {
             Problem::Busy { .. } => ("busy", "Too much is waiting; try again later."),
             Problem::Unavailable { .. } => ("unavailable", "The node cannot do this now; try again later."),
             Problem::Partial { .. } => {
-                ("partially-applied", "Only a part was applied. Repeating the request also tries the rest again.")
+                ("partially-applied", "Not everything was applied. Repeating the request also tries the rest again.")
             }
             Problem::Timeout => ("timeout", "The time for the request ran out."),
             Problem::AnswerTooLarge => ("answer-too-large", "The answer is too large to come from another node."),

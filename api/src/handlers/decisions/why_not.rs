@@ -230,7 +230,7 @@ fn because(catalog: &TenantCatalog, key: OfferKey, reason: RemovalReason, detail
             format!("Its budget of {} is scarce, and is kept for those who score higher or come later.", cap(key)?)
         }
         RemovalReason::GlobalCap(key) => format!(
-            "Its budget of {} has nothing at hand. If it is nearly spent or very small, a real call may still get one.",
+            "Its budget of {} has no free unit on this customer's shard. Unless the whole budget is used up, a real call may still get one.",
             cap(key)?
         ),
         RemovalReason::Outscored => {

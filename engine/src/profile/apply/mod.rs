@@ -120,7 +120,10 @@ pub enum Refusal {
     #[error("the quota {} is used up", .0.as_str())]
     QuotaExceeded(ShardTable),
     /// The profile would have too many or too large attributes, segments, columns or rows.
-    #[error("the profile is larger than it may be")]
+    #[error(
+        "the profile would exceed a limit: 1,000 attributes or segments, 64 KiB of either, or the size of its rows or \
+         opt-outs. Calls from web pages may use half of each limit"
+    )]
     ProfileTooLarge,
     /// The command contradicts itself.
     #[error("malformed command: {0}")]
