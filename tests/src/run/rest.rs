@@ -140,7 +140,8 @@ impl Run {
             let others =
                 self.workload.offers.iter().filter(|other| offer.role == Role::Ordered && other.id != offer.id);
             let others: Vec<&String> = others.map(|other| &other.id).collect();
-            let wish = json!({"customerId": customer, "channel": "web", "limit": 8, "excludeOffers": others});
+            // The limit leaves room behind the fleeting offers, which can outrank this one.
+            let wish = json!({"customerId": customer, "channel": "web", "limit": 50, "excludeOffers": others});
             let Some(decided) = self.insist("POST", "/recommend", &wish, until) else { break };
             let entries = decided.body["decisions"].as_array().cloned().unwrap_or_default();
             let Some(entry) = entries.iter().find(|entry| entry["offerId"] == *offer.id) else {
