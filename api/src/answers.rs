@@ -26,6 +26,17 @@ pub mod cluster {
     };
 }
 
+/// The answer of `/decision-log`, and the types and members of its records.
+pub mod decision_log {
+    pub use crate::handlers::insights::decision_log::Page;
+    pub use crate::handlers::insights::decision_log::items::{COLUMNS, ColumnType, TYPES};
+}
+
+/// The answer of `/reports`.
+pub mod reports {
+    pub use crate::handlers::insights::reports::{Answer, NotCounted, Row};
+}
+
 /// The answer of `/cluster/doctor`.
 pub mod doctor {
     pub use crate::handlers::admin::doctor::{Diagnosis, Node, Replica, Shard};

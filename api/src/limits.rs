@@ -149,6 +149,12 @@ pub const CONVERSION_VALUE_MAX: f64 = 1e9;
 pub const NEVER_PROPOSED_SAMPLES_MIN: u32 = 50;
 /// Maximum number of entries in a page of the audit trail.
 pub const AUDIT_PAGE_MAX: u64 = 1_000;
+/// Maximum number of records in a page of the decision log.
+pub const LOG_PAGE_MAX: u64 = 10_000;
+/// Default number of days in a report.
+pub const REPORT_DAYS_DEFAULT: u16 = 30;
+/// Maximum number of traces in one what-if or forecast.
+pub const WHAT_IF_TRACES_MAX: usize = 1_000;
 /// Maximum number of changes in one what-if.
 pub const WHAT_IF_CHANGES_MAX: usize = 100;
 /// Maximum number of offers, and of caps, that a what-if report lists.

@@ -33,6 +33,14 @@ pub(crate) fn json_ok(body: &impl Serialize) -> Response {
     json(StatusCode::OK, body)
 }
 
+/// Builds a response whose content type a browser must not guess.
+pub(crate) fn with_content_type(body: Body, content_type: &'static str) -> Response {
+    let mut response = Response::new(body);
+    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type));
+    response.headers_mut().insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    response
+}
+
 /// Builds an empty response with status 204.
 pub(crate) fn no_content() -> Response {
     StatusCode::NO_CONTENT.into_response()

@@ -11,7 +11,8 @@
 //! | [`storage`] | write-ahead log, snapshots, node identity file |
 //! | [`catalog`] | the replicated catalog state, cluster roster, placement planner, compiled views |
 //! | [`requests`] | the requests and results of the [`Handle`] |
-//! | [`traces`] | the traces of decisions that a node keeps |
+//! | [`traces`] | kept traces and their summaries |
+//! | `decision_log` | this node's records on disk |
 //! | [`delivery`] | the sample of decisions that says why offers are not chosen |
 //! | `learning` | merged tallies |
 //! | [`raft`] | replicas, log store, state-machine adapter |
@@ -34,6 +35,7 @@ mod actors;
 #[deny(clippy::wildcard_enum_match_arm)]
 pub mod catalog;
 pub mod client;
+mod decision_log;
 pub mod delivery;
 #[cfg(test)]
 mod fuzz;

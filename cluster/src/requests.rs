@@ -17,6 +17,7 @@ use proffer_engine::model::settings::currency::Amount;
 use proffer_engine::profile::command::decision::{Decision, RemovalReason};
 use proffer_engine::profile::command::trust::Trust;
 use proffer_engine::profile::command::{DecisionId, OptOut, Position};
+use proffer_engine::profile::records::LoggedDecision;
 use proffer_engine::profile::slots::{SLOTS, Slot};
 use proffer_engine::profile::state::orders::OrderReport;
 use proffer_engine::profile::state::pages::PageKey;
@@ -285,6 +286,8 @@ pub struct Decided<View = Arc<TenantView>> {
     pub expires: Vec<Option<Timestamp>>,
     /// The encoded trace, if it was requested and fits into an answer. A duplicate has no trace.
     pub trace: Option<Vec<u8>>,
+    /// The decision's record, if no shard has committed it. The node that answers the client logs it.
+    pub(crate) uncommitted: Option<Arc<LoggedDecision>>,
 }
 
 impl<View> Decided<View> {
@@ -302,14 +305,40 @@ impl<View> Decided<View> {
             view,
             expires: Vec::new(),
             trace: None,
+            uncommitted: None,
         }
     }
 
     /// Returns the same decision with its `view` field replaced.
     pub(crate) fn with_view<Other>(self, view: Other) -> Decided<Other> {
-        let Decided { decision, id, at, seed, duplicate, excluded, comparisons, degraded, expires, trace, view: _ } =
-            self;
-        Decided { decision, id, at, seed, duplicate, excluded, comparisons, degraded, view, expires, trace }
+        let Decided {
+            decision,
+            id,
+            at,
+            seed,
+            duplicate,
+            excluded,
+            comparisons,
+            degraded,
+            expires,
+            trace,
+            uncommitted,
+            view: _,
+        } = self;
+        Decided {
+            decision,
+            id,
+            at,
+            seed,
+            duplicate,
+            excluded,
+            comparisons,
+            degraded,
+            view,
+            expires,
+            trace,
+            uncommitted,
+        }
     }
 }
 

@@ -1,26 +1,23 @@
-//! A node's bounded store of the traces of its most recent decisions (docs/adr/0019).
+//! The traces that nodes keep with the decision log, and their summaries (docs/adr/0019, docs/adr/0064).
 
-use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bincode::{Decode, Encode};
 use proffer_engine::decide::request::SlotTarget;
 use proffer_engine::decide::trace::{Contention, Recorded, Trace};
-use proffer_engine::keys::{ChannelKey, CustomerId, FlowKey, OfferKey, Revision, TenantId};
-use proffer_engine::model::settings::quotas::TableUse;
+use proffer_engine::keys::{ChannelKey, CustomerId, FlowKey, OfferKey, Revision};
+use proffer_engine::profile::command::DecisionId;
 use proffer_engine::profile::command::decision::EmptyReason;
+use proffer_engine::profile::records::{LogRecord, RecordBody};
 use proffer_engine::time::Timestamp;
 
-use crate::types::limits::{EXPORTED_TRACE_BYTES_MAX, EXPORTED_TRACES_MAX, TRACE_BYTES_KEPT, TRACES_KEPT};
-use crate::types::per_tenant::PerTenant;
+use crate::types::limits::{EXPORTED_TRACE_BYTES_MAX, EXPORTED_TRACES_MAX};
 
 /// A stored trace of one decision.
 #[derive(Clone, Debug, Encode, Decode)]
 pub struct KeptTrace {
-    /// The id by which the trace is requested.
-    pub id: String,
-    /// The tenant that owns the trace.
-    pub tenant: TenantId,
+    /// The id of the decision, by which the trace is requested.
+    pub decision: DecisionId,
     /// The customer of the decision.
     pub customer: CustomerId,
     /// Time of the decision.
@@ -59,11 +56,22 @@ pub struct TraceSummary {
 }
 
 impl KeptTrace {
+    /// Returns the trace in a record of the decision log; `None` for any other record.
+    pub(crate) fn of(LogRecord { customer, at, body, .. }: LogRecord) -> Option<Self> {
+        let RecordBody::Trace { decision, revision, bytes } = body else { return None };
+        Some(KeptTrace { decision, customer: customer?, at, revision, record: bytes })
+    }
+
+    /// Returns the trace's id: its decision's id as 16 hexadecimal digits.
+    pub fn id(&self) -> String {
+        format!("{:016x}", self.decision.0)
+    }
+
     /// Returns a summary of the trace; `None` if its record is empty or unreadable. O(record).
     pub(crate) fn summary(&self) -> Option<TraceSummary> {
         let Recorded { request, decision, contention, .. } = Trace::decode(&self.record).ok()?.recorded;
         Some(TraceSummary {
-            id: self.id.clone(),
+            id: self.id(),
             customer: self.customer.clone(),
             at: self.at,
             revision: self.revision,
@@ -78,129 +86,15 @@ impl KeptTrace {
     }
 }
 
-/// The traces of a node, oldest first. They are held in memory and lost when the node stops.
-#[derive(Debug, Default)]
-pub struct Traces {
-    by_tenant: PerTenant<Mutex<VecDeque<KeptTrace>>>,
-    /// The size of each tenant's traces. A writer locks this map first, and holds it while it changes any traces.
-    sizes: Mutex<BTreeMap<TenantId, Size>>,
-}
-
-#[derive(Debug, Default)]
-struct Size {
-    traces: usize,
-    bytes: usize,
-}
-
-impl Traces {
-    /// Stores a trace. If the node has no room, the tenant that uses the most loses its oldest trace. O(tenants).
-    pub(crate) fn keep(&self, trace: KeptTrace) {
-        let mut sizes = lock(&self.sizes);
-        let size = sizes.entry(trace.tenant.clone()).or_default();
-        *size = Size { traces: size.traces + 1, bytes: size.bytes + trace.record.len() };
-        let own = self.by_tenant.get_or_insert_with(&trace.tenant, Mutex::default);
-        lock(&own).push_back(trace);
-        let limits: [(fn(&Size) -> usize, usize); 2] =
-            [(|size| size.bytes, TRACE_BYTES_KEPT), (|size| size.traces, TRACES_KEPT)];
-        for (measure, most) in limits {
-            while sizes.values().map(measure).sum::<usize>() > most
-                && let Some((largest, size)) = sizes.iter_mut().max_by_key(|(_, size)| measure(size))
-                && let Some(oldest) = self.by_tenant.get(largest).and_then(|kept| lock(&kept).pop_front())
-            {
-                *size = Size { traces: size.traces - 1, bytes: size.bytes - oldest.record.len() };
-            }
+/// Keeps the first [`EXPORTED_TRACES_MAX`] traces, and empties the records past [`EXPORTED_TRACE_BYTES_MAX`].
+pub(crate) fn limit_export(mut traces: Vec<KeptTrace>) -> Vec<KeptTrace> {
+    traces.truncate(EXPORTED_TRACES_MAX);
+    let mut bytes = 0;
+    for trace in &mut traces {
+        bytes += trace.record.len();
+        if bytes > EXPORTED_TRACE_BYTES_MAX {
+            trace.record = Arc::default();
         }
     }
-
-    /// Deletes the traces of the given customers.
-    pub(crate) fn forget(&self, tenant: &TenantId, customers: &[CustomerId]) {
-        if let Some(size) = lock(&self.sizes).get_mut(tenant)
-            && let Some(kept) = self.by_tenant.get(tenant)
-        {
-            let mut kept = lock(&kept);
-            kept.retain(|trace| !customers.contains(&trace.customer));
-            *size = Size { traces: kept.len(), bytes: kept.iter().map(|trace| trace.record.len()).sum() };
-        }
-    }
-
-    /// Returns a tenant's traces, newest first.
-    pub fn of(&self, tenant: &TenantId) -> Vec<KeptTrace> {
-        self.by_tenant.get(tenant).map_or_else(Vec::new, |kept| lock(&kept).iter().rev().cloned().collect())
-    }
-
-    /// Returns each customer's newest traces up to a time, within the limits of an export.
-    pub(crate) fn export(&self, tenant: &TenantId, customers: &[(CustomerId, Timestamp)]) -> Vec<KeptTrace> {
-        let mut traces = self.of(tenant);
-        traces.retain(|trace| customers.iter().any(|(id, until)| *id == trace.customer && trace.at <= *until));
-        Traces::limit_export(traces)
-    }
-
-    /// Keeps the first [`EXPORTED_TRACES_MAX`] traces, and empties the records past [`EXPORTED_TRACE_BYTES_MAX`].
-    pub(crate) fn limit_export(mut traces: Vec<KeptTrace>) -> Vec<KeptTrace> {
-        traces.truncate(EXPORTED_TRACES_MAX);
-        let mut bytes = 0;
-        for trace in &mut traces {
-            bytes += trace.record.len();
-            if bytes > EXPORTED_TRACE_BYTES_MAX {
-                trace.record = Arc::default();
-            }
-        }
-        traces
-    }
-
-    /// Returns the number of traces stored for a tenant, with the limit.
-    pub fn usage(&self, tenant: &TenantId) -> TableUse {
-        TableUse {
-            table: "traces",
-            used: self.by_tenant.get(tenant).map_or(0, |kept| lock(&kept).len() as u64),
-            limit: TRACES_KEPT as u64,
-        }
-    }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn kept(id: usize, bytes: usize) -> KeptTrace {
-        KeptTrace {
-            id: id.to_string(),
-            tenant: TenantId::new(if id.is_multiple_of(2) { "even" } else { "odd" }),
-            customer: CustomerId::new("c"),
-            at: Timestamp(id as i64),
-            revision: Revision(1),
-            record: vec![0; bytes].into(),
-        }
-    }
-
-    #[test]
-    fn the_oldest_go_where_there_are_too_many_or_they_are_too_large() {
-        let traces = Traces::default();
-        (0..TRACES_KEPT + 10).for_each(|id| traces.keep(kept(id, 10)));
-        let (even, odd) = (traces.of(&TenantId::new("even")), traces.of(&TenantId::new("odd")));
-        assert_eq!(even.len() + odd.len(), TRACES_KEPT);
-        assert_eq!(even.last().map(|oldest| oldest.id.as_str()), Some("10"));
-        assert!(even.is_sorted_by(|newer, older| newer.at > older.at));
-        (0..3).for_each(|id| traces.keep(kept(2 * id, TRACE_BYTES_KEPT / 2 - 10)));
-        assert_eq!(
-            ["even", "odd"].map(|tenant| traces.of(&TenantId::new(tenant)).len()),
-            [1, TRACES_KEPT / 2],
-            "each loses only its own"
-        );
-        traces.keep(kept(1, TRACE_BYTES_KEPT + 1));
-        assert!(traces.of(&TenantId::new("odd")).is_empty(), "one that is larger than all there is room for");
-    }
-
-    #[test]
-    fn forgotten_traces_free_their_room() {
-        let traces = Traces::default();
-        traces.keep(kept(0, TRACE_BYTES_KEPT / 2));
-        traces.forget(&TenantId::new("even"), &[CustomerId::new("c")]);
-        traces.keep(kept(1, TRACE_BYTES_KEPT));
-        assert_eq!(["even", "odd"].map(|tenant| traces.of(&TenantId::new(tenant)).len()), [0, 1]);
-    }
+    traces
 }

@@ -84,6 +84,7 @@ fn show(number: u32, exposures: u32, now: Timestamp) -> ShardOp {
         answerable_until: now.plus_ms(HOUR_MS),
         page: None,
         metrics: Default::default(),
+        record: None,
         enrollments: Vec::new(),
     }))
 }

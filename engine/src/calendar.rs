@@ -8,7 +8,7 @@ use jiff::{ToSpan, ZonedDateTime};
 
 use crate::fields::moment::Moment;
 use crate::fields::record::choice;
-use crate::time::{CalendarFrame, DAY_MS, Period, SECOND_MS, Span, Timestamp};
+use crate::time::{CalendarFrame, DAY_MS, Day, Period, SECOND_MS, Span, Timestamp};
 
 /// A tenant's calendar: an IANA time zone and the first day of the week. Only decisions and validation use a calendar:
 /// a shard's commands already carry the instants that `apply` needs.
@@ -138,6 +138,11 @@ impl Calendar {
             IsoDate::Local(local) => local.date(),
             IsoDate::Instant(at) => self.local(at).date(),
         }
+    }
+
+    /// Returns the date that `at` falls on in this zone.
+    pub fn day_at(&self, at: Timestamp) -> Day {
+        Day::of(at.plus_ms(i64::from(self.zone.to_offset(to_jiff(at)).seconds()) * SECOND_MS))
     }
 
     /// Reads an ISO 8601 date or time, or `today` or `tomorrow` with an optional time: `tomorrow-09:00`.

@@ -49,9 +49,13 @@ pub fn encode<T: Encode>(value: &T) -> Vec<u8> {
 /// Like [`encode`], for a large value. It copies the bytes to their exact size afterward, instead of measuring `value` first.
 pub(crate) fn encode_in_one_pass<T: Encode>(value: &T) -> Vec<u8> {
     let mut bytes = Vec::new();
-    bincode::encode_into_std_write(value, &mut bytes, bincode::config::standard())
-        .expect("all stored types are encodable");
+    encode_onto(value, &mut bytes);
     bytes.as_slice().into()
+}
+
+/// Appends the encoding of `value` to `bytes`.
+pub fn encode_onto<T: Encode>(value: &T, bytes: &mut Vec<u8>) {
+    bincode::encode_into_std_write(value, bytes, bincode::config::standard()).expect("all stored types are encodable");
 }
 
 /// Returns the length of the bytes that [`encode`] gives for `value`. O(size), without allocating.
@@ -101,6 +105,13 @@ pub(crate) fn decode_borrowed<'a, T: BorrowDecode<'a, ()>>(
     bytes: &'a [u8],
 ) -> Result<T, DecodeError> {
     whole(what, bytes, bincode::borrow_decode_from_slice(bytes, CONFIG))
+}
+
+/// Decodes a `T` from the start of `bytes`, and advances `bytes` past it. Returns `None` at the end, and for corrupt bytes.
+pub fn decode_next<'a, T: BorrowDecode<'a, ()>>(bytes: &mut &'a [u8]) -> Option<T> {
+    let (value, used) = bincode::borrow_decode_from_slice(bytes, CONFIG).ok()?;
+    *bytes = &bytes[used..];
+    Some(value)
 }
 
 /// Returns a decoded value if it took all of `bytes`.

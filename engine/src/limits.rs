@@ -106,6 +106,17 @@ pub const RECEPTION_DAYS: u32 = 30;
 pub const EXPERIMENT_REVENUE_MAX: i64 = 1_000_000_000_000_000;
 /// Time for which the id of a merged profile resolves to the profile it was merged into.
 pub const MERGED_MS: i64 = 30 * DAY_MS;
+/// Maximum number of days for which a node keeps the decision log. It is shorter than [`MERGED_MS`], so that an erasure
+/// still knows every merged id that the log has records of.
+pub const LOG_DAYS_MAX: u16 = 28;
+/// Time for which a shard remembers an erasure, so that readers of the decision log can leave out the customer's records.
+pub const ERASED_KEPT_MS: i64 = (LOG_DAYS_MAX as i64 + 3) * DAY_MS;
+/// Number of days for which reports are kept: 15 months.
+pub const REPORT_DAYS: u32 = 458;
+/// Maximum number of a tenant's `loggedAttributes`.
+pub const LOGGED_ATTRIBUTES_MAX: usize = 32;
+/// Maximum stored size of a logged attribute's value, in bytes.
+pub const LOGGED_VALUE_BYTES_MAX: usize = 256;
 /// Maximum number of profiles merged into one profile within [`MERGED_MS`].
 pub const MERGES_PER_PROFILE: usize = 1_000;
 /// Maximum encoded size of a profile that is merged into another, in bytes. The profile must fit in one log record.

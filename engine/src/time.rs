@@ -30,7 +30,7 @@ impl Timestamp {
     }
 }
 
-/// A day in UTC, as the number of days since 1970-01-01.
+/// A date, as the number of days since 1970-01-01. It is in UTC unless its source names another time zone.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
 pub struct Day(pub u16);
 

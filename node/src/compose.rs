@@ -25,7 +25,7 @@ use proffer_cluster::ports::clock::Clock;
 use proffer_cluster::ports::disk::Disk;
 use proffer_cluster::ports::memory_disk::MemoryDisk;
 use proffer_cluster::ports::network::{Network, NoNetwork};
-use proffer_cluster::types::config::Begin;
+use proffer_cluster::types::config::{Begin, LogRetention};
 use proffer_cluster::types::error::StartError;
 use proffer_cluster::types::limits::{AUTOSCALE_SHARDS_MAX, CORES_PER_SHARD};
 use sha2::{Digest, Sha256};
@@ -106,7 +106,11 @@ impl Composition {
             peer_files: None,
             advertise: None,
             advertise_peer: None,
-            cluster: cluster::Config { begin: Begin::Bootstrap { shards: default_shards() }, ..Default::default() },
+            cluster: cluster::Config {
+                begin: Begin::Bootstrap { shards: default_shards() },
+                decision_log: LogRetention::IN_MEMORY,
+                ..Default::default()
+            },
             data: None,
             first_key: FirstKey::Dev,
             jwks: None,

@@ -51,7 +51,7 @@ fn arrows_point_from_node_through_api_and_cluster_to_engine() {
 fn folders_of_the_cluster_import_only_earlier_ones() {
     assert_order(
         "cluster",
-        "types ports storage catalog requests traces delivery learning raft transport lease inbox shard meta actors
+        "types ports storage catalog requests traces decision_log delivery learning raft transport lease inbox shard meta actors
          routing membership client maintenance node",
     );
 }

@@ -84,6 +84,8 @@ pub enum Content {
     Lines(fn(&mut SchemaGenerator) -> Schema),
     /// The response is JSON with the first schema or, for long-running work, NDJSON with the second schema.
     JsonOrLines(fn(&mut SchemaGenerator) -> Schema, fn(&mut SchemaGenerator) -> Schema),
+    /// The response is JSON with the given schema or, on request, CSV.
+    JsonOrCsv(fn(&mut SchemaGenerator) -> Schema),
     /// The response is an object of the given shape, which is also valid as a request body.
     Read(fn() -> Shape),
     /// The response is an object of the given shape, plus its `revision`.
@@ -198,6 +200,8 @@ pub(crate) const LOAD: Access = Access::Roles(&[Role::Channel, Role::Editor, Rol
 pub(crate) const BATCH: Access = Access::Roles(&[Role::Channel, Role::Editor, Role::Admin]);
 /// Roles that may read stored customer data.
 pub(crate) const CUSTOMERS: Access = Access::Roles(&[Role::Channel, Role::Admin, Role::CustomerReader]);
+/// Roles that may read the decision log, which names every customer. A channel's key reads only the customers that it knows.
+pub(crate) const ALL_CUSTOMERS: Access = Access::Roles(&[Role::Admin, Role::CustomerReader]);
 /// Roles that may change a tenant's settings and API keys.
 pub(crate) const ADMIN: Access = Access::Roles(&[Role::Admin]);
 /// Roles that may operate the cluster.

@@ -65,7 +65,7 @@ impl App {
 
     /// Returns a tenant's use of the limits that each node enforces separately.
     pub(crate) fn usage(&self, tenant: &TenantId) -> impl Iterator<Item = TableUse> {
-        self.fairness.usage(tenant).into_iter().chain([self.handle.traces().usage(tenant)])
+        self.fairness.usage(tenant).into_iter()
     }
 }
 

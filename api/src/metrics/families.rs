@@ -269,6 +269,9 @@ fn log(encoder: &mut MetricsEncoder<'_>, gauges: &Gauges) -> Result<(), Error> {
         Some(free) => encoder.gauge(name, help, free)?,
         None => encoder.gauges::<[(&str, &str); 0]>(name, help, [])?,
     }
+    encoder.gauge("proffer_decision_log_bytes", "Size of the decision log on this node.", gauges.decision_log_bytes)?;
+    let help = "Records that this node dropped from the decision log because its disk was too slow or failing.";
+    encoder.counter("proffer_decision_log_dropped", help, gauges.decision_log_dropped)?;
     let Some(log) = &gauges.log else { return Ok(()) };
     encoder.duration("proffer_log_sync_seconds", "Time to write and sync a batch of the log.", log.syncs)?;
     encoder.counter("proffer_log_written_bytes", "Bytes written to the log.", log.written_bytes)?;

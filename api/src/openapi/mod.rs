@@ -5,8 +5,7 @@ mod shapes;
 
 use std::sync::Arc;
 
-use axum::body::Body;
-use axum::http::{HeaderValue, StatusCode, header};
+use axum::http::{StatusCode, header};
 use axum::response::Response;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -14,6 +13,7 @@ use proffer_engine::model::Status;
 use schemars::generate::{SchemaGenerator, SchemaSettings};
 use serde_json::{Map, Value, json};
 use sha2::{Digest, Sha256};
+use shapes::{Shapes, Use};
 
 use crate::auth::access::{Access, Content, Route, Takes};
 use crate::auth::tags;
@@ -21,9 +21,9 @@ use crate::context::app::App;
 use crate::context::request::QueryParams;
 use crate::handlers::admin::cluster::META;
 use crate::handlers::insights::budget::LINEARIZABLE;
-use crate::limits::{IDEMPOTENCY_KEY_BYTES_MAX, PAGE_MAX};
+use crate::limits::{IDEMPOTENCY_KEY_BYTES_MAX, LOG_PAGE_MAX, PAGE_MAX};
 use crate::problem::{Document, Problem};
-use shapes::{Shapes, Use};
+use crate::response::with_content_type;
 
 /// Descriptions of the query parameters, shared by all routes that accept them.
 const QUERY: &[(&str, &str)] = &[
@@ -42,7 +42,9 @@ const QUERY: &[(&str, &str)] = &[
     ("excluded", "Returns only offers with an emergency exclusion."),
     ("explain", "Adds the reason why each removed offer was left out."),
     ("force", "Deletes despite history, and removes the rules and policies scoped to the entity."),
-    ("from", "The version to compare from: a number, or `draft`."),
+    ("format", "`json` or `csv`. Without it, the header `Accept: text/csv` selects CSV."),
+    ("from", "The start: a date in a report; a date or time in the log; a version number or `draft` in a comparison."),
+    ("groupBy", "Comma-separated: `day`, `offer`, `category`, `creative`, `channel`, `placement`. Default: one total."),
     ("id", "Id of the entity."),
     ("limit", "Maximum number of items to return."),
     ("locale", "Becomes `context.locale`."),
@@ -56,7 +58,7 @@ const QUERY: &[(&str, &str)] = &[
     ("status", "Returns only entities with this status."),
     ("tags", "Returns only entities with one of these comma-separated tags."),
     ("text", "An id, or a part of a name. Case is ignored in names."),
-    ("to", "The version to compare to: a number, or `draft`."),
+    ("to", "The end: the last date of a report; a version number or `draft` in a comparison."),
     ("trace", "Adds a trace, with which the decision can be replayed."),
     ("verbose", "Adds the reasons why the node is not ready. Needs the role `monitor` or `operator`."),
     ("anonymous", "Decide for a customer without a profile. It needs no right to read customers."),
@@ -75,16 +77,9 @@ pub async fn serve_page(_: Arc<App>, _: QueryParams) -> Result<Response, Problem
         hash_of("script"),
         hash_of("style")
     );
-    let mut response = page(PAGE.into(), "text/html; charset=utf-8");
+    let mut response = with_content_type(PAGE.into(), "text/html; charset=utf-8");
     response.headers_mut().insert(header::CONTENT_SECURITY_POLICY, policy.try_into().expect("it is visible ASCII"));
     Ok(response)
-}
-
-pub(crate) fn page(body: Body, content_type: &'static str) -> Response {
-    let mut response = Response::new(body);
-    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type));
-    response.headers_mut().insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
-    response
 }
 
 /// Returns the OpenAPI document that describes `routes`.
@@ -145,6 +140,9 @@ pub(crate) fn describe(routes: &[Route]) -> Value {
 fn derived_answer(route: &Route, generator: &mut SchemaGenerator) -> Option<Value> {
     Some(match route.contract.answers {
         Content::Json(whole) => json_of(whole(generator).to_value()),
+        Content::JsonOrCsv(whole) => {
+            json!({"application/json": {"schema": whole(generator)}, "text/csv": {"schema": {"type": "string"}}})
+        }
         Content::Lines(line) => json!({"application/x-ndjson": {"schema": line(generator)}}),
         Content::JsonOrLines(whole, line) => {
             json!({"application/json": {"schema": whole(generator)}, "application/x-ndjson": {"schema": line(generator)}})
@@ -157,7 +155,7 @@ fn derived_answer(route: &Route, generator: &mut SchemaGenerator) -> Option<Valu
 fn answer(route: &Route, derived: Option<Value>, shapes: &mut Shapes) -> Option<Value> {
     Some(match route.contract.answers {
         Content::Nothing => return None,
-        Content::Json(_) | Content::Lines(_) | Content::JsonOrLines(..) => derived?,
+        Content::Json(_) | Content::Lines(_) | Content::JsonOrLines(..) | Content::JsonOrCsv(_) => derived?,
         Content::Text => json!({"text/plain": {"schema": {"type": "string"}}}),
         Content::File => json!({"application/octet-stream": {}}),
         Content::Page => json!({"text/html": {"schema": {"type": "string"}}}),
@@ -243,7 +241,8 @@ fn parameters(route: &Route) -> Vec<Value> {
     let wait = route.writes_catalog.then_some("wait");
     for name in route.contract.query.iter().copied().chain(wait) {
         let meaning = QUERY.iter().find(|(known, _)| *known == name).map_or("", |(_, meaning)| meaning);
-        let mut parameter = json!({"name": name, "in": "query", "description": meaning, "schema": asked_for(name)});
+        let mut parameter =
+            json!({"name": name, "in": "query", "description": meaning, "schema": asked_for(route, name)});
         if route.contract.needs.contains(&name) {
             parameter["required"] = json!(true);
         }
@@ -277,9 +276,13 @@ fn named_by(parameter: &str) -> Value {
 }
 
 /// Returns the schema of a query parameter.
-fn asked_for(name: &str) -> Value {
+fn asked_for(route: &Route, name: &str) -> Value {
     match name {
         _ if QueryParams::FLAGS.contains(&name) => json!({"type": "boolean"}),
+        "limit" if route.path.ends_with("/decision-log") => {
+            json!({"type": "integer", "minimum": 1, "maximum": LOG_PAGE_MAX})
+        }
+        "format" => json!({"type": "string", "enum": ["json", "csv"]}),
         "limit" => json!({"type": "integer", "minimum": 1, "maximum": PAGE_MAX}),
         "consistency" => json!({"type": "string", "enum": [LINEARIZABLE]}),
         "status" => {

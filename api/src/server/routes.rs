@@ -14,6 +14,7 @@ use crate::context::request::QueryParams;
 use crate::gate::Routes;
 use crate::handlers::{admin, catalog, customers, decisions, insights};
 use crate::problem::Problem;
+use crate::response::with_content_type;
 use crate::{metrics, openapi};
 
 /// Returns all routes with their handlers. The OpenAPI document names its components in this order.
@@ -71,7 +72,7 @@ fn document_routes(routes: Routes) -> Routes {
 async fn serve_document(_: Arc<App>, _: QueryParams) -> Result<Response, Problem> {
     static BYTES: LazyLock<Bytes> =
         LazyLock::new(|| serde_json::to_vec(document()).expect("a JSON value can be written").into());
-    Ok(openapi::page(BYTES.clone().into(), "application/json"))
+    Ok(with_content_type(BYTES.clone().into(), "application/json"))
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use proffer_engine::snapshot::Snapshot;
+use proffer_cluster::catalog::view::TenantView;
 use proffer_engine::snapshot::logic::facts::NULL;
 use proffer_engine::value::Value;
 
@@ -56,18 +56,18 @@ impl Lenient for Value {
 
 /// Returns `context.*` of a decision. Nested members get names with dots, such as `xdm.web.webPageDetails.URL`.
 ///
-/// Only values that the catalog reads and that fit the size limits are kept, so no other visitor data is stored.
+/// Only values that the catalog reads or logs, and that fit the size limits are kept, so no other visitor data is stored.
 pub(super) fn context<'a>(
-    snapshot: &Snapshot,
+    view: &TenantView,
     named: impl IntoIterator<Item = (&'a str, &'a Value)>,
 ) -> Vec<(Arc<str>, Value)> {
     let mut facts = Vec::new();
-    add_facts(snapshot, &mut String::with_capacity(NAME_BYTES_MAX), &mut named.into_iter(), &mut facts);
+    add_facts(view, &mut String::with_capacity(NAME_BYTES_MAX), &mut named.into_iter(), &mut facts);
     facts
 }
 
 fn add_facts<'a>(
-    snapshot: &Snapshot,
+    view: &TenantView,
     path: &mut String,
     named: &mut dyn Iterator<Item = (&'a str, &'a Value)>,
     facts: &mut Vec<(Arc<str>, Value)>,
@@ -75,12 +75,15 @@ fn add_facts<'a>(
     let parent = path.len();
     for (name, value) in named.filter(|(name, value)| parent + name.len() <= NAME_BYTES_MAX && !value.is_null()) {
         path.push_str(name);
-        if snapshot.reads_context(path) && is_short(value) {
+        let is_logged = |name: &String| name.strip_prefix("context.") == Some(path);
+        if (view.snapshot.reads_context(path) || view.catalog.settings().logged_attributes.iter().any(is_logged))
+            && is_short(value)
+        {
             facts.push((Arc::from(path.as_str()), value.clone()));
         }
         if value.as_map().is_some() {
             path.push('.');
-            add_facts(snapshot, path, &mut members(value), facts);
+            add_facts(view, path, &mut members(value), facts);
         }
         path.truncate(parent);
     }

@@ -14,6 +14,8 @@ use proffer_engine::model::offer::Offer;
 use proffer_engine::model::site::SiteSlot;
 use proffer_engine::model::{Entity, Status};
 use proffer_engine::profile::command::decision::{Proposition, PropositionKind};
+use proffer_engine::profile::records::{LogRecord, LoggedDecision, LoggedProposition, LoggedSelection, RecordBody};
+use proffer_engine::time::Day;
 use proffer_engine::value::Value;
 use tokio::time::Instant;
 use xxhash_rust::xxh3::Xxh3;
@@ -130,11 +132,11 @@ impl Visit {
             question.blocked.extend(view.snapshot.active_html(&channels));
         }
         if !question.has_consent || self.has_gpc() {
-            return Box::pin(self.fall_back(&question)).await;
+            return Box::pin(self.fall_back(&question, self.admitted.is_ok())).await;
         }
         let (offers, degraded) = match self.ask_shard(&mut question).await {
             Ok(answer) => answer,
-            Err(reason) => (Box::pin(self.fall_back(&question)).await, Some(reason)),
+            Err(reason) => (Box::pin(self.fall_back(&question, reason != Degraded::Rate)).await, Some(reason)),
         };
         let meters = &self.ctx.app.site_meters;
         degraded.map_or(&meters.decided, |reason| &meters.degraded[reason as usize]).add(1);
@@ -249,13 +251,31 @@ impl Visit {
     }
 
     /// Returns the fallback offers without a decision. A node without a lease returns none: it may miss an exclusion.
-    async fn fall_back(&self, Question { slots, blocked, .. }: &Question<'_>) -> Offers {
+    async fn fall_back(&self, Question { slots, blocked, .. }: &Question<'_>, is_within_rates: bool) -> Offers {
         let (handle, tenant) = (self.ctx.handle(), self.ctx.tenant());
         let is_leased = handle.leased_for(tenant, Instant::now() + LAST_WORD).await.is_ok();
         let view = handle.tenant(tenant).unwrap_or_else(|| Arc::clone(&self.ctx.view));
         let slots = slots.iter().zip(0..).filter(|_| is_leased);
-        let fallbacks = slots.filter_map(|((activity, _), slot)| fallback(&view, *activity, slot, blocked)).collect();
+        let fallbacks: Vec<_> =
+            slots.filter_map(|((activity, _), slot)| fallback(&view, *activity, slot, blocked)).collect();
+        // Calls beyond the rate limits must not be able to fill the log.
+        if is_within_rates && !self.is_bot {
+            let logged = |chosen| LoggedProposition::new(&view.snapshot, chosen, LoggedSelection::CERTAIN);
+            let decision = Arc::new(LoggedDecision {
+                revision: view.snapshot.revision(),
+                propositions: fallbacks.iter().map(logged).collect(),
+                ..LoggedDecision::default()
+            });
+            self.log(|day| RecordBody::Decision { day, decision, spend: Vec::new() });
+        }
         Offers { view, decided: None, fallbacks, allows_active_html: self.site.body.allow_active_html, decision: None }
+    }
+
+    /// Logs a record that no shard has seen. It names no customer, who may have refused consent or been erased.
+    pub(super) fn log(&self, body: impl FnOnce(Day) -> RecordBody) {
+        let at = self.ctx.handle().time().unwrap_or_else(|_| self.ctx.now());
+        let body = body(self.ctx.view.snapshot.calendar().day_at(at));
+        self.ctx.handle().log(&LogRecord { tenant: self.ctx.tenant().clone(), customer: None, at, body });
     }
 
     /// Returns the encrypted token with which a page reports the outcomes of `items`.

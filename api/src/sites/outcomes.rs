@@ -9,12 +9,14 @@ use proffer_engine::catalog::outcomes::{CLICK, IMPRESSION};
 use proffer_engine::keys::{Micros, OutcomeKey, Revision};
 use proffer_engine::profile::command::decision::PropositionKind;
 use proffer_engine::profile::command::trust::Trust;
+use proffer_engine::profile::records::{Dimensions, LoggedOutcome, OutcomeKind, RecordBody, Uncounted};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::admission::sites::{Pending, Rate};
 use crate::context::app::App;
 use crate::limits::{OUTCOME_PATIENCE, OUTCOME_RETRY_PAUSE, PROPOSITIONS_MAX};
 use crate::sites::visit::{Limited, Visit};
+use crate::tokens::recommendation::TokenProposition;
 use crate::tokens::site::EventToken;
 
 /// A page's report of an outcome, such as a click, for the offers in an event token.
@@ -50,13 +52,17 @@ impl Visit {
     /// Returns false if an outcome is not stored yet, and a retry by the page may help.
     pub(super) async fn record(&self, notices: Vec<Notice>) -> bool {
         let (ctx, mut reports) = (&self.ctx, Vec::<Report>::new());
-        for report in notices.iter().flat_map(|notice| self.reports(notice)) {
+        for (notice, report) in
+            notices.iter().flat_map(|notice| self.reports(notice).into_iter().map(move |report| (notice, report)))
+        {
             if reports.iter().any(|earlier| earlier.key == report.key) {
                 continue;
             }
             match reports.len() < PROPOSITIONS_MAX as usize && self.take(Limited::Outcomes).is_some() {
                 true if self.is_within_shares(&report.request, report.key, report.trust) => reports.push(report),
-                true => {}
+                true => self.log_uncounted(notice, Uncounted::Ignored, |rank| {
+                    report.request.proposition.is_some_and(|(_, own)| own == rank)
+                }),
                 false => ctx.app.site_meters.lost.add(1),
             }
         }
@@ -76,13 +82,19 @@ impl Visit {
     }
 
     /// Returns one report for each offer in a notice, or none if the outcome must be ignored.
-    fn reports(&self, Notice { token, outcome, value }: &Notice) -> Vec<Report> {
-        let (ctx, Some(decision)) = (&self.ctx, &token.decision) else { return Vec::new() };
+    fn reports(&self, notice @ Notice { token, outcome, value }: &Notice) -> Vec<Report> {
+        let ignore = |reason| {
+            self.log_uncounted(notice, if self.is_bot { Uncounted::Bot } else { reason }, |_| {
+                self.take(Limited::Outcomes).is_some()
+            });
+            Vec::new()
+        };
+        let (ctx, Some(decision)) = (&self.ctx, &token.decision) else { return ignore(Uncounted::Ignored) };
         let is_lost = ctx.handle().lost_time().is_some_and(|lost| lost.contains(decision.at));
         let is_allowed = !decision.is_claimed || [IMPRESSION, CLICK].contains(outcome);
         if ctx.now() >= decision.expires_at || is_lost || !is_allowed || self.is_bot || self.has_gpc() {
             ctx.app.site_meters.ignored.add(1);
-            return Vec::new();
+            return ignore(if ctx.now() >= decision.expires_at { Uncounted::Expired } else { Uncounted::Ignored });
         }
         let reports = token.offers.iter().map(|(rank, shown)| {
             let request = RespondRequest {
@@ -116,6 +128,27 @@ impl Visit {
             }
         });
         reports.collect()
+    }
+
+    /// Logs an outcome that is not counted, for each rank of the notice that `is_logged` accepts.
+    fn log_uncounted(
+        &self,
+        Notice { token, outcome, .. }: &Notice,
+        reason: Uncounted,
+        is_logged: impl Fn(u16) -> bool,
+    ) {
+        for &(rank, TokenProposition { offer, creative, channel, placement, .. }) in
+            token.offers.iter().filter(|(rank, _)| is_logged(*rank))
+        {
+            let dimensions =
+                Dimensions { offer, category: self.ctx.view.snapshot.category_of(offer), creative, channel, placement };
+            // A person who refuses tracking must not be linked to the decision's customer.
+            let proposition = token.decision.as_ref().filter(|_| !self.has_gpc()).map(|decision| (decision.id, rank));
+            self.log(|day| {
+                let outcome = LoggedOutcome::new(day, OutcomeKind::Reported(*outcome), dimensions, proposition);
+                RecordBody::Outcome(Box::new(LoggedOutcome { uncounted: Some(reason), ..outcome }))
+            });
+        }
     }
 }
 

@@ -157,7 +157,7 @@ async fn decide(visit: &Visit, body: Decide) -> HandlerResult {
             None => visit.note_unknown_slot(name),
         }
     }
-    let context = context(&visit.ctx.view.snapshot, members(&body.context));
+    let context = context(&visit.ctx.view, members(&body.context));
     let offers = visit.decide(Question { browser: known, context, request_id, ..Question::new(&person, slots) }).await;
     let entries = |slot| {
         let entries = offers.items(slot).into_iter().map(|item| Entry {

@@ -65,6 +65,17 @@ pub enum TokenArm {
     Control,
 }
 
+impl TokenArm {
+    /// Returns the arm of a customer who is held out, treated, or in no experiment (`None`).
+    pub(crate) fn new(is_control: Option<bool>) -> Self {
+        match is_control {
+            None => TokenArm::None,
+            Some(true) => TokenArm::Control,
+            Some(false) => TokenArm::Treated,
+        }
+    }
+}
+
 /// A proposed offer, as a token records it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct TokenProposition {

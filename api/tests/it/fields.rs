@@ -269,9 +269,9 @@ async fn every_field_of_eligibility_budget_and_schedule_has_its_type_default_and
         ),
         line(
             cost,
-            &[budget("costPerAction", json!(1.5)), budget("costPerAction", json!(0.000001))],
+            &[budget("costPerAction", json!(1.5)), budget("costPerAction", json!(0.000002))],
             Value::Null,
-            &[json!(0), json!(-1), json!(0.0000001), json!("1.5")].map(|bad| (budget("costPerAction", bad), cost)),
+            &[json!(0), json!(-1), json!(0.000001), json!("1.5")].map(|bad| (budget("costPerAction", bad), cost)),
         ),
         line(
             start,

@@ -14,6 +14,7 @@ mod conditions;
 mod contract;
 mod crud;
 mod decide;
+mod decision_log;
 mod delivery;
 mod domain;
 mod experiments;

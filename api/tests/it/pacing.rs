@@ -126,6 +126,8 @@ async fn a_paced_score_is_explained_and_replayed_and_ends_with_its_cap() {
     let node = Node::start().await;
     let coupon = shop(&node, 240, "value").await;
     visit(&node, 3).await;
+    // The price follows the last jump of the clock within a few seconds.
+    sleep(Duration::from_secs(5)).await;
     let worth = budgets(&node).await["items"][0]["unitWorth"].as_f64().unwrap();
     let with = |keen, member: &str| {
         let mut body = request(1, keen);

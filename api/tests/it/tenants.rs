@@ -75,7 +75,9 @@ async fn everything(node: &Node, key: &str) -> Vec<String> {
         .filter(|route| route.path.starts_with("/api/v1/") && !route.path.contains('{'));
     let mut found = Vec::new();
     for route in lists {
-        found.push(text(&node.call_with(key, "GET", route.path, "").await));
+        let answer = text(&node.call_with(key, "GET", route.path, "").await);
+        // The log's cursor moves with the records of any tenant.
+        found.push(answer.split("nextCursor").next().unwrap().to_owned());
     }
     found
 }

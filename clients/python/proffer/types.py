@@ -670,6 +670,150 @@ class DecisionFlow(TypedDict):
     warnings: NotRequired[list[str]]
 
 
+class DecisionLogRecord1(TypedDict):
+    day: str
+    id: str
+    time: str
+    arm: str | None
+    attributes: dict[str, Any]
+    catalogRevision: int
+    categoryId: str | None
+    channel: str | None
+    channelId: str | None
+    creativeId: str | None
+    customerHash: str | None
+    customerId: str | None
+    decisionFlowKey: str | None
+    decisionId: str | None
+    emptyReason: str | None
+    experiment: str | None
+    kind: str
+    model: str | None
+    offerId: str | None
+    offerName: str | None
+    placement: str | None
+    placementId: str | None
+    probability: float | None
+    propensity: float | None
+    rank: int | None
+    recommendationId: str | None
+    score: float | None
+    spend: float
+    traceId: str | None
+    type: Literal["proposition"]
+    withheldOfferIds: list[str] | None
+
+
+class DecisionLogRecord2(TypedDict):
+    day: str
+    id: str
+    time: str
+    categoryId: str | None
+    channel: str | None
+    channelId: str | None
+    clientTime: str | None
+    counted: bool
+    creativeId: str | None
+    currency: str | None
+    customerHash: str | None
+    customerId: str | None
+    decisionId: str | None
+    exceedsOrder: bool
+    implied: bool
+    late: bool
+    notCountedReason: str | None
+    offerId: str | None
+    offerName: str | None
+    orderId: str | None
+    outcome: str | None
+    overCap: bool
+    placement: str | None
+    placementId: str | None
+    rank: int | None
+    repeat: bool
+    revenue: float
+    spend: float
+    type: Literal["outcome"]
+    value: float | None
+
+
+class DecisionLogRecord3(TypedDict):
+    day: str
+    id: str
+    time: str
+    customerHash: str | None
+    customerId: str | None
+    decisionId: str
+    ranks: list[int]
+    type: Literal["release"]
+    units: int
+
+
+class DecisionLogRecord4(TypedDict):
+    day: str
+    id: str
+    time: str
+    customerHash: str | None
+    customerId: str | None
+    fromCustomerHash: str
+    fromCustomerId: str
+    type: Literal["merge"]
+
+
+class DecisionLogRecord5(TypedDict):
+    day: str
+    id: str
+    time: str
+    customerHash: str
+    type: Literal["erasure"]
+
+
+class DecisionLogRecord6(TypedDict):
+    day: str
+    id: str
+    time: str
+    alert: str
+    cap: str
+    limit: float
+    offerId: str | None
+    offerName: str | None
+    spent: float
+    type: Literal["alert"]
+    unit: str
+
+
+class DecisionLogRecord7(TypedDict):
+    day: str
+    id: str
+    time: str
+    type: Literal["watermark"]
+
+
+DecisionLogRecord8 = TypedDict(
+    "DecisionLogRecord8",
+    {
+        "day": str,
+        "id": str,
+        "time": str,
+        "from": str | None,
+        "type": Literal["gap"],
+        "until": str,
+    },
+)
+
+
+DecisionLogRecord: TypeAlias = (
+    DecisionLogRecord1
+    | DecisionLogRecord2
+    | DecisionLogRecord3
+    | DecisionLogRecord4
+    | DecisionLogRecord5
+    | DecisionLogRecord6
+    | DecisionLogRecord7
+    | DecisionLogRecord8
+)
+
+
 DeliveryBucket = TypedDict(
     "DeliveryBucket",
     {
@@ -1486,6 +1630,15 @@ class NormalInput(TypedDict):
     mean: float
 
 
+class NotCounted(TypedDict):
+    bot: int
+    expired: int
+    holdout: int
+    ignored: int
+    overCap: int
+    repeat: int
+
+
 class Objectives(TypedDict):
     businessValue: NotRequired[float | None]
     impact: NotRequired[float | None]
@@ -1914,6 +2067,7 @@ class Quotas(TypedDict):
     outcomeKeys: int
     profileBytes: int
     profiles: int
+    reportBytes: int
     siteOutcomeKeys: int
     tags: int
     throttled: bool
@@ -1941,6 +2095,7 @@ class QuotasUpdate(TypedDict):
     outcomeKeys: NotRequired[int | None]
     profileBytes: NotRequired[int | None]
     profiles: NotRequired[int | None]
+    reportBytes: NotRequired[int | None]
     siteOutcomeKeys: NotRequired[int | None]
     tags: NotRequired[int | None]
     throttled: NotRequired[bool | None]
@@ -2056,6 +2211,31 @@ class Replica(TypedDict):
     deviates: bool
     node: str
     stateHash: str | None
+
+
+class ReportRow(TypedDict):
+    categoryId: NotRequired[str | None]
+    categoryName: NotRequired[str | None]
+    channel: NotRequired[str | None]
+    channelId: NotRequired[str | None]
+    clickRate: float | None
+    clicks: int
+    conversions: int
+    creativeId: NotRequired[str | None]
+    creativeName: NotRequired[str | None]
+    day: NotRequired[str | None]
+    fallbackRate: float | None
+    impressions: int
+    incomplete: bool
+    notCounted: NotCounted
+    offerId: NotRequired[str | None]
+    offerName: NotRequired[str | None]
+    placement: NotRequired[str | None]
+    placementId: NotRequired[str | None]
+    proposed: int
+    refunds: int
+    revenue: float
+    spend: float
 
 
 class Respond(TypedDict):
@@ -2372,6 +2552,7 @@ class Settings(TypedDict):
     fatigueHalfLifeHours: float
     fatigueStrength: float
     globalHoldout: GlobalHoldout | None
+    loggedAttributes: list[str]
     mandatoryPerDay: int
     maxSlots: int
     outcomeWindowDays: int
@@ -2399,6 +2580,7 @@ class SettingsUpdate(TypedDict):
     fatigueHalfLifeHours: NotRequired[float | None]
     fatigueStrength: NotRequired[float | None]
     globalHoldout: NotRequired[GlobalHoldoutInput | None]
+    loggedAttributes: NotRequired[list[str] | None]
     mandatoryPerDay: NotRequired[int | None]
     maxSlots: NotRequired[int | None]
     outcomeWindowDays: NotRequired[int | None]
@@ -3565,6 +3747,13 @@ class Decision(TypedDict):
     outcomes: list[ExportedAnswer]
 
 
+class DecisionLogPage(TypedDict):
+    items: list[DecisionLogRecord]
+    nextCursor: str
+    unreachableNodes: list[str]
+    upToDate: bool
+
+
 class Diagnosis(TypedDict):
     findings: list[str]
     nodes: list[NodeCondition]
@@ -4109,6 +4298,20 @@ class OfferAttributeQualificationRuleInput(TypedDict):
     scopes: NotRequired[list[ScopeInput] | None]
     stage: NotRequired[Literal["eligibility", "fit", "match", "ranking"] | None]
     status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
+
+
+OfferReport = TypedDict(
+    "OfferReport",
+    {
+        "from": str,
+        "incompleteDays": list[str],
+        "items": list[ReportRow],
+        "keptFrom": str | None,
+        "timeZone": str,
+        "to": str,
+        "unreachableNodes": list[str],
+    },
+)
 
 
 class OnlineLearner(TypedDict):

@@ -685,6 +685,23 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/api/v1/decision-log": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** Read the decision log */
+        get: operations["getDecisionLog"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/api/v1/decisions": {
         parameters: {
             query?: never;
@@ -1248,6 +1265,23 @@ export interface paths {
         put?: never;
         /** Replay a decision */
         post: operations["postReplay"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/api/v1/reports": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** Get a report */
+        get: operations["getReports"];
+        put?: never;
+        post?: never;
         delete?: never;
         options?: never;
         head?: never;
@@ -3259,6 +3293,113 @@ export interface components {
             name?: string;
             status?: ("draft" | "active" | "paused" | "archived") | null;
         };
+        DecisionLogPage: {
+            items: components["schemas"]["DecisionLogRecord"][];
+            nextCursor: string;
+            unreachableNodes: string[];
+            upToDate: boolean;
+        };
+        DecisionLogRecord: {
+            day: string;
+            id: string;
+            time: string;
+        } & ({
+            arm: string | null;
+            attributes: Record<string, never>;
+            catalogRevision: number;
+            categoryId: string | null;
+            channel: string | null;
+            channelId: string | null;
+            creativeId: string | null;
+            customerHash: string | null;
+            customerId: string | null;
+            decisionFlowKey: string | null;
+            decisionId: string | null;
+            emptyReason: string | null;
+            experiment: string | null;
+            kind: string;
+            model: string | null;
+            offerId: string | null;
+            offerName: string | null;
+            placement: string | null;
+            placementId: string | null;
+            probability: number | null;
+            propensity: number | null;
+            rank: number | null;
+            recommendationId: string | null;
+            score: number | null;
+            spend: number;
+            traceId: string | null;
+            /** @constant */
+            type: "proposition";
+            withheldOfferIds: string[] | null;
+        } | {
+            categoryId: string | null;
+            channel: string | null;
+            channelId: string | null;
+            clientTime: string | null;
+            counted: boolean;
+            creativeId: string | null;
+            currency: string | null;
+            customerHash: string | null;
+            customerId: string | null;
+            decisionId: string | null;
+            exceedsOrder: boolean;
+            implied: boolean;
+            late: boolean;
+            notCountedReason: string | null;
+            offerId: string | null;
+            offerName: string | null;
+            orderId: string | null;
+            outcome: string | null;
+            overCap: boolean;
+            placement: string | null;
+            placementId: string | null;
+            rank: number | null;
+            repeat: boolean;
+            revenue: number;
+            spend: number;
+            /** @constant */
+            type: "outcome";
+            value: number | null;
+        } | {
+            customerHash: string | null;
+            customerId: string | null;
+            decisionId: string;
+            ranks: number[];
+            /** @constant */
+            type: "release";
+            units: number;
+        } | {
+            customerHash: string | null;
+            customerId: string | null;
+            fromCustomerHash: string;
+            fromCustomerId: string;
+            /** @constant */
+            type: "merge";
+        } | {
+            customerHash: string;
+            /** @constant */
+            type: "erasure";
+        } | {
+            alert: string;
+            cap: string;
+            limit: number;
+            offerId: string | null;
+            offerName: string | null;
+            spent: number;
+            /** @constant */
+            type: "alert";
+            unit: string;
+        } | {
+            /** @constant */
+            type: "watermark";
+        } | {
+            from: string | null;
+            /** @constant */
+            type: "gap";
+            until: string;
+        });
         Delivery: {
             budgets: components["schemas"]["Forecast"][];
             day: components["schemas"]["DeliveryWindow"];
@@ -4441,6 +4582,14 @@ export interface components {
             deviation: number;
             mean: number;
         };
+        NotCounted: {
+            bot: number;
+            expired: number;
+            holdout: number;
+            ignored: number;
+            overCap: number;
+            repeat: number;
+        };
         Objectives: {
             /** @default 0 */
             businessValue?: number | null;
@@ -4714,6 +4863,15 @@ export interface components {
             subCategoryId?: string | null;
             /** @default [] */
             tags?: string[] | null;
+        };
+        OfferReport: {
+            from: string;
+            incompleteDays: string[];
+            items: components["schemas"]["ReportRow"][];
+            keptFrom: string | null;
+            timeZone: string;
+            to: string;
+            unreachableNodes: string[];
         };
         OfferUpdate: {
             budget?: components["schemas"]["OfferBudgetInput"] | null;
@@ -5178,6 +5336,7 @@ export interface components {
             outcomeKeys: number;
             profileBytes: number;
             profiles: number;
+            reportBytes: number;
             siteOutcomeKeys: number;
             tags: number;
             throttled: boolean;
@@ -5204,6 +5363,7 @@ export interface components {
             outcomeKeys?: number | null;
             profileBytes?: number | null;
             profiles?: number | null;
+            reportBytes?: number | null;
             siteOutcomeKeys?: number | null;
             tags?: number | null;
             throttled?: boolean | null;
@@ -5448,6 +5608,30 @@ export interface components {
             changed: number;
             decisions: number;
             offers: components["schemas"]["Moved"][];
+        };
+        ReportRow: {
+            categoryId?: string | null;
+            categoryName?: string | null;
+            channel?: string | null;
+            channelId?: string | null;
+            clickRate: number | null;
+            clicks: number;
+            conversions: number;
+            creativeId?: string | null;
+            creativeName?: string | null;
+            day?: string | null;
+            fallbackRate: number | null;
+            impressions: number;
+            incomplete: boolean;
+            notCounted: components["schemas"]["NotCounted"];
+            offerId?: string | null;
+            offerName?: string | null;
+            placement?: string | null;
+            placementId?: string | null;
+            proposed: number;
+            refunds: number;
+            revenue: number;
+            spend: number;
         };
         Respond: {
             /** @default null */
@@ -5876,6 +6060,7 @@ export interface components {
             fatigueHalfLifeHours: number;
             fatigueStrength: number;
             globalHoldout: components["schemas"]["GlobalHoldout"] | null;
+            loggedAttributes: string[];
             mandatoryPerDay: number;
             maxSlots: number;
             outcomeWindowDays: number;
@@ -5903,6 +6088,7 @@ export interface components {
             fatigueHalfLifeHours?: number | null;
             fatigueStrength?: number | null;
             globalHoldout?: components["schemas"]["GlobalHoldoutInput"] | null;
+            loggedAttributes?: string[] | null;
             mandatoryPerDay?: number | null;
             maxSlots?: number | null;
             outcomeWindowDays?: number | null;
@@ -8836,6 +9022,31 @@ export interface operations {
             default: components["responses"]["problem"];
         };
     };
+    getDecisionLog: {
+        parameters: {
+            query?: {
+                cursor?: string;
+                limit?: number;
+                from?: string;
+                customerId?: string;
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["DecisionLogPage"];
+                };
+            };
+            default: components["responses"]["problem"];
+        };
+    };
     postDecisions: {
         parameters: {
             query?: {
@@ -10315,6 +10526,32 @@ export interface operations {
                 };
                 content: {
                     "application/json": components["schemas"]["Replayed"];
+                };
+            };
+            default: components["responses"]["problem"];
+        };
+    };
+    getReports: {
+        parameters: {
+            query?: {
+                from?: string;
+                to?: string;
+                groupBy?: string;
+                format?: "json" | "csv";
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["OfferReport"];
+                    "text/csv": string;
                 };
             };
             default: components["responses"]["problem"];

@@ -8,6 +8,7 @@ use tokio::sync::{oneshot, watch};
 
 use crate::catalog::command::{self, MetaOutcome};
 use crate::catalog::state::MetaState;
+use crate::decision_log::ShardLog;
 use crate::ports::BoxFuture;
 use crate::ports::propose::{Captured, Gone, InstallError, Machine, Pieces, ReplayTime, Replicated};
 use crate::types::shard_command;
@@ -67,6 +68,8 @@ pub(super) struct LogAdapter<S: GroupState, M> {
     /// Wraps a log message in the actor's message type.
     pub(super) wrap: fn(LogMsg<S>) -> M,
     pub(super) replay_time: ReplayTime,
+    /// The stream of a shard's records; `None` for the meta group.
+    pub(super) records: Option<ShardLog>,
 }
 
 impl<S: GroupState, M: Message> LogAdapter<S, M> {
@@ -107,6 +110,10 @@ impl<S: GroupState, M: Message> Replicated<S::Command, S::Outcome> for LogAdapte
             let state = Box::new(S::decode(pieces).map_err(InstallError::Unreadable)?);
             Ok(self.ask(|reply| LogMsg::Install { state, position, reply }).await?)
         })
+    }
+
+    fn prepare_snapshot(&self, position: Position) -> BoxFuture<'static, ()> {
+        self.records.as_ref().map_or_else(|| Box::pin(async {}) as _, |records| records.sync_through(position))
     }
 
     fn abandon(&self, reason: &str) {

@@ -79,8 +79,12 @@ impl Actor for MetaActor {
     async fn pre_start(&self, myself: ActorRef<MetaMsg>, start: MetaStart) -> Result<MetaBody, ActorProcessingErr> {
         let MetaStart { context, groups, offload, fatal, state, applied } = start;
         let replay_time = ReplayTime::default();
-        let adapter =
-            Arc::new(LogAdapter { actor: myself.clone(), wrap: MetaMsg::Log, replay_time: replay_time.clone() });
+        let adapter = Arc::new(LogAdapter {
+            records: None,
+            actor: myself.clone(),
+            wrap: MetaMsg::Log,
+            replay_time: replay_time.clone(),
+        });
         let propose = groups.meta(Arc::clone(&adapter) as _);
         let mut tasks = JoinSet::new();
         let leads = propose.leader();

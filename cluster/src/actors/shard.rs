@@ -16,6 +16,7 @@ use tokio::time::Instant;
 use crate::actors::check_level;
 use crate::actors::log_adapter::{LogAdapter, LogMsg};
 use crate::actors::timer::Alarm;
+use crate::decision_log::{DecisionLog, ShardLog};
 use crate::inbox::background::Background;
 use crate::inbox::meta::MetaInbox;
 use crate::inbox::pending::{CallStage, Pending};
@@ -61,6 +62,7 @@ pub(crate) struct ShardContext {
     pub(crate) inbox: Arc<ShardInbox>,
     pub(crate) meta: Arc<MetaInbox>,
     pub(crate) background: Arc<Background>,
+    pub(crate) log: Arc<DecisionLog>,
     pub(crate) violations: Arc<Violations>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) entropy: Arc<dyn Entropy>,
@@ -131,6 +133,7 @@ pub(crate) struct ShardBody {
     proposals: JoinSet<()>,
     alarm: Alarm,
     posting: Posting,
+    records: ShardLog,
     replay_time: ReplayTime,
     /// True while a quorum is being asked to confirm this replica's leadership.
     confirming: bool,
@@ -148,8 +151,14 @@ impl Actor for ShardActor {
     async fn pre_start(&self, myself: ActorRef<ShardMsg>, start: ShardStart) -> Result<ShardBody, ActorProcessingErr> {
         let ShardStart { context, groups, state, applied } = start;
         let replay_time = ReplayTime::default();
-        let adapter =
-            Arc::new(LogAdapter { actor: myself.clone(), wrap: ShardMsg::Log, replay_time: replay_time.clone() });
+        let records = context.log.of_shard(context.leader.shard);
+        records.begin_after(applied, state.log_time());
+        let adapter = Arc::new(LogAdapter {
+            actor: myself.clone(),
+            records: Some(records.clone()),
+            wrap: ShardMsg::Log,
+            replay_time: replay_time.clone(),
+        });
         let propose = groups.shard(context.leader.shard, Arc::clone(&adapter) as _);
         let mut proposals = JoinSet::new();
         let leads = propose.leader();
@@ -169,6 +178,7 @@ impl Actor for ShardActor {
             proposals,
             alarm,
             posting,
+            records,
             replay_time,
             confirming: false,
             may_read: false,
@@ -191,6 +201,8 @@ impl Actor for ShardActor {
             ShardMsg::Work => body.is_work_queued = false,
             ShardMsg::Log(LogMsg::Apply { position, commands, reply }) => {
                 let outcomes = body.leader.apply(position, &commands).map_err(violated)?;
+                let records = body.leader.take_records();
+                body.records.append(position, body.leader.state().log_time(), &records);
                 body.replay_time.add(now.instant.elapsed() + body.leader.take_overlay_time());
                 body.publish_state()?;
                 // The proposer may have gone. The entry is applied all the same.
@@ -226,6 +238,7 @@ impl Actor for ShardActor {
             }
             ShardMsg::Log(LogMsg::Install { state, position, reply }) => {
                 body.leader.install(*state, position).map_err(violated)?;
+                body.records.begin_after(position, body.leader.state().log_time());
                 body.publish_state()?;
                 let _ = reply.send(());
             }

@@ -1,10 +1,7 @@
 //! Calls about one customer. Any node takes them, and the leader of the customer's shard serves them (docs/adr/0046).
 
-use std::cmp::Reverse;
-use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
-use futures_util::future::join_all;
 use proffer_engine::decide::request::Request;
 use proffer_engine::keys::{CustomerId, Revision, TenantId};
 use proffer_engine::limits::EVENT_STEPS_MAX;
@@ -13,8 +10,8 @@ use proffer_engine::profile::command::measuring::{EventRequest, metric_over_budg
 use proffer_engine::profile::command::patch::ProfilePatch;
 use proffer_engine::profile::command::trust::Trust;
 use proffer_engine::profile::command::{Merge, MergeStep, PutProfile, Release, ShardOp};
+use proffer_engine::profile::records::{LogRecord, RecordBody};
 use proffer_engine::profile::state::merges::MergeId;
-use proffer_engine::time::Timestamp;
 use proffer_engine::value::Value;
 use tokio::time::Instant;
 
@@ -24,10 +21,9 @@ use crate::inbox::shard_request::{
     CustomerEvent, DecideRequest, RecordRequest, ShardAnswer, ShardRequest, TrafficClass,
 };
 use crate::requests::{Call, CallKey, Decided, Found, ProfileView, RespondRequest, Responded};
-use crate::routing::{Answer, CallResult, CustomerCall, ExportTraces, Retry, ToNode, is_unchanged, repeat};
-use crate::traces::{KeptTrace, Traces};
+use crate::routing::{CallResult, CustomerCall, Retry, is_unchanged, repeat};
 use crate::types::error::Error;
-use crate::types::limits::{EXCLUDED_TRIES, FORGET_TIMEOUT, MOVES_MAX, REVISION_WAIT};
+use crate::types::limits::{EXCLUDED_TRIES, MOVES_MAX, REVISION_WAIT};
 
 /// Builds the shard request for one attempt of a call, given the customer's current id.
 type MakeRequest<'a> = &'a (dyn Fn(&CustomerId) -> ShardRequest + Sync);
@@ -60,7 +56,7 @@ impl Handle {
         };
         // Once the shard has decided, its units are taken, whatever fails afterward.
         let doubt = |error: Error| if call.dry_run { error } else { error.in_doubt() };
-        let (mut decide, mut tries) = (Arc::new(DecideRequest { request, call, assumed }), 0);
+        let (mut decide, mut tries) = (Arc::new(DecideRequest { request, call, assumed, alias_hash: None }), 0);
         let (local, slot) = (self.local(), self.local().slot(&view.tenant, &decide.request.customer));
         let (shard, revision) = (local.owner(slot), self.revision());
         let founder = local.inbox(shard)?.founder();
@@ -71,7 +67,8 @@ impl Handle {
                 true => self.call_ending_alias(&view, customer, retry, &request, call.deadline).await,
                 false => self.call_following_merges(&view, customer, retry, &request, call.deadline).await,
             };
-            let decided = match called.map_err(|error| if tries > 0 { doubt(error) } else { error })?.1 {
+            let (customer, result) = called.map_err(|error| if tries > 0 { doubt(error) } else { error })?;
+            let mut decided = match result {
                 CallResult::Decided(draft) => draft.decided,
                 CallResult::DecidedElsewhere(decided) => {
                     let view = Box::pin(self.view_of(&decided, &view, call.deadline)).await.map_err(doubt)?;
@@ -90,6 +87,11 @@ impl Handle {
                 return Err(Error::Unknown);
             }
             if tries == EXCLUDED_TRIES || !self.excludes(&decided) {
+                if let Some(decision) = decided.uncommitted.take() {
+                    let (at, day) = (decided.at, view.snapshot.calendar().day_at(decided.at));
+                    let body = RecordBody::Decision { day, decision, spend: Vec::new() };
+                    self.log(&LogRecord { tenant: view.tenant.clone(), customer: Some(customer), at, body });
+                }
                 return Ok(decided);
             }
             // The next decision gives the units of this one back. A key leads to the first answer, without the offer.
@@ -266,7 +268,7 @@ impl Handle {
         Ok(profile.map(|profile| *profile))
     }
 
-    /// Deletes a profile, its aliases, and their traces on all reachable nodes.
+    /// Deletes a profile and its aliases. Their records and traces vanish from the decision log.
     /// If `customer` is itself an alias, deletes only the alias. Idempotent.
     ///
     /// # Errors
@@ -277,53 +279,16 @@ impl Handle {
         customer: &CustomerId,
         call @ Call { deadline, trust, .. }: Call,
     ) -> Result<(), Error> {
-        let ids = Mutex::new(BTreeSet::from([customer.clone()]));
         // A merge may begin or end between these steps. The shard then refuses the last one, and the first has to find the new id.
         let erase = || async {
             let merged = self.forget_merged(tenant, customer, call).await?;
             let unlinked = merged.iter().map(|arrival| arrival.merge).collect();
             let op = ShardOp::DeleteProfile { tenant: tenant.clone(), customer: customer.clone(), unlinked };
-            ids.lock().expect("no holder panics").extend(merged.into_iter().map(|arrival| arrival.from));
+
             let request = |_: &CustomerId| write_request(tenant, op.clone(), trust);
             self.call(&*self.known(tenant)?, customer, Retry::Never, &request, deadline).await.map(drop)
         };
-        repeat(deadline, erase).await?;
-        let ids = Vec::from_iter(ids.into_inner().expect("no holder panics"));
-        self.forget_traces(tenant, &ids, deadline).await;
-        Ok(())
-    }
-
-    /// Deletes the given customers' traces on all reachable nodes, because any former shard leader may have some.
-    pub async fn forget_traces(&self, tenant: &TenantId, ids: &[CustomerId], deadline: Instant) {
-        self.traces().forget(tenant, ids);
-        let patience = deadline.min(Instant::now() + FORGET_TIMEOUT);
-        let notify = |node: u64| async move {
-            let forget = ToNode::ForgetTraces { tenant: tenant.clone(), customers: ids.to_vec() };
-            if let Err(error) = self.inner.leader_client.call_node(node, forget, patience).await {
-                tracing::info!(node, %error, "could not notify another node to forget traces");
-            }
-        };
-        join_all(self.other_nodes().into_iter().map(notify)).await;
-    }
-
-    /// Returns the traces that this node keeps.
-    pub fn traces(&self) -> &Traces {
-        &self.local().traces
-    }
-
-    /// Returns a profile's newest traces from all nodes that answer. A trace stays on the node that made the decision,
-    /// also after the profile's shard gets another leader or the profile moves to another shard.
-    pub async fn traces_of(&self, found: &Found, deadline: Instant) -> Vec<KeptTrace> {
-        let interactions = found.profile.iter().flat_map(|profile| &profile.interactions);
-        // Under an id that was merged into this one, somebody else may have been decided for since.
-        let merged = interactions.flat_map(|history| history.merges.joined()).map(|from| (from.from.clone(), from.at));
-        let customers = merged.chain([(found.customer.clone(), Timestamp::FOREVER)]).collect();
-        let request = ToNode::ExportTraces(ExportTraces { tenant: found.view.tenant.clone(), customers });
-        let read = |answer| if let Answer::Traces(traces) = answer { Some(traces) } else { None };
-        let answers = self.gather(request, read, deadline).await.answers;
-        let mut traces: Vec<KeptTrace> = answers.into_iter().flat_map(|(_, traces)| traces).collect();
-        traces.sort_by_key(|trace| Reverse(trace.at));
-        Traces::limit_export(traces)
+        repeat(deadline, erase).await
     }
 
     /// Applies an idempotent command to the profile with exactly this id, without following merges.
@@ -415,7 +380,8 @@ fn write_request(tenant: &TenantId, op: ShardOp, trust: Trust) -> ShardRequest {
 fn decide_for(decide: &Arc<DecideRequest>, customer: &CustomerId) -> Arc<DecideRequest> {
     let (named, mut decide) = (&decide.request.customer, Arc::clone(decide));
     if named != customer {
-        let DecideRequest { request, call, .. } = Arc::make_mut(&mut decide);
+        let DecideRequest { request, call, alias_hash, .. } = Arc::make_mut(&mut decide);
+        *alias_hash = Some(key_scope(named));
         request.customer = customer.clone();
         call.idempotency = call.idempotency.map(|key| CallKey { key: key.key ^ key_scope(named), ..key });
     }

@@ -42,6 +42,10 @@ pub struct Gauges {
     pub replicas: Vec<ReplicaGauges>,
     /// The gauges of the node's write-ahead log, if it has one.
     pub log: Option<LogGauges>,
+    /// The size of the node's decision log, in bytes.
+    pub decision_log_bytes: u64,
+    /// The number of records that the decision log has dropped since the node started, because it could not write them.
+    pub decision_log_dropped: u64,
     /// The free space on the node's disk, in bytes; `None` if it has no disk or cannot tell.
     pub disk_free_bytes: Option<u64>,
     /// The number of frames received from other nodes since this node started.
@@ -82,6 +86,8 @@ impl Handle {
             catalog_shed: local.meta.shed.get(),
             replicas: local.groups.replicas(),
             log: local.groups.log(),
+            decision_log_bytes: local.log.bytes(),
+            decision_log_dropped: local.log.dropped.get(),
             disk_free_bytes: local.disk.free_bytes(),
             frames_received: inner.leader_client.peers.load().as_ref().map_or(0, |peers| peers.frames_received()),
             over_budget: local.background.over_budget(),

@@ -467,7 +467,7 @@ impl Handle {
         }
     }
 
-    /// Stops admitting calls, finishes those in progress, writes snapshots and closes the log. Idempotent.
+    /// Stops admitting calls, finishes those in progress, writes snapshots and statistics, and closes the logs. Idempotent.
     pub async fn shutdown(&self) {
         self.inner.closing.store(true, Ordering::Release);
         self.inner.drain.send_replace(true);
@@ -476,6 +476,10 @@ impl Handle {
         let _ = drained.wait_for(|drained| *drained).await;
         self.inner.leader_client.peers.store(None);
         self.inner.tasks.lock().expect("no holder panics").abort_all();
+        let Local { log, delivery, disk, .. } = self.local();
+        let (delivery, disk) = (Arc::clone(delivery), Arc::clone(disk));
+        let _lost = log.run_blocking(move |_| delivery.save(&*disk)).await;
+        log.close(self.local().time()).await;
     }
 
     /// Returns the shard that stores a customer's profile, by this node's copy of the shard map.

@@ -1,4 +1,4 @@
-//! Cluster-wide queries for reports: samples, traces, budgets and consoles.
+//! Cluster-wide queries for reports: samples, budgets and consoles.
 
 use futures_util::future::join_all;
 use proffer_engine::keys::{OfferKey, TenantId};
@@ -12,7 +12,6 @@ use crate::inbox::meta_request::{MetaAnswer, MetaRequest};
 use crate::inbox::shard_request::{Lookup, ShardAnswer, ShardRequest};
 use crate::requests::{Gathered, Spending};
 use crate::routing::{Answer, ToNode};
-use crate::traces::{KeptTrace, TraceSummary};
 use crate::types::error::Error;
 use crate::types::group::Group;
 use crate::types::limits::GATHER_TIMEOUT;
@@ -28,18 +27,6 @@ impl Handle {
     pub async fn days(&self, tenant: &TenantId, deadline: Instant) -> Gathered<DaysReport> {
         let read = |answer| if let Answer::Days(days) = answer { Some(days) } else { None };
         self.gather(ToNode::Days(tenant.clone()), read, deadline).await
-    }
-
-    /// Returns each node's newest traces of a tenant.
-    pub async fn list_traces(&self, tenant: &TenantId, deadline: Instant) -> Gathered<Vec<TraceSummary>> {
-        let read = |answer| if let Answer::TraceSummaries(summaries) = answer { Some(summaries) } else { None };
-        self.gather(ToNode::ListTraces(tenant.clone()), read, deadline).await
-    }
-
-    /// Looks up the trace with this id on every node.
-    pub async fn find_trace(&self, tenant: &TenantId, id: &str, deadline: Instant) -> Gathered<Option<KeptTrace>> {
-        let read = |answer| if let Answer::Traces(mut traces) = answer { Some(traces.pop()) } else { None };
-        self.gather(ToNode::FindTrace { tenant: tenant.clone(), id: id.to_owned() }, read, deadline).await
     }
 
     /// Returns the URL of each node's console, if it serves one.
@@ -95,7 +82,17 @@ impl Handle {
         read: fn(Answer) -> Option<T>,
         deadline: Instant,
     ) -> Gathered<T> {
-        let (client, patience) = (&self.inner.leader_client, deadline.min(Instant::now() + GATHER_TIMEOUT));
+        self.gather_until(request, read, deadline.min(Instant::now() + GATHER_TIMEOUT)).await
+    }
+
+    /// As [`Handle::gather`], but waits for the answers until `patience`.
+    pub(super) async fn gather_until<T>(
+        &self,
+        request: ToNode,
+        read: fn(Answer) -> Option<T>,
+        patience: Instant,
+    ) -> Gathered<T> {
+        let client = &self.inner.leader_client;
         let mut nodes = self.other_nodes();
         nodes.push(client.directory.own());
         nodes.sort_unstable();

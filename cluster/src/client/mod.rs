@@ -4,6 +4,7 @@ mod accounts;
 mod attributes;
 mod bulk;
 mod customers;
+pub mod decision_log;
 pub mod erasure;
 mod experiments;
 pub mod gauges;

@@ -173,6 +173,17 @@ impl History {
         }
     }
 
+    /// Returns all buckets, for saving.
+    pub(super) fn all(&self) -> impl Iterator<Item = &Bucket> {
+        self.0.values()
+    }
+
+    /// Adds a saved bucket, or further counts of the same bucket.
+    pub(super) fn restore(&mut self, saved: Bucket) {
+        let key = (saved.window, saved.window.bucket_start(saved.since));
+        self.0.entry(key).or_insert_with(|| Bucket { counts: Vec::new(), ..saved }).counts.extend(saved.counts);
+    }
+
     /// Returns the buckets of the windows that end at `now`.
     pub(super) fn buckets(&self, now: Timestamp) -> impl Iterator<Item = &Bucket> {
         self.0.iter().filter(move |((window, start), _)| *start >= window.start(now)).map(|(_, bucket)| bucket)

@@ -30,7 +30,7 @@ pub struct Day {
 /// One node's daily decision counts for a tenant.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct DaysReport {
-    /// The time when the node started. The counts include no earlier decision.
+    /// The time when the node first started. The counts include no earlier decision.
     pub since: Timestamp,
     /// The days with decisions, oldest first.
     pub days: Vec<Day>,
@@ -107,6 +107,17 @@ impl Days {
             *count = 0;
             *last >= Window::Week.start(span.from)
         });
+    }
+
+    /// Appends a saved day.
+    pub(super) fn restore_day(&mut self, day: Day) {
+        self.days.push(day);
+    }
+
+    /// Restores the times of the last propositions, after all saved days.
+    pub(super) fn restore_offers(&mut self, last_proposed: Vec<(OfferKey, Timestamp)>) {
+        let today = |offer| self.days.last().and_then(|day| day.proposed.get(&offer)).copied().unwrap_or(0);
+        self.offers = last_proposed.into_iter().map(|(offer, at)| (offer, (at, today(offer)))).collect();
     }
 
     /// Returns the counts of the day that contains `at`; `None` if that day is not kept.

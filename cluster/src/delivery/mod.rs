@@ -1,12 +1,14 @@
 //! Delivery: what happens to each offer in this node's decisions, estimated from a sample (docs/adr/0049).
 //!
 //! `sampler` chooses the decisions that are explained. `buckets` sums their explanations by offer, reason and time.
-//! `days` counts every decision, by calendar day.
+//! `days` counts every decision, by calendar day. `saving` keeps both over a restart.
 
 mod buckets;
 mod days;
 mod sampler;
+mod saving;
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bincode::{Decode, Encode};
@@ -17,15 +19,16 @@ use proffer_engine::time::Timestamp;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use self::buckets::History;
-pub use self::buckets::{Bucket, Count, Fate, Window};
 use self::days::Days;
-pub use self::days::{Day, DaysReport};
-pub(crate) use self::sampler::Sample;
 use self::sampler::Sampler;
 use crate::catalog::view::TenantView;
 use crate::ports::clock::Clock;
 use crate::types::limits::CERTIFICATE_SAMPLES_WAITING;
 use crate::types::per_tenant::PerTenant;
+
+pub use self::buckets::{Bucket, Count, Fate, Window};
+pub use self::days::{Day, DaysReport};
+pub(crate) use self::sampler::Sample;
 
 /// A query for one tenant's delivery statistics.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
@@ -49,13 +52,17 @@ pub struct DeliveryReport {
     pub last_proposed: Vec<(OfferKey, Timestamp)>,
 }
 
-/// One node's delivery statistics. They are held in memory and lost when the node stops.
+/// One node's delivery statistics.
 pub(crate) struct Delivery {
     sampler: Arc<Sampler>,
     certificate_places: Arc<Semaphore>,
     started_at: Timestamp,
     clock: Arc<dyn Clock>,
     tenants: PerTenant<TenantDelivery>,
+    /// True if there has been a decision since the statistics were last saved.
+    has_changed: AtomicBool,
+    /// Held while the file is written.
+    saving: Mutex<()>,
 }
 
 /// One tenant's delivery statistics. The locks are separate, so that no decision waits while a sample is added: with
@@ -67,7 +74,7 @@ struct TenantDelivery {
 }
 
 impl Delivery {
-    pub(crate) fn new(clock: Arc<dyn Clock>) -> Self {
+    fn new(clock: Arc<dyn Clock>) -> Self {
         let certificate_places = Arc::new(Semaphore::new(CERTIFICATE_SAMPLES_WAITING));
         Delivery {
             sampler: Arc::default(),
@@ -75,6 +82,8 @@ impl Delivery {
             started_at: clock.wall(),
             clock,
             tenants: PerTenant::default(),
+            has_changed: AtomicBool::new(false),
+            saving: Mutex::default(),
         }
     }
 
@@ -92,6 +101,9 @@ impl Delivery {
     /// O(propositions · log).
     pub(crate) fn note_decided(&self, view: &TenantView, at: Timestamp, decision: &Decision, earned: Option<f64>) {
         lock(&self.of(&view.tenant).days).count(view.snapshot.calendar(), at, decision, earned);
+        if !self.has_changed.load(Ordering::Relaxed) {
+            self.has_changed.store(true, Ordering::Relaxed);
+        }
     }
 
     /// Records the result of ranking a decision again for the pacing certificate.

@@ -1,5 +1,6 @@
 //! The requests to a shard's leader, and its answers. Both are plain data: the same value crosses the network and waits in the inbox.
 
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use bincode::{Decode, Encode};
@@ -7,12 +8,15 @@ use proffer_engine::budget::escrow::EscrowReport;
 use proffer_engine::budget::message::{AccountId, EscrowMessage};
 use proffer_engine::catalog::write::probes::Probe;
 use proffer_engine::decide::request::Request;
-use proffer_engine::keys::{CustomerId, OfferKey, TenantId};
+use proffer_engine::keys::{CustomerId, OfferKey, Revision, TenantId};
 use proffer_engine::profile::apply::erasures::Erasure;
 use proffer_engine::profile::command::handover::ParcelPart;
 use proffer_engine::profile::command::measuring::EventRequest;
 use proffer_engine::profile::command::trust::Trust;
 use proffer_engine::profile::command::{OptOut, ProfileTransfer, ShardOp};
+use proffer_engine::profile::records::LogOffset;
+use proffer_engine::profile::records::report::ReportPage;
+use proffer_engine::profile::records::state::Spools;
 use proffer_engine::profile::slots::{Share, Slot, Slots};
 use proffer_engine::profile::state::merges::{Arriving, MergeId};
 use proffer_engine::profile::store::attributes::AttributeCounts;
@@ -22,7 +26,7 @@ use proffer_engine::profile::tallies::evidence::PeriodTally;
 use proffer_engine::profile::tallies::experiment_tally::PhasedTally;
 use proffer_engine::profile::tallies::experiments::{ExperimentId, Slice};
 use proffer_engine::profile::tallies::phases::Contest;
-use proffer_engine::time::Timestamp;
+use proffer_engine::time::{Day, Timestamp};
 use proffer_engine::value::Value;
 
 use crate::requests::{Call, ProfileView, RespondRequest, Responded};
@@ -48,6 +52,9 @@ pub(crate) enum ShardRequest {
     State,
     /// Reads the progress of the current handover, with the part of the outgoing parcel that starts at this byte.
     Handover(u64),
+    /// Reads the end of the shard's stream in the decision log, and its erasures from a time and hash on. With `ticks`, an
+    /// idle shard also advances its log time.
+    LogHead { generation: u64, erased_from: (Timestamp, u64), ticks: bool },
 }
 
 impl ShardRequest {
@@ -72,6 +79,7 @@ impl ShardRequest {
                 | Scan::Experiment { tenant, .. }
                 | Scan::Attributes { tenant, .. }
                 | Scan::Survey { tenant, .. }
+                | Scan::Report { tenant, .. }
                 | Scan::OptOuts { tenant, .. },
                 _,
             ) => Some(tenant),
@@ -79,6 +87,7 @@ impl ShardRequest {
             | ShardRequest::Notice(_)
             | ShardRequest::Scan(Scan::Erasures { .. }, _)
             | ShardRequest::Handover(_)
+            | ShardRequest::LogHead { .. }
             | ShardRequest::State => None,
         }
     }
@@ -100,6 +109,7 @@ impl ShardRequest {
             | ShardRequest::Write { .. }
             | ShardRequest::Notice(_)
             | ShardRequest::Handover(_)
+            | ShardRequest::LogHead { .. }
             | ShardRequest::State => true,
         }
     }
@@ -116,6 +126,7 @@ impl ShardRequest {
             | ShardRequest::Lookup(..)
             | ShardRequest::Scan(..)
             | ShardRequest::Handover(_)
+            | ShardRequest::LogHead { .. }
             | ShardRequest::State => Trust::Key,
         }
     }
@@ -159,6 +170,8 @@ pub(crate) struct DecideRequest {
     pub(crate) call: Call,
     /// Attributes that a dry run sets in its copy of the profile. A null value removes the attribute.
     pub(crate) assumed: Vec<(String, Value)>,
+    /// XXH3-128 of the customer id in the call, if the request has followed that id to another profile.
+    pub(crate) alias_hash: Option<u128>,
 }
 
 /// An outcome or event to record.
@@ -263,6 +276,8 @@ pub(crate) enum Scan {
     Survey { tenant: TenantId, probes: Vec<Probe>, steps: u32 },
     /// Lists a page of the tenant's opt-outs.
     OptOuts { tenant: TenantId },
+    /// Reads a page of the tenant's report rows, from the block with the number `first` on.
+    Report { tenant: TenantId, days: RangeInclusive<Day>, first: u64 },
 }
 
 /// The answer to a [`ShardRequest`].
@@ -304,6 +319,27 @@ pub(crate) enum ShardAnswer {
     Evidence(Vec<PeriodTally>),
     /// The shard's progress in the current handover.
     Handover(Box<HandoverProgress>),
+    /// The end of the shard's stream in the decision log.
+    LogHead(Box<LogHead>),
+    /// A page of report rows.
+    Report(ReportPage),
+}
+
+/// The facts that a reader of the decision log needs from a shard's leader.
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
+pub(crate) struct LogHead {
+    /// The position after the last committed entry.
+    pub(crate) end: LogOffset,
+    /// The shard's log time. No later record is older.
+    pub(crate) time: Timestamp,
+    pub(crate) generation: u64,
+    /// The epoch of the last handover that changed the shard's slots.
+    pub(crate) epoch: u64,
+    /// The leader's catalog revision, which knows every key in the shard's records.
+    pub(crate) revision: Revision,
+    /// The requested erasures as time and hash, in that order.
+    pub(crate) erased: Vec<(Timestamp, u64)>,
+    pub(crate) spools: Arc<Spools>,
 }
 
 /// A shard's share of one global cap in one period.

@@ -14,8 +14,10 @@ use crate::actors::root::{self, RootStart, Supervisor};
 use crate::actors::shard::ShardContext;
 use crate::catalog::roster::NodeInfo;
 use crate::catalog::view::Views;
+use crate::client::decision_log::upkeep::keep_up_log;
 use crate::client::erasure;
 use crate::client::handle::{Handle, Inner};
+use crate::decision_log::DecisionLog;
 use crate::delivery::Delivery;
 use crate::inbox::background::Background;
 use crate::inbox::meta::MetaInbox;
@@ -94,6 +96,8 @@ pub async fn launch(config: Config, ports: Ports) -> Result<Handle, StartError> 
         Some(belonging) => (belonging, identity.notes.seen.clone()),
         None => begin(&config, &info, &ports).await?,
     };
+    let decision_log = DecisionLog::open(&ports, belonging.founding.slot_key(), config.decision_log).await?;
+    let ports = Ports { disk: decision_log.yielding_disk(), ..ports };
     let identity_store =
         Arc::new(NodeIdentityStore::new(identity.clone(), Arc::clone(&ports.disk), Arc::clone(&ports.offload)));
     let options = LogOptions { durability: config.durability, sizes: config.log, ..LogOptions::default() };
@@ -133,7 +137,7 @@ pub async fn launch(config: Config, ports: Ports) -> Result<Handle, StartError> 
     let whereabouts = Whereabouts::of(info.clone());
     let heartbeats = Arc::clone(&whereabouts.heartbeats);
     let place = NodePosition { founding: belonging.founding, node: belonging.node, whereabouts, peer_links };
-    let mut node = build(&config, &ports, Arc::clone(&groups) as _, place).await?;
+    let mut node = build(&config, &ports, Arc::clone(&groups) as _, place, decision_log).await?;
     task::spawn_in(
         &mut node.inner.tasks.lock().expect("no holder panics"),
         erasure::scrub(Arc::clone(&groups), config.erase_within),
@@ -194,7 +198,8 @@ pub(crate) async fn assemble(
     whereabouts: Whereabouts,
 ) -> Result<Handle, StartError> {
     let place = NodePosition { founding, node: FOUNDER, whereabouts, peer_links: PeerLinks::default() };
-    let handle = Handle::new(build(&config, &ports, groups, place).await?.inner);
+    let log = DecisionLog::open(&ports, founding.slot_key(), config.decision_log).await?;
+    let handle = Handle::new(build(&config, &ports, groups, place, log).await?.inner);
     handle.wait_until_started().await;
     Ok(handle)
 }
@@ -204,8 +209,10 @@ async fn build(
     ports: &Ports,
     groups: Arc<dyn Groups>,
     place: NodePosition,
+    log: Arc<DecisionLog>,
 ) -> Result<Built, StartError> {
     let NodePosition { founding, node, whereabouts, peer_links } = place;
+    log.begin().await?;
 
     let (views, meta) = (Arc::new(Views::default()), Arc::new(MetaInbox::default()));
     let lease_holder = Arc::new(LeaseHolder::new(Arc::clone(&ports.clock), Arc::clone(&views)));
@@ -223,6 +230,7 @@ async fn build(
             timing: config.timing,
         },
         violations: Arc::clone(&violations),
+        log: Arc::clone(&log),
         background: Arc::clone(&background),
         inbox: Arc::clone(inbox),
         meta: Arc::clone(&meta),
@@ -248,6 +256,13 @@ async fn build(
         }
     }
     let (drained_sender, drained) = watch::channel(false);
+    let clock = Arc::clone(lease_holder.clock());
+    spawn_until_drained(drained.clone(), Arc::clone(&log).keep_writing(move || clock.known()));
+    let (disk, clock) = (Arc::clone(&ports.disk), Arc::clone(&ports.clock));
+    let delivery = offload::call(&*ports.offload, Pool::Bulk, move || Arc::new(Delivery::load(&*disk, clock))).await;
+    let delivery = delivery.map_err(|lost| StartError::recovery("the delivery statistics", lost))?;
+    let saving = Arc::clone(&delivery).keep_saving(Arc::clone(&ports.disk), Arc::clone(&ports.offload));
+    spawn_until_drained(drained.clone(), saving);
     let roster = whereabouts.roster.subscribe();
     let boots = whereabouts.info.boots;
     let start = RootStart {
@@ -295,8 +310,8 @@ async fn build(
         views,
         background,
         entropy: Arc::clone(&ports.entropy),
-        traces: Default::default(),
-        delivery: Arc::new(Delivery::new(Arc::clone(&ports.clock))),
+        log,
+        delivery,
         console_url: config.console_url.clone(),
         large_answers: Default::default(),
         spans: Default::default(),
@@ -307,6 +322,7 @@ async fn build(
     spawn_until_drained(drained.clone(), async move { lease_holder.keep(node, boots, grantor).await });
     let (merging, offload) = (Arc::clone(&learning), Arc::clone(&ports.offload));
     spawn_until_drained(drained.clone(), async move { merging.run(offload).await });
+    spawn_until_drained(drained.clone(), keep_up_log(leader_client.clone(), config.erase_within));
     let closing = AtomicBool::new(false);
     let tasks = Mutex::new(JoinSet::new());
     let inner = Inner { learning, leader_client, founding, step_down: None, tasks, closing, drain, drained };

@@ -58,6 +58,10 @@ pub trait Disk: Send + Sync + 'static {
     /// Removes a file.
     fn remove(&self, name: &str) -> Result<(), DiskError>;
 
+    /// Says that a file will not be used soon, so that the disk need not keep it open. The file must be synced, and must
+    /// have no padding.
+    fn close(&self, _name: &str) {}
+
     /// Syncs the directory, and returns when all file creations, renames and removals are durable.
     fn sync_dir(&self) -> Result<(), DiskError>;
 
@@ -121,6 +125,20 @@ pub fn check_name(name: &str) -> Result<(), DiskError> {
     } else {
         Err(DiskError::Name { name: name.to_owned() })
     }
+}
+
+/// Durably replaces a file, or creates it. A crash leaves the old or the new contents, and perhaps the file `NAME.tmp`.
+///
+/// # Errors
+/// If the disk fails.
+pub fn replace_file(disk: &dyn Disk, name: &str, bytes: &[u8]) -> Result<(), DiskError> {
+    let temporary = format!("{name}.tmp");
+    let _absent = disk.remove(&temporary);
+    let written =
+        disk.create(&temporary).and_then(|()| disk.append(&temporary, bytes)).and_then(|()| disk.sync_data(&temporary));
+    written.and_then(|()| disk.rename(&temporary, name)).inspect_err(|_| drop(disk.remove(&temporary)))?;
+    disk.close(name);
+    disk.sync_dir()
 }
 
 /// Reads a whole file of at most `bytes_max` bytes.

@@ -113,6 +113,12 @@ pub trait Replicated<C, R>: Machine<C, R> {
     /// Replaces the state with the one encoded in `pieces`, which has applied every entry up to `position`.
     fn install(&self, position: Position, pieces: Vec<Vec<u8>>) -> BoxFuture<'_, Result<(), InstallError>>;
 
+    /// Announces a snapshot at `position`, the last applied entry. The snapshot is written once the result has resolved.
+    /// The machine uses this to save what it derives from entries and does not keep in its state.
+    fn prepare_snapshot(&self, _position: Position) -> BoxFuture<'static, ()> {
+        Box::pin(async {})
+    }
+
     /// Signals that the log has stopped for good. The state machine's owner must then recover the machine.
     fn abandon(&self, reason: &str);
 

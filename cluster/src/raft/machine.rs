@@ -18,6 +18,7 @@ use super::store::Applied;
 use super::stored::{decode_meta, encode_meta};
 use super::types::{Commands, Kind, LogId, Payload, Results, SnapshotMeta, StoredMembership, Types, position_of};
 use crate::catalog::command::{Command as MetaEntry, MetaOutcome};
+use crate::ports::BoxFuture;
 use crate::ports::offload::{self, Offload, Pool};
 use crate::ports::propose::{Gone, InstallError, Pieces, ReplayTime, Replicated};
 use crate::storage::log::GroupId;
@@ -62,6 +63,13 @@ impl AnyStateMachine {
         match self {
             AnyStateMachine::Meta(machine) => machine.share().await,
             AnyStateMachine::Shard(machine) => machine.share().await,
+        }
+    }
+
+    fn prepare_snapshot(&self, position: Position) -> BoxFuture<'static, ()> {
+        match self {
+            AnyStateMachine::Meta(machine) => machine.prepare_snapshot(position),
+            AnyStateMachine::Shard(machine) => machine.prepare_snapshot(position),
         }
     }
 
@@ -237,8 +245,8 @@ impl RaftMachine {
 pub(super) struct Build {
     snapshot_store: SnapshotStore,
     meta: SnapshotMeta,
-    /// The state to encode. The lock only makes the builder `Sync`, as openraft requires.
-    pieces: Mutex<Option<Result<Pieces, Gone>>>,
+    /// The state to encode, and the work that must end first. The lock only makes the builder `Sync`, as openraft requires.
+    pieces: Mutex<Option<(Result<Pieces, Gone>, BoxFuture<'static, ()>)>>,
     current: Arc<Mutex<Option<SnapshotMeta>>>,
     replay_time: ReplayTime,
     /// The part of `replay_time` that the snapshot saves.
@@ -254,7 +262,8 @@ impl RaftSnapshotBuilder<Types> for Build {
             return Ok(self.snapshot_store.kept(&current));
         }
         let pieces = self.pieces.lock().expect("no holder panics").take();
-        let pieces = pieces.ok_or_else(|| io::Error::other("a snapshot is built once"))?;
+        let (pieces, prepared) = pieces.ok_or_else(|| io::Error::other("a snapshot is built once"))?;
+        prepared.await;
         if let Err(error) = self.snapshot_store.write(&self.meta, pieces.map_err(io::Error::other)?).await {
             // An error would end the replica, and all that is wrong is that the log keeps growing: the one there was stays the newest.
             *self.snapshot_store.failed.lock().expect("no holder panics") = Some(error.to_string());
@@ -318,7 +327,8 @@ impl RaftStateMachine<Types> for RaftMachine {
     async fn get_snapshot_builder(&mut self) -> Build {
         let meta = SnapshotMeta { last_log_id: self.applied, last_membership: self.members.clone() };
         // No entry is applied before this returns, so state and description belong together.
-        let pieces = Mutex::new(Some(self.machine.share().await));
+        let position = self.applied.as_ref().map(position_of).unwrap_or_default();
+        let pieces = Mutex::new(Some((self.machine.share().await, self.machine.prepare_snapshot(position))));
         let (replay_time, current) = (self.machine.replay_time(), Arc::clone(&self.current));
         Build {
             snapshot_store: self.snapshot_store.clone(),

@@ -10,6 +10,7 @@ use proffer_engine::decide::trace::Trace;
 use proffer_engine::keys::{CreativeKey, PlacementKey, Revision, ShardId};
 use proffer_engine::limits::PROPOSITIONS_PER_TAKE;
 use proffer_engine::profile::command::decision::{Decision, Proposition};
+use proffer_engine::profile::records::{LogRecord, RecordBody};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout, timeout_at};
 use tracing::{Instrument, Span};
@@ -22,8 +23,7 @@ use crate::inbox::pending::Served;
 use crate::inbox::shard::ShardInbox;
 use crate::inbox::shard_request::{CustomerEvent, DecideRequest, ShardAnswer, ShardRequest};
 use crate::ports::offload::{self, Pool};
-use crate::requests::Decided;
-use crate::traces::KeptTrace;
+use crate::requests::{Call, Decided};
 use crate::types::error::Error;
 use crate::types::limits::{RETRY_AFTER_START_MS, REVISION_WAIT, TRACE_BYTES_ANSWERED, TURN_WAIT};
 use crate::types::task;
@@ -222,7 +222,7 @@ impl Local {
             }
         }
         if let Some(trace) = &draft.trace {
-            draft.decided.trace = self.keep_or_carry(&draft.decided, trace, call.trace, is_traced);
+            draft.decided.trace = self.keep_or_carry(&draft.decided, trace, &call);
         }
         Ok(draft)
     }
@@ -266,18 +266,23 @@ impl Local {
         probability > 0.0 && (self.entropy.u64() as f64) < probability * (u64::MAX as f64)
     }
 
-    /// Returns the encoded trace if it was requested and fits into an answer. Stores it if not, or if it was sampled.
-    fn keep_or_carry(&self, decided: &Decided, trace: &Trace, is_wanted: bool, is_sampled: bool) -> Option<Vec<u8>> {
+    /// Returns the encoded trace if the call has asked for it and it fits into an answer. Logs it, except such a dry run's.
+    fn keep_or_carry(&self, decided: &Decided, trace: &Trace, call: &Call) -> Option<Vec<u8>> {
         let (record, request) = (trace.encode(), &trace.recorded.request);
-        let is_carried = is_wanted && record.len() <= TRACE_BYTES_ANSWERED;
-        if is_sampled || !is_carried {
-            self.traces.keep(KeptTrace {
-                id: format!("{:016x}", decided.id.0),
-                tenant: request.tenant.clone(),
-                customer: request.customer.clone(),
-                at: decided.at,
+        let is_carried = call.trace && record.len() <= TRACE_BYTES_ANSWERED;
+        if !call.dry_run || !is_carried {
+            let body = RecordBody::Trace {
+                decision: decided.id,
                 revision: decided.decision.revision,
-                record: record.as_slice().into(),
+                bytes: record.as_slice().into(),
+            };
+            // A dry run may have decided for another time.
+            let at = if call.at.is_some() { self.time().unwrap_or_default() } else { decided.at };
+            self.log.push(&LogRecord {
+                tenant: request.tenant.clone(),
+                customer: Some(request.customer.clone()),
+                at,
+                body,
             });
         }
         is_carried.then_some(record)

@@ -4,14 +4,19 @@ use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwapOption;
 use proffer_engine::keys::{CustomerId, ShardId, TenantId};
+use proffer_engine::profile::command::DecisionId;
 use proffer_engine::profile::slots::{Slot, SlotKey};
+use proffer_engine::profile::state::merges::LoggedId;
 use proffer_engine::profile::store::shard::ShardState;
+use proffer_engine::time::Timestamp;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
 use super::{LeaderClient, Message, Request, Retry};
 use crate::catalog::roster::Roster;
 use crate::catalog::view::Views;
+use crate::decision_log::DecisionLog;
+use crate::decision_log::reading::{RecordFilter, TraceRead};
 use crate::delivery::Delivery;
 use crate::inbox::background::Background;
 use crate::inbox::meta::MetaInbox;
@@ -27,7 +32,7 @@ use crate::raft::groups::Groups;
 use crate::routing::consistent_snapshot::ConsistentSnapshots;
 use crate::routing::large_answers::LargeAnswers;
 use crate::shard::reading::run_scan;
-use crate::traces::Traces;
+use crate::traces::KeptTrace;
 use crate::types::error::Error;
 use crate::types::group::Group;
 use crate::types::invariants::Violations;
@@ -57,8 +62,8 @@ pub(crate) struct Local {
     pub(crate) views: Arc<Views>,
     pub(crate) background: Arc<Background>,
     pub(crate) entropy: Arc<dyn Entropy>,
-    /// The traces of the decisions that this node made.
-    pub(crate) traces: Traces,
+    /// This node's part of the decision log.
+    pub(crate) log: Arc<DecisionLog>,
     /// The delivery statistics of the decisions that this node made.
     pub(crate) delivery: Arc<Delivery>,
     /// The configured console URL. See [`Config::console_url`](crate::types::config::Config::console_url).
@@ -85,6 +90,34 @@ impl Local {
     /// Returns the shard that holds a slot, by this node's copy of the shard map.
     pub(crate) fn owner(&self, slot: Slot) -> ShardId {
         self.roster.borrow().scaled().unwrap_or(&self.first_map).owner(slot)
+    }
+
+    /// Returns cluster time; `None` before this node's first catalog lease.
+    pub(crate) fn time(&self) -> Option<Timestamp> {
+        self.lease_holder.clock().known()
+    }
+
+    /// Returns this node's newest `most` traces of a tenant: those of `customers` or of one `decision`, if given.
+    pub(crate) async fn read_traces(
+        &self,
+        tenant: &TenantId,
+        customers: Vec<LoggedId>,
+        decision: Option<DecisionId>,
+        most: usize,
+    ) -> Result<Vec<KeptTrace>, Error> {
+        let (log, since) = (Arc::clone(&self.log), self.time().map_or(Timestamp(0), |now| self.log.kept_since(now)));
+        let request =
+            TraceRead { filter: RecordFilter { tenant: Some(tenant.clone()), customers, since }, decision, most };
+        self.background.run(tenant, move || log.traces(&request)).await
+    }
+
+    /// Waits until the reports include every record that is in this node's spool now.
+    pub(crate) async fn wait_for_fold(&self, deadline: Instant) -> Result<(), Error> {
+        let (end, mut folded) = (self.log.spool_end(), self.log.folded.subscribe());
+        if *folded.borrow() < end {
+            self.log.wants_fold.notify_one();
+        }
+        timeout_at(deadline, folded.wait_for(|folded| *folded >= end)).await.map(drop).map_err(|_late| Error::Expired)
     }
 
     /// Returns a customer's hash slot.
@@ -184,6 +217,7 @@ impl Request for ShardRequest {
             ShardRequest::Profile { .. }
             | ShardRequest::Lookup(..)
             | ShardRequest::Scan(..)
+            | ShardRequest::LogHead { .. }
             | ShardRequest::Handover(_) => Retry::Read,
         }
     }
@@ -191,7 +225,8 @@ impl Request for ShardRequest {
     fn waits_for_room(&self) -> bool {
         matches!(
             self,
-            ShardRequest::Write { class: TrafficClass::Bulk(_), .. } | ShardRequest::Scan(Scan::Experiment { .. }, _)
+            ShardRequest::Write { class: TrafficClass::Bulk(_), .. }
+                | ShardRequest::Scan(Scan::Experiment { .. } | Scan::Report { .. }, _)
         )
     }
 

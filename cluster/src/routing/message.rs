@@ -4,7 +4,9 @@ use bincode::{Decode, Encode};
 use proffer_engine::codec;
 use proffer_engine::keys::{Revision, ShardId};
 use proffer_engine::profile::command::Position;
+use proffer_engine::profile::records::LogOffset;
 
+use crate::decision_log::reading::StreamAnswer;
 use crate::delivery::{DaysReport, DeliveryReport};
 use crate::inbox::meta_request::{MetaAnswer, MetaRequest};
 use crate::inbox::shard_request::{ShardAnswer, ShardRequest};
@@ -107,6 +109,12 @@ pub(crate) enum Answer {
     Console(Option<String>),
     /// The progress of a group's replicas.
     Progress(Progress),
+    /// Records of the decision log, with a catalog revision that knows their keys.
+    Log(StreamAnswer, Revision),
+    /// A segment of a shard's stream, with its first position.
+    LogSegment(Option<(LogOffset, Vec<u8>)>),
+    /// True if the node still copies records from other nodes.
+    IsCopyingLog(bool),
 }
 
 impl TryFrom<Answer> for ShardAnswer {

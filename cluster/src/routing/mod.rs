@@ -35,7 +35,7 @@ use tokio::time::Instant;
 
 use crate::delivery::DeliveryQuery;
 use crate::inbox::meta_request::MetaRequest;
-use crate::inbox::shard_request::{Lookup, ShardRequest, TrafficClass};
+use crate::inbox::shard_request::{Lookup, Scan, ShardRequest, TrafficClass};
 use crate::routing::directory::Directory;
 use crate::transport::{Class, Lane, Peers, Unreached};
 use crate::types::error::Error;
@@ -51,7 +51,7 @@ pub(crate) use leadership_gossip::gossip_leadership;
 pub(crate) use learning::learn_from_others;
 pub(crate) use local::Local;
 pub(crate) use message::{Answer, Message, Recipient, ToRecover};
-pub(crate) use node_request::{ExportTraces, ToLeader, ToNode};
+pub(crate) use node_request::{ToLeader, ToNode};
 pub(crate) use undelivered::forward_undelivered;
 
 /// The connections to the other nodes. Empty until this node connects to its peers.
@@ -157,7 +157,8 @@ fn way_of(message: &Message) -> (Lane, Class) {
         }
         Message::Fetch(_)
         | Message::Node(
-            ToNode::ExportTraces(_)
+            ToNode::ExportTraces { .. }
+            | ToNode::ReadLog(_)
             | ToNode::FindTrace { .. }
             | ToNode::Days(_)
             | ToNode::Delivery(DeliveryQuery { offer: None, .. }),
@@ -167,12 +168,13 @@ fn way_of(message: &Message) -> (Lane, Class) {
             _,
             ShardRequest::Write { class: TrafficClass::Bulk(_), .. }
             | ShardRequest::Lookup(_, Lookup::Transfer { .. })
+            | ShardRequest::Scan(Scan::Report { .. }, _)
             | ShardRequest::Handover(_),
         )
         | Message::Meta(
             MetaRequest::Change(_) | MetaRequest::Budget { .. } | MetaRequest::Grants | MetaRequest::Spending(_),
         )
-        | Message::Node(ToNode::Fetch { .. }) => (Lane::Bulk, Class::Own),
+        | Message::Node(ToNode::Fetch { .. } | ToNode::LogSegment { .. }) => (Lane::Bulk, Class::Own),
         _ => (Lane::Control, Class::Own),
     }
 }

@@ -1,22 +1,26 @@
 //! The requests of backups, health checks, recoveries, kept traces and samples. They concern a node or its replicas, so they pass no inbox.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use bincode::{Decode, Encode};
-use proffer_engine::keys::{CustomerId, TenantId};
-use proffer_engine::profile::command::Position;
+use proffer_engine::keys::{CustomerId, ShardId, TenantId};
+use proffer_engine::profile::command::{DecisionId, Position};
+use proffer_engine::profile::records::LogOffset;
+use proffer_engine::profile::state::merges::LoggedId;
 use proffer_engine::time::Timestamp;
 use tokio::time::Instant;
 
 use super::message::Condition;
 use super::{Answer, LeaderClient, Local, Message, Request, Retry, not_led};
 use crate::catalog::planner;
+use crate::decision_log::reading::StreamRead;
 use crate::delivery::DeliveryQuery;
 use crate::requests::Progress;
-use crate::traces::KeptTrace;
+use crate::traces::{KeptTrace, limit_export};
 use crate::types::error::Error;
 use crate::types::group::Group;
-use crate::types::limits::LISTED_TRACES_MAX;
+use crate::types::limits::{EXPORTED_TRACES_MAX, LISTED_TRACES_MAX};
 
 /// A request to the leader of any Raft group. `backup` is the random id of a backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
@@ -42,27 +46,28 @@ pub(crate) enum ToNode {
     Fetch { backup: u64, group: Group, from: u64 },
     /// Report the state of the node's replica of a group, for a forced recovery.
     Survey(Group),
-    /// Return the traces of a profile.
-    ExportTraces(ExportTraces),
+    /// Return the traces of a profile with these ids.
+    ExportTraces { tenant: TenantId, customers: Vec<LoggedId> },
     /// Delete the traces of the given customers.
     ForgetTraces { tenant: TenantId, customers: Vec<CustomerId> },
     /// Summarize the newest traces of a tenant.
     ListTraces(TenantId),
-    /// Return the trace with this id.
-    FindTrace { tenant: TenantId, id: String },
+    /// Return the trace of a decision.
+    FindTrace { tenant: TenantId, decision: DecisionId },
     /// Return the node's delivery statistics: the results of sampled decisions, by offer.
     Delivery(DeliveryQuery),
     /// Return the node's daily decision counts for a tenant.
     Days(TenantId),
     /// Return the URL of the node's console.
     Console,
-}
-
-/// A request for the traces that a node keeps of some customers. Each customer comes with the latest time to include.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
-pub(crate) struct ExportTraces {
-    pub(crate) tenant: TenantId,
-    pub(crate) customers: Vec<(CustomerId, Timestamp)>,
+    /// Return the next records of one of the node's streams in the decision log.
+    ReadLog(StreamRead),
+    /// Return the newest segment of a shard's stream that fills one of the sender's holes, and reaches the time `since`.
+    LogSegment { shard: ShardId, holes: Vec<Range<LogOffset>>, since: Timestamp },
+    /// Count the node's spool in the reports, and answer when that is done.
+    FoldSpool,
+    /// Report whether the node still copies records from other nodes.
+    IsCopyingLog,
 }
 
 impl Request for ToLeader {
@@ -132,19 +137,33 @@ impl ToNode {
                 Ok(Answer::Pieces(pieces, left))
             }
             ToNode::Survey(group) => Ok(Answer::ReplicaSurvey(local.groups.survey_replica(group))),
-            ToNode::ExportTraces(export) => Ok(Answer::Traces(local.traces.export(&export.tenant, &export.customers))),
+            ToNode::ExportTraces { tenant, customers } => Ok(Answer::Traces(limit_export(
+                local.read_traces(&tenant, customers, None, EXPORTED_TRACES_MAX).await?,
+            ))),
             ToNode::ForgetTraces { tenant, customers } => {
-                local.traces.forget(&tenant, &customers);
-                Ok(Answer::Heard)
+                let forgotten = local.log.run_blocking(move |log| log.forget_traces(&tenant, &customers)).await?;
+                forgotten.map(|()| Answer::Heard).map_err(|error| Error::unavailable(error.to_string()))
             }
             ToNode::ListTraces(tenant) => {
-                let kept = local.traces.of(&tenant);
-                let summarize = move || kept.iter().take(LISTED_TRACES_MAX).filter_map(KeptTrace::summary).collect();
+                let kept = local.read_traces(&tenant, Vec::new(), None, LISTED_TRACES_MAX).await?;
+                let summarize = move || kept.iter().filter_map(KeptTrace::summary).collect();
                 local.background.run(&tenant, summarize).await.map(Answer::TraceSummaries)
             }
-            ToNode::FindTrace { tenant, id } => {
-                Ok(Answer::Traces(local.traces.of(&tenant).into_iter().filter(|kept| kept.id == id).take(1).collect()))
+            ToNode::FindTrace { tenant, decision } => {
+                local.read_traces(&tenant, Vec::new(), Some(decision), 1).await.map(Answer::Traces)
             }
+            ToNode::ReadLog(request) => {
+                let (log, now) = (Arc::clone(&local.log), local.time());
+                let tenant =
+                    request.filter.tenant.clone().ok_or_else(|| Error::Invalid("a read needs a tenant".to_owned()))?;
+                let answer = local.background.run(&tenant, move || log.read(&request, now)).await?;
+                Ok(Answer::Log(answer, local.views.revision()))
+            }
+            ToNode::LogSegment { shard, holes, since } => {
+                local.log.run_blocking(move |log| log.segment_for(shard, &holes, since)).await.map(Answer::LogSegment)
+            }
+            ToNode::FoldSpool => local.wait_for_fold(deadline).await.map(|()| Answer::Heard),
+            ToNode::IsCopyingLog => Ok(Answer::IsCopyingLog(local.log.is_copying())),
             ToNode::Days(tenant) => {
                 let (delivery, own) = (Arc::clone(&local.delivery), tenant.clone());
                 local.background.run(&tenant, move || delivery.days(&own)).await.map(Answer::Days)

@@ -66,7 +66,14 @@ impl ShardLeader {
         let seed = call.idempotency.map_or(seed, |key| seed_of(&id, key));
         let (binding, scratch, frame) = self.caches.of(view, now);
         let (at, budget) = (Moment { now, frame }, view.catalog.quotas().decision_steps);
-        let params = Params { id, call, at, seed, learned: self.context.learning.of(&view.tenant) };
+        let params = Params {
+            id,
+            call,
+            at,
+            seed,
+            alias_hash: decide.alias_hash,
+            learned: self.context.learning.of(&view.tenant),
+        };
         let (state, overlay, revision) = (&self.state, &self.overlay, in_force.revision);
         let planned = if let CallStage::Planned(done) = stage {
             done.is_fresh(overlay.view(state).profile(&params.id), now).then_some((done.plan, done.revision))

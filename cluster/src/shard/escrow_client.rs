@@ -126,6 +126,7 @@ impl EscrowClient {
             | ShardOp::Level(_)
             | ShardOp::ListErasure { .. }
             | ShardOp::KeepUpEvidence { .. }
+            | ShardOp::Log(_)
             | ShardOp::Handover(_) => {}
         }
     }
@@ -133,7 +134,8 @@ impl EscrowClient {
     fn note_take(&mut self, state: &ShardState, take: &Take) {
         self.note_held(state, &take.tenant, &take.customer);
         let takes = take.propositions.iter().flat_map(|proposition| &proposition.takes);
-        self.used.extend(takes.chain(&take.counts).filter_map(|take| global(&take.account)));
+        self.used
+            .extend(takes.chain(take.counts.iter().map(|(_, unit)| unit)).filter_map(|take| global(&take.account)));
     }
 
     fn note_respond(&mut self, state: &ShardState, respond: &Respond) {

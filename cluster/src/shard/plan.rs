@@ -14,6 +14,7 @@ use proffer_engine::learn::Learned;
 use proffer_engine::model::channel::ImpressionMode;
 use proffer_engine::profile::command::decision::{Decision, Proposition};
 use proffer_engine::profile::command::{CapTake, CountEvent, DecisionId, Take};
+use proffer_engine::profile::records::LoggedDecision;
 use proffer_engine::profile::state::view::{EscrowView, Instant as Moment};
 use proffer_engine::profile::store::access::{ProfileId, StateReader};
 use proffer_engine::profile::store::overlay::Overlay;
@@ -78,6 +79,8 @@ pub(super) struct Params {
     pub(super) at: Moment,
     pub(super) seed: u64,
     pub(super) learned: Arc<Learned>,
+    /// See [`DecideRequest::alias_hash`].
+    pub(super) alias_hash: Option<u128>,
 }
 
 /// The inputs and scratch buffers for planning one decision.
@@ -140,7 +143,7 @@ impl Planner<'_> {
 
     fn decide(self) -> Result<Plan, Error> {
         let Planner { request, params, attempts, state, overlay, view, binding, scratch } = self;
-        let Params { ref id, ref call, at, seed, ref learned } = *params;
+        let Params { ref id, ref call, at, seed, ref learned, alias_hash } = *params;
         let now = at.now;
         let is_contended = attempts.contended >= CONTENTION_TRIES;
         let hides_escrow = is_contended;
@@ -154,6 +157,7 @@ impl Planner<'_> {
         let escrow = Searched::new(&reader, view.number, hides_escrow);
         let noting = Noting::new(&escrow);
         let seen: &dyn EscrowView = if call.trace { &noting } else { &escrow };
+        scratch.notes_selections = true;
         let mut decision =
             decide(&view.snapshot, reader.subject(id), binding, seen, learned, &request, &at, seed, scratch);
         if let Some(spender) = decision.remarks.over_budget {
@@ -168,6 +172,8 @@ impl Planner<'_> {
             (true, false) => Contention::Units,
             (true, true) => Contention::Everything,
         };
+        let (mut selections, mut chosen) = (scratch.take_selections(), decision.propositions.iter());
+        selections.retain(|_| chosen.next().is_some_and(|chosen| contention.keeps(chosen)));
         contention.withhold(&mut decision);
         let trace = call.trace.then(|| {
             let (refused, learned) = (attempts.masked.clone(), Arc::clone(learned));
@@ -196,6 +202,15 @@ impl Planner<'_> {
             provenance: call.provenance(),
         };
         let take = take_of(&view.snapshot, reader.subject(id), binding, &held, &request, &decision, &at, taking);
+        let record = LoggedDecision::new(
+            (&view.catalog, &view.snapshot),
+            reader.subject(id),
+            &request,
+            (decision_id, &decision),
+            &selections,
+        );
+        let mut record = Some(Arc::new(LoggedDecision { alias_hash, is_traced: call.trace, ..record }));
+        let take = take.map(|take| Box::new(Take { enrollments, record: record.take(), ..take }));
         let inputs = (explain != Explain::Off).then(|| {
             let (state, overlay) = (state.excerpt(id), overlay.excerpt(id));
             let request = Request { explain, ..request };
@@ -208,6 +223,7 @@ impl Planner<'_> {
             earned: if is_paced { certificate::earned(&view.snapshot, &held, &decision, now) } else { None },
             decided: Decided {
                 expires: expiries(view, &decision),
+                uncommitted: record,
                 degraded: is_contended.then_some(Degraded::Contention),
                 ..Decided::new(decision, decision_id, now, seed, Arc::clone(view))
             },
@@ -215,7 +231,7 @@ impl Planner<'_> {
             inputs,
             took: Times::default(),
         };
-        let take = take.map(|take| Box::new(Take { enrollments, ..take }));
+
         Ok(Plan { draft: Box::new(draft), take, missed })
     }
 }

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use proffer_engine::decide::request::Request;
 use proffer_engine::keys::{CustomerId, OfferKey, Symbol, TenantId};
-use proffer_engine::profile::command::{Counted, OptOut};
+use proffer_engine::profile::command::{Counted, OptOut, Position};
+use proffer_engine::profile::records::LogOffset;
 use proffer_engine::profile::state::Profile;
 use proffer_engine::profile::state::merges::Merges;
 use proffer_engine::profile::state::view::Instant as Moment;
@@ -16,11 +17,11 @@ use proffer_engine::value::Value;
 
 use crate::inbox::dry_run::Inputs;
 use crate::inbox::pending::{CallStage, Served};
-use crate::inbox::shard_request::{HandoverProgress, Held, Lookup, Scan, ShardAnswer};
+use crate::inbox::shard_request::{HandoverProgress, Held, LogHead, Lookup, Scan, ShardAnswer};
 use crate::requests::ProfileView;
 use crate::shard::leader::{ShardLeader, Step, refused};
 use crate::types::error::Error;
-use crate::types::limits::{ATTRIBUTES_PAGE, CUSTOMERS_PAGE, ERASURES_PAGE, OPT_OUTS_PAGE};
+use crate::types::limits::{ATTRIBUTES_PAGE, CUSTOMERS_PAGE, ERASURES_PAGE, LOG_HEAD_ERASURES, OPT_OUTS_PAGE};
 
 impl ShardLeader {
     /// Reads a profile, once its uncommitted changes have committed.
@@ -38,6 +39,23 @@ impl ShardLeader {
         let (generation, epoch) = (self.state.generation(), self.state.share().epoch);
         ShardAnswer::Handover(Box::new(HandoverProgress { generation, epoch, part: self.state.outgoing_part(offset) }))
             .into()
+    }
+
+    /// Reads the end of the shard's stream, and the erasures from `erased_from` on. All erasures count as new to a reader
+    /// that knows another `generation`.
+    pub(super) fn read_log_head(&self, applied: Position, generation: u64, erased_from: (Timestamp, u64)) -> Step {
+        let (state, log) = (&self.state, self.state.log());
+        let first = if generation == state.generation() { erased_from } else { Default::default() };
+        let head = LogHead {
+            end: LogOffset::after(applied),
+            time: state.log_time(),
+            generation: state.generation(),
+            epoch: state.share().epoch,
+            revision: self.context.views.revision(),
+            erased: log.erased.since(first).take(LOG_HEAD_ERASURES).collect(),
+            spools: Arc::clone(&log.spools),
+        };
+        ShardAnswer::LogHead(Box::new(head)).into()
     }
 
     /// Copies everything that a dry run reads.
@@ -138,6 +156,9 @@ pub(crate) fn run_scan(state: &ShardState, scan: Scan) -> ShardAnswer {
             ShardAnswer::Seen(
                 matches!(scope, OptOut::Offer(offer) if is_seen(offer)) || state.has_opt_out(&tenant, scope),
             )
+        }
+        Scan::Report { tenant, days, first } => {
+            ShardAnswer::Report(state.report(&tenant).map(|report| report.page(days, first)).unwrap_or_default())
         }
         Scan::OptOuts { tenant } => {
             let (opt_outs, next) = state.opt_outs_of(&tenant, OPT_OUTS_PAGE);

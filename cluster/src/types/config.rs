@@ -20,7 +20,9 @@ pub struct Config {
     /// The size limits of the write-ahead log. Only the simulator lowers them, so that snapshots replace logs within a
     /// one-minute run.
     pub log: LogSizes,
-    /// Maximum time that erased data stays in this node's log and snapshots.
+    /// The limits of the decision log on this node.
+    pub decision_log: LogRetention,
+    /// Maximum time that erased data stays in this node's logs and snapshots.
     pub erase_within: Duration,
     /// The mechanism that keeps reads at a leader linearizable.
     pub reads: Reads,
@@ -73,6 +75,7 @@ impl Default for Config {
             begin: Begin::Bootstrap { shards: 16 },
             durability: Durability::Fsync,
             log: LogSizes::default(),
+            decision_log: LogRetention::default(),
             erase_within: Duration::from_secs(ERASE_WITHIN_S),
             reads: Reads::Lease,
             timing: Timing::Fast,
@@ -114,6 +117,26 @@ pub enum Durability {
     Fsync,
     /// Acknowledged entries survive a process crash, but not a power failure. Raft votes are still synced.
     Memory,
+}
+
+/// The limits of a node's decision log. The node drops its oldest records at either.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LogRetention {
+    /// The size of all of the log's files, in bytes.
+    pub bytes: u64,
+    /// The age of a record, from 1 to [`LOG_DAYS_MAX`](proffer_engine::limits::LOG_DAYS_MAX) days.
+    pub days: u16,
+}
+
+impl LogRetention {
+    /// The default of a node without a disk.
+    pub const IN_MEMORY: LogRetention = LogRetention { bytes: 256 << 20, days: 7 };
+}
+
+impl Default for LogRetention {
+    fn default() -> Self {
+        LogRetention { bytes: 4 << 30, ..LogRetention::IN_MEMORY }
+    }
 }
 
 /// The size limits of the write-ahead log, in bytes.

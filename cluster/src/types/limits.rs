@@ -277,10 +277,14 @@ pub const KEPT_ANSWERS_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// Maximum size of a trace in a response (128 KiB as signed text). A larger trace stays on the node that decided.
 pub const TRACE_BYTES_ANSWERED: usize = 96 * 1024 - 64;
-/// Maximum number of decision traces that a node keeps.
-pub const TRACES_KEPT: usize = 1_000;
-/// Maximum total size of the traces that a node keeps (16 MiB as text).
-pub const TRACE_BYTES_KEPT: usize = 12 * 1024 * 1024;
+/// The size at which a read of a node's newest traces ends, in bytes.
+pub const TRACE_BYTES_READ: usize = 12 * 1024 * 1024;
+/// Maximum number of erasures in one answer about the head of a shard's stream.
+pub const LOG_HEAD_ERASURES: usize = 8_192;
+/// The age of a shard's log time at which a reader of the decision log makes the shard advance it, in milliseconds.
+pub const LOG_HEAD_TICK_MS: i64 = 2_000;
+/// Maximum number of rows in a report.
+pub const REPORT_ROWS_MAX: usize = 500_000;
 /// Maximum number of traces in a list of recent decisions.
 pub const LISTED_TRACES_MAX: usize = 100;
 /// The time for which each sampled decision lowers the sampling probability, as a multiple of the sample's processor
@@ -302,8 +306,6 @@ pub const GATHER_TIMEOUT: Duration = Duration::from_secs(1);
 pub const EXPORTED_TRACES_MAX: usize = 100;
 /// Maximum total size of the traces in a profile's export (4 MiB as text). Older traces are listed without a record.
 pub const EXPORTED_TRACE_BYTES_MAX: usize = 3 * 1024 * 1024;
-/// Timeout for other nodes to delete the traces of a deleted customer.
-pub const FORGET_TIMEOUT: Duration = Duration::from_millis(200);
 /// Maximum bytes of commands that are queued and not yet proposed. Further calls wait in the inbox.
 pub const QUEUED_BYTES_MAX: usize = 2 * ENTRY_BYTES_MAX;
 /// Delay before a call that needs a newer catalog checks again, in milliseconds.

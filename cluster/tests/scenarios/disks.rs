@@ -72,11 +72,13 @@ async fn a_node_without_its_log_does_not_start() {
     for name in files(&disk, "wal-") {
         disk.remove(&name).unwrap();
     }
-    let before = disk.list().unwrap();
+    // A start closes the open segments of the decision log, which renames them.
+    let names = || files(&disk, "").into_iter().filter(|name| !name.starts_with("records-s")).collect::<Vec<_>>();
+    let before = names();
     for name in ["first", "second"] {
         let error = try_node(&disk, name).await.unwrap_err().to_string();
         assert!(error.contains("write-ahead log is missing"), "{error}");
-        assert_eq!(disk.list().unwrap(), before, "nothing is founded, nothing is changed");
+        assert_eq!(names(), before, "nothing is founded, nothing is changed");
     }
     // Nor one without its snapshots besides: it would found another cluster.
     for name in files(&disk, "snap-") {

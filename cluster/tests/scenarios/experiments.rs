@@ -223,7 +223,7 @@ async fn the_result_at_every_node_is_a_recount_of_the_calls_after_leaders_died_a
     cluster.nodes.iter().for_each(|node| assert_eq!(learned(node), calls.counted()));
 }
 
-/// Every job beside the log takes so long, and some are under way.
+/// Every background job takes so long, and some are under way.
 #[derive(Default)]
 struct Slow {
     ms: AtomicU64,
@@ -235,7 +235,7 @@ impl Offload for Slow {
     fn run(&self, lane: Pool, steps: Vec<Step>) -> Running {
         let job = InlineOffload.run(lane, steps);
         let ms = self.ms.load(Ordering::SeqCst);
-        if lane == Pool::Log || ms == 0 {
+        if lane != Pool::Background || ms == 0 {
             return job;
         }
         let (under_way, most) = (Arc::clone(&self.under_way), Arc::clone(&self.most));

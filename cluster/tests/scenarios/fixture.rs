@@ -167,7 +167,12 @@ pub(super) async fn decide(handle: &Handle, number: usize) -> Result<Decided, Er
 pub(super) async fn decide_once(handle: &Handle, number: usize, call: Call) -> Result<(), Error> {
     let (client, view) = (&handle.inner.leader_client, &*handle.known(&tenant())?);
     let request = &|| {
-        ShardRequest::Decide(Arc::new(DecideRequest { request: request(customer(number)), call, assumed: Vec::new() }))
+        ShardRequest::Decide(Arc::new(DecideRequest {
+            request: request(customer(number)),
+            call,
+            assumed: Vec::new(),
+            alias_hash: None,
+        }))
     };
     let attempt = CustomerCall { local: &client.local, view, retry: Retry::Never, request };
     client.call(handle.shard_number(&tenant(), &customer(number)), &attempt, call.deadline).await.map(drop)

@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use proffer_engine::catalog::command::Op;
 use proffer_engine::keys::{Revision, ShardId};
+use proffer_engine::profile::command::DecisionId;
 use proffer_engine::profile::command::patch::{PackedValues, ProfilePatch};
+use proffer_engine::profile::records::{LogRecord, RecordBody};
 use proffer_engine::time::Timestamp;
 use proffer_engine::value::Value;
 use tokio::time::{Instant, sleep, timeout};
@@ -23,7 +25,6 @@ use crate::maintenance::backup::restore;
 use crate::maintenance::force_recover::begin_alone;
 use crate::ports::memory_disk::MemoryDisk;
 use crate::requests::{Call, Decided, Listing, Operation};
-use crate::traces::KeptTrace;
 use crate::types::sharding::ShardMap;
 
 const CUSTOMERS: usize = 60;
@@ -310,18 +311,18 @@ async fn a_moving_reservation_of_a_rolling_cap_frees_its_unit_once() {
 async fn an_export_has_the_traces_of_every_node_that_decided_for_the_customer() {
     let (cluster, decisions) = with_reservations("scaled-traces", 3, global_cap(LIMIT)).await;
     for (number, node) in (1..=3).map(|number| (number, cluster.node(number))) {
-        node.traces().keep(KeptTrace {
-            id: number.to_string(),
+        let body =
+            RecordBody::Trace { decision: DecisionId(number as u64), revision: Revision(1), bytes: Arc::default() };
+        node.log(&LogRecord {
             tenant: tenant(),
-            customer: customer(0),
+            customer: Some(customer(0)),
             at: decisions[0].at.plus_ms(number as i64),
-            revision: Revision(1),
-            record: Arc::default(),
+            body,
         });
     }
     let found = cluster.node(1).find_profile(&tenant(), &customer(0), soon()).await.unwrap();
     let traces = cluster.node(1).traces_of(&found, soon()).await;
-    assert_eq!(traces.iter().map(|trace| trace.id.as_str()).collect::<Vec<_>>(), ["3", "2", "1"]);
+    assert_eq!(traces.iter().map(|trace| trace.decision.0).collect::<Vec<_>>(), [3, 2, 1]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -232,7 +232,12 @@ impl Bench {
 }
 
 pub(super) fn decision(number: usize, call: Call) -> ShardRequest {
-    ShardRequest::Decide(Arc::new(DecideRequest { request: request(customer(number)), call, assumed: Vec::new() }))
+    ShardRequest::Decide(Arc::new(DecideRequest {
+        request: request(customer(number)),
+        call,
+        assumed: Vec::new(),
+        alias_hash: None,
+    }))
 }
 
 pub(super) fn put<const N: usize>(number: usize, attributes: [(&str, Value); N]) -> ShardOp {

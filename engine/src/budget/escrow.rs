@@ -408,19 +408,23 @@ impl EscrowAccount {
     /// Gives a refunded order's `amount` back to the ledger. Does nothing after the account's period. The units do not
     /// become free in this shard, because the ledger closes an account once it knows of no free unit. A rolling cap
     /// refunds only units that this shard spent around `spent_at` and that are still inside the window.
-    pub fn refund(&mut self, amount: u64, spent_at: Timestamp, now: Timestamp) {
+    /// Returns the amount that was given back.
+    pub fn refund(&mut self, amount: u64, spent_at: Timestamp, now: Timestamp) -> u64 {
         if now >= self.span.until {
-            return;
+            return 0;
         }
         let due = self.cooled_at(spent_at);
-        if self.cooling_ms == 0 {
+        let amount = if self.cooling_ms == 0 {
             self.spent -= i128::from(amount);
-            self.give_back(amount);
-        } else if let Some((_, units)) = self.cooling.iter_mut().find(|(end, _)| *end == due) {
+            amount
+        } else {
+            let Some((_, units)) = self.cooling.iter_mut().find(|(end, _)| *end == due) else { return 0 };
             let amount = amount.min(*units);
             *units -= amount;
-            self.give_back(amount);
-        }
+            amount
+        };
+        self.give_back(amount);
+        amount
     }
 
     /// Makes reserved units free again.

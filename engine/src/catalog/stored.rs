@@ -1,6 +1,6 @@
 //! Encodes and decodes the catalog as a stream of small records.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::iter::once;
 use std::sync::Arc;
 
@@ -28,8 +28,8 @@ enum Record {
     Slugs(Vec<(String, u32)>),
     /// Starts the table of one entity kind, and holds its next key.
     Table(EntityKind, u32),
-    /// A batch of ids of deleted entities.
-    Retired(EntityKind, Vec<String>),
+    /// A batch of keys and ids of deleted entities.
+    Retired(EntityKind, Vec<(u32, String)>),
     Entity(AnyEntity),
     /// The caps of an offer that has caps.
     Caps(OfferKey, Arc<[CapDefinition]>),
@@ -113,7 +113,7 @@ fn records_of<'a>(id: &TenantId, tenant: &'a TenantCatalog) -> impl Iterator<Ite
 fn table_records<T: Stored>(tenant: &TenantCatalog) -> Box<dyn Iterator<Item = Record> + Send + '_> {
     let table = T::table(tenant);
     let (next, retired) = table.memory();
-    let retired: Vec<String> = retired.into_iter().cloned().collect();
+    let retired: Vec<_> = retired.into_iter().map(|(key, id)| (*key, id.clone())).collect();
     let retired: Vec<_> = retired.chunks(IDS_PER_RECORD).map(|ids| Record::Retired(T::KIND, ids.to_vec())).collect();
     let entities = table.iter().map(|row| Record::Entity(T::to_any(row)));
     Box::new(once(Record::Table(T::KIND, next)).chain(retired).chain(entities))
@@ -146,7 +146,7 @@ struct Pending {
 #[derive(Default)]
 struct PendingTable {
     next: u32,
-    retired: BTreeSet<String>,
+    retired: BTreeMap<u32, String>,
     entities: Vec<AnyEntity>,
 }
 
@@ -252,7 +252,7 @@ mod tests {
     fn every_id_that_ever_was_fits_records() {
         let mut catalog = Catalog::new();
         let mut tenant = TenantCatalog::default();
-        let ids: BTreeSet<String> = (0..200_000).map(|number| format!("offer_{number:0>122}")).collect();
+        let ids = (0..200_000).map(|number| (number, format!("offer_{number:0>122}"))).collect();
         tenant.offers = Table::rebuild(Vec::new(), 200_000, ids, Offer::name).unwrap();
         tenant.state.category_slugs = (0..100_000).map(|number| (format!("{number:0>255}"), 7)).collect();
         catalog.tenants.insert(TenantId::new("acme"), tenant);

@@ -12,6 +12,7 @@ use crate::keys::{
 use crate::learn::Learned;
 use crate::primitives::counting::Window;
 use crate::profile::command::Counted;
+use crate::profile::records::LoggedSelection;
 use crate::profile::state::Profile;
 use crate::profile::state::view::{EscrowView, Instant};
 use crate::snapshot::logic::metrics::Measures;
@@ -34,6 +35,9 @@ pub struct Scratch {
     pub steps: Option<u32>,
     /// True if an empty slot does not empty the other slots of an atomic channel. Only pacing certificates set this.
     pub(crate) ignores_coupling: bool,
+    /// True if decisions also work out how each offer was selected; see [`Scratch::take_selections`].
+    pub notes_selections: bool,
+    pub(crate) selections: Vec<LoggedSelection>,
 }
 
 /// Identifies the strata (groups of similar customers) whose statistics a decision read, for its trace.
@@ -71,6 +75,11 @@ impl Scratch {
             is_new
         });
         rows
+    }
+
+    /// Removes and returns the selection of each proposition of the last decision, if `notes_selections` was set.
+    pub fn take_selections(&mut self) -> Vec<LoggedSelection> {
+        std::mem::take(&mut self.selections)
     }
 
     /// Returns the strata (customer groups) whose statistics the last decision read, for its trace.

@@ -162,11 +162,10 @@ pub fn take_of(
     };
     let policies = policy_takes(&ctx, subject, binding, decision);
     let implied = |channel: ChannelKey| snapshot.shared.channels.get(&channel).is_some_and(|channel| channel.implicit);
-    let counts: Vec<CapTake> = decision
-        .propositions
-        .iter()
-        .flat_map(|proposition| counts_at_once(&ctx, proposition, implied(proposition.channel)))
-        .collect();
+    let counts_of = |(proposition, rank): (&Proposition, u16)| {
+        counts_at_once(&ctx, proposition, implied(proposition.channel)).into_iter().map(move |unit| (rank, unit))
+    };
+    let counts: Vec<_> = decision.propositions.iter().zip(1..).flat_map(counts_of).collect();
     let is_control = decision.arm.as_ref().is_some_and(|arm| arm.control);
     let takes_anything = !policies.is_empty()
         || !counts.is_empty()
@@ -223,6 +222,7 @@ pub fn take_of(
             .map(|_| Arc::new(FirstAnswer::of(decision, taking.contended, impression_metrics(&ctx, decision)))),
         metrics: Default::default(),
         enrollments: Vec::new(),
+        record: None,
     })
 }
 

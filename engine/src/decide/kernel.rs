@@ -112,6 +112,10 @@ fn run_stages<'a>(
     }
     scratch.strata = StrataRead { tau: tau_read(ctx, &evaluation), learners: evaluation.facts.models.learners_used() };
 
+    if scratch.notes_selections && decision.remarks.over_budget.is_none() {
+        scratch.selections = filling.selections(&lanes, &outcomes);
+    }
+    outcomes.iter_mut().filter_map(|filled| filled.competitors.take()).for_each(|left| scratch.give(left));
     filling.recycle(scratch);
     evaluation.recycle(scratch);
     decision

@@ -15,6 +15,7 @@ pub mod explain;
 pub mod filling;
 pub mod holdout;
 mod kernel;
+mod logging;
 mod pools;
 mod qualify;
 mod rank;

@@ -34,17 +34,21 @@ pub enum Contention {
 }
 
 impl Contention {
-    /// Removes the propositions that this level of contention rules out, and updates the slots' outcomes.
-    pub fn withhold(self, decision: &mut Decision) {
-        let keeps = |proposition: &Proposition| match (self, proposition.kind) {
+    /// Returns true unless this level of contention rules out the proposition.
+    pub fn keeps(self, proposition: &Proposition) -> bool {
+        match (self, proposition.kind) {
             (Contention::None, _) | (_, PropositionKind::Fallback) => true,
             (Contention::Units, PropositionKind::Regular | PropositionKind::Mandatory) => proposition.takes.is_empty(),
             (Contention::Everything, PropositionKind::Regular | PropositionKind::Mandatory) => false,
-        };
+        }
+    }
+
+    /// Removes the propositions that this level of contention rules out, and updates the slots' outcomes.
+    pub fn withhold(self, decision: &mut Decision) {
         if self == Contention::None {
             return;
         }
-        decision.propositions.retain(keeps);
+        decision.propositions.retain(|proposition| self.keeps(proposition));
         if decision.slots.is_empty() && decision.propositions.is_empty() {
             decision.empty.get_or_insert(EmptyReason::NoCandidate);
         }
@@ -60,7 +64,7 @@ impl Contention {
 }
 
 /// The first byte of an encoded trace. Users keep traces, so raise this number whenever the encoding changes.
-const VERSION: u8 = 2;
+const VERSION: u8 = 3;
 
 /// The inputs and the result of one decision, from which it can be replayed.
 #[derive(Clone, Debug, PartialEq)]
@@ -438,7 +442,7 @@ mod tests {
         for version in [0, VERSION - 1, VERSION + 1] {
             unknown[0] = version;
             let refusal = Trace::decode(&unknown).unwrap_err().to_string();
-            assert_eq!(refusal, "cannot decode a trace: this build reads only version 2");
+            assert_eq!(refusal, "cannot decode a trace: this build reads only version 3");
         }
         assert!(Trace::decode(&[]).is_err());
     }

@@ -13,5 +13,6 @@ mod tests;
 
 pub mod apply;
 pub mod command;
+pub mod records;
 pub mod slots;
 pub mod state;

@@ -207,6 +207,10 @@ impl Disk for FileDisk {
         fs::remove_file(self.path.join(name)).map_err(|error| said("remove", name, &error))
     }
 
+    fn close(&self, name: &str) {
+        self.open.lock().expect("no holder panics").remove(name);
+    }
+
     fn sync_dir(&self) -> Result<(), DiskError> {
         self.directory.sync_all().map_err(|error| said("sync", "the directory", &error))
     }

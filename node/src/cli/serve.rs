@@ -13,19 +13,22 @@ use proffer_api::admission::proxies::{IpNet, parse_network};
 use proffer_api::admission::rates::Rates;
 use proffer_api::auth::key::KeyText;
 use proffer_cluster::Timing;
-use proffer_cluster::types::config::{Begin, Config, Durability, Reads};
+use proffer_cluster::types::config::{Begin, Config, Durability, LogRetention, Reads};
 use proffer_cluster::types::limits::{ERASE_WITHIN_S, SHARDS_MAX};
-#[cfg(debug_assertions)]
-use proffer_engine::level::Level;
+use proffer_engine::limits::LOG_DAYS_MAX;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::compose::{Composition, Node, default_shards};
 use crate::first_key::{DEV_KEY, FirstKey};
 use crate::jwks::Jwks;
 use crate::secrets::read_key;
+use crate::tls::{Pair, PeerFiles};
+
+#[cfg(debug_assertions)]
+use proffer_engine::level::Level;
+
 #[cfg(feature = "otel")]
 use crate::spans::SpansArgs;
-use crate::tls::{Pair, PeerFiles};
 
 /// Arguments of `proffer serve`.
 #[derive(Debug, clap::Args)]
@@ -122,6 +125,12 @@ pub struct ServeArgs {
     /// Maximum time until an erased customer's data leaves this node's log and snapshots. The node writes snapshots four times in this period.
     #[arg(long, value_name = "SECONDS", default_value_t = ERASE_WITHIN_S, value_parser = clap::value_parser!(u64).range(4..=365 * 86_400))]
     pub erase_within: u64,
+    /// Maximum size of the decision log on this node. The oldest records are dropped first [default: 4096, or 256 with --ephemeral].
+    #[arg(long, value_name = "MIB")]
+    pub log_size: Option<NonZeroU32>,
+    /// Number of days for which this node keeps the decision log and traces. Reports are kept longer.
+    #[arg(long, value_name = "DAYS", default_value_t = LogRetention::default().days, value_parser = clap::value_parser!(u16).range(1..=LOG_DAYS_MAX as i64))]
+    pub log_days: u16,
     /// Feature level that this node reports instead of its release's level. For tests of upgrades.
     #[cfg(debug_assertions)]
     #[arg(long, hide = true)]
@@ -172,6 +181,11 @@ fn one_of<T: Copy + Send + Sync + 'static>(choices: &'static [Choice<T>]) -> imp
 const PEER_PORT_OFFSET: u16 = 100;
 
 impl ServeArgs {
+    fn log_bytes(&self) -> u64 {
+        let default = if self.ephemeral { LogRetention::IN_MEMORY } else { LogRetention::default() };
+        self.log_size.map_or(default.bytes, |mib| u64::from(mib.get()) << 20)
+    }
+
     fn first_key(&self) -> anyhow::Result<FirstKey> {
         match (&self.admin_key_file, self.dev) {
             (None, true) => Ok(FirstKey::Dev),
@@ -298,6 +312,7 @@ impl ServeArgs {
                 reads: self.reads,
                 timing: self.timing,
                 erase_within: Duration::from_secs(self.erase_within),
+                decision_log: LogRetention { bytes: self.log_bytes(), days: self.log_days },
                 #[cfg(debug_assertions)]
                 level: self.level.map_or(Level::NEWEST, Level),
                 ..Config::default()

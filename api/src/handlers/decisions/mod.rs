@@ -110,7 +110,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         .on(
             route("GET", "/api/v1/traces", CUSTOMERS)
                 .summary("List traces")
-                .description("Returns the newest 100 traces that the nodes keep in memory, newest first.")
+                .description("Returns the newest 100 traces that the nodes keep, newest first.")
                 .response::<traces::List<'_>>(),
             traces::list,
         )

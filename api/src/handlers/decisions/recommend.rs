@@ -158,11 +158,7 @@ async fn slot_funnels(
 pub(super) fn seal(ctx: &RequestContext, decided: &Decided, customer: &CustomerId) -> String {
     let decision = &decided.decision;
     let window = decided.view.catalog.outcome_window_ms();
-    let arm = match &decision.arm {
-        None => TokenArm::None,
-        Some(arm) if arm.control => TokenArm::Control,
-        Some(_) => TokenArm::Treated,
-    };
+
     ctx.app.config.token_keys.seal(Token {
         tenant: ctx.tenant().clone(),
         customer: customer_hash(customer),
@@ -171,7 +167,7 @@ pub(super) fn seal(ctx: &RequestContext, decided: &Decided, customer: &CustomerI
         expires_at: decided.at.plus_ms(window),
         revision: decision.revision,
         flow: decision.flow.key.map(|key| (key, decision.flow.version)),
-        arm,
+        arm: TokenArm::new(decision.arm.as_ref().map(|arm| arm.control)),
         propositions: decision.propositions.iter().map(TokenProposition::from).collect(),
         ghosts: decision.ghosts.clone(),
         feature_bins: decision.feature_bins.clone(),

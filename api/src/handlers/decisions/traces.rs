@@ -9,6 +9,7 @@ use proffer_cluster::types::limits::LISTED_TRACES_MAX;
 use proffer_engine::calendar::iso;
 use proffer_engine::catalog::TenantCatalog;
 use proffer_engine::decide::request::SlotTarget;
+use proffer_engine::profile::command::DecisionId;
 use proffer_engine::record;
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -106,7 +107,7 @@ pub async fn replay(ctx: Arc<RequestContext>) -> HandlerResult {
     Ok(json_ok(&answer))
 }
 
-/// A decision trace that a node holds in memory.
+/// A decision trace that a node keeps with its decision log.
 #[derive(schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 #[schemars(rename = "KeptTrace")]
 #[serde(rename_all = "camelCase")]
@@ -198,11 +199,14 @@ pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
 /// `GET /api/v1/traces/{id}`: returns a trace from the node that holds it.
 pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
     let id = ctx.param("id");
-    let answers = ctx.handle().find_trace(ctx.tenant(), id, ctx.deadline).await.answers;
-    let kept = answers.into_iter().find_map(|(_, kept)| kept);
+    let decision = u64::from_str_radix(id, 16).ok().filter(|_| id.len() == 16).map(DecisionId);
+    let kept = match decision {
+        Some(decision) => ctx.handle().find_trace(ctx.tenant(), decision, ctx.deadline).await,
+        None => None,
+    };
     let kept = kept.ok_or_else(|| Problem::not_found(format!("trace {id:?} on a node that answers")))?;
     let entry = Entry {
-        id: &kept.id,
+        id: &kept.id(),
         customer_id: &kept.customer.0,
         decided_at: iso(kept.at),
         revision: kept.revision.0,

@@ -25,7 +25,7 @@ use crate::wire::value::Number;
 pub(super) struct Delivery<'a> {
     offer_id: &'a str,
     offer_name: &'a str,
-    /// The exact time of the offer's last proposition. A node forgets it after a week, or when the node stops.
+    /// The exact time of the offer's last proposition. A node forgets it after a week.
     last_proposed_at: Option<String>,
     hour: DeliveryWindow,
     day: DeliveryWindow,

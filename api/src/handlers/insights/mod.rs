@@ -1,26 +1,51 @@
-//! Delivery, troubles, budgets, learned propensities, uplift and the results of experiments.
+//! The decision log, reports, delivery, troubles, budgets, learned propensities, uplift and the results of experiments.
 
 pub mod budget;
 pub(crate) mod budgets;
+pub(crate) mod decision_log;
 mod delivery;
 mod evidence;
 mod experiments;
 mod forecast;
 mod learned;
 mod propensity;
+pub(crate) mod reports;
 mod search;
 mod troubles;
 mod uplift;
 
-use crate::auth::access::{READ, bulk, route};
+use crate::auth::access::{ALL_CUSTOMERS, Content, READ, bulk, route};
 use crate::auth::tags;
 use crate::gate::Routes;
+use crate::response::schema_of;
 use crate::wire::value::{Number, round_significant};
 
 /// Adds the routes of reports.
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes
         .tag(tags::REPORTS)
+        .on(
+            bulk("GET", "/api/v1/reports", READ)
+                .summary("Get a report")
+                .description(
+                    "Returns exact sums of propositions, outcomes, revenue and spend for a period, as JSON or CSV. \
+                     The period defaults to the last 30 days.",
+                )
+                .query(&["from", "to", "groupBy", "format"])
+                .answers(&[200], Content::JsonOrCsv(schema_of::<reports::Answer<Vec<reports::Row<'_>>>>)),
+            reports::get,
+        )
+        .on(
+            bulk("GET", "/api/v1/decision-log", ALL_CUSTOMERS)
+                .summary("Read the decision log")
+                .description(
+                    "Returns the next propositions, outcomes and other records after a cursor. An empty page means \
+                     that the reader is up to date, and its cursor stays valid.",
+                )
+                .query(&["cursor", "limit", "from", "customerId"])
+                .response::<decision_log::Answer<'_>>(),
+            decision_log::list,
+        )
         .on(
             route("GET", "/api/v1/offers/{id}/budget", READ)
                 .summary("Get an offer's budget")

@@ -157,7 +157,7 @@ async fn handle_events<'a>(
         let slots = if consent::is_out(browser) { Vec::new() } else { scopes.slots() };
         let question = Question {
             browser: browser.is_known.then_some(&browser.ecid),
-            context: context(&visit.ctx.view.snapshot, ["xdm", "data"].map(|name| (name, event.at(name)))),
+            context: context(&visit.ctx.view, ["xdm", "data"].map(|name| (name, event.at(name)))),
             request_id,
             place: decisions.len(),
             ..Question::new(&person, slots)

@@ -92,11 +92,11 @@ fn group(visit: &Visit, body: &Value) -> Result<(Vec<Group>, Vec<Option<Position
     visit.fit(&mut slots);
     let facts =
         FACTS.into_iter().map(|name| (name, body.at(name))).chain([("user.group", body.at("user").at("group"))]);
-    let shared: BTreeMap<_, _> = context(&view.snapshot, facts).into_iter().collect();
+    let shared: BTreeMap<_, _> = context(view, facts).into_iter().collect();
     let (mut groups, mut positions, mut atomic) = (Vec::<Group>::new(), vec![None; placements.len()], BTreeMap::new());
     for (index, slot) in indexes.into_iter().zip(slots) {
         let mut facts = shared.clone();
-        facts.extend(context(&view.snapshot, members(placements[index].at("properties"))));
+        facts.extend(context(view, members(placements[index].at("properties"))));
         let context = Vec::from_iter(facts);
         match groups.last_mut() {
             Some(last) if last.context == context => last.slots.push(slot),

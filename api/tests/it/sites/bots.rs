@@ -43,6 +43,8 @@ async fn a_scanner_or_a_prefetch_is_redirected_and_only_the_persons_click_counts
     fetch(&shop, "GET", &ad["impressionUrl"], &prerender).await;
     fetch(&shop, "GET", &ad["clickUrl"], &[]).await;
     assert_eq!(shop.history("visitor:23:v").await, (1, vec!["click".to_owned()]));
+    let row = &shop.node.ok("GET", "/api/v1/reports", "").await["items"][0];
+    assert_eq!((&row["clicks"], &row["notCounted"]["bot"]), (&json!(1), &json!(18)), "{row}");
 }
 
 #[tokio::test(start_paused = true)]

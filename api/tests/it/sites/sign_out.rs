@@ -1,6 +1,7 @@
 //! After a sign-out, nothing on a browser depends on the customer's profile.
 
 use super::*;
+use crate::decision_log::read;
 use crate::node::key_of;
 
 /// Opens a shop that merges at sign-in. Only Ann qualifies for Bike.
@@ -146,4 +147,47 @@ async fn the_browsers_opt_out_holds_beside_any_id_or_token() {
             assert_eq!(shop.hero(json!({"visitor": "v", "customer": customer})).await, Value::Null);
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_log_keeps_the_customers_of_a_browser_apart_and_an_erasure_follows_a_second_merge() {
+    let shop = Shop::open(json!([{"scope": "profile", "limit": 9}]), json!({"mergeOnSignIn": true})).await;
+    for customer in ["ann", "bob"] {
+        let token = shop.token("web", json!({"customerId": customer})).await;
+        for who in [json!({"visitor": "v"}), json!({"visitor": "v", "customer": token})] {
+            shop.node.clock.advance(std::time::Duration::from_secs(60));
+            tokio::time::sleep(std::time::Duration::from_secs(2)).await;
+            shop.ask(&[], who).await;
+        }
+    }
+    let merged_into = async |customer: &str| {
+        let (found, _) = read(&shop.node, &format!("customerId={customer}"), "").await;
+        let of_visitor = found.iter().filter(|record| record["customerId"].as_str().unwrap().starts_with("visitor:"));
+        let decisions: std::collections::BTreeSet<_> =
+            of_visitor.map(|record| record["decisionId"].to_string()).collect();
+        let merges: Vec<_> = found
+            .iter()
+            .filter(|record| record["type"] == "merge")
+            .map(|record| record["customerId"].clone())
+            .collect();
+        (decisions.len(), merges)
+    };
+    assert_eq!(
+        [merged_into("ann").await, merged_into("bob").await],
+        [(1, vec![json!("ann")]), (1, vec![json!("bob")])]
+    );
+
+    shop.node.ok("POST", "/api/v1/profiles/robert/merge", r#"{"from": "bob"}"#).await;
+    assert_eq!(merged_into("robert").await.0, 1);
+    shop.node.ok("DELETE", "/api/v1/profiles/robert", "").await;
+    let (left, _) = read(&shop.node, "", "").await;
+    assert!(left.iter().all(|record| record["type"] == "erasure" || record["customerId"] == "ann"), "{left:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_page_logs_a_context_value_that_no_rule_reads_if_the_settings_list_it() {
+    let shop = Shop::plain().await;
+    shop.node.ok("PUT", "/api/v1/settings", r#"{"loggedAttributes": ["context.cart.size"]}"#).await;
+    shop.ask(&[], json!({"visitor": "v", "context": {"cart": {"size": 2, "note": "private"}}})).await;
+    assert_eq!(read(&shop.node, "", "").await.0[0]["attributes"], json!({"context.cart.size": 2}));
 }

@@ -243,6 +243,7 @@ impl Fixture {
             answer: None,
             page: None,
             metrics: Default::default(),
+            record: None,
             enrollments: Vec::new(),
         };
         if let Outcome::Took(_) = shard.apply(self.now, ShardOp::Take(Box::new(take))) {

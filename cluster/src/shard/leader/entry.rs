@@ -140,6 +140,10 @@ impl ShardLeader {
         let (position, in_force) = (Position { leader, index: self.applied.index }, self.context.views.load());
         let view = command.op.growth().and_then(|(tenant, _)| in_force.tenants.get(tenant));
         let allowance = view.map(|view| self.allowance(view));
+        if let Some(view) = view.filter(|_| command.op.is_reported()) {
+            command.caller.day = view.snapshot.calendar().day_at(command.now);
+            command.caller.report_bytes = Some(view.catalog.quotas().report_bytes);
+        }
         let ran = catch_unwind(AssertUnwindSafe(|| match allowance {
             Some(allowance) => self.overlay.apply_within(&self.state, position, command, allowance),
             None => self.overlay.apply(&self.state, position, command),
@@ -207,7 +211,7 @@ impl ShardLeader {
     pub(super) fn commit_in_flight(&mut self) -> Vec<Outcome> {
         let (mut proposals, escrow_client) = (self.in_flight.iter(), &mut self.escrow_client);
         let through = self.in_flight.last().map(|last| last.sequence).unwrap_or_default();
-        self.overlay.commit(&mut self.state, through, |state| {
+        self.records = self.overlay.commit(&mut self.state, through, |state| {
             proposals.next().inspect(|proposal| escrow_client.note(state, &proposal.command));
         });
         self.in_flight.iter().map(|proposal| proposal.expected.clone()).collect()

@@ -17,16 +17,16 @@ use std::sync::Arc;
 
 use proffer_engine::budget::escrow::EscrowReport;
 use proffer_engine::keys::{Revision, ShardId};
-use proffer_engine::profile::apply::{Outcome, apply};
+use proffer_engine::profile::apply::{Outcome, apply_logged};
 use proffer_engine::profile::command::handover::HandoverStep;
 use proffer_engine::profile::command::{Leader, Position, ShardOp};
+use proffer_engine::profile::records::LogRecord;
 use proffer_engine::profile::store::access::{ProfileId, StateReader};
 use proffer_engine::profile::store::overlay::Overlay;
 use proffer_engine::profile::store::shard::ShardState;
 use proffer_engine::time::{Day, Timestamp};
 use tokio::time::{Duration, Instant};
 
-pub(super) use self::entry::refused;
 use self::entry::{EntryStage, Proposal};
 use crate::catalog::view::Views;
 use crate::inbox::dry_run::Draft;
@@ -42,13 +42,15 @@ use crate::types::fault_injection::{InjectedFault, free_lent_units, is};
 use crate::types::group::Group;
 use crate::types::invariants::{Invariant, Violation};
 use crate::types::limits::{
-    BULK_TURN, BULK_WAIT_MS, EVIDENCE_REVIEW_DELAY, EVIDENCE_REVIEW_INTERVAL, EVIDENCE_TRIM_PAUSE, QUEUED_BYTES_MAX,
-    TICK_DUE_MAX, TICK_INTERVAL,
+    BULK_TURN, BULK_WAIT_MS, EVIDENCE_REVIEW_DELAY, EVIDENCE_REVIEW_INTERVAL, EVIDENCE_TRIM_PAUSE, LOG_HEAD_TICK_MS,
+    QUEUED_BYTES_MAX, TICK_DUE_MAX, TICK_INTERVAL,
 };
 use crate::types::memory::Memory;
 use crate::types::metrics::Stage;
 use crate::types::shard_command::Command;
 use crate::types::timing::Timing;
+
+pub(super) use self::entry::refused;
 
 /// The node-wide state and settings that a shard's leader reads.
 #[derive(Clone)]
@@ -131,6 +133,8 @@ pub(crate) struct ShardLeader {
     in_flight: Vec<Proposal>,
     in_flight_stage: EntryStage,
     effects: Vec<Effect>,
+    /// The records of the applied entries, until the actor takes them for the decision log.
+    records: Vec<LogRecord>,
     pub(super) caches: Caches,
     pub(super) escrow_client: EscrowClient,
     tick_pending: bool,
@@ -164,6 +168,7 @@ impl ShardLeader {
             in_flight: Vec::new(),
             in_flight_stage: EntryStage::Applied,
             effects: Vec::new(),
+            records: Vec::new(),
             caches: Caches::default(),
             escrow_client: EscrowClient::new(now.instant),
             tick_pending: false,
@@ -181,6 +186,11 @@ impl ShardLeader {
     /// Removes and returns the actions that the actor has yet to perform, in order.
     pub(crate) fn effects(&mut self) -> impl Iterator<Item = Effect> {
         self.effects.drain(..)
+    }
+
+    /// Removes and returns the records of the entries that were applied since the last call.
+    pub(crate) fn take_records(&mut self) -> Vec<LogRecord> {
+        std::mem::take(&mut self.records)
     }
 
     /// Returns the committed state.
@@ -238,6 +248,12 @@ impl ShardLeader {
             ShardRequest::Notice(notice) => Ok(self.receive(std::mem::take(notice), leader)),
             ShardRequest::Lookup(tenant, lookup) => look_up(&self.state, tenant, lookup).map(Step::from),
             ShardRequest::Handover(offset) => Ok(self.read_handover(*offset)),
+            ShardRequest::LogHead { generation, erased_from, ticks } => {
+                if *ticks {
+                    self.advance_log_time();
+                }
+                Ok(self.read_log_head(self.applied, *generation, *erased_from))
+            }
             ShardRequest::Scan(..) | ShardRequest::State => {
                 Ok(Step::Answer(Served::State(Box::new(self.state.clone()))))
             }
@@ -347,7 +363,7 @@ impl ShardLeader {
             return Outcome::Done;
         }
         let before = (is(InjectedFault::EscrowCountedTwice) && is_handover(command)).then(|| self.state.clone());
-        let outcome = apply(&mut self.state, position, command);
+        let outcome = apply_logged(&mut self.state, position, command, &mut self.records);
         before.inspect(|before| free_lent_units(before, &mut self.state));
         outcome
     }
@@ -452,6 +468,14 @@ impl ShardLeader {
             let part = self.state.due_in_part(TICK_DUE_MAX, self.log_time());
             self.quiet_until = if part.is_none() { now + TICK_INTERVAL } else { now };
             self.queue_own(part.map_or(ShardOp::Tick, ShardOp::Lapse));
+        }
+    }
+
+    /// Queues a command that only advances log time, if no command has done that lately.
+    fn advance_log_time(&mut self) {
+        if !self.tick_pending && self.now.wall.since_ms(self.overlay.view(&self.state).log_time()) >= LOG_HEAD_TICK_MS {
+            self.tick_pending = true;
+            self.queue_own(ShardOp::Lapse(Timestamp(i64::MIN)));
         }
     }
 

@@ -1,6 +1,6 @@
 //! One kind of entity: rows by key, found by id and by name.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use immutable_chunkmap::map::Map;
@@ -49,6 +49,8 @@ pub struct Table<K: TableKey, T> {
     next: u32,
     /// Ids of deleted rows: ids are never reused.
     retired: SharedSet<String>,
+    /// The same ids, by the number of their key.
+    retired_by_key: SharedMap<u32, String>,
     ids: SharedMap<String, K>,
     names: SharedSet<(String, K)>,
     /// Rows by the [`spelling`] of their name.
@@ -74,6 +76,7 @@ impl<K: TableKey, T> Default for Table<K, T> {
             rows: ByKey::default(),
             next: 0,
             retired: Set::new(),
+            retired_by_key: Map::new(),
             ids: Map::new(),
             names: Set::new(),
             spellings: Set::new(),
@@ -120,6 +123,11 @@ impl<K: TableKey, T> Table<K, T> {
     /// Returns the id of the row with this key. O(1).
     pub fn id_of(&self, key: K) -> Option<&str> {
         Some(&self.get(key)?.id)
+    }
+
+    /// Returns the id that this key has or had: the row may be deleted. O(log n).
+    pub fn id_ever(&self, key: K) -> Option<&str> {
+        self.id_of(key).or_else(|| self.retired_by_key.get(&key.index()).map(String::as_str))
     }
 
     /// Returns the row with exactly this name, if there is exactly one.
@@ -206,6 +214,7 @@ impl<K: TableKey, T> Table<K, T> {
             self.remove_name(name(&gone.body), gone.key);
         }
         self.retired.remove_cow(&row.id);
+        self.retired_by_key.remove_cow(&row.key.index());
         self.ids.insert_cow(row.id.clone(), row.key);
         self.add_name(name(&row.body), row.key);
         self.rows.insert(row.key, row);
@@ -227,12 +236,13 @@ impl<K: TableKey, T> Table<K, T> {
         self.ids.remove_cow(&row.id);
         self.remove_name(name, key);
         self.retired.insert_cow(row.id.clone());
+        self.retired_by_key.insert_cow(key.index(), row.id.clone());
         Some(row)
     }
 
     /// Returns the state that cannot be derived from the rows: the next key and the retired ids.
-    pub(crate) fn memory(&self) -> (u32, &SharedSet<String>) {
-        (self.next, &self.retired)
+    pub(crate) fn memory(&self) -> (u32, &SharedMap<u32, String>) {
+        (self.next, &self.retired_by_key)
     }
 
     /// Builds a table from decoded rows.
@@ -242,16 +252,17 @@ impl<K: TableKey, T> Table<K, T> {
     pub(crate) fn rebuild(
         rows: Vec<Arc<Entity<K, T>>>,
         next: u32,
-        retired: BTreeSet<String>,
+        retired: BTreeMap<u32, String>,
         name: impl Fn(&T) -> &str,
     ) -> Result<Self, String> {
         // Each key ever given is a row's or was a retired id's.
         if next as usize != rows.len() + retired.len() {
             return Err(format!("{next} keys were given to {} rows and {} that are gone", rows.len(), retired.len()));
         }
-        let mut table = Table { next, retired: retired.into_iter().collect(), ..Table::default() };
+        let (retired, retired_by_key) = (retired.values().cloned().collect(), retired.into_iter().collect());
+        let mut table = Table { next, retired, retired_by_key, ..Table::default() };
         for row in rows {
-            if row.key.index() >= next || table.rows.get(row.key).is_some() || table.is_id_used(&row.id) {
+            if row.key.index() >= next || table.id_ever(row.key).is_some() || table.is_id_used(&row.id) {
                 return Err(format!("row {:?} has a key or id that cannot be", row.id));
             }
             table.ids.insert_cow(row.id.clone(), row.key);

@@ -47,6 +47,7 @@ pub(crate) fn check(settings: &mut Settings, tenant: &TenantCatalog, faults: &mu
     let most = f64::from(limits::EVIDENCE_DAYS_MAX);
     text::check_range("evidenceDays", f64::from(settings.evidence_days), 1.0, most, faults);
     check_dropped_evidence(&settings.dropped_evidence, faults);
+    check_logged_attributes(&settings.logged_attributes, faults);
     check_currencies(settings, tenant, faults);
     check_routes(settings, tenant, faults);
     check_outcomes(settings, tenant, faults);
@@ -58,6 +59,22 @@ pub(crate) fn check_dropped_evidence(ranges: &[DayRange], faults: &mut Faults) {
     faults.within("droppedEvidence", |faults| {
         for (index, _) in ranges.iter().enumerate().filter(|(_, range)| range.to < range.from) {
             faults.within(&index.to_string(), |faults| faults.add_at("to", "must not be before from"));
+        }
+    });
+}
+
+fn check_logged_attributes(names: &[String], faults: &mut Faults) {
+    text::check_count("loggedAttributes", names, limits::LOGGED_ATTRIBUTES_MAX, faults);
+    faults.within("loggedAttributes", |faults| {
+        for (index, name) in names.iter().enumerate().take(limits::LOGGED_ATTRIBUTES_MAX) {
+            let member = index.to_string();
+            rule::check_attribute(&member, name, faults);
+            if matches!(Name::from(name.as_str()).namespace, Namespace::Offer | Namespace::Metric | Namespace::Other(_))
+            {
+                faults.add_at(&member, "must begin with customer., attributes. or context.");
+            } else if names[..index].contains(name) {
+                faults.add_at(&member, "is given twice");
+            }
         }
     });
 }

@@ -1,8 +1,9 @@
 //! Fills slots one by one with the best allowed offers, or with a fallback offer if none is left. `mandatory` offers
-//! go first. `sharing` fills all slots at once, using the solver in `assignment`.
+//! go first. `sharing` fills all slots at once, using the solver in `assignment`. `probability` gives the chance of each pick.
 
 pub mod assignment;
 pub(super) mod mandatory;
+mod probability;
 pub(super) mod sharing;
 
 use smallvec::SmallVec;
@@ -30,8 +31,8 @@ pub(crate) struct Pick {
     pub(crate) creative: CreativeKey,
     pub(crate) kind: PropositionKind,
     pub(crate) score: f64,
-    /// The ranking entry of a regular pick; `None` for mandatory and fallback offers.
-    ranked: Option<Ranked>,
+    /// The ranking entry of a regular pick, and the number of earlier choices; `None` for mandatory and fallback offers.
+    ranked: Option<(Ranked, usize)>,
     pub(crate) factors: Option<Box<Factors>>,
 }
 
@@ -40,6 +41,8 @@ pub(crate) struct Pick {
 pub(crate) struct Filled {
     pub(crate) picks: SmallVec<[Pick; 5]>,
     pub(crate) empty: Option<EmptyReason>,
+    /// A bitset of the offers that competed for the slot, if the decision notes its selections.
+    pub(crate) competitors: Option<Vec<u64>>,
 }
 
 impl Filled {
@@ -223,7 +226,11 @@ impl<'a, 'b> Filling<'a, 'b> {
         if self.reasons.is_some() {
             self.explain_paced(lane, &left, filled);
         }
-        scratch.give(left);
+        if scratch.notes_selections {
+            filled.competitors = Some(left);
+        } else {
+            scratch.give(left);
+        }
         if filled.picks.is_empty() {
             self.fall_back(lane, &slot, filled, had_room);
         }
@@ -275,7 +282,7 @@ impl<'a, 'b> Filling<'a, 'b> {
                         return;
                     }
                     let is_tied =
-                        filled.picks.iter().flat_map(|pick| &pick.ranked).any(|pick| pick.ties_with(candidate));
+                        filled.picks.iter().flat_map(|pick| &pick.ranked).any(|(pick, _)| pick.ties_with(candidate));
                     self.note(
                         candidate.offer_index,
                         if is_tied { RemovalReason::LostTie } else { RemovalReason::Outscored },
@@ -332,7 +339,14 @@ impl<'a, 'b> Filling<'a, 'b> {
             self.reasons.as_ref().map(|_| Box::new(explain::factors(&self.scorer(slot), offer_index, creative)));
         self.choose(lane.slot_scope, offer_index, creative, false);
         let (score, kind) = (score::score(ranked.log_score), PropositionKind::Regular);
-        filled.picks.push(Pick { offer_index, creative, kind, score, ranked: Some(ranked), factors });
+        filled.picks.push(Pick {
+            offer_index,
+            creative,
+            kind,
+            score,
+            ranked: Some((ranked, self.chosen.len() - 1)),
+            factors,
+        });
     }
 
     /// Fills an empty slot with its fallback offer, if allowed. Only status, opt-outs, emergency exclusion and the

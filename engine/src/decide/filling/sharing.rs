@@ -29,6 +29,12 @@ impl Filling<'_, '_> {
             }
             lefts.push(left);
         }
+        if scratch.notes_selections {
+            for (filled, left) in outcomes.iter_mut().zip(&lefts) {
+                let Some(left) = left else { continue };
+                filled.competitors.insert(scratch.blank()).extend_from_slice(left);
+            }
+        }
         let competitors = if self.reasons.is_some() { lefts.clone() } else { Vec::new() };
         let room = |filled: &Filled, lane: &OpenSlot| lane.limit.saturating_sub(filled.picks.len());
         let open = lanes.iter().zip(&*outcomes).zip(&lefts).filter(|(_, left)| left.is_some());

@@ -204,6 +204,17 @@ impl Scorer<'_, '_, '_> {
         }
     }
 
+    /// Returns true if the precomputed scores are final for every offer without fatigue and without a soft rule of its own.
+    pub(super) fn is_precomputed(&self, block: &OfferBlock, columns: &PlanColumns) -> bool {
+        let is_personal = self.plan.formula.is_some()
+            || columns.relevant
+            || columns.weighted && block.has_weights
+            || self.is_adapted(columns)
+            || self.is_uplifted(columns);
+        let has_modifiers = !self.slot.evaluation.soft.is_empty() || !self.slot.ctx.shared.guardrails.soft.is_empty();
+        !is_personal && !has_modifiers && self.paced.lists.is_empty()
+    }
+
     /// Returns true if learned uplift (τ) can change the precomputed scores, which assume τ = 0.
     fn is_uplifted(&self, columns: &PlanColumns) -> bool {
         columns.uplifted && !self.slot.evaluation.facts.uplift().is_empty()

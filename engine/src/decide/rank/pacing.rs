@@ -143,12 +143,24 @@ impl Scorer<'_, '_, '_> {
         PacedScore { cap, before: score::score(self.before_pacing(offer_index)), unit_worth }
     }
 
+    /// Returns an offer's most expensive paced cap and its total unit worth in this slot; `None` if it is not paced.
+    fn stocked(&self, offer_index: u32) -> Option<Stocked> {
+        let stocks = self.paced.stock.borrow();
+        self.short_lists().find_map(|(part, list)| list.find(&stocks, part, part.position(offer_index)?))
+    }
+
     /// Returns the effect of pacing on an offer's score in this slot; `None` if the offer is not paced.
     pub(crate) fn paced_score(&self, offer_index: u32) -> Option<PacedScore> {
-        let stocks = self.paced.stock.borrow();
-        let stocked =
-            self.short_lists().find_map(|(part, list)| list.find(&stocks, part, part.position(offer_index)?))?;
-        Some(self.describe(offer_index, stocked))
+        Some(self.describe(offer_index, self.stocked(offer_index)?))
+    }
+
+    /// Scores one offer as ranking does; `None` if pacing cancels its score.
+    pub(crate) fn rank_one(&self, offer_index: u32) -> Option<Ranked> {
+        if let Some((_, worth)) = self.stocked(offer_index) {
+            return self.after_pacing(offer_index, worth);
+        }
+        let (part, position) = self.slot.ctx.locate(offer_index);
+        Some(Ranked::new(self.before_pacing(offer_index), offer_index, part.block.standings[position as usize]))
     }
 
     /// Calls `note` for each competitor that pacing kept out of a slot: it has no score left, or it would have beaten

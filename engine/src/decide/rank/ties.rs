@@ -175,7 +175,7 @@ fn cells(part: &Part, round: Round) -> Range<u32> {
     *cells.start()..*cells.end() + 1
 }
 
-fn split(part: &Part, position: u32) -> f64 {
+pub(crate) fn split(part: &Part, position: u32) -> f64 {
     part.block.offers[position as usize].body.split.max(SPLIT_MIN)
 }
 

@@ -59,6 +59,8 @@ record! {
         pub dropped_evidence: Vec<DayRange> => "droppedEvidence" = Vec::new(),
         /// Percentage of decisions that are traced without being requested, 0–100.
         pub trace_percent: TracePercent => "tracePercent" = TracePercent(0.0),
+        /// Up to 32 values that the decision log records with each decision, such as `customer.tier` or `context.page`.
+        pub logged_attributes: Vec<String> => "loggedAttributes" = Vec::new(),
     }
 }
 

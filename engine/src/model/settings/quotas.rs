@@ -33,6 +33,8 @@ record! {
         pub visitor_erasures: u64 => "visitorErasures" = 10_000_000,
         /// The maximum number of idempotency keys of outcomes that pages report without an API key.
         pub site_outcome_keys: u64 => "siteOutcomeKeys" = 250_000_000,
+        /// The maximum bytes of report rows in one shard. Beyond it, the oldest days are dropped.
+        pub report_bytes: u64 => "reportBytes" = 256 << 20,
         /// The maximum stored bytes of all entities and flow versions.
         pub catalog_bytes: u64 => "catalogBytes" = 1 << 30,
         /// The maximum bytes of the published flows, with all branches and calls expanded.
@@ -88,6 +90,8 @@ choice! {
         VisitorErasures => "visitorErasures",
         /// Idempotency keys of outcomes that were reported without an API key.
         SiteOutcomeKeys => "siteOutcomeKeys",
+        /// Bytes of report rows.
+        ReportBytes => "reportBytes",
     }
 }
 
@@ -98,9 +102,9 @@ impl ShardTable {
         !self.evicts() && !matches!(self, Profiles | ProfileBytes | Names | VisitorOptOuts)
     }
 
-    /// Returns true if the table makes room by evicting visitors.
+    /// Returns true if the table makes room by evicting visitors, or by dropping the oldest days.
     pub fn evicts(self) -> bool {
-        matches!(self, ShardTable::Visitors | ShardTable::VisitorBytes)
+        matches!(self, ShardTable::Visitors | ShardTable::VisitorBytes | ShardTable::ReportBytes)
     }
 
     /// Returns true if calls without an API key may fill the whole table.
@@ -108,10 +112,10 @@ impl ShardTable {
         self.evicts() || matches!(self, ShardTable::VisitorOptOuts | ShardTable::SiteOutcomeKeys)
     }
 
-    /// Returns true if the table's quota is divided among the shards by their shares of the customers. The quota of
-    /// names is not divided, because every shard needs the same names.
+    /// Returns true if the table's quota is divided among the shards by their shares of the customers. The quotas of
+    /// names and reports are not divided, because every shard needs the same names and rows.
     pub fn is_divided(self) -> bool {
-        self != ShardTable::Names
+        !matches!(self, ShardTable::Names | ShardTable::ReportBytes)
     }
 }
 
@@ -144,6 +148,7 @@ impl Quotas {
             ShardTable::VisitorOptOuts => self.visitor_opt_outs,
             ShardTable::VisitorErasures => self.visitor_erasures,
             ShardTable::SiteOutcomeKeys => self.site_outcome_keys,
+            ShardTable::ReportBytes => self.report_bytes,
         }
     }
 

@@ -5,16 +5,18 @@ use std::sync::Arc;
 
 use crate::budget::escrow::EscrowAccount;
 use crate::budget::message::AccountId;
-use crate::keys::{Revision, TenantId};
+use crate::keys::{Micros, Revision, TenantId};
 use crate::level::Level;
-use crate::profile::apply::Refusal;
-use crate::profile::command::TakeAccount;
+use crate::profile::apply::{Refusal, Responded};
 use crate::profile::command::trust::Trust;
-use crate::profile::state::Profile;
+use crate::profile::command::{DecisionId, TakeAccount};
+use crate::profile::records::state::LogUpdate;
+use crate::profile::records::{LogRecord, LoggedOutcome, RecordBody, Uncounted};
+use crate::profile::state::{InteractionHistory, Profile};
 use crate::profile::store::access::{ProfileId, StateReader, TallyUpdate};
 use crate::profile::store::key_table::{KeyEntry, KeyKind};
 use crate::profile::store::shard::ShardState;
-use crate::time::Timestamp;
+use crate::time::{Day, Timestamp};
 
 /// The changes that a command is about to make.
 #[derive(Debug)]
@@ -23,6 +25,8 @@ pub(crate) struct Draft<'a, L> {
     pub(crate) writes: Writes,
     /// The trust level of the call that the command serves.
     pub(crate) trust: Trust,
+    /// The date in the tenant's time zone.
+    pub(crate) day: Day,
 }
 
 /// The writes of one command, detached from the state that the command read.
@@ -38,11 +42,16 @@ pub(crate) struct Writes {
     pub(crate) tallies: Vec<(TenantId, TallyUpdate)>,
     pub(crate) fence: Option<Revision>,
     pub(crate) level: Option<Level>,
+    /// The records for the decision log.
+    pub(crate) records: Vec<LogRecord>,
+    /// The quota `reportBytes` of the records' tenant.
+    pub(crate) report_bytes: Option<u64>,
+    pub(crate) log_update: Option<Box<LogUpdate>>,
 }
 
 impl<'a, L: StateReader> Draft<'a, L> {
     pub(crate) fn new(reader: &'a L, now: Timestamp) -> Self {
-        Draft { reader, writes: Writes { now, ..Writes::default() }, trust: Trust::default() }
+        Draft { reader, writes: Writes { now, ..Writes::default() }, trust: Trust::default(), day: Day::default() }
     }
 
     pub(crate) fn reader(&self) -> &'a L {
@@ -85,6 +94,27 @@ impl<'a, L: StateReader> Draft<'a, L> {
         self.writes.tallies.extend(updates.into_iter().map(|update| (tenant.clone(), update)));
     }
 
+    /// Adds a record about a customer to the decision log.
+    pub(crate) fn log(&mut self, id: &ProfileId, body: RecordBody) {
+        let (tenant, customer) = (id.tenant.clone(), Some(id.customer.clone()));
+        self.writes.records.push(LogRecord { tenant, customer, at: self.now(), body });
+    }
+
+    /// Releases the units of a decision's unshown propositions, and logs that. Returns the number of units.
+    pub(crate) fn release(
+        &mut self,
+        id: &ProfileId,
+        history: &mut InteractionHistory,
+        decision: DecisionId,
+        ranks: &[u16],
+    ) -> u32 {
+        let units = u32::try_from(history.release(self, decision, ranks)).unwrap_or(u32::MAX);
+        if units > 0 {
+            self.log(id, RecordBody::Release { decision, ranks: ranks.to_vec(), units });
+        }
+        units
+    }
+
     /// Returns an escrow account, advanced to the command's time; `None` if the shard does not have it.
     pub(crate) fn account(&mut self, id: AccountId) -> Option<&mut EscrowAccount> {
         if !self.writes.accounts.contains_key(&id) {
@@ -115,9 +145,37 @@ impl<'a, L: StateReader> Draft<'a, L> {
     }
 }
 
+/// The cap units that an impression or outcome has used.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Charge {
+    /// The money that the units cost.
+    pub(crate) spend: Micros,
+    has_global_unit: bool,
+    /// True if a cap had no unit left.
+    pub(crate) is_over_cap: bool,
+    /// True if a reservation had expired.
+    pub(crate) is_late: bool,
+}
+
+impl Charge {
+    /// Adds a used unit.
+    pub(crate) fn add(&mut self, account: TakeAccount) {
+        self.spend.0 = self.spend.0.saturating_add(account.spend().0);
+        self.has_global_unit |= matches!(account, TakeAccount::Global { .. });
+    }
+
+    /// Returns `outcome` with this charge. An outcome past one cap still counts if a global cap has counted it, so that
+    /// reports agree with budgets.
+    pub(crate) fn on(self, outcome: LoggedOutcome) -> LoggedOutcome {
+        let over_cap = (self.is_over_cap && !self.has_global_unit).then_some(Uncounted::OverCap);
+        let flags = Responded { late: self.is_late, over_cap: self.is_over_cap, ..outcome.flags };
+        LoggedOutcome { flags, uncounted: outcome.uncounted.or(over_cap), spend: self.spend, ..outcome }
+    }
+}
+
 impl Writes {
-    /// Applies all writes to `state`, and advances its log time.
-    pub(crate) fn commit(self, state: &mut ShardState) {
+    /// Applies all writes to `state`, and advances its log time. Returns the records for the decision log.
+    pub(crate) fn commit(mut self, state: &mut ShardState) -> Vec<LogRecord> {
         state.advance(self.now);
         if let Some(fence) = self.fence {
             state.raise_fence(fence);
@@ -143,5 +201,8 @@ impl Writes {
         for (tenant, update) in &self.tallies {
             state.update_tallies(tenant, update);
         }
+        self.records.iter().for_each(|record| state.note_record(record, self.report_bytes.unwrap_or(u64::MAX)));
+        self.records.extend(self.log_update.and_then(|update| state.update_log(&update)));
+        self.records
     }
 }

@@ -1,11 +1,14 @@
 //! Erases customers, and lists them so that a restored backup can forget them too.
 
+use std::collections::BTreeSet;
+
 use bincode::{Decode, Encode};
 
 use crate::keys::{CustomerId, TenantId};
 use crate::limits::ERASURE_LISTED_MS;
 use crate::profile::apply::draft::{Draft, Writes};
 use crate::profile::command::{Merge, MergeStep};
+use crate::profile::records::{LogRecord, RecordBody};
 use crate::profile::slots::Slot;
 use crate::profile::state::Profile;
 use crate::profile::state::merges::Merges;
@@ -50,6 +53,21 @@ impl<L: StateReader> Draft<'_, L> {
         let (tag, until) =
             ((time_of_day / ERASURE_TICK_MS + 1) as u16, self.now().plus_ms(ERASURE_LISTED_MS - time_of_day));
         self.writes.keys.push((tenant.clone(), kind, KeyEntry { digest, tag, until }));
+    }
+
+    /// Logs the erasure of a customer, and of each id that was merged into the profile.
+    pub(crate) fn log_erasure(&mut self, id: &ProfileId) {
+        let reader = self.reader();
+        let merged = reader.profile(id).and_then(Profile::merges).into_iter().flat_map(Merges::former_ids);
+        let hashes: BTreeSet<u64> =
+            merged.map(|id| id.hash).chain([reader.share().key.digest(&id.tenant, &id.customer.0)]).collect();
+        hashes.into_iter().for_each(|hash| self.log_erased_hash(&id.tenant, hash));
+    }
+
+    pub(crate) fn log_erased_hash(&mut self, tenant: &TenantId, hash: u64) {
+        let record =
+            LogRecord { tenant: tenant.clone(), customer: None, at: self.now(), body: RecordBody::Erasure(hash) };
+        self.writes.records.push(record);
     }
 
     /// Removes a profile and gives back the units that it holds.

@@ -21,7 +21,7 @@ impl<L: StateReader> Draft<'_, L> {
         match event.order.as_deref() {
             Some(order @ Order { refund: Some(refund), .. }) => {
                 let history = profile.interactions.get_or_insert_default();
-                answer = self.refund(history, order, refund, &event.metrics.feeds)?.answer;
+                answer = self.refund(&id, history, (order, refund), &event.metrics.feeds, None)?.answer;
             }
             Some(order) => {
                 profile.interactions.get_or_insert_default().orders.open(order, self.now());

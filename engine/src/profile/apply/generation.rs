@@ -15,6 +15,7 @@ impl ShardState {
     /// generation.
     pub fn forget_generations(&mut self) {
         self.generation = 0;
+        self.log.forget_nodes();
     }
 
     /// Turns a survivor's state, with all of its log applied, into the first state of a new `generation` of `shard`.

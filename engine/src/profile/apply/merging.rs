@@ -12,7 +12,8 @@ use crate::profile::apply::draft::Draft;
 use crate::profile::apply::{Names, Refusal};
 use crate::profile::command::trust::Trust;
 use crate::profile::command::{Merge, MergeStep, ProfileTransfer, TakeAccount};
-use crate::profile::state::merges::{Arrival, Arriving, Away, Leaving, MergeId, Merges, unlink};
+use crate::profile::records::RecordBody;
+use crate::profile::state::merges::{Arrival, Arriving, Away, Leaving, LoggedId, MergeId, Merges, unlink};
 use crate::profile::state::{InteractionHistory, Profile, Reservation};
 use crate::profile::store::access::{ProfileId, StateReader};
 use crate::profile::store::shard::ShardState;
@@ -94,6 +95,8 @@ impl ProfileTransfer {
             exposures: profile.exposures.clone(),
             interactions,
             held: profile.sealed_reservations().to_vec(),
+            former_ids: profile.merges().map_or(&[][..], Merges::former_ids).to_vec(),
+            merged_before: profile.away().map_or(Timestamp(0), |away| away.merged_before),
         }
     }
 
@@ -131,7 +134,7 @@ impl ShardState {
         let mut open = Vec::new();
         for id in self.merging() {
             let Some(merges) = self.profile(&id).and_then(Profile::merges) else { continue };
-            if let Some(Away { merge, into, at, leaving: Leaving::Sealed(_) }) = merges.away() {
+            if let Some(Away { merge, into, at, leaving: Leaving::Sealed(_), .. }) = merges.away() {
                 let (merge, other, at, trust) = (*merge, into.clone(), *at, Trust::Key);
                 open.push(OpenMerge { id: id.clone(), merge, other, arriving: None, at, trust });
             }
@@ -168,6 +171,7 @@ impl<L: StateReader> Draft<'_, L> {
                 profile = Profile { visitor: profile.visitor, ..Profile::default() };
                 let until = self.now().plus_ms(MERGED_MS);
                 profile.interactions.insert(Box::new(left)).merges.change(|known| {
+                    known.former_ids.clear();
                     if let Some(away) = &mut known.away {
                         away.leaving = Leaving::Gone(until, opt_outs);
                     }
@@ -234,7 +238,15 @@ impl<L: StateReader> Draft<'_, L> {
         for unit in &held {
             self.give_back(unit.account);
         }
-        let away = Away { merge: merge.merge, into: into.clone(), at: self.now(), leaving: Leaving::Sealed(held) };
+        let earlier_alias_end = interactions.merges.away().and_then(|away| away.leaving.until());
+        let merged_before = earlier_alias_end.map_or(Timestamp(0), |end| end.plus_ms(-MERGED_MS));
+        let away = Away {
+            merge: merge.merge,
+            into: into.clone(),
+            at: self.now(),
+            merged_before,
+            leaving: Leaving::Sealed(held),
+        };
         interactions.merges.change(|known| known.away = Some(away));
         let no_names = Symbols::default();
         let symbols = self.reader().symbols(&merge.tenant).map_or(&no_names, AsRef::as_ref);
@@ -262,14 +274,22 @@ impl<L: StateReader> Draft<'_, L> {
         names.check_bytes(profile)?;
         let fresh = names.fresh();
         profile.prune_buckets(self.now());
+        let id = ProfileId { tenant: merge.tenant.clone(), customer: merge.customer.clone() };
+        self.log(&id, RecordBody::Merge(from.clone()));
         if let Some(history) = &mut profile.interactions {
-            self.unite_orders(history);
+            self.unite_orders(&id, history);
         }
 
         self.take_anew(profile, &transfer.held);
+        let hash = self.reader().share().key.digest(&merge.tenant, &from.0);
+        let own = LoggedId { hash, after: transfer.merged_before, through: self.now() };
         // The same id may have come before, and have been used anew since.
         profile.interactions.get_or_insert_default().merges.change(|known| {
             known.arrivals.retain(|arrival| arrival.merge == merge.merge || arrival.from != from);
+            known.former_ids.extend(transfer.former_ids.iter().chain([&own]));
+            // An erasure could not find the records of an id that the profile forgets, so they are erased now.
+            let excess = known.former_ids.len().saturating_sub(MERGES_PER_PROFILE);
+            known.former_ids.drain(..excess).for_each(|dropped| self.log_erased_hash(&merge.tenant, dropped.hash));
         });
         self.arrive(profile, merge.merge, Arriving::Expected, Some(Arriving::Received));
         self.writes.names = fresh;

@@ -34,6 +34,7 @@ use crate::profile::apply::draft::Draft;
 use crate::profile::apply::merging::Unmergeable;
 use crate::profile::apply::refunds::OrderError;
 use crate::profile::command::{DecisionId, FirstAnswer, Position, PutProfile, PutRow, ShardCommand, ShardOp};
+use crate::profile::records::LogRecord;
 use crate::profile::state::combining::fill;
 use crate::profile::state::{Named, Profile};
 use crate::profile::store::access::{ProfileId, StateReader, TallyUpdate};
@@ -157,9 +158,19 @@ pub enum Refusal {
 /// Applies the command at log `position`. A refusal changes nothing, not even log time. The cost depends on the
 /// profile's history and on what the command touches; that of a tick depends on what is due.
 pub fn apply(state: &mut ShardState, position: Position, command: &ShardCommand) -> Outcome {
+    apply_logged(state, position, command, &mut Vec::new())
+}
+
+/// Like [`apply`], and appends the command's records for the decision log to `records`.
+pub fn apply_logged(
+    state: &mut ShardState,
+    position: Position,
+    command: &ShardCommand,
+    records: &mut Vec<LogRecord>,
+) -> Outcome {
     match prepare(&*state, position, command) {
         Ok((draft, outcome)) => {
-            draft.finish().commit(state);
+            records.extend(draft.finish().commit(state));
             if let ShardOp::Handover(step) = &command.op {
                 state.hand_over(step);
             }
@@ -176,7 +187,8 @@ pub(super) fn prepare<'a, L: StateReader>(
     command: &ShardCommand,
 ) -> Result<(Draft<'a, L>, Outcome), Refusal> {
     let mut draft = Draft::new(reader, command.now.max(reader.log_time()));
-    draft.trust = command.caller.trust;
+    (draft.trust, draft.day) = (command.caller.trust, command.caller.day);
+    draft.writes.report_bytes = command.caller.report_bytes;
     let outcome = run(&mut draft, position, command)?;
     draft.note_visit(&command.op, &command.caller, draft.now());
     if let Some(evictions) = &command.caller.evictions
@@ -215,6 +227,7 @@ fn run<L: StateReader>(
             if draft.reader().profile(&id).is_some_and(is_linked) {
                 return Err(Refusal::Moving);
             }
+            draft.log_erasure(&id);
             draft.erase(id);
         }
         ShardOp::ListErasure { tenant, digest, is_visitor } => draft.list_erasure(tenant, *digest, *is_visitor),
@@ -234,9 +247,9 @@ fn run<L: StateReader>(
             let units = profile
                 .interactions
                 .as_mut()
-                .map_or(0, |interactions| interactions.release(draft, release.decision, &release.ranks));
+                .map_or(0, |interactions| draft.release(&id, interactions, release.decision, &release.ranks));
             draft.store_profile(id, profile);
-            return Ok(Outcome::Released { units: u32::try_from(units).unwrap_or(u32::MAX) });
+            return Ok(Outcome::Released { units });
         }
         ShardOp::PatchProfile { tenant, customer, patch } => draft.patch(tenant, customer, patch)?,
         ShardOp::Tick => lapse(draft, draft.now()),
@@ -245,6 +258,7 @@ fn run<L: StateReader>(
         ShardOp::Level(to) => draft.writes.level = Some(*to),
         ShardOp::Escrow { generation, messages } => receive_all(draft, *generation, messages),
         ShardOp::Merge(merge) => draft.merge(merge)?,
+        ShardOp::Log(update) => draft.writes.log_update = Some(update.clone()),
         // Only the committed state changes. The leader rebuilds its overlay afterward.
         ShardOp::Handover(_) => {}
     }
@@ -262,6 +276,7 @@ fn was_decided(op: &ShardOp) -> bool {
         | ShardOp::ListErasure { .. }
         | ShardOp::TrimHistory { .. }
         | ShardOp::KeepUpEvidence { .. }
+        | ShardOp::Log(_)
         | ShardOp::Handover(_)
         | ShardOp::Merge(_) => false,
         ShardOp::PutProfile(_)

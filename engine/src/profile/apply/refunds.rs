@@ -2,6 +2,7 @@
 //! (docs/adr/0052).
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bincode::{Decode, Encode};
 
@@ -9,12 +10,14 @@ use crate::keys::{CapKey, Micros};
 use crate::model::settings::currency::{Amount, Currency};
 use crate::profile::apply::Responded;
 use crate::profile::apply::draft::Draft;
+use crate::profile::command::TakeAccount;
+use crate::profile::records::{LoggedOutcome, OutcomeKind, RecordBody, Uncounted};
 use crate::profile::state::metrics::{Feed, Metrics, Tally, Trigger};
 use crate::profile::state::orders::{Counter, Entry, Order, OrderRecord, Refund, RefundRecord, Source, share};
 use crate::profile::state::{InteractionHistory, OutcomeRecord};
-use crate::profile::store::access::StateReader;
+use crate::profile::store::access::{ProfileId, StateReader};
 use crate::profile::tallies::experiments::Experiments;
-use crate::time::Timestamp;
+use crate::time::{Day, Timestamp};
 
 /// The reason why a refund, or a further report of an order, does not fit the customer's orders.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode, thiserror::Error)]
@@ -41,12 +44,15 @@ pub(crate) struct Refunded {
     /// True if the refund also counts as an event or outcome of its own. That is the case for a new refund whose type,
     /// such as `refund`, is not positive and is not a type that reported the order.
     pub(crate) is_occurrence: bool,
+    /// True if the refund has a record in the decision log: it is new, and an offer led to its order.
+    pub(crate) is_logged: bool,
 }
 
 /// The result of a refund that was already counted.
 const REPEAT: Refunded = Refunded {
     answer: Responded { duplicate: false, late: false, repeat: true, over_cap: false, exceeds_order: false },
     is_occurrence: false,
+    is_logged: false,
 };
 
 impl<L: StateReader> Draft<'_, L> {
@@ -56,10 +62,11 @@ impl<L: StateReader> Draft<'_, L> {
     /// The order is unknown, or the refund's amount cannot be compared with the order's.
     pub(crate) fn refund(
         &mut self,
+        id: &ProfileId,
         history: &mut InteractionHistory,
-        order: &Order,
-        refund: &Refund,
+        (order, refund): (&Order, &Refund),
         feeds: &[Feed],
+        client_time: Option<Timestamp>,
     ) -> Result<Refunded, OrderError> {
         let now = self.now();
         let record = history.orders.0.iter_mut().find(|record| record.hash == order.hash);
@@ -86,6 +93,7 @@ impl<L: StateReader> Draft<'_, L> {
         );
         let is_occurrence = !has_order_type && !refund.has_positive_type;
         let feeds = || feeds.iter().filter(|feed| feed.trigger == Trigger::Itself);
+        let mut reversals = Reversals::default();
         for entry in &mut record.entries {
             // A property falls by the refund's own negative number for it, and by all of its rest at a full refund.
             let rest = if matches!(entry.counter, Counter::Metric { is_value: false, .. }) && after.0 > 0 {
@@ -94,6 +102,7 @@ impl<L: StateReader> Draft<'_, L> {
             } else {
                 share(entry.value, after, before)
             };
+            reversals.note_revenue(entry, rest);
             lower(entry, rest, (&mut history.metrics, &mut history.experiments), now);
         }
         let has_counted_order = |feed: &Feed| {
@@ -113,19 +122,27 @@ impl<L: StateReader> Draft<'_, L> {
             // A later order may have been a repeat or past the cap. If it stands, the unit now pays for that order.
             match history.orders.0.iter_mut().find(|order| order.lacks(&unit)) {
                 Some(heir) => heir.entries.push(unit),
-                None => self.return_unit(history, unit, &refund.kept_caps),
+                None => reversals.note_spend(&unit, self.return_unit(history, unit, &refund.kept_caps)),
             }
         }
+        let is_logged = !reversals.0.is_empty();
+        for reversal in reversals.outcomes(self.day, OutcomeKind::Refund) {
+            let (value, order) = (Some(refunded), Some(Arc::clone(&order.id)));
+            self.log(
+                id,
+                RecordBody::Outcome(Box::new(LoggedOutcome { client_time, value, order, flags: answer, ..reversal })),
+            );
+        }
         if let Some(source) = source {
-            let outcome = OutcomeRecord::new(now, source.offer, source.outcome);
+            let outcome = OutcomeRecord::new(now, source.shown.offer, source.outcome);
             history.note_outcome(OutcomeRecord { value: Some(refunded), is_refund: true, ..outcome });
         }
-        Ok(Refunded { answer, is_occurrence })
+        Ok(Refunded { answer, is_occurrence, is_logged })
     }
 
     /// After a merge, combines the records of orders that both profiles had, and undoes the double counting.
     /// O(orders · log).
-    pub(crate) fn unite_orders(&mut self, history: &mut InteractionHistory) {
+    pub(crate) fn unite_orders(&mut self, id: &ProfileId, history: &mut InteractionHistory) {
         let (now, mut places) = (self.now(), BTreeMap::new());
         for mut other in std::mem::take(&mut history.orders.0) {
             let place = *places.entry(other.hash).or_insert(history.orders.0.len());
@@ -139,10 +156,12 @@ impl<L: StateReader> Draft<'_, L> {
             {
                 std::mem::swap(kept, &mut other);
             }
-            let mut units = Vec::new();
+            let (mut units, mut reversals, has_revenue) = (Vec::new(), Reversals::default(), kept.revenue() != 0);
             for mut entry in other.entries {
                 let is_twice = kept.entries.iter().any(|known| known.is_same_place(&entry));
-                let rest = if is_twice { Micros(0) } else { kept.net(entry.value) };
+                let is_void = is_twice || entry.counter == Counter::Offer && has_revenue;
+                let rest = if is_void { Micros(0) } else { kept.net(entry.value) };
+                reversals.note_revenue(&entry, rest);
                 let tally = lower(&mut entry, rest, (&mut history.metrics, &mut history.experiments), now);
                 if let Some(tally) = tally.filter(|tally| is_twice && tally.count > 1) {
                     tally.count -= 1;
@@ -153,20 +172,23 @@ impl<L: StateReader> Draft<'_, L> {
                     kept.entries.push(entry);
                 }
             }
-            units.into_iter().for_each(|unit| self.return_unit(history, unit, &[]));
+            units.into_iter().for_each(|unit| reversals.note_spend(&unit, self.return_unit(history, unit, &[])));
+            let corrections = reversals.outcomes(self.day, OutcomeKind::Correction);
+            for correction in corrections.filter(|correction| correction.revenue.0 != 0 || correction.spend.0 != 0) {
+                self.log(id, RecordBody::Outcome(Box::new(correction)));
+            }
         }
     }
 
-    /// Returns one unit of an order to its cap, unless the cap is among `kept_caps`.
-    fn return_unit(&mut self, history: &mut InteractionHistory, unit: Entry, kept_caps: &[CapKey]) {
-        let (Some(source), now) = (unit.source, self.now()) else { return };
+    /// Returns one unit of an order to its cap, unless the cap is among `kept_caps`. Returns the money that a budget got back.
+    fn return_unit(&mut self, history: &mut InteractionHistory, unit: Entry, kept_caps: &[CapKey]) -> Micros {
+        let (Some(source), now) = (unit.source, self.now()) else { return Micros(0) };
         match unit.counter {
             Counter::History => history.mark_refunded(source, unit.at),
             Counter::ProfileCap(cap) if !kept_caps.contains(&cap) => history.uncount_use(cap, unit.at),
             Counter::GlobalCap(account, amount) if !kept_caps.contains(&account.cap) => {
-                if let Some(account) = self.account(account) {
-                    account.refund(amount, unit.at, now);
-                }
+                let amount = self.account(account).map_or(0, |held| held.refund(amount, unit.at, now));
+                return TakeAccount::Global { account, amount }.spend();
             }
             Counter::ProfileCap(_)
             | Counter::GlobalCap(..)
@@ -175,6 +197,42 @@ impl<L: StateReader> Draft<'_, L> {
             | Counter::Experiment(_)
             | Counter::Metric { .. } => {}
         }
+        Micros(0)
+    }
+}
+
+/// The changes of revenue and spend that undoing a part of an order causes, for each outcome that reported the order.
+#[derive(Default)]
+struct Reversals(Vec<(Source, Micros, Micros)>);
+
+impl Reversals {
+    /// Notes that the value of `entry` falls to `rest`.
+    fn note_revenue(&mut self, entry: &Entry, rest: Micros) {
+        if let Some(source) = entry.source.filter(|_| entry.counter == Counter::Offer) {
+            self.0.push((source, Micros(rest.0.saturating_sub(entry.value.0)), Micros(0)));
+        }
+    }
+
+    /// Notes that a budget got `money` back for `unit`.
+    fn note_spend(&mut self, unit: &Entry, money: Micros) {
+        let Some(source) = unit.source.filter(|_| money.0 != 0) else { return };
+        match self
+            .0
+            .iter_mut()
+            .find(|(known, ..)| (known.shown.offer, known.outcome) == (source.shown.offer, source.outcome))
+        {
+            Some((.., spend)) => spend.0 -= money.0,
+            None => self.0.push((source, Micros(0), Micros(-money.0))),
+        }
+    }
+
+    fn outcomes(self, day: Day, kind: OutcomeKind) -> impl Iterator<Item = LoggedOutcome> {
+        self.0.into_iter().map(move |(source, revenue, spend)| LoggedOutcome {
+            revenue,
+            spend,
+            uncounted: source.withheld.then_some(Uncounted::Holdout),
+            ..LoggedOutcome::new(day, kind, source.shown, source.proposition)
+        })
     }
 }
 
@@ -188,7 +246,7 @@ fn lower<'a>(
 ) -> Option<&'a mut Tally> {
     let change = rest.0.saturating_sub(std::mem::replace(&mut entry.value, rest).0);
     if let (Counter::Experiment(experiment), Some(source)) = (entry.counter, entry.source) {
-        experiments.correct(experiment, source.offer, source.outcome, Micros(change));
+        experiments.correct(experiment, source.shown.offer, source.outcome, Micros(change));
     }
     let Counter::Metric { metric, generation, group, .. } = entry.counter else { return None };
     let tally = metrics.tally_at((metric, generation, group), entry.at, now)?;
@@ -218,7 +276,7 @@ impl InteractionHistory {
     /// later time.
     fn mark_refunded(&mut self, source: Source, at: Timestamp) {
         let record = self.outcomes.iter_mut().find(|record| {
-            (record.offer, record.outcome) == (source.offer, source.outcome)
+            (record.offer, record.outcome) == (source.shown.offer, source.outcome)
                 && record.at >= at
                 && !record.repeat
                 && !record.is_refund

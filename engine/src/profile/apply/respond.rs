@@ -1,15 +1,18 @@
 //! Records the outcome of a proposition (`respond`).
 
+use std::sync::Arc;
+
 use crate::budget::message::AccountId;
 use crate::catalog::outcomes::IMPRESSION;
 use crate::keys::{CapKey, Micros, OutcomeKey};
 use crate::model::settings::Sentiment;
 use crate::primitives::counting::Window;
-use crate::profile::apply::draft::Draft;
+use crate::profile::apply::draft::{Charge, Draft};
 use crate::profile::apply::refunds::OrderError;
 use crate::profile::apply::{Outcome, Refusal, Responded};
 use crate::profile::command::trust::Trust;
 use crate::profile::command::{CountEvent, OptOut, Respond, TakeAccount};
+use crate::profile::records::{Dimensions, LoggedOutcome, OutcomeKind, RecordBody, Uncounted};
 use crate::profile::state::metrics::Trigger;
 use crate::profile::state::orders::{Counter, Entry, Order, Source};
 use crate::profile::state::{
@@ -38,7 +41,18 @@ impl<L: StateReader> Draft<'_, L> {
         let responded = match respond.order.as_deref() {
             Some(order @ Order { refund: Some(refund), .. }) => {
                 let history = profile.interactions.get_or_insert_default();
-                let refunded = self.refund(history, order, refund, &respond.metrics.feeds)?;
+                let refunded =
+                    self.refund(&id, history, (order, refund), &respond.metrics.feeds, respond.client_time)?;
+                if !refunded.is_logged {
+                    let uncounted = Some(if refunded.answer.repeat { Uncounted::Repeat } else { Uncounted::Ignored });
+                    let refund = LoggedOutcome {
+                        kind: OutcomeKind::Refund,
+                        flags: refunded.answer,
+                        uncounted,
+                        ..respond.logged(self.day)
+                    };
+                    self.log(&id, RecordBody::Outcome(Box::new(refund)));
+                }
                 if refunded.is_occurrence {
                     history.note_outcome(OutcomeRecord { value: None, ..respond.record(self.now()) });
                 }
@@ -62,6 +76,9 @@ impl<L: StateReader> Draft<'_, L> {
         let now = self.now();
         let mut is_answered = is_repeat(profile, respond);
         let mut is_known_order = false;
+        let is_revenue = !respond.withheld && respond.outcome != IMPRESSION && respond.sentiment != Sentiment::Negative;
+        let value = respond.value.filter(|_| is_revenue).unwrap_or_default().value;
+        let mut revenue = if is_answered { Micros(0) } else { value };
         if let Some(order) = &respond.order {
             let orders = &mut profile.interactions.get_or_insert_default().orders;
             if orders.get(order.hash).is_some_and(|known| known.contradicts(order, respond.source())) {
@@ -69,15 +86,20 @@ impl<L: StateReader> Draft<'_, L> {
             }
             // The refunds have returned the proposition's units, so its next order must take units again.
             is_answered &= !orders.are_all_refunded(respond.source());
-            is_known_order = orders.open(order, now).count_once(respond.entry(Counter::Offer, now)).is_none();
+            let (order, entry) = (orders.open(order, now), respond.entry(Counter::Offer, now));
+            is_known_order = order.count_once(entry).is_none();
+            revenue = order.add_revenue(&Entry { value, ..entry });
         }
         let mut responded = Responded { repeat: is_known_order || is_answered, ..Responded::default() };
         // A page can repeat an outcome at will, so experiments hear it once for each offer and day.
         let is_heard = respond.provenance.trust == Trust::Key
             || respond.is_first_of_day(profile, now, |answer| answer.outcome == respond.outcome);
-        if !is_answered && !respond.withheld {
-            self.count(id, profile, respond, &mut responded);
-        }
+        let counts = !is_answered && !respond.withheld;
+        let charge = if counts { self.count(id, profile, respond, &mut responded) } else { Charge::default() };
+        let uncounted =
+            if respond.withheld { Some(Uncounted::Holdout) } else { responded.repeat.then_some(Uncounted::Repeat) };
+        let logged = charge.on(LoggedOutcome { uncounted, revenue, ..respond.logged(self.day) });
+        self.log(id, RecordBody::Outcome(Box::new(LoggedOutcome { flags: responded, ..logged })));
         if !responded.repeat {
             respond.note_unit(profile, Counter::History, now);
         } else if respond.order.is_some() && !respond.withheld {
@@ -119,8 +141,10 @@ impl<L: StateReader> Draft<'_, L> {
         }
     }
 
-    /// Counts the reported or implied impression, and then the outcome itself unless it repeats an order.
-    fn count(&mut self, id: &ProfileId, profile: &mut Profile, respond: &Respond, responded: &mut Responded) {
+    /// Counts the reported or implied impression, and then the outcome itself unless it repeats an order. Returns the
+    /// units that the outcome itself has used.
+    fn count(&mut self, id: &ProfileId, profile: &mut Profile, respond: &Respond, responded: &mut Responded) -> Charge {
+        let mut own = Charge::default();
         let is_impression = respond.outcome == IMPRESSION;
         let observe = |draft: &mut Self, shown, positive| {
             let (offer, category, feature_bins) = (respond.offer, respond.category, respond.feature_bins.clone());
@@ -129,7 +153,18 @@ impl<L: StateReader> Draft<'_, L> {
             draft.tally(&id.tenant, [TallyUpdate::Observation(seen)]);
         };
         if is_impression || !was_shown(profile, respond) {
-            self.use_cap_units(profile, respond, CountEvent::Impression, responded);
+            let charge = self.use_cap_units(profile, respond, CountEvent::Impression, responded);
+            if is_impression {
+                own = charge;
+            } else {
+                let shown = LoggedOutcome::new(
+                    self.day,
+                    OutcomeKind::Reported(IMPRESSION),
+                    respond.dimensions(),
+                    respond.proposition,
+                );
+                self.log(id, RecordBody::Outcome(Box::new(charge.on(LoggedOutcome { is_implied: true, ..shown }))));
+            }
             let exposure =
                 Exposure::new(self.now(), respond.offer, respond.creative, respond.channel, respond.placement);
             profile.expose(exposure.in_category(respond.category));
@@ -148,11 +183,11 @@ impl<L: StateReader> Draft<'_, L> {
             }
         }
         if responded.repeat {
-            return;
+            return own;
         }
         if !is_impression {
             let positive = respond.sentiment == Sentiment::Positive;
-            self.use_cap_units(profile, respond, CountEvent::Outcome(respond.outcome), responded);
+            own = self.use_cap_units(profile, respond, CountEvent::Outcome(respond.outcome), responded);
             // An outcome is evidence exactly if its impression was, so the limits on evidence do not bias the rate.
             if positive
                 && !had_good_news(profile, respond)
@@ -171,6 +206,7 @@ impl<L: StateReader> Draft<'_, L> {
                 Err(index) => answered.insert(index, (respond.offer, now)),
             }
         }
+        own
     }
 
     /// Confirms the units that the proposition has reserved for `event`, and uses a new unit of each cap that has no
@@ -181,8 +217,8 @@ impl<L: StateReader> Draft<'_, L> {
         respond: &Respond,
         event: CountEvent,
         responded: &mut Responded,
-    ) {
-        let now = self.now();
+    ) -> Charge {
+        let (now, mut charge) = (self.now(), Charge::default());
         let mut confirmed: Vec<(CapKey, TakeAccount)> = Vec::new();
         // A shop's back end seldom knows the decision. Its order uses a unit that the customer holds for this outcome of the offer.
         let held = || {
@@ -222,14 +258,17 @@ impl<L: StateReader> Draft<'_, L> {
                 continue;
             }
             let lapsed = profile.interactions.iter().flat_map(|interactions| &interactions.lapsed);
-            responded.late |= lapsed
+            charge.is_late |= lapsed
                 .filter(|lapsed| Some((lapsed.decision, lapsed.rank)) == respond.proposition)
                 .any(|lapsed| lapsed.cap == unit.cap);
             match self.use_unit(profile, unit) {
                 true => confirmed.push((unit.cap, unit.account)),
-                false => responded.over_cap = true,
+                false => charge.is_over_cap = true,
             }
         }
+        confirmed.iter().for_each(|(_, account)| charge.add(*account));
+        responded.late |= charge.is_late;
+        responded.over_cap |= charge.is_over_cap;
         // A refund does not undo the impression.
         for (cap, account) in confirmed.into_iter().filter(|_| event != CountEvent::Impression) {
             let counter = match account {
@@ -238,6 +277,7 @@ impl<L: StateReader> Draft<'_, L> {
             };
             respond.note_unit(profile, counter, now);
         }
+        charge
     }
 
     fn is_of_another_period(&self, account: AccountId) -> bool {
@@ -279,8 +319,25 @@ impl Respond {
         profile.interactions.as_ref().is_none_or(|history| history.has_none_on(self.offer, self.day(now), matches))
     }
 
+    fn dimensions(&self) -> Dimensions {
+        let Respond { offer, category, creative, channel, placement, .. } = *self;
+        Dimensions { offer, category, creative, channel, placement }
+    }
+
+    /// Returns the outcome's record for the decision log, as far as the command tells it.
+    fn logged(&self, day: Day) -> LoggedOutcome {
+        let outcome = LoggedOutcome::new(day, OutcomeKind::Reported(self.outcome), self.dimensions(), self.proposition);
+        let order = self.order.as_ref().map(|order| Arc::clone(&order.id));
+        LoggedOutcome { client_time: self.client_time, value: self.value, order, ..outcome }
+    }
+
     fn source(&self) -> Source {
-        Source { offer: self.offer, outcome: self.outcome, proposition: self.proposition }
+        Source {
+            shown: self.dimensions(),
+            withheld: self.withheld,
+            outcome: self.outcome,
+            proposition: self.proposition,
+        }
     }
 
     fn entry(&self, counter: Counter, at: Timestamp) -> Entry {

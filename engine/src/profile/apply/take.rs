@@ -3,15 +3,18 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use smallvec::{SmallVec, smallvec};
+
 use crate::catalog::outcomes::IMPRESSION;
 use crate::keys::{CapKey, OfferKey};
 use crate::limits::{
     INTERACTIONS_PER_PROFILE, KEYED_BYTES_PER_PROFILE, MANDATORY_PER_PROFILE, PAGE_MS, PROPOSITIONS_PER_TAKE,
 };
 use crate::primitives::counting::Window;
-use crate::profile::apply::draft::Draft;
+use crate::profile::apply::draft::{Charge, Draft};
 use crate::profile::apply::{Outcome, Refusal, Took};
 use crate::profile::command::{CapTake, CountEvent, Counted, Idempotency, Take, TakeAccount, TakenProposition};
+use crate::profile::records::{LoggedOutcome, OutcomeKind, RecordBody};
 use crate::profile::state::keyed::Keyed;
 use crate::profile::state::metrics::Trigger;
 use crate::profile::state::pages::PageOffer;
@@ -34,6 +37,17 @@ impl Missing {
         }
         if let Some(cap) = cap.filter(|cap| !self.caps.contains(cap)) {
             self.caps.push(cap);
+        }
+    }
+}
+
+impl TakenProposition {
+    /// Returns true if a unit needs no reservation: its cap counts decisions, or impressions and the channel implies one.
+    fn uses_at_once(&self, unit: &CapTake) -> bool {
+        match unit.count_on {
+            CountEvent::Decision => true,
+            CountEvent::Impression => self.implied_impression,
+            CountEvent::Outcome(_) => false,
         }
     }
 }
@@ -151,7 +165,7 @@ impl<L: StateReader> Draft<'_, L> {
             return Err(Refusal::DecisionRepeated);
         }
         if let Some(superseded) = take.supersedes {
-            interactions.release(self, superseded, &[]);
+            self.release(&id, interactions, superseded, &[]);
         }
         // A stored profile has no spare capacity. Growing to the exact size saves a second copy when it is stored.
         interactions.reservations.reserve_exact(take.propositions.iter().map(|one| one.takes.len()).sum());
@@ -198,6 +212,8 @@ impl<L: StateReader> Draft<'_, L> {
     fn take_units(&mut self, id: &ProfileId, profile: &mut Profile, take: &Take) -> Missing {
         let mut missing = Missing::default();
         let now = self.now();
+        // For each proposition: the units that the decision uses, and those that its implied impression uses.
+        let mut charges: SmallVec<[[Charge; 2]; 4]> = smallvec![Default::default(); take.propositions.len()];
         put_on_page(profile, take, now, &mut missing);
         for rank in past_policies(profile, take, now) {
             if let Some(proposition) = take.propositions.get(usize::from(rank).wrapping_sub(1)) {
@@ -210,6 +226,8 @@ impl<L: StateReader> Draft<'_, L> {
             for unit in &proposition.takes {
                 if !self.take_unit(profile, take, rank, proposition, unit) {
                     missing.note(proposition.offer, Some(unit.cap));
+                } else if proposition.uses_at_once(unit) {
+                    charges[index][usize::from(unit.count_on == CountEvent::Impression)].add(unit.account);
                 }
                 if let (TakeAccount::Global { account, .. }, true) = (unit.account, proposition.evidence)
                     && let Some(held) = self.account(account).filter(|held| held.span().contains(now))
@@ -241,14 +259,38 @@ impl<L: StateReader> Draft<'_, L> {
                 }
             }
         }
-        for unit in &take.counts {
-            self.use_unit(profile, unit);
+        for (rank, unit) in &take.counts {
+            let is_used = self.use_unit(profile, unit);
+            let Some(charges) = charges.get_mut(usize::from(*rank).wrapping_sub(1)) else { continue };
+            let charge = &mut charges[usize::from(unit.count_on == CountEvent::Impression)];
+            if is_used { charge.add(unit.account) } else { charge.is_over_cap = true }
         }
+        self.log_take(id, take, &charges);
         missing
     }
 
-    /// Reserves one cap unit for a proposition. Uses the unit at once instead if the cap counts decisions, or counts
-    /// impressions and the channel implies one. Returns false if the unit cannot be taken.
+    /// Logs a decision, and each impression that it implies.
+    fn log_take(&mut self, id: &ProfileId, take: &Take, charges: &[[Charge; 2]]) {
+        let (Some(decision), day) = (&take.record, self.day) else { return };
+        let spend =
+            (1..).zip(charges).map(|(rank, [own, _])| (rank, own.spend)).filter(|(_, spend)| spend.0 != 0).collect();
+        self.log(id, RecordBody::Decision { day, decision: Arc::clone(decision), spend });
+        for (((taken, logged), [_, charge]), rank) in
+            take.propositions.iter().zip(&decision.propositions).zip(charges).zip(1..)
+        {
+            if taken.implied_impression {
+                let shown = LoggedOutcome::new(
+                    day,
+                    OutcomeKind::Reported(IMPRESSION),
+                    logged.dimensions,
+                    Some((take.decision, rank)),
+                );
+                self.log(id, RecordBody::Outcome(Box::new(charge.on(LoggedOutcome { is_implied: true, ..shown }))));
+            }
+        }
+    }
+
+    /// Reserves one cap unit for a proposition, or uses it at once. Returns false if the unit cannot be taken.
     fn take_unit(
         &mut self,
         profile: &mut Profile,
@@ -258,12 +300,7 @@ impl<L: StateReader> Draft<'_, L> {
         unit: &CapTake,
     ) -> bool {
         let now = self.now();
-        let at_once = match unit.count_on {
-            CountEvent::Decision => true,
-            CountEvent::Impression => proposition.implied_impression,
-            CountEvent::Outcome(_) => false,
-        };
-        if at_once {
+        if proposition.uses_at_once(unit) {
             return self.use_unit(profile, unit);
         }
         if profile.interactions.as_ref().is_some_and(|interactions| !interactions.can_hold()) {

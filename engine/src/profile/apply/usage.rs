@@ -113,6 +113,7 @@ impl ShardOp {
             | ShardOp::Escrow { .. }
             | ShardOp::Lapse(_)
             | ShardOp::Handover(_)
+            | ShardOp::Log(_)
             | ShardOp::Level(_) => None,
         }
     }

@@ -87,12 +87,16 @@ impl Visitor {
 /// windows are ignored.
 fn windows_end(op: &ShardOp, now: Timestamp) -> Option<Timestamp> {
     #[expect(clippy::wildcard_enum_match_arm, reason = "only takes and outcomes count in windows")]
-    let (propositions, counts, policies) = match op {
-        ShardOp::Take(take) => (&take.propositions[..], &take.counts, &take.policies[..]),
-        ShardOp::Respond(respond) => (&[][..], &respond.counts, &[][..]),
+    let (propositions, soft, counts, policies) = match op {
+        ShardOp::Take(take) => (&take.propositions[..], &take.counts[..], &[][..], &take.policies[..]),
+        ShardOp::Respond(respond) => (&[][..], &[][..], &respond.counts[..], &[][..]),
         _ => return None,
     };
-    let units = propositions.iter().flat_map(|proposition| &proposition.takes).chain(counts);
+    let units = propositions
+        .iter()
+        .flat_map(|proposition| &proposition.takes)
+        .chain(soft.iter().map(|(_, unit)| unit))
+        .chain(counts);
     let caps = units.filter_map(|unit| match unit.account {
         TakeAccount::Profile { window, .. } => Some((window, now)),
         TakeAccount::Global { .. } => None,

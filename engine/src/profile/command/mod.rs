@@ -15,8 +15,8 @@ use bincode::{Decode, Encode};
 use crate::budget::message::{AccountId, EscrowMessage};
 use crate::codec::decoded_size;
 use crate::keys::{
-    CapKey, CategoryKey, ChannelKey, CreativeKey, CustomerId, OfferKey, OutcomeKey, PlacementKey, Revision, SchemaKey,
-    TenantId,
+    CapKey, CategoryKey, ChannelKey, CreativeKey, CustomerId, Micros, OfferKey, OutcomeKey, PlacementKey, Revision,
+    SchemaKey, TenantId,
 };
 use crate::level::Level;
 use crate::limits::KEPT_ANSWER_BYTES;
@@ -27,8 +27,10 @@ use crate::profile::command::decision::{Decision, Ghost};
 use crate::profile::command::handover::HandoverStep;
 use crate::profile::command::patch::ProfilePatch;
 use crate::profile::command::trust::Caller;
+use crate::profile::records::LoggedDecision;
+use crate::profile::records::state::LogUpdate;
 use crate::profile::slots::{Slot, SlotKey};
-use crate::profile::state::merges::MergeId;
+use crate::profile::state::merges::{LoggedId, MergeId};
 use crate::profile::state::metrics::{MetricUpdates, Series};
 use crate::profile::state::orders::Order;
 use crate::profile::state::pages::PageKey;
@@ -152,9 +154,16 @@ pub enum ShardOp {
     },
     /// Move hash slots to or from this shard.
     Handover(Box<HandoverStep>),
+    /// Count a part of a spool in the reports, or write an alert.
+    Log(Box<LogUpdate>),
 }
 
 impl ShardOp {
+    /// Returns true if the operation can change reports.
+    pub fn is_reported(&self) -> bool {
+        matches!(self, ShardOp::Take(_) | ShardOp::Respond(_) | ShardOp::Event(_) | ShardOp::Merge(_))
+    }
+
     /// Returns the slot of the customer that the operation is about; `None` for an operation on the whole shard.
     pub fn slot(&self, key: &SlotKey) -> Option<Slot> {
         let (tenant, customer) = match self {
@@ -175,6 +184,7 @@ impl ShardOp {
             | ShardOp::Level(_)
             | ShardOp::Escrow { .. }
             | ShardOp::KeepUpEvidence { .. }
+            | ShardOp::Log(_)
             | ShardOp::Handover(_) => return None,
         };
         Some(key.slot(tenant, &customer.0))
@@ -248,8 +258,8 @@ pub struct Take {
     /// The strict contact policies that `apply` must check again and reserve an impression under.
     pub policies: Vec<PolicyTake>,
     /// Units of soft caps that the decision or its implied impressions use at once. The command succeeds even if such a
-    /// cap has no unit left.
-    pub counts: Vec<CapTake>,
+    /// cap has no unit left. Each unit comes with the rank of its proposition.
+    pub counts: Vec<(u16, CapTake)>,
     /// The end of the window in which the propositions accept outcomes.
     pub answerable_until: Timestamp,
     /// The facts about the decision's caller that determine how the decision counts for learning.
@@ -262,6 +272,8 @@ pub struct Take {
     pub metrics: MetricUpdates,
     /// The customer's enrollments in the global holdout and in the flow's experiment.
     pub enrollments: Vec<Enrollment>,
+    /// The decision's record for the decision log; `None` in simulations that keep no log.
+    pub record: Option<Arc<LoggedDecision>>,
 }
 
 /// The answer to a decision with an idempotency key, stored so that a retry gets the same answer.
@@ -362,6 +374,16 @@ pub enum TakeAccount {
         /// Units, or micro-units of money.
         amount: u64,
     },
+}
+
+impl TakeAccount {
+    /// Returns the money that a unit of this account costs: 0 unless the cap is a budget in money.
+    pub(crate) fn spend(self) -> Micros {
+        match self {
+            TakeAccount::Global { amount, .. } if amount > 1 => Micros(i64::try_from(amount).unwrap_or(i64::MAX)),
+            TakeAccount::Global { .. } | TakeAccount::Profile { .. } => Micros(0),
+        }
+    }
 }
 
 /// A strict contact policy that `apply` checks again when it records a decision. The check works like a profile cap
@@ -551,4 +573,8 @@ pub struct ProfileTransfer {
     pub interactions: Option<Box<InteractionHistory>>,
     /// The reservations of global caps that the profile held when the merge began.
     pub held: Vec<Reservation>,
+    /// The profile's [former ids](crate::profile::state::merges::Merges::former_ids).
+    pub former_ids: Vec<LoggedId>,
+    /// The time at which an earlier merge moved this id's profile away; 0 if there was none.
+    pub merged_before: Timestamp,
 }

@@ -184,7 +184,7 @@ impl Order {
             let record = profile.and_then(|profile| profile.interactions.as_ref()?.orders.get(hash));
             let entries = record.iter().flat_map(|record| &record.entries);
             let offers = entries.filter(|entry| entry.counter == Counter::Offer).filter_map(|entry| entry.source);
-            let caps = offers.flat_map(|source| catalog.caps(source.offer));
+            let caps = offers.flat_map(|source| catalog.caps(source.shown.offer));
             let outcome = catalog.outcomes().get(event_type);
             Refund {
                 id: xxh3_64(id.as_bytes()),
@@ -195,7 +195,7 @@ impl Order {
         });
         let until = now.plus_ms(catalog.outcome_window_ms());
         let reporter = Reporter { event_type: xxh3_64(event_type.as_bytes()), offer };
-        Box::new(Order { hash, until, reporter, amount, refund })
+        Box::new(Order { id: report.id.as_str().into(), hash, until, reporter, amount, refund })
     }
 }
 

@@ -3,6 +3,7 @@
 use bincode::{Decode, Encode};
 
 use crate::keys::{CustomerId, SiteRowKey};
+use crate::time::Day;
 
 /// The proof of identity behind a call.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
@@ -23,7 +24,7 @@ impl Trust {
     }
 }
 
-/// The caller of a command, with the values that the leader derived from the tenant's quotas. The default value stands
+/// The caller of a command, with the values that the leader derived from the catalog. The default value stands
 /// for a command that the cluster issued itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Caller {
@@ -31,6 +32,10 @@ pub struct Caller {
     pub trust: Trust,
     /// The tenant's `visitorIdleSeconds`; 0 if the command does not count as a visit.
     pub idle_seconds: u32,
+    /// The date in the tenant's time zone, which reports count the command under.
+    pub day: Day,
+    /// The tenant's `reportBytes`; `None` if the command adds nothing to reports.
+    pub report_bytes: Option<u64>,
     /// The visitors to evict, so that the command fits within the tenant's quotas.
     pub evictions: Option<Box<Evictions>>,
 }

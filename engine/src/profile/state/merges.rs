@@ -24,6 +24,21 @@ pub struct Merges(Option<Box<Known>>);
 pub(crate) struct Known {
     pub(crate) away: Option<Away>,
     pub(crate) arrivals: Vec<Arrival>,
+    /// The ids under which the decision log has this customer's earlier records. Unlike `arrivals`, they move along
+    /// with a further merge.
+    pub(crate) former_ids: Vec<LoggedId>,
+}
+
+/// A customer id in the decision log, and the time in which the id stood for one person. A browser's id can pass from
+/// one person to another.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct LoggedId {
+    /// The keyed hash of the id.
+    pub hash: u64,
+    /// Records up to this time belong to an earlier holder of the id.
+    pub after: Timestamp,
+    /// Records after this time belong to a later holder of the id.
+    pub through: Timestamp,
 }
 
 /// The record of a source profile, which was merged into another profile or is being merged.
@@ -35,6 +50,8 @@ pub struct Away {
     pub into: CustomerId,
     /// The time when the source profile was sealed (closed to further calls).
     pub at: Timestamp,
+    /// The time at which an earlier merge moved this id's profile to its target; 0 if there was none.
+    pub merged_before: Timestamp,
     /// The progress of the merge at the source.
     pub leaving: Leaving,
 }
@@ -94,7 +111,9 @@ impl<C> Decode<C> for Merges {
     fn decode<D: Decoder<Context = C>>(decoder: &mut D) -> Result<Self, DecodeError> {
         let known = Option::<Box<Known>>::decode(decoder)?;
         let is_sound = known.as_ref().is_none_or(|known| {
-            known.away.is_none() != known.arrivals.is_empty() && known.arrivals.len() <= MERGES_PER_PROFILE
+            **known != Known::default()
+                && (known.away.is_none() || known.arrivals.is_empty())
+                && known.arrivals.len().max(known.former_ids.len()) <= MERGES_PER_PROFILE
         });
         if is_sound { Ok(Merges(known)) } else { Err(DecodeError::Other("merges that contradict each other")) }
     }
@@ -116,6 +135,11 @@ impl Merges {
     /// have not arrived is still a separate customer.
     pub fn joined(&self) -> impl Iterator<Item = &Arrival> {
         self.arrivals().iter().filter(|arrival| arrival.arriving != Arriving::Expected)
+    }
+
+    /// Returns the ids that were merged into this profile in the last 30 days, directly or through another profile.
+    pub fn former_ids(&self) -> &[LoggedId] {
+        self.0.as_ref().map_or(&[], |known| &known.former_ids)
     }
 
     /// Adds an opt-out to a profile that is an alias of another. Returns false if the profile is not an alias.
@@ -141,6 +165,7 @@ impl Merges {
         known.away.take_if(|away| away.leaving.until().is_some_and(|until| until <= now));
         let is_over = |arrival: &Arrival| arrival.arriving == Arriving::Settled && arrival.at.plus_ms(MERGED_MS) <= now;
         known.arrivals.retain(|arrival| !is_over(arrival));
+        known.former_ids.retain(|id| now < id.through.plus_ms(MERGED_MS));
         self.tidy();
     }
 
@@ -148,7 +173,8 @@ impl Merges {
     pub(crate) fn due(&self) -> Option<Timestamp> {
         let gone = self.away().and_then(|away| away.leaving.until());
         let settled = self.arrivals().iter().filter(|arrival| arrival.arriving == Arriving::Settled);
-        gone.into_iter().chain(settled.map(|arrival| arrival.at.plus_ms(MERGED_MS))).min()
+        let merged = settled.map(|arrival| arrival.at).chain(self.former_ids().iter().map(|id| id.through));
+        gone.into_iter().chain(merged.map(|at| at.plus_ms(MERGED_MS))).min()
     }
 
     /// Returns an upper bound on the decoded size of the merge records, in bytes.
@@ -162,7 +188,7 @@ impl Merges {
                 }
         });
         let arrivals = self.arrivals().iter().map(|arrival| size_of::<Arrival>() + arrival.from.0.len());
-        size_of::<Known>() + away + arrivals.sum::<usize>()
+        size_of::<Known>() + away + arrivals.sum::<usize>() + size_of_val(self.former_ids())
     }
 
     pub(crate) fn change(&mut self, change: impl FnOnce(&mut Known)) {

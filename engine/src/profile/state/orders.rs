@@ -3,6 +3,7 @@
 //! The record makes an order count once, however often it is reported. It also tells a refund what to change.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bincode::{Decode, Encode};
 
@@ -11,6 +12,7 @@ use crate::keys::{CapKey, MetricKey, Micros, OfferKey, OutcomeKey};
 use crate::limits::INTERACTIONS_PER_PROFILE;
 use crate::model::settings::currency::Amount;
 use crate::profile::command::DecisionId;
+use crate::profile::records::Dimensions;
 use crate::profile::tallies::experiments::ExperimentId;
 use crate::time::Timestamp;
 
@@ -44,6 +46,8 @@ pub struct Reporter {
 /// The part of a command that reports an order or a refund.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Order {
+    /// The `orderId`, for the decision log.
+    pub id: Arc<str>,
     /// XXH3-64 of the `orderId`.
     pub hash: u64,
     /// Expiry time for the order's record. Used only if this is the first report of the order.
@@ -115,8 +119,10 @@ pub struct Entry {
 /// The outcome that reported an order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Source {
-    /// The key of the offer.
-    pub offer: OfferKey,
+    /// The offer, and where it was shown.
+    pub shown: Dimensions,
+    /// True if the offer was withheld from a held-out customer.
+    pub withheld: bool,
     /// The outcome type.
     pub outcome: OutcomeKey,
     /// The decision and the rank, if the outcome named a proposition.
@@ -128,7 +134,8 @@ pub struct Source {
 pub enum Counter {
     /// An event type or outcome under which the order was reported.
     Report(Reporter),
-    /// The offer that the order is attributed to. An order counts once for each offer and outcome type.
+    /// The offer that the order is attributed to. An order counts once for each offer and outcome type. The entry's value
+    /// is the revenue that reports show for the offer.
     Offer,
     /// The profile's history of outcomes. A cap that is added to the offer later counts the orders in this history.
     History,
@@ -168,7 +175,7 @@ impl Entry {
     pub(crate) fn is_same_place(&self, other: &Entry) -> bool {
         let scope = |entry: &Entry| {
             entry.source.map(|source| {
-                (source.outcome, (!matches!(entry.counter, Counter::Experiment(_))).then_some(source.offer))
+                (source.outcome, (!matches!(entry.counter, Counter::Experiment(_))).then_some(source.shown.offer))
             })
         };
         self.counter == other.counter && scope(self) == scope(other)
@@ -226,10 +233,23 @@ impl OrderRecord {
         Some(value)
     }
 
+    /// Returns the revenue that reports show for the order, over all of its offers.
+    pub(crate) fn revenue(&self) -> i64 {
+        self.entries.iter().filter(|entry| entry.counter == Counter::Offer).map(|entry| entry.value.0).sum()
+    }
+
+    /// Adds the part of `report.value` that no offer has as revenue yet to the entry of the report's offer, and returns it.
+    pub(crate) fn add_revenue(&mut self, report: &Entry) -> Micros {
+        let more = self.net(report.value).0.saturating_sub(self.revenue()).max(0);
+        let Some(entry) = self.entries.iter_mut().find(|known| known.is_same_place(report)) else { return Micros(0) };
+        entry.value.0 += more;
+        Micros(more)
+    }
+
     /// Returns true if this order can take over a refunded order's cap `unit`. This order must be later, not refunded,
     /// and without a unit of that cap for the same offer and outcome.
     pub(crate) fn lacks(&self, unit: &Entry) -> bool {
-        let outcome = |entry: &Entry| entry.source.map(|source| (source.offer, source.outcome));
+        let outcome = |entry: &Entry| entry.source.map(|source| (source.shown.offer, source.outcome));
         let own = || self.entries.iter().filter(|entry| outcome(entry) == outcome(unit));
         !self.is_refunded()
             && own().any(|entry| entry.counter == Counter::Offer && entry.at >= unit.at)
@@ -248,7 +268,7 @@ impl OrderRecord {
         !has_events
             && self.amount.zip(report.amount).is_some_and(|(known, sent)| known.original != sent.original)
             && offers.peek().is_some()
-            && offers.all(|known| known.offer != source.offer)
+            && offers.all(|known| known.shown.offer != source.shown.offer)
     }
 
     fn items(&self) -> usize {
@@ -288,7 +308,10 @@ impl Orders {
 
     /// Returns true if a proposition led to orders, and all of them were refunded in full.
     pub(crate) fn are_all_refunded(&self, source: Source) -> bool {
-        let came_from = |record: &&OrderRecord| record.entries.iter().any(|entry| entry.source == Some(source));
+        let key = |of: Source| (of.shown.offer, of.outcome, of.proposition);
+        let came_from = |record: &&OrderRecord| {
+            record.entries.iter().filter_map(|entry| entry.source).any(|known| key(known) == key(source))
+        };
         let mut orders = self.0.iter().filter(came_from).peekable();
         source.proposition.is_some() && orders.peek().is_some() && orders.all(OrderRecord::is_refunded)
     }

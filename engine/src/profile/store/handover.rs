@@ -141,13 +141,14 @@ impl ShardState {
         part
     }
 
-    /// Adds the slots, escrow accounts and tallies of `other`, which must hold none of this shard's slots.
+    /// Adds the slots, escrow accounts, tallies and reports of `other`, which must hold none of this shard's slots.
     fn absorb(&mut self, other: &ShardState) {
         self.copy_slots(other, &other.share.slots);
         for tenant in &other.tenants {
             let number = self.number_of(&tenant.id) as usize;
             Arc::make_mut(&mut self.tenants[number].evidence).absorb(&tenant.evidence);
             self.tenants[number].departed.absorb(&tenant.departed);
+            self.tenants[number].report.absorb(&tenant.report);
         }
         for (id, more) in other.accounts() {
             match self.account(id).cloned() {

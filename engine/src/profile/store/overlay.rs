@@ -16,6 +16,7 @@ use crate::profile::apply::draft::Writes;
 use crate::profile::apply::usage::Allowance;
 use crate::profile::apply::{Outcome, Refusal, prepare};
 use crate::profile::command::{Position, ShardCommand};
+use crate::profile::records::LogRecord;
 use crate::profile::slots::Share;
 use crate::profile::state::Profile;
 use crate::profile::store::access::{Due, ProfileId, StateReader};
@@ -230,13 +231,19 @@ impl Overlay {
 
     /// Moves the writes of the pending commands up to `through` to `base`, because those commands have committed. `base`
     /// must not have changed in any other way since the oldest of them was applied. `before_each` gets the state
-    /// before each command.
-    pub fn commit(&mut self, base: &mut ShardState, through: Sequence, mut before_each: impl FnMut(&ShardState)) {
+    /// before each command. Returns the commands' records for the decision log.
+    pub fn commit(
+        &mut self,
+        base: &mut ShardState,
+        through: Sequence,
+        mut before_each: impl FnMut(&ShardState),
+    ) -> Vec<LogRecord> {
         assert!(self.can_commit(), "the overlay lacks some writes");
         let committed = self.pending.len().saturating_sub(self.last.0.saturating_sub(through.0) as usize);
+        let mut records = Vec::with_capacity(committed);
         for writes in self.pending.drain(..committed) {
             before_each(base);
-            writes.commit(base);
+            records.extend(writes.commit(base));
         }
         let stays = |by: Sequence| by > through;
         self.replaced.retain(|by, _| stays(*by));
@@ -254,6 +261,7 @@ impl Overlay {
         self.restocked = self.restocked.filter(|by| stays(*by));
         self.closed_below.retain(|_, touched| stays(touched.by));
         self.symbols.retain(|_, touched| stays(touched.by));
+        records
     }
 
     /// Drops all pending changes, after a refusal, a change of leader or a snapshot. Sequence numbers keep rising.

@@ -12,6 +12,8 @@ use crate::budget::message::AccountId;
 use crate::keys::{CapKey, CustomerId, Revision, TenantId};
 use crate::level::Level;
 use crate::model::settings::quotas::ShardTable;
+use crate::profile::records::report::ReportTable;
+use crate::profile::records::state::LogState;
 use crate::profile::slots::{Share, Slot, SlotKey, Slots};
 use crate::profile::state::{InteractionHistory, Profile};
 use crate::profile::store::access::{Due, ProfileId, StateReader};
@@ -38,6 +40,7 @@ pub struct ShardState {
     pub(crate) escrow: Arc<Escrow>,
     pub(crate) share: Share,
     pub(crate) parcels: Parcels,
+    pub(crate) log: LogState,
     /// The profiles, by slot. Clones share chunks and profiles. A write copies only the table of the chunk that it changes.
     chunks: BTreeMap<Slot, Arc<Chunk>>,
     /// The earliest expiry time in each chunk that has one.
@@ -62,6 +65,7 @@ pub(crate) struct Tenant {
     /// The tenant's visitors, sorted by last visit. Excludes visitors who have only opt-outs.
     pub(crate) visitors: Set<(Timestamp, CustomerId), 64>,
     pub(crate) departed: Departed,
+    pub(crate) report: ReportTable,
 }
 
 /// The profiles of one slot.
@@ -127,6 +131,7 @@ impl ShardState {
             numbers: BTreeMap::new(),
             escrow: Arc::default(),
             share: Share { key, slots, epoch: 0 },
+            log: LogState::default(),
             parcels: Parcels::default(),
             chunks: BTreeMap::new(),
             chunks_due: BTreeSet::new(),
@@ -145,6 +150,7 @@ impl ShardState {
             numbers: self.numbers.clone(),
             escrow: Arc::clone(&self.escrow),
             share: self.share.clone(),
+            log: LogState::default(),
             parcels: Parcels::default(),
             chunks: BTreeMap::new(),
             chunks_due: BTreeSet::new(),
@@ -346,6 +352,7 @@ impl ShardState {
             usage: Usage::default(),
             visitors: Set::new(),
             departed: Departed::default(),
+            report: ReportTable::default(),
         });
         self.numbers.insert(tenant.clone(), number);
         number
@@ -516,6 +523,7 @@ impl StateReader for ShardState {
         let Some(tenant) = self.tenant(tenant) else { return Usage::default() };
         let mut usage = tenant.usage;
         usage[ShardTable::Names] = tenant.symbols.names_in_use();
+        usage[ShardTable::ReportBytes] = tenant.report.bytes();
         KeyKind::ALL.into_iter().for_each(|kind| usage[kind.table()] = tenant.keys[kind as usize].len());
         usage
     }

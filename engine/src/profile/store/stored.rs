@@ -12,6 +12,8 @@ use crate::keys::{CapKey, Revision, TenantId};
 use crate::level::Level;
 use crate::limits::PIECE_BYTES;
 use crate::profile::command::handover::ParcelPart;
+use crate::profile::records::report::ReportPart;
+use crate::profile::records::state::LogPart;
 use crate::profile::slots::{Share, Slot};
 use crate::profile::state::Profile;
 use crate::profile::store::key_table::{KeyKind, StoredKeys};
@@ -73,6 +75,12 @@ enum Piece<P = (u32, Box<str>, Profile)> {
     End {
         profiles: u64,
     },
+    /// A part of a tenant's report rows.
+    Report {
+        tenant: u32,
+        part: ReportPart,
+    },
+    Log(LogPart),
 }
 
 /// The reason why pieces cannot be restored to a shard.
@@ -108,6 +116,7 @@ impl ShardState {
         let outgoing = self.parcels.outgoing.iter().flat_map(Parcel::parts).map(Piece::Outgoing);
         let incoming = self.parcels.incoming.iter().flat_map(Parcel::parts).map(Piece::Incoming);
         let head = std::iter::once(header).chain(tenants).chain(accounts).chain(closed).chain(outgoing).chain(incoming);
+        let head = head.chain(self.log.stored(ITEMS_PER_PIECE).into_iter().map(Piece::Log));
         let profiles = self.used_slots().flat_map(|slot| self.encode_profiles(slot));
         let end = std::iter::once(Piece::End { profiles: self.profile_count() });
         head.map(write).chain(profiles).chain(end.map(write))
@@ -164,6 +173,8 @@ impl ShardState {
                     let departed = &mut state.restored(tenant)?.departed.0;
                     sums.into_iter().for_each(|(cell, tally)| _ = departed.insert_cow(cell, tally));
                 }
+                Piece::Report { tenant, part } => state.restored(tenant)?.report.restore(part),
+                Piece::Log(part) => state.log.restore(part),
                 Piece::Accounts(accounts) => {
                     for (id, account) in accounts {
                         if !account.is_sound() {
@@ -269,7 +280,8 @@ fn pieces_of(tenant: &Tenant, number: u32) -> impl Iterator<Item = Piece> {
     let keys = KeyKind::ALL.into_iter().flat_map(move |kind| {
         tenant.keys[kind as usize].stored().map(move |parts| Piece::Keys { tenant: number, kind, parts })
     });
-    pieces.into_iter().chain(parts).chain(keys)
+    let report = tenant.report.stored().map(move |part| Piece::Report { tenant: number, part });
+    pieces.into_iter().chain(parts).chain(keys).chain(report)
 }
 
 const WHAT: &str = "a piece of a shard";

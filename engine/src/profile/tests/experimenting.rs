@@ -79,6 +79,7 @@ fn taking(customer: u8, decision: u64, now: Timestamp, enrollment: Enrollment) -
         answer: None,
         page: None,
         metrics: Default::default(),
+        record: None,
         enrollments: vec![enrollment],
     };
     ShardOp::Take(Box::new(take))

@@ -111,6 +111,7 @@ fn take(decision: u64, now: Timestamp, propositions: Vec<TakenProposition>) -> T
         answer: None,
         page: None,
         metrics: Default::default(),
+        record: None,
         enrollments: Vec::new(),
     }
 }

@@ -15,6 +15,7 @@ use crate::profile::command::decision::{
 };
 use crate::profile::command::patch::{PackedValues, ProfilePatch, SetPatch};
 use crate::profile::command::*;
+use crate::profile::records::{Dimensions, LoggedDecision, LoggedProposition, LoggedSelection};
 use crate::profile::state::merges::{MergeId, Merges};
 use crate::profile::state::metrics::{Feed, Group, MetricUpdates, Metrics, Trigger};
 use crate::profile::store::access::{ProfileId, StateReader};
@@ -158,7 +159,7 @@ pub(crate) fn commands() -> Vec<(&'static str, ShardOp)> {
             earlier_only: false,
             expires_at: Timestamp(901_000),
         }],
-        counts: vec![own],
+        counts: vec![(1, own)],
         answerable_until: Timestamp(7_776_000_000),
         provenance: Default::default(),
         feature_bins: vec![feature_bins()],
@@ -166,6 +167,21 @@ pub(crate) fn commands() -> Vec<(&'static str, ShardOp)> {
         page: None,
         metrics: Default::default(),
         enrollments: Vec::new(),
+        record: Some(Arc::new(LoggedDecision {
+            id: DecisionId(0xfeed),
+            revision: Revision(300),
+            arm: Some(("e".to_owned(), true)),
+            window_seconds: 60,
+            alias_hash: Some(9),
+            propositions: vec![LoggedProposition {
+                dimensions: Dimensions { offer: OfferKey(70), ..Dimensions::default() },
+                kind: PropositionKind::Mandatory,
+                score: 0.75,
+                selection: LoggedSelection::CERTAIN,
+            }],
+            attributes: vec![("customer.vip".into(), Value::Bool(true))],
+            ..LoggedDecision::default()
+        })),
     };
     let respond = Respond {
         tenant: tenant.clone(),
@@ -417,7 +433,7 @@ fn what_merges_say_and_keep_keeps_its_bytes() {
     let steps: [(MergeStep, &[u8]); 9] = [
         (expect.clone(), b"\0\x03bob"),
         (seal.clone(), b"\x01\x03bob"),
-        (MergeStep::Receive(Box::default()), b"\x02\0\0\0\0\0\0"),
+        (MergeStep::Receive(Box::default()), b"\x02\0\0\0\0\0\0\0\0"),
         (MergeStep::Leave, b"\x03"),
         (MergeStep::Settle, b"\x04"),
         (MergeStep::Abandon, b"\x05"),
@@ -431,12 +447,15 @@ fn what_merges_say_and_keep_keeps_its_bytes() {
         assert_eq!(decode::<ShardOp>("merge", &bytes).unwrap(), merge(step));
     }
     let kept: [(&[MergeStep], &[u8]); 4] = [
-        (&[expect], b"\0\x01\x07\x03bob\xfb\xd0\x07\0\0"),
-        (std::slice::from_ref(&seal), b"\x01\x07\x03bob\xfb\xd0\x07\0\0\0"),
-        (&[seal.clone(), MergeStep::Leave], b"\x01\x07\x03bob\xfb\xd0\x07\x01\xfd\xd0\x97\xfd\x34\x01\x00\x00\x00\0\0"),
+        (&[expect], b"\0\x01\x07\x03bob\xfb\xd0\x07\0\0\0"),
+        (std::slice::from_ref(&seal), b"\x01\x07\x03bob\xfb\xd0\x07\0\0\0\0\0"),
+        (
+            &[seal.clone(), MergeStep::Leave],
+            b"\x01\x07\x03bob\xfb\xd0\x07\0\x01\xfd\xd0\x97\xfd\x34\x01\x00\x00\x00\0\0\0",
+        ),
         (
             &[seal.clone(), MergeStep::Leave, MergeStep::Unlink],
-            b"\x01\x07\x03bob\xfb\xd0\x07\x02\xfd\xd0\x97\xfd\x34\x01\x00\x00\x00\0",
+            b"\x01\x07\x03bob\xfb\xd0\x07\0\x02\xfd\xd0\x97\xfd\x34\x01\x00\x00\x00\0\0",
         ),
     ];
     for (steps, bytes) in kept {

@@ -242,6 +242,7 @@ impl Fixture {
                     answer: None,
                     page: None,
                     metrics: Default::default(),
+                    record: None,
                     enrollments: Vec::new(),
                 };
                 let decision = take.decision;

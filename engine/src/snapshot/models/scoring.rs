@@ -59,11 +59,13 @@ impl OfferFacts<'_, '_> {
                 modeled(self.facts.learned.draw(prior_weight, offer, category, models.seed))
             }
             ModelKind::EpsilonGreedy { epsilon } => {
-                let explores =
-                    models.explores.get_or_init(|| Draws::of_decision(models.seed, Purpose::Explores).uniform());
-                match *explores < epsilon {
-                    true => modeled(Draws::of_offer(models.seed, Purpose::Explored, offer).uniform()),
-                    false => self.expected_by(None),
+                let explores = || Draws::of_decision(models.seed, Purpose::Explores).uniform();
+                match models.forced.get() {
+                    Some((explores, propensity)) if explores < epsilon => modeled(propensity),
+                    None if *models.explores.get_or_init(explores) < epsilon => {
+                        modeled(Draws::of_offer(models.seed, Purpose::Explored, offer).uniform())
+                    }
+                    Some(_) | None => self.expected_by(None),
                 }
             }
             _ => self.expected_by(Some(model.key)),

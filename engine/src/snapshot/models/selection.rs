@@ -1,6 +1,6 @@
 //! Selects the model that scores a customer, and caches what is the same for all offers of one decision.
 
-use std::cell::OnceCell;
+use std::cell::{Cell, OnceCell};
 
 use super::{Model, ModelKind};
 use crate::keys::{CustomerId, ModelKey, TenantId};
@@ -20,6 +20,8 @@ pub struct Models<'a> {
     found: OnceCell<Box<[Found<'a>]>>,
     /// The decision's random number. An epsilon-greedy model explores if the number is below its `epsilon`.
     pub(super) explores: OnceCell<f64>,
+    /// Replaces that number, and the propensity of every explored offer, while the probabilities of picks are computed.
+    pub(crate) forced: Cell<Option<(f64, f64)>>,
 }
 
 /// Values that are the same for all offers of a decision, computed on first use.
@@ -79,6 +81,11 @@ impl<'a> Models<'a> {
     /// Returns the key of the model that scores this customer when `model` is named.
     pub(crate) fn scoring(&self, model: ModelKey) -> ModelKey {
         self.place(model).map_or(model, |place| self.all[place].key)
+    }
+
+    /// Returns the kind of the model that scores this customer when `model` is named; `None` if that model is inactive.
+    pub(crate) fn active_kind(&self, model: ModelKey) -> Option<&ModelKind> {
+        Some(&self.all[self.place(model)?]).filter(|model| model.active).map(|model| &model.kind)
     }
 
     /// Returns the shadow model of a champion/challenger test: the side that does not score this customer.

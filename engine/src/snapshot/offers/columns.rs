@@ -56,6 +56,11 @@ impl Plan {
         self.sets().filter_map(|set| set.model)
     }
 
+    /// Returns the models whose propensities affect a score.
+    pub(crate) fn ranking_models(&self) -> impl Iterator<Item = ModelKey> {
+        self.sets().filter_map(|set| set.model.filter(|_| self.reads_propensity(set)))
+    }
+
     /// Returns the largest gain in log-score from a propensity of at most `ceiling` instead of 0.5. May be negative.
     pub fn lift(&self, ceiling: f64) -> f64 {
         if self.priority_only || self.formula.is_some() {
@@ -238,6 +243,8 @@ pub struct PlanColumns {
     pub bounds: Box<[f64]>,
     /// The best standing among the offers that reach each chunk's bound, in the sequence given by `order`.
     pub standings: Box<[Standing]>,
+    /// The bitset words whose 64 offers all have the same score, standing and split.
+    pub uniform: Bits,
     /// Chunk indexes, sorted by descending bound and then by standing.
     pub order: Box<[u32]>,
 }
@@ -282,7 +289,10 @@ impl PlanColumns {
         let chunks = scores.chunks(CHUNK).zip(block.standings.chunks(CHUNK));
         let mut chunks: Vec<((f64, Standing), u32)> = chunks.map(best).zip(0..).collect();
         chunks.sort_by(|((left, first), _), ((right, other), _)| right.total_cmp(left).then(first.cmp(other)));
+        let class = |position: usize| (scores[position], block.standings[position], block.offers[position].body.split);
+        let is_uniform = |word: &usize| (1..64).all(|bit| class(word * 64 + bit) == class(word * 64));
         PlanColumns {
+            uniform: Bits::of(len.div_ceil(64), (0..len / 64).filter(is_uniform).map(|word| word as u32)),
             zero: Bits::of(len, zero).if_any(),
             weighted,
             relevant,

@@ -379,6 +379,7 @@ fn take(decision: u64, count_on: CountEvent) -> ShardOp {
         answer: None,
         page: None,
         metrics: Default::default(),
+        record: None,
         enrollments: Vec::new(),
     }))
 }

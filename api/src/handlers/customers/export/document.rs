@@ -46,7 +46,7 @@ pub(in crate::handlers::customers) struct Export<'a> {
     /// The customer ids that were merged into this profile.
     pub(super) merged: Vec<Merged<'a>>,
     /// The stored traces of the customer's decisions, newest first.
-    pub(super) traces: Vec<TraceEntry<'a>>,
+    pub(super) traces: Vec<TraceEntry>,
 }
 
 /// Ids of the offer, creative, channel, placement and category of an exported entry. Unused members are omitted.
@@ -290,8 +290,8 @@ pub(super) struct Merged<'a> {
 
 #[derive(schemars::JsonSchema, serde::Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct TraceEntry<'a> {
-    pub(super) id: &'a str,
+pub(super) struct TraceEntry {
+    pub(super) id: String,
     pub(super) decided_at: String,
     pub(super) revision: u64,
     /// The signed trace. Null if it exceeds the export's size limit; fetch it with `GET /traces/{id}` instead.

@@ -47,7 +47,7 @@ pub async fn export(ctx: Arc<RequestContext>) -> HandlerResult {
     };
     let names = Names::of(&view.catalog, &profile);
     let traces = traces.iter().map(|kept| TraceEntry {
-        id: &kept.id,
+        id: kept.id(),
         decided_at: iso(kept.at),
         revision: kept.revision.0,
         trace: (!kept.record.is_empty()).then(|| seal(&ctx.app.config.token_keys, &kept.record)),
@@ -326,7 +326,7 @@ fn describe<'a>(
     names: &Names<'a>,
     customer_id: &'a str,
     profile: &'a ProfileView,
-    traces: Vec<TraceEntry<'a>>,
+    traces: Vec<TraceEntry>,
     now: Timestamp,
 ) -> Export<'a> {
     static NONE: std::sync::LazyLock<InteractionHistory> = std::sync::LazyLock::new(InteractionHistory::default);

@@ -7,7 +7,6 @@ mod variant;
 
 use std::sync::Arc;
 
-use proffer_cluster::types::limits::TRACES_KEPT;
 use proffer_engine::catalog::{EntityKind, Op, TenantCatalog};
 use proffer_engine::decide::analysis::what_if::Comparison;
 use proffer_engine::decide::trace::Trace;
@@ -15,22 +14,23 @@ use proffer_engine::fields::fault::Faults;
 use proffer_engine::record;
 use proffer_engine::value::Value;
 
-pub(super) use self::report::Report;
 use self::sample::Sample;
-pub(super) use self::sample::line_schema;
 use self::variant::Variant;
 use crate::context::request::{HandlerResult, RequestContext, typed};
 use crate::handlers::pausing::offloaded;
-use crate::limits::{WHAT_IF_CHANGES_MAX, WHAT_IF_PROFILES_MAX};
+use crate::limits::{WHAT_IF_CHANGES_MAX, WHAT_IF_PROFILES_MAX, WHAT_IF_TRACES_MAX};
 use crate::problem::Problem;
 use crate::response::json_ok;
 use crate::tokens::traces;
 use crate::wire::field::Name;
 
+pub(super) use self::report::Report;
+pub(super) use self::sample::line_schema;
+
 record! {
     /// A request to compare decisions with and without changes to the catalog.
     pub struct WhatIf {
-        /// Signed traces of the decisions to compare. Defaults to the traces that this node keeps.
+        /// Signed traces of the decisions to compare. Defaults to this node's newest 1,000 traces.
         pub traces: Vec<String> => "traces" = Vec::new(),
         /// A sample of current customers to decide for instead of traces.
         pub profiles: Option<Sample> => "profiles" = None,
@@ -71,7 +71,7 @@ pub async fn what_if(ctx: Arc<RequestContext>) -> HandlerResult {
         let variant = offloaded(&ctx.app, move || Variant::new(&trying, ops, flow.as_deref())).await??;
         return sample::answer(&ctx, spec, variant);
     }
-    let traces = read_traces(&ctx, &body.traces)?;
+    let traces = read_traces(&ctx, &body.traces).await?;
     let trying = Arc::clone(&ctx);
     let report = offloaded(&ctx.app, move || {
         let variant = Variant::new(&trying, ops, flow.as_deref())?;
@@ -82,14 +82,14 @@ pub async fn what_if(ctx: Arc<RequestContext>) -> HandlerResult {
     Ok(json_ok(&report.await??))
 }
 
-fn read_traces(ctx: &RequestContext, texts: &[String]) -> Result<Vec<Trace>, Problem> {
+async fn read_traces(ctx: &RequestContext, texts: &[String]) -> Result<Vec<Trace>, Problem> {
     let keys = &ctx.app.config.token_keys;
     if texts.is_empty() {
-        let kept = ctx.handle().traces().of(ctx.tenant());
+        let kept = ctx.handle().own_traces(ctx.tenant(), WHAT_IF_TRACES_MAX, ctx.deadline).await?;
         return Ok(kept.iter().filter_map(|kept| Trace::decode(&kept.record).ok()).collect());
     }
-    if texts.len() > TRACES_KEPT {
-        return Err(Problem::invalid("/traces", format!("must have at most {TRACES_KEPT} items")));
+    if texts.len() > WHAT_IF_TRACES_MAX {
+        return Err(Problem::invalid("/traces", format!("must have at most {WHAT_IF_TRACES_MAX} items")));
     }
     let mut faults = Faults::new();
     let mut read = Vec::with_capacity(texts.len());

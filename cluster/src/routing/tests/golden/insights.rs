@@ -3,6 +3,7 @@
 use proffer_engine::budget::pacing::{Pacer, Size, Timetable};
 use proffer_engine::decide::request::SlotTarget;
 use proffer_engine::keys::{CapKey, ChannelKey, CustomerId, OfferKey, PlacementKey, Revision};
+use proffer_engine::profile::command::DecisionId;
 use proffer_engine::profile::command::decision::{EmptyReason, RemovalReason};
 use proffer_engine::time::{Span, Timestamp};
 
@@ -62,7 +63,7 @@ pub(super) fn messages() -> [Message; 7] {
     [
         Message::Meta(MetaRequest::Spending(tenant())),
         Message::Node(ToNode::ListTraces(tenant())),
-        Message::Node(ToNode::FindTrace { tenant: tenant(), id: "i".to_owned() }),
+        Message::Node(ToNode::FindTrace { tenant: tenant(), decision: DecisionId(9) }),
         Message::Node(ToNode::Delivery(DeliveryQuery {
             tenant: tenant(),
             now: Timestamp(1),

@@ -1,6 +1,7 @@
 //! Bytes of all that nodes say to each other. A change here needs a higher `format::FORMAT`.
 
 mod bytes;
+mod decision_log;
 mod insights;
 mod learning;
 mod names;
@@ -24,12 +25,11 @@ use proffer_engine::keys::{
 use proffer_engine::level::Level;
 use proffer_engine::model::settings::quotas::ShardTable;
 use proffer_engine::profile::apply::erasures::Erasure;
-use proffer_engine::profile::command::OptOut;
 use proffer_engine::profile::command::decision::{Decision, FlowChoice, RemovalReason};
 use proffer_engine::profile::command::measuring::EventRequest;
-use proffer_engine::profile::command::{DecisionId, Leader, Position, ShardOp};
+use proffer_engine::profile::command::{DecisionId, Leader, OptOut, Position, ShardOp};
 use proffer_engine::profile::slots::{Slot, Slots};
-use proffer_engine::profile::state::merges::{Arriving, MergeId};
+use proffer_engine::profile::state::merges::{Arriving, LoggedId, MergeId};
 use proffer_engine::profile::store::attributes::AttributeType;
 use proffer_engine::profile::store::survey::Survey;
 use proffer_engine::profile::tallies::experiment_tally::{ArmTally, ExperimentTally, PhaseTally, PhasedTally};
@@ -52,9 +52,8 @@ use crate::lease::{Grant, Renew, Report};
 use crate::raft::ReplicaSurvey;
 use crate::requests::{Call, CallKey, Changed, Decided, Degraded, Operation, ProfileView, RespondRequest, Responded};
 use crate::routing::directory::LeadershipGossip;
-use crate::routing::message::Condition;
-use crate::routing::message::{Answer, Message, Recipient, ToRecover};
-use crate::routing::{ExportTraces, PeerCall, ToLeader, ToNode};
+use crate::routing::message::{Answer, Condition, Message, Recipient, ToRecover};
+use crate::routing::{PeerCall, ToLeader, ToNode};
 use crate::storage::identity::Reach;
 use crate::traces::KeptTrace;
 use crate::types::error::Error;
@@ -178,7 +177,7 @@ pub(crate) fn messages() -> Vec<Message> {
     let operate = |operation| Message::Meta(MetaRequest::Operate(operation));
     [
         Message::Leading(vec![claim]),
-        shard(ShardRequest::Decide(Arc::new(DecideRequest { request, call, assumed: Vec::new() }))),
+        shard(ShardRequest::Decide(Arc::new(DecideRequest { request, call, assumed: Vec::new(), alias_hash: None }))),
         record(CustomerEvent::Outcome(outcome)),
         record(CustomerEvent::Event(event)),
         shard(ShardRequest::Profile { tenant: tenant(), customer: customer("c") }),
@@ -244,10 +243,10 @@ pub(crate) fn messages() -> Vec<Message> {
         Message::Node(ToNode::Hash { group: GROUP, mark: AT }),
         Message::Node(ToNode::Fetch { backup: 7, group: GROUP, from: 2 }),
         Message::Node(ToNode::Survey(GROUP)),
-        Message::Node(ToNode::ExportTraces(ExportTraces {
+        Message::Node(ToNode::ExportTraces {
             tenant: tenant(),
-            customers: vec![(customer("c"), Timestamp(1))],
-        })),
+            customers: vec![LoggedId { hash: 9, after: Timestamp(0), through: Timestamp(1) }],
+        }),
         Message::Node(ToNode::ForgetTraces { tenant: tenant(), customers: vec![customer("c")] }),
         Message::Call(
             ShardId(5),
@@ -261,6 +260,7 @@ pub(crate) fn messages() -> Vec<Message> {
     ]
     .into_iter()
     .chain(insights::messages())
+    .chain(decision_log::messages())
     .collect()
 }
 
@@ -298,6 +298,9 @@ fn name_of(answer: &Result<Answer, Error>) -> &'static str {
             Answer::Days(_) => "days",
             Answer::Console(_) => "console",
             Answer::Progress(_) => "progress",
+            Answer::Log(..) => "log",
+            Answer::LogSegment(_) => "log segment",
+            Answer::IsCopyingLog(_) => "is copying log",
             Answer::Shard(answer) => match answer {
                 ShardAnswer::Recorded(_) => "recorded",
                 ShardAnswer::Profile(_) => "profile",
@@ -317,6 +320,8 @@ fn name_of(answer: &Result<Answer, Error>) -> &'static str {
                 ShardAnswer::OptOuts(..) => "opt-outs",
                 ShardAnswer::Transfer(_) => "profile transfer",
                 ShardAnswer::Arriving(_) => "arriving",
+                ShardAnswer::LogHead(_) => "log head",
+                ShardAnswer::Report(_) => "report",
             },
         },
         Err(error) => match error {
@@ -453,8 +458,7 @@ pub(crate) fn answers() -> Vec<Result<Answer, Error>> {
             Revision(7),
         )),
         Ok(Answer::Traces(vec![KeptTrace {
-            id: "i".to_owned(),
-            tenant: tenant(),
+            decision: DecisionId(9),
             customer: customer("c"),
             at: Timestamp(1),
             revision: Revision(7),
@@ -464,6 +468,7 @@ pub(crate) fn answers() -> Vec<Result<Answer, Error>> {
     ]
     .into_iter()
     .chain(insights::answers().map(Ok))
+    .chain(decision_log::answers().map(Ok))
     .collect()
 }
 
@@ -498,6 +503,7 @@ fn decided() -> Decided<Revision> {
         comparisons: [(OfferKey(6), vec![comparison])].into(),
         degraded: Some(Degraded::Contention),
         view: Revision(8),
+        uncommitted: None,
         expires: vec![Some(Timestamp(4))],
         trace: Some(vec![1, 2]),
     }

@@ -346,6 +346,9 @@ fn check_budget(budget: &Budget, tenant: &TenantCatalog, faults: &mut Faults) {
         let cost = budget.cost_per_action.map(|cost| cost.0.0);
         if cost == Some(0) || (budget.max_daily_budget.is_some() && cost.is_none()) {
             faults.add_at("costPerAction", "must be greater than 0 for a daily budget");
+        } else if cost == Some(1) {
+            // Shards tell money from counts by an amount above 1.
+            faults.add_at("costPerAction", "must be at least 0.000002");
         }
         check_counted(&budget.count_on, tenant, faults);
     });

@@ -150,9 +150,9 @@ impl Run {
     fn record(&mut self, under: Under<'_>, visit: &Visit<'_>, profile: Profile, mut take: Take, at: &Instant) {
         let (Profile { exposures, interactions, .. }, ProfileId { tenant, customer }) = (profile, &visit.id);
         self.histories.put_profile(&visit.id, Profile { exposures, interactions, ..Profile::default() });
-        for units in take.propositions.iter_mut().map(|chosen| &mut chosen.takes).chain([&mut take.counts]) {
-            units.retain(|unit| matches!(unit.account, TakeAccount::Profile { .. }));
-        }
+        let is_own = |account| matches!(account, TakeAccount::Profile { .. });
+        take.propositions.iter_mut().for_each(|chosen| chosen.takes.retain(|unit| is_own(unit.account)));
+        take.counts.retain(|(_, unit)| is_own(unit.account));
         let (propositions, decision, answerable_until) =
             (take.propositions.clone(), take.decision, take.answerable_until);
         self.apply(ShardOp::Take(Box::new(take)), at.now);

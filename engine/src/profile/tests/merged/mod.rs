@@ -109,6 +109,7 @@ fn taking(customer: &str, decision: u64, offer: u32, now: Timestamp, takes: Vec<
         answer: None,
         page: None,
         metrics: Default::default(),
+        record: None,
         enrollments: Vec::new(),
     }))
 }

@@ -12,6 +12,7 @@ use crate::keys::*;
 use crate::learn::Tallies;
 use crate::limits::{EXPOSURES_PER_PROFILE, KEPT_ANSWER_BYTES, RETENTION_MS};
 use crate::model::settings::Sentiment;
+use crate::model::settings::quotas::ShardTable;
 use crate::primitives::counting::Window;
 use crate::profile::apply::{Outcome, Refusal, Responded, Took, apply};
 use crate::profile::command::decision::{Decision, FlowChoice, Funnel, Ghost, Proposition, PropositionKind, Remarks};
@@ -88,6 +89,7 @@ impl Fixture {
             answer: None,
             page: None,
             metrics: Default::default(),
+            record: None,
             enrollments: Vec::new(),
         }
     }
@@ -242,7 +244,7 @@ fn soft_caps_count_what_the_decision_shows_as_far_as_they_have_units() {
     let mut fixture = Fixture::new();
     for decision in 1..=3 {
         let implied = TakenProposition { implied_impression: true, ..proposition(1, Vec::new()) };
-        let counts = vec![fixture.own(2, Window::Lifetime)];
+        let counts = vec![(1, fixture.own(2, Window::Lifetime))];
         took(fixture.taking(Take { counts, ..fixture.take(decision, vec![implied]) }));
         assert_eq!(fixture.ann().cap_used(CAP, Window::Lifetime, fixture.now), decision.min(2));
     }
@@ -542,5 +544,7 @@ fn a_deleted_profile_leaves_nothing_but_keys_of_outcomes_and_a_retry_counts_once
     assert!(fixture.responding(click).duplicate, "deleted twice");
     fixture.wait(DAY_MS + DAY_MS / 16);
     fixture.run(ShardOp::Tick);
-    assert_eq!(fixture.state.usage(&id.tenant), Default::default(), "a day later nothing at all is left");
+    let usage = fixture.state.usage(&id.tenant);
+    let used: Vec<_> = ShardTable::ALL.iter().filter(|table| usage[**table] > 0).collect();
+    assert_eq!(used, [&ShardTable::ReportBytes], "a day later only the sums of reports are left");
 }

@@ -40,7 +40,7 @@ record! {
         pub until: Name => "until",
         /// The changes to simulate, as in `what-if`.
         pub changes: Vec<Change> => "changes" = Vec::new(),
-        /// Signed traces of the decisions to simulate. Defaults to the traces that this node keeps.
+        /// Signed traces of the decisions to simulate. Defaults to this node's newest 1,000 traces.
         pub traces: Vec<String> => "traces" = Vec::new(),
         /// A sample of current customers to simulate instead of traces.
         pub profiles: Option<Sample> => "profiles" = None,
@@ -73,7 +73,7 @@ pub async fn forecast(ctx: Arc<RequestContext>) -> HandlerResult {
     let span = read_span(&ctx, &body.until.0)?;
     let ops = read_changes(&ctx.view.catalog, &body.changes)?;
     let place = ctx.app.fairness.admit_batch(ctx.tenant())?;
-    let (batch_run, traces) = read_sample(&ctx, &body)?;
+    let (batch_run, traces) = read_sample(&ctx, &body).await?;
     let (days, accounts) = tokio::join!(
         biased;
         ctx.handle().days(ctx.tenant(), ctx.deadline),
@@ -123,14 +123,17 @@ fn read_span(ctx: &RequestContext, until: &str) -> Result<Span, Problem> {
     Ok(Span { from, until })
 }
 
-fn read_sample(ctx: &RequestContext, body: &ForecastRequest) -> Result<(Option<Box<BatchRun>>, Vec<Trace>), Problem> {
+async fn read_sample(
+    ctx: &RequestContext,
+    body: &ForecastRequest,
+) -> Result<(Option<Box<BatchRun>>, Vec<Trace>), Problem> {
     match &body.profiles {
         Some(_) if !body.traces.is_empty() => Err(Problem::invalid("/profiles", "give traces or profiles, not both")),
         Some(profiles) => {
             let spec = profiles.spec(ctx, WHAT_IF_PROFILES)?;
             Ok((Some(Box::new(BatchRun::new(spec, WHAT_IF_PROFILES_PROGRESS))), Vec::new()))
         }
-        None => match read_traces(ctx, &body.traces)? {
+        None => match read_traces(ctx, &body.traces).await? {
             traces if traces.is_empty() => Err(Problem::invalid(
                 "/traces",
                 "this node keeps no traces: set the setting tracePercent above 0 and wait for decisions, or give profiles",

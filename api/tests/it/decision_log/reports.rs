@@ -1,0 +1,99 @@
+//! Reports: their sums, their days and their CSV.
+
+use std::time::Duration;
+
+use proffer_engine::catalog::Role;
+use serde_json::{Value, json};
+
+use super::{bank, columns, decide, recommend, respond};
+use crate::node::Node;
+
+async fn report(node: &Node, query: &str, names: &[&str]) -> Value {
+    let reply = node.call_as(Role::Viewer, "GET", &format!("/api/v1/reports?{query}"), "").await;
+    columns(reply.json()["items"].as_array().unwrap(), names)
+}
+
+#[tokio::test]
+async fn sums_are_exact_at_once_and_spend_is_that_of_the_budget() {
+    let node = bank().await;
+    let answer = recommend(&node, "ann").await;
+    for (outcome, key) in [("impression", "a"), ("impression", "b"), ("click", "c")] {
+        respond(&node, &answer, json!({"outcome": outcome, "idempotencyKey": key})).await;
+    }
+    for (key, value) in [("d", 0.3), ("e", -0.1)] {
+        respond(
+            &node,
+            &answer,
+            json!({"outcome": "conversion", "idempotencyKey": key, "orderId": "o", "conversionValue": value}),
+        )
+        .await;
+    }
+    decide(&node, json!({"customerId": "bob", "channel": "kiosk"}), 2).await;
+    decide(&node, json!({"customerId": "bob", "channel": "web", "excludeOffers": ["Card"]}), 1).await;
+
+    let sums = [
+        "offerName",
+        "proposed",
+        "impressions",
+        "clicks",
+        "conversions",
+        "refunds",
+        "revenue",
+        "spend",
+        "clickRate",
+        "incomplete",
+    ];
+    let expected = json!([["Card", 2, 2, 1, 1, 1, 0.2, 0.5, 0.5, false], ["Loan", 3, 1, 0, 0, 0, 0, 0, 0, false]]);
+    assert_eq!(report(&node, "groupBy=offer", &sums).await, expected);
+    assert_eq!(report(&node, "groupBy=channel", &["channel", "proposed"]).await, json!([["web", 3], ["kiosk", 2]]));
+    assert_eq!(report(&node, "", &["notCounted"]).await[0][0]["repeat"], 1);
+    let path = format!(
+        "/api/v1/offers/{}/budget?consistency=linearizable",
+        answer["decisions"][0]["offerId"].as_str().unwrap()
+    );
+    assert_eq!(node.ok("GET", &path, "").await["spent"], 0.5);
+}
+
+#[tokio::test]
+async fn days_are_those_of_the_tenants_zone_and_a_deleted_offer_keeps_its_id() {
+    let node = Node::start().await;
+    node.ok("PUT", "/api/v1/settings", r#"{"timeZone": "Asia/Tokyo"}"#).await;
+    node.create("channels", r#"{"name": "web"}"#).await;
+    let offer = node.create("offers", r#"{"name": "Loan", "status": "active"}"#).await;
+    // The clock starts at 21:00 in Tokyo.
+    for hours in [0, 2, 2] {
+        node.clock.advance(Duration::from_hours(hours));
+        decide(&node, json!({"customerId": "ann", "channel": "web"}), 1).await;
+    }
+    node.ok("DELETE", &format!("/api/v1/offers/{offer}"), "").await;
+    let names = ["day", "offerId", "offerName", "proposed"];
+    let expected = json!([["2026-06-01", offer, null, 2], ["2026-06-02", offer, null, 1]]);
+    assert_eq!(report(&node, "groupBy=day,offer", &names).await, expected);
+    assert_eq!(report(&node, "from=2026-06-01&to=2026-06-01", &["proposed"]).await, json!([[2]]));
+}
+
+#[tokio::test]
+async fn csv_has_a_name_for_each_column_and_no_formula() {
+    let node = Node::start().await;
+    node.create("channels", r#"{"name": "web"}"#).await;
+    node.create("offers", r#"{"id": "o", "name": "=1+1, free", "status": "active"}"#).await;
+    decide(&node, json!({"customerId": "ann", "channel": "web"}), 1).await;
+    let query = "groupBy=day,offer,category,creative,channel,placement";
+    let reply = node.call("GET", &format!("/api/v1/reports?{query}&format=csv"), "").await;
+    let mut reader = csv::Reader::from_reader(&reply.bytes[..]);
+    let (header, row) = (reader.headers().unwrap().clone(), reader.records().next().unwrap().unwrap());
+    let json = &node.ok("GET", &format!("/api/v1/reports?{query}"), "").await["items"][0];
+    for (name, cell) in header.iter().zip(&row) {
+        let expected = match json.pointer(&format!("/{}", name.replace('.', "/"))).unwrap() {
+            _ if name == "offerName" => "'=1+1, free".to_owned(),
+            Value::String(text) => text.clone(),
+            Value::Null => String::new(),
+            other => other.to_string(),
+        };
+        assert_eq!(cell, expected, "{name}");
+    }
+    for (name, value) in [("groupBy", "week"), ("from", "2026-6-1"), ("from", "2026-07-01"), ("format", "xml")] {
+        let reply = node.call("GET", &format!("/api/v1/reports?{name}={value}"), "").await;
+        assert_eq!(reply.pointers(), [format!("/query/{name}")]);
+    }
+}

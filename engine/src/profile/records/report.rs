@@ -1,0 +1,348 @@
+//! The sums behind reports: one row for each day, offer, creative, channel and placement.
+
+use std::ops::{AddAssign, RangeBounds, RangeInclusive};
+use std::sync::Arc;
+
+use bincode::{Decode, Encode};
+use hashbrown::HashMap;
+use immutable_chunkmap::map::Map;
+
+use crate::codec;
+use crate::limits::REPORT_DAYS;
+use crate::profile::records::{Dimensions, Uncounted};
+use crate::time::Day;
+
+/// Maximum number of rows in a block.
+const BLOCK_ROWS: usize = 8_192;
+/// The memory that a row takes before it is moved into a block, in bytes.
+const OPEN_ROW_BYTES: u64 = 128;
+/// Maximum number of rows outside blocks.
+const OPEN_ROWS_MAX: usize = 131_072;
+/// The size at which a [`ReportPage`] takes no further block, in bytes.
+const PAGE_BYTES: usize = 2 << 20;
+
+/// The key of a report row: a day in the tenant's time zone, and the offer with its place.
+pub type ReportKey = (Day, Dimensions);
+
+/// The columns of a report row. Money is in micro-units.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
+pub struct ReportSums {
+    /// The number of propositions.
+    pub proposed: u64,
+    /// The number of propositions that were fallback offers.
+    pub fallbacks: u64,
+    /// The number of counted impressions.
+    pub impressions: u64,
+    /// The number of counted clicks.
+    pub clicks: u64,
+    /// The number of counted conversions.
+    pub conversions: u64,
+    /// The number of refunds, full or partial.
+    pub refunds: u64,
+    /// The value of outcomes, net of refunds.
+    pub revenue: i64,
+    /// The money that budgets have spent, net of refunds.
+    pub spend: i64,
+    /// The number of outcomes that were not counted, indexed by [`Uncounted`].
+    pub uncounted: [u64; Uncounted::ALL.len()],
+}
+
+impl AddAssign for ReportSums {
+    fn add_assign(&mut self, other: ReportSums) {
+        self.proposed += other.proposed;
+        self.fallbacks += other.fallbacks;
+        self.impressions += other.impressions;
+        self.clicks += other.clicks;
+        self.conversions += other.conversions;
+        self.refunds += other.refunds;
+        self.revenue = self.revenue.saturating_add(other.revenue);
+        self.spend = self.spend.saturating_add(other.spend);
+        self.uncounted.iter_mut().zip(other.uncounted).for_each(|(sum, count)| *sum += count);
+    }
+}
+
+/// Encoded rows of one day. A row takes about a fifth of the memory that it takes in a map.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct ReportBlock {
+    day: Day,
+    rows: Arc<[u8]>,
+}
+
+impl ReportBlock {
+    /// Returns the block's rows. Several blocks can have a row with the same key.
+    pub fn rows(&self) -> impl Iterator<Item = (ReportKey, ReportSums)> {
+        let mut rest = &self.rows[..];
+        std::iter::from_fn(move || {
+            let (dimensions, sums) = codec::decode_next(&mut rest)?;
+            Some(((self.day, dimensions), sums))
+        })
+    }
+}
+
+/// The part of a [`ReportTable`] that is not rows.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
+pub(crate) struct ReportHead {
+    newest: Day,
+    /// The first day of which no row was dropped.
+    complete_from: Day,
+    /// The number of blocks ever made.
+    blocks_made: u64,
+}
+
+/// A stored part of a [`ReportTable`].
+#[derive(Debug, Encode, Decode)]
+pub(crate) enum ReportPart {
+    Head(ReportHead),
+    Closed(u64, ReportBlock),
+    Open(ReportBlock),
+}
+
+/// Some of a shard's report rows.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+pub struct ReportPage {
+    /// The rows.
+    pub blocks: Vec<ReportBlock>,
+    /// The number of the block at which the next page starts; `None` on the last page.
+    pub next: Option<u64>,
+    /// The first day of which the shard has dropped no row.
+    pub complete_from: Day,
+}
+
+/// One tenant's report rows in one shard. A clone is O(1).
+#[derive(Clone, Debug, Default)]
+pub struct ReportTable {
+    head: ReportHead,
+    /// The rows that have changed since the newest day began.
+    open: Map<ReportKey, ReportSums, 32>,
+    /// The other rows, by the number of their block.
+    closed: Map<u64, ReportBlock, 64>,
+    closed_bytes: u64,
+}
+
+impl ReportTable {
+    /// Adds to a row. The oldest days are dropped after [`REPORT_DAYS`], or when the table exceeds `bytes_max`.
+    /// O(log rows), and O(rows of a day) for the first row of a new day.
+    pub(crate) fn add(&mut self, key: ReportKey, sums: ReportSums, bytes_max: u64) {
+        let open_max = OPEN_ROWS_MAX.min((bytes_max / 2 / OPEN_ROW_BYTES) as usize).max(1);
+        if key.0 > self.head.newest || self.open.len() > open_max {
+            self.head.newest = self.head.newest.max(key.0);
+            blocks_of(&std::mem::take(&mut self.open), ..).into_iter().for_each(|block| self.push(block));
+            self.drop_oldest(bytes_max.saturating_sub(open_max as u64 * OPEN_ROW_BYTES));
+        }
+        *self.open.get_or_default_cow(key) += sums;
+    }
+
+    fn push(&mut self, block: ReportBlock) {
+        self.restore(ReportPart::Closed(self.head.blocks_made, block));
+        self.head.blocks_made += 1;
+    }
+
+    fn drop_oldest(&mut self, bytes_max: u64) {
+        let mut by_age: Vec<_> = self.closed.into_iter().map(|(number, block)| (block.day, *number)).collect();
+        by_age.sort_unstable();
+        for (day, number) in by_age {
+            let is_kept = self.head.newest.since(day) < REPORT_DAYS && day >= self.head.complete_from;
+            if is_kept && self.closed_bytes <= bytes_max {
+                break;
+            }
+            self.closed_bytes -= self.closed.remove_cow(&number).map_or(0, |block| block.rows.len() as u64);
+            self.head.complete_from = self.head.complete_from.max(Day(day.0.saturating_add(1)));
+        }
+    }
+
+    /// Returns the memory that the rows take, in bytes.
+    pub fn bytes(&self) -> u64 {
+        self.closed_bytes + self.open.len() as u64 * OPEN_ROW_BYTES
+    }
+
+    /// Returns the rows of some days, from the block with the number `first` on. The rows outside blocks come last, so
+    /// a reader gets each sum once even if they move into blocks between two pages.
+    pub fn page(&self, days: RangeInclusive<Day>, first: u64) -> ReportPage {
+        let mut page = ReportPage { blocks: Vec::new(), next: None, complete_from: self.head.complete_from };
+        let mut bytes = 0;
+        for (number, block) in self.closed.range(first..).filter(|(_, block)| days.contains(&block.day)) {
+            if bytes >= PAGE_BYTES {
+                return ReportPage { next: Some(*number), ..page };
+            }
+            bytes += block.rows.len();
+            page.blocks.push(block.clone());
+        }
+        page.blocks.extend(blocks_of(&self.open, days));
+        page
+    }
+
+    /// Adds the rows of another shard.
+    pub(crate) fn absorb(&mut self, other: &ReportTable) {
+        self.head.complete_from = self.head.complete_from.max(other.head.complete_from);
+        let closed = other.closed.into_iter().map(|(_, block)| block.clone());
+        closed.chain(blocks_of(&other.open, ..)).for_each(|block| self.push(block));
+    }
+
+    /// Returns the parts from which [`ReportTable::restore`] builds an equal table.
+    pub(crate) fn stored(&self) -> impl Iterator<Item = ReportPart> {
+        let head = (self.head != ReportHead::default()).then_some(ReportPart::Head(self.head));
+        let closed = self.closed.into_iter().map(|(number, block)| ReportPart::Closed(*number, block.clone()));
+        head.into_iter().chain(closed).chain(blocks_of(&self.open, ..).into_iter().map(ReportPart::Open))
+    }
+
+    pub(crate) fn restore(&mut self, part: ReportPart) {
+        match part {
+            ReportPart::Head(head) => self.head = head,
+            ReportPart::Closed(number, block) => {
+                self.closed_bytes += block.rows.len() as u64;
+                self.closed.insert_cow(number, block);
+            }
+            ReportPart::Open(block) => block.rows().for_each(|(key, sums)| _ = self.open.insert_cow(key, sums)),
+        }
+    }
+}
+
+/// The columns that a report groups by.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Grouping {
+    /// True to group by day.
+    pub day: bool,
+    /// True to group by offer.
+    pub offer: bool,
+    /// True to group by category.
+    pub category: bool,
+    /// True to group by creative.
+    pub creative: bool,
+    /// True to group by channel.
+    pub channel: bool,
+    /// True to group by placement.
+    pub placement: bool,
+}
+
+impl Grouping {
+    /// Groups by every column.
+    pub const ALL: Grouping =
+        Grouping { day: true, offer: true, category: true, creative: true, channel: true, placement: true };
+}
+
+/// Report rows that are being added up by some columns.
+#[derive(Clone, Debug)]
+pub struct GroupedRows {
+    grouping: Grouping,
+    /// The place of each key in `rows`.
+    places: HashMap<ReportKey, u32>,
+    rows: Vec<(ReportKey, ReportSums)>,
+}
+
+impl GroupedRows {
+    /// Returns an empty report.
+    pub fn new(grouping: Grouping) -> Self {
+        GroupedRows { grouping, places: HashMap::new(), rows: Vec::new() }
+    }
+
+    /// Adds a row. Columns that the report does not group by get their default value. O(1).
+    pub fn add(&mut self, (day, of): ReportKey, sums: ReportSums) {
+        fn kept<T: Default>(is_kept: bool, key: T) -> T {
+            if is_kept { key } else { T::default() }
+        }
+        let by = self.grouping;
+        let dimensions = Dimensions {
+            offer: kept(by.offer, of.offer),
+            category: kept(by.category, of.category),
+            creative: kept(by.creative, of.creative),
+            channel: kept(by.channel, of.channel),
+            placement: kept(by.placement, of.placement),
+        };
+        let key = (kept(by.day, day), dimensions);
+        let place = *self.places.entry(key).or_insert_with(|| {
+            self.rows.push((key, ReportSums::default()));
+            self.rows.len() as u32 - 1
+        });
+        self.rows[place as usize].1 += sums;
+    }
+
+    /// Adds the rows of some blocks.
+    #[must_use]
+    pub fn plus(mut self, blocks: &[ReportBlock]) -> Self {
+        blocks.iter().flat_map(ReportBlock::rows).for_each(|(key, sums)| self.add(key, sums));
+        self
+    }
+
+    /// Returns the number of rows.
+    pub fn count(&self) -> usize {
+        self.rows.len()
+    }
+
+    /// Returns the rows, sorted by key.
+    pub fn into_sorted(mut self) -> Vec<(ReportKey, ReportSums)> {
+        self.rows.sort_by_key(|(key, _)| *key);
+        self.rows
+    }
+}
+
+/// Encodes the rows of some days.
+fn blocks_of(rows: &Map<ReportKey, ReportSums, 32>, days: impl RangeBounds<Day>) -> Vec<ReportBlock> {
+    let rows: Vec<_> = rows.into_iter().filter(|((day, _), _)| days.contains(day)).collect();
+    let batches = rows.chunk_by(|((left, _), _), ((right, _), _)| left == right).flat_map(|day| day.chunks(BLOCK_ROWS));
+    let encode = |batch: &[(&ReportKey, &ReportSums)]| {
+        let mut bytes = Vec::new();
+        batch.iter().for_each(|((_, dimensions), sums)| codec::encode_onto(&(dimensions, sums), &mut bytes));
+        ReportBlock { day: batch[0].0.0, rows: bytes.into() }
+    };
+    batches.map(encode).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::keys::OfferKey;
+
+    const ONE: ReportSums = ReportSums {
+        proposed: 1,
+        fallbacks: 0,
+        impressions: 0,
+        clicks: 0,
+        conversions: 0,
+        refunds: 0,
+        revenue: -7,
+        spend: 0,
+        uncounted: [0; Uncounted::ALL.len()],
+    };
+
+    fn fill(table: &mut ReportTable, days: RangeInclusive<u16>, offers: u32, bytes_max: u64) {
+        for (day, offer) in days.flat_map(|day| (0..offers).map(move |offer| (day, offer))) {
+            table.add((Day(day), Dimensions { offer: OfferKey(offer), ..Dimensions::default() }), ONE, bytes_max);
+        }
+    }
+
+    fn proposed(page: &ReportPage) -> u64 {
+        page.blocks.iter().flat_map(ReportBlock::rows).map(|(_, sums)| sums.proposed).sum()
+    }
+
+    #[test]
+    fn pages_have_each_sum_once_although_a_day_closes_between_them() {
+        let mut table = ReportTable::default();
+        fill(&mut table, 1..=30, 5_000, u64::MAX);
+        let first = table.page(Day(1)..=Day(30), 0);
+        fill(&mut table, 31..=31, 1, u64::MAX);
+        let second = table.page(Day(1)..=Day(30), first.next.unwrap());
+        assert_eq!((proposed(&first) + proposed(&second), second.next), (150_000, None));
+    }
+
+    #[test]
+    fn the_oldest_days_go_first_by_age_and_by_quota() {
+        let mut table = ReportTable::default();
+        fill(&mut table, 1..=500, 1, u64::MAX);
+        let page = table.page(Day(0)..=Day(500), 0);
+        assert_eq!((proposed(&page), page.complete_from), (REPORT_DAYS.into(), Day(501 - REPORT_DAYS as u16)));
+
+        fill(&mut table, 501..=600, 100, 50_000);
+        let page = table.page(Day(0)..=Day(600), 0);
+        assert!(table.bytes() <= 50_000 && page.complete_from > Day(501));
+        assert_eq!(proposed(&page), 100 * u64::from(601 - page.complete_from.0));
+    }
+
+    #[test]
+    fn a_restored_table_goes_on_like_its_original() {
+        let (mut table, mut restored) = (ReportTable::default(), ReportTable::default());
+        fill(&mut table, 1..=3, 10, 4_096);
+        table.stored().for_each(|part| restored.restore(part));
+        [&mut table, &mut restored].into_iter().for_each(|table| fill(table, 3..=20, 10, 4_096));
+        assert_eq!(restored.page(Day(0)..=Day(20), 0), table.page(Day(0)..=Day(20), 0));
+    }
+}
