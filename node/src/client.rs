@@ -26,7 +26,7 @@ use crate::limits::{ANSWER_MAX, IMPORT_ANSWER_MAX};
 use crate::secrets::read_key;
 use crate::tls::trusting;
 
-const UNEXPECTED_ANSWER: &str = "the answer has an unexpected form (does the node run another version?)";
+pub(crate) const UNEXPECTED_ANSWER: &str = "the answer has an unexpected form (does the node run another version?)";
 
 /// The address of a node and the credentials for it.
 #[derive(Clone, Debug, clap::Args)]
@@ -158,6 +158,11 @@ impl From<proffer_api::problem::Problem> for Problem {
     fn from(problem: proffer_api::problem::Problem) -> Self {
         Problem { status: problem.status(), problem: serde_json::json!(problem.document()) }
     }
+}
+
+/// Escapes the value of a query parameter.
+pub(crate) fn query_escaped(value: &str) -> String {
+    form_urlencoded::byte_serialize(value.as_bytes()).collect()
 }
 
 /// Returns true if `error` is an answer with this HTTP status.

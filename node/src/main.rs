@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use clap::ArgMatches;
 use proffer_node::cli::{
     Cli, Command, audit, backup, bench, budgets, catalog, certs, cluster, config, decide, demo, demo_cluster, export,
-    import, keys, manual, recover_meta, replay, serve, welcome,
+    import, keys, manual, recover_meta, replay, report, serve, welcome,
 };
 use proffer_node::log;
 #[cfg(feature = "otel")]
@@ -47,6 +47,7 @@ async fn run(cli: Cli, matches: &ArgMatches) -> anyhow::Result<()> {
         Command::Export(args) => export::run(args).await,
         Command::Catalog(args) => catalog::run(args).await,
         Command::Budgets(args) => budgets::run(args).await,
+        Command::Report(args) => report::run(args).await,
         Command::Decide(args) => decide::run(args).await,
         Command::Replay(args) => replay::run(args).await,
         Command::Demo(args) => demo::run(args).await,

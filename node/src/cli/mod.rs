@@ -23,6 +23,7 @@ pub mod keys;
 pub mod manual;
 pub mod recover_meta;
 pub mod replay;
+pub mod report;
 pub mod serve;
 pub mod table;
 
@@ -69,7 +70,7 @@ pub enum Command {
     Serve(serve::ServeArgs),
     /// Import entities or profiles into a running node.
     Import(import::ImportArgs),
-    /// Export customer data in the form that `import` reads.
+    /// Export the decision log, or the opt-outs.
     Export(export::ExportArgs),
     /// Export the catalog, compare it with a file, or apply a file.
     Catalog(catalog::CatalogArgs),
@@ -77,6 +78,8 @@ pub enum Command {
     Decide(decide::DecideArgs),
     /// Show the paced and the exhausted budgets, worst first.
     Budgets(budgets::BudgetsArgs),
+    /// Show propositions, outcomes, revenue and spend for a period.
+    Report(report::ReportArgs),
     /// Replay the decision in a trace, and report whether the result is the same.
     Replay(replay::ReplayArgs),
     /// Start a node with sample data, show decisions, keep serving.

@@ -1,4 +1,6 @@
-//! `proffer export …`: customer data as a file that `proffer import` reads.
+//! `proffer export …`: the decision log, and opt-outs as a file that `proffer import` reads.
+
+mod log;
 
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, BufWriter, Write};
@@ -25,6 +27,8 @@ pub struct ExportArgs {
 
 #[derive(Debug, Subcommand)]
 enum ExportCommand {
+    /// Export the decision log to standard output, a directory, S3 or a webhook. A later run continues where this one ends.
+    Log(log::LogArgs),
     /// Write all opt-outs of the key's tenant as NDJSON, those of visitors included. `import` and `backup restore --opt-outs` read the file.
     OptOuts {
         /// File to write, such as opt-outs.ndjson. It is replaced only once the export is complete. Default: standard output.
@@ -36,8 +40,12 @@ enum ExportCommand {
 ///
 /// # Errors
 /// When the node refuses or a shard does not answer, or the file cannot be written.
-pub async fn run(ExportArgs { command: ExportCommand::OptOuts { file }, target }: ExportArgs) -> anyhow::Result<()> {
+pub async fn run(ExportArgs { command, target }: ExportArgs) -> anyhow::Result<()> {
     let client = Client::new(target)?;
+    let file = match command {
+        ExportCommand::Log(args) => return log::run(args, &client).await,
+        ExportCommand::OptOuts { file } => file,
+    };
     let Some(file) = file else { return write_opt_outs(&client, std::io::stdout()).await.map(drop) };
     let part = Part::of(&file);
     let written = create_private(&part.0)?;

@@ -1,0 +1,128 @@
+//! `proffer report`: exact sums of propositions and outcomes, as a table, CSV or JSON.
+
+use std::io::Write;
+
+use anyhow::Context;
+use comfy_table::{CellAlignment, ContentArrangement};
+use proffer_api::answers::Number;
+use proffer_api::answers::reports::{Answer, NotCounted, Row};
+use serde_json::json;
+
+use super::table::{cell, new_table};
+use crate::client::{Client, Target, UNEXPECTED_ANSWER, query_escaped};
+
+/// The columns that a report can group by, in the order in which a table shows them.
+const GROUPS: [&str; 6] = ["day", "offer", "category", "creative", "channel", "placement"];
+const SUMS: [&str; 10] = [
+    "proposed",
+    "impressions",
+    "clicks",
+    "click rate",
+    "conversions",
+    "refunds",
+    "revenue",
+    "spend",
+    "fallback",
+    "not counted",
+];
+
+/// Arguments of `proffer report`.
+#[derive(Debug, clap::Args)]
+pub struct ReportArgs {
+    /// First day, such as 2026-06-01, in the tenant's time zone. Default: 29 days before the last day.
+    #[arg(long, value_name = "DATE")]
+    from: Option<String>,
+    /// Last day. Default: today.
+    #[arg(long, value_name = "DATE")]
+    to: Option<String>,
+    /// Columns to group by, separated by commas.
+    #[arg(long, value_name = "COLUMNS", value_delimiter = ',', default_value = "offer", value_parser = GROUPS)]
+    group_by: Vec<String>,
+    /// Print CSV.
+    #[arg(long, conflicts_with = "json")]
+    csv: bool,
+    /// Print the node's answer as JSON.
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    target: Target,
+}
+
+/// Runs `proffer report`.
+///
+/// # Errors
+/// When the node refuses the request or cannot be reached.
+pub async fn run(args: ReportArgs) -> anyhow::Result<()> {
+    let [from, to] = [&args.from, &args.to].map(|day| query_escaped(day.as_deref().unwrap_or_default()));
+    let (format, groups) = (if args.csv { "csv" } else { "json" }, args.group_by.join(","));
+    let mut body = Vec::new();
+    Client::new(args.target)?
+        .download(&format!("/api/v1/reports?from={from}&to={to}&groupBy={groups}&format={format}"), &mut body)
+        .await?;
+    if !args.csv && !args.json {
+        body = describe(&serde_json::from_slice(&body).context(UNEXPECTED_ANSWER)?, &args.group_by).into_bytes();
+    }
+    body.extend((!args.csv).then_some(b'\n'));
+    Ok(std::io::stdout().lock().write_all(&body)?)
+}
+
+fn describe(report: &Answer<Vec<Row<'_>>>, group_by: &[String]) -> String {
+    let is_grouped = GROUPS.map(|group| group_by.iter().any(|own| own == group));
+    let groups: Vec<_> =
+        GROUPS.into_iter().zip(is_grouped).filter_map(|(group, is_shown)| is_shown.then_some(group)).collect();
+    let mut table = new_table(&[&groups[..], &SUMS].concat());
+    for row in &report.items {
+        let names = names(row).into_iter().zip(is_grouped).filter_map(|(name, is_shown)| is_shown.then_some(name));
+        table.add_row(names.chain(sums(row)));
+    }
+    table.set_content_arrangement(ContentArrangement::Disabled);
+    for column in table.column_iter_mut() {
+        column.set_padding((u16::from(column.index == 0), 1));
+        if column.index >= groups.len() {
+            column.set_cell_alignment(CellAlignment::Right);
+        }
+    }
+    let mut lines = vec![format!("{} to {} ({})", report.from, report.to, report.time_zone)];
+    lines.push(if report.items.is_empty() {
+        "Nothing was proposed or reported in this period.".to_owned()
+    } else {
+        table.to_string()
+    });
+    if !report.incomplete_days.is_empty() {
+        lines.push(format!("Incomplete: `proposed` may be too low on {}.", report.incomplete_days.join(", ")));
+    }
+    lines.extend(report.kept_from.iter().map(|day| format!("Incomplete: the sums before {day} are no longer kept.")));
+    lines.extend(report.unreachable_nodes.iter().map(|node| format!("{node} did not answer.")));
+    lines.join("\n")
+}
+
+/// Returns a row's value for each of [`GROUPS`]: a name, or the id of a deleted entity.
+fn names(row: &Row<'_>) -> [String; 6] {
+    let name = |name: &Option<_>, id: &Option<Option<_>>| cell(name.iter().chain(id).flatten().next());
+    [
+        cell(row.day.as_ref()),
+        name(&row.offer_name, &row.offer_id),
+        name(&row.category_name, &row.category_id),
+        name(&row.creative_name, &row.creative_id),
+        name(&row.channel, &row.channel_id),
+        name(&row.placement, &row.placement_id),
+    ]
+}
+
+/// Returns a row's value for each of [`SUMS`].
+fn sums(row: &Row<'_>) -> [String; 10] {
+    let percent = |rate: Option<Number>| cell(rate.map(|Number(rate)| format!("{:.1} %", 100.0 * rate)));
+    let NotCounted { repeat, over_cap, holdout, expired, bot, ignored } = row.not_counted;
+    [
+        row.proposed.to_string(),
+        row.impressions.to_string(),
+        row.clicks.to_string(),
+        percent(row.click_rate),
+        row.conversions.to_string(),
+        row.refunds.to_string(),
+        json!(row.revenue).to_string(),
+        json!(row.spend).to_string(),
+        percent(row.fallback_rate),
+        (repeat + over_cap + holdout + expired + bot + ignored).to_string(),
+    ]
+}
