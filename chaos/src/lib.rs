@@ -6,11 +6,13 @@
 //!
 //! Map: [`history`] is what clients saw, [`checker`] what must hold of it; [`supervisor`] runs processes, [`proxy`] stands between them,
 //! [`client`] calls them, [`load`] is what is called, [`nemesis`] what is done to them, [`run`] the order of it all; [`report`] and [`plot`] tell.
+//! [`exports`] follows the decision log meanwhile.
 //! [`endurance`] loads one node without faults: for a long time, or beside a hostile tenant.
 
 pub mod checker;
 pub mod client;
 pub mod endurance;
+pub mod exports;
 pub mod history;
 pub mod limits;
 pub mod load;

@@ -13,6 +13,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::checker::{Verdict, check};
 use crate::client::{Endpoints, Recorder};
+use crate::exports::{Exported, Exports};
 use crate::history::{Operation, read};
 use crate::limits::{OK_MIN, POLL_INTERVAL, SETTLE};
 use crate::load::Shop;
@@ -78,7 +79,8 @@ pub async fn run(settings: &Settings) -> anyhow::Result<Report> {
     let (open, members) = watch::channel(cluster.members());
     let endpoints = Arc::new(Endpoints { urls: cluster.urls(), open: members });
     let limit = (settings.faults.as_secs() * SCARCE_PER_SECOND).max(1);
-    let shop = Shop::open(endpoints, Arc::clone(&recorder), limit).await?;
+    let shop = Shop::open(Arc::clone(&endpoints), Arc::clone(&recorder), limit).await?;
+    let exports = Exports::start(settings, endpoints).await?;
     let inside = shop.fill(settings.clients, settings.seed)?;
     let mut nemesis = Nemesis::new(cluster, operator, Arc::clone(&recorder), settings.seed, open);
     let (faults, mut recovery) = suffer(&mut nemesis, settings).await;
@@ -90,9 +92,10 @@ pub async fn run(settings: &Settings) -> anyhow::Result<Report> {
     }
     shop.close();
     leave(inside).await?;
+    let mut exported = None;
     if recovery.is_ok() {
         sleep(SETTLE).await;
-        recovery = examine(&shop).await;
+        recovery = examine(&shop, exports).await.map(|read| exported = Some(read));
     }
     nemesis.cluster.check_processes()?;
     recorder.note("the nodes are told to stop".to_owned());
@@ -105,6 +108,7 @@ pub async fn run(settings: &Settings) -> anyhow::Result<Report> {
 
     let history = read(BufReader::new(std::fs::File::open(&history_path)?))?;
     let mut verdicts = check(&history);
+    verdicts.extend(exported.iter().flat_map(|exported| exported.check(&history)));
     verdicts.push(stood(&nemesis.cluster, &faults, recovery, settings)?);
     verdicts.push(enough(&history, &faults, &settings.kinds));
     let run = Run {
@@ -145,11 +149,12 @@ async fn leave(mut inside: JoinSet<()>) -> anyhow::Result<()> {
 }
 
 /// Reads the accounts and repeats acknowledged requests to see whether they are known. Then reads the accounts again, to show that the repeats
-/// changed nothing.
-async fn examine(shop: &Arc<Shop>) -> anyhow::Result<()> {
+/// changed nothing. Then finishes the exports.
+async fn examine(shop: &Arc<Shop>, exports: Exports) -> anyhow::Result<Exported> {
     shop.read_final_state().await?;
     shop.repeat(REPEATS_MAX, REPEATS_AT_ONCE).await?;
-    shop.read_final_state().await
+    shop.read_final_state().await?;
+    exports.finish().await
 }
 
 /// Nodes serve again once they are healed, and none ends or panics by itself.

@@ -1,5 +1,6 @@
 //! One run: a cluster is founded, clients come, things go wrong for a while, everything is mended, and then it has to work.
 
+mod log_reader;
 mod rest;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,6 +15,7 @@ use proffer_engine::profile::store::access::StateReader;
 use proffer_engine::time::Timestamp;
 use serde_json::{Value, json};
 
+use self::log_reader::LogReader;
 use crate::check::at_rest::AtRest;
 use crate::check::claims::Claims;
 use crate::check::{self, Invariant, Known, Seen, State};
@@ -136,6 +138,7 @@ struct Run {
     next_examination_ms: u64,
     metas_turn: bool,
     operator: Operator,
+    log_reader: LogReader,
     /// The states observed at the end of the run.
     at_rest: Option<AtRest>,
     claims: Claims,
@@ -175,6 +178,7 @@ pub fn run(plan: Plan, trace: Trace) -> Report {
         next_examination_ms: 0,
         metas_turn: false,
         operator: Operator::new(plan.seed),
+        log_reader: LogReader::new(plan.seed),
         at_rest: None,
         claims: Claims::default(),
         next_claims_ms: 0,
@@ -211,6 +215,9 @@ impl Run {
             self.violated(what);
         }
         self.operator.tick(&mut self.sim, &mut self.faults);
+        if !self.workload.is_over {
+            self.log_reader.tick(&self.sim);
+        }
         self.hear_claims();
         self.examine_replicas();
     }

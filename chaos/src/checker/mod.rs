@@ -4,6 +4,7 @@
 pub mod acknowledged;
 pub mod caps;
 pub mod counters;
+pub mod decision_log;
 pub mod exclusions;
 pub mod in_flight;
 pub mod ledger;

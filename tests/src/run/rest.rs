@@ -68,6 +68,7 @@ impl Run {
         let is_removed = !self.faults.gone.is_empty();
         self.reach("a node was removed for good", is_removed);
         self.read_all();
+        self.check_decision_log();
         self.check_visitors();
         self.compare_all();
     }

@@ -47,6 +47,7 @@ impl Workload {
                 let sees = wish.body.as_ref().is_some_and(|body| body["channel"] == FEED).then(|| customer.clone());
                 // Only what takes units is written, and known again.
                 let takes = entries.iter().any(|entry| entry["expiresAt"].is_string());
+                self.recommendation_ids.insert(id.clone(), takes);
                 if let Some(key) = wish.key.as_ref().filter(|key| takes || self.decided.contains_key(*key)) {
                     let first = self.decided.entry(key.clone()).or_insert_with(|| (id.clone(), offers.clone()));
                     if first.0 != id {

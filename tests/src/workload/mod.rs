@@ -179,6 +179,8 @@ pub struct Workload {
     pub history: Vec<Operation>,
     /// The catalog.
     pub offers: Vec<Offer>,
+    /// The id of each answered decision, with true if the decision reserved units.
+    pub recommendation_ids: BTreeMap<String, bool>,
     /// The orders of the shop.
     pub orders: Vec<orders::Order>,
     /// The page that opts visitors out.
@@ -221,6 +223,7 @@ impl Workload {
             clients: (0..CLIENTS).map(|_| Client::default()).collect(),
             history: Vec::new(),
             offers: Vec::new(),
+            recommendation_ids: BTreeMap::new(),
             orders: Vec::new(),
             page: visitors::Page::default(),
             kept: Vec::new(),
