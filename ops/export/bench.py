@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Measures the processor time of exports and of a large report (docs/performance.md). Linux only.
+"""Measures the processor time of exports and of a large report. Linux only.
 
     ops/export/bench.py BINARY [SHARDS]
 
