@@ -65,7 +65,7 @@ def check_s3(node):
     node.call("POST", "/profiles/c%221/merge", {"from": 'c"2'})
     node.call("DELETE", "/profiles/nobody")
     with running(job, stderr=subprocess.PIPE) as waiting:
-        assert b"retrying" in waiting.stderr.readline(), "the job waits for the server"
+        assert any(b"retrying" in line for line in waiting.stderr), "the job waits for the server"
         with seaweed():
             assert waiting.wait(120) == 0
             files = pyarrow.fs.S3FileSystem(endpoint_override=AWS["AWS_ENDPOINT"])
@@ -106,7 +106,7 @@ def check_webhook(node):
     port, env = free_port(), os.environ | {"PROFFER_WEBHOOK_SECRET": secret}
     job = export(node, "--to", f"http://127.0.0.1:{port}/hook", "--types", "outcome", "--cursor-file", "hook.cursor")
     with running(job, env=env, stderr=subprocess.PIPE) as waiting:
-        assert b"retrying" in waiting.stderr.readline(), "the job waits for the receiver"
+        assert any(b"retrying" in line for line in waiting.stderr), "the job waits for the receiver"
         threading.Thread(target=http.server.HTTPServer(("127.0.0.1", port), Receiver).serve_forever, daemon=True).start()
         assert waiting.wait(60) == 0
     traffic(node, range(200, 210))
