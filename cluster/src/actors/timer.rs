@@ -28,16 +28,43 @@ impl Alarm {
         self.armed = Some((at, task));
     }
 
-    /// Records that the timer has fired, so that it can be set again.
+    /// Records that the timer has fired, so that it can be set again. The timer may have been set again while the ring
+    /// was on its way, and that task must not run on beside the next one.
     pub(super) fn rang(&mut self) {
-        self.armed = None;
+        if let Some((_, task)) = self.armed.take() {
+            task.abort();
+        }
     }
 }
 
 impl Drop for Alarm {
     fn drop(&mut self) {
-        if let Some((_, task)) = &self.armed {
-            task.abort();
-        }
+        self.rang();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicU32, Ordering};
+    use std::time::Duration;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_late_ring_leaves_one_timer() {
+        let (mut alarm, rings) = (Alarm::default(), Arc::new(AtomicU32::new(0)));
+        let set = |alarm: &mut Alarm| {
+            let rings = Arc::clone(&rings);
+            alarm.set(Some(Instant::now() + Duration::from_secs(1)), move || _ = rings.fetch_add(1, Ordering::Relaxed));
+        };
+        set(&mut alarm);
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        // The actor handles another message before the ring.
+        set(&mut alarm);
+        alarm.rang();
+        set(&mut alarm);
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        assert_eq!(rings.load(Ordering::Relaxed), 2);
     }
 }
