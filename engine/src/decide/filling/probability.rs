@@ -139,7 +139,8 @@ impl Filling<'_, '_> {
                     let mut out: SmallVec<[u32; 8]> = before.iter().map(|chosen| chosen.offer_index).collect();
                     out.sort_unstable();
                     out.dedup();
-                    out.retain(|offer| bitset::has(left, *offer) && scorer.is_tied(*offer, ranked) && is_out(*offer));
+                    let was_counted = |offer| bitset::has(left, offer) && scorer.is_tied(offer, ranked);
+                    out.retain(|offer| is_picked(*offer) || was_counted(*offer) && is_out(*offer));
                     let rest = whole - out.iter().map(|offer| scorer.split(*offer)).sum::<f64>();
                     // A split of 0 is tiny, and is lost in a difference of large ones.
                     if rest > whole * 1e-6 { rest } else { scorer.tied_splits(left, ranked, Some(&is_out)) }
@@ -246,30 +247,37 @@ impl Scorer<'_, '_, '_> {
         for part in &self.slot.ctx.snapshot.parts {
             let (block, words) = (&*part.block, &left[part.range()]);
             let columns = &block.plans[self.plan_number];
-            let lift = self.lift(block, columns);
+            let (lift, is_precomputed) = (self.lift(block, columns), self.is_precomputed(block, columns));
+            let seen = &self.seen[part.range()];
+            let soft = self.slot.evaluation.flow.rules.map(|rules| &block.rule_columns[rules].soft.0);
+            // Returns the offers of a word whose scores are the precomputed ones.
+            let plain =
+                |index: usize| if is_precomputed { !seen[index] & !soft.map_or(0, |soft| soft[index]) } else { 0 };
+            let is_tied = |position: u32| {
+                let (score, standing) = (columns.scores[position as usize], block.standings[position as usize]);
+                if plain(position as usize / 64) >> (position % 64) & 1 == 1 {
+                    Ranked::new(score, 0, standing).ties_with(with)
+                } else {
+                    score + lift + BOUND_SLACK >= with.log_score && self.is_tied(part.first() + position, with)
+                }
+            };
             let split_if_tied = |position: u32| {
-                let offer_index = part.first() + position;
-                let counts = columns.scores[position as usize] + lift + BOUND_SLACK >= with.log_score
-                    && self.is_tied(offer_index, with)
-                    && is_out.is_none_or(|is_out| !is_out(offer_index));
+                let counts = is_tied(position) && is_out.is_none_or(|is_out| !is_out(part.first() + position));
                 if counts { ties::split(part, position) } else { 0.0 }
             };
             let alike = block.by_split(with.standing);
-            if alike.len() <= FEW_ALIKE || is_out.is_some() || !self.is_precomputed(block, columns) {
+            if alike.len() <= FEW_ALIKE || is_out.is_some() || !is_precomputed {
                 let competing = alike.iter().copied().filter(|position| bitset::has(words, *position));
                 sum += competing.map(split_if_tied).sum::<f64>();
                 continue;
             }
-            let soft = self.slot.evaluation.flow.rules.map(|rules| &block.rule_columns[rules].soft.0);
-            for (index, (word, seen)) in words.iter().zip(&self.seen[part.range()]).enumerate() {
+            for (index, word) in words.iter().enumerate() {
                 let first = index as u32 * 64;
-                let uniform = if columns.uniform.has(index as u32) { u64::MAX } else { 0 };
-                let plain = word & uniform & !seen & !soft.map_or(0, |soft| soft[index]);
-                let (score, standing) = (columns.scores[first as usize], block.standings[first as usize]);
-                if plain != 0 && Ranked::new(score, 0, standing).ties_with(with) {
-                    sum += f64::from(plain.count_ones()) * ties::split(part, first);
+                let equal = if columns.uniform.has(index as u32) { word & plain(index) } else { 0 };
+                if equal != 0 && is_tied(first + equal.trailing_zeros()) {
+                    sum += f64::from(equal.count_ones()) * ties::split(part, first);
                 }
-                sum += bitset::ones_of(word & !plain, first).map(&split_if_tied).sum::<f64>();
+                sum += bitset::ones_of(word & !equal, first).map(&split_if_tied).sum::<f64>();
             }
         }
         sum
