@@ -167,6 +167,8 @@ pub fn take_of(
     };
     let counts: Vec<_> = decision.propositions.iter().zip(1..).flat_map(counts_of).collect();
     let is_control = decision.arm.as_ref().is_some_and(|arm| arm.control);
+    // Proposing an offer ends its ghost, so that its outcomes count again.
+    let history = subject.profile.and_then(|profile| profile.interactions.as_ref());
     let takes_anything = !policies.is_empty()
         || !counts.is_empty()
         || !decision.ghosts.is_empty()
@@ -176,6 +178,7 @@ pub fn take_of(
                 || taking.page.is_some()
                 || proposition.kind == PropositionKind::Mandatory
                 || implied(proposition.channel)
+                || history.is_some_and(|history| history.has_ghost(proposition.offer))
         });
     if !takes_anything && !taking.enrolls {
         return None;

@@ -97,3 +97,72 @@ async fn csv_has_a_name_for_each_column_and_no_formula() {
         assert_eq!(reply.pointers(), [format!("/query/{name}")]);
     }
 }
+
+#[tokio::test]
+async fn an_order_for_a_withheld_offer_spends_nothing_until_the_offer_is_proposed() {
+    let node = bank().await;
+    let flow = json!({"key": "test", "name": "Test", "draftConfig": {"version": 2,
+        "flowConfig": {"experiment": {"enabled": true, "holdoutPercent": 100}},
+        "nodes": [{"id": "offers", "type": "inventory", "phase": 1, "position": 0, "config": {}}]}});
+    node.create("decision-flows", &flow.to_string()).await;
+    node.ok("POST", "/api/v1/decision-flows/test/publish", "").await;
+    recommend(&node, "bob").await;
+    decide(&node, json!({"customerId": "ann", "channel": "web", "decisionFlowKey": "test"}), 0).await;
+    let order = async |offer: &str, key: &str| {
+        let body = json!({"customerId": "ann", "offerId": offer, "outcome": "conversion", "conversionValue": 50, "idempotencyKey": key});
+        node.ok("POST", "/api/v1/respond", &body.to_string()).await;
+    };
+    let sums = async || report(&node, "groupBy=offer", &["impressions", "conversions", "revenue", "spend"]).await;
+    order("Card", "a").await;
+    order("Loan", "b").await;
+    assert_eq!(sums().await, json!([[0, 0, 0, 0], [0, 0, 0, 0]]));
+    assert_eq!(report(&node, "", &["notCounted"]).await[0][0]["holdout"], 2);
+
+    // Loan takes nothing, so only its ghost makes this decision commit.
+    decide(&node, json!({"customerId": "ann", "channel": "web", "excludeOffers": ["Card"]}), 1).await;
+    order("Loan", "c").await;
+    assert_eq!(sums().await, json!([[0, 0, 0, 0], [1, 1, 50, 0]]));
+}
+
+#[tokio::test]
+async fn an_order_in_the_global_holdout_stays_out_of_reports_and_hides_no_real_one() {
+    let node = bank().await;
+    let order = async |customer: &str, offer: &str, id: &str, value: i64, key: &str| {
+        let body = json!({"customerId": customer, "offerId": offer, "outcome": "conversion", "orderId": id,
+            "conversionValue": value, "idempotencyKey": key});
+        node.ok("POST", "/api/v1/respond", &body.to_string()).await;
+    };
+    let sums = async || report(&node, "", &["conversions", "refunds", "revenue", "spend"]).await[0].clone();
+    let before = recommend(&node, "cem").await;
+    recommend(&node, "treated").await;
+    node.ok("PUT", "/api/v1/settings", r#"{"globalHoldout": {"percent": 100}}"#).await;
+    node.clock.advance(Duration::from_secs(1));
+    for customer in ["ann", "visitor"] {
+        node.ok("POST", "/api/v1/recommend", &json!({"customerId": customer, "excludeOffers": ["Card"]}).to_string())
+            .await;
+    }
+    // Only Loan was withheld, but the holdout keeps every offer from them.
+    order("ann", "Card", "early", 50, "a").await;
+    order("visitor", "Card", "twice", 100, "b").await;
+    assert_eq!(sums().await, json!([0, 0, 0, 0]));
+
+    node.ok("PUT", "/api/v1/settings", r#"{"globalHoldout": null}"#).await;
+    recommend(&node, "ann").await;
+    order("ann", "Card", "early", 50, "c").await;
+    assert_eq!(sums().await, json!([0, 0, 0, 0]));
+
+    order("treated", "Card", "twice", 100, "d").await;
+    node.ok("POST", "/api/v1/profiles/treated/merge", r#"{"from": "visitor"}"#).await;
+    order("treated", "Card", "twice", -30, "e").await;
+    assert_eq!(sums().await, json!([1, 1, 70, 0.25]));
+
+    // The shop reports an order twice, and only the second report names the proposition from before the holdout.
+    node.ok("PUT", "/api/v1/settings", r#"{"globalHoldout": {"percent": 100}}"#).await;
+    node.ok("POST", "/api/v1/recommend", r#"{"customerId": "cem"}"#).await;
+    order("cem", "Loan", "late", 5, "f").await;
+    let body = json!({"customerId": "cem", "recommendationId": before["recommendationId"], "rank": 2, "outcome": "conversion",
+    "orderId": "late", "conversionValue": 5, "idempotencyKey": "g"});
+    assert_eq!(sums().await, json!([1, 1, 70, 0.25]));
+    node.ok("POST", "/api/v1/respond", &body.to_string()).await;
+    assert_eq!(sums().await, json!([2, 1, 75, 0.25]));
+}

@@ -156,6 +156,9 @@ impl<L: StateReader> Draft<'_, L> {
             {
                 std::mem::swap(kept, &mut other);
             }
+            let is_real =
+                |entry: &&Entry| entry.counter == Counter::Offer && entry.source.is_some_and(|source| !source.withheld);
+            other.entries.iter().filter(is_real).for_each(|real| kept.forget_withheld(real));
             let (mut units, mut reversals, has_revenue) = (Vec::new(), Reversals::default(), kept.revenue() != 0);
             for mut entry in other.entries {
                 let is_twice = kept.entries.iter().any(|known| known.is_same_place(&entry));

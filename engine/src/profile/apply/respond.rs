@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::budget::message::AccountId;
 use crate::catalog::outcomes::IMPRESSION;
-use crate::keys::{CapKey, Micros, OutcomeKey};
+use crate::keys::{CapKey, Micros, OfferKey, OutcomeKey};
 use crate::model::settings::Sentiment;
 use crate::primitives::counting::Window;
 use crate::profile::apply::draft::{Charge, Draft};
@@ -58,6 +58,7 @@ impl<L: StateReader> Draft<'_, L> {
                 }
                 refunded.answer
             }
+
             Some(_) | None => self.record(&id, &mut profile, respond)?,
         };
         if let Some(opt_out) = respond.opt_out {
@@ -87,6 +88,9 @@ impl<L: StateReader> Draft<'_, L> {
             // The refunds have returned the proposition's units, so its next order must take units again.
             is_answered &= !orders.are_all_refunded(respond.source());
             let (order, entry) = (orders.open(order, now), respond.entry(Counter::Offer, now));
+            if !respond.withheld {
+                order.forget_withheld(&entry);
+            }
             is_known_order = order.count_once(entry).is_none();
             revenue = order.add_revenue(&Entry { value, ..entry });
         }
@@ -102,8 +106,10 @@ impl<L: StateReader> Draft<'_, L> {
         self.log(id, RecordBody::Outcome(Box::new(LoggedOutcome { flags: responded, ..logged })));
         if !responded.repeat {
             respond.note_unit(profile, Counter::History, now);
-        } else if respond.order.is_some() && !respond.withheld {
-            // One proposition may lead to several orders.
+        }
+        // One proposition may lead to several orders. A held-out customer has acted too, although not because of the offer.
+        let is_unprompted = respond.withheld && respond.outcome != IMPRESSION && respond.opt_out.is_none();
+        if is_unprompted || responded.repeat && respond.order.is_some() {
             profile.update_metrics(&respond.metrics, Trigger::Itself, respond.order.as_deref(), self.now());
         }
         if is_heard {
@@ -362,6 +368,11 @@ impl Respond {
 }
 
 impl InteractionHistory {
+    /// Returns true if the last decision that chose the offer withheld it.
+    pub(crate) fn has_ghost(&self, offer: OfferKey) -> bool {
+        self.ghosts.iter().any(|(ghost, _)| ghost.offer == offer)
+    }
+
     pub(crate) fn bar(&mut self, opt_out: OptOut) {
         if let Err(index) = self.opt_outs.binary_search(&opt_out) {
             self.opt_outs.insert(index, opt_out);

@@ -181,8 +181,9 @@ impl<L: StateReader> Draft<'_, L> {
             return Err(Refusal::CapRefused { offers: missing.offers, caps: missing.caps });
         }
         let interactions = profile.interactions.get_or_insert_default();
+        interactions.ghosts.retain(|(ghost, _)| !take.propositions.iter().any(|shown| shown.offer == ghost.offer));
         for ghost in &take.ghosts {
-            if !interactions.ghosts.iter().any(|(known, _)| known.offer == ghost.offer) {
+            if !interactions.has_ghost(ghost.offer) {
                 interactions.ghosts.push((*ghost, self.now()));
             }
         }

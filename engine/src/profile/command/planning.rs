@@ -7,17 +7,18 @@ use crate::catalog::caps::CapDefinition;
 use crate::catalog::outcomes::IMPRESSION;
 use crate::catalog::tenant::TenantCatalog;
 use crate::keys::{ChannelKey, CreativeKey, CustomerId, OfferKey, OutcomeKey, PlacementKey, TenantId};
-use crate::model::offer::{CapScope, CountOn};
-use crate::model::settings::Sentiment;
+use crate::model::offer::{CapScope, CountOn, OfferKind};
 use crate::model::settings::currency::Amount;
+use crate::model::settings::{GLOBAL_HOLDOUT, Sentiment};
 use crate::primitives::counting::cap_window;
 use crate::profile::command::{CapTake, CountEvent, DecisionId, Idempotency, OptOut, Respond, TakeAccount};
 use crate::profile::state::Profile;
 use crate::profile::state::backfill::Backfill;
 use crate::profile::state::metrics::MetricUpdates;
-use crate::profile::state::orders::{Counter, Order, OrderReport, Refund, RefundId, Reporter};
+use crate::profile::state::orders::{Counter, Entry, Order, OrderReport, Refund, RefundId, Reporter};
 use crate::profile::state::view::{EscrowView, Instant};
 use crate::profile::tallies::evidence_rules::Provenance;
+use crate::profile::tallies::experiments::ExperimentId;
 use crate::profile::tallies::receptions::FeatureBins;
 use crate::time::Timestamp;
 
@@ -116,6 +117,11 @@ pub fn plan_respond(
         })
         .collect();
     let reported = (catalog.outcomes().word(request.outcome).unwrap_or_default(), Some(request.offer), request.value);
+    // Each impression counts, also on the page of one order.
+    let report = request.order.as_ref().filter(|_| request.outcome != IMPRESSION);
+    let order = report.map(|report| Order::plan(catalog, profile, report, reported, at.now));
+    let withheld = request.withheld
+        || profile.is_some_and(|profile| was_withheld(catalog, profile, (&request, order.as_deref()), at.now));
     Respond {
         tenant: request.tenant,
         customer: request.customer,
@@ -131,20 +137,47 @@ pub fn plan_respond(
         outcome: request.outcome,
         sentiment: request.sentiment,
         value: request.value,
-        // Each impression counts, also on the page of one order.
-        order: request
-            .order
-            .filter(|_| request.outcome != IMPRESSION)
-            .map(|report| Order::plan(catalog, profile, &report, reported, at.now)),
+        order,
         client_time: request.client_time,
         evidence: request.proposition.is_some_and(|of| of.evidence),
         provenance: request.provenance,
         feature_bins: request.feature_bins,
         counts,
         opt_out: request.opt_out,
-        withheld: request.withheld,
+        withheld,
         metrics: MetricUpdates::default(),
     }
+}
+
+/// Returns true if the profile shows that a holdout kept the outcome's offer from the customer. A shop reports its orders
+/// without knowing the arm.
+fn was_withheld(
+    catalog: &TenantCatalog,
+    profile: &Profile,
+    (request, order): (&RespondRequest, Option<&Order>),
+    now: Timestamp,
+) -> bool {
+    let Some(history) = profile.interactions.as_ref().filter(|_| request.outcome != IMPRESSION) else { return false };
+    // An order stays withheld when it is sent again, unless it now names a proposition that came before it.
+    let known = order.and_then(|order| history.orders.get(order.hash));
+    let is_withheld = |entry: &Entry| {
+        entry.source.is_some_and(|source| source.withheld && source.shown.offer == request.offer)
+            && request.proposition.is_none_or(|proposed| proposed.decided_at >= entry.at)
+    };
+    if known.is_some_and(|order| order.entries.iter().any(is_withheld)) {
+        return true;
+    }
+    let is_held_out_of_all = || {
+        let part = history.experiments.participation(ExperimentId::of(GLOBAL_HOLDOUT), now);
+        let offer = catalog.offers().get(request.offer).map(|offer| &offer.body);
+        catalog.settings().global_holdout.is_some()
+            && part.is_some_and(|part| part.control && !part.moved)
+            && offer.is_some_and(|offer| offer.kind == OfferKind::General && !offer.mandatory)
+    };
+    request.proposition.is_none()
+        && (history.has_ghost(request.offer) || is_held_out_of_all())
+        && history.reservations.iter().all(|held| held.offer != request.offer)
+        && profile.exposures.iter().all(|seen| seen.offer != request.offer)
 }
 
 /// Returns the event that a cap counts; `None` for an outcome that the tenant no longer has.

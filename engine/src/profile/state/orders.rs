@@ -233,6 +233,18 @@ impl OrderRecord {
         Some(value)
     }
 
+    /// Forgets that the order was reported as withheld for the offer and outcome of `real`. Such a report has counted
+    /// nothing for the offer, so `real` is not its repeat.
+    pub(crate) fn forget_withheld(&mut self, real: &Entry) {
+        self.entries.retain(|known| {
+            let is_withheld = known.source.is_some_and(|source| source.withheld);
+            !(is_withheld
+                && [Counter::Offer, Counter::History]
+                    .into_iter()
+                    .any(|counter| known.is_same_place(&Entry { counter, ..*real })))
+        });
+    }
+
     /// Returns the revenue that reports show for the order, over all of its offers.
     pub(crate) fn revenue(&self) -> i64 {
         self.entries.iter().filter(|entry| entry.counter == Counter::Offer).map(|entry| entry.value.0).sum()
