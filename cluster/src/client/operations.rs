@@ -100,13 +100,10 @@ impl Handle {
     /// # Errors
     /// The operation was not performed, or its outcome is unknown.
     pub async fn operate(&self, operation: Operation, deadline: Instant) -> Result<Result<String, String>, Error> {
-        // A new replica gets the shard's state first, and the records of the decision log later.
-        if matches!(operation, Operation::Remove { reduce_redundancy: false, .. })
-            && let Some(node) = self.node_copying_log(deadline).await
+        if let Operation::Remove { node, reduce_redundancy } = operation
+            && self.roster().node(node).is_some()
         {
-            return Ok(Err(format!(
-                "n{node} is still copying the decision log from other nodes: try again in a moment"
-            )));
+            self.prepare_log_for_removal(node, !reduce_redundancy, deadline).await?;
         }
         self.inner.leader_client.call(Group::Meta, &MetaRequest::Operate(operation), deadline).await?.into_verdict()
     }

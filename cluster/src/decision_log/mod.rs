@@ -53,8 +53,23 @@ pub(crate) enum Stream {
     Shard(ShardId),
     /// The decisions without a commit that this node has answered, and the outcomes that it has refused.
     Spool,
+    /// A copy of the spool of the node with this id, which has left the cluster or is about to.
+    SpoolOf(u64),
     /// The traces of the decisions that this node has made.
     Traces,
+    /// A copy of the traces of the node with this id.
+    TracesOf(u64),
+}
+
+impl Stream {
+    /// Returns the name under which another node keeps a copy of this stream of `node`.
+    pub(crate) fn inherited_from(self, node: u64) -> Stream {
+        match self {
+            Stream::Spool => Stream::SpoolOf(node),
+            Stream::Traces => Stream::TracesOf(node),
+            Stream::Shard(_) | Stream::SpoolOf(_) | Stream::TracesOf(_) => self,
+        }
+    }
 }
 
 /// One stream's records, in memory and on disk. Whoever needs both locks takes `segments` first.
@@ -129,7 +144,7 @@ impl DecisionLog {
             segments.recover(&names)?;
             let (end, newest) = segments.end();
             let mut queue = Queue::after(end, newest);
-            if !matches!(stream, Stream::Shard(_)) {
+            if matches!(stream, Stream::Spool | Stream::Traces) {
                 // The clock keeps a run's number unique even if the disk has lost the earlier runs.
                 let run = (end.term + 1).max(u64::try_from(clock.wall().0 / SECOND_MS).unwrap_or(0));
                 queue.begin_run(run, (has_crashed && stream == Stream::Spool).then_some(newest));
@@ -309,9 +324,9 @@ impl DecisionLog {
     /// Removes the traces of some customers from the disk. Blocks. O(traces on disk).
     pub(crate) fn forget_traces(&self, tenant: &TenantId, customers: &[CustomerId]) -> Result<(), DiskError> {
         let hashes: Vec<u64> = customers.iter().map(|customer| self.key.digest(tenant, &customer.0)).collect();
-        self.remove_frames(&self.stream(Stream::Traces), None, &|frame| {
-            frame.owners().any(|hash| hashes.contains(&hash))
-        })
+        let goes = |frame: &Frame| frame.owners().any(|hash| hashes.contains(&hash));
+        let traces = self.all_streams().into_iter().filter(|(stream, _)| *stream >= Stream::Traces);
+        traces.map(|(_, stream)| self.remove_frames(&stream, None, &goes)).fold(Ok(()), Result::and)
     }
 
     /// Removes frames from each segment that was not yet scrubbed at `version`. Locks one segment at a time.
@@ -329,28 +344,41 @@ impl DecisionLog {
             .fold(flushed, Result::and)
     }
 
-    /// Returns the ranges of a shard's stream that this node lacks, although its replica has passed them. Blocks.
-    pub(crate) fn holes(&self, shard: ShardId) -> Vec<Range<LogOffset>> {
-        let stream = self.stream(Stream::Shard(shard));
+    /// Returns the ranges of a stream that this node lacks, although it has passed them. Blocks.
+    pub(crate) fn holes(&self, stream: Stream) -> Vec<Range<LogOffset>> {
+        let stream = self.stream(stream);
         let segments = lock(&stream.segments);
         segments.holes(lock(&stream.queue).first_unwritten())
+    }
+
+    /// Returns the end of each stream that no other node has, and that would leave the cluster with this node.
+    pub(crate) fn unreplicated(&self) -> Vec<(Stream, LogOffset)> {
+        let own = self.all_streams().into_iter().filter(|(stream, _)| *stream >= Stream::Spool);
+        own.map(|(stream, log)| (stream, lock(&log.queue).next)).collect()
+    }
+
+    /// Extends an inherited stream to `end`. The range that this adds is a hole.
+    pub(crate) fn extend(&self, stream: Stream, end: LogOffset) {
+        let stream = self.stream(stream);
+        let mut queue = lock(&stream.queue);
+        queue.next = queue.next.max(end);
     }
 
     /// Returns the newest segment that overlaps one of another node's `holes`, with its start. Blocks.
     pub(crate) fn segment_for(
         &self,
-        shard: ShardId,
+        stream: Stream,
         holes: &[Range<LogOffset>],
         since: Timestamp,
     ) -> Option<(LogOffset, Vec<u8>)> {
-        let stream = self.stream(Stream::Shard(shard));
+        let stream = self.stream(stream);
         let _unwritten = self.flush(&stream);
         lock(&stream.segments).newest_in(holes, since)
     }
 
     /// Stores a segment from another node. Blocks.
-    pub(crate) fn adopt(&self, shard: ShardId, from: LogOffset, bytes: &[u8]) -> Result<(), DiskError> {
-        lock(&self.stream(Stream::Shard(shard)).segments).store(from, bytes, 0)
+    pub(crate) fn adopt(&self, stream: Stream, from: LogOffset, bytes: &[u8]) -> Result<(), DiskError> {
+        lock(&self.stream(stream).segments).store(from, bytes, 0)
     }
 
     /// Returns true while this node may still copy records from other nodes.

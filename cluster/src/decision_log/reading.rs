@@ -1,5 +1,7 @@
 //! Reads one stream of this node. All calls block.
 
+use std::cmp::Reverse;
+
 use bincode::{Decode, Encode};
 use proffer_engine::keys::TenantId;
 use proffer_engine::profile::command::DecisionId;
@@ -85,6 +87,8 @@ pub(crate) struct TraceRead {
     /// The decision whose trace is wanted; `None` for any.
     pub(crate) decision: Option<DecisionId>,
     pub(crate) most: usize,
+    /// The nodes that have left the cluster. Their traces are included if this node has inherited them.
+    pub(crate) removed: Vec<u64>,
 }
 
 impl DecisionLog {
@@ -149,12 +153,26 @@ impl DecisionLog {
     }
 
     /// Returns this node's newest traces that `request` selects, newest first, up to [`TRACE_BYTES_READ`].
-    pub(crate) fn traces(&self, TraceRead { filter, decision, most }: &TraceRead) -> Vec<KeptTrace> {
-        let (stream, erased) = (self.stream(Stream::Traces), self.erasures().set.clone());
-        let _unwritten = self.flush(&stream);
+    pub(crate) fn traces(&self, request: &TraceRead) -> Vec<KeptTrace> {
+        let streams = request.removed.iter().copied().map(Stream::TracesOf).chain([Stream::Traces]);
+        let mut traces: Vec<_> = streams.flat_map(|stream| self.traces_in(&self.stream(stream), request)).collect();
+        traces.sort_by_key(|trace| Reverse(trace.at));
+        let mut size = 0;
+        let fits = |trace: &KeptTrace| {
+            size += trace.record.len();
+            size - trace.record.len() < TRACE_BYTES_READ
+        };
+        traces.into_iter().take(request.most).take_while(fits).collect()
+    }
+
+    fn traces_in(&self, stream: &StreamLog, TraceRead { filter, decision, most, .. }: &TraceRead) -> Vec<KeptTrace> {
+        let erased = self.erasures().set.clone();
+        let _unwritten = self.flush(stream);
         let (mut traces, mut size, no_tenant) = (Vec::new(), 0, TenantId::new(""));
-        let ranges = lock(&stream.segments).ranges();
-        for start in ranges.into_iter().rev().map(|range| range.start) {
+        let mut starts: Vec<_> = lock(&stream.segments).ranges().into_iter().map(|range| range.start).collect();
+        // A segment that was copied twice while it grew is read once.
+        starts.dedup();
+        for start in starts.into_iter().rev() {
             let segments = lock(&stream.segments);
             let Some(Ok((bytes, _))) = segments.covering(start).map(|segment| segments.load(&segment, start)) else {
                 continue;

@@ -14,12 +14,19 @@ struct KindUsage {
     oldest: Option<(Timestamp, Arc<StreamLog>)>,
 }
 
+impl Stream {
+    /// Returns the stream's place in [`DecisionLog::usage_by_kind`].
+    fn kind(self) -> usize {
+        usize::from(self >= Stream::Spool) + usize::from(self >= Stream::Traces)
+    }
+}
+
 impl DecisionLog {
     /// Returns the use of the shards' streams, of the spool and of the traces. Blocks.
     fn usage_by_kind(&self) -> [KindUsage; 3] {
         let mut kinds: [KindUsage; 3] = Default::default();
         for (stream, log) in self.all_streams() {
-            let kind = &mut kinds[usize::from(stream >= Stream::Spool) + usize::from(stream >= Stream::Traces)];
+            let kind = &mut kinds[stream.kind()];
             let (bytes, oldest) = lock(&log.segments).usage();
             kind.bytes += bytes;
             if let Some(oldest) =
@@ -54,10 +61,13 @@ impl DecisionLog {
         while self.bytes() > self.bytes_max() && self.drop_oldest() {}
     }
 
-    /// Returns true if a segment from another node would not soon be dropped again. Blocks.
-    pub(crate) fn has_room_for_copies(&self) -> bool {
-        let [shards, ..] = self.usage_by_kind();
-        self.bytes() < self.bytes_max() / 8 * 7 || shards.bytes < self.bytes_max() / 4
+    /// Returns the time that a segment from another node must reach, or else it would soon be dropped again. Blocks.
+    pub(crate) fn copies_since(&self, stream: Stream, now: Timestamp) -> Timestamp {
+        let KindUsage { bytes, oldest } = &self.usage_by_kind()[stream.kind()];
+        if self.bytes() < self.bytes_max() / 8 * 7 || *bytes < self.bytes_max() / 4 {
+            return self.kept_since(now);
+        }
+        oldest.as_ref().map_or(Timestamp::FOREVER, |(time, _)| time.plus_ms(1).max(self.kept_since(now)))
     }
 
     /// Returns the node's disk, which drops the oldest log instead of failing when it is full.

@@ -72,11 +72,15 @@ pub(super) struct Segments {
 
 /// Returns the stream that a file belongs to; `None` for any other file.
 pub(super) fn stream_of(name: &str) -> Option<Stream> {
-    match name.strip_prefix(PREFIX)?.split_once('-')?.0 {
-        "spool" => Some(Stream::Spool),
-        "traces" => Some(Stream::Traces),
-        shard => Some(Stream::Shard(ShardId(shard.strip_prefix('s')?.parse().ok()?))),
-    }
+    let stream = name.strip_prefix(PREFIX)?.split_once('-')?.0;
+    Some(match stream.split_at(stream.find(|c: char| c.is_ascii_digit()).unwrap_or(stream.len())) {
+        ("spool", "") => Stream::Spool,
+        ("traces", "") => Stream::Traces,
+        ("spool", node) => Stream::SpoolOf(node.parse().ok()?),
+        ("traces", node) => Stream::TracesOf(node.parse().ok()?),
+        ("s", shard) => Stream::Shard(ShardId(shard.parse().ok()?)),
+        _ => return None,
+    })
 }
 
 impl Segments {
@@ -99,11 +103,14 @@ impl Segments {
     }
 
     fn name(&self, Segment { from, to, oldest, newest, is_open, .. }: &Segment) -> String {
-        let start = match self.stream {
-            Stream::Shard(shard) => format!("{PREFIX}s{}-{:x}-{:x}", shard.0, from.term, from.index),
-            Stream::Spool => format!("{PREFIX}spool-{:x}-{:x}", from.term, from.index),
-            Stream::Traces => format!("{PREFIX}traces-{:x}-{:x}", from.term, from.index),
+        let stream = match self.stream {
+            Stream::Shard(shard) => format!("s{}", shard.0),
+            Stream::Spool => "spool".to_owned(),
+            Stream::SpoolOf(node) => format!("spool{node}"),
+            Stream::Traces => "traces".to_owned(),
+            Stream::TracesOf(node) => format!("traces{node}"),
         };
+        let start = format!("{PREFIX}{stream}-{:x}-{:x}", from.term, from.index);
         if *is_open {
             start + ".open"
         } else {
@@ -195,7 +202,9 @@ impl Segments {
         let bytes_max = SEGMENT_BYTES_MAX.min(self.retention.bytes / SEGMENTS_PER_LOG);
         let age_max_ms = i64::from(self.retention.days) * DAY_MS / SEGMENTS_PER_LOG as i64;
         let is_over = |open: &Segment| {
-            open.to != block.from || open.bytes >= bytes_max || block.time.since_ms(open.oldest) >= age_max_ms
+            open.to != block.from
+                || open.bytes + block.frames.len() as u64 > bytes_max
+                || block.time.since_ms(open.oldest) >= age_max_ms
         };
         if self.open_place().is_some_and(|place| is_over(&self.all[place])) {
             self.close()?;

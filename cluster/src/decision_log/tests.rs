@@ -119,8 +119,10 @@ fn a_damaged_segment_and_a_skipped_range_are_holes_that_another_node_fills() {
     apply(&log, 71..=100);
     disk.flip(disk.list().unwrap().iter().find(|name| name.starts_with("records-s0-0-0")).unwrap(), 200, 1);
     assert_eq!(read(&log, Stream::Shard(SHARD)).1, 2);
-    while let Some((from, bytes)) = other.segment_for(SHARD, &log.holes(SHARD), Timestamp(0)) {
-        log.adopt(SHARD, from, &bytes).unwrap();
+    while let Some((from, bytes)) =
+        other.segment_for(Stream::Shard(SHARD), &log.holes(Stream::Shard(SHARD)), Timestamp(0))
+    {
+        log.adopt(Stream::Shard(SHARD), from, &bytes).unwrap();
     }
     assert_eq!(read(&log, Stream::Shard(SHARD)), whole(100));
 }

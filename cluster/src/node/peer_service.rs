@@ -101,7 +101,7 @@ impl PeerService {
             Message::Meta(request) => client.local.meta(request, deadline).await.map(Answer::Meta),
             Message::Recover(request) => request.serve(client, Group::Meta, deadline).await.map(Answer::Meta),
             Message::Leader(group, request) => request.serve(client, group, deadline).await,
-            Message::Node(request) => request.serve(&client.local, deadline).await,
+            Message::Node(request) => request.serve(client, deadline).await,
             Message::Call(shard, call) => call.serve(client, shard, deadline).await,
             Message::Relay { .. } | Message::Fetch(_) => {
                 Err(Error::Invalid("a message passes through one relay at most".to_owned()))

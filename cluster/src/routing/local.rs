@@ -106,8 +106,9 @@ impl Local {
         most: usize,
     ) -> Result<Vec<KeptTrace>, Error> {
         let (log, since) = (Arc::clone(&self.log), self.time().map_or(Timestamp(0), |now| self.log.kept_since(now)));
-        let request =
-            TraceRead { filter: RecordFilter { tenant: Some(tenant.clone()), customers, since }, decision, most };
+        let filter = RecordFilter { tenant: Some(tenant.clone()), customers, since };
+        let removed = self.roster.borrow().removed().map(|(node, _)| node).collect();
+        let request = TraceRead { filter, decision, most, removed };
         self.background.run(tenant, move || log.traces(&request)).await
     }
 

@@ -6,6 +6,7 @@ use proffer_engine::keys::{Revision, ShardId};
 use proffer_engine::profile::command::Position;
 use proffer_engine::profile::records::LogOffset;
 
+use crate::decision_log::Stream;
 use crate::decision_log::reading::StreamAnswer;
 use crate::delivery::{DaysReport, DeliveryReport};
 use crate::inbox::meta_request::{MetaAnswer, MetaRequest};
@@ -111,10 +112,12 @@ pub(crate) enum Answer {
     Progress(Progress),
     /// Records of the decision log, with a catalog revision that knows their keys.
     Log(StreamAnswer, Revision),
-    /// A segment of a shard's stream, with its first position.
+    /// A segment of a stream, with its first position.
     LogSegment(Option<(LogOffset, Vec<u8>)>),
     /// True if the node still copies records from other nodes.
     IsCopyingLog(bool),
+    /// The streams that only the answering node has, with their ends.
+    UnreplicatedLog(Vec<(Stream, LogOffset)>),
 }
 
 impl TryFrom<Answer> for ShardAnswer {

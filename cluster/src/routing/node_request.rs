@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bincode::{Decode, Encode};
-use proffer_engine::keys::{CustomerId, ShardId, TenantId};
+use proffer_engine::keys::{CustomerId, TenantId};
 use proffer_engine::profile::command::{DecisionId, Position};
 use proffer_engine::profile::records::LogOffset;
 use proffer_engine::profile::state::merges::LoggedId;
@@ -12,8 +12,9 @@ use proffer_engine::time::Timestamp;
 use tokio::time::Instant;
 
 use super::message::Condition;
-use super::{Answer, LeaderClient, Local, Message, Request, Retry, not_led};
+use super::{Answer, LeaderClient, Message, Request, Retry, not_led};
 use crate::catalog::planner;
+use crate::decision_log::Stream;
 use crate::decision_log::reading::StreamRead;
 use crate::delivery::DeliveryQuery;
 use crate::requests::Progress;
@@ -62,12 +63,16 @@ pub(crate) enum ToNode {
     Console,
     /// Return the next records of one of the node's streams in the decision log.
     ReadLog(StreamRead),
-    /// Return the newest segment of a shard's stream that fills one of the sender's holes, and reaches the time `since`.
-    LogSegment { shard: ShardId, holes: Vec<Range<LogOffset>>, since: Timestamp },
+    /// Return the newest segment of a stream that fills one of the sender's holes, and reaches the time `since`.
+    LogSegment { stream: Stream, holes: Vec<Range<LogOffset>>, since: Timestamp },
     /// Count the node's spool in the reports, and answer when that is done.
     FoldSpool,
     /// Report whether the node still copies records from other nodes.
     IsCopyingLog,
+    /// Count the node's spool in the reports, and list the streams that only this node has.
+    UnreplicatedLog,
+    /// Copy the streams that only the node with this id has. The answer tells whether there is more to copy.
+    InheritLog(u64),
 }
 
 impl Request for ToLeader {
@@ -118,7 +123,8 @@ impl Request for ToLeader {
 
 impl ToNode {
     /// Serves the request on this node.
-    pub(crate) async fn serve(self, local: &Local, deadline: Instant) -> Result<Answer, Error> {
+    pub(crate) async fn serve(self, client: &LeaderClient, deadline: Instant) -> Result<Answer, Error> {
+        let local = &client.local;
         match self {
             ToNode::Condition => {
                 let lease = (!local.lease_holder.is_held()).then(|| local.lease_holder.refusal().to_string());
@@ -159,11 +165,18 @@ impl ToNode {
                 let answer = local.background.run(&tenant, move || log.read(&request, now)).await?;
                 Ok(Answer::Log(answer, local.views.revision()))
             }
-            ToNode::LogSegment { shard, holes, since } => {
-                local.log.run_blocking(move |log| log.segment_for(shard, &holes, since)).await.map(Answer::LogSegment)
+            ToNode::LogSegment { stream, holes, since } => {
+                local.log.run_blocking(move |log| log.segment_for(stream, &holes, since)).await.map(Answer::LogSegment)
             }
             ToNode::FoldSpool => local.wait_for_fold(deadline).await.map(|()| Answer::Heard),
             ToNode::IsCopyingLog => Ok(Answer::IsCopyingLog(local.log.is_copying())),
+            ToNode::UnreplicatedLog => {
+                local.time().into_iter().for_each(|now| local.log.mark_time(now));
+                // A node that cannot fold has its records copied all the same, and the reports mark its days.
+                local.wait_for_fold(Instant::now() + deadline.saturating_duration_since(Instant::now()) / 4).await.ok();
+                Ok(Answer::UnreplicatedLog(local.log.unreplicated()))
+            }
+            ToNode::InheritLog(node) => Ok(Answer::IsCopyingLog(!Box::pin(client.inherit_log(node, deadline)).await?)),
             ToNode::Days(tenant) => {
                 let (delivery, own) = (Arc::clone(&local.delivery), tenant.clone());
                 local.background.run(&tenant, move || delivery.days(&own)).await.map(Answer::Days)
@@ -181,7 +194,7 @@ impl LeaderClient {
     /// Sends a request to a node, which may be this one. Makes one attempt.
     pub(crate) async fn call_node(&self, node: u64, request: ToNode, deadline: Instant) -> Result<Answer, Error> {
         if node == self.directory.own() {
-            return request.serve(&self.local, deadline).await;
+            return request.serve(self, deadline).await;
         }
         self.ask(node, &Message::Node(request), deadline).await
     }

@@ -11,6 +11,7 @@ use proffer_api::answers::cluster::{Done, Location, Recovered, ShardName, Shards
 use proffer_api::answers::doctor::{Diagnosis, Replica};
 use proffer_api::answers::tenants;
 use proffer_api::wire::node::NodeName;
+use proffer_cluster::client::decision_log::STILL_COPYING;
 use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
 
@@ -219,7 +220,19 @@ pub async fn run(args: ClusterArgs) -> anyhow::Result<()> {
     let answer = if let ClusterCommand::Wait { timeout, nodes } = args.command {
         wait(&client, &path, timeout, nodes).await?
     } else {
-        client.call(method, &path, &body).await.map_err(with_runbooks)?
+        let mut told = String::new();
+        loop {
+            match client.call(method.clone(), &path, &body).await {
+                Err(error) if error.to_string().contains(STILL_COPYING) => {
+                    if told != error.to_string() {
+                        told = error.to_string();
+                        eprintln!("waiting: {told}");
+                    }
+                    sleep(WAIT_POLL).await;
+                }
+                answer => break answer.map_err(with_runbooks)?,
+            }
+        }
     };
     let mut out = std::io::stdout().lock();
     match args.output {

@@ -17,6 +17,7 @@ mod growth;
 mod imports;
 mod jwt;
 mod keys;
+mod log_export;
 mod malformed;
 mod minority;
 mod nodes;

@@ -149,7 +149,7 @@ impl Nodes {
         (Arc::new(Endpoints { urls, open }), called)
     }
 
-    fn url(&self, number: usize) -> String {
+    pub fn url(&self, number: usize) -> String {
         format!("http://{}", self.addresses[number][0])
     }
 

@@ -201,10 +201,10 @@ pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
     let id = ctx.param("id");
     let decision = u64::from_str_radix(id, 16).ok().filter(|_| id.len() == 16).map(DecisionId);
     let kept = match decision {
-        Some(decision) => ctx.handle().find_trace(ctx.tenant(), decision, ctx.deadline).await,
+        Some(decision) => ctx.handle().find_trace(ctx.tenant(), decision, ctx.deadline).await?,
         None => None,
     };
-    let kept = kept.ok_or_else(|| Problem::not_found(format!("trace {id:?} on a node that answers")))?;
+    let kept = kept.ok_or_else(|| Problem::not_found(format!("trace {id:?} ")))?;
     let entry = Entry {
         id: &kept.id(),
         customer_id: &kept.customer.0,

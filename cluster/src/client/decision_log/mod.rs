@@ -10,7 +10,6 @@ mod traces;
 pub(crate) mod upkeep;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use futures_util::future::{join_all, try_join_all};
 use proffer_engine::keys::{CustomerId, ShardId, TenantId};
@@ -18,16 +17,19 @@ use proffer_engine::profile::records::state::Folded;
 use proffer_engine::profile::records::{LogOffset, LogRecord};
 use proffer_engine::profile::state::merges::LoggedId;
 use proffer_engine::time::{Span, Timestamp};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, timeout_at};
 
+use crate::catalog::roster::NodeStanding;
 use crate::client::handle::Handle;
 use crate::inbox::shard_request::{LogHead, ShardAnswer, ShardRequest};
 use crate::requests::Found;
 use crate::routing::{Answer, LeaderClient, ToNode, pause_before_rerouting};
 use crate::types::error::Error;
-use crate::types::limits::{LEADER_POLL_MS, LOG_HEAD_ERASURES};
+use crate::types::limits::LOG_HEAD_ERASURES;
 use crate::types::sharding::ShardMap;
 
+/// The words in the error of a removal that has to wait.
+pub const STILL_COPYING: &str = "is still copying the decision log";
 /// The shard that keeps the sums of the nodes' spools, and writes the alerts. Every cluster has it.
 const FIRST_SHARD: ShardId = ShardId(0);
 /// The position of a removed node's spool, once its gap is recorded.
@@ -80,7 +82,7 @@ impl LeaderClient {
     }
 
     /// Fetches the new erasures of all shards that answer by the deadline. Returns the other shards.
-    async fn fetch_erasures(&self, deadline: Instant) -> BTreeSet<ShardId> {
+    pub(super) async fn fetch_erasures(&self, deadline: Instant) -> BTreeSet<ShardId> {
         let ask = |shard| async move { self.log_head(shard, false, deadline).await.err().map(|_| shard) };
         join_all(self.local.shard_map().holders().map(ask)).await.into_iter().flatten().collect()
     }
@@ -105,17 +107,32 @@ impl Handle {
         interactions.flat_map(|history| history.merges.former_ids()).copied().chain([own]).collect()
     }
 
-    /// Waits briefly until no reachable node copies records from others. Returns a node that still does.
-    pub(super) async fn node_copying_log(&self, deadline: Instant) -> Option<u64> {
-        let patience = Instant::now() + deadline.saturating_duration_since(Instant::now()) / 2;
-        loop {
-            let read = |answer| if let Answer::IsCopyingLog(is_copying) = answer { Some(is_copying) } else { None };
-            let answers = self.gather(ToNode::IsCopyingLog, read, deadline).await.answers;
-            let (node, _) = answers.into_iter().find(|(_, is_copying)| *is_copying)?;
-            if Instant::now() >= patience {
-                return Some(node);
-            }
-            sleep(Duration::from_millis(LEADER_POLL_MS)).await;
+    /// Keeps the records that would leave the cluster with a node: the newest other node copies its spool and its traces,
+    /// unless it is down. With `keeps_replicas`, no new replica may still be copying its shard's records.
+    ///
+    /// # Errors
+    /// A retryable error while a copy is under way. The next call continues the copy.
+    pub(super) async fn prepare_log_for_removal(
+        &self,
+        leaving: u64,
+        keeps_replicas: bool,
+        deadline: Instant,
+    ) -> Result<(), Error> {
+        let wait = |node, what| Error::unavailable(format!("n{node} {STILL_COPYING} of {what}"));
+        let read = |answer| if let Answer::IsCopyingLog(is_copying) = answer { Some(is_copying) } else { None };
+        let answers = self.gather(ToNode::IsCopyingLog, read, deadline).await.answers;
+        if let Some((node, _)) = answers.iter().find(|(_, is_copying)| keeps_replicas && *is_copying) {
+            return Err(wait(*node, "its new replicas".to_owned()));
+        }
+        let (roster, reachable) = (self.roster(), || answers.iter().map(|(node, _)| *node));
+        let stays = |node| roster.node(node).is_some_and(|record| record.standing == NodeStanding::Up);
+        let heir = reachable().filter(|node| *node != leaving).max_by_key(|node| (stays(*node), *node));
+        let Some(heir) = heir.filter(|_| reachable().any(|node| node == leaving)) else { return Ok(()) };
+        let patience = Instant::now() + deadline.saturating_duration_since(Instant::now()) * 3 / 4;
+        let asked = self.inner.leader_client.call_node(heir, ToNode::InheritLog(leaving), patience);
+        match timeout_at(patience, asked).await {
+            Ok(Ok(Answer::IsCopyingLog(false))) => Ok(()),
+            Ok(_) | Err(_) => Err(wait(heir, format!("n{leaving}"))),
         }
     }
 }

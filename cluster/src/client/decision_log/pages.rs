@@ -189,7 +189,7 @@ impl Reader<'_> {
             let Span { from, until } = lost.unwrap_or(Span { from: now, until: now });
             // The reader may have records that the restore has undone, or may lack older ones.
             let from = from.min(self.cursor.watermark);
-            self.add_gap(format!("restored-{}", from.0), Span { from, until: until.min(now) });
+            self.add_gap("restored".to_owned(), Span { from, until: until.min(now) });
         }
         let spools = &heads.get(&FIRST_SHARD).ok_or(Error::Unknown)?.spools.folded;
         let is_recent = |folded: &Folded| folded.through >= self.client.local.log.kept_since(now);
@@ -200,7 +200,9 @@ impl Reader<'_> {
         let live: BTreeSet<_> =
             heads.keys().copied().map(Source::Shard).chain(nodes.into_iter().map(Source::Spool)).collect();
         self.cursor.streams.retain(|source, progress| progress.next != ENDED || live.contains(source));
-        live.into_iter().for_each(|source| _ = self.cursor.streams.entry(source).or_default());
+        // A stream that is new to the reader has nothing from before the last watermark.
+        let start = Progress { time: self.cursor.watermark, ..Progress::default() };
+        live.into_iter().for_each(|source| _ = self.cursor.streams.entry(source).or_insert(start));
 
         let mut sources: Vec<_> =
             self.cursor.streams.iter().map(|(source, progress)| (progress.time, *source)).collect();
@@ -250,9 +252,12 @@ impl Reader<'_> {
     /// Adds a gap, unless it ends before the time that the reader has asked for.
     fn add_gap(&mut self, name: String, span: Span) {
         if span.until >= self.cursor.since {
-            let (at, body) = (span.until, RecordBody::Gap(Span { from: span.from.min(span.until), ..span }));
+            let span = Span { from: span.from.min(span.until), ..span };
+            // The span depends on the reader's position, and one id must always mean one record.
+            let id = self.id(format_args!("gap-{name}-{}-{}", span.from.0, span.until.0));
+            let (at, body) = (span.until, RecordBody::Gap(span));
             let record = Some(LogRecord { tenant: self.tenant.clone(), customer: None, at, body });
-            self.entries.push(LogEntry { id: self.id(format_args!("gap-{name}")), time: at, items: 0..1, record });
+            self.entries.push(LogEntry { id, time: at, items: 0..1, record });
             self.room = self.room.saturating_sub(1);
         }
     }
@@ -261,7 +266,8 @@ impl Reader<'_> {
     fn skip(&mut self, source: Source, next: LogOffset, until: Timestamp) {
         let Progress { next: lost, time: from, .. } = *self.progress(source);
         self.add_gap(name_of(source, lost), Span { from, until: until.max(from) });
-        self.progress(source).next = next;
+        let progress = self.progress(source);
+        (progress.next, progress.time) = (next, if next == ENDED { Timestamp::FOREVER } else { from });
     }
 
     async fn read_shard(&mut self, shard: ShardId, head: &LogHead) -> Result<Stop, Error> {
@@ -282,21 +288,11 @@ impl Reader<'_> {
         let mut nodes: Vec<u64> = self.roster.nodes().map(|(node, _)| node).chain([own]).collect();
         nodes.sort_by_key(|node| (*node != own, Some(*node) != leader, !voters.contains(node), *node));
         nodes.dedup();
-        'reading: while self.progress(source).next < head.end {
+        while self.progress(source).next < head.end {
             if self.is_over() {
                 return Ok(Stop::Page);
             }
-            let mut missing = BTreeMap::new();
-            for node in nodes.iter().copied() {
-                match self.ask(node, source).await {
-                    StreamAnswer::Found(chunk) => {
-                        self.take(source, chunk).await?;
-                        continue 'reading;
-                    }
-                    StreamAnswer::Missing(resumes, time) => _ = missing.insert(node, (resumes, time)),
-                    StreamAnswer::NotYet => {}
-                }
-            }
+            let Some(missing) = self.take_from_any(&nodes, source).await? else { continue };
             let is_lost = voters.iter().all(|voter| missing.contains_key(voter));
             let Some((resumes, time)) = missing.into_values().min().filter(|_| is_lost) else {
                 return Ok(Stop::Blocked);
@@ -315,9 +311,15 @@ impl Reader<'_> {
                 return Ok(Stop::Page);
             }
             if self.roster.removed().any(|(removed, _)| removed == node) {
-                self.skip(source, ENDED, uncounted_end(folded, now).until);
-                self.progress(source).time = Timestamp::FOREVER;
-                break;
+                // Any node may have inherited the spool.
+                let nodes: Vec<u64> = self.roster.nodes().map(|(node, _)| node).collect();
+                let Some(missing) = self.take_from_any(&nodes, source).await? else { continue };
+                if !self.unreachable.is_empty() {
+                    return Ok(Stop::Blocked);
+                }
+                let (resumes, time) = missing.into_values().min().unwrap_or((ENDED, uncounted_end(folded, now).until));
+                self.skip(source, resumes, time);
+                continue;
             }
             match self.ask(node, source).await {
                 StreamAnswer::Found(chunk) => {
@@ -337,12 +339,34 @@ impl Reader<'_> {
         Ok(Stop::End)
     }
 
+    /// Takes the next records of a stream from the first node that has them. If none has, returns the position and the
+    /// time at which the stream continues on each node that lacks them.
+    async fn take_from_any(
+        &mut self,
+        nodes: &[u64],
+        source: Source,
+    ) -> Result<Option<BTreeMap<u64, (LogOffset, Timestamp)>>, Error> {
+        let mut missing = BTreeMap::new();
+        for node in nodes.iter().copied() {
+            match self.ask(node, source).await {
+                StreamAnswer::Found(chunk) => return self.take(source, chunk).await.map(|()| None),
+                StreamAnswer::Missing(resumes, time) => _ = missing.insert(node, (resumes, time)),
+                StreamAnswer::NotYet => {}
+            }
+        }
+        Ok(Some(missing))
+    }
+
     /// Asks one node for the next records of a stream. A node that does not answer is not asked again for this page.
     async fn ask(&mut self, node: u64, source: Source) -> StreamAnswer {
         if self.unreachable.contains(&node) {
             return StreamAnswer::NotYet;
         }
-        let stream = if let Source::Shard(shard) = source { Stream::Shard(shard) } else { Stream::Spool };
+        let stream = match source {
+            Source::Shard(shard) => Stream::Shard(shard),
+            Source::Spool(owner) if owner == node => Stream::Spool,
+            Source::Spool(owner) => Stream::SpoolOf(owner),
+        };
         let request =
             StreamRead { stream, from: self.progress(source).next, filter: self.filter.clone(), items: self.room };
         // This node's own threads may be busy, but they do answer.

@@ -47,8 +47,7 @@ impl Handle {
     ) -> Result<Report, Error> {
         self.open()?;
         let (client, now) = (&self.inner.leader_client, self.time()?);
-        let is_heard = |answer| matches!(answer, Answer::Heard).then_some(());
-        let unreachable = self.gather(ToNode::FoldSpool, is_heard, deadline).await.unreachable;
+        let unreachable = self.fold_spools(deadline).await;
         let (rows, complete_from, heads) = loop {
             let (map, mut rows, mut complete_from) = (self.local().shard_map(), GroupedRows::new(grouping), Day(0));
             for shard in map.holders() {
@@ -85,6 +84,12 @@ impl Handle {
             self.view_since(view, heads.values().map(|head| head.revision).max().unwrap_or_default(), deadline).await?;
         let rows = self.local().background.run(&view.tenant, move || rows.into_sorted()).await?;
         Ok(Report { rows, gaps, complete_from, unreachable, view })
+    }
+
+    /// Has every node count its spool in the reports. Returns the nodes that have not done so.
+    pub(crate) async fn fold_spools(&self, deadline: Instant) -> Vec<u64> {
+        let is_heard = |answer| matches!(answer, Answer::Heard).then_some(());
+        self.gather(ToNode::FoldSpool, is_heard, deadline).await.unreachable
     }
 
     async fn report_page(

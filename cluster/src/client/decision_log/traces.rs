@@ -40,29 +40,40 @@ impl Handle {
     }
 
     /// Looks up a decision's trace on every node.
-    pub async fn find_trace(&self, tenant: &TenantId, decision: DecisionId, deadline: Instant) -> Option<KeptTrace> {
-        self.search_traces(tenant, ToNode::FindTrace { tenant: tenant.clone(), decision }, deadline).await.pop()
+    ///
+    /// # Errors
+    /// A retryable error if only a node that does not answer can have the trace.
+    pub async fn find_trace(
+        &self,
+        tenant: &TenantId,
+        decision: DecisionId,
+        deadline: Instant,
+    ) -> Result<Option<KeptTrace>, Error> {
+        let (mut traces, silent) =
+            self.search_traces(tenant, ToNode::FindTrace { tenant: tenant.clone(), decision }, deadline).await;
+        match silent.first().filter(|_| traces.is_empty()) {
+            Some(node) => Err(Error::unavailable(format!("n{node} may have the trace, and does not answer"))),
+            None => Ok(traces.pop()),
+        }
     }
 
     /// Returns a profile's newest traces from all nodes that answer.
     pub async fn traces_of(&self, found: &Found, deadline: Instant) -> Vec<KeptTrace> {
         let (tenant, customers) = (&found.view.tenant, self.logged_ids(found));
-        let mut traces =
+        let (mut traces, _) =
             self.search_traces(tenant, ToNode::ExportTraces { tenant: tenant.clone(), customers }, deadline).await;
         traces.sort_by_key(|trace| Reverse(trace.at));
         limit_export(traces)
     }
 
-    async fn search_traces(&self, tenant: &TenantId, request: ToNode, deadline: Instant) -> Vec<KeptTrace> {
+    /// Returns the traces that the nodes have found, and the nodes that did not answer.
+    async fn search_traces(&self, tenant: &TenantId, request: ToNode, deadline: Instant) -> (Vec<KeptTrace>, Vec<u64>) {
         let is_visible = self.visibility(tenant, deadline).await;
         let read = |answer| if let Answer::Traces(traces) = answer { Some(traces) } else { None };
         let patience = SEARCH_TIMEOUT.min(deadline.saturating_duration_since(Instant::now()) / 2);
-        let answers = self.gather_until(request, read, Instant::now() + patience).await.answers;
-        answers
-            .into_iter()
-            .flat_map(|(_, traces)| traces)
-            .filter(|trace| is_visible(&trace.customer, trace.at))
-            .collect()
+        let Gathered { answers, unreachable } = self.gather_until(request, read, Instant::now() + patience).await;
+        let traces = answers.into_iter().flat_map(|(_, traces)| traces);
+        (traces.filter(|trace| is_visible(&trace.customer, trace.at)).collect(), unreachable)
     }
 
     /// Returns the newest `most` traces of a tenant that this node keeps, newest first.

@@ -1,11 +1,11 @@
 //! The tasks that each node runs for the decision log: it counts its spool in the reports, removes erased customers from
-//! its disk, and copies the records that its replicas have missed.
+//! its disk, and copies the records that its replicas have missed or that a leaving node would take along.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use proffer_engine::keys::{ShardId, TenantId};
+use proffer_engine::keys::TenantId;
 use proffer_engine::profile::command::ShardOp;
 use proffer_engine::profile::records::report::{GroupedRows, Grouping};
 use proffer_engine::profile::records::state::{Folded, LogUpdate, SpoolFold};
@@ -182,8 +182,9 @@ impl LeaderClient {
             let shards: Vec<_> =
                 self.local.shard_map().all().filter(|shard| self.local.groups.holds((*shard).into())).collect();
             if let Some(now) = self.local.time() {
-                for shard in shards {
-                    while self.copy_segment(shard, log.kept_since(now)).await.is_some() {}
+                let nodes = self.peers.load().as_ref().map(|peers| peers.nodes()).unwrap_or_default();
+                for stream in shards.into_iter().map(Stream::Shard) {
+                    while self.copy_segment((stream, stream), &nodes, now).await == Ok(true) {}
                 }
                 log.holes_filled.store(made, Ordering::Relaxed);
             }
@@ -192,18 +193,49 @@ impl LeaderClient {
         }
     }
 
-    /// Copies one segment that fills a hole in a shard's stream. Returns `None` if no node has one, or there is no room.
-    async fn copy_segment(&self, shard: ShardId, since: Timestamp) -> Option<()> {
-        let (log, nodes) = (&self.local.log, self.peers.load().as_ref()?.nodes());
-        let holes = log.run_blocking(move |log| {
-            Some(log.holes(shard)).filter(|holes| !holes.is_empty() && log.has_room_for_copies())
-        });
-        let request = ToNode::LogSegment { shard, holes: holes.await.ok()??, since };
-        for node in nodes {
-            if let Ok(Answer::LogSegment(Some((from, bytes)))) = self.call_node(node, request.clone(), soon()).await {
-                return log.run_blocking(move |log| log.adopt(shard, from, &bytes)).await.ok()?.ok();
+    /// Copies the streams that only `node` has. Returns false if it has used half of its time, and more is left.
+    pub(crate) async fn inherit_log(&self, node: u64, deadline: Instant) -> Result<bool, Error> {
+        let patience = Instant::now() + deadline.saturating_duration_since(Instant::now()) / 2;
+        let Answer::UnreplicatedLog(streams) = self.call_node(node, ToNode::UnreplicatedLog, deadline).await? else {
+            return Err(Error::Unknown);
+        };
+        let now = self.local.time().ok_or(Error::Unknown)?;
+        for (theirs, end) in streams {
+            let own = theirs.inherited_from(node);
+            self.local.log.extend(own, end);
+            while self.copy_segment((theirs, own), &[node], now).await? {
+                if Instant::now() >= patience {
+                    return Ok(false);
+                }
             }
         }
-        None
+        Ok(true)
+    }
+
+    /// Fills a hole in the stream `own` with one segment of the stream `theirs`. Returns false if none of `nodes` has one
+    /// for which there is room.
+    async fn copy_segment(
+        &self,
+        (theirs, own): (Stream, Stream),
+        nodes: &[u64],
+        now: Timestamp,
+    ) -> Result<bool, Error> {
+        let log = &self.local.log;
+        let (holes, since) = log.run_blocking(move |log| (log.holes(own), log.copies_since(own, now))).await?;
+        if holes.is_empty() {
+            return Ok(false);
+        }
+        let (request, mut result) = (ToNode::LogSegment { stream: theirs, holes, since }, Ok(false));
+        for node in nodes {
+            match self.call_node(*node, request.clone(), soon()).await {
+                Ok(Answer::LogSegment(Some((from, bytes)))) => {
+                    let stored = log.run_blocking(move |log| log.adopt(own, from, &bytes)).await?;
+                    return stored.map(|()| true).map_err(|_| Error::unavailable("the decision log cannot be written"));
+                }
+                Ok(_) => {}
+                Err(error) => result = Err(error),
+            }
+        }
+        result
     }
 }

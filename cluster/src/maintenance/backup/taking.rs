@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use super::archive::{GroupHead, Manifest, Writer};
 use crate::client::handle::Handle;
-use crate::routing::{Answer, LeaderClient, ToLeader, ToNode};
+use crate::routing::{Answer, LeaderClient, ToLeader, ToNode, soon};
 use crate::types::error::Error;
 use crate::types::group::Group;
 use crate::types::limits::{BACKUP_BATCH_MS, BACKUP_HOLD_MS};
@@ -50,6 +50,7 @@ impl Handle {
     pub async fn back_up(&self) -> Result<Backup, Error> {
         let (leader_client, number) = (self.inner.leader_client.clone(), self.local().entropy.u64());
         let (writer, first) = Writer::begin(&Manifest { founding: self.inner.founding, taken_at: self.time()? });
+        self.fold_spools(soon()).await;
         let deadline = Instant::now() + Duration::from_millis(BACKUP_HOLD_MS);
         leader_client.call(Group::Meta, &ToLeader::Hold { backup: number }, deadline).await?;
         let cut = async |group| {

@@ -73,9 +73,11 @@ days 04090174
 log head 01050901040901
 report rows 0105060701740102030000
 read log 040b0005010203010174010900020404
-log segment 040c050100000001020302
+log segment 040c02050100000001020302
 fold spool 040d
 is copying log 040e
+unreplicated log 040f
+inherit log 041006
 ";
 
 pub(super) const ANSWERS: &str = "\
@@ -150,4 +152,5 @@ report 00091300010102
 log 001300010102010203020107
 log segment 0014010102030101
 is copying log 001501
+unreplicated log 0016010406010203
 ";

@@ -15,7 +15,7 @@ use crate::routing::{Answer, Message, ToNode};
 
 const AT: LogOffset = LogOffset { term: 1, index: 2, item: 3 };
 
-pub(super) fn messages() -> [Message; 6] {
+pub(super) fn messages() -> [Message; 8] {
     let filter = RecordFilter {
         tenant: Some(tenant()),
         customers: vec![LoggedId { hash: 9, after: Timestamp(0), through: Timestamp(1) }],
@@ -30,16 +30,18 @@ pub(super) fn messages() -> [Message; 6] {
         Message::Shard(ShardId(5), ShardRequest::Scan(scan, Portion { slots: Slots::none(), with_departed: false })),
         Message::Node(ToNode::ReadLog(StreamRead { stream: Stream::Shard(ShardId(5)), from: AT, filter, items: 4 })),
         Message::Node(ToNode::LogSegment {
-            shard: ShardId(5),
+            stream: Stream::SpoolOf(5),
             holes: vec![LogOffset::default()..AT],
             since: Timestamp(1),
         }),
         Message::Node(ToNode::FoldSpool),
         Message::Node(ToNode::IsCopyingLog),
+        Message::Node(ToNode::UnreplicatedLog),
+        Message::Node(ToNode::InheritLog(6)),
     ]
 }
 
-pub(super) fn answers() -> [Answer; 5] {
+pub(super) fn answers() -> [Answer; 6] {
     let (time, revision, erased) = (Timestamp(1), Revision(7), vec![(Timestamp(2), 9)]);
     let head = LogHead { end: AT, time, generation: 3, epoch: 4, revision, erased, spools: Default::default() };
     [
@@ -48,5 +50,6 @@ pub(super) fn answers() -> [Answer; 5] {
         Answer::Log(StreamAnswer::Found(Chunk { frames: vec![1], weight: 2, next: AT, time, is_end: true }), revision),
         Answer::LogSegment(Some((AT, vec![1]))),
         Answer::IsCopyingLog(true),
+        Answer::UnreplicatedLog(vec![(Stream::TracesOf(6), AT)]),
     ]
 }

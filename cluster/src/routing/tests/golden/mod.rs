@@ -301,6 +301,7 @@ fn name_of(answer: &Result<Answer, Error>) -> &'static str {
             Answer::Log(..) => "log",
             Answer::LogSegment(_) => "log segment",
             Answer::IsCopyingLog(_) => "is copying log",
+            Answer::UnreplicatedLog(_) => "unreplicated log",
             Answer::Shard(answer) => match answer {
                 ShardAnswer::Recorded(_) => "recorded",
                 ShardAnswer::Profile(_) => "profile",

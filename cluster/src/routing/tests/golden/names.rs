@@ -89,6 +89,8 @@ pub(super) fn name(message: &Message) -> &'static str {
             ToNode::LogSegment { .. } => "log segment",
             ToNode::FoldSpool => "fold spool",
             ToNode::IsCopyingLog => "is copying log",
+            ToNode::UnreplicatedLog => "unreplicated log",
+            ToNode::InheritLog(_) => "inherit log",
         },
         Message::Call(..) => "call",
         Message::Fetch(_) => "fetch answer",
