@@ -135,6 +135,7 @@ async fn an_id_of_another_tenant_is_answered_like_one_that_never_was() {
         "DELETE /api/v1/profiles/{customerId}: 204",
         "DELETE /api/v1/profiles/{customerId}/opt-outs: 204",
         "DELETE /api/v1/profiles/{customerId}/traces: 204",
+        "DELETE /api/v1/profiles/{customerId}/alias: 204",
         "POST /api/v1/profiles/{customerId}/merge: 400",
     ];
     assert_eq!(found, own);

@@ -1077,6 +1077,23 @@ export interface paths {
         patch: operations["patchProfilesCustomerId"];
         trace?: never;
     };
+    "/api/v1/profiles/{customerId}/alias": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        post?: never;
+        /** End an alias */
+        delete: operations["deleteProfilesCustomerIdAlias"];
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/api/v1/profiles/{customerId}/export": {
         parameters: {
             query?: never;
@@ -10063,6 +10080,28 @@ export interface operations {
                 content: {
                     "application/json": components["schemas"]["Profile"];
                 };
+            };
+            default: components["responses"]["problem"];
+        };
+    };
+    deleteProfilesCustomerIdAlias: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                customerId: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            204: {
+                headers: {
+                    "Proffer-Leader": components["headers"]["leader"];
+                    "Proffer-Node": components["headers"]["node"];
+                    [name: string]: unknown;
+                };
+                content?: never;
             };
             default: components["responses"]["problem"];
         };

@@ -372,7 +372,7 @@ impl Handle {
     }
 }
 
-fn write_request(tenant: &TenantId, op: ShardOp, trust: Trust) -> ShardRequest {
+pub(super) fn write_request(tenant: &TenantId, op: ShardOp, trust: Trust) -> ShardRequest {
     ShardRequest::Write { class: TrafficClass::Interactive(tenant.clone(), trust), ops: vec![op] }
 }
 

@@ -6,15 +6,18 @@ use std::time::Duration;
 use proffer_engine::keys::{CustomerId, TenantId};
 use proffer_engine::profile::apply::erasures::Erasure;
 use proffer_engine::profile::command::ShardOp;
+use proffer_engine::profile::slots::Slot;
 use proffer_engine::time::Timestamp;
 use tokio::time::{Instant, sleep};
 
+use crate::client::customers::write_request;
 use crate::client::handle::Handle;
 use crate::inbox::shard_request::{Scan, ShardAnswer};
 use crate::raft::groups::RaftGroups;
 use crate::requests::{Call, Listing};
+use crate::routing::{CustomerCall, Retry};
 use crate::types::error::Error;
-use crate::types::limits::FIRST_SCRUB_S;
+use crate::types::limits::{FIRST_SCRUB_S, GATHER_TIMEOUT};
 
 /// The number of times per erasure period that a node rewrites its snapshots. Two rounds replace both snapshots,
 /// a third covers entries that were not yet applied in the first round, and the fourth is a time margin.
@@ -60,8 +63,28 @@ impl Handle {
     ///
     /// Fails if the list of erasures is full, because a restore would bring an unrecorded customer back.
     pub(crate) async fn list_erasure(&self, tenant: &TenantId, id: &CustomerId, call: Call) -> Result<(), Error> {
-        let (digest, is_visitor) = (self.local().slot_key.digest(tenant, &id.0), id.is_visitor());
-        self.write_one(tenant, id, ShardOp::ListErasure { tenant: tenant.clone(), digest, is_visitor }, call).await
+        self.list_erased_hash(tenant, self.customer_hash(tenant, id), id.is_visitor(), call).await
+    }
+
+    /// As [`Handle::list_erasure`], for the id with the keyed hash `digest`.
+    pub(crate) async fn list_erased_hash(
+        &self,
+        tenant: &TenantId,
+        digest: u64,
+        is_visitor: bool,
+        call: Call,
+    ) -> Result<(), Error> {
+        let (client, view) = (&self.inner.leader_client, &*self.known(tenant)?);
+        let request =
+            &|| write_request(tenant, ShardOp::ListErasure { tenant: tenant.clone(), digest, is_visitor }, call.trust);
+        let write = CustomerCall { local: &client.local, view, retry: Retry::Idempotent, request };
+        client.call_slot(Slot::of(digest), &write, call.deadline).await.map(drop)
+    }
+
+    /// Returns true if the id was erased after the time `at`, as far as the shards that answer by the deadline know.
+    pub async fn was_erased_after(&self, tenant: &TenantId, id: &CustomerId, at: Timestamp, deadline: Instant) -> bool {
+        self.inner.leader_client.fetch_erasures(deadline.min(Instant::now() + GATHER_TIMEOUT)).await;
+        self.local().log.erasures().set.hides(self.customer_hash(tenant, id), at.plus_ms(1))
     }
 }
 

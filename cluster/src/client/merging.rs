@@ -15,7 +15,7 @@ use proffer_engine::profile::apply::Refusal;
 use proffer_engine::profile::apply::merging::{OpenMerge, Unmergeable};
 use proffer_engine::profile::command::trust::Trust;
 use proffer_engine::profile::command::{Merge, MergeStep, ProfileTransfer, ShardOp};
-use proffer_engine::profile::state::merges::{Arrival, Arriving, MergeId};
+use proffer_engine::profile::state::merges::{Arrival, Arriving, MergeId, Merges};
 use tokio::time::{Instant, sleep};
 
 use crate::client::handle::{Handle, Inner};
@@ -222,7 +222,7 @@ impl Handle {
 
     /// Unlinks the visitors merged into a customer, unless an API key made one of the merges. Returns true if it did.
     async fn end_sign_ins(&self, tenant: &TenantId, customer: &CustomerId, call: Call) -> Result<bool, Error> {
-        let (_, arrivals) = self.links(tenant, customer, call.deadline).await?;
+        let arrivals = self.links(tenant, customer, call.deadline).await?.1.arrivals().to_vec();
         if arrivals.is_empty() || arrivals.iter().any(|arrival| arrival.trust == Trust::Key) {
             return Ok(false);
         }
@@ -240,19 +240,19 @@ impl Handle {
         in_batches(ended.collect()).await.map(|()| true)
     }
 
-    /// Returns the customer that `id` was merged into, if any, and the merges whose target is `id`.
+    /// Returns the customer that `id` was merged into, if any, and the merges that `id` knows of.
     async fn links(
         &self,
         tenant: &TenantId,
         id: &CustomerId,
         deadline: Instant,
-    ) -> Result<(Option<CustomerId>, Vec<Arrival>), Error> {
+    ) -> Result<(Option<CustomerId>, Merges), Error> {
         let profile = match self.get_profile(tenant, id, deadline).await {
-            Err(Error::Moved { into }) => return Ok((Some(into), Vec::new())),
+            Err(Error::Moved { into }) => return Ok((Some(into), Merges::default())),
             profile => profile?,
         };
-        let merges = &profile.and_then(|profile| profile.interactions).unwrap_or_default().merges;
-        Ok((merges.away().map(|away| away.into.clone()), merges.arrivals().to_vec()))
+        let merges = profile.and_then(|profile| profile.interactions).unwrap_or_default().merges;
+        Ok((merges.away().map(|away| away.into.clone()), merges))
     }
 
     async fn try_to_merge(
@@ -268,9 +268,9 @@ impl Handle {
             let merge = Merge { tenant: tenant.clone(), customer: customer.clone(), merge, step };
             self.write_one(tenant, customer, ShardOp::Merge(Box::new(merge)), call).await?;
             // An earlier call may have begun the same.
-            let (_, arrivals) = self.links(tenant, customer, deadline).await?;
+            let (_, merges) = self.links(tenant, customer, deadline).await?;
             let is_open = |arrival: &&Arrival| arrival.from == *from && arrival.arriving != Arriving::Settled;
-            if let Some(open) = arrivals.iter().find(is_open) {
+            if let Some(open) = merges.arrivals().iter().find(is_open) {
                 break (open.merge, open.arriving);
             }
             // And ended it since. Whether it came or was given up is not known any more: the next one finds out.
@@ -296,9 +296,10 @@ impl Handle {
         customer: &CustomerId,
         call @ Call { deadline, .. }: Call,
     ) -> Result<Vec<Arrival>, Error> {
-        let ((into, arrivals), merging) = (self.links(tenant, customer, deadline).await?, &self.inner.merging());
+        let ((into, merges), merging) = (self.links(tenant, customer, deadline).await?, &self.inner.merging());
+        let arrivals = merges.arrivals().to_vec();
         let mut own = match &into {
-            Some(target) => self.links(tenant, target, deadline).await?.1,
+            Some(target) => self.links(tenant, target, deadline).await?.1.arrivals().to_vec(),
             None => Vec::new(),
         };
         own.retain(|arrival| arrival.from == *customer);
@@ -312,6 +313,15 @@ impl Handle {
             merging.step(Pair::of(tenant, customer, arrival), &arrival.from, MergeStep::Forget, deadline).await
         });
         in_batches(forgotten.collect()).await?;
+        // Of an id that came through another profile, only the hash is left. Most such ids are visitors.
+        let direct: Vec<u64> = arrivals.iter().map(|arrival| self.customer_hash(tenant, &arrival.from)).collect();
+        let indirect = merges.former_ids().iter().filter(|id| !direct.contains(&id.hash)).map(async |id| {
+            match self.list_erased_hash(tenant, id.hash, true, call).await {
+                Err(Error::QuotaExceeded(_)) => Ok(()),
+                listed => listed,
+            }
+        });
+        in_batches(indirect.collect()).await?;
         // A full list must refuse the erasure while the target can still end the alias.
         self.list_erasure(tenant, customer, call).await?;
         for (target, arrival) in into.iter().cycle().zip(&own) {

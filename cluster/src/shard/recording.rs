@@ -68,10 +68,12 @@ impl ShardLeader {
     fn predates_erasure(&self, id: &ProfileId, digest: u64, request: &RespondRequest, trust: Trust) -> bool {
         let Some(((decision, _), decided_at)) = request.proposition.zip(request.decided_at) else { return false };
         let reader = self.overlay.view(&self.state);
-        // The list rounds its times up. In doubt, a call with a key passes. A decision that the profile knows came after the erasure.
+        // The log's erasures have exact times, but do not move with their slots. The list rounds its times up.
+        // In doubt, a call with a key passes. A decision that the profile knows came after the erasure.
         let since = decided_at.plus_ms(if trust == Trust::Key { ERASURE_TICK_MS } else { 0 });
         let history = || reader.profile(id).and_then(|profile| profile.interactions.as_ref());
-        was_erased_since(&reader, &id.tenant, digest, since)
+        (self.state.log().erased.hides(digest, decided_at.plus_ms(1))
+            || was_erased_since(&reader, &id.tenant, digest, since))
             && !history().is_some_and(|history| history.decisions.iter().any(|known| known.decision == decision))
     }
 

@@ -109,6 +109,12 @@ pub(crate) fn routes(routes: Routes) -> Routes {
             profiles::forget_traces,
         )
         .on(
+            customer("DELETE", "/api/v1/profiles/{customerId}/alias", CHANNEL)
+                .summary("End an alias")
+                .description("Unlinks a merged id from its customer, as at a sign-out. It erases nothing."),
+            profiles::end_alias,
+        )
+        .on(
             customer("GET", "/api/v1/profiles/{customerId}/export", CUSTOMERS)
                 .summary("Export a profile")
                 .description("Returns everything that is stored about the customer, in one document.")

@@ -234,6 +234,12 @@ pub async fn delete(ctx: Arc<RequestContext>) -> HandlerResult {
     Ok(no_content())
 }
 
+/// Unlinks an id from the profile that it was merged into. For any other id, it does nothing.
+pub async fn end_alias(ctx: Arc<RequestContext>) -> HandlerResult {
+    ctx.handle().end_alias(ctx.tenant(), &customer(&ctx)?, ctx.deadline).await?;
+    Ok(no_content())
+}
+
 /// Deletes the traces of a customer and of the ids merged into that customer, on every reachable node.
 pub async fn forget_traces(ctx: Arc<RequestContext>) -> HandlerResult {
     let named = CustomerId::new(ctx.param("customerId"));

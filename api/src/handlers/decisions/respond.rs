@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use proffer_cluster::requests::{Call, RespondRequest};
+use proffer_cluster::types::error::Error;
 use proffer_cluster::types::limits::REVISION_WAIT;
 use proffer_engine::catalog::outcomes::{IMPRESSION, OPT_OUT};
 use proffer_engine::catalog::tables::table::TableKey;
@@ -172,8 +173,18 @@ pub(super) async fn open(
         let found = ctx.handle().find_profile(ctx.tenant(), customer, ctx.deadline).await?;
         let interactions = found.profile.iter().flat_map(|profile| &profile.interactions);
         let merged = interactions.flat_map(|interactions| interactions.merges.joined()).map(|arrival| &arrival.from);
-        let mut tried = std::iter::once(&found.customer).chain(merged).map(open);
-        opened = tried.find(|opened| *opened != Err(Refused::Foreign)).unwrap_or(opened);
+        let mut tried = std::iter::once(&found.customer).chain(merged).map(|id| (id, open(id)));
+        if let Some((id, result)) = tried.find(|(_, result)| *result != Err(Refused::Foreign)) {
+            // The decision may be that of an earlier holder of the id. The customer's shard knows only its own erasures.
+            if let Ok(token) = &result
+                && ctx.handle().was_erased_after(ctx.tenant(), id, token.at, ctx.deadline).await
+            {
+                return Err(
+                    Error::NotFound("the customer of this decision, who was erased after it,".to_owned()).into()
+                );
+            }
+            opened = result;
+        }
     }
     // The offers that it names may be others now.
     let is_lost = |token: &Token| ctx.handle().lost_time().is_some_and(|lost| lost.contains(token.at));
@@ -298,6 +309,9 @@ pub(super) fn timestamp(
         return None;
     };
     let at = Timestamp(at.as_millisecond());
+    if at < Timestamp(0) {
+        faults.add_at("timestamp", "lies before 1970");
+    }
     if at.since_ms(now) > TIMESTAMP_AHEAD_MS_MAX {
         faults.add_at("timestamp", "lies more than 5 minutes ahead");
     }

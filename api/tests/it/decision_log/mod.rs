@@ -221,3 +221,30 @@ async fn a_spent_budget_raises_one_alert() {
     let found = records(&node, "alert").await;
     assert_eq!(columns(&found, &["alert", "offerName", "limit", "spent"]), json!([["budgetSpent", "Gift", 1, 1]]));
 }
+
+#[tokio::test]
+async fn a_late_outcome_of_an_erased_customer_is_refused_under_every_id() {
+    let node = bank().await;
+    let merge = async |from: &str, into: &str| {
+        node.ok("POST", &format!("/api/v1/profiles/{into}/merge"), &json!({"from": from}).to_string()).await;
+    };
+    let erase = async |id: &str| {
+        node.clock.advance(Duration::from_millis(10));
+        node.ok("DELETE", &format!("/api/v1/profiles/{id}"), "").await;
+    };
+    let click = async |id: &str, answer: &Value| {
+        let body = json!({"customerId": id, "recommendationId": answer["recommendationId"], "rank": 1, "outcome": "click", "idempotencyKey": "k"});
+        node.call("POST", "/api/v1/respond", &body.to_string()).await.status
+    };
+
+    let just_before = recommend(&node, "eve").await;
+    erase("eve").await;
+    assert_eq!(click("eve", &just_before).await, StatusCode::NOT_FOUND);
+
+    let of_browser = recommend(&node, "shared").await;
+    merge("shared", "ann").await;
+    node.ok("DELETE", "/api/v1/profiles/shared/alias", "").await;
+    merge("shared", "bob").await;
+    erase("ann").await;
+    assert_eq!(click("bob", &of_browser).await, StatusCode::NOT_FOUND);
+}

@@ -1,7 +1,7 @@
 //! After a sign-out, nothing on a browser depends on the customer's profile.
 
 use super::*;
-use crate::decision_log::read;
+use crate::decision_log::{read, records};
 use crate::node::key_of;
 
 /// Opens a shop that merges at sign-in. Only Ann qualifies for Bike.
@@ -182,6 +182,8 @@ async fn the_log_keeps_the_customers_of_a_browser_apart_and_an_erasure_follows_a
     shop.node.ok("DELETE", "/api/v1/profiles/robert", "").await;
     let (left, _) = read(&shop.node, "", "").await;
     assert!(left.iter().all(|record| record["type"] == "erasure" || record["customerId"] == "ann"), "{left:?}");
+    let listed = shop.node.call_as(Role::Operator, "GET", "/cluster/erasures", "").await.json();
+    assert_eq!(listed["items"].as_array().unwrap().len(), 3, "the list keeps the browser's id from coming back too");
 }
 
 #[tokio::test(start_paused = true)]
@@ -190,4 +192,37 @@ async fn a_page_logs_a_context_value_that_no_rule_reads_if_the_settings_list_it(
     shop.node.ok("PUT", "/api/v1/settings", r#"{"loggedAttributes": ["context.cart.size"]}"#).await;
     shop.ask(&[], json!({"visitor": "v", "context": {"cart": {"size": 2, "note": "private"}}})).await;
     assert_eq!(read(&shop.node, "", "").await.0[0]["attributes"], json!({"context.cart.size": 2}));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_late_outcome_of_an_erased_customer_is_not_recorded_for_the_next_user_of_the_browser() {
+    let shop = Shop::open(json!([{"scope": "profile", "limit": 9}]), json!({"mergeOnSignIn": true})).await;
+    let token = shop.token("web", json!({"customerId": "ann"})).await;
+    let mut shown = Vec::new();
+    for who in [json!({"visitor": "v"}), json!({"visitor": "v", "customer": token}), json!({"visitor": "v"})] {
+        shown.push(shop.hero(who).await["token"].clone());
+        shop.node.clock.advance(std::time::Duration::from_secs(5));
+        tokio::time::sleep(std::time::Duration::from_secs(2)).await;
+    }
+    shop.node.ok("DELETE", "/api/v1/profiles/ann", "").await;
+    shop.node.clock.advance(std::time::Duration::from_secs(5));
+    for token in &shown[..2] {
+        shop.report(token, "click").await;
+    }
+    assert_eq!(records(&shop.node, "outcome").await, Vec::<Value>::new());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_server_signs_out_without_erasing_anything() {
+    let shop = shop().await;
+    shop.ask(&[], json!({"visitor": "v"})).await;
+    merge(&shop, "visitor:web:v").await;
+    let (before, _) = read(&shop.node, "customerId=ann", "").await;
+    assert!(before.iter().any(|record| record["customerId"] == "visitor:web:v"));
+    for id in ["visitor:web:v", "visitor:web:v", "ann", "nobody"] {
+        assert_eq!(shop.node.call("DELETE", &format!("/api/v1/profiles/{id}/alias"), "").await.status, 204);
+    }
+    assert!(!is_ann(&shop, "visitor:web:v").await);
+    assert_eq!(shop.node.call("GET", "/api/v1/profiles/nobody", "").await.status, 404);
+    assert_eq!(read(&shop.node, "customerId=ann", "").await.0, before);
 }
