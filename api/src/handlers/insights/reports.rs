@@ -20,7 +20,7 @@ use crate::context::request::{HandlerResult, RequestContext};
 use crate::handlers::pausing::offloaded;
 use crate::limits::REPORT_DAYS_DEFAULT;
 use crate::problem::Problem;
-use crate::response::{json_ok, with_content_type};
+use crate::response::with_content_type;
 use crate::wire::node::NodeName;
 use crate::wire::value::Number;
 
@@ -118,6 +118,8 @@ pub struct NotCounted {
     pub ignored: u64,
 }
 
+/// The size of a row as JSON, in bytes, for which an answer has room at first.
+const USUAL_ROW_BYTES: usize = 384;
 /// The CSV columns after the groups, up to the reasons.
 const SUM_COLUMNS: &str =
     "proposed,impressions,clicks,conversions,refunds,revenue,spend,clickRate,fallbackRate,incomplete";
@@ -243,7 +245,7 @@ impl Table {
     fn json(&self) -> Response {
         let (date, Report { complete_from, unreachable, view, .. }) =
             (|day: &Day| day.date().to_string(), &self.report);
-        json_ok(&Answer {
+        let answer = Answer {
             items: self,
             from: date(self.days.start()),
             to: date(self.days.end()),
@@ -251,7 +253,10 @@ impl Table {
             incomplete_days: self.incomplete_days.iter().map(date).collect(),
             kept_from: (self.days.start() < complete_from).then(|| date(complete_from)),
             unreachable_nodes: unreachable.iter().copied().map(NodeName).collect(),
-        })
+        };
+        let mut json = Vec::with_capacity((self.report.rows.len() + 1) * USUAL_ROW_BYTES);
+        serde_json::to_writer(&mut json, &answer).expect("answers can be written");
+        with_content_type(json.into(), "application/json")
     }
 
     fn csv(&self) -> Response {

@@ -1,6 +1,6 @@
 //! The records of the decision log as JSON. Each type of record always has the same members.
 
-use std::borrow::Cow;
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use proffer_cluster::catalog::view::TenantView;
@@ -13,7 +13,6 @@ use proffer_engine::profile::records::{
 };
 use proffer_engine::time::{Day, SECOND_MS, Timestamp};
 use proffer_engine::value::Value;
-use serde::ser::SerializeSeq;
 use serde::{Serialize, Serializer};
 
 use crate::context::app::App;
@@ -73,11 +72,18 @@ pub const COLUMNS: &[(ColumnType, &[&str])] = &[
 ];
 
 /// One record of the decision log.
-#[derive(schemars::JsonSchema, Serialize)]
+#[derive(schemars::JsonSchema)]
 #[schemars(rename = "DecisionLogRecord")]
+#[expect(dead_code, reason = "only the schema is used")]
 pub struct LogItem<'a> {
     /// A unique id, which is the same in every delivery of the record.
     id: &'a str,
+    #[schemars(flatten)]
+    head: Head<'a>,
+}
+
+#[derive(schemars::JsonSchema, Serialize)]
+struct Head<'a> {
     /// The time of the record. In a watermark, the time before which all records have been delivered.
     time: &'a str,
     /// The day of the record in the tenant's time zone. Reports count the record on this day.
@@ -91,7 +97,7 @@ pub struct LogItem<'a> {
 #[serde(tag = "type", rename_all = "camelCase", rename_all_fields = "camelCase")]
 enum Content<'a> {
     /// One offer of a decision, or a decision without an offer.
-    Proposition(Proposition<'a>),
+    Proposition(#[schemars(with = "Proposition")] Decision<'a>),
     /// An impression, a click, a conversion, a refund or another outcome.
     Outcome(Outcome<'a>),
     /// A caller has released the reserved units of a decision.
@@ -161,20 +167,45 @@ pub(crate) struct OfferPlace<'a> {
     pub(crate) placement: Option<&'a str>,
 }
 
-#[derive(schemars::JsonSchema, Serialize)]
-#[schemars(inline)]
-#[serde(rename_all = "camelCase")]
+/// The parts of a proposition. They are written one by one, because the first two repeat in many records.
+#[derive(schemars::JsonSchema)]
+#[schemars(inline, description = "")]
+#[expect(dead_code, reason = "only the schema is used")]
 struct Proposition<'a> {
+    #[schemars(flatten)]
+    decision: Decision<'a>,
+    #[schemars(flatten)]
+    place: OfferPlace<'a>,
+    #[schemars(flatten)]
+    choice: Choice<'a>,
+}
+
+#[derive(schemars::JsonSchema, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Decision<'a> {
     #[serde(flatten)]
     customer: Customer<'a>,
     /// The id of the decision. With `rank`, it joins a proposition and its outcomes.
     decision_id: Option<Hex>,
     /// The `recommendationId` of the decision's answer.
-    recommendation_id: Option<&'a str>,
+    recommendation_id: Option<String>,
+    decision_flow_key: Option<&'a str>,
+    /// The key of the customer's experiment.
+    experiment: Option<&'a str>,
+    /// The customer's arm in the experiment: `treatment` or `control`.
+    arm: Option<&'static str>,
+    catalog_revision: u64,
+    /// The id for `GET /traces/{id}`, if the decision was traced.
+    trace_id: Option<Hex>,
+    /// The values of the tenant's `loggedAttributes` at the time of the decision.
+    attributes: Attributes<'a>,
+}
+
+#[derive(schemars::JsonSchema, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Choice<'a> {
     /// The rank in the answer, from 1. Null in a record without an offer.
     rank: Option<u16>,
-    #[serde(flatten)]
-    place: OfferPlace<'a>,
     /// `regular`, `mandatory` or `fallback`; `empty` or `holdout` in a record without an offer.
     kind: &'static str,
     /// The score that ranking used.
@@ -185,18 +216,8 @@ struct Proposition<'a> {
     probability: Option<f64>,
     /// The key of the model that gave the propensity.
     model: Option<&'a str>,
-    decision_flow_key: Option<&'a str>,
-    /// The key of the customer's experiment.
-    experiment: Option<&'a str>,
-    /// The customer's arm in the experiment: `treatment` or `control`.
-    arm: Option<&'static str>,
     /// The reason why the answer has no offer.
     empty_reason: Option<&'static str>,
-    catalog_revision: u64,
-    /// The id for `GET /traces/{id}`, if the decision was traced.
-    trace_id: Option<Hex>,
-    /// The values of the tenant's `loggedAttributes` at the time of the decision.
-    attributes: Attributes<'a>,
     /// The offers that a held-out customer would have got.
     withheld_offer_ids: Option<Vec<&'a str>>,
     /// The money that the proposition took from the offer's budget.
@@ -300,42 +321,62 @@ fn offer_name(view: &TenantView, offer: OfferKey) -> Option<&str> {
     Some(&view.catalog.offers().get(offer)?.body.name)
 }
 
-/// Serializes the entries of a page as a list of [`LogItem`].
+/// Appends the members of an object to `json`, each after a comma.
+fn push_members(object: &impl Serialize, json: &mut Vec<u8>) {
+    let start = json.len();
+    serde_json::to_writer(&mut *json, object).expect("records can be written");
+    json[start] = b',';
+    json.pop();
+}
+
+/// Writes the entries of a page as [`LogItem`]s.
 pub(super) struct Renderer<'a> {
     pub(super) app: &'a App,
     pub(super) view: &'a TenantView,
-    pub(super) entries: &'a [LogEntry],
-}
-
-impl Serialize for Renderer<'_> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let (mut items, mut date) = (serializer.serialize_seq(None)?, (Day(0), Day(0).date().to_string()));
-        for entry @ LogEntry { id, record, .. } in self.entries {
-            let (time, day) = (&instant(entry.time), self.day(entry));
-            if date.0 != day {
-                date = (day, day.date().to_string());
-            }
-            let mut write =
-                |id: &str, content: Content<'_>| items.serialize_element(&LogItem { id, time, day: &date.1, content });
-            match record {
-                Some(record @ LogRecord { body: RecordBody::Decision { decision, spend, .. }, .. }) => {
-                    let (customer, token) = (self.customer(record), self.recommendation_id(record, decision));
-                    for index in entry.items.clone() {
-                        let proposition =
-                            self.proposition(customer, (decision, token.as_deref()), spend, index as usize);
-                        let id = if index == 0 { Cow::from(id) } else { format!("{id}-{index}").into() };
-                        write(&id, Content::Proposition(proposition))?;
-                    }
-                }
-                Some(record) => self.content(record).map_or(Ok(()), |content| write(id, content))?,
-                None => write(id, Content::Watermark)?,
-            }
-        }
-        items.end()
-    }
 }
 
 impl<'a> Renderer<'a> {
+    /// Appends each item to `json` on a new line, followed by a comma.
+    pub(super) fn write(&self, entries: &'a [LogEntry], json: &mut Vec<u8>) {
+        let (mut date, mut head) = ((Day(0), Day(0).date().to_string()), Vec::new());
+        let mut places = HashMap::<Dimensions, Vec<u8>>::new();
+        for entry @ LogEntry { id, record, items, .. } in entries {
+            let Some(content) = record.as_ref().map_or(Some(Content::Watermark), |record| self.content(record)) else {
+                continue;
+            };
+            let day = self.day(entry);
+            if date.0 != day {
+                date = (day, day.date().to_string());
+            }
+            head.clear();
+            push_members(&Head { time: &instant(entry.time), day: &date.1, content }, &mut head);
+            for index in items.clone() {
+                // An id has no character that needs an escape.
+                json.extend_from_slice(b"\n{\"id\":\"");
+                json.extend_from_slice(id.as_bytes());
+                if index > 0 {
+                    json.push(b'-');
+                    serde_json::to_writer(&mut *json, &index).expect("numbers can be written");
+                }
+                json.push(b'"');
+                json.extend_from_slice(&head);
+                if let Some(LogRecord { body: RecordBody::Decision { decision, spend, .. }, .. }) = record {
+                    if let Some(chosen) = decision.propositions.get(index as usize) {
+                        let place = places.entry(chosen.dimensions).or_default();
+                        if place.is_empty() {
+                            push_members(&OfferPlace::new(self.view, chosen.dimensions), place);
+                        }
+                        json.extend_from_slice(place);
+                    } else {
+                        push_members(&self.channel_of(decision), json);
+                    }
+                    push_members(&self.choice(decision, spend, index as usize), json);
+                }
+                json.extend_from_slice(b"},");
+            }
+        }
+    }
+
     fn day(&self, entry: &LogEntry) -> Day {
         match entry.record.as_ref().map(|record| &record.body) {
             Some(RecordBody::Decision { day, .. }) => *day,
@@ -353,7 +394,7 @@ impl<'a> Renderer<'a> {
         Customer { customer_id: customer.map(|id| &*id.0), customer_hash: customer.map(|id| self.hash(id)) }
     }
 
-    /// Returns the content of a record with one item; `None` for a decision or a trace.
+    /// Returns the content that all items of a record share; `None` for a trace.
     fn content(&self, record: &'a LogRecord) -> Option<Content<'a>> {
         let customer = self.customer(record);
         Some(match &record.body {
@@ -370,7 +411,8 @@ impl<'a> Renderer<'a> {
                 from: (span.from > Timestamp(0)).then(|| instant(span.from)),
                 until: instant(span.until),
             },
-            RecordBody::Decision { .. } | RecordBody::Trace { .. } => return None,
+            RecordBody::Decision { decision, .. } => Content::Proposition(self.decision(record, customer, decision)),
+            RecordBody::Trace { .. } => return None,
         })
     }
 
@@ -408,31 +450,41 @@ impl<'a> Renderer<'a> {
         }))
     }
 
-    /// Returns a decision's item number `index`. The item after the last proposition has no offer.
-    fn proposition<'b>(
-        &'b self,
-        customer: Customer<'b>,
-        (decision, recommendation_id): (&'b LoggedDecision, Option<&'b str>),
-        spend: &[(u16, Micros)],
-        index: usize,
-    ) -> Proposition<'b> {
+    fn decision(&self, record: &LogRecord, customer: Customer<'a>, decision: &'a LoggedDecision) -> Decision<'a> {
+        let flows = self.view.catalog.flows();
+        Decision {
+            customer,
+            decision_id: customer.customer_id.map(|_| Hex(decision.id.0)),
+            recommendation_id: self.recommendation_id(record, decision),
+            decision_flow_key: decision.flow.and_then(|(key, _)| Some(flows.get(key)?.body.key.as_str())),
+            experiment: decision.arm.as_ref().map(|(key, _)| key.as_str()),
+            arm: decision.arm.as_ref().map(|(_, is_control)| if *is_control { "control" } else { "treatment" }),
+            catalog_revision: decision.revision.0,
+            trace_id: decision.is_traced.then_some(Hex(decision.id.0)),
+            attributes: Attributes(&decision.attributes),
+        }
+    }
+
+    /// Returns the place of an item without an offer.
+    fn channel_of(&self, decision: &LoggedDecision) -> OfferPlace<'a> {
+        let channels = self.view.catalog.channels();
+        OfferPlace {
+            channel_id: decision.channel.and_then(|key| channels.id_ever(key)),
+            channel: decision.channel.and_then(|key| Some(channels.get(key)?.body.name.as_str())),
+            ..OfferPlace::default()
+        }
+    }
+
+    /// Describes a decision's item number `index`. The item after the last proposition has no offer.
+    fn choice(&self, decision: &LoggedDecision, spend: &[(u16, Micros)], index: usize) -> Choice<'a> {
         let (catalog, chosen) = (&*self.view.catalog, decision.propositions.get(index));
         let (rank, selection) = (chosen.map(|_| index as u16 + 1), chosen.map(|chosen| chosen.selection));
         let is_holdout = chosen.is_none() && !decision.ghosts.is_empty();
         let withheld = decision.ghosts.iter().filter_map(|ghost| catalog.offers().id_ever(ghost.offer));
         let model =
             |key| catalog.models().get(key).and_then(|row| row.body.key.as_deref()).or(catalog.models().id_ever(key));
-        let channel_only = || OfferPlace {
-            channel_id: decision.channel.and_then(|key| catalog.channels().id_ever(key)),
-            channel: decision.channel.and_then(|key| Some(catalog.channels().get(key)?.body.name.as_str())),
-            ..OfferPlace::default()
-        };
-        Proposition {
-            customer,
-            decision_id: customer.customer_id.map(|_| Hex(decision.id.0)),
-            recommendation_id,
+        Choice {
             rank,
-            place: chosen.map_or_else(channel_only, |chosen| OfferPlace::new(self.view, chosen.dimensions)),
             kind: match chosen.map(|chosen| chosen.kind) {
                 Some(PropositionKind::Regular) => "regular",
                 Some(PropositionKind::Mandatory) => "mandatory",
@@ -444,13 +496,7 @@ impl<'a> Renderer<'a> {
             propensity: selection.and_then(|selection| selection.propensity),
             probability: selection.map_or(Some(1.0), |selection| selection.probability),
             model: selection.and_then(|selection| model(selection.model?)),
-            decision_flow_key: decision.flow.and_then(|(key, _)| Some(catalog.flows().get(key)?.body.key.as_str())),
-            experiment: decision.arm.as_ref().map(|(key, _)| key.as_str()),
-            arm: decision.arm.as_ref().map(|(_, is_control)| if *is_control { "control" } else { "treatment" }),
             empty_reason: decision.empty.filter(|_| chosen.is_none()).map(empty_reason),
-            catalog_revision: decision.revision.0,
-            trace_id: decision.is_traced.then_some(Hex(decision.id.0)),
-            attributes: Attributes(&decision.attributes),
             withheld_offer_ids: is_holdout.then(|| withheld.collect()),
             spend: money(spend.iter().find(|(of, _)| Some(*of) == rank).map_or(Micros(0), |(_, spend)| *spend)),
         }

@@ -17,13 +17,15 @@ use crate::handlers::pages::number_in_query;
 use crate::handlers::pausing::offloaded;
 use crate::limits::{CUSTOMER_ID_BYTES_MAX, LOG_PAGE_MAX, PAGE_MAX};
 use crate::problem::Problem;
-use crate::response::json_ok;
+use crate::response::with_content_type;
 use crate::wire::node::NodeName;
 
 /// The first byte of a cursor's signed content. It tells a cursor from a signed trace, and from other layouts.
 const CURSOR_FORMAT: u8 = 64;
+/// The size of a record as JSON, in bytes, for which a page has room at first.
+const USUAL_RECORD_BYTES: usize = 1_024;
 
-/// A page of the decision log.
+/// A page of the decision log. Each record is on a line of its own, and the rest is on the first and the last line.
 #[derive(schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 #[schemars(rename = "DecisionLogPage")]
 #[serde(rename_all = "camelCase")]
@@ -72,9 +74,18 @@ pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
     let next_cursor = URL_SAFE_NO_PAD.encode(ctx.app.config.token_keys.seal_bytes(&content));
     let app = Arc::clone(&ctx.app);
     offloaded(&ctx.app, move || {
-        let items = Renderer { app: &app, view: &view, entries: &entries };
         let unreachable_nodes = unreachable.into_iter().map(NodeName).collect();
-        json_ok(&Page { items, next_cursor, up_to_date: is_up_to_date, unreachable_nodes })
+        let page = Page { items: [(); 0], next_cursor, up_to_date: is_up_to_date, unreachable_nodes };
+        let empty = serde_json::to_vec(&page).expect("answers can be written");
+        let (before, after) = empty.split_at(r#"{"items":["#.len());
+        let records: usize = entries.iter().map(|entry| entry.items.len()).sum();
+        let mut json = Vec::with_capacity(empty.len() + records * USUAL_RECORD_BYTES);
+        json.extend_from_slice(before);
+        Renderer { app: &app, view: &view }.write(&entries, &mut json);
+        json.pop_if(|last| *last == b',');
+        json.push(b'\n');
+        json.extend_from_slice(after);
+        with_content_type(json.into(), "application/json")
     })
     .await
 }

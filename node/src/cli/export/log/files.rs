@@ -5,6 +5,7 @@
 //! repeats the last step of the newest manifest. Of two jobs, only one can create a manifest.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
@@ -13,15 +14,14 @@ use proffer_engine::time::Day;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-#[cfg(feature = "warehouse")]
-use super::parquet::Table;
 use super::store::Store;
 use super::{LogArgs, Record, Sink};
 
+#[cfg(feature = "warehouse")]
+use super::parquet::Table;
+
 const STAGING: &str = "_staging";
 const MANIFESTS: &str = "_manifests";
-/// The size of a batch's records as JSON, in bytes, at which the batch is written.
-const BATCH_BYTES: usize = 128 << 20;
 
 /// The format of exported files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum, Serialize, Deserialize)]
@@ -40,13 +40,21 @@ impl Format {
             Format::Parquet => "parquet",
         }
     }
+
+    /// Returns the size of a batch's records as JSON, in bytes, at which the batch is written. Its files then take about 32 MiB.
+    fn batch_bytes(self) -> usize {
+        match self {
+            Format::Ndjson => 30 << 20,
+            Format::Parquet => 384 << 20,
+        }
+    }
 }
 
 /// The content of a file that is being collected.
 enum Buffer {
     Lines(Vec<u8>),
     #[cfg(feature = "warehouse")]
-    Table(Table),
+    Table(Box<Table>),
 }
 
 impl Buffer {
@@ -54,7 +62,7 @@ impl Buffer {
         match format {
             Format::Ndjson => Ok(Buffer::Lines(Vec::new())),
             #[cfg(feature = "warehouse")]
-            Format::Parquet => Ok(Buffer::Table(Table::new())),
+            Format::Parquet => Ok(Buffer::Table(Box::new(Table::new()?))),
             #[cfg(not(feature = "warehouse"))]
             Format::Parquet => {
                 anyhow::bail!("this build has no Parquet: install a package, or build with --features warehouse")
@@ -64,7 +72,11 @@ impl Buffer {
 
     fn push(&mut self, json: &str) -> anyhow::Result<()> {
         match self {
-            Buffer::Lines(lines) => Ok(std::io::Write::write_fmt(lines, format_args!("{json}\n"))?),
+            Buffer::Lines(lines) => {
+                lines.extend_from_slice(json.as_bytes());
+                lines.push(b'\n');
+                Ok(())
+            }
             #[cfg(feature = "warehouse")]
             Buffer::Table(table) => table.push(json),
         }
@@ -203,7 +215,10 @@ impl<S: Store> Sink for Files<S> {
         for of_day in records.chunk_by(|one, next| one.day == next.day) {
             let day = of_day[0].day;
             ensure!(Day::parse(day).is_some(), "a record has the day {day:?}, which is not a date");
-            let buffer = batch.days.entry(day.to_owned()).or_insert(Buffer::new(self.format)?);
+            let buffer = match batch.days.entry(day.to_owned()) {
+                Entry::Occupied(known) => known.into_mut(),
+                Entry::Vacant(new) => new.insert(Buffer::new(self.format)?),
+            };
             for record in of_day {
                 buffer.push(record.json)?;
                 batch.bytes += record.json.len();
@@ -214,8 +229,8 @@ impl<S: Store> Sink for Files<S> {
     }
 
     async fn flush(&mut self, is_due: bool) -> anyhow::Result<()> {
-        match self.batch.take_if(|batch| is_due || batch.bytes >= BATCH_BYTES || batch.began.elapsed() >= self.interval)
-        {
+        let bytes_max = self.format.batch_bytes();
+        match self.batch.take_if(|batch| is_due || batch.bytes >= bytes_max || batch.began.elapsed() >= self.interval) {
             Some(batch) => self.commit(batch).await,
             None => Ok(()),
         }

@@ -19,7 +19,6 @@ use anyhow::{Context, bail, ensure};
 use clap::builder::PossibleValuesParser;
 use indicatif::{ProgressBar, ProgressStyle};
 use proffer_api::answers::decision_log::{Page, TYPES};
-use serde_json::value::RawValue;
 use tokio::time::{Instant, sleep};
 
 use self::files::{Files, Format};
@@ -65,15 +64,38 @@ pub struct LogArgs {
 }
 
 /// One record: the members that the job reads, and the whole JSON text.
-#[derive(serde::Deserialize)]
 struct Record<'a> {
     id: &'a str,
-    #[serde(rename = "type")]
-    kind: &'a str,
     time: &'a str,
     day: &'a str,
-    #[serde(skip)]
+    kind: &'a str,
     json: &'a str,
+}
+
+impl<'a> Record<'a> {
+    /// Reads the first four members of a record, which have no escapes. Parsing the rest would take half of the job's time.
+    fn new(json: &'a str) -> Option<Self> {
+        let mut rest = json;
+        let mut value_after = |before: &str| {
+            let text = rest.strip_prefix(before)?;
+            let value;
+            (value, rest) = text.split_at(memchr::memchr(b'"', text.as_bytes())?);
+            Some(value)
+        };
+        let (id, time) = (value_after(r#"{"id":""#)?, value_after(r#"","time":""#)?);
+        let (day, kind) = (value_after(r#"","day":""#)?, value_after(r#"","type":""#)?);
+        json.ends_with('}').then_some(Record { id, time, day, kind, json })
+    }
+}
+
+/// Splits the body of a page, which has one record on each line but the first and the last. `None` for any other text.
+fn split_page(body: &str) -> Option<(Page<[(); 0]>, Vec<Record<'_>>)> {
+    let mut start = 0;
+    let mut lines =
+        memchr::memchr_iter(b'\n', body.as_bytes()).map(|end| &body[std::mem::replace(&mut start, end + 1)..end]);
+    let first = lines.next()?;
+    let records = lines.map(|line| Record::new(line.trim_end_matches(','))).collect::<Option<_>>()?;
+    Some((serde_json::from_str(&[first, &body[start..]].concat()).ok()?, records))
 }
 
 /// The destination of an export.
@@ -131,9 +153,7 @@ async fn copy<S: Sink>(args: &LogArgs, client: &Client, mut sink: S, mut cursor:
         };
         fetch(client, &format!("/api/v1/decision-log?limit={}&{start}", S::PAGE_RECORDS), patience, &mut body).await?;
         patience = patience.max(NODE_PATIENCE);
-        let page: Page<Vec<&RawValue>> = serde_json::from_str(str::from_utf8(&body)?).context(UNEXPECTED_ANSWER)?;
-        let parse = |json| Ok(Record { json, ..serde_json::from_str(json).context(UNEXPECTED_ANSWER)? });
-        let mut records = page.items.iter().map(|item| parse(item.get())).collect::<anyhow::Result<Vec<_>>>()?;
+        let (page, mut records) = split_page(str::from_utf8(&body)?).context(UNEXPECTED_ANSWER)?;
         for gap in records.iter().filter(|record| record.kind == "gap") {
             progress.bar.suspend(|| tracing::warn!("records may be missing: {}", gap.json));
         }

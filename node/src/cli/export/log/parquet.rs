@@ -2,22 +2,27 @@
 //!
 //! The files have no column `day`: readers take it from the folder's name.
 
-use std::fmt;
+use std::borrow::Cow;
 use std::sync::Arc;
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use hyper::body::Bytes;
 use parquet::basic::Compression;
 use parquet::data_type::{BoolType, ByteArray, ByteArrayType, DoubleType, Int64Type};
 use parquet::file::properties::{EnabledStatistics, WriterProperties};
-use parquet::file::writer::SerializedFileWriter;
+use parquet::file::writer::{SerializedColumnWriter, SerializedFileWriter};
 use parquet::schema::parser::parse_message_type;
 use proffer_api::answers::decision_log::{COLUMNS, ColumnType};
-use serde::de::{Deserializer, Error, IgnoredAny, MapAccess, Visitor};
+use serde::Deserialize;
 use serde_json::value::RawValue;
 
-/// The rows of one file, by column.
+/// The number of rows in a row group. The job holds one row group of each file uncompressed.
+const GROUP_ROWS: usize = 32_768;
+
+/// A file that is being written.
 pub(super) struct Table {
+    file: SerializedFileWriter<Vec<u8>>,
+    /// The rows of the next row group, by column.
     columns: Vec<Column>,
     rows: usize,
 }
@@ -25,6 +30,8 @@ pub(super) struct Table {
 /// The values of a column. Only the vectors for its type are used.
 struct Column {
     name: &'static str,
+    /// The text with which the member begins in JSON.
+    key: String,
     kind: ColumnType,
     /// For each row up to the last value, 1 if the row has a value and 0 if it is null.
     levels: Vec<i16>,
@@ -39,14 +46,30 @@ struct Column {
     next: usize,
 }
 
-/// A JSON string. It is borrowed unless it has escapes.
-#[derive(serde::Deserialize)]
-struct Text<'a>(#[serde(borrow)] std::borrow::Cow<'a, str>);
+/// Removes one JSON value from the start of `rest`.
+fn next_value<'a, T: Deserialize<'a>>(rest: &mut &'a str) -> anyhow::Result<T> {
+    let mut values = serde_json::Deserializer::from_str(rest).into_iter();
+    let value = values.next().context("a member has no value")??;
+    *rest = &rest[values.byte_offset()..];
+    Ok(value)
+}
+
+/// Removes one JSON string from the start of `rest`. Most have no escapes, and need no parser.
+fn next_text<'a>(rest: &mut &'a str) -> anyhow::Result<Cow<'a, str>> {
+    if let Some(text) = rest.strip_prefix('"')
+        && let Some(end) = memchr::memchr2(b'"', b'\\', text.as_bytes())
+        && let Some(after) = text[end..].strip_prefix('"')
+    {
+        *rest = after;
+        return Ok(text[..end].into());
+    }
+    next_value::<String>(rest).map(Cow::Owned)
+}
 
 impl Column {
     fn new(name: &'static str, kind: ColumnType) -> Self {
         let (levels, integers, floats, booleans, text, text_ends) = Default::default();
-        Column { name, kind, levels, integers, floats, booleans, text, text_ends, next: 0 }
+        Column { name, key: format!("\"{name}\":"), kind, levels, integers, floats, booleans, text, text_ends, next: 0 }
     }
 
     /// Returns the column's line in a Parquet schema.
@@ -63,29 +86,49 @@ impl Column {
         format!("OPTIONAL {physical} {} {logical};", self.name)
     }
 
-    /// Reads the value of a member into the row with the number `row`.
-    fn read<'de, A: MapAccess<'de>>(&mut self, members: &mut A, row: usize) -> Result<(), A::Error> {
-        let added = match self.kind {
-            ColumnType::Label | ColumnType::Text => {
-                members.next_value::<Option<Text>>()?.map(|text| self.push_text(&text.0))
-            }
-            ColumnType::Json => members.next_value::<Option<&RawValue>>()?.map(|json| self.push_text(json.get())),
-            ColumnType::Time => {
-                let time = members.next_value::<Option<&str>>()?.map(str::parse::<jiff::Timestamp>);
-                time.transpose().map_err(A::Error::custom)?.map(|time| self.integers.push(time.as_millisecond()))
-            }
-            ColumnType::Decimal => {
-                members.next_value::<Option<f64>>()?.map(|number| self.integers.push((number * 1e6).round() as i64))
-            }
-            ColumnType::Integer => members.next_value::<Option<i64>>()?.map(|number| self.integers.push(number)),
-            ColumnType::Float => members.next_value::<Option<f64>>()?.map(|number| self.floats.push(number)),
-            ColumnType::Boolean => members.next_value::<Option<bool>>()?.map(|flag| self.booleans.push(flag)),
-        };
-        if added.is_some() {
-            self.levels.resize(row, 0);
-            self.levels.push(1);
+    /// Moves the value at the start of `rest` into the row with the number `row`.
+    fn read(&mut self, rest: &mut &str, row: usize) -> anyhow::Result<()> {
+        if let Some(after) = rest.strip_prefix("null") {
+            *rest = after;
+            return Ok(());
         }
+        match self.kind {
+            ColumnType::Label | ColumnType::Text => self.push_text(&next_text(rest)?),
+            ColumnType::Json => self.push_text(next_value::<&RawValue>(rest)?.get()),
+            ColumnType::Time => self.integers.push(next_text(rest)?.parse::<jiff::Timestamp>()?.as_millisecond()),
+            ColumnType::Decimal => self.integers.push((next_value::<f64>(rest)? * 1e6).round() as i64),
+            ColumnType::Integer => self.integers.push(next_value(rest)?),
+            ColumnType::Float => self.floats.push(next_value(rest)?),
+            ColumnType::Boolean => self.booleans.push(next_value(rest)?),
+        }
+        self.levels.resize(row, 0);
+        self.levels.push(1);
         Ok(())
+    }
+
+    /// Writes the column's part of a row group with `rows` rows, and empties the column.
+    fn write(&mut self, mut writer: SerializedColumnWriter<'_>, rows: usize) -> anyhow::Result<()> {
+        self.levels.resize(rows, 0);
+        let levels = Some(&self.levels[..]);
+        match self.kind {
+            ColumnType::Label | ColumnType::Text | ColumnType::Json => {
+                let (text, mut start) = (Bytes::from(std::mem::take(&mut self.text)), 0);
+                let slice = |end| ByteArray::from(text.slice(std::mem::replace(&mut start, end)..end));
+                let values: Vec<_> = self.text_ends.drain(..).map(slice).collect();
+                self.text.reserve(text.len() + text.len() / 8);
+                writer.typed::<ByteArrayType>().write_batch(&values, levels, None)
+            }
+            ColumnType::Time | ColumnType::Decimal | ColumnType::Integer => {
+                writer.typed::<Int64Type>().write_batch(&self.integers, levels, None)
+            }
+            ColumnType::Float => writer.typed::<DoubleType>().write_batch(&self.floats, levels, None),
+            ColumnType::Boolean => writer.typed::<BoolType>().write_batch(&self.booleans, levels, None),
+        }?;
+        self.levels.clear();
+        self.integers.clear();
+        self.floats.clear();
+        self.booleans.clear();
+        Ok(writer.close()?)
     }
 
     fn push_text(&mut self, text: &str) {
@@ -95,84 +138,69 @@ impl Column {
 }
 
 impl Table {
-    pub(super) fn new() -> Self {
+    pub(super) fn new() -> anyhow::Result<Self> {
         let columns = COLUMNS.iter().flat_map(|(kind, names)| names.iter().map(|name| Column::new(name, *kind)));
-        Table { columns: columns.collect(), rows: 0 }
-    }
-
-    /// Adds a record.
-    ///
-    /// # Errors
-    /// The record has a member that this release does not know, or a value of another type.
-    pub(super) fn push(&mut self, json: &str) -> anyhow::Result<()> {
-        let read = serde_json::Deserializer::from_str(json).deserialize_map(&mut *self);
-        self.rows += 1;
-        read.context("a record does not fit the Parquet columns (does the node run a newer version?)")
-    }
-
-    /// Returns the content of the file, which has one row group.
-    pub(super) fn finish(self) -> anyhow::Result<Vec<u8>> {
-        let schema =
-            format!("message record {{ {} }}", self.columns.iter().map(Column::declaration).collect::<String>());
+        let columns: Vec<_> = columns.collect();
+        let schema = format!("message record {{ {} }}", columns.iter().map(Column::declaration).collect::<String>());
         let mut properties = WriterProperties::builder()
             .set_compression(Compression::SNAPPY)
             .set_statistics_enabled(EnabledStatistics::Chunk);
-        for column in self.columns.iter().filter(|column| column.kind != ColumnType::Label) {
+        for column in columns.iter().filter(|column| column.kind != ColumnType::Label) {
             properties = properties.set_column_dictionary_enabled(column.name.into(), false);
         }
-        let mut file = SerializedFileWriter::new(
+        let file = SerializedFileWriter::new(
             Vec::new(),
             Arc::new(parse_message_type(&schema)?),
             Arc::new(properties.build()),
         )?;
-        let mut group = file.next_row_group()?;
-        for Column { kind, mut levels, integers, floats, booleans, text, text_ends, .. } in self.columns {
-            levels.resize(self.rows, 0);
-            let (mut writer, levels) =
-                (group.next_column()?.context("the schema has every column")?, Some(&levels[..]));
-            match kind {
-                ColumnType::Label | ColumnType::Text | ColumnType::Json => {
-                    let (text, mut start) = (Bytes::from(text), 0);
-                    let slice = |end| ByteArray::from(text.slice(std::mem::replace(&mut start, end)..end));
-                    writer.typed::<ByteArrayType>().write_batch(
-                        &text_ends.into_iter().map(slice).collect::<Vec<_>>(),
-                        levels,
-                        None,
-                    )
-                }
-                ColumnType::Time | ColumnType::Decimal | ColumnType::Integer => {
-                    writer.typed::<Int64Type>().write_batch(&integers, levels, None)
-                }
-                ColumnType::Float => writer.typed::<DoubleType>().write_batch(&floats, levels, None),
-                ColumnType::Boolean => writer.typed::<BoolType>().write_batch(&booleans, levels, None),
-            }?;
-            writer.close()?;
-        }
-        group.close()?;
-        Ok(file.into_inner()?)
-    }
-}
-
-impl<'de> Visitor<'de> for &mut Table {
-    type Value = ();
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a record of the decision log")
+        Ok(Table { file, columns, rows: 0 })
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> Result<(), A::Error> {
+    /// Adds a record, which is JSON without spaces between its members.
+    ///
+    /// # Errors
+    /// The record has a member that this release does not know, or a value of another type.
+    pub(super) fn push(&mut self, json: &str) -> anyhow::Result<()> {
+        self.read_members(json)
+            .context("a record does not fit the Parquet columns (does the node run a newer version?)")?;
+        self.rows += 1;
+        if self.rows == GROUP_ROWS { self.write_group() } else { Ok(()) }
+    }
+
+    fn read_members(&mut self, mut rest: &str) -> anyhow::Result<()> {
         let mut last = self.columns.len() - 1;
-        while let Some(name) = members.next_key::<&str>()? {
-            if name == "day" {
-                members.next_value::<IgnoredAny>()?;
+        while let Some(member) = rest.strip_prefix(['{', ',']) {
+            if let Some(day) = member.strip_prefix(r#""day":"#) {
+                rest = day;
+                next_text(&mut rest)?;
                 continue;
             }
-            let guess = Some(self.columns[last].next).filter(|guess| self.columns[*guess].name == name);
-            let place = guess.or_else(|| self.columns.iter().position(|column| column.name == name));
-            let place = place.ok_or_else(|| A::Error::custom(format!("unknown member {name:?}")))?;
-            self.columns[place].read(&mut members, self.rows)?;
+            let fits = |place: &usize| member.starts_with(&self.columns[*place].key);
+            let place = Some(self.columns[last].next).filter(fits).or_else(|| (0..self.columns.len()).find(fits));
+            let place =
+                place.with_context(|| format!("unknown member {}", member.split(':').next().unwrap_or(member)))?;
+            rest = &member[self.columns[place].key.len()..];
+            self.columns[place].read(&mut rest, self.rows)?;
             self.columns[std::mem::replace(&mut last, place)].next = place;
         }
+        ensure!(rest == "}", "the record is not a JSON object");
         Ok(())
+    }
+
+    fn write_group(&mut self) -> anyhow::Result<()> {
+        let (mut group, rows) = (self.file.next_row_group()?, std::mem::take(&mut self.rows));
+        for column in &mut self.columns {
+            column.write(group.next_column()?.context("the schema has every column")?, rows)?;
+        }
+        group.close()?;
+        Ok(())
+    }
+
+    /// Returns the content of the file.
+    pub(super) fn finish(mut self) -> anyhow::Result<Vec<u8>> {
+        if self.rows > 0 {
+            self.write_group()?;
+        }
+        Ok(self.file.into_inner()?)
     }
 }
