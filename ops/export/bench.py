@@ -61,6 +61,7 @@ def report():
                     _, text = node.request("GET", f"/api/v1/reports?from=2000-01-01&groupBy=day,offer&format={name}")
                 milliseconds = (node_seconds(node) - before) / ROUNDS * 1000
                 rows = len(json.loads(text)["items"]) if name == "json" else text.count(b"\n") - 1
+                assert rows > 89_000, f"the report has {rows} rows: faketime has not shifted the clock"
                 print(f"report as {name}: {rows:,} rows in {milliseconds:.0f} ms of processor time")
 
 

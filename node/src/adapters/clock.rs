@@ -1,6 +1,6 @@
 //! The machine's clocks.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use proffer_cluster::ports::clock::Clock;
 use proffer_engine::time::Timestamp;
@@ -11,9 +11,11 @@ use rustix::time::{ClockId, clock_gettime};
 pub struct SystemClock;
 
 impl Clock for SystemClock {
+    #[expect(clippy::disallowed_methods, reason = "this is the clock port")]
     fn wall(&self) -> Timestamp {
-        let now = clock_gettime(ClockId::Realtime);
-        Timestamp(now.tv_sec.saturating_mul(1_000).saturating_add(now.tv_nsec / 1_000_000))
+        // Unlike a direct system call, this goes through the C library, where `faketime` can shift it.
+        let since_epoch = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+        Timestamp(i64::try_from(since_epoch.as_millis()).unwrap_or(i64::MAX))
     }
 
     fn boottime(&self) -> Duration {
