@@ -29,7 +29,7 @@ def exports():
     with serve(BINARY, "--data", "exports", "--shards", SHARDS) as node:
         node.call("POST", "/import", {"channels": [{"name": "web"}], "offers": OFFERS})
         body = '{"customerId":"member-{n}","channel":"web","limit":3}'
-        subprocess.run([BINARY, "bench", "--url", node.url, "--seconds", "3", "--customers", "100000", "--body", body], check=True, capture_output=True)
+        subprocess.run([BINARY, "bench", "--url", node.url, "--seconds", "10", "--customers", "100000", "--body", body], check=True, capture_output=True)
         for name in ("ndjson", "parquet"):
             rates = []
             for _ in range(ROUNDS):

@@ -1,8 +1,9 @@
 """Tests `proffer export log` against SeaweedFS, DuckDB, pandas and standardwebhooks. Run it with `ops/test-long export`."""
 import base64, contextlib, http.server, json, os, pathlib, re, socket, subprocess, sys, tempfile, threading, time
+from datetime import datetime
 from decimal import Decimal
 
-import boto3, duckdb, pandas, pyarrow.fs
+import boto3, duckdb, pandas, pyarrow.fs, pyarrow.parquet
 from standardwebhooks import Webhook
 
 from node import free_port, running, serve, wait_for
@@ -115,6 +116,28 @@ def check_webhook(node):
     assert sorted(received) == expected_ids(node, "outcome")
 
 
+def check_formats(node):
+    """Compares each value of a Parquet file that has several row groups with the NDJSON export."""
+    offers = [{"name": f'{number} "\\ é', "status": "active", "priority": 1 + number % 7} for number in range(50)]
+    node.call("POST", "/import", {"offers": offers})
+    for number in range(700):
+        node.call("POST", "/recommend", {"customerId": f"c{number // 2}", "channel": "web", "limit": 50, "context": {"page": number % 120}})
+    subprocess.run(export(node, "--to", "formats", "--format", "parquet"), check=True)
+    files = list(map(pyarrow.parquet.ParquetFile, pathlib.Path("formats").glob("day=*/*")))
+    assert sum(file.num_row_groups for file in files) > 1
+    rows = {row["id"]: row for file in files for row in file.read().to_pylist()}
+    for record in map(json.loads, subprocess.check_output(export(node, "--types", "proposition,outcome,merge,erasure")).splitlines()):
+        for name, value in rows[record["id"]].items():
+            expected = record.get(name)
+            if isinstance(value, datetime):
+                expected = datetime.fromisoformat(expected)
+            elif isinstance(value, Decimal):
+                expected = Decimal(str(expected))
+            elif isinstance(expected, (dict, list)):
+                value = json.loads(value)
+            assert value == expected, (name, value, record)
+
+
 def check_guide():
     """Runs the guide with its DuckDB block, which `cargo test` leaves out. Then runs it with Parquet."""
     blocks = re.findall(r"^```(\w+)\n(.*?)^```", GUIDE.read_text(), re.S | re.M)
@@ -136,6 +159,7 @@ with tempfile.TemporaryDirectory() as folder, contextlib.chdir(folder):
         check_s3(node)
         print("S3: each record once, and DuckDB and pandas agree with the report")
         check_webhook(node)
+        check_formats(node)
         print("webhook: standardwebhooks has verified every outcome")
     check_guide()
     print("guide: DuckDB prints the click rates that the guide shows")

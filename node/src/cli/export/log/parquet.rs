@@ -3,6 +3,7 @@
 //! The files have no column `day`: readers take it from the folder's name.
 
 use std::borrow::Cow;
+use std::ops::Range;
 use std::sync::Arc;
 
 use anyhow::{Context, ensure};
@@ -18,6 +19,8 @@ use serde_json::value::RawValue;
 
 /// The number of rows in a row group. The job holds one row group of each file uncompressed.
 const GROUP_ROWS: usize = 32_768;
+/// The place of the column `id`.
+const ID: usize = 0;
 
 /// A file that is being written.
 pub(super) struct Table {
@@ -25,6 +28,10 @@ pub(super) struct Table {
     /// The rows of the next row group, by column.
     columns: Vec<Column>,
     rows: usize,
+    /// The last record, from the end of its id on. The records of one decision begin alike.
+    last: String,
+    /// For each member of `last` that has a value, its end and its column.
+    last_values: Vec<(usize, usize)>,
 }
 
 /// The values of a column. Only the vectors for its type are used.
@@ -40,8 +47,8 @@ struct Column {
     booleans: Vec<bool>,
     /// All texts, one after another.
     text: Vec<u8>,
-    /// The end of each text in `text`.
-    text_ends: Vec<usize>,
+    /// The place of each value in `text`.
+    texts: Vec<Range<usize>>,
     /// The column that came after this one in the last record. Records of one type have their members in the same order.
     next: usize,
 }
@@ -66,10 +73,15 @@ fn next_text<'a>(rest: &mut &'a str) -> anyhow::Result<Cow<'a, str>> {
     next_value::<String>(rest).map(Cow::Owned)
 }
 
+/// Returns the number of bytes with which both texts begin, rounded down to a multiple of 8.
+fn common_prefix(left: &[u8], right: &[u8]) -> usize {
+    left.as_chunks::<8>().0.iter().zip(right.as_chunks::<8>().0).take_while(|(left, right)| left == right).count() * 8
+}
+
 impl Column {
     fn new(name: &'static str, kind: ColumnType) -> Self {
-        let (levels, integers, floats, booleans, text, text_ends) = Default::default();
-        Column { name, key: format!("\"{name}\":"), kind, levels, integers, floats, booleans, text, text_ends, next: 0 }
+        let (levels, integers, floats, booleans, text, texts) = Default::default();
+        Column { name, key: format!("\"{name}\":"), kind, levels, integers, floats, booleans, text, texts, next: 0 }
     }
 
     /// Returns the column's line in a Parquet schema.
@@ -86,11 +98,11 @@ impl Column {
         format!("OPTIONAL {physical} {} {logical};", self.name)
     }
 
-    /// Moves the value at the start of `rest` into the row with the number `row`.
-    fn read(&mut self, rest: &mut &str, row: usize) -> anyhow::Result<()> {
+    /// Moves the value at the start of `rest` into the row with the number `row`. Returns false for null.
+    fn read(&mut self, rest: &mut &str, row: usize) -> anyhow::Result<bool> {
         if let Some(after) = rest.strip_prefix("null") {
             *rest = after;
-            return Ok(());
+            return Ok(false);
         }
         match self.kind {
             ColumnType::Label | ColumnType::Text => self.push_text(&next_text(rest)?),
@@ -103,7 +115,16 @@ impl Column {
         }
         self.levels.resize(row, 0);
         self.levels.push(1);
-        Ok(())
+        Ok(true)
+    }
+
+    /// Gives the next row the value of the last one.
+    fn repeat(&mut self) {
+        self.texts.extend(self.texts.last().cloned());
+        self.integers.extend(self.integers.last().copied());
+        self.floats.extend(self.floats.last().copied());
+        self.booleans.extend(self.booleans.last().copied());
+        self.levels.push(1);
     }
 
     /// Writes the column's part of a row group with `rows` rows, and empties the column.
@@ -112,9 +133,8 @@ impl Column {
         let levels = Some(&self.levels[..]);
         match self.kind {
             ColumnType::Label | ColumnType::Text | ColumnType::Json => {
-                let (text, mut start) = (Bytes::from(std::mem::take(&mut self.text)), 0);
-                let slice = |end| ByteArray::from(text.slice(std::mem::replace(&mut start, end)..end));
-                let values: Vec<_> = self.text_ends.drain(..).map(slice).collect();
+                let text = Bytes::from(std::mem::take(&mut self.text));
+                let values: Vec<_> = self.texts.drain(..).map(|place| ByteArray::from(text.slice(place))).collect();
                 self.text.reserve(text.len() + text.len() / 8);
                 writer.typed::<ByteArrayType>().write_batch(&values, levels, None)
             }
@@ -132,8 +152,8 @@ impl Column {
     }
 
     fn push_text(&mut self, text: &str) {
+        self.texts.push(self.text.len()..self.text.len() + text.len());
         self.text.extend_from_slice(text.as_bytes());
-        self.text_ends.push(self.text.len());
     }
 }
 
@@ -145,15 +165,19 @@ impl Table {
         let mut properties = WriterProperties::builder()
             .set_compression(Compression::SNAPPY)
             .set_statistics_enabled(EnabledStatistics::Chunk);
-        for column in columns.iter().filter(|column| column.kind != ColumnType::Label) {
-            properties = properties.set_column_dictionary_enabled(column.name.into(), false);
+        for Column { name, kind, .. } in &columns {
+            properties = properties.set_column_dictionary_enabled((*name).into(), *kind == ColumnType::Label);
+            // Records are in no order of any text, so its least and greatest value would help no reader.
+            if matches!(kind, ColumnType::Label | ColumnType::Text | ColumnType::Json) {
+                properties = properties.set_column_statistics_enabled((*name).into(), EnabledStatistics::None);
+            }
         }
         let file = SerializedFileWriter::new(
             Vec::new(),
             Arc::new(parse_message_type(&schema)?),
             Arc::new(properties.build()),
         )?;
-        Ok(Table { file, columns, rows: 0 })
+        Ok(Table { file, columns, rows: 0, last: String::new(), last_values: Vec::new() })
     }
 
     /// Adds a record, which is JSON without spaces between its members.
@@ -167,9 +191,17 @@ impl Table {
         if self.rows == GROUP_ROWS { self.write_group() } else { Ok(()) }
     }
 
-    fn read_members(&mut self, mut rest: &str) -> anyhow::Result<()> {
-        let mut last = self.columns.len() - 1;
-        while let Some(member) = rest.strip_prefix(['{', ',']) {
+    fn read_members(&mut self, json: &str) -> anyhow::Result<()> {
+        let mut after_id = json.strip_prefix(r#"{"id":"#).context("the record does not begin with its id")?;
+        self.columns[ID].read(&mut after_id, self.rows)?;
+        // A member is shared only with the comma after it, because a number may go on.
+        let shared = common_prefix(self.last.as_bytes(), after_id.as_bytes());
+        self.last_values.retain(|(end, _)| *end < shared);
+        self.last_values.iter().for_each(|(_, place)| self.columns[*place].repeat());
+        after_id.clone_into(&mut self.last);
+        let (start, mut last) = self.last_values.last().copied().unwrap_or((0, ID));
+        let mut rest = &after_id[start..];
+        while let Some(member) = rest.strip_prefix(',') {
             if let Some(day) = member.strip_prefix(r#""day":"#) {
                 rest = day;
                 next_text(&mut rest)?;
@@ -180,7 +212,9 @@ impl Table {
             let place =
                 place.with_context(|| format!("unknown member {}", member.split(':').next().unwrap_or(member)))?;
             rest = &member[self.columns[place].key.len()..];
-            self.columns[place].read(&mut rest, self.rows)?;
+            if self.columns[place].read(&mut rest, self.rows)? {
+                self.last_values.push((after_id.len() - rest.len(), place));
+            }
             self.columns[std::mem::replace(&mut last, place)].next = place;
         }
         ensure!(rest == "}", "the record is not a JSON object");
@@ -192,6 +226,7 @@ impl Table {
         for column in &mut self.columns {
             column.write(group.next_column()?.context("the schema has every column")?, rows)?;
         }
+        self.last_values.clear();
         group.close()?;
         Ok(())
     }
