@@ -204,7 +204,7 @@ pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
         Some(decision) => ctx.handle().find_trace(ctx.tenant(), decision, ctx.deadline).await?,
         None => None,
     };
-    let kept = kept.ok_or_else(|| Problem::not_found(format!("trace {id:?} ")))?;
+    let kept = kept.ok_or_else(|| Problem::not_found(format!("trace {id:?}")))?;
     let entry = Entry {
         id: &kept.id(),
         customer_id: &kept.customer.0,
