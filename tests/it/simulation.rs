@@ -16,7 +16,7 @@ const SECONDS: u64 = 5;
 /// Always the same: each with other nodes, shards and faults; …
 const FIXED: RangeInclusive<u64> = 1..=42;
 /// … and those that have found something (docs/testing.md).
-const FINDERS: [u64; 9] = [50, 98, 99, 102, 199, 210, 277, 295, 681];
+const FINDERS: [u64; 10] = [50, 98, 99, 102, 138, 199, 210, 277, 295, 681];
 /// So many more that nobody has seen before.
 const FRESH: u64 = 10;
 /// Run twice.

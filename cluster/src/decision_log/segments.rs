@@ -47,6 +47,12 @@ impl Segment {
         Segment { from, to: from, oldest: time, newest: time, bytes: 0, is_open: false, scrubbed: 0, hint: (from, 0) }
     }
 
+    /// Returns false for a segment from before its shard's first command. It has no records and no age, but a reader
+    /// would take its absence for a gap.
+    fn has_time(&self) -> bool {
+        self.newest > Timestamp(0)
+    }
+
     /// Describes the valid blocks at the start of `bytes`; `None` if there are none.
     fn of(from: LogOffset, bytes: &[u8]) -> Option<Self> {
         let mut blocks = blocks(bytes).peekable();
@@ -326,7 +332,11 @@ impl Segments {
     pub(super) fn newest_in(&self, ranges: &[Range<LogOffset>], since: Timestamp) -> Option<(LogOffset, Vec<u8>)> {
         let overlaps =
             |segment: &Segment| ranges.iter().any(|range| segment.from.max(range.start) < segment.to.min(range.end));
-        let mut wanted = self.all.iter().rev().filter(|segment| segment.newest >= since && overlaps(segment));
+        let mut wanted = self
+            .all
+            .iter()
+            .rev()
+            .filter(|segment| (segment.newest >= since || !segment.has_time()) && overlaps(segment));
         wanted.find_map(|segment| {
             let bytes = self.load_whole(segment).ok()?;
             Segment::of(segment.from, &bytes).filter(overlaps).map(|_| (segment.from, bytes))
@@ -377,7 +387,10 @@ impl Segments {
 
     /// Returns the size of the stream's files, and the time of its oldest segment.
     pub(super) fn usage(&self) -> (u64, Option<Timestamp>) {
-        (self.all.iter().map(|segment| segment.bytes).sum(), self.all.first().map(|segment| segment.newest))
+        (
+            self.all.iter().map(|segment| segment.bytes).sum(),
+            self.all.iter().find(|segment| segment.has_time()).map(|segment| segment.newest),
+        )
     }
 
     /// Drops the oldest segment.
