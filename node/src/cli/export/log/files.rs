@@ -41,7 +41,7 @@ impl Format {
         }
     }
 
-    /// Returns the size of a batch's records as JSON, in bytes, at which the batch is written. Its files then take about 32 MiB.
+    /// Returns the size of a batch's records as JSON, in bytes, at which the batch is written. Its files then take some tens of MiB.
     fn batch_bytes(self) -> usize {
         match self {
             Format::Ndjson => 30 << 20,
