@@ -14,11 +14,10 @@ use proffer_engine::time::Day;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::store::Store;
-use super::{LogArgs, Record, Sink};
-
 #[cfg(feature = "warehouse")]
 use super::parquet::Table;
+use super::store::Store;
+use super::{LogArgs, Record, Sink};
 
 const STAGING: &str = "_staging";
 const MANIFESTS: &str = "_manifests";
