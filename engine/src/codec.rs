@@ -99,11 +99,11 @@ pub fn decode<T: Decode<()>>(what: &'static str, bytes: &[u8]) -> Result<T, Deco
     whole(what, bytes, bincode::decode_from_slice(bytes, CONFIG))
 }
 
-/// Like [`decode`], for a `T` that borrows its texts from `bytes`.
-pub(crate) fn decode_borrowed<'a, T: BorrowDecode<'a, ()>>(
-    what: &'static str,
-    bytes: &'a [u8],
-) -> Result<T, DecodeError> {
+/// Like [`decode`], for a `T` that borrows its texts or bytes from `bytes`.
+///
+/// # Errors
+/// As [`decode`].
+pub fn decode_borrowed<'a, T: BorrowDecode<'a, ()>>(what: &'static str, bytes: &'a [u8]) -> Result<T, DecodeError> {
     whole(what, bytes, bincode::borrow_decode_from_slice(bytes, CONFIG))
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use bincode::{Decode, Encode};
+use bincode::{BorrowDecode, Decode, Encode};
 use openraft::entry::RaftEntry;
 use openraft::impls::leader_id_adv::LeaderId;
 use proffer_engine::codec::{self, DecodeError};
@@ -14,12 +14,12 @@ use super::types::{
 };
 
 /// The payload of a stored log entry. The leader that wrote the entry precedes it, and the log record holds the index.
-#[derive(Debug, PartialEq, Encode, Decode)]
-enum PayloadBytes {
+#[derive(Debug, PartialEq, Encode, BorrowDecode)]
+enum PayloadBytes<'a> {
     /// The empty entry with which a leader starts its term.
     Blank,
     /// An encoded list of commands.
-    Commands(Vec<u8>),
+    Commands(&'a [u8]),
     /// A membership configuration of the group.
     Members(Members),
 }
@@ -116,7 +116,7 @@ pub(super) fn log_id_of(position: Position) -> LogId {
 pub(super) fn encode_entry(entry: &Entry) -> Vec<u8> {
     let payload = match &entry.payload {
         Payload::Blank => PayloadBytes::Blank,
-        Payload::Normal(proposal) => PayloadBytes::Commands(proposal.encoded().to_vec()),
+        Payload::Normal(proposal) => PayloadBytes::Commands(proposal.encoded()),
         Payload::Membership(membership) => PayloadBytes::Members(membership.into()),
     };
     codec::encode(&(position_of(&entry.log_id).leader, payload))
@@ -127,7 +127,7 @@ pub(super) fn encode_entry(entry: &Entry) -> Vec<u8> {
 /// # Errors
 /// If the bytes are not a valid entry.
 pub(super) fn decode_entry(index: u64, bytes: &[u8]) -> Result<Entry, DecodeError> {
-    let (leader, payload): (Leader, PayloadBytes) = codec::decode("log entry", bytes)?;
+    let (leader, payload): (Leader, PayloadBytes) = codec::decode_borrowed("log entry", bytes)?;
     let payload = match payload {
         PayloadBytes::Blank => Payload::Blank,
         PayloadBytes::Commands(encoded) => Payload::Normal(Proposal::received(encoded)),
@@ -179,7 +179,7 @@ mod tests {
     fn entries_are_stored_as_ever() {
         let golden: [(Payload, &[u8]); 3] = [
             (Payload::Blank, &[0]),
-            (Payload::Normal(Proposal::received(vec![8, 9])), &[1, 2, 8, 9]),
+            (Payload::Normal(Proposal::received(&[8, 9])), &[1, 2, 8, 9]),
             (Payload::Membership(members()), &[2, 1, 2, 1, 2, 2, 1, 4, 2, 5]),
         ];
         for (payload, bytes) in golden {

@@ -14,6 +14,9 @@ use proffer_engine::profile::command::{Leader, Position};
 use crate::catalog::command::{Command as MetaEntry, MetaOutcome};
 use crate::types::shard_command::Command as ShardEntry;
 
+/// The room that an encoded decision with a few propositions needs, in bytes.
+const USUAL_COMMAND_BYTES: usize = 512;
+
 openraft::declare_raft_types!(
     /// The types that openraft uses. Entries are [`Proposal`]s, and a leader is a term and a replica, as in [`Leader`].
     pub(crate) Types:
@@ -85,7 +88,12 @@ impl Commands {
     pub(super) fn encode(&self) -> Vec<u8> {
         match self {
             Commands::Meta(commands) => codec::encode(commands),
-            Commands::Shard(commands) => codec::encode(commands),
+            Commands::Shard(commands) => {
+                // A guess is cheaper than measuring the commands first.
+                let mut bytes = Vec::with_capacity(commands.len() * USUAL_COMMAND_BYTES);
+                codec::encode_onto(commands, &mut bytes);
+                bytes
+            }
         }
     }
 
@@ -153,7 +161,7 @@ impl Proposal {
     }
 
     /// Wraps encoded commands that were read from the log or received from another replica.
-    pub(super) fn received(encoded: Vec<u8>) -> Self {
+    pub(super) fn received(encoded: &[u8]) -> Self {
         Proposal { encoded: encoded.into(), proposed: None }
     }
 
