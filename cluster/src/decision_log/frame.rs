@@ -98,13 +98,11 @@ pub(super) struct Block<'a> {
     pub(super) place: Range<usize>,
 }
 
-/// Appends a block to `bytes`.
-pub(super) fn write_block(to: LogOffset, time: Timestamp, frames: &[u8], bytes: &mut Vec<u8>) {
-    let head = codec::encode(&(to, time));
-    bytes.extend(((head.len() + frames.len()) as u32).to_le_bytes());
-    bytes.extend(crc32c::crc32c_append(crc32c::crc32c(&head), frames).to_le_bytes());
-    bytes.extend(head);
-    bytes.extend_from_slice(frames);
+/// Returns the bytes of a block that precede its `frames`.
+pub(super) fn block_header(to: LogOffset, time: Timestamp, frames: &[u8]) -> Vec<u8> {
+    let end = codec::encode(&(to, time));
+    let (length, checksum) = ((end.len() + frames.len()) as u32, crc32c::crc32c_append(crc32c::crc32c(&end), frames));
+    [&length.to_le_bytes(), &checksum.to_le_bytes(), &end[..]].concat()
 }
 
 /// Returns the blocks in `bytes`, up to the first that is incomplete or damaged.

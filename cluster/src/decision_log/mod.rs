@@ -282,9 +282,9 @@ impl DecisionLog {
         loop {
             let written = {
                 let mut segments = lock(&stream.segments);
-                let mut blocks = lock(&stream.queue).take();
-                let written = segments.append(&mut blocks);
-                lock(&stream.queue).put_back(blocks);
+                let blocks = lock(&stream.queue).take();
+                let (count, written) = segments.append(&blocks);
+                lock(&stream.queue).put_back(blocks, count);
                 written
             };
             if !matches!(written, Err(DiskError::Full { .. })) || !self.drop_oldest() {

@@ -1,6 +1,5 @@
 //! The records of a stream that wait for the disk. The queue gives each record its position and its time.
 
-use std::collections::VecDeque;
 use std::ops::Range;
 
 use proffer_engine::keys::TenantId;
@@ -44,8 +43,10 @@ pub(super) struct Queue {
     run: Option<LogOffset>,
     /// The start of a loss in the spool that no record reports yet.
     lost_since: Option<Timestamp>,
-    blocks: VecDeque<QueuedBlock>,
+    blocks: Vec<QueuedBlock>,
     bytes: usize,
+    /// The emptied buffer of a written block. Fresh memory would cost more than encoding the records does.
+    spare: Vec<u8>,
     scratch: Vec<u8>,
 }
 
@@ -133,10 +134,10 @@ impl Queue {
         records: impl Iterator<Item = (&'a LogRecord, Timestamp)>,
         key: &SlotKey,
     ) -> Queued {
-        if self.blocks.back().is_none_or(|last| last.to != from || last.frames.len() >= BLOCK_BYTES) {
-            self.blocks.push_back(QueuedBlock { from, to, time: self.time, frames: Vec::new() });
+        if self.blocks.last().is_none_or(|last| last.to != from || last.frames.len() >= BLOCK_BYTES) {
+            self.blocks.push(QueuedBlock { from, to, time: self.time, frames: std::mem::take(&mut self.spare) });
         }
-        let block = self.blocks.back_mut().expect("added above");
+        let block = self.blocks.last_mut().expect("added above");
         let before = block.frames.len();
         (block.to, block.time) = (to, self.time);
         for (record, time) in records {
@@ -157,20 +158,22 @@ impl Queue {
 
     /// Returns the position from which records are still to be written.
     pub(super) fn first_unwritten(&self) -> LogOffset {
-        self.blocks.front().map_or(self.next, |block| block.from)
+        self.blocks.first().map_or(self.next, |block| block.from)
     }
 
     /// Removes all blocks, for writing.
-    pub(super) fn take(&mut self) -> VecDeque<QueuedBlock> {
+    pub(super) fn take(&mut self) -> Vec<QueuedBlock> {
         self.bytes = 0;
         std::mem::take(&mut self.blocks)
     }
 
-    /// Takes back the blocks that could not be written.
-    pub(super) fn put_back(&mut self, blocks: VecDeque<QueuedBlock>) {
-        for block in blocks.into_iter().rev() {
-            self.bytes += block.frames.len();
-            self.blocks.push_front(block);
-        }
+    /// Takes back the result of [`Queue::take`], of which the first `written` blocks are on disk.
+    pub(super) fn put_back(&mut self, mut blocks: Vec<QueuedBlock>, written: usize) {
+        self.bytes += blocks[written..].iter().map(|block| block.frames.len()).sum::<usize>();
+        self.blocks.splice(..0, blocks.drain(written..));
+        // A stream that has become quiet gives its memory back.
+        let is_well_used = |frames: &Vec<u8>| frames.capacity() <= frames.len().min(BLOCK_BYTES) * 4;
+        self.spare = blocks.into_iter().map(|block| block.frames).find(is_well_used).unwrap_or_default();
+        self.spare.clear();
     }
 }

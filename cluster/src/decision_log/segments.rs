@@ -3,7 +3,6 @@
 //! The open segment is named `records-STREAM-TERM-INDEX.open`, after its first position. The name of a closed segment also
 //! has its end and the times of its first and last block, so a starting node reads only the open segments.
 
-use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,7 +12,7 @@ use proffer_engine::profile::records::LogOffset;
 use proffer_engine::time::{DAY_MS, Timestamp};
 
 use super::Stream;
-use super::frame::{Frame, blocks, frames, write_block};
+use super::frame::{Frame, block_header, blocks, frames};
 use super::queue::QueuedBlock;
 use crate::ports::disk::{Disk, DiskError, read_all, replace_file};
 use crate::ports::fatal::Fatal;
@@ -194,14 +193,13 @@ impl Segments {
         synced.inspect_err(|error| self.fatal.stop(&format!("the decision log cannot be synced: {error}")))
     }
 
-    /// Writes blocks, and removes each written one from `queued`. A node's own streams are synced, because a reader must
-    /// not see a record that a crash can take back. A shard's records can be derived again.
-    pub(super) fn append(&mut self, queued: &mut VecDeque<QueuedBlock>) -> Result<(), DiskError> {
-        let mut written = Ok(());
-        while let Some(block) = queued.front().filter(|_| written.is_ok()) {
-            written = self.append_block(block).inspect(|()| drop(queued.pop_front()));
-        }
-        if matches!(self.stream, Stream::Shard(_)) { written } else { written.and(self.sync()) }
+    /// Writes blocks up to the first failure, and returns the number of written ones. A node's own streams are synced, because
+    /// a reader must not see a record that a crash can take back. A shard's records can be derived again.
+    pub(super) fn append(&mut self, blocks: &[QueuedBlock]) -> (usize, Result<(), DiskError>) {
+        let failure =
+            blocks.iter().enumerate().find_map(|(count, block)| Some((count, Err(self.append_block(block).err()?))));
+        let (count, written) = failure.unwrap_or((blocks.len(), Ok(())));
+        (count, if matches!(self.stream, Stream::Shard(_)) { written } else { written.and(self.sync()) })
     }
 
     fn append_block(&mut self, block: &QueuedBlock) -> Result<(), DiskError> {
@@ -221,17 +219,17 @@ impl Segments {
             self.insert(open);
             self.has_unsynced_name = true;
         }
-        let (place, mut bytes) =
-            (self.open_place().expect("opened above"), Vec::with_capacity(block.frames.len() + 64));
-        write_block(block.to, block.time, &block.frames, &mut bytes);
+        let place = self.open_place().expect("opened above");
+        let header = block_header(block.to, block.time, &block.frames);
         let name = self.name(&self.all[place]);
         let open = &mut self.all[place];
-        if let Err(error) = self.disk.append(&name, &bytes) {
+        if let Err(error) = self.disk.append(&name, &header).and_then(|()| self.disk.append(&name, &block.frames)) {
             return self.disk.truncate(&name, open.bytes).and(Err(error));
         }
         (open.to, open.newest, open.scrubbed) = (block.to, block.time, 0);
-        open.bytes += bytes.len() as u64;
-        self.total_bytes.fetch_add(bytes.len() as u64, Ordering::Relaxed);
+        let bytes = (header.len() + block.frames.len()) as u64;
+        open.bytes += bytes;
+        self.total_bytes.fetch_add(bytes, Ordering::Relaxed);
         self.has_unsynced_data = true;
         Ok(())
     }
@@ -364,7 +362,8 @@ impl Segments {
         for block in blocks(&bytes) {
             kept.clear();
             frames(block.frames).filter(|(frame, _)| !goes(frame)).for_each(|(_, own)| kept.extend_from_slice(own));
-            write_block(block.to, block.time, &kept, &mut rest);
+            rest.extend(block_header(block.to, block.time, &kept));
+            rest.extend(&kept);
         }
         if rest.len() == bytes.len() {
             self.all[place].scrubbed = scrubbed;
