@@ -1,14 +1,57 @@
 //! A disk in memory, for `--ephemeral` and for tests, with the faults that a real one can show.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::{Mutex, MutexGuard};
 
 use super::disk::{Disk, DiskError, check_name};
 
+/// The size of each of [`Pages`], in bytes.
+const PAGE_BYTES: usize = 64 << 10;
+
+/// A series of bytes that grows without copying. All pages but the last are full.
+#[derive(Clone, Debug, Default)]
+struct Pages(Vec<Vec<u8>>);
+
+impl Pages {
+    fn len(&self) -> usize {
+        self.0.last().map_or(0, |last| (self.0.len() - 1) * PAGE_BYTES + last.len())
+    }
+
+    fn extend(&mut self, mut bytes: &[u8]) {
+        while !bytes.is_empty() {
+            match self.0.last_mut() {
+                Some(last) if last.len() < PAGE_BYTES => {
+                    let (fitting, rest) = bytes.split_at(bytes.len().min(PAGE_BYTES - last.len()));
+                    last.extend_from_slice(fitting);
+                    bytes = rest;
+                }
+                Some(_) => self.0.push(Vec::with_capacity(PAGE_BYTES)),
+                None => self.0.push(Vec::new()),
+            }
+        }
+    }
+
+    fn truncate(&mut self, len: usize) {
+        self.0.truncate(len.div_ceil(PAGE_BYTES));
+        if let Some(last) = self.0.get_mut(len / PAGE_BYTES) {
+            last.truncate(len % PAGE_BYTES);
+        }
+    }
+
+    /// Returns the bytes in `range`, which must not end after the last byte, page by page.
+    fn slices(&self, Range { start, end }: Range<usize>) -> impl Iterator<Item = &[u8]> {
+        (start / PAGE_BYTES..end.div_ceil(PAGE_BYTES)).map(move |number| {
+            let first = number * PAGE_BYTES;
+            &self.0[number][start.saturating_sub(first)..PAGE_BYTES.min(end - first)]
+        })
+    }
+}
+
 /// A file in memory: its written bytes, and the bytes that would survive a power failure.
 #[derive(Clone, Debug, Default)]
 struct File {
-    written: Vec<u8>,
+    written: Pages,
     // The first so many of `written` are synced …
     synced: usize,
     // … and these followed them at the last sync, but were cut off since …
@@ -66,8 +109,8 @@ impl MemoryDisk {
                 let torn = kept(name, file.cut_unsynced.len()).min(file.cut_unsynced.len());
                 file.cut_unsynced.truncate(torn);
                 file.written.truncate(file.synced);
-                file.written.append(&mut file.cut);
-                file.written.append(&mut file.cut_unsynced);
+                file.written.extend(&std::mem::take(&mut file.cut));
+                file.written.extend(&std::mem::take(&mut file.cut_unsynced));
             }
             file.synced = file.written.len();
         }
@@ -77,7 +120,8 @@ impl MemoryDisk {
     /// Inverts bits of one byte, to simulate bit rot. An offset beyond the end of the file is ignored.
     pub fn flip(&self, name: &str, offset: usize, bits: u8) {
         let mut inner = self.lock();
-        if let Some(byte) = inner.file(name).ok().and_then(|file| file.written.get_mut(offset)) {
+        let page = inner.file(name).ok().and_then(|file| file.written.0.get_mut(offset / PAGE_BYTES));
+        if let Some(byte) = page.and_then(|page| page.get_mut(offset % PAGE_BYTES)) {
             *byte ^= bits;
         }
     }
@@ -181,12 +225,12 @@ impl Disk for MemoryDisk {
         let mut inner = self.lock();
         inner.file(name)?;
         inner.change("append to", name)?;
-        let used: u64 = inner.files.values().map(|file| file.written.len() as u64).sum();
-        let room = inner.faults.capacity.map_or(u64::MAX, |capacity| capacity.saturating_sub(used));
+        let used = || inner.files.values().map(|file| file.written.len() as u64).sum();
+        let room = inner.faults.capacity.map_or(u64::MAX, |capacity| capacity.saturating_sub(used()));
         let fitting = bytes.len().min(usize::try_from(room).unwrap_or(usize::MAX));
         let file = inner.file(name)?;
         // A full disk takes what fits and then refuses: the torn end is the caller's to cut.
-        file.written.extend_from_slice(&bytes[..fitting]);
+        file.written.extend(&bytes[..fitting]);
         if fitting == bytes.len() { Ok(()) } else { Err(DiskError::Full { name: name.to_owned() }) }
     }
 
@@ -198,8 +242,11 @@ impl Disk for MemoryDisk {
         let mut inner = self.lock();
         let written = &inner.file(name)?.written;
         let start = usize::try_from(offset).unwrap_or(usize::MAX).min(written.len());
-        let count = buffer.len().min(written.len() - start);
-        buffer[..count].copy_from_slice(&written[start..start + count]);
+        let mut count = 0;
+        for slice in written.slices(start..written.len().min(start + buffer.len())) {
+            buffer[count..count + slice.len()].copy_from_slice(slice);
+            count += slice.len();
+        }
         Ok(count)
     }
 
@@ -214,10 +261,11 @@ impl Disk for MemoryDisk {
             return Err(DiskError::Io { operation: "truncate", name: name.to_owned(), reason });
         }
         if len < file.written.len() && file.cut.is_empty() && file.cut_unsynced.is_empty() {
-            file.cut_unsynced = file.written[len.max(file.synced)..].to_vec();
+            file.cut_unsynced =
+                file.written.slices(len.max(file.synced)..file.written.len()).flatten().copied().collect();
         }
         if len < file.synced {
-            file.cut.splice(0..0, file.written[len..file.synced].iter().copied());
+            file.cut.splice(0..0, file.written.slices(len..file.synced).flatten().copied());
             file.synced = len;
         }
         file.written.truncate(len);
@@ -282,6 +330,25 @@ mod tests {
     #[test]
     fn it_keeps_the_contract() {
         disk_conformance(MemoryDisk::new);
+    }
+
+    #[test]
+    fn a_file_of_several_pages_is_cut_and_read_at_any_byte() {
+        let bytes: Vec<u8> = (0..3 * PAGE_BYTES).map(|index| (index % 251) as u8).collect();
+        let edges = [0, 1, PAGE_BYTES - 1, PAGE_BYTES, PAGE_BYTES + 1, 2 * PAGE_BYTES, 3 * PAGE_BYTES];
+        for cut in edges {
+            let disk = MemoryDisk::new();
+            disk.create("a").unwrap();
+            disk.append("a", &bytes).unwrap();
+            disk.truncate("a", cut as u64).unwrap();
+            assert_eq!(contents(&disk, "a"), bytes[..cut]);
+            disk.append("a", &bytes[cut..]).unwrap();
+            for start in edges {
+                let mut buffer = vec![0; PAGE_BYTES + 1];
+                let count = disk.read_at("a", start as u64, &mut buffer).unwrap();
+                assert_eq!(buffer[..count], bytes[start..bytes.len().min(start + buffer.len())]);
+            }
+        }
     }
 
     #[test]
