@@ -31,14 +31,14 @@ pub trait Record: Field {
     fn declaration() -> Declaration;
 }
 
-/// Reads member `name`. If it is absent or null, returns `default`, or adds a fault if there is no default.
+/// Reads the `value` of member `name`. If it is absent or null, returns `default`, or adds a fault if there is no default.
 pub fn read_member<T: Field>(
-    members: &Members,
+    value: Option<&Value>,
     name: &str,
     default: Option<fn() -> T>,
     faults: &mut Faults,
 ) -> Option<T> {
-    match (members.get(name), default) {
+    match (value, default) {
         (None | Some(Value::Null), Some(default)) => Some(default()),
         (None | Some(Value::Null), None) => {
             faults.add_at(name, "is required");
@@ -48,13 +48,20 @@ pub fn read_member<T: Field>(
     }
 }
 
-/// Adds a fault for each member that is not in `known`.
-pub fn refuse_unknown(members: &Members, known: &[&str], faults: &mut Faults) {
-    for name in members.keys() {
-        if !known.contains(&&**name) {
-            faults.add_at(name, "unknown field");
+/// Returns the value of each name in `known`, and adds a fault for each other member.
+pub fn known_members<'a, const N: usize>(
+    members: &'a Members,
+    known: &[&str; N],
+    faults: &mut Faults,
+) -> [Option<&'a Value>; N] {
+    let mut values = [None; N];
+    for (name, value) in members {
+        match known.iter().position(|known| *known == &**name) {
+            Some(place) => values[place] = Some(value),
+            None => faults.add_at(name, "unknown field"),
         }
     }
+    values
 }
 
 /// Adds a fault for a value of the wrong JSON type, and returns `None`.
@@ -104,11 +111,10 @@ macro_rules! record {
                     faults.add(format!("must be an object, not {}", value.kind()));
                     return None;
                 };
-                $crate::fields::record::refuse_unknown(
-                    members, <Self as $crate::fields::record::Record>::MEMBERS, faults);
+                let [$($field),*] = $crate::fields::record::known_members(members, &[$($wire),*], faults);
                 let before = faults.count();
                 $(let $field: Option<$ty> = $crate::fields::record::read_member(
-                    members, $wire, $crate::record!(@default $ty $(, $default)?), faults);)*
+                    $field, $wire, $crate::record!(@default $ty $(, $default)?), faults);)*
                 if faults.count() > before { return None; }
                 Some($name { $($field: $field?,)* })
             }

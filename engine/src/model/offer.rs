@@ -6,7 +6,7 @@ use bincode::{Decode, Encode};
 
 use crate::fields::fault::Faults;
 use crate::fields::moment::{MinuteOfDay, Moment};
-use crate::fields::record::{Field, bounded, choice, default_is_empty, read_member, record, refuse_unknown};
+use crate::fields::record::{Field, bounded, choice, default_is_empty, known_members, read_member, record};
 use crate::fields::shape::{Declaration, Member, Shape};
 use crate::keys::Micros;
 use crate::model::{Percent, Ref, Status};
@@ -239,8 +239,8 @@ bounded! {
 impl Field for CapPer {
     fn read(value: &Value, faults: &mut Faults) -> Option<Self> {
         if let Some(members) = value.as_map() {
-            refuse_unknown(members, &["hours"], faults);
-            return read_member(members, "hours", None, faults).map(|CapHours(hours)| CapPer::Hours(hours));
+            let [hours] = known_members(members, &["hours"], faults);
+            return read_member(hours, "hours", None, faults).map(|CapHours(hours)| CapPer::Hours(hours));
         }
         let per = match value.as_text() {
             Some("lifetime") => Some(CapPer::Lifetime),

@@ -17,7 +17,7 @@ use crate::catalog::validate::flow::{self, node};
 use crate::catalog::write::compile_cost::CostError;
 use crate::codec::decoded_size;
 use crate::fields::fault::Faults;
-use crate::fields::record::{Field, refuse_unknown};
+use crate::fields::record::{Field, known_members};
 use crate::keys::FlowKey;
 use crate::limits;
 use crate::model::flow::objective::Objectives;
@@ -292,7 +292,7 @@ fn check(tenant: &TenantCatalog, draft: &Value, faults: &mut Faults) -> Option<F
         faults.add_at("nodes", format!("must have at most {} regex conditions", limits::FLOW_PATTERNS_MAX));
         return None;
     }
-    refuse_unknown(members, &["version", "flowConfig", "nodes"], faults);
+    known_members(members, &["version", "flowConfig", "nodes"], faults);
     let version = members.get("version").and_then(Value::as_number);
     if version != Some(2.0) {
         faults.add_at("version", "must be 2, the format of drafts");
