@@ -147,8 +147,11 @@ async fn an_order_in_the_global_holdout_stays_out_of_reports_and_hides_no_real_o
     assert_eq!(sums().await, json!([0, 0, 0, 0]));
 
     node.ok("PUT", "/api/v1/settings", r#"{"globalHoldout": null}"#).await;
-    recommend(&node, "ann").await;
+    let later = recommend(&node, "ann").await;
     order("ann", "Card", "early", 50, "c").await;
+    let body = json!({"customerId": "ann", "recommendationId": later["recommendationId"], "rank": 2, "outcome": "conversion",
+        "orderId": "early", "conversionValue": 50, "idempotencyKey": "another offer"});
+    node.ok("POST", "/api/v1/respond", &body.to_string()).await;
     assert_eq!(sums().await, json!([0, 0, 0, 0]));
 
     order("treated", "Card", "twice", 100, "d").await;

@@ -159,10 +159,12 @@ fn was_withheld(
 ) -> bool {
     let Some(history) = profile.interactions.as_ref().filter(|_| request.outcome != IMPRESSION) else { return false };
     // An order stays withheld when it is sent again, unless it now names a proposition that came before it.
+    // A later proposition cannot have led to the order, whatever its offer.
     let known = order.and_then(|order| history.orders.get(order.hash));
     let is_withheld = |entry: &Entry| {
-        entry.source.is_some_and(|source| source.withheld && source.shown.offer == request.offer)
-            && request.proposition.is_none_or(|proposed| proposed.decided_at >= entry.at)
+        entry.source.filter(|source| source.withheld).is_some_and(|source| {
+            request.proposition.map_or(source.shown.offer == request.offer, |proposed| proposed.decided_at >= entry.at)
+        })
     };
     if known.is_some_and(|order| order.entries.iter().any(is_withheld)) {
         return true;
