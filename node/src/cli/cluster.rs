@@ -13,7 +13,7 @@ use proffer_api::answers::tenants;
 use proffer_api::wire::node::NodeName;
 use proffer_cluster::client::decision_log::STILL_COPYING;
 use serde_json::{Value, json};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::cli::import::segment;
 use crate::cli::table::{cell, new_table};
@@ -91,6 +91,9 @@ enum ClusterCommand {
         /// Remove the node even if shards are left with fewer replicas.
         #[arg(long)]
         reduce_redundancy: bool,
+        /// Maximum time to wait while other nodes copy the decision log, in seconds.
+        #[arg(long, default_value_t = 600, value_name = "SECONDS")]
+        timeout: u32,
     },
     /// Transfer the leadership of a shard to another node.
     Transfer {
@@ -166,7 +169,7 @@ impl ClusterCommand {
             ClusterCommand::Locate { customer } => read(&format!("/cluster/locate?customerId={}", segment(customer))),
             ClusterCommand::Drain { node } => change(format!("/cluster/nodes/{node}/drain"), none()),
             ClusterCommand::Undrain { node } => change(format!("/cluster/nodes/{node}/undrain"), none()),
-            ClusterCommand::Remove { node, reduce_redundancy } => {
+            ClusterCommand::Remove { node, reduce_redundancy, .. } => {
                 change(format!("/cluster/nodes/{node}/remove"), json!({"reduceRedundancy": reduce_redundancy}))
             }
             ClusterCommand::Transfer { shard, node } => {
@@ -210,6 +213,26 @@ impl ClusterCommand {
     }
 }
 
+/// Repeats a removal while nodes copy the decision log, for at most `seconds`.
+async fn repeat_while_copying(remove: impl AsyncFn() -> anyhow::Result<Value>, seconds: u32) -> anyhow::Result<Value> {
+    let (deadline, mut told) = (Instant::now() + Duration::from_secs(seconds.into()), String::new());
+    loop {
+        let reason = match remove().await {
+            Err(error) if error.to_string().contains(STILL_COPYING) => error.to_string(),
+            answer => return answer.map_err(with_runbooks),
+        };
+        anyhow::ensure!(
+            Instant::now() < deadline,
+            "the node was not removed within {seconds} s; run the command again to continue: {reason}"
+        );
+        if told != reason {
+            eprintln!("waiting: {reason}");
+            told = reason;
+        }
+        sleep(WAIT_POLL).await;
+    }
+}
+
 /// Runs `proffer cluster`.
 ///
 /// # Errors
@@ -217,22 +240,11 @@ impl ClusterCommand {
 pub async fn run(args: ClusterArgs) -> anyhow::Result<()> {
     let client = Client::new(args.target)?;
     let (method, path, body) = args.command.call();
-    let answer = if let ClusterCommand::Wait { timeout, nodes } = args.command {
-        wait(&client, &path, timeout, nodes).await?
-    } else {
-        let mut told = String::new();
-        loop {
-            match client.call(method.clone(), &path, &body).await {
-                Err(error) if error.to_string().contains(STILL_COPYING) => {
-                    if told != error.to_string() {
-                        told = error.to_string();
-                        eprintln!("waiting: {told}");
-                    }
-                    sleep(WAIT_POLL).await;
-                }
-                answer => break answer.map_err(with_runbooks)?,
-            }
-        }
+    let call = async || client.call(method.clone(), &path, &body).await;
+    let answer = match args.command {
+        ClusterCommand::Wait { timeout, nodes } => wait(&client, &path, timeout, nodes).await?,
+        ClusterCommand::Remove { timeout, .. } => repeat_while_copying(call, timeout).await?,
+        _ => call().await.map_err(with_runbooks)?,
     };
     let mut out = std::io::stdout().lock();
     match args.output {
@@ -430,6 +442,19 @@ mod tests {
     struct Line {
         #[command(flatten)]
         cluster: ClusterArgs,
+    }
+
+    #[tokio::test]
+    async fn a_removal_waits_for_the_copy_of_the_log_until_its_timeout() {
+        let calls = std::cell::Cell::new(0);
+        let remove = async || match calls.replace(calls.get() + 1) {
+            0..=2 => anyhow::bail!("n4 {STILL_COPYING} of n3"),
+            _ => Ok(json!("removed")),
+        };
+        let error = repeat_while_copying(&remove, 0).await.unwrap_err();
+        assert!(error.to_string().starts_with("the node was not removed within 0 s"), "{error}");
+        assert_eq!(repeat_while_copying(&remove, 600).await.unwrap(), "removed");
+        assert!(repeat_while_copying(async || anyhow::bail!("drain it first"), 600).await.is_err());
     }
 
     fn parse(line: &str) -> Result<ClusterArgs, clap::Error> {
