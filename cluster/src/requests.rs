@@ -287,7 +287,7 @@ pub struct Decided<View = Arc<TenantView>> {
     /// The encoded trace, if it was requested and fits into an answer. A duplicate has no trace.
     pub trace: Option<Vec<u8>>,
     /// The decision's record, if no shard has committed it. The node that answers the client logs it.
-    pub(crate) uncommitted: Option<Arc<LoggedDecision>>,
+    pub(crate) uncommitted: Option<Box<LoggedDecision>>,
 }
 
 impl<View> Decided<View> {

@@ -8,6 +8,7 @@ use proffer_engine::profile::apply::{Outcome, apply};
 use proffer_engine::profile::command::{
     DecisionId, Leader, Position, PutProfile, ShardCommand, ShardOp, Take, TakenProposition,
 };
+use proffer_engine::profile::records::LoggedSelection;
 use proffer_engine::profile::store::shard::ShardState;
 use proffer_engine::time::{HOUR_MS, Timestamp};
 use proffer_engine::value::Value;
@@ -60,6 +61,8 @@ fn show(number: u32, exposures: u32, now: Timestamp) -> ShardOp {
             placement: PlacementKey(index % 5),
             category: Some(CategoryKey(offer % 20)),
             score: 0.5,
+            paced_score: None,
+            selection: LoggedSelection::UNKNOWN,
             mandatory: false,
             fallback: false,
             implied_impression: true,

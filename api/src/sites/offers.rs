@@ -14,7 +14,9 @@ use proffer_engine::model::offer::Offer;
 use proffer_engine::model::site::SiteSlot;
 use proffer_engine::model::{Entity, Status};
 use proffer_engine::profile::command::decision::{Proposition, PropositionKind};
-use proffer_engine::profile::records::{LogRecord, LoggedDecision, LoggedProposition, LoggedSelection, RecordBody};
+use proffer_engine::profile::records::{
+    DecisionFacts, LogRecord, LoggedDecision, LoggedProposition, LoggedSelection, RecordBody,
+};
 use proffer_engine::time::Day;
 use proffer_engine::value::Value;
 use tokio::time::Instant;
@@ -261,8 +263,8 @@ impl Visit {
         // Calls beyond the rate limits must not be able to fill the log.
         if is_within_rates && !self.is_bot {
             let logged = |chosen| LoggedProposition::new(&view.snapshot, chosen, LoggedSelection::CERTAIN);
-            let decision = Arc::new(LoggedDecision {
-                revision: view.snapshot.revision(),
+            let decision = Box::new(LoggedDecision {
+                facts: DecisionFacts { revision: view.snapshot.revision(), ..DecisionFacts::default() },
                 propositions: fallbacks.iter().map(logged).collect(),
                 ..LoggedDecision::default()
             });

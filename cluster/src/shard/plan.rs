@@ -14,7 +14,7 @@ use proffer_engine::learn::Learned;
 use proffer_engine::model::channel::ImpressionMode;
 use proffer_engine::profile::command::decision::{Decision, Proposition};
 use proffer_engine::profile::command::{CapTake, CountEvent, DecisionId, Take};
-use proffer_engine::profile::records::LoggedDecision;
+use proffer_engine::profile::records::{DecisionFacts, LoggedDecision};
 use proffer_engine::profile::state::view::{EscrowView, Instant as Moment};
 use proffer_engine::profile::store::access::{ProfileId, StateReader};
 use proffer_engine::profile::store::overlay::Overlay;
@@ -202,15 +202,17 @@ impl Planner<'_> {
             provenance: call.provenance(),
         };
         let take = take_of(&view.snapshot, reader.subject(id), binding, &held, &request, &decision, &at, taking);
-        let record = LoggedDecision::new(
-            (&view.catalog, &view.snapshot),
-            reader.subject(id),
-            &request,
-            (decision_id, &decision),
-            &selections,
-        );
-        let mut record = Some(Arc::new(LoggedDecision { alias_hash, is_traced: call.trace, ..record }));
-        let take = take.map(|take| Box::new(Take { enrollments, record: record.take(), ..take }));
+        let facts = DecisionFacts::new(&view.catalog, reader.subject(id), &request, &decision);
+        let facts = DecisionFacts { alias_hash, is_traced: call.trace, ..facts };
+        let (take, uncommitted) = match take {
+            Some(mut take) => {
+                take.propositions.iter_mut().zip(selections).for_each(|(taken, selection)| taken.selection = selection);
+                (Some(Box::new(Take { enrollments, record: Some(facts), ..take })), None)
+            }
+            None => {
+                (None, Some(Box::new(LoggedDecision::new(&view.snapshot, decision_id, &decision, &selections, facts))))
+            }
+        };
         let inputs = (explain != Explain::Off).then(|| {
             let (state, overlay) = (state.excerpt(id), overlay.excerpt(id));
             let request = Request { explain, ..request };
@@ -223,7 +225,7 @@ impl Planner<'_> {
             earned: if is_paced { certificate::earned(&view.snapshot, &held, &decision, now) } else { None },
             decided: Decided {
                 expires: expiries(view, &decision),
-                uncommitted: record,
+                uncommitted,
                 degraded: is_contended.then_some(Degraded::Contention),
                 ..Decided::new(decision, decision_id, now, seed, Arc::clone(view))
             },

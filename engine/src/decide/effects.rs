@@ -18,6 +18,7 @@ use crate::profile::command::decision::{Decision, Proposition, PropositionKind};
 use crate::profile::command::{
     CapTake, CountEvent, Counted, DecisionId, FirstAnswer, Idempotency, PolicyTake, Take, TakeAccount, TakenProposition,
 };
+use crate::profile::records::LoggedSelection;
 use crate::profile::state::Profile;
 use crate::profile::state::metrics::Series;
 use crate::profile::state::pages::PageKey;
@@ -186,21 +187,24 @@ pub fn take_of(
     // Enrolling twice is enrolling once: a retry may decide anew, as it does where nothing is taken, and its answer need not be kept.
     // A batch over everybody would fill the table of keys with them, and outcomes find no place.
     let idempotency = taking.idempotency.filter(|_| takes_anything);
-    let propositions = decision.propositions.iter().map(|proposition| TakenProposition {
-        offer: proposition.offer,
-        creative: proposition.creative,
-        channel: proposition.channel,
-        placement: proposition.placement,
-        category: snapshot.category_of(proposition.offer),
-        score: match proposition.kind {
-            PropositionKind::Regular if !is_control => score_before(snapshot, escrow, proposition, at.now),
-            PropositionKind::Regular | PropositionKind::Mandatory | PropositionKind::Fallback => proposition.score,
-        },
-        mandatory: proposition.kind == PropositionKind::Mandatory,
-        fallback: proposition.kind == PropositionKind::Fallback,
-        evidence: proposition.kind == PropositionKind::Regular && !is_control,
-        implied_impression: implied(proposition.channel),
-        takes: proposition.takes.clone(),
+    let propositions = decision.propositions.iter().map(|proposition| {
+        let evidence = proposition.kind == PropositionKind::Regular && !is_control;
+        let score = if evidence { score_before(snapshot, escrow, proposition, at.now) } else { proposition.score };
+        TakenProposition {
+            offer: proposition.offer,
+            creative: proposition.creative,
+            channel: proposition.channel,
+            placement: proposition.placement,
+            category: snapshot.category_of(proposition.offer),
+            score,
+            paced_score: (score != proposition.score).then_some(proposition.score),
+            selection: LoggedSelection::UNKNOWN,
+            mandatory: proposition.kind == PropositionKind::Mandatory,
+            fallback: proposition.kind == PropositionKind::Fallback,
+            evidence,
+            implied_impression: implied(proposition.channel),
+            takes: proposition.takes.clone(),
+        }
     });
     Some(Take {
         tenant: request.tenant.clone(),

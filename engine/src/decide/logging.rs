@@ -9,38 +9,47 @@ use crate::expr::{Name, Namespace};
 use crate::limits::LOGGED_VALUE_BYTES_MAX;
 use crate::profile::command::DecisionId;
 use crate::profile::command::decision::{Decision, Proposition};
-use crate::profile::records::{Dimensions, LoggedDecision, LoggedProposition, LoggedSelection};
+use crate::profile::records::{DecisionFacts, Dimensions, LoggedDecision, LoggedProposition, LoggedSelection};
 use crate::profile::state::view::Subject;
 use crate::snapshot::Snapshot;
 use crate::time::SECOND_MS;
 use crate::value::Value;
 
-impl LoggedDecision {
-    /// Describes `decision`, which must come from the same snapshot, subject and request. `selections` has one entry for
-    /// each proposition; see [`Scratch::take_selections`](crate::decide::context::Scratch::take_selections).
-    pub fn new(
-        (catalog, snapshot): (&TenantCatalog, &Snapshot),
-        subject: Subject<'_>,
-        request: &Request,
-        (id, decision): (DecisionId, &Decision),
-        selections: &[LoggedSelection],
-    ) -> Self {
-        let propositions = decision.propositions.iter().zip(selections);
+impl DecisionFacts {
+    /// Describes `decision`, which must come from the same catalog, subject and request.
+    pub fn new(catalog: &TenantCatalog, subject: Subject<'_>, request: &Request, decision: &Decision) -> Self {
         let attribute = |name: &String| Some((Arc::from(name.as_str()), logged_value(name, subject, request)?.clone()));
-        LoggedDecision {
-            id,
+        DecisionFacts {
             revision: decision.revision,
             flow: decision.flow.key.map(|key| (key, decision.flow.version)),
             arm: decision.arm.as_ref().map(|arm| (arm.experiment.clone(), arm.control)),
             window_seconds: (catalog.outcome_window_ms() / SECOND_MS) as u32,
             alias_hash: None,
-            propositions: propositions.map(|(chosen, how)| LoggedProposition::new(snapshot, chosen, *how)).collect(),
-            ghosts: decision.ghosts.clone(),
             channel: request.channel,
             empty: decision.slots.iter().find_map(|slot| slot.empty).or(decision.empty),
-            feature_bins: decision.feature_bins.clone(),
             attributes: catalog.settings().logged_attributes.iter().filter_map(attribute).collect(),
             is_traced: false,
+        }
+    }
+}
+
+impl LoggedDecision {
+    /// Describes a decision that `snapshot` has made, and that takes nothing. `selections` has one entry for each
+    /// proposition; see [`Scratch::take_selections`](crate::decide::context::Scratch::take_selections).
+    pub fn new(
+        snapshot: &Snapshot,
+        id: DecisionId,
+        decision: &Decision,
+        selections: &[LoggedSelection],
+        facts: DecisionFacts,
+    ) -> Self {
+        let propositions = decision.propositions.iter().zip(selections);
+        LoggedDecision {
+            id,
+            propositions: propositions.map(|(chosen, how)| LoggedProposition::new(snapshot, chosen, *how)).collect(),
+            ghosts: decision.ghosts.clone(),
+            feature_bins: decision.feature_bins.clone(),
+            facts,
         }
     }
 }

@@ -97,6 +97,23 @@ async fn each_offer_of_a_decision_is_a_record_with_the_id_that_the_caller_got() 
 }
 
 #[tokio::test]
+async fn a_decision_has_the_same_records_whether_or_not_it_commits() {
+    let node = Node::start().await;
+    let offer = |name| json!({"name": name, "status": "active", "category": "Cards", "priority": 30});
+    let catalog = json!({"channels": [{"name": "web"}], "offers": [offer("A"), offer("B")]});
+    node.ok("POST", "/api/v1/import", &catalog.to_string()).await;
+    // Only a page makes this decision commit.
+    for (customer, page) in [("spooled", Value::Null), ("committed", json!("home"))] {
+        decide(&node, json!({"customerId": customer, "channel": "web", "pageKey": page}), 2).await;
+    }
+    let found = records(&node, "proposition").await;
+    let names = ["rank", "kind", "score", "probability", "propensity", "categoryId", "channel", "catalogRevision"];
+    assert!(names.iter().all(|name| !found[0][name].is_null()), "{}", found[0]);
+    assert_eq!(columns(&found[..2], &names), columns(&found[2..], &names));
+    assert_eq!(columns(&found[..2], &["probability"]), json!([[0.5], [1.0]]));
+}
+
+#[tokio::test]
 async fn outcomes_join_their_proposition_and_a_retry_leaves_no_record() {
     let node = bank().await;
     let answer = recommend(&node, "ann").await;

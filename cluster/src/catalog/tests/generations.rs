@@ -10,6 +10,7 @@ use proffer_engine::profile::command::{
     CapTake, CountEvent, DecisionId, Leader, Position, Release, ShardCommand, ShardOp, Take, TakeAccount,
     TakenProposition,
 };
+use proffer_engine::profile::records::LoggedSelection;
 use proffer_engine::profile::store::access::StateReader;
 use proffer_engine::profile::store::shard::ShardState;
 use proffer_engine::time::{Span, Timestamp};
@@ -220,6 +221,8 @@ impl Fixture {
             placement: PlacementKey::NONE,
             category: None::<CategoryKey>,
             score: 1.0,
+            paced_score: None,
+            selection: LoggedSelection::UNKNOWN,
             mandatory: false,
             fallback: false,
             evidence: false,

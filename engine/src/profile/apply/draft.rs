@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use smallvec::SmallVec;
+
 use crate::budget::escrow::EscrowAccount;
 use crate::budget::message::AccountId;
 use crate::keys::{Micros, Revision, TenantId};
@@ -43,7 +45,7 @@ pub(crate) struct Writes {
     pub(crate) fence: Option<Revision>,
     pub(crate) level: Option<Level>,
     /// The records for the decision log.
-    pub(crate) records: Vec<LogRecord>,
+    pub(crate) records: SmallVec<[LogRecord; 1]>,
     /// The quota `reportBytes` of the records' tenant.
     pub(crate) report_bytes: Option<u64>,
     pub(crate) log_update: Option<Box<LogUpdate>>,
@@ -174,8 +176,8 @@ impl Charge {
 }
 
 impl Writes {
-    /// Applies all writes to `state`, and advances its log time. Returns the records for the decision log.
-    pub(crate) fn commit(mut self, state: &mut ShardState) -> Vec<LogRecord> {
+    /// Applies all writes to `state`, and advances its log time. Appends the records for the decision log to `records`.
+    pub(crate) fn commit(self, state: &mut ShardState, records: &mut Vec<LogRecord>) {
         state.advance(self.now);
         if let Some(fence) = self.fence {
             state.raise_fence(fence);
@@ -201,8 +203,10 @@ impl Writes {
         for (tenant, update) in &self.tallies {
             state.update_tallies(tenant, update);
         }
-        self.records.iter().for_each(|record| state.note_record(record, self.report_bytes.unwrap_or(u64::MAX)));
-        self.records.extend(self.log_update.and_then(|update| state.update_log(&update)));
-        self.records
+        for record in self.records {
+            state.note_record(&record, self.report_bytes.unwrap_or(u64::MAX));
+            records.push(record);
+        }
+        records.extend(self.log_update.and_then(|update| state.update_log(&update)));
     }
 }

@@ -98,7 +98,7 @@ impl ShardState {
         // Listing rounds the time up, and `at` is rounded already.
         let mut draft = Draft::new(&*self, at.plus_ms(-1));
         draft.list_erasure(&id.tenant, digest, id.customer.is_visitor());
-        Writes { now: self.log_time, ..draft.finish() }.commit(self);
+        Writes { now: self.log_time, ..draft.finish() }.commit(self, &mut Vec::new());
     }
 
     /// Erases each customer for whom `erased` returns a digest, and adds them to the erasure list. Returns their
@@ -118,7 +118,7 @@ impl ShardState {
         for (ProfileId { tenant, customer }, merge) in mentions {
             let mut draft = Draft::new(&*self, now);
             if draft.merge(&Merge { tenant, customer, merge, step: MergeStep::Forget }).is_ok() {
-                draft.finish().commit(self);
+                draft.finish().commit(self, &mut Vec::new());
             }
         }
         let mut draft = Draft::new(&*self, now);
@@ -126,7 +126,7 @@ impl ShardState {
             draft.list_erasure(&id.tenant, digest, id.customer.is_visitor());
             draft.erase(id);
         }
-        draft.finish().commit(self);
+        draft.finish().commit(self, &mut Vec::new());
         count
     }
 }

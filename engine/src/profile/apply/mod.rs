@@ -170,7 +170,7 @@ pub fn apply_logged(
 ) -> Outcome {
     match prepare(&*state, position, command) {
         Ok((draft, outcome)) => {
-            records.extend(draft.finish().commit(state));
+            draft.finish().commit(state, records);
             if let ShardOp::Handover(step) = &command.op {
                 state.hand_over(step);
             }

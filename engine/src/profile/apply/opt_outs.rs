@@ -64,6 +64,6 @@ impl ShardState {
         draft.store_profile(id, profile);
         let caller = Caller { idle_seconds: quotas.visitor_idle_seconds, ..Caller::default() };
         draft.note_visit(&ShardOp::Tick, &caller, exported_at.max(now));
-        draft.finish().commit(self);
+        draft.finish().commit(self, &mut Vec::new());
     }
 }

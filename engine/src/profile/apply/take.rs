@@ -13,8 +13,9 @@ use crate::limits::{
 use crate::primitives::counting::Window;
 use crate::profile::apply::draft::{Charge, Draft};
 use crate::profile::apply::{Outcome, Refusal, Took};
+use crate::profile::command::decision::PropositionKind;
 use crate::profile::command::{CapTake, CountEvent, Counted, Idempotency, Take, TakeAccount, TakenProposition};
-use crate::profile::records::{LoggedOutcome, OutcomeKind, RecordBody};
+use crate::profile::records::{Dimensions, LoggedDecision, LoggedOutcome, LoggedProposition, OutcomeKind, RecordBody};
 use crate::profile::state::keyed::Keyed;
 use crate::profile::state::metrics::Trigger;
 use crate::profile::state::pages::PageOffer;
@@ -49,6 +50,17 @@ impl TakenProposition {
             CountEvent::Impression => self.implied_impression,
             CountEvent::Outcome(_) => false,
         }
+    }
+
+    fn logged(&self) -> LoggedProposition {
+        let TakenProposition { offer, category, creative, channel, placement, selection, .. } = *self;
+        let kind = match (self.mandatory, self.fallback) {
+            (true, _) => PropositionKind::Mandatory,
+            (false, true) => PropositionKind::Fallback,
+            (false, false) => PropositionKind::Regular,
+        };
+        let dimensions = Dimensions { offer, category, creative, channel, placement };
+        LoggedProposition { dimensions, kind, score: self.paced_score.unwrap_or(self.score), selection }
     }
 }
 
@@ -272,18 +284,23 @@ impl<L: StateReader> Draft<'_, L> {
 
     /// Logs a decision, and each impression that it implies.
     fn log_take(&mut self, id: &ProfileId, take: &Take, charges: &[[Charge; 2]]) {
-        let (Some(decision), day) = (&take.record, self.day) else { return };
+        let (Some(facts), day) = (&take.record, self.day) else { return };
+        let decision = Box::new(LoggedDecision {
+            id: take.decision,
+            propositions: take.propositions.iter().map(TakenProposition::logged).collect(),
+            ghosts: take.ghosts.clone(),
+            feature_bins: take.feature_bins.clone(),
+            facts: facts.clone(),
+        });
         let spend =
             (1..).zip(charges).map(|(rank, [own, _])| (rank, own.spend)).filter(|(_, spend)| spend.0 != 0).collect();
-        self.log(id, RecordBody::Decision { day, decision: Arc::clone(decision), spend });
-        for (((taken, logged), [_, charge]), rank) in
-            take.propositions.iter().zip(&decision.propositions).zip(charges).zip(1..)
-        {
+        self.log(id, RecordBody::Decision { day, decision, spend });
+        for ((taken, [_, charge]), rank) in take.propositions.iter().zip(charges).zip(1..) {
             if taken.implied_impression {
                 let shown = LoggedOutcome::new(
                     day,
                     OutcomeKind::Reported(IMPRESSION),
-                    logged.dimensions,
+                    taken.logged().dimensions,
                     Some((take.decision, rank)),
                 );
                 self.log(id, RecordBody::Outcome(Box::new(charge.on(LoggedOutcome { is_implied: true, ..shown }))));

@@ -27,8 +27,8 @@ use crate::profile::command::decision::{Decision, Ghost};
 use crate::profile::command::handover::HandoverStep;
 use crate::profile::command::patch::ProfilePatch;
 use crate::profile::command::trust::Caller;
-use crate::profile::records::LoggedDecision;
 use crate::profile::records::state::LogUpdate;
+use crate::profile::records::{DecisionFacts, LoggedSelection};
 use crate::profile::slots::{Slot, SlotKey};
 use crate::profile::state::merges::{LoggedId, MergeId};
 use crate::profile::state::metrics::{MetricUpdates, Series};
@@ -272,8 +272,8 @@ pub struct Take {
     pub metrics: MetricUpdates,
     /// The customer's enrollments in the global holdout and in the flow's experiment.
     pub enrollments: Vec<Enrollment>,
-    /// The decision's record for the decision log; `None` in simulations that keep no log.
-    pub record: Option<Arc<LoggedDecision>>,
+    /// The facts that complete the decision's record in the decision log; `None` in simulations that keep no log.
+    pub record: Option<DecisionFacts>,
 }
 
 /// The answer to a decision with an idempotency key, stored so that a retry gets the same answer.
@@ -321,6 +321,10 @@ pub struct TakenProposition {
     pub category: Option<CategoryKey>,
     /// The offer's score before pacing.
     pub score: f64,
+    /// The offer's score after pacing, if that differs from `score`.
+    pub paced_score: Option<f64>,
+    /// The way in which ranking chose the offer.
+    pub selection: LoggedSelection,
     /// True if the offer counts against the daily limit of mandatory offers.
     pub mandatory: bool,
     /// True for a fallback offer, which takes no cap units and is not used for learning.

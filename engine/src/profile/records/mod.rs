@@ -67,7 +67,7 @@ pub enum RecordBody {
         /// The day of the decision in the tenant's time zone.
         day: Day,
         /// The decision itself.
-        decision: Arc<LoggedDecision>,
+        decision: Box<LoggedDecision>,
         /// The money that the decision took from budgets at once, by rank. Ranks that took none are left out.
         spend: Vec<(u16, Micros)>,
     },
@@ -106,6 +106,19 @@ pub enum RecordBody {
 pub struct LoggedDecision {
     /// The id of the decision.
     pub id: DecisionId,
+    /// The proposed offers, in rank order.
+    pub propositions: Vec<LoggedProposition>,
+    /// The offers that were withheld from a held-out customer.
+    pub ghosts: Vec<Ghost>,
+    /// The customer's feature bins. The `recommendationId` contains them.
+    pub feature_bins: Vec<FeatureBins>,
+    /// The other facts about the decision.
+    pub facts: DecisionFacts,
+}
+
+/// The part of a [`LoggedDecision`] that only the decision log needs. A [`Take`](crate::profile::command::Take) has the rest.
+#[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
+pub struct DecisionFacts {
     /// The catalog revision that the decision used.
     pub revision: Revision,
     /// The flow that decided, and its version; `None` for the base flow.
@@ -116,16 +129,10 @@ pub struct LoggedDecision {
     pub window_seconds: u32,
     /// XXH3-128 of the customer id in the call, if that id was an alias. The `recommendationId` depends on it.
     pub alias_hash: Option<u128>,
-    /// The proposed offers, in rank order.
-    pub propositions: Vec<LoggedProposition>,
-    /// The offers that were withheld from a held-out customer.
-    pub ghosts: Vec<Ghost>,
     /// The channel that the request named.
     pub channel: Option<ChannelKey>,
     /// The reason why the first empty slot, or the whole answer, has no offer.
     pub empty: Option<EmptyReason>,
-    /// The customer's feature bins. The `recommendationId` contains them.
-    pub feature_bins: Vec<FeatureBins>,
     /// The values of the tenant's `loggedAttributes` at the time of the decision. Missing values are left out.
     pub attributes: Vec<(Arc<str>, Value)>,
     /// True if the decision was traced.
@@ -159,6 +166,8 @@ pub struct LoggedSelection {
 impl LoggedSelection {
     /// The selection of a mandatory or fallback offer, which is not ranked.
     pub const CERTAIN: LoggedSelection = LoggedSelection { probability: Some(1.0), propensity: None, model: None };
+    /// The selection in a decision that is not logged.
+    pub const UNKNOWN: LoggedSelection = LoggedSelection { probability: None, propensity: None, model: None };
 }
 
 /// An offer and the place where it is shown. Reports group by these keys.

@@ -243,7 +243,7 @@ impl Overlay {
         let mut records = Vec::with_capacity(committed);
         for writes in self.pending.drain(..committed) {
             before_each(base);
-            records.extend(writes.commit(base));
+            writes.commit(base, &mut records);
         }
         let stays = |by: Sequence| by > through;
         self.replaced.retain(|by, _| stays(*by));

@@ -14,6 +14,7 @@ use crate::primitives::counting::Window;
 use crate::profile::apply::{Outcome, Refusal, apply};
 use crate::profile::command::decision::{Decision, FlowChoice, Funnel, Ghost, Proposition, PropositionKind, Remarks};
 use crate::profile::command::*;
+use crate::profile::records::LoggedSelection;
 use crate::profile::state::keyed::Keyed;
 use crate::profile::state::*;
 use crate::profile::store::access::{ProfileId, StateReader, TallyUpdate};
@@ -52,6 +53,8 @@ fn proposition(offer: u32, takes: Vec<CapTake>) -> TakenProposition {
         placement: PlacementKey(6),
         category: Some(CategoryKey(1)),
         score: 0.5,
+        paced_score: None,
+        selection: LoggedSelection::UNKNOWN,
         mandatory: false,
         fallback: false,
         implied_impression: false,

@@ -15,7 +15,7 @@ use crate::profile::command::decision::{
 };
 use crate::profile::command::patch::{PackedValues, ProfilePatch, SetPatch};
 use crate::profile::command::*;
-use crate::profile::records::{Dimensions, LoggedDecision, LoggedProposition, LoggedSelection};
+use crate::profile::records::{DecisionFacts, LoggedSelection};
 use crate::profile::state::merges::{MergeId, Merges};
 use crate::profile::state::metrics::{Feed, Group, MetricUpdates, Metrics, Trigger};
 use crate::profile::store::access::{ProfileId, StateReader};
@@ -136,6 +136,8 @@ pub(crate) fn commands() -> Vec<(&'static str, ShardOp)> {
         placement: PlacementKey(8),
         category: Some(CategoryKey(5)),
         score: 0.75,
+        paced_score: Some(0.5),
+        selection: LoggedSelection::CERTAIN,
         mandatory: true,
         fallback: false,
         evidence: false,
@@ -167,21 +169,15 @@ pub(crate) fn commands() -> Vec<(&'static str, ShardOp)> {
         page: None,
         metrics: Default::default(),
         enrollments: Vec::new(),
-        record: Some(Arc::new(LoggedDecision {
-            id: DecisionId(0xfeed),
+        record: Some(DecisionFacts {
             revision: Revision(300),
             arm: Some(("e".to_owned(), true)),
             window_seconds: 60,
             alias_hash: Some(9),
-            propositions: vec![LoggedProposition {
-                dimensions: Dimensions { offer: OfferKey(70), ..Dimensions::default() },
-                kind: PropositionKind::Mandatory,
-                score: 0.75,
-                selection: LoggedSelection::CERTAIN,
-            }],
+
             attributes: vec![("customer.vip".into(), Value::Bool(true))],
-            ..LoggedDecision::default()
-        })),
+            ..DecisionFacts::default()
+        }),
     };
     let respond = Respond {
         tenant: tenant.clone(),

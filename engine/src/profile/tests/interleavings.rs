@@ -13,6 +13,7 @@ use crate::model::settings::Sentiment;
 use crate::primitives::counting::Window;
 use crate::profile::apply::{Outcome, Refusal, apply};
 use crate::profile::command::*;
+use crate::profile::records::LoggedSelection;
 use crate::profile::store::access::{ProfileId, StateReader};
 use crate::profile::store::overlay::{Overlay, Sequence};
 use crate::profile::store::shard::ShardState;
@@ -226,6 +227,8 @@ impl Fixture {
                         placement: PlacementKey::NONE,
                         category: Some(CategoryKey(1)),
                         score: 0.5,
+                        paced_score: None,
+                        selection: LoggedSelection::UNKNOWN,
                         mandatory: false,
                         fallback: false,
                         evidence: true,

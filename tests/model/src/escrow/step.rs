@@ -15,6 +15,7 @@ use proffer_engine::profile::apply::Outcome;
 use proffer_engine::profile::command::{
     CapTake, CountEvent, DecisionId, Leader, Position, Release, ShardOp, Take, TakeAccount, TakenProposition,
 };
+use proffer_engine::profile::records::LoggedSelection;
 use proffer_engine::profile::slots::Share;
 use proffer_engine::profile::store::access::StateReader;
 use proffer_engine::profile::store::shard::ShardState;
@@ -356,6 +357,8 @@ fn take(decision: u64, count_on: CountEvent) -> ShardOp {
         placement: PlacementKey::NONE,
         category: None,
         score: 1.0,
+        paced_score: None,
+        selection: LoggedSelection::UNKNOWN,
         mandatory: false,
         fallback: false,
         evidence: false,

@@ -437,13 +437,13 @@ impl<'a> Renderer<'a> {
              }| { TokenProposition { offer, creative, channel, placement, kind } };
         Some(self.app.config.token_keys.seal(Token {
             tenant: record.tenant.clone(),
-            customer: decision.alias_hash.unwrap_or(customer_hash(record.customer.as_ref()?)),
+            customer: decision.facts.alias_hash.unwrap_or(customer_hash(record.customer.as_ref()?)),
             decision: decision.id,
             at: record.at,
-            expires_at: record.at.plus_ms(i64::from(decision.window_seconds) * SECOND_MS),
-            revision: decision.revision,
-            flow: decision.flow,
-            arm: TokenArm::new(decision.arm.as_ref().map(|(_, is_control)| *is_control)),
+            expires_at: record.at.plus_ms(i64::from(decision.facts.window_seconds) * SECOND_MS),
+            revision: decision.facts.revision,
+            flow: decision.facts.flow,
+            arm: TokenArm::new(decision.facts.arm.as_ref().map(|(_, is_control)| *is_control)),
             propositions: decision.propositions.iter().map(shown).collect(),
             ghosts: decision.ghosts.clone(),
             feature_bins: decision.feature_bins.clone(),
@@ -456,12 +456,12 @@ impl<'a> Renderer<'a> {
             customer,
             decision_id: customer.customer_id.map(|_| Hex(decision.id.0)),
             recommendation_id: self.recommendation_id(record, decision),
-            decision_flow_key: decision.flow.and_then(|(key, _)| Some(flows.get(key)?.body.key.as_str())),
-            experiment: decision.arm.as_ref().map(|(key, _)| key.as_str()),
-            arm: decision.arm.as_ref().map(|(_, is_control)| if *is_control { "control" } else { "treatment" }),
-            catalog_revision: decision.revision.0,
-            trace_id: decision.is_traced.then_some(Hex(decision.id.0)),
-            attributes: Attributes(&decision.attributes),
+            decision_flow_key: decision.facts.flow.and_then(|(key, _)| Some(flows.get(key)?.body.key.as_str())),
+            experiment: decision.facts.arm.as_ref().map(|(key, _)| key.as_str()),
+            arm: decision.facts.arm.as_ref().map(|(_, is_control)| if *is_control { "control" } else { "treatment" }),
+            catalog_revision: decision.facts.revision.0,
+            trace_id: decision.facts.is_traced.then_some(Hex(decision.id.0)),
+            attributes: Attributes(&decision.facts.attributes),
         }
     }
 
@@ -469,8 +469,8 @@ impl<'a> Renderer<'a> {
     fn channel_of(&self, decision: &LoggedDecision) -> OfferPlace<'a> {
         let channels = self.view.catalog.channels();
         OfferPlace {
-            channel_id: decision.channel.and_then(|key| channels.id_ever(key)),
-            channel: decision.channel.and_then(|key| Some(channels.get(key)?.body.name.as_str())),
+            channel_id: decision.facts.channel.and_then(|key| channels.id_ever(key)),
+            channel: decision.facts.channel.and_then(|key| Some(channels.get(key)?.body.name.as_str())),
             ..OfferPlace::default()
         }
     }
@@ -496,7 +496,7 @@ impl<'a> Renderer<'a> {
             propensity: selection.and_then(|selection| selection.propensity),
             probability: selection.map_or(Some(1.0), |selection| selection.probability),
             model: selection.and_then(|selection| model(selection.model?)),
-            empty_reason: decision.empty.filter(|_| chosen.is_none()).map(empty_reason),
+            empty_reason: decision.facts.empty.filter(|_| chosen.is_none()).map(empty_reason),
             withheld_offer_ids: is_holdout.then(|| withheld.collect()),
             spend: money(spend.iter().find(|(of, _)| Some(*of) == rank).map_or(Micros(0), |(_, spend)| *spend)),
         }

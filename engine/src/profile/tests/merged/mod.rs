@@ -18,6 +18,7 @@ use crate::primitives::counting::Window;
 use crate::profile::apply::merging::*;
 use crate::profile::apply::{Outcome, Refusal, Responded, apply};
 use crate::profile::command::*;
+use crate::profile::records::LoggedSelection;
 use crate::profile::state::Profile;
 use crate::profile::state::merges::*;
 use crate::profile::state::metrics::{Feed, Group, GroupRef, MetricUpdates, Trigger};
@@ -86,6 +87,8 @@ fn taking(customer: &str, decision: u64, offer: u32, now: Timestamp, takes: Vec<
         placement: PlacementKey::NONE,
         category: Some(CategoryKey(offer % 2)),
         score: 1.0,
+        paced_score: None,
+        selection: LoggedSelection::UNKNOWN,
         mandatory: false,
         fallback: false,
         evidence: false,

@@ -1,6 +1,9 @@
 //! A profile's history stays small, and still counts every impression.
 
 use super::*;
+use crate::profile::apply::apply_logged;
+use crate::profile::command::decision::PropositionKind;
+use crate::profile::records::RecordBody;
 use crate::profile::slots::{SLOTS, SlotKey};
 
 #[test]
@@ -108,4 +111,25 @@ fn a_profile_with_ten_impressions_is_small() {
         assert!(own <= 266, "{own} bytes beside what the channel sends");
         assert!(all <= 600, "{all} bytes in all");
     }
+}
+
+#[test]
+fn the_log_has_the_kind_of_each_proposition_and_its_score_after_pacing() {
+    let mut fixture = Fixture::new();
+    let propositions = vec![
+        TakenProposition { mandatory: true, ..proposition(1, Vec::new()) },
+        TakenProposition { paced_score: Some(0.25), ..proposition(2, Vec::new()) },
+        TakenProposition { fallback: true, ..proposition(3, Vec::new()) },
+    ];
+    let op = ShardOp::Take(Box::new(Take { record: Some(Default::default()), ..fixture.take(1, propositions) }));
+    let command =
+        ShardCommand { now: fixture.now, leader: LEADER, revision: Revision(5), op, caller: Default::default() };
+    let mut records = Vec::new();
+    apply_logged(&mut fixture.state, Position { leader: LEADER, index: 1 }, &command, &mut records);
+    let RecordBody::Decision { decision, .. } = &records[0].body else { panic!("{records:?}") };
+    let logged: Vec<_> = decision.propositions.iter().map(|logged| (logged.kind, logged.score)).collect();
+    assert_eq!(
+        logged,
+        [(PropositionKind::Mandatory, 0.5), (PropositionKind::Regular, 0.25), (PropositionKind::Fallback, 0.5)]
+    );
 }
